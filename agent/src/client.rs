@@ -13,8 +13,8 @@ use reqwest::{Method, NoProxy, Proxy, RequestBuilder, Response};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::config::http::{Http, OAuth2};
-use crate::config::units::Address;
+use crate::config::http::{HttpConfig, OAuth2};
+use crate::config::units::HttpUrl;
 
 /// Default request timeout.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,14 +22,17 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
 
 /// Returns the trimmed content of `file` if it is set, and otherwise the inline value.
-pub(crate) fn text_or_file(text: &Option<String>, file: &Option<PathBuf>) -> anyhow::Result<Option<String>> {
+pub(crate) fn inline_or_file(
+    text: &Option<String>,
+    file: &Option<PathBuf>,
+) -> anyhow::Result<Option<String>> {
     let Some(file) = file else { return Ok(text.clone()) };
     let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     Ok(Some(text.trim().to_owned()))
 }
 
 /// Formats a JSON string, number or boolean as a plain string. Other values give an empty string.
-pub(crate) fn text_of(value: &Value) -> String {
+pub(crate) fn scalar_string(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
         Value::Number(_) | Value::Bool(_) => value.to_string(),
@@ -43,20 +46,20 @@ pub(crate) fn header<'a>(headers: &'a http::HeaderMap, name: &str) -> &'a str {
 }
 
 /// Reduces a request error to its root cause, without the URL.
-pub(crate) fn cause(error: reqwest::Error) -> anyhow::Error {
+pub(crate) fn root_cause(error: reqwest::Error) -> anyhow::Error {
     anyhow!("{}", anyhow::Error::from(error.without_url()).root_cause())
 }
 
 /// Sends a request, and fails unless the status is 200.
 pub(crate) async fn send(request: RequestBuilder) -> anyhow::Result<Response> {
-    let response = request.send().await.map_err(cause)?;
+    let response = request.send().await.map_err(root_cause)?;
     ensure!(response.status() == 200, "server returned HTTP status {}", response.status());
     Ok(response)
 }
 
 pub(crate) async fn body(response: &mut Response) -> anyhow::Result<Vec<u8>> {
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(cause)? {
+    while let Some(chunk) = response.chunk().await.map_err(root_cause)? {
         ensure!(body.len() < BODY_BYTES_MAX, "the answer is over the limit of {} MiB", BODY_BYTES_MAX >> 20);
         body.extend_from_slice(&chunk);
     }
@@ -68,35 +71,36 @@ pub(crate) async fn json<T: DeserializeOwned>(mut response: Response) -> anyhow:
 }
 
 /// Formats the status and the start of an error response on one line.
-pub(crate) async fn complaint(mut response: Response) -> String {
+pub(crate) async fn error_message(mut response: Response) -> String {
     let chunk = response.chunk().await.ok().flatten().unwrap_or_default();
     format!("{}: {:.400}", response.status(), String::from_utf8_lossy(&chunk).trim().replace('\n', " "))
 }
 
 /// An HTTP client for one `http_config`, optionally connected through a Unix socket.
-pub(crate) struct Client {
-    http: Http,
+pub(crate) struct HttpClient {
+    http: HttpConfig,
     socket: Option<PathBuf>,
     /// The cached client, with the modification times of its certificate files.
-    built: RefCell<Option<(reqwest::Client, [Option<SystemTime>; 3])>>,
+    cached: RefCell<Option<(reqwest::Client, [Option<SystemTime>; 3])>>,
     /// The cached OAuth 2.0 token and the time at which it is renewed.
     token: tokio::sync::Mutex<Option<(String, Instant)>>,
 }
 
-impl Client {
-    pub(crate) fn new(http: &Http) -> Self {
-        Self { http: http.clone(), socket: None, built: RefCell::default(), token: Default::default() }
+impl HttpClient {
+    pub(crate) fn new(http: &HttpConfig) -> Self {
+        Self { http: http.clone(), socket: None, cached: RefCell::default(), token: Default::default() }
     }
 
-    pub(crate) fn through_socket(http: &Http, socket: PathBuf) -> Self {
+    pub(crate) fn through_socket(http: &HttpConfig, socket: PathBuf) -> Self {
         Self { socket: Some(socket), ..Self::new(http) }
     }
 
     fn current(&self) -> anyhow::Result<reqwest::Client> {
-        let Http { tls_config: tls, proxy_url, no_proxy, proxy_from_environment, follow_redirects, .. } =
-            &self.http;
+        let HttpConfig {
+            tls_config: tls, proxy_url, no_proxy, proxy_from_environment, follow_redirects, ..
+        } = &self.http;
         let changed = tls.files().map(|file| file.as_ref()?.metadata().ok()?.modified().ok());
-        if let Some((client, _)) = self.built.borrow().as_ref().filter(|(_, known)| *known == changed) {
+        if let Some((client, _)) = self.cached.borrow().as_ref().filter(|(_, cached)| *cached == changed) {
             return Ok(client.clone());
         }
         let mut builder = reqwest::Client::builder()
@@ -114,43 +118,43 @@ impl Client {
         if let Some(socket) = &self.socket {
             builder = builder.unix_socket(socket.clone());
         }
-        Ok(self.built.borrow_mut().insert((builder.build()?, changed)).0.clone())
+        Ok(self.cached.borrow_mut().insert((builder.build()?, changed)).0.clone())
     }
 
-    pub(crate) async fn get(&self, address: &Address) -> anyhow::Result<RequestBuilder> {
+    pub(crate) async fn get(&self, address: &HttpUrl) -> anyhow::Result<RequestBuilder> {
         self.request(Method::GET, address).await
     }
 
-    pub(crate) async fn post(&self, address: &Address) -> anyhow::Result<RequestBuilder> {
+    pub(crate) async fn post(&self, address: &HttpUrl) -> anyhow::Result<RequestBuilder> {
         self.request(Method::POST, address).await
     }
 
-    async fn request(&self, method: Method, address: &Address) -> anyhow::Result<RequestBuilder> {
+    async fn request(&self, method: Method, address: &HttpUrl) -> anyhow::Result<RequestBuilder> {
         let http = &self.http;
         let token = match &http.oauth2 {
             Some(provider) => {
                 Some(Box::pin(self.token(provider)).await.context("cannot get a token by OAuth 2")?)
             }
-            None => text_or_file(&http.bearer_token, &http.bearer_token_file)?,
+            None => inline_or_file(&http.bearer_token, &http.bearer_token_file)?,
         };
         let mut request = self.current()?.request(method, address.0.clone()).timeout(TIMEOUT);
         for (name, header) in &http.http_headers {
             let mut values = [&header.values[..], &header.secrets].concat();
             for file in &header.files {
-                values.extend(text_or_file(&None, &Some(file.clone()))?);
+                values.extend(inline_or_file(&None, &Some(file.clone()))?);
             }
             request = values.into_iter().fold(request, |request, value| request.header(name, value));
         }
         Ok(if let Some(token) = token {
             request.bearer_auth(token)
         } else if let Some(basic) = &http.basic_auth {
-            let user = text_or_file(&basic.username.as_ref().map(text_of), &basic.username_file)?;
+            let user = inline_or_file(&basic.username.as_ref().map(scalar_string), &basic.username_file)?;
             request.basic_auth(
                 user.unwrap_or_default(),
-                text_or_file(&basic.password.as_ref().map(text_of), &basic.password_file)?,
+                inline_or_file(&basic.password.as_ref().map(scalar_string), &basic.password_file)?,
             )
         } else if let Some(other) = &http.authorization {
-            let secret = text_or_file(&other.credentials, &other.credentials_file)?.unwrap_or_default();
+            let secret = inline_or_file(&other.credentials, &other.credentials_file)?.unwrap_or_default();
             request
                 .header("authorization", format!("{} {secret}", other.r#type.as_deref().unwrap_or("Bearer")))
         } else {
@@ -160,20 +164,20 @@ impl Client {
 
     /// Returns the cached token, or fetches one with the client credentials grant (RFC 6749, section 4.4).
     async fn token(&self, provider: &OAuth2) -> anyhow::Result<String> {
-        let mut known = self.token.lock().await;
-        if let Some((token, _)) = known.as_ref().filter(|(_, until)| Instant::now() < *until) {
+        let mut cached = self.token.lock().await;
+        if let Some((token, _)) = cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
             return Ok(token.clone());
         }
         let mut form = provider.endpoint_params.clone();
         form.insert("grant_type".into(), "client_credentials".into());
         form.extend((!provider.scopes.is_empty()).then(|| ("scope".into(), provider.scopes.join(" "))));
-        let secret = text_or_file(&provider.client_secret, &provider.client_secret_file)?;
-        let client =
-            Self::new(&Http { tls_config: provider.tls_config.clone(), ..self.http.clone() }).current()?;
+        let secret = inline_or_file(&provider.client_secret, &provider.client_secret_file)?;
+        let client = Self::new(&HttpConfig { tls_config: provider.tls_config.clone(), ..self.http.clone() })
+            .current()?;
         let request = client.post(provider.token_url.0.clone()).basic_auth(&provider.client_id, secret);
-        let answer: Value = json(send(request.form(&form).timeout(TIMEOUT)).await?).await?;
-        let token = answer["access_token"].as_str().context("the answer has no access_token")?;
-        let life = Duration::from_secs(answer["expires_in"].as_u64().unwrap_or(600).min(86_400));
-        Ok(known.insert((token.to_owned(), Instant::now() + life / 2)).0.clone())
+        let response: Value = json(send(request.form(&form).timeout(TIMEOUT)).await?).await?;
+        let token = response["access_token"].as_str().context("the answer has no access_token")?;
+        let lifetime = Duration::from_secs(response["expires_in"].as_u64().unwrap_or(600).min(86_400));
+        Ok(cached.insert((token.to_owned(), Instant::now() + lifetime / 2)).0.clone())
     }
 }

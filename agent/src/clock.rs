@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_tick_comes_twice_and_a_jump_of_the_clock_delays_none() {
+    fn ticks_are_not_repeated_or_delayed_by_clock_jumps() {
         let schedule = Schedule { interval: Duration::from_secs(15), phase: 7, last_ms: 7_200_007 };
         assert_eq!(schedule.next_after(7_200_006), 7_215_007);
         assert_eq!(schedule.next_after(7_215_009), 7_215_007);

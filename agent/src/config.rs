@@ -14,13 +14,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
-use saturn_proto::prometheus::relabel::Rule;
+use saturn_proto::prometheus::relabel::RelabelRule;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use agent::{Automatic, Profile, Settings, Wire};
+use agent::{AutoMode, Profile, Settings, WriteProtocol};
 use job::{Global, Job};
-use units::{Address, Time};
+use units::{ConfigDuration, HttpUrl};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -43,22 +43,22 @@ pub(crate) struct Config {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RemoteWrite {
-    pub(crate) url: Address,
+    pub(crate) url: HttpUrl,
     name: Option<String>,
-    pub(crate) remote_timeout: Option<Time>,
+    pub(crate) remote_timeout: Option<ConfigDuration>,
     #[serde(default)]
     pub(crate) headers: BTreeMap<String, String>,
     #[serde(default)]
-    pub(crate) write_relabel_configs: Vec<Rule>,
+    pub(crate) write_relabel_configs: Vec<RelabelRule>,
     #[serde(default)]
-    pub(crate) protobuf_message: Wire,
+    pub(crate) protobuf_message: WriteProtocol,
     queue_config: Option<IgnoredAny>,
     metadata_config: Option<IgnoredAny>,
     round_robin_dns: Option<IgnoredAny>,
     pub(crate) send_exemplars: Option<bool>,
     pub(crate) send_native_histograms: Option<bool>,
     #[serde(flatten)]
-    pub(crate) http: http::Http,
+    pub(crate) http: http::HttpConfig,
 }
 
 impl RemoteWrite {
@@ -113,8 +113,7 @@ impl Config {
             && !parse::<BTreeMap<String, IgnoredAny>>(local)?.contains_key("agent")
         {
             let agent = &mut config.agent;
-            (agent.host.profile, agent.containers, agent.pods) =
-                (Profile::Off, Automatic::Off, Automatic::Off);
+            (agent.host.profile, agent.containers, agent.pods) = (Profile::Off, AutoMode::Off, AutoMode::Off);
         }
         for pattern in &config.scrape_config_files {
             for path in glob::glob(pattern)?.flatten() {
@@ -128,25 +127,25 @@ impl Config {
         if let Some(text) = remote {
             remote::overlay(&mut config, text)?;
         }
-        config.complete()?;
+        config.apply_defaults()?;
         config.check()?;
         Ok(config)
     }
 
-    fn complete(&mut self) -> anyhow::Result<()> {
+    fn apply_defaults(&mut self) -> anyhow::Result<()> {
         let Self { agent, global, scrape_configs: jobs, .. } = self;
         global.external_labels.append(&mut agent.labels);
         global.scrape_interval = global.scrape_interval.or(agent.interval);
         let is_daemon_set =
             ["KUBERNETES_SERVICE_HOST", "NODE_NAME"].iter().all(|name| std::env::var_os(name).is_some());
         if is_daemon_set
-            && agent.pods == Automatic::Auto
+            && agent.pods == AutoMode::Auto
             && jobs.iter().all(|job| job.kubernetes_sd_configs.is_empty())
         {
             jobs.push(parse(include_str!("config/pods.yml"))?);
         }
         jobs.iter_mut()
-            .try_for_each(|job| job.complete(global).with_context(|| format!("job {:?}", job.job_name)))
+            .try_for_each(|job| job.apply_defaults(global).with_context(|| format!("job {:?}", job.job_name)))
     }
 
     fn check(&self) -> anyhow::Result<()> {
@@ -180,9 +179,9 @@ impl Config {
             );
         }
         for script in &agent.exec {
-            let is_whole = script.command.first().is_some_and(|program| program.starts_with('/'));
+            let is_absolute = script.command.first().is_some_and(|program| program.starts_with('/'));
             ensure!(
-                is_whole,
+                is_absolute,
                 "the command of script {} must begin with the full path of a program",
                 script.name
             );
@@ -192,18 +191,18 @@ impl Config {
 
     /// The collection interval for host metrics.
     pub(crate) fn interval(&self) -> Duration {
-        self.agent.interval.unwrap_or(Time::seconds(15)).0
+        self.agent.interval.unwrap_or(ConfigDuration::seconds(15)).0
     }
 
     pub(crate) fn host_job(&self) -> &str {
         self.agent.host.job.as_deref().unwrap_or("node")
     }
 
-    pub(crate) fn warn_of_open_secrets(&self) {
+    pub(crate) fn warn_about_exposed_secrets(&self) {
         let receivers = self.remote_write.iter().map(|receiver| &receiver.http).chain([&self.agent.http]);
         for file in receivers
-            .chain(self.scrape_configs.iter().flat_map(Job::clients))
-            .flat_map(http::Http::secret_files)
+            .chain(self.scrape_configs.iter().flat_map(Job::http_configs))
+            .flat_map(http::HttpConfig::secret_files)
         {
             if file.metadata().is_ok_and(|file| file.mode() & 0o026 != 0) {
                 tracing::warn!(file = %file.display(), "other users can read or change this secret: use chmod 0640");
@@ -211,11 +210,11 @@ impl Config {
         }
     }
 
-    pub(crate) fn warn_of_ignored_keys(&self) {
+    pub(crate) fn warn_about_ignored_keys(&self) {
         let Global {
             evaluation_interval, rule_query_offset, query_log_file, scrape_failure_log_file, ..
         } = self.global;
-        let of_servers = [
+        let server_keys = [
             ("rule_files", self.rule_files),
             ("alerting", self.alerting),
             ("remote_read", self.remote_read),
@@ -228,14 +227,14 @@ impl Config {
             ("query_log_file", query_log_file),
             ("scrape_failure_log_file", scrape_failure_log_file),
         ];
-        let of_queues = self.remote_write.iter().flat_map(|one| {
+        let queue_keys = self.remote_write.iter().flat_map(|one| {
             [
                 ("queue_config", one.queue_config),
                 ("metadata_config", one.metadata_config),
                 ("round_robin_dns", one.round_robin_dns),
             ]
         });
-        for (key, _) in of_servers.into_iter().chain(of_queues).filter(|(_, value)| value.is_some()) {
+        for (key, _) in server_keys.into_iter().chain(queue_keys).filter(|(_, value)| value.is_some()) {
             tracing::warn!(key, "the agent ignores this key of Prometheus");
         }
     }
@@ -246,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_name_what_is_wrong() {
+    fn errors_name_the_invalid_key() {
         for (text, named) in [
             ("agent: {intervall: 1s}", "intervall"),
             ("agent:\n  interval: soon", "invalid duration \"soon\""),
@@ -263,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_prometheus_does_what_it_did() {
+    fn prometheus_config_behaves_as_in_prometheus() {
         let text = "
 global: {scrape_interval: 5s, sample_limit: 7, external_labels: {shard: 1}}
 rule_files:
@@ -275,6 +274,6 @@ scrape_configs:
         let config = Config::new(text, None).expect("valid");
         assert_eq!(config.agent.host.profile, Profile::Off);
         let job = &config.scrape_configs[0];
-        assert_eq!((job.timeout(), job.sample_limit), (Time::seconds(5), Some(7)));
+        assert_eq!((job.timeout(), job.sample_limit), (ConfigDuration::seconds(5), Some(7)));
     }
 }

@@ -8,34 +8,34 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use saturn_model::Labels;
-use saturn_proto::prometheus::relabel::{LabelMap, Rule, relabel};
+use saturn_proto::prometheus::relabel::{LabelMap, RelabelRule, relabel};
 use serde_json::{Value, json};
 
-use crate::client::{self, Client};
+use crate::client::{self, HttpClient};
 use crate::config::job::Job;
 use crate::health::Health;
 use crate::page::layout::labels_of;
-use crate::page::{Page, Reading, syntax_of};
+use crate::page::{Exposition, ParseOptions, syntax_of};
 use crate::saved;
-use crate::sources::discovery::Found;
+use crate::sources::discovery::DiscoveredTargets;
 use crate::sources::host::files::{Roots, words};
 use crate::sources::scrape::target::{Target, with_defaults};
 
 const LISTENING: &str = "0A";
 
 async fn discovered(job: &Job) -> Vec<Labels> {
-    let (found, health) = (Found::default(), Health::default());
+    let (discovery, health) = (DiscoveredTargets::default(), Health::default());
     let waiting = async {
-        found.changed.notified().await;
-        while !found.is_complete() {
-            found.changed.notified().await;
+        discovery.changed.notified().await;
+        while !discovery.is_complete() {
+            discovery.changed.notified().await;
         }
     };
     tokio::select! {
-        () = found.follow(job, &health) => {}
+        () = discovery.run(job, &health) => {}
         () = waiting => {}
     }
-    found.targets()
+    discovery.targets()
 }
 
 /// The targets that a job would scrape, before and after relabelling.
@@ -51,7 +51,7 @@ pub(crate) async fn targets(job: &Job) -> anyhow::Result<Vec<Value>> {
 }
 
 /// Describes the effect of each relabel rule on a label set.
-pub(crate) fn explain(rules: &[Rule], mut labels: LabelMap<'_>) -> String {
+pub(crate) fn explain(rules: &[RelabelRule], mut labels: LabelMap<'_>) -> String {
     let mut text = format!("{}\n", labels_of(&labels));
     for (number, rule) in (1..).zip(rules.chunks(1)) {
         let before = labels.clone();
@@ -101,13 +101,13 @@ fn listener(line: &str) -> Option<(SocketAddr, String)> {
     Some((SocketAddr::new(host, u16::from_str_radix(port, 16).ok()?), format!("socket:[{inode}]")))
 }
 
-async fn has_metrics(client: &Client, address: SocketAddr) -> anyhow::Result<bool> {
+async fn has_metrics(client: &HttpClient, address: SocketAddr) -> anyhow::Result<bool> {
     let request = client.get(&format!("http://{address}/metrics").try_into()?).await?;
-    let (mut response, mut page) =
-        (client::send(request.timeout(Duration::from_secs(3))).await?, Page::default());
+    let (mut response, mut exposition) =
+        (client::send(request.timeout(Duration::from_secs(3))).await?, Exposition::default());
     let syntax = syntax_of(client::header(response.headers(), "content-type"), None)?;
-    page.read(&client::body(&mut response).await?, syntax, Reading::default())?;
-    Ok(!page.values.is_empty())
+    exposition.parse(&client::body(&mut response).await?, syntax, ParseOptions::default())?;
+    Ok(!exposition.values.is_empty())
 }
 
 /// Generates a scrape job for each local program that serves `/metrics`.
@@ -120,18 +120,21 @@ pub(crate) async fn local_jobs(roots: &Roots, instance: &str) -> String {
         .map(|(address, inode)| (address.port(), (address, inode)))
         .collect();
     let mut programs = BTreeMap::new();
-    for pid in saved::names_in(roots.path("proc/")) {
-        let (folder, name) = (roots.path(&format!("proc/{pid}/fd")), roots.read(&format!("proc/{pid}/comm")));
-        programs.extend(saved::names_in(&folder).iter().filter_map(|file| {
-            Some((folder.join(file).read_link().ok()?.display().to_string(), name.clone()?))
+    for pid in saved::list_dir(roots.path("proc/")) {
+        let (directory, name) =
+            (roots.path(&format!("proc/{pid}/fd")), roots.read(&format!("proc/{pid}/comm")));
+        programs.extend(saved::list_dir(&directory).iter().filter_map(|file| {
+            Some((directory.join(file).read_link().ok()?.display().to_string(), name.clone()?))
         }));
     }
-    let client =
-        Client::new(&crate::config::http::Http { follow_redirects: Some(false), ..Default::default() });
-    let answers = join_all(listeners.values().map(|(address, _)| has_metrics(&client, *address))).await;
+    let client = HttpClient::new(&crate::config::http::HttpConfig {
+        follow_redirects: Some(false),
+        ..Default::default()
+    });
+    let results = join_all(listeners.values().map(|(address, _)| has_metrics(&client, *address))).await;
     let mut jobs: BTreeMap<String, BTreeSet<SocketAddr>> = BTreeMap::new();
     for ((address, inode), _) in
-        listeners.values().zip(answers).filter(|(_, answer)| matches!(answer, Ok(true)))
+        listeners.values().zip(results).filter(|(_, result)| matches!(result, Ok(true)))
     {
         jobs.entry(programs.get(inode).cloned().unwrap_or(format!("port-{}", address.port())))
             .or_default()

@@ -16,22 +16,22 @@ pub(crate) struct Health {
     /// For each target id, the index of its job and whether its last scrape succeeded.
     pub(crate) targets: RefCell<HashMap<u64, (usize, bool)>>,
     /// The internal metrics, by name without the `saturn_agent_` prefix.
-    pub(crate) figures: RefCell<BTreeMap<&'static str, f64>>,
+    pub(crate) metrics: RefCell<BTreeMap<&'static str, f64>>,
 }
 
 impl Health {
     /// Records an error as a problem of `subject`, or clears the problem on success. Returns the success
     /// value.
-    pub(crate) fn note<T>(&self, subject: &str, outcome: Result<T, impl Display>) -> Option<T> {
+    pub(crate) fn record<T>(&self, subject: &str, outcome: Result<T, impl Display>) -> Option<T> {
         match &outcome {
-            Err(error) => self.complain(subject, error),
-            Ok(_) if self.forget(subject) => tracing::info!(subject, "a problem is over"),
+            Err(error) => self.report_problem(subject, error),
+            Ok(_) if self.clear_problem(subject) => tracing::info!(subject, "a problem is over"),
             Ok(_) => {}
         }
         outcome.ok()
     }
 
-    pub(crate) fn complain(&self, subject: &str, error: impl Display) {
+    pub(crate) fn report_problem(&self, subject: &str, error: impl Display) {
         let (error, mut problems) = (format!("{error:#}"), self.problems.borrow_mut());
         match problems.get_mut(subject) {
             Some((known, logged)) if *known == error || logged.elapsed() < LOG_EVERY => *known = error,
@@ -43,7 +43,7 @@ impl Health {
     }
 
     /// Clears the problem of `subject`. Returns whether there was one.
-    pub(crate) fn forget(&self, subject: &str) -> bool {
+    pub(crate) fn clear_problem(&self, subject: &str) -> bool {
         self.problems.borrow_mut().remove(subject).is_some()
     }
 
@@ -51,12 +51,12 @@ impl Health {
         self.problems.borrow().iter().map(|(subject, (error, _))| format!("{subject}: {error}")).collect()
     }
 
-    pub(crate) fn count(&self, name: &'static str, more: usize) {
-        *self.figures.borrow_mut().entry(name).or_default() += more as f64;
+    pub(crate) fn count(&self, name: &'static str, amount: usize) {
+        *self.metrics.borrow_mut().entry(name).or_default() += amount as f64;
     }
 
     pub(crate) fn set(&self, name: &'static str, value: f64) {
-        self.figures.borrow_mut().insert(name, value);
+        self.metrics.borrow_mut().insert(name, value);
     }
 
     /// The numbers of targets that are up and down.

@@ -35,10 +35,10 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use config::Config;
 use config::agent::Profile;
 use config::units::Selector;
-use sources::host::Host;
+use sources::host::HostCollector;
 use sources::host::files::Roots;
 
-const USUAL_FILE: &str = "/etc/saturn-agent/agent.yml";
+const DEFAULT_CONFIG_FILE: &str = "/etc/saturn-agent/agent.yml";
 
 /// Collects the metrics of this host and of its programs, and delivers them through outages and restarts.
 #[derive(Parser)]
@@ -104,8 +104,8 @@ impl Cli {
         if !config.agent.exec.is_empty() {
             config::ensure_trusted(file)?;
         }
-        config.warn_of_ignored_keys();
-        config.warn_of_open_secrets();
+        config.warn_about_ignored_keys();
+        config.warn_about_exposed_secrets();
         Ok((text, config))
     }
 
@@ -121,16 +121,18 @@ impl Cli {
             }
             Command::Status => {
                 let path = life::status_socket(&config);
-                let asked = std::os::unix::net::UnixStream::connect(&path).and_then(std::io::read_to_string);
-                text = asked.with_context(|| format!("no agent answers at {}", path.display()))?;
+                let response =
+                    std::os::unix::net::UnixStream::connect(&path).and_then(std::io::read_to_string);
+                text = response.with_context(|| format!("no agent answers at {}", path.display()))?;
             }
             Command::Once { profile } => {
                 config.agent.host.profile = profile.unwrap_or(config.agent.host.profile);
-                text = status::exposition(&Host::new(&config.into(), &self.roots).rounds(
-                    0,
-                    &Default::default(),
-                    &Default::default(),
-                ));
+                text =
+                    status::format_exposition(&HostCollector::new(&config.into(), &self.roots).collections(
+                        0,
+                        &Default::default(),
+                        &Default::default(),
+                    ));
             }
             Command::Discover => text = explore::local_jobs(&self.roots, &config.agent.instance).await,
             Command::Targets => {
@@ -164,12 +166,13 @@ impl Cli {
     fn run(mut self) -> anyhow::Result<ExitCode> {
         let logs = tracing_logfmt::builder().with_target(false).layer().with_writer(std::io::stderr);
         tracing::subscriber::set_global_default(tracing_subscriber::registry().with(self.level).with(logs))?;
-        let usual = Some(Path::new(USUAL_FILE)).filter(|file| file.exists() && self.endpoint.is_empty());
-        self.file = self.file.as_deref().or(usual).map(std::path::absolute).transpose()?;
+        let default_file =
+            Some(Path::new(DEFAULT_CONFIG_FILE)).filter(|file| file.exists() && self.endpoint.is_empty());
+        self.file = self.file.as_deref().or(default_file).map(std::path::absolute).transpose()?;
         // As in Prometheus, paths in the configuration are relative to its directory.
-        if let Some(folder) = self.file.as_ref().and_then(|file| file.parent()) {
-            std::env::set_current_dir(folder)
-                .with_context(|| format!("cannot enter {}", folder.display()))?;
+        if let Some(directory) = self.file.as_ref().and_then(|file| file.parent()) {
+            std::env::set_current_dir(directory)
+                .with_context(|| format!("cannot enter {}", directory.display()))?;
         }
         if self.end_with_parent {
             rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))?;
@@ -187,7 +190,7 @@ impl Cli {
         runtime.shutdown_background();
         let text = text?;
         let _ = std::io::stdout().write_all(text.as_bytes());
-        Ok(u8::from(matches!(self.command, Some(Command::Status)) && !text.ends_with(status::ALL_IS_WELL))
+        Ok(u8::from(matches!(self.command, Some(Command::Status)) && !text.ends_with(status::NO_PROBLEMS))
             .into())
     }
 }
@@ -230,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_page_of_the_configuration_has_every_key() {
+    fn configuration_docs_list_every_key() {
         let page = std::fs::read_to_string("../docs/agent/configuration.md").expect("the page");
         let (_, fields) =
             include_str!("config/agent.rs").split_once("struct Settings {").expect("the section");

@@ -14,29 +14,29 @@ use std::rc::Rc;
 
 use anyhow::ensure;
 use futures::future::join_all;
-use saturn_proto::rounds::{Dictionary, Round};
+use saturn_proto::rounds::{Collection, Dictionary};
 
 use crate::clock::{self, Schedule};
 use crate::config::Config;
 use crate::health::Health;
-use crate::page::layout::Pool;
-use aggregates::Aggregates;
-pub(crate) use endpoint::Lane;
-use lanes::{Lanes, Pace};
+use crate::page::layout::DictionaryPool;
+use aggregates::Aggregator;
+pub(crate) use endpoint::QueueKind;
+use lanes::{SendIntervals, SendQueues};
 use receiver::Receiver;
 
 /// The output pipeline and the shared state that all sources use. It lives as long as one configuration.
-pub(crate) struct Outlet {
+pub(crate) struct Output {
     pub(crate) config: Rc<Config>,
     pub(crate) health: Rc<Health>,
-    pub(crate) pool: Pool,
+    pub(crate) pool: DictionaryPool,
     pub(crate) receivers: Vec<Receiver>,
-    aggregates: RefCell<Aggregates>,
+    aggregator: RefCell<Aggregator>,
     /// The number of series of each source.
     series: RefCell<std::collections::HashMap<u64, usize>>,
 }
 
-impl Outlet {
+impl Output {
     /// Opens the spools and starts their queues.
     pub(crate) fn start(config: Rc<Config>) -> anyhow::Result<Rc<Self>> {
         let health = Rc::default();
@@ -52,19 +52,19 @@ impl Outlet {
             !receivers.is_empty(),
             "the agent has nowhere to send samples: set agent.endpoints or remote_write, or pass --endpoint"
         );
-        let (aggregates, (pool, series)) = (Aggregates::open(&config).into(), Default::default());
-        let outlet = Rc::new(Self { config, health, pool, receivers, aggregates, series });
-        for at in 0..outlet.receivers.len() {
-            let pace = Pace {
-                interval: outlet.config.interval(),
-                send_every: outlet.config.agent.send_every.map(|time| time.0),
+        let (aggregator, (pool, series)) = (Aggregator::open(&config).into(), Default::default());
+        let output = Rc::new(Self { config, health, pool, receivers, aggregator, series });
+        for at in 0..output.receivers.len() {
+            let pace = SendIntervals {
+                interval: output.config.interval(),
+                send_every: output.config.agent.send_every.map(|time| time.0),
             };
-            outlet.spawn(async move |outlet| outlet.receivers[at].lanes.live(pace).await);
-            outlet.spawn(async move |outlet| outlet.receivers[at].lanes.replay().await);
+            output.spawn(async move |output| output.receivers[at].queues.run_live(pace).await);
+            output.spawn(async move |output| output.receivers[at].queues.run_replay().await);
         }
-        (0..outlet.config.agent.aggregate.len())
-            .for_each(|rule| _ = outlet.spawn(async move |outlet| outlet.close_windows(rule).await));
-        Ok(outlet)
+        (0..output.config.agent.aggregate.len())
+            .for_each(|rule| _ = output.spawn(async move |output| output.close_windows(rule).await));
+        Ok(output)
     }
 
     /// Starts a task that ends with this configuration.
@@ -76,8 +76,8 @@ impl Outlet {
     }
 
     /// The send queues for `agent.endpoints`, if any are configured.
-    pub(crate) fn cluster(&self) -> Option<&Lanes> {
-        self.receivers.iter().find(|receiver| receiver.entry.is_none()).map(|receiver| &receiver.lanes)
+    pub(crate) fn cluster(&self) -> Option<&SendQueues> {
+        self.receivers.iter().find(|receiver| receiver.entry.is_none()).map(|receiver| &receiver.queues)
     }
 
     pub(crate) fn series(&self) -> usize {
@@ -85,19 +85,19 @@ impl Outlet {
     }
 
     /// Submits a regular collection to the live queues.
-    pub(crate) fn take(&self, round: Round) {
-        self.series.borrow_mut().insert(round.source, round.values.len());
-        self.take_into(round, Lane::Live);
+    pub(crate) fn submit(&self, collection: Collection) {
+        self.series.borrow_mut().insert(collection.source, collection.values.len());
+        self.submit_to(collection, QueueKind::Live);
     }
 
-    pub(crate) fn take_into(&self, round: Round, lane: Lane) {
+    pub(crate) fn submit_to(&self, collection: Collection, queue: QueueKind) {
         self.health.count("rounds_total", 1);
-        let round = self.aggregates.borrow_mut().take(round, &self.pool, &self.health);
-        self.receivers.iter().for_each(|receiver| receiver.take(&round, lane, &self.pool));
+        let collection = self.aggregator.borrow_mut().process(collection, &self.pool, &self.health);
+        self.receivers.iter().for_each(|receiver| receiver.submit(&collection, queue, &self.pool));
     }
 
     /// Removes a source and writes stale markers for its series.
-    pub(crate) fn end(&self, source: u64, time_ms: i64) {
+    pub(crate) fn end_source(&self, source: u64, time_ms: i64) {
         self.receivers
             .iter()
             .for_each(|receiver| receiver.mark_stale(source, &Dictionary::new(Vec::new()), time_ms));
@@ -107,13 +107,13 @@ impl Outlet {
     /// Removes a source without stale markers, because another agent continues its series.
     pub(crate) fn hand_over(&self, source: u64) {
         self.series.borrow_mut().remove(&source);
-        self.aggregates.borrow_mut().forget(source);
+        self.aggregator.borrow_mut().forget(source);
         self.receivers.iter().for_each(|receiver| receiver.forget(source));
     }
 
     /// The sources from earlier runs that have produced no collection in this run.
     pub(crate) fn unclaimed(&self) -> Vec<u64> {
-        self.receivers.iter().flat_map(|receiver| receiver.lanes.spool.borrow().unclaimed()).collect()
+        self.receivers.iter().flat_map(|receiver| receiver.queues.spool.borrow().unclaimed()).collect()
     }
 
     /// Closes each window of an aggregation rule, with a delay of one fifth of its length.
@@ -123,24 +123,26 @@ impl Outlet {
         loop {
             let time_ms = schedule.tick().await;
             tokio::time::sleep(interval / 5).await;
-            let round = self.aggregates.borrow_mut().close(
+            let collection = self.aggregator.borrow_mut().close(
                 rule,
                 time_ms - time_ms % clock::ms(interval),
                 &self.health,
             );
-            self.receivers.iter().for_each(|receiver| receiver.take(&round, Lane::Live, &self.pool));
+            self.receivers
+                .iter()
+                .for_each(|receiver| receiver.submit(&collection, QueueKind::Live, &self.pool));
         }
     }
 
     /// Waits until the live queues have attempted all fresh collections.
     pub(crate) async fn flush(&self) {
-        join_all(self.receivers.iter().map(|receiver| receiver.lanes.flush())).await;
+        join_all(self.receivers.iter().map(|receiver| receiver.queues.flush())).await;
     }
 }
 
-impl Drop for Outlet {
+impl Drop for Output {
     fn drop(&mut self) {
         (0..self.config.agent.aggregate.len())
-            .for_each(|rule| self.aggregates.borrow().save(rule, &self.health));
+            .for_each(|rule| self.aggregator.borrow().save(rule, &self.health));
     }
 }

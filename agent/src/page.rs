@@ -15,8 +15,8 @@ mod text;
 mod tests;
 
 use anyhow::{anyhow, bail};
-use saturn_proto::rounds::Detail;
-use saturn_proto::senders::Syntax;
+use saturn_proto::rounds::SampleDetail;
+use saturn_proto::senders::ExpositionFormat;
 
 /// Terminates each line of a shape. This byte never occurs in UTF-8.
 const END: u8 = 0xff;
@@ -27,58 +27,66 @@ const NO_TIME: i64 = i64::MIN;
 
 /// Options for parsing an exposition.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Reading {
-    pub(crate) takes_native: bool,
-    pub(crate) keeps_classic: bool,
-    pub(crate) converts_classic: bool,
-    pub(crate) takes_start_times: bool,
+pub(crate) struct ParseOptions {
+    pub(crate) native_histograms: bool,
+    pub(crate) keep_classic_histograms: bool,
+    pub(crate) convert_classic_histograms: bool,
+    pub(crate) start_timestamps: bool,
     /// Parsing stops once the exposition has more series than this.
     pub(crate) series_max: Option<usize>,
 }
 
 /// The series and values of one scrape or collector run, with the series in unparsed form.
 #[derive(Default)]
-pub(crate) struct Page {
+pub(crate) struct Exposition {
     shape: Vec<u8>,
     is_open_metrics: bool,
     pub(crate) values: Vec<f64>,
     /// Timestamps, histograms and exemplars, by ascending index of their value.
-    pub(crate) details: Vec<(usize, Detail)>,
+    pub(crate) details: Vec<(usize, SampleDetail)>,
 }
 
 /// Determines the syntax from a `Content-Type`. It is never guessed from the body.
-pub(crate) fn syntax_of(content_type: &str, fallback: Option<Syntax>) -> anyhow::Result<Syntax> {
+pub(crate) fn syntax_of(
+    content_type: &str,
+    fallback: Option<ExpositionFormat>,
+) -> anyhow::Result<ExpositionFormat> {
     let mut parts = content_type.split(';').map(str::trim);
     let problem = match parts.next().unwrap_or_default().to_ascii_lowercase().as_str() {
         "" => "non-compliant scrape target sending blank Content-Type".to_owned(),
         _ if parts.any(|part| !part.is_empty() && !part.contains('=')) => {
             format!("cannot parse Content-Type {content_type:?}")
         }
-        "text/plain" => return Ok(Syntax::Classic),
-        "application/openmetrics-text" => return Ok(Syntax::OpenMetrics),
-        "application/vnd.google.protobuf" => return Ok(Syntax::Protobuf),
+        "text/plain" => return Ok(ExpositionFormat::Classic),
+        "application/openmetrics-text" => return Ok(ExpositionFormat::OpenMetrics),
+        "application/vnd.google.protobuf" => return Ok(ExpositionFormat::Protobuf),
         _ => format!("received unsupported Content-Type {content_type:?}"),
     };
     fallback.ok_or_else(|| anyhow!("{problem} and no fallback_scrape_protocol specified for target"))
 }
 
-impl Page {
+impl Exposition {
     /// Parses a body and appends it. After an error, the exposition contains everything before the error.
-    pub(crate) fn read(&mut self, body: &[u8], syntax: Syntax, reading: Reading) -> anyhow::Result<()> {
-        self.is_open_metrics = syntax == Syntax::OpenMetrics;
+    pub(crate) fn parse(
+        &mut self,
+        body: &[u8],
+        syntax: ExpositionFormat,
+        options: ParseOptions,
+    ) -> anyhow::Result<()> {
+        self.is_open_metrics = syntax == ExpositionFormat::OpenMetrics;
         self.shape.reserve(body.len());
         self.values.reserve(body.len() / 64);
-        if syntax == Syntax::Protobuf {
-            return protobuf::read(self, body, reading);
+        if syntax == ExpositionFormat::Protobuf {
+            return protobuf::read(self, body, options);
         }
         match str::from_utf8(body) {
-            Ok(body) => text::read(self, body, reading),
+            Ok(body) => text::read(self, body, options),
             Err(error) => bail!("invalid UTF-8 at byte {}", error.valid_up_to()),
         }
     }
 
-    pub(crate) fn has_room(&self, reading: Reading) -> bool {
-        reading.series_max.is_none_or(|max| self.values.len() <= max)
+    pub(crate) fn is_within_limit(&self, options: ParseOptions) -> bool {
+        options.series_max.is_none_or(|max| self.values.len() <= max)
     }
 
     pub(crate) fn clear(&mut self) {
@@ -132,9 +140,9 @@ impl Page {
     }
 
     /// Adds the details of the sample that is added next.
-    fn put_detail(&mut self, detail: Detail) {
+    fn put_detail(&mut self, detail: SampleDetail) {
         self.shape.extend(detail.time_ms.map(|_| TIMED));
-        if detail != Detail::default() {
+        if detail != SampleDetail::default() {
             self.details.push((self.values.len(), detail));
         }
     }

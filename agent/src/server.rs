@@ -30,9 +30,9 @@ pub(crate) fn response(status: StatusCode, content_type: &'static str, body: imp
 }
 
 #[derive(Clone)]
-struct OnThisThread;
+struct LocalExecutor;
 
-impl<F: Future + 'static> hyper::rt::Executor<F> for OnThisThread {
+impl<F: Future + 'static> hyper::rt::Executor<F> for LocalExecutor {
     fn execute(&self, task: F) {
         spawn_local(task);
     }
@@ -42,28 +42,28 @@ impl<F: Future + 'static> hyper::rt::Executor<F> for OnThisThread {
 pub(crate) async fn start(
     address: SocketAddr,
     key: &str,
-    answer: impl AsyncFn(Request) -> Response + 'static,
+    handler: impl AsyncFn(Request) -> Response + 'static,
 ) -> anyhow::Result<()> {
     let listener =
         TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address} ({key})"))?;
-    let answer = Rc::new(answer);
+    let handler = Rc::new(handler);
     spawn_local(async move {
         loop {
             let Some((stream, _)) =
-                listener.accept().await.ok().filter(|_| Rc::strong_count(&answer) <= CONNECTIONS_MAX)
+                listener.accept().await.ok().filter(|_| Rc::strong_count(&handler) <= CONNECTIONS_MAX)
             else {
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             };
-            let answer = Rc::clone(&answer);
+            let handler = Rc::clone(&handler);
             let service = hyper::service::service_fn(move |request| {
-                let answer = Rc::clone(&answer);
-                async move { Ok::<_, Infallible>(answer(request).await) }
+                let handler = Rc::clone(&handler);
+                async move { Ok::<_, Infallible>(handler(request).await) }
             });
             spawn_local(async move {
                 tokio::time::timeout(crate::client::TIMEOUT, stream.readable()).await??;
                 stream.set_nodelay(true)?;
-                let mut builder = Builder::new(OnThisThread);
+                let mut builder = Builder::new(LocalExecutor);
                 builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_MAX);
                 builder.http2().timer(TokioTimer::new()).keep_alive_interval(IDLE_MAX);
                 builder.serve_connection(TokioIo::new(stream), service).await

@@ -20,14 +20,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use saturn_proto::rounds::{Dictionary, Round};
+use saturn_proto::rounds::{Collection, Dictionary};
 
-use crate::config::agent::Spool as Settings;
+use crate::config::agent::SpoolConfig as Settings;
 use crate::health::Health;
 use crate::{clock, saved};
 use dictionaries::Dictionaries;
 use record::Record;
-use segment::{Segment, State};
+use segment::{RecordState, Segment};
 
 const SEGMENT_BYTES: usize = 1 << 20;
 /// Maximum number of times that a segment is thinned, so that at least every fourth collection remains.
@@ -38,21 +38,21 @@ const MEMORY_SEGMENT_MS: i64 = 30_000;
 
 /// Counts samples by outcome. `appended` is the sum of the other counters.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Books {
-    pub(crate) taken: u64,
+pub(crate) struct SampleCounters {
+    pub(crate) appended: u64,
     pub(crate) sent: u64,
-    pub(crate) refused: u64,
+    pub(crate) rejected: u64,
     pub(crate) thinned: u64,
     pub(crate) dropped: u64,
     pub(crate) waiting: u64,
 }
 
-/// A lease on a collection that a queue is sending. It must be returned through [`Spool::acknowledge`] or
-/// [`Spool::requeue`].
+/// A lease on a collection that a queue is sending. It must be returned through [`SpoolConfig::acknowledge`] or
+/// [`SpoolConfig::requeue`].
 #[derive(Clone, Copy)]
-pub(crate) struct Ticket {
+pub(crate) struct Lease {
     segment: u64,
-    slot: usize,
+    index: usize,
 }
 
 /// A durable buffer of collections, stored as a sequence of segment files.
@@ -67,25 +67,27 @@ pub(crate) struct Spool {
     dictionaries: Dictionaries,
     /// Segments from this number on may not have been synced to disk.
     first_unsynced: Arc<AtomicU64>,
-    pub(crate) books: Books,
+    pub(crate) counters: SampleCounters,
 }
 
 impl Spool {
     pub(crate) fn open(settings: Settings, health: Rc<Health>) -> Self {
         let (mut segments, mut current) = (BTreeMap::new(), 0);
-        for name in saved::names_in(&settings.path) {
+        for name in saved::list_dir(&settings.path) {
             let Some(Ok(number)) = name.strip_suffix(".rounds").map(str::parse::<u64>) else { continue };
             current = current.max(number + 1);
             if let Some((segment, damaged)) =
-                health.note(&format!("spool file {name}"), Segment::open(settings.path.join(&name)))
+                health.record(&format!("spool file {name}"), Segment::open(settings.path.join(&name)))
             {
                 health.count("spool_damaged_bytes_total", damaged);
                 segments.insert(number, segment);
             }
         }
         let waiting = segments.values().map(Segment::undelivered_samples).sum();
-        let (books, dictionaries) =
-            (Books { taken: waiting, waiting, ..Books::default() }, Dictionaries::open(&settings.path));
+        let (counters, dictionaries) = (
+            SampleCounters { appended: waiting, waiting, ..SampleCounters::default() },
+            Dictionaries::open(&settings.path),
+        );
         let mut spool = Self {
             settings,
             health,
@@ -94,7 +96,7 @@ impl Spool {
             current_extra_bytes: 0,
             dictionaries,
             first_unsynced: Arc::default(),
-            books,
+            counters,
         };
         spool.begin_segment();
         spool
@@ -114,24 +116,24 @@ impl Spool {
 
     /// Whether any collection is leased to a queue.
     pub(crate) fn is_in_use(&self) -> bool {
-        self.segments.values().any(|segment| segment.has(State::Taken))
+        self.segments.values().any(|segment| segment.has(RecordState::InFlight))
     }
 
     /// Whether any collection is waiting and not leased to a queue.
     pub(crate) fn has_backlog(&self) -> bool {
-        self.books.waiting > 0 && self.segments.values().any(|segment| segment.has(State::Waiting))
+        self.counters.waiting > 0 && self.segments.values().any(|segment| segment.has(RecordState::Pending))
     }
 
     /// The timestamp of the oldest collection in the backlog.
     pub(crate) fn oldest_ms(&mut self) -> Option<i64> {
-        let (tickets, rounds) = self.take_oldest(1);
-        self.give_back(&tickets);
-        rounds.first().map(|round| round.time_ms)
+        let (leases, collections) = self.lease_oldest(1);
+        self.requeue(&leases);
+        collections.first().map(|collection| collection.time_ms)
     }
 
     /// The dictionary of a source's last regular collection, from this run or an earlier one. Returns `None`
     /// if it equals `now`.
-    pub(crate) fn series_before(&self, source: u64, now: &Dictionary) -> Option<Arc<Dictionary>> {
+    pub(crate) fn previous_dictionary(&self, source: u64, now: &Dictionary) -> Option<Arc<Dictionary>> {
         self.dictionaries.get(source, self.dictionaries.latest_id(source).filter(|id| *id != now.id())?)
     }
 
@@ -146,33 +148,42 @@ impl Spool {
 
     /// Appends a collection and leases it to the caller. Returns `None` if it can be stored neither on disk
     /// nor in memory.
-    pub(crate) fn append(&mut self, round: &Round) -> Option<Ticket> {
+    pub(crate) fn append(&mut self, collection: &Collection) -> Option<Lease> {
         if self.segments.get(&self.current).is_some_and(|segment| self.is_complete(segment)) {
             self.begin_segment();
         }
-        let (number, written) =
-            round.is_regular.then(|| self.dictionaries.note(round.source, &round.dictionary)).unzip();
-        let (dictionary_id, samples) = (round.dictionary.id(), round.samples() as u32);
-        let has_file = round.is_regular && self.dictionaries.has_file(dictionary_id);
-        let dictionary = &if has_file { Vec::new() } else { dictionaries::pack(&round.dictionary) };
-        let record =
-            Record { source: round.source, number, samples, dictionary_id, dictionary, row: &round.row(&[]) };
+        let (number, written) = collection
+            .is_regular
+            .then(|| self.dictionaries.record(collection.source, &collection.dictionary))
+            .unzip();
+        let (dictionary_id, samples) = (collection.dictionary.id(), collection.samples() as u32);
+        let has_file = collection.is_regular && self.dictionaries.has_file(dictionary_id);
+        let dictionary = &if has_file { Vec::new() } else { dictionaries::pack(&collection.dictionary) };
+        let record = Record {
+            source: collection.source,
+            number,
+            samples,
+            dictionary_id,
+            dictionary,
+            row: &collection.to_row(&[]),
+        };
         self.current_extra_bytes += written.unwrap_or_default();
-        let slot = self.write(&record).or_else(|error| {
-            let folder = self.settings.path.display();
-            self.health.complain(
+        let index = self.write(&record).or_else(|error| {
+            let directory = self.settings.path.display();
+            self.health.report_problem(
                 "spool",
                 format_args!(
-                    "cannot write to {folder}: {error}; samples wait in memory, and a restart loses them"
+                    "cannot write to {directory}: {error}; samples wait in memory, and a restart loses them"
                 ),
             );
             self.begin_segment();
             self.segments.insert(self.current, Segment::create(None)?);
             self.write(&record)
         });
-        self.books.taken += u64::from(samples);
-        *if slot.is_ok() { &mut self.books.waiting } else { &mut self.books.dropped } += u64::from(samples);
-        slot.ok().map(|slot| Ticket { segment: self.current, slot })
+        self.counters.appended += u64::from(samples);
+        *if index.is_ok() { &mut self.counters.waiting } else { &mut self.counters.dropped } +=
+            u64::from(samples);
+        index.ok().map(|index| Lease { segment: self.current, index })
     }
 
     fn is_complete(&self, segment: &Segment) -> bool {
@@ -184,14 +195,14 @@ impl Spool {
 
     fn write(&mut self, record: &Record<'_>) -> io::Result<usize> {
         if let Some(segment) = self.segments.get_mut(&self.current) {
-            return segment.append(record, State::Taken);
+            return segment.append(record, RecordState::InFlight);
         }
         let new = Segment::create(Some(self.settings.path.join(format!("{:012}.rounds", self.current))))?;
         self.segments
             .entry(self.current)
             .or_insert(new)
-            .append(record, State::Taken)
-            .inspect(|_| _ = self.health.forget("spool"))
+            .append(record, RecordState::InFlight)
+            .inspect(|_| _ = self.health.clear_problem("spool"))
     }
 
     /// Closes the current segment, and frees space for the next.
@@ -199,9 +210,12 @@ impl Spool {
         self.segments.entry(self.current).and_modify(Segment::close);
         (self.current, self.current_extra_bytes) = (self.current + 1, 0);
         // If this fails, the next write fails too and reports the reason.
-        let _ = self.dictionaries.folders().map(std::fs::create_dir_all);
+        let _ = self.dictionaries.directories().map(std::fs::create_dir_all);
         let oldest_ms = clock::now_ms() - clock::ms(self.settings.max_age.0);
-        while self.remove_first(|segment| segment.written_ms < oldest_ms || !segment.has(State::Waiting)) {}
+        while self
+            .remove_first(|segment| segment.written_ms < oldest_ms || !segment.has(RecordState::Pending))
+        {
+        }
         while self.is_nearly_full() && self.thin() {}
         while self.bytes() > self.settings.max_bytes.0 / 16 * 15 && self.remove_first(|_| true) {}
         let is_in_memory = |segment: &Segment| segment.path.is_none();
@@ -223,22 +237,24 @@ impl Spool {
             .segments
             .values_mut()
             .take(half)
-            .filter(|one| one.thinned < THINNED_MAX && !one.has(State::Taken));
+            .filter(|one| one.thinned < THINNED_MAX && !one.has(RecordState::InFlight));
         let Some(segment) = older.min_by_key(|segment| segment.thinned) else { return false };
         let before = segment.undelivered_samples();
-        self.health.note("thinning of the spool", segment.thin());
+        self.health.record("thinning of the spool", segment.thin());
         let thinned = before - segment.undelivered_samples();
-        self.books.thinned += thinned;
-        self.books.waiting -= thinned;
+        self.counters.thinned += thinned;
+        self.counters.waiting -= thinned;
         true
     }
 
     /// Removes the oldest closed segment that satisfies `predicate` and has no leased records. Returns
     /// whether there was one.
-    fn remove_first(&mut self, is_meant: impl Fn(&Segment) -> bool) -> bool {
+    fn remove_first(&mut self, predicate: impl Fn(&Segment) -> bool) -> bool {
         let found = self
             .segments
-            .extract_if(..self.current, |_, segment| is_meant(segment) && !segment.has(State::Taken))
+            .extract_if(..self.current, |_, segment| {
+                predicate(segment) && !segment.has(RecordState::InFlight)
+            })
             .next();
         let Some((_, segment)) = found else { return false };
         let samples = segment.undelivered_samples();
@@ -248,81 +264,86 @@ impl Spool {
                 "the spool drops its oldest samples: restore delivery, or raise agent.spool.max_bytes and max_age"
             );
         }
-        self.books.dropped += samples;
-        self.books.waiting -= samples;
+        self.counters.dropped += samples;
+        self.counters.waiting -= samples;
         let _ = segment.path.map(std::fs::remove_file);
         self.dictionaries.sweep(|id| self.segments.values().any(|segment| segment.dictionaries.contains(id)));
         true
     }
 
     /// Leases the oldest collections of the backlog, until they total at least `samples_max` samples.
-    pub(crate) fn take_oldest(&mut self, samples_max: usize) -> (Vec<Ticket>, Vec<Round>) {
-        let (mut tickets, mut rounds, mut samples, mut loaded) = (Vec::new(), Vec::new(), 0, HashMap::new());
+    pub(crate) fn lease_oldest(&mut self, samples_max: usize) -> (Vec<Lease>, Vec<Collection>) {
+        let (mut leases, mut collections, mut samples, mut loaded) =
+            (Vec::new(), Vec::new(), 0, HashMap::new());
         let mut decode = |bytes: Vec<u8>| {
-            let Record { source, number, dictionary_id, dictionary, row, .. } = Record::at(&bytes, 0)?.record;
+            let Record { source, number, dictionary_id, dictionary, row, .. } =
+                Record::decode_at(&bytes, 0)?.record;
             let load =
                 || dictionaries::unpack(dictionary).or_else(|| self.dictionaries.get(source, dictionary_id));
-            let round =
-                Round::of_row(loaded.entry(dictionary_id).or_insert_with(load).clone()?, row, &[]).ok()?;
-            Some(Round { source, is_regular: number.is_some(), ..round })
+            let collection =
+                Collection::from_row(loaded.entry(dictionary_id).or_insert_with(load).clone()?, row, &[])
+                    .ok()?;
+            Some(Collection { source, is_regular: number.is_some(), ..collection })
         };
         for (number, segment) in &mut self.segments {
-            for slot in 0..segment.slots.len() {
+            for index in 0..segment.entries.len() {
                 if samples >= samples_max {
-                    return (tickets, rounds);
-                } else if segment.slots[slot].state != State::Waiting {
+                    return (leases, collections);
+                } else if segment.entries[index].state != RecordState::Pending {
                     continue;
                 }
-                let bytes = segment.read(slot);
+                let bytes = segment.read(index);
                 if bytes
                     .as_ref()
                     .is_err_and(|error| matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)))
                 {
-                    return (tickets, rounds);
-                } else if let Some(round) = bytes.ok().and_then(&mut decode) {
-                    segment.slots[slot].state = State::Taken;
-                    samples += round.values.len();
-                    tickets.push(Ticket { segment: *number, slot });
-                    rounds.push(round);
+                    return (leases, collections);
+                } else if let Some(collection) = bytes.ok().and_then(&mut decode) {
+                    segment.entries[index].state = RecordState::InFlight;
+                    samples += collection.values.len();
+                    leases.push(Lease { segment: *number, index });
+                    collections.push(collection);
                 } else {
-                    self.health.complain("spool", "a round is damaged on disk, and is dropped");
-                    segment.finish(slot);
-                    self.books.dropped += u64::from(segment.slots[slot].samples);
-                    self.books.waiting -= u64::from(segment.slots[slot].samples);
+                    self.health.report_problem("spool", "a round is damaged on disk, and is dropped");
+                    segment.mark_done(index);
+                    self.counters.dropped += u64::from(segment.entries[index].samples);
+                    self.counters.waiting -= u64::from(segment.entries[index].samples);
                 }
             }
         }
-        (tickets, rounds)
+        (leases, collections)
     }
 
-    fn segment_of(&mut self, ticket: &Ticket) -> &mut Segment {
-        self.segments.get_mut(&ticket.segment).expect("a segment stays while a lane has one of its rounds")
+    fn segment_of(&mut self, lease: &Lease) -> &mut Segment {
+        self.segments.get_mut(&lease.segment).expect("a segment stays while a lane has one of its rounds")
     }
 
     /// Returns leased collections to the backlog.
-    pub(crate) fn give_back(&mut self, tickets: &[Ticket]) {
-        tickets.iter().for_each(|ticket| self.segment_of(ticket).slots[ticket.slot].state = State::Waiting);
+    pub(crate) fn requeue(&mut self, leases: &[Lease]) {
+        leases
+            .iter()
+            .for_each(|lease| self.segment_of(lease).entries[lease.index].state = RecordState::Pending);
     }
 
     /// Marks leased collections as delivered. `rejected` is the number of their samples that the receiver
     /// rejected permanently.
-    pub(crate) fn acknowledge(&mut self, tickets: &[Ticket], refused: u64) {
+    pub(crate) fn acknowledge(&mut self, leases: &[Lease], rejected: u64) {
         let mut samples = 0;
-        for ticket in tickets {
-            let segment = self.segment_of(ticket);
-            segment.finish(ticket.slot);
-            samples += u64::from(segment.slots[ticket.slot].samples);
+        for lease in leases {
+            let segment = self.segment_of(lease);
+            segment.mark_done(lease.index);
+            samples += u64::from(segment.entries[lease.index].samples);
         }
-        self.books.waiting -= samples;
-        self.books.refused += refused;
-        self.books.sent += samples - refused;
-        while self.remove_first(|segment| !segment.has(State::Waiting)) {}
+        self.counters.waiting -= samples;
+        self.counters.rejected += rejected;
+        self.counters.sent += samples - rejected;
+        while self.remove_first(|segment| !segment.has(RecordState::Pending)) {}
     }
 
     /// Returns a blocking function that syncs all collections so far to disk. It is meant to run on another
     /// thread.
-    pub(crate) fn syncing(&self) -> impl FnOnce() -> io::Result<()> + Send + use<> {
-        let mut paths: BTreeSet<PathBuf> = self.dictionaries.folders().into();
+    pub(crate) fn sync_task(&self) -> impl FnOnce() -> io::Result<()> + Send + use<> {
+        let mut paths: BTreeSet<PathBuf> = self.dictionaries.directories().into();
         paths.extend(self.settings.path.ancestors().take(2).map(PathBuf::from));
         let (first_unsynced, current) = (Arc::clone(&self.first_unsynced), self.current);
         for (_, segment) in self.segments.range(first_unsynced.load(Ordering::Acquire)..) {

@@ -3,13 +3,13 @@
 use std::fmt::Write as _;
 
 use saturn_proto::prometheus::exposition::put_sample;
-use saturn_proto::rounds::Round;
+use saturn_proto::rounds::Collection;
 
 use crate::clock;
-use crate::outlet::Outlet;
-use crate::page::Page;
+use crate::outlet::Output;
+use crate::page::Exposition;
 use crate::sources::host::files::number;
-use crate::spool::Books;
+use crate::spool::SampleCounters;
 
 pub(crate) fn resident_bytes() -> f64 {
     let pages =
@@ -17,19 +17,20 @@ pub(crate) fn resident_bytes() -> f64 {
     pages.unwrap_or_default() * rustix::param::page_size() as f64
 }
 
-pub(crate) fn own_page(outlet: &Outlet) -> Page {
-    let mut page = Page::default();
-    let mut put =
-        |name: &str, labels: &[(&str, &str)], value: f64| page.put(&["saturn_agent_", name], labels, value);
+pub(crate) fn own_metrics(output: &Output) -> Exposition {
+    let mut metrics = Exposition::default();
+    let mut put = |name: &str, labels: &[(&str, &str)], value: f64| {
+        metrics.put(&["saturn_agent_", name], labels, value)
+    };
     let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
     put("build_info", &[("version", env!("CARGO_PKG_VERSION"))], 1.0);
     put("cpu_seconds_total", &[], (cpu.tv_sec * 1000 + cpu.tv_nsec / 1_000_000) as f64 / 1000.0);
     put("resident_memory_bytes", &[], resident_bytes());
-    put("series", &[], outlet.series() as f64);
-    outlet.health.figures.borrow().iter().for_each(|(name, value)| put(name, &[], *value));
-    for receiver in &outlet.receivers {
-        let (name, spool) = (("receiver", &receiver.name[..]), receiver.lanes.spool.borrow());
-        let Books { sent, refused, thinned, dropped, waiting, .. } = spool.books;
+    put("series", &[], output.series() as f64);
+    output.health.metrics.borrow().iter().for_each(|(name, value)| put(name, &[], *value));
+    for receiver in &output.receivers {
+        let (name, spool) = (("receiver", &receiver.name[..]), receiver.queues.spool.borrow());
+        let SampleCounters { sent, rejected: refused, thinned, dropped, waiting, .. } = spool.counters;
         for (result, samples) in
             [("sent", sent), ("refused", refused), ("thinned", thinned), ("dropped", dropped)]
         {
@@ -38,24 +39,25 @@ pub(crate) fn own_page(outlet: &Outlet) -> Page {
         put("spool_samples", &[name], waiting as f64);
         put("spool_bytes", &[name], spool.bytes() as f64);
         put("spool_usable", &[name], spool.is_on_disk().into());
-        put("endpoints_open", &[name], receiver.lanes.open_circuits() as f64);
+        put("endpoints_open", &[name], receiver.queues.open_circuits() as f64);
     }
-    page
+    metrics
 }
 
-pub(crate) fn in_words(outlet: &Outlet) -> String {
-    let ((up, down), problems) = (outlet.health.up_and_down(), outlet.health.problems());
-    let (name, version) = (&outlet.config.agent.instance, env!("CARGO_PKG_VERSION"));
+pub(crate) fn status_text(output: &Output) -> String {
+    let ((up, down), problems) = (output.health.up_and_down(), output.health.problems());
+    let (name, version) = (&output.config.agent.instance, env!("CARGO_PKG_VERSION"));
     let mut text = format!(
         "saturn-agent {version} on {name}: {} series; targets: {up} up, {down} down\n",
-        outlet.series()
+        output.series()
     );
-    for receiver in &outlet.receivers {
-        let mut spool = receiver.lanes.spool.borrow_mut();
+    for receiver in &output.receivers {
+        let mut spool = receiver.queues.spool.borrow_mut();
         let since = spool
             .oldest_ms()
             .map(|oldest_ms| format!(", the oldest for {} s", (clock::now_ms() - oldest_ms) / 1000));
-        let Books { taken, sent, refused, thinned, dropped, waiting } = spool.books;
+        let SampleCounters { appended: taken, sent, rejected: refused, thinned, dropped, waiting } =
+            spool.counters;
         let _ = writeln!(
             text,
             "samples for {}: {taken} taken, {sent} sent, {refused} refused, {thinned} thinned, {dropped} dropped, {waiting} waiting{}",
@@ -64,20 +66,22 @@ pub(crate) fn in_words(outlet: &Outlet) -> String {
         );
     }
     text + &if problems.is_empty() {
-        ALL_IS_WELL.to_owned()
+        NO_PROBLEMS.to_owned()
     } else {
         format!("problems:\n  {}\n", problems.join("\n  "))
     }
 }
 
 /// The last line of the status text when there are no problems.
-pub(crate) const ALL_IS_WELL: &str = "no problems\n";
+pub(crate) const NO_PROBLEMS: &str = "no problems\n";
 
 /// Formats host collections in the text exposition format. `job`, `instance` and `up` are omitted, because
 /// the scraper adds them.
-pub(crate) fn exposition(rounds: &[Round]) -> String {
-    let mut all: Vec<_> =
-        rounds.iter().flat_map(|round| round.dictionary.iter().zip(&round.values)).collect();
+pub(crate) fn format_exposition(collections: &[Collection]) -> String {
+    let mut all: Vec<_> = collections
+        .iter()
+        .flat_map(|collection| collection.dictionary.iter().zip(&collection.values))
+        .collect();
     all.retain(|(series, _)| series.labels.metric_name() != "up");
     all.sort_by_cached_key(|(series, _)| {
         series.metadata.as_ref().map_or(series.labels.metric_name(), |family| &family.metric).to_owned()

@@ -37,11 +37,11 @@ const READS_MAX: usize = 512;
 
 /// The bytes of an object that is being uploaded, in order. The object is only created if the last message is
 /// `None`.
-pub type Pieces = mpsc::Receiver<Option<Vec<u8>>>;
+pub type UploadParts = mpsc::Receiver<Option<Vec<u8>>>;
 
 /// An object in a listing of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed {
+pub struct ListedObject {
     /// The object's name.
     pub name: String,
     /// The object's size in bytes.
@@ -82,14 +82,14 @@ impl Bucket {
         let invalid = |reason: String| {
             ArchiveError::Invalid(format!("invalid address of the archive {url:?}: {reason}"))
         };
-        let folder = |path: &std::path::Path| -> Result<Arc<dyn ObjectStore>, ArchiveError> {
+        let directory = |path: &std::path::Path| -> Result<Arc<dyn ObjectStore>, ArchiveError> {
             std::fs::create_dir_all(path)
                 .map_err(|error| invalid(format!("cannot create the folder: {error}")))?;
             let store = LocalFileSystem::new_with_prefix(path).map_err(|error| invalid(error.to_string()))?;
             Ok(Arc::new(store.with_fsync(true)))
         };
         if url.starts_with('/') {
-            return Ok(Self { store: folder(url.as_ref())?, cipher, reads });
+            return Ok(Self { store: directory(url.as_ref())?, cipher, reads });
         }
         let parsed = Url::parse(url).map_err(|error| invalid(error.to_string()))?;
         let (scheme, prefix) =
@@ -99,7 +99,7 @@ impl Bucket {
         let store: Result<Arc<dyn ObjectStore>, object_store::Error> = match scheme {
             ObjectStoreScheme::Local => {
                 let path = parsed.to_file_path().map_err(|()| invalid("it is no path".into()))?;
-                return Ok(Self { store: folder(&path)?, cipher, reads });
+                return Ok(Self { store: directory(&path)?, cipher, reads });
             }
             ObjectStoreScheme::AmazonS3 => {
                 let builder = AmazonS3Builder::from_env().with_url(url).with_retry(retry);
@@ -146,7 +146,7 @@ impl Bucket {
         };
         let is_unsupported = error.to_string().contains("501 Not Implemented");
         if !is_unsupported && !matches!(error, object_store::Error::AlreadyExists { .. }) {
-            return Err(ArchiveError::of_store(name, "create", error));
+            return Err(ArchiveError::from_store(name, "create", error));
         }
         match self.size(name).await {
             Ok(_) => Err(ArchiveError::Exists(name.to_owned())),
@@ -156,7 +156,7 @@ impl Bucket {
                 .put(&path, payload)
                 .await
                 .map(drop)
-                .map_err(|error| ArchiveError::of_store(name, "create", error)),
+                .map_err(|error| ArchiveError::from_store(name, "create", error)),
             // S3's 409 means that another write is in progress, which may still fail.
             Err(ArchiveError::NotFound(_)) => {
                 Err(ArchiveError::Unavailable { doing: format!("create {name}"), source: error.into() })
@@ -172,7 +172,7 @@ impl Bucket {
     /// `Unavailable`.
     pub async fn publish(&self, name: &str, content: Vec<u8>) -> Result<(), ArchiveError> {
         let put = self.store.put(&Path::from(name), content.into()).await;
-        put.map(drop).map_err(|error| ArchiveError::of_store(name, "write", error))
+        put.map(drop).map_err(|error| ArchiveError::from_store(name, "write", error))
     }
 
     /// Reads a small object.
@@ -180,7 +180,7 @@ impl Bucket {
     /// # Errors
     /// `NotFound`, `Corrupt`, `Unavailable`.
     pub async fn read(&self, name: &str) -> Result<Vec<u8>, ArchiveError> {
-        let failed = |error| ArchiveError::of_store(name, "read", error);
+        let failed = |error| ArchiveError::from_store(name, "read", error);
         let bytes = self.store.get(&Path::from(name)).await.map_err(failed)?.bytes().await.map_err(failed)?;
         self.cipher.unpack((name, 0), &bytes)
     }
@@ -190,14 +190,14 @@ impl Bucket {
     /// # Errors
     /// If `parts` closes without its final `None`, or the store fails. No object is created then, but uploaded
     /// parts may remain until the store's own lifecycle rules remove them.
-    pub async fn upload(&self, name: &str, mut pieces: Pieces) -> Result<(), ArchiveError> {
+    pub async fn upload(&self, name: &str, mut parts: UploadParts) -> Result<(), ArchiveError> {
         let failed = |source: Box<dyn std::error::Error + Send + Sync>| ArchiveError::Unavailable {
             doing: format!("write {name}"),
             source,
         };
         let mut writer = BufWriter::new(Arc::clone(&self.store), Path::from(name));
         loop {
-            match pieces.recv().await {
+            match parts.recv().await {
                 Some(Some(bytes)) => {
                     if let Err(error) = writer.put(bytes.into()).await {
                         let _ = writer.abort().await;
@@ -215,7 +215,7 @@ impl Bucket {
 
     /// Reads raw byte ranges of an object. Adjacent ranges are fetched together.
     pub(crate) async fn ranges(&self, name: &str, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, ArchiveError> {
-        let _turn = self.reads.acquire().await;
+        let _permit = self.reads.acquire().await;
         let error = match self.store.get_ranges(&Path::from(name), ranges).await {
             Ok(fetched) => return Ok(fetched),
             Err(error) => error,
@@ -226,30 +226,30 @@ impl Bucket {
             && let Ok(size) = self.size(name).await
             && size < end
         {
-            return Err(ArchiveError::damaged(name, format!("it ends after {size} bytes")));
+            return Err(ArchiveError::corrupt(name, format!("it ends after {size} bytes")));
         }
-        Err(ArchiveError::of_store(name, "read", error))
+        Err(ArchiveError::from_store(name, "read", error))
     }
 
     /// The size of an object.
     pub(crate) async fn size(&self, name: &str) -> Result<u64, ArchiveError> {
         let found = self.store.head(&Path::from(name)).await;
-        found.map(|found| found.size).map_err(|error| ArchiveError::of_store(name, "look for", error))
+        found.map(|found| found.size).map_err(|error| ArchiveError::from_store(name, "look for", error))
     }
 
     /// Lists all objects below a directory, sorted by name.
     ///
     /// # Errors
     /// `Unavailable`.
-    pub async fn list(&self, folder: &str) -> Result<Vec<Listed>, ArchiveError> {
-        let prefix = Path::from(folder);
-        let listed = self.store.list(Some(&prefix)).map_ok(|found| Listed {
+    pub async fn list(&self, directory: &str) -> Result<Vec<ListedObject>, ArchiveError> {
+        let prefix = Path::from(directory);
+        let listed = self.store.list(Some(&prefix)).map_ok(|found| ListedObject {
             name: found.location.to_string(),
             bytes: found.size,
             written_ms: found.last_modified.timestamp_millis(),
         });
-        let listed: Result<Vec<Listed>, _> = listed.try_collect().await;
-        let mut listed = listed.map_err(|error| ArchiveError::of_store(folder, "list", error))?;
+        let listed: Result<Vec<ListedObject>, _> = listed.try_collect().await;
+        let mut listed = listed.map_err(|error| ArchiveError::from_store(directory, "list", error))?;
         listed.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(listed)
     }
@@ -264,7 +264,7 @@ impl Bucket {
         while let Some(deleted) = deleted.next().await {
             match deleted {
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
-                Err(error) => return Err(ArchiveError::of_store("objects", "delete", error)),
+                Err(error) => return Err(ArchiveError::from_store("objects", "delete", error)),
             }
         }
         Ok(())

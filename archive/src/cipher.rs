@@ -23,7 +23,7 @@ const NONCE_BYTES: usize = 24;
 const CHECKSUM_BYTES: usize = 4;
 const LEVEL: i32 = 3;
 /// Maximum uncompressed size of a block.
-const PIECE_BYTES_MAX: usize = 256 << 20;
+const BLOCK_BYTES_MAX: usize = 256 << 20;
 
 /// The keys of the archive. The `Debug` form does not show them.
 #[derive(Clone, Default)]
@@ -63,13 +63,13 @@ impl Cipher {
     }
 
     /// Encodes a block for storage at a location.
-    pub(crate) fn pack(&self, (name, offset): (&str, u64), piece: &[u8]) -> Result<Vec<u8>, ArchiveError> {
+    pub(crate) fn pack(&self, (name, offset): (&str, u64), block: &[u8]) -> Result<Vec<u8>, ArchiveError> {
         let unavailable = |doing: &str, error: Box<dyn std::error::Error + Send + Sync>| {
             ArchiveError::Unavailable { doing: format!("{doing} {name}"), source: error }
         };
-        let compressed = zstd::bulk::compress(piece, LEVEL).map_err(|e| unavailable("compress", e.into()))?;
+        let compressed = zstd::bulk::compress(block, LEVEL).map_err(|e| unavailable("compress", e.into()))?;
         let (mut kind, content) =
-            if compressed.len() < piece.len() { (COMPRESSED, &compressed[..]) } else { (0, piece) };
+            if compressed.len() < block.len() { (COMPRESSED, &compressed[..]) } else { (0, block) };
         let Some(key) = self.keys.first() else {
             let mut packed = [&[kind], content].concat();
             packed.extend_from_slice(&checksum((name, offset), &packed).to_le_bytes());
@@ -78,8 +78,8 @@ impl Cipher {
         kind |= ENCRYPTED;
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce).map_err(|e| unavailable("draw random bytes for", e.into()))?;
-        let place = place((name, offset), kind);
-        let payload = Payload { msg: content, aad: &place };
+        let location = associated_data((name, offset), kind);
+        let payload = Payload { msg: content, aad: &location };
         let encrypted = key.encrypt(&XNonce::from(nonce), payload);
         let encrypted =
             encrypted.map_err(|_| ArchiveError::Invalid(format!("{name} is too large to encrypt")))?;
@@ -88,52 +88,52 @@ impl Cipher {
 
     /// Decodes and verifies the block that is stored at a location.
     pub(crate) fn unpack(&self, (name, offset): (&str, u64), packed: &[u8]) -> Result<Vec<u8>, ArchiveError> {
-        let damaged = |reason: &str| ArchiveError::damaged(name, format!("{reason} (at byte {offset})"));
-        let (kind, rest) = packed.split_first().ok_or_else(|| damaged("nothing is there"))?;
+        let corrupt = |reason: &str| ArchiveError::corrupt(name, format!("{reason} (at byte {offset})"));
+        let (kind, rest) = packed.split_first().ok_or_else(|| corrupt("nothing is there"))?;
         let content = if kind & ENCRYPTED == 0 {
             let (content, found) =
-                packed.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(|| damaged("too little is there"))?;
+                packed.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(|| corrupt("too little is there"))?;
             if checksum((name, offset), content) != u32::from_le_bytes(*found) {
-                return Err(damaged("the checksum is wrong"));
+                return Err(corrupt("the checksum is wrong"));
             }
             if self.encrypts() && !self.allows_unencrypted {
                 return Err(ArchiveError::Unencrypted(name.to_owned()));
             }
-            content.get(1..).ok_or_else(|| damaged("too little is there"))?.to_vec()
+            content.get(1..).ok_or_else(|| corrupt("too little is there"))?.to_vec()
         } else {
             let (nonce, encrypted) =
-                rest.split_first_chunk::<NONCE_BYTES>().ok_or_else(|| damaged("too little is there"))?;
-            let place = place((name, offset), *kind);
+                rest.split_first_chunk::<NONCE_BYTES>().ok_or_else(|| corrupt("too little is there"))?;
+            let location = associated_data((name, offset), *kind);
             let open = |key: &XChaCha20Poly1305| {
-                key.decrypt(&XNonce::from(*nonce), Payload { msg: encrypted, aad: &place }).ok()
+                key.decrypt(&XNonce::from(*nonce), Payload { msg: encrypted, aad: &location }).ok()
             };
             if !self.encrypts() {
                 // Check for a flipped encryption flag, so that the error does not send the operator looking
                 // for a key.
                 if self.unpack((name, offset), &[&[kind & !ENCRYPTED], rest].concat()).is_ok() {
-                    return Err(damaged("its first byte is wrong"));
+                    return Err(corrupt("its first byte is wrong"));
                 }
                 return Err(ArchiveError::Encrypted(name.to_owned()));
             }
             let reason = "it was encrypted with another key, or changed";
-            self.keys.iter().find_map(open).ok_or_else(|| damaged(reason))?
+            self.keys.iter().find_map(open).ok_or_else(|| corrupt(reason))?
         };
         if kind & COMPRESSED == 0 {
             return Ok(content);
         }
         let size = zstd::zstd_safe::get_frame_content_size(&content).ok().flatten();
-        let size = size.and_then(|size| usize::try_from(size).ok()).filter(|size| *size <= PIECE_BYTES_MAX);
-        let size = size.ok_or_else(|| damaged("a piece has no size, or is too large"))?;
-        zstd::bulk::decompress(&content, size).map_err(|_| damaged("it cannot be decompressed"))
+        let size = size.and_then(|size| usize::try_from(size).ok()).filter(|size| *size <= BLOCK_BYTES_MAX);
+        let size = size.ok_or_else(|| corrupt("a piece has no size, or is too large"))?;
+        zstd::bulk::decompress(&content, size).map_err(|_| corrupt("it cannot be decompressed"))
     }
 }
 
-fn place((name, offset): (&str, u64), kind: u8) -> Vec<u8> {
+fn associated_data((name, offset): (&str, u64), kind: u8) -> Vec<u8> {
     [name.as_bytes(), &offset.to_le_bytes(), &[kind]].concat()
 }
 
 fn checksum((name, offset): (&str, u64), content: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&place((name, offset), 0)), content)
+    crc32c::crc32c_append(crc32c::crc32c(&associated_data((name, offset), 0)), content)
 }
 
 #[cfg(test)]
@@ -142,52 +142,52 @@ mod tests {
 
     use super::*;
 
-    const PLACE: (&str, u64) = ("a/b", 7);
+    const LOCATION: (&str, u64) = ("a/b", 7);
 
     proptest! {
         #[test]
-        fn pieces_survive_and_changes_are_noticed(
-            piece in proptest::collection::vec(0_u8..4, 0..300), is_encrypted in any::<bool>(),
+        fn blocks_round_trip_and_changes_are_detected(
+            block in proptest::collection::vec(0_u8..4, 0..300), is_encrypted in any::<bool>(),
             at in any::<prop::sample::Index>(), bit in 0..8_u32,
         ) {
             let cipher = if is_encrypted { Cipher::new(&[b"a secret of sixteen bytes"]) } else { Cipher::default() };
-            let packed = cipher.pack(PLACE, &piece).expect("packed");
-            prop_assert_eq!(cipher.unpack(PLACE, &packed).expect("unpacked"), piece);
+            let packed = cipher.pack(LOCATION, &block).expect("packed");
+            prop_assert_eq!(cipher.unpack(LOCATION, &packed).expect("unpacked"), block);
             let mut changed = packed.clone();
             changed[at.index(packed.len())] ^= 1_u8 << bit;
-            let is_noticed = |place, bytes: &[u8]| matches!(cipher.unpack(place, bytes), Err(ArchiveError::Damaged { .. }));
-            prop_assert!(is_noticed(PLACE, &changed));
-            prop_assert!(is_noticed(PLACE, &packed[..at.index(packed.len())]));
-            prop_assert!(is_noticed(("a/c", 7), &packed) && is_noticed(("a/b", 8), &packed));
+            let is_detected = |location, bytes: &[u8]| matches!(cipher.unpack(location, bytes), Err(ArchiveError::Corrupt { .. }));
+            prop_assert!(is_detected(LOCATION, &changed));
+            prop_assert!(is_detected(LOCATION, &packed[..at.index(packed.len())]));
+            prop_assert!(is_detected(("a/c", 7), &packed) && is_detected(("a/b", 8), &packed));
         }
     }
 
     #[test]
-    fn a_piece_that_only_claims_to_be_encrypted_is_damaged() {
+    fn block_with_a_flipped_encryption_flag_is_corrupt() {
         let mut packed =
-            Cipher::default().pack(PLACE, b"a piece that is longer than a nonce").expect("packed");
+            Cipher::default().pack(LOCATION, b"a piece that is longer than a nonce").expect("packed");
         packed[0] ^= ENCRYPTED;
-        assert!(matches!(Cipher::default().unpack(PLACE, &packed), Err(ArchiveError::Damaged { .. })));
+        assert!(matches!(Cipher::default().unpack(LOCATION, &packed), Err(ArchiveError::Corrupt { .. })));
     }
 
     #[test]
-    fn with_a_key_what_anybody_could_write_is_refused() {
-        let forged = Cipher::default().pack(PLACE, b"content").expect("packed");
+    fn unencrypted_blocks_are_rejected_with_a_key() {
+        let forged = Cipher::default().pack(LOCATION, b"content").expect("packed");
         let cipher = Cipher::new(&[b"a secret of sixteen bytes"]);
-        assert!(matches!(cipher.unpack(PLACE, &forged), Err(ArchiveError::Unencrypted(_))));
-        assert_eq!(cipher.allowing_unencrypted(true).unpack(PLACE, &forged).expect("allowed"), b"content");
+        assert!(matches!(cipher.unpack(LOCATION, &forged), Err(ArchiveError::Unencrypted(_))));
+        assert_eq!(cipher.allowing_unencrypted(true).unpack(LOCATION, &forged).expect("allowed"), b"content");
     }
 
     #[test]
-    fn the_key_before_still_decrypts() {
+    fn previous_key_still_decrypts() {
         let [old, new] = [&b"the old secret, 16 bytes"[..], b"the new secret, 16 bytes"];
-        let packed = Cipher::new(&[old]).pack(PLACE, b"content").expect("packed");
+        let packed = Cipher::new(&[old]).pack(LOCATION, b"content").expect("packed");
         assert!(!packed.windows(7).any(|bytes| bytes == b"content"));
-        assert_eq!(Cipher::new(&[new, old]).unpack(PLACE, &packed).expect("unpacked"), b"content");
+        assert_eq!(Cipher::new(&[new, old]).unpack(LOCATION, &packed).expect("unpacked"), b"content");
         for (cipher, what) in
             [(Cipher::new(&[new]), "another key"), (Cipher::default(), "name the file with its key")]
         {
-            let refused = cipher.unpack(PLACE, &packed).expect_err("refused").to_string();
+            let refused = cipher.unpack(LOCATION, &packed).expect_err("refused").to_string();
             assert!(refused.contains(what), "{refused}");
         }
     }

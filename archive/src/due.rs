@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use saturn_model::Selection;
 use saturn_ring::{ArchiveIndex, ArchivedObject};
-use saturn_storage::{Archive as _, ArchivedRow, has_selected_series};
+use saturn_storage::{ArchiveBackend as _, ArchivedRow, has_selected_series};
 
 use crate::index::{
-    DAY_MS, Span, changed, deletion_row, objects_in, pending_deletions, sample_objects, selections_for,
-    with_objects,
+    ArchiveSpan, DAY_MS, changed_write, deletion_write, objects_in, pending_deletions, sample_objects,
+    selections_for, with_objects,
 };
 use crate::upload::{Archiver, ShardGroup};
 use crate::view::of_kind;
@@ -19,7 +19,7 @@ const GRACE_MS: i64 = 3_600_000;
 
 /// The state of this node's data in a span.
 #[derive(Clone, Copy, Debug, Default)]
-struct Local {
+struct LocalSpan {
     version: u64,
     has_raw: bool,
     is_downsampled: bool,
@@ -27,32 +27,39 @@ struct Local {
 
 impl<G: ShardGroup> Archiver<'_, G> {
     /// Samples before this time are beyond the archive's retention.
-    pub(crate) fn kept_from(&self) -> i64 {
-        let kept_ms = self.round.view.kept().map(|kept| i64::try_from(kept.as_millis()).unwrap_or(i64::MAX));
-        kept_ms.map_or(i64::MIN, |kept_ms| self.round.retention_ms.saturating_sub(kept_ms))
+    pub(crate) fn retention_cutoff(&self) -> i64 {
+        let retention_period_ms = self
+            .round
+            .view
+            .retention()
+            .map(|retention| i64::try_from(retention.as_millis()).unwrap_or(i64::MAX));
+        retention_period_ms.map_or(i64::MIN, |retention_period_ms| {
+            self.round.retention_ms.saturating_sub(retention_period_ms)
+        })
     }
 
     /// The spans whose objects lack samples, contain deleted samples, or are lost. Returns the latest first,
     /// each with the version of this node's data.
-    pub(crate) async fn due(&mut self) -> Result<Vec<(Span, u64)>> {
+    pub(crate) async fn due_spans(&mut self) -> Result<Vec<(ArchiveSpan, u64)>> {
         let mut due = Vec::new();
         for (span, local) in self.spans().into_iter().rev() {
             let versions = (local.version, self.revision_of(span));
             let objects = objects_in(&self.index, span.range());
-            let is_sound = objects.iter().all(|(span, object)| {
+            let is_intact = objects.iter().all(|(span, object)| {
                 self.round.view.unreadable(object).is_none()
                     && pending_deletions(&self.index, *span, object).is_empty()
             });
             let is_current = match (self.state.compared.get(&span), self.index.objects.get(&span.key())) {
-                _ if !is_sound => false,
+                _ if !is_intact => false,
                 (Some(compared), _) if *compared == versions => true,
                 (_, None) => false,
-                (compared, Some(object)) => match self.has_all(span, object, local, compared.is_none()).await
-                {
-                    Err(error) if crate::ArchiveError::is_outage(&error) => return Err(error),
-                    // The upload will hit the same error and report it.
-                    has_all => has_all.unwrap_or(false),
-                },
+                (compared, Some(object)) => {
+                    match self.contains_local_data(span, object, local, compared.is_none()).await {
+                        Err(error) if crate::ArchiveError::is_outage(&error) => return Err(error),
+                        // The upload will hit the same error and report it.
+                        has_all => has_all.unwrap_or(false),
+                    }
+                }
             };
             if is_current {
                 self.state.compared.insert(span, versions);
@@ -64,29 +71,30 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 
     /// The spans that have an object, or should have one.
-    fn spans(&self) -> BTreeMap<Span, Local> {
-        let is_over = |span: &Span| span.end.0 + GRACE_MS <= self.round.now_ms.min(self.round.retention_ms);
-        let mut spans: BTreeMap<Span, Local> =
-            sample_objects(&self.index).map(|(span, _)| (span, Local::default())).collect();
+    fn spans(&self) -> BTreeMap<ArchiveSpan, LocalSpan> {
+        let is_over =
+            |span: &ArchiveSpan| span.end.0 + GRACE_MS <= self.round.now_ms.min(self.round.retention_ms);
+        let mut spans: BTreeMap<ArchiveSpan, LocalSpan> =
+            sample_objects(&self.index).map(|(span, _)| (span, LocalSpan::default())).collect();
         let days = self.round.engine.days(self.round.shard);
         // A day that expired here before its compaction still becomes one object.
         let windows = spans
             .keys()
             .filter(|span| !span.is_day())
-            .map(|window| Span::day(window.start.0.div_euclid(DAY_MS) * DAY_MS));
-        let expired: BTreeSet<Span> =
+            .map(|window| ArchiveSpan::day(window.start.0.div_euclid(DAY_MS) * DAY_MS));
+        let expired: BTreeSet<ArchiveSpan> =
             windows.filter(|span| is_over(span) && days.iter().all(|day| day.start != span.start)).collect();
         for span in expired {
             objects_in(&self.index, span.range()).iter().for_each(|(window, _)| _ = spans.remove(window));
-            spans.insert(span, Local::default());
+            spans.insert(span, LocalSpan::default());
         }
         for day in days {
-            let span = Span::day(day.start.0);
+            let span = ArchiveSpan::day(day.start.0);
             if spans.contains_key(&span) || is_over(&span) && (day.is_compacted || day.is_downsampled) {
                 objects_in(&self.index, span.range()).iter().for_each(|(window, _)| _ = spans.remove(window));
                 spans.insert(
                     span,
-                    Local {
+                    LocalSpan {
                         version: day.version,
                         has_raw: !day.raw_windows.is_empty(),
                         is_downsampled: day.is_downsampled,
@@ -95,24 +103,22 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 continue;
             }
             let windows =
-                day.raw_windows.into_iter().map(|(start, version)| (Span::window(start.0), version));
-            spans.extend(
-                windows.filter(|(window, _)| is_over(window)).map(|(window, version)| {
-                    (window, Local { version, has_raw: true, is_downsampled: false })
-                }),
-            );
+                day.raw_windows.into_iter().map(|(start, version)| (ArchiveSpan::window(start.0), version));
+            spans.extend(windows.filter(|(window, _)| is_over(window)).map(|(window, version)| {
+                (window, LocalSpan { version, has_raw: true, is_downsampled: false })
+            }));
         }
-        spans.retain(|span, _| self.kept_from() < span.end.0);
+        spans.retain(|span, _| self.retention_cutoff() < span.end.0);
         spans
     }
 
     /// Whether an object contains all of this node's data in its span. `is_first` says whether this leader
     /// compares them for the first time.
-    async fn has_all(
+    async fn contains_local_data(
         &self,
-        span: Span,
+        span: ArchiveSpan,
         object: &ArchivedObject,
-        local: Local,
+        local: LocalSpan,
         is_first: bool,
     ) -> Result<bool> {
         let (engine, shard, times) = (self.round.engine.clone(), self.round.shard, (span.start, span.end));
@@ -142,7 +148,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 let mut affected = BTreeSet::new();
                 for (span, object) in sample_objects(&self.index).collect::<Vec<_>>() {
                     let selections: Vec<Selection> = selections_for(&known, span, object).cloned().collect();
-                    if !selections.is_empty() && self.may_have(object, selections).await? {
+                    if !selections.is_empty() && self.may_contain(object, selections).await? {
                         affected.insert(object.revision);
                     }
                 }
@@ -158,7 +164,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 continue;
             }
             let mut index = ArchiveIndex { changed: self.index.revision() + 1, ..self.index.clone() };
-            let rows = vec![deletion_row(&key, left.as_ref()), changed(index.changed)];
+            let rows = vec![deletion_write(&key, left.as_ref()), changed_write(index.changed)];
             match left {
                 Some(left) => index.deletions.insert(key, left),
                 None => index.deletions.remove(&key),
@@ -169,10 +175,11 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 
     /// Whether an object may contain series that the selections match.
-    async fn may_have(&self, object: &ArchivedObject, selections: Vec<Selection>) -> Result<bool> {
+    async fn may_contain(&self, object: &ArchivedObject, selections: Vec<Selection>) -> Result<bool> {
         let rows = self.round.view.rows_of(object, |all| {
-            let downsampled =
-                of_kind(all, ArchivedRow::Kept).into_iter().filter(|_| object.downsampled_series != Some(0));
+            let downsampled = of_kind(all, ArchivedRow::Downsampled)
+                .into_iter()
+                .filter(|_| object.downsampled_series != Some(0));
             downsampled.chain(of_kind(all, ArchivedRow::Names)).collect()
         });
         match rows.await {

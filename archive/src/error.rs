@@ -14,7 +14,7 @@ pub enum ArchiveError {
     Exists(String),
     /// The object was modified, truncated, or encrypted with another key.
     #[error("{name} in the archive is damaged: {reason}")]
-    Damaged {
+    Corrupt {
         /// The object's name.
         name: String,
         /// Description of the corruption.
@@ -39,13 +39,13 @@ pub enum ArchiveError {
 }
 
 impl ArchiveError {
-    pub(crate) fn damaged(name: &str, reason: impl Into<String>) -> Self {
-        Self::Damaged { name: name.to_owned(), reason: reason.into() }
+    pub(crate) fn corrupt(name: &str, reason: impl Into<String>) -> Self {
+        Self::Corrupt { name: name.to_owned(), reason: reason.into() }
     }
 
     /// Whether the object is missing or corrupt, so that a retry will not help.
     pub(crate) fn is_loss(&self) -> bool {
-        matches!(self, Self::NotFound(_) | Self::Damaged { .. })
+        matches!(self, Self::NotFound(_) | Self::Corrupt { .. })
     }
 
     /// Whether an error was caused by a missing or corrupt object.
@@ -58,7 +58,7 @@ impl ArchiveError {
         error.chain().any(|cause| matches!(cause.downcast_ref(), Some(Self::Unavailable { .. })))
     }
 
-    pub(crate) fn of_store(name: &str, doing: &str, error: object_store::Error) -> Self {
+    pub(crate) fn from_store(name: &str, doing: &str, error: object_store::Error) -> Self {
         match error {
             object_store::Error::NotFound { .. } => Self::NotFound(name.to_owned()),
             object_store::Error::AlreadyExists { .. } => Self::Exists(name.to_owned()),

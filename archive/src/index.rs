@@ -25,11 +25,11 @@ use saturn_model::{Selection, ShardId, TimestampMs, WINDOW_MS};
 use saturn_ring::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject, ClusterId, Deletion};
 use saturn_storage::KeyValue;
 
-use crate::bucket::Listed;
+use crate::bucket::ListedObject;
 
 /// A write to one entry of a shard store, the key-value state of the shard's Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StateRow {
+pub struct StoreWrite {
     /// The entry's key.
     pub key: Vec<u8>,
     /// The new value; `None` removes the entry.
@@ -38,7 +38,7 @@ pub struct StateRow {
 
 /// The deletions in a shard's record. They are copied to the shard store before they leave the record.
 #[derive(Clone, Debug, Default)]
-pub struct Deletions {
+pub struct ShardDeletions {
     /// The number of the last deletion.
     pub through: u64,
     /// The deletions that the record still lists.
@@ -50,12 +50,12 @@ pub const PREFIX: &str = "archive/";
 const OBJECTS: &str = "archive/objects/";
 const REPLACED: &str = "archive/replaced/";
 const CHANGED: &str = "archive/changed";
-pub(crate) const LISTED: &str = ArchiveIndex::LISTED_ROW;
+pub(crate) const LISTED: &str = ArchiveIndex::LISTED_KEY;
 
 /// The length of a day in milliseconds.
 pub const DAY_MS: i64 = 24 * 3_600_000;
 /// The index key of the object with all other entries of the shard store.
-pub(crate) const ROWS: &str = "rows";
+pub(crate) const SHARD_STORE: &str = "rows";
 /// The index key of the object with the cluster's settings.
 pub(crate) const CLUSTER: &str = "cluster";
 /// The directory of the objects that name the cluster which owns the bucket.
@@ -63,14 +63,14 @@ pub const OWNERS: &str = "owner";
 
 /// The time range of an archived object: a day or a 2 h window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Span {
+pub struct ArchiveSpan {
     /// The first millisecond of the span.
     pub start: TimestampMs,
     /// The first millisecond after the span.
     pub end: TimestampMs,
 }
 
-impl Span {
+impl ArchiveSpan {
     /// The day that begins at `start`.
     pub fn day(start: i64) -> Self {
         Self { start: TimestampMs(start), end: TimestampMs(start + DAY_MS) }
@@ -112,9 +112,9 @@ impl Span {
 
 /// Builds the index from the entries of a shard store. Entries that do not parse come from another version
 /// and are ignored.
-pub fn read_index(rows: &[KeyValue]) -> ArchiveIndex {
+pub fn read_index(entries: &[KeyValue]) -> ArchiveIndex {
     let mut index = ArchiveIndex::default();
-    for (key, value) in rows {
+    for (key, value) in entries {
         let Ok(key) = std::str::from_utf8(key) else { continue };
         let number = || std::str::from_utf8(value).ok()?.parse::<i64>().ok();
         if let Some(key) = key.strip_prefix(OBJECTS) {
@@ -122,7 +122,7 @@ pub fn read_index(rows: &[KeyValue]) -> ArchiveIndex {
             index.objects.extend(object.map(|object| (key.to_owned(), object)));
         } else if let Some(name) = key.strip_prefix(REPLACED) {
             index.replaced.extend(number().map(|at_ms| (name.to_owned(), at_ms)));
-        } else if let Some(key) = key.strip_prefix(ArchiveDeletion::ROWS) {
+        } else if let Some(key) = key.strip_prefix(ArchiveDeletion::KEY_PREFIX) {
             index
                 .deletions
                 .extend(serde_json::from_slice(value).ok().map(|deletion| (key.to_owned(), deletion)));
@@ -136,7 +136,7 @@ pub fn read_index(rows: &[KeyValue]) -> ArchiveIndex {
 }
 
 /// Adds the deletions that are still in the shard's record.
-pub(crate) fn with_deletions(mut index: ArchiveIndex, deletions: &Deletions) -> ArchiveIndex {
+pub(crate) fn with_deletions(mut index: ArchiveIndex, deletions: &ShardDeletions) -> ArchiveIndex {
     for deletion in deletions.unsettled.iter().map(ArchiveDeletion::from) {
         index.deletions.entry(deletion.key()).or_insert(deletion);
     }
@@ -144,12 +144,12 @@ pub(crate) fn with_deletions(mut index: ArchiveIndex, deletions: &Deletions) -> 
 }
 
 /// The objects that may have samples of a time range.
-pub(crate) fn objects_in(index: &ArchiveIndex, range: Range<i64>) -> Vec<(Span, &ArchivedObject)> {
+pub(crate) fn objects_in(index: &ArchiveIndex, range: Range<i64>) -> Vec<(ArchiveSpan, &ArchivedObject)> {
     let mut objects = Vec::new();
     for day in (range.start.div_euclid(DAY_MS)..=(range.end - 1).div_euclid(DAY_MS)).map(|day| day * DAY_MS) {
-        let windows = (0..DAY_MS / WINDOW_MS).map(|window| Span::window(day + window * WINDOW_MS));
+        let windows = (0..DAY_MS / WINDOW_MS).map(|window| ArchiveSpan::window(day + window * WINDOW_MS));
         let spans = windows
-            .chain([Span::day(day)])
+            .chain([ArchiveSpan::day(day)])
             .filter(|span| span.start.0 < range.end && range.start < span.end.0);
         objects.extend(spans.filter_map(|span| Some((span, index.objects.get(&span.key())?))));
     }
@@ -157,14 +157,14 @@ pub(crate) fn objects_in(index: &ArchiveIndex, range: Range<i64>) -> Vec<(Span, 
 }
 
 /// All objects with samples.
-pub(crate) fn sample_objects(index: &ArchiveIndex) -> impl Iterator<Item = (Span, &ArchivedObject)> {
-    index.objects.iter().filter_map(|(key, object)| Some((Span::of_key(key)?, object)))
+pub(crate) fn sample_objects(index: &ArchiveIndex) -> impl Iterator<Item = (ArchiveSpan, &ArchivedObject)> {
+    index.objects.iter().filter_map(|(key, object)| Some((ArchiveSpan::of_key(key)?, object)))
 }
 
 /// The selections of a deletion that apply to an object.
 pub(crate) fn selections_for<'d>(
     deletion: &'d ArchiveDeletion,
-    span: Span,
+    span: ArchiveSpan,
     object: &ArchivedObject,
 ) -> impl Iterator<Item = &'d Selection> + use<'d> {
     let applies = deletion.applies_to(object);
@@ -175,7 +175,11 @@ pub(crate) fn selections_for<'d>(
 }
 
 /// The deletions since an object was written.
-pub(crate) fn pending_deletions(index: &ArchiveIndex, span: Span, object: &ArchivedObject) -> Vec<Selection> {
+pub(crate) fn pending_deletions(
+    index: &ArchiveIndex,
+    span: ArchiveSpan,
+    object: &ArchivedObject,
+) -> Vec<Selection> {
     index.deletions.values().flat_map(|deletion| selections_for(deletion, span, object)).cloned().collect()
 }
 
@@ -190,14 +194,14 @@ pub(crate) fn with_objects(index: &ArchiveIndex, deletion: &ArchiveDeletion) -> 
 }
 
 /// The write that stores or removes a deletion.
-pub(crate) fn deletion_row(key: &str, deletion: Option<&ArchiveDeletion>) -> StateRow {
+pub(crate) fn deletion_write(key: &str, deletion: Option<&ArchiveDeletion>) -> StoreWrite {
     let value = deletion.map(|deletion| serde_json::to_vec(deletion).expect("plain data can be written"));
-    StateRow { key: format!("{}{key}", ArchiveDeletion::ROWS).into_bytes(), value }
+    StoreWrite { key: format!("{}{key}", ArchiveDeletion::KEY_PREFIX).into_bytes(), value }
 }
 
 /// The write that requests a catalogue of this revision.
-pub(crate) fn changed(revision: u64) -> StateRow {
-    StateRow { key: CHANGED.into(), value: Some(revision.to_string().into_bytes()) }
+pub(crate) fn changed_write(revision: u64) -> StoreWrite {
+    StoreWrite { key: CHANGED.into(), value: Some(revision.to_string().into_bytes()) }
 }
 
 /// Replaces the object under a key in the index, and returns the corresponding writes. `None` removes the
@@ -206,33 +210,33 @@ pub(crate) fn replace(
     index: &mut ArchiveIndex,
     (key, object): (&str, Option<ArchivedObject>),
     now_ms: i64,
-) -> Vec<StateRow> {
-    let mut rows = Vec::new();
-    let row = |key: String, value: Option<Vec<u8>>| StateRow { key: key.into_bytes(), value };
+) -> Vec<StoreWrite> {
+    let mut entries = Vec::new();
+    let write = |key: String, value: Option<Vec<u8>>| StoreWrite { key: key.into_bytes(), value };
     let json = object.as_ref().map(|object| serde_json::to_vec(object).expect("plain data can be written"));
-    rows.push(row(format!("{OBJECTS}{key}"), json));
+    entries.push(write(format!("{OBJECTS}{key}"), json));
     let before = match object {
         Some(object) => index.objects.insert(key.to_owned(), object),
         None => index.objects.remove(key),
     };
     if let Some(before) = before {
-        rows.push(row(format!("{REPLACED}{}", before.name), Some(now_ms.to_string().into_bytes())));
+        entries.push(write(format!("{REPLACED}{}", before.name), Some(now_ms.to_string().into_bytes())));
         index.replaced.insert(before.name, now_ms);
     }
-    rows
+    entries
 }
 
 /// The write that records which revision has a catalogue.
-pub(crate) fn listed(revision: u64) -> StateRow {
-    StateRow { key: LISTED.into(), value: Some(revision.to_string().into_bytes()) }
+pub(crate) fn listed_write(revision: u64) -> StoreWrite {
+    StoreWrite { key: LISTED.into(), value: Some(revision.to_string().into_bytes()) }
 }
 
 /// The write that removes a replaced object from the index, after the object was deleted.
-pub(crate) fn forget(name: &str) -> StateRow {
-    StateRow { key: format!("{REPLACED}{name}").into_bytes(), value: None }
+pub(crate) fn remove_replaced_write(name: &str) -> StoreWrite {
+    StoreWrite { key: format!("{REPLACED}{name}").into_bytes(), value: None }
 }
 
-pub(crate) fn folder(shard: ShardId) -> String {
+pub(crate) fn shard_directory(shard: ShardId) -> String {
     format!("shards/{:04}", shard.0)
 }
 
@@ -242,20 +246,20 @@ pub(crate) fn revision_of(name: &str) -> Option<u64> {
 }
 
 pub(crate) fn catalogue(shard: ShardId, revision: u64) -> String {
-    format!("{}/{revision:09}", ArchiveCatalogue::folder(shard))
+    format!("{}/{revision:09}", ArchiveCatalogue::prefix(shard))
 }
 
 /// The name of the shard's catalogue that was the latest at `at_ms`. `objects` must be sorted by name.
-pub(crate) fn catalogue_at(objects: &[Listed], shard: ShardId, at_ms: i64) -> Option<&str> {
-    let folder = ArchiveCatalogue::folder(shard);
-    let found = objects.iter().rfind(|found| found.name.starts_with(&folder) && found.written_ms <= at_ms);
+pub(crate) fn catalogue_at(objects: &[ListedObject], shard: ShardId, at_ms: i64) -> Option<&str> {
+    let directory = ArchiveCatalogue::prefix(shard);
+    let found = objects.iter().rfind(|found| found.name.starts_with(&directory) && found.written_ms <= at_ms);
     found.map(|found| found.name.as_str())
 }
 
 /// Generates a unique object name.
 pub(crate) fn new_name(shard: ShardId, key: &str, (cluster, term): (ClusterId, u64)) -> String {
     let random = uuid::Uuid::new_v4().simple().to_string();
-    format!("{}/{key}.{}-{term}-{}", folder(shard), tag(cluster), &random[..12])
+    format!("{}/{key}.{}-{term}-{}", shard_directory(shard), tag(cluster), &random[..12])
 }
 
 /// The Raft term in which `cluster` uploaded an object, or 0 if another cluster uploaded it. Returns `None`
@@ -275,19 +279,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_say_which_time_they_are_of() {
+    fn keys_encode_their_time_range() {
         let start = 1_766_361_600_000;
         for (span, key) in [
-            (Span::day(start), "day/2025-12-22"),
-            (Span::window(start + 4 * 3_600_000), "window/2025-12-22T04"),
+            (ArchiveSpan::day(start), "day/2025-12-22"),
+            (ArchiveSpan::window(start + 4 * 3_600_000), "window/2025-12-22T04"),
         ] {
-            assert_eq!((span.key().as_str(), Span::of_key(key)), (key, Some(span)));
+            assert_eq!((span.key().as_str(), ArchiveSpan::of_key(key)), (key, Some(span)));
         }
-        assert_eq!([Span::of_key("rows"), Span::of_key("day/x"), Span::of_key("cluster")], [None; 3]);
+        assert_eq!(
+            [ArchiveSpan::of_key("rows"), ArchiveSpan::of_key("day/x"), ArchiveSpan::of_key("cluster")],
+            [None; 3]
+        );
     }
 
     #[test]
-    fn names_tell_who_uploaded() {
+    fn names_identify_the_uploader() {
         let [own, other] = [1_u128 << 100, 1 << 110].map(|id| ClusterId(uuid::Uuid::from_u128(id)));
         let name = new_name(ShardId(17), "day/2025-12-22", (own, 42));
         assert!(
@@ -299,35 +306,36 @@ mod tests {
     }
 
     #[test]
-    fn rows_come_back() {
+    fn index_round_trips_through_store_entries() {
         let object =
             |revision| ArchivedObject { name: format!("o{revision}"), revision, ..Default::default() };
-        let (mut index, mut rows) = (ArchiveIndex::default(), std::collections::BTreeMap::new());
-        let mut write = |changed: Vec<StateRow>| {
-            for StateRow { key, value } in changed {
+        let (mut index, mut entries) = (ArchiveIndex::default(), std::collections::BTreeMap::new());
+        let mut write = |changed: Vec<StoreWrite>| {
+            for StoreWrite { key, value } in changed {
                 match value {
-                    Some(value) => rows.insert(key, value),
-                    None => rows.remove(&key),
+                    Some(value) => entries.insert(key, value),
+                    None => entries.remove(&key),
                 };
             }
-            read_index(&rows.clone().into_iter().collect::<Vec<_>>())
+            read_index(&entries.clone().into_iter().collect::<Vec<_>>())
         };
         assert_eq!(write(replace(&mut index, ("a", Some(object(1))), 5)), index);
         assert_eq!(write(replace(&mut index, ("a", Some(object(2))), 6)), index);
         assert_eq!((index.objects.len(), index.replaced["o1"]), (1, 6));
         index.listed = 2;
-        assert_eq!(write(vec![listed(2)]), index);
+        assert_eq!(write(vec![listed_write(2)]), index);
         assert_eq!(write(replace(&mut index, ("a", None), 7)), index);
         index.replaced.remove("o1");
-        assert_eq!(write(vec![forget("o1")]), index);
+        assert_eq!(write(vec![remove_replaced_write("o1")]), index);
         assert!(index.objects.is_empty() && index.replaced.contains_key("o2"));
     }
 
     #[test]
-    fn an_old_catalogue_counts_until_the_next_one() {
+    fn old_catalogue_applies_until_the_next_one() {
         let shard = ShardId(1);
-        let objects = [(catalogue(shard, 1), 10), (catalogue(shard, 2), 90), (folder(shard) + "/rows.x", 20)];
-        let objects = objects.map(|(name, written_ms)| Listed { name, bytes: 0, written_ms });
+        let objects =
+            [(catalogue(shard, 1), 10), (catalogue(shard, 2), 90), (shard_directory(shard) + "/rows.x", 20)];
+        let objects = objects.map(|(name, written_ms)| ListedObject { name, bytes: 0, written_ms });
         let at = |at_ms| catalogue_at(&objects, shard, at_ms).and_then(revision_of);
         assert_eq!([at(9), at(89), at(90)], [None, Some(1), Some(2)]);
     }

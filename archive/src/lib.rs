@@ -35,12 +35,12 @@ mod table;
 mod upload;
 mod view;
 
-pub use bucket::{Bucket, Listed, Pieces};
+pub use bucket::{Bucket, ListedObject, UploadParts};
 pub use cipher::Cipher;
 pub use error::ArchiveError;
-pub use index::{DAY_MS, Deletions, OWNERS, PREFIX, Span, StateRow, read_index};
-pub use object::{Directory, ObjectSummary, ObjectWriter, Row};
-pub use reader::Reader;
-pub use table::TableWriter;
-pub use upload::{LeaderState, Pending, Round, ShardGroup};
+pub use index::{ArchiveSpan, DAY_MS, OWNERS, PREFIX, ShardDeletions, StoreWrite, read_index};
+pub use object::{ObjectDirectory, ObjectSummary, ObjectWriter, RowLocation};
+pub use reader::ObjectReader;
+pub use table::ParquetWriter;
+pub use upload::{ArchiveLeaderState, ArchiveRound, PendingObject, ShardGroup};
 pub use view::ArchiveView;

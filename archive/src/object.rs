@@ -17,9 +17,9 @@ use crate::error::ArchiveError;
 
 const MAGIC: [u8; 8] = *b"SATURN1\n";
 /// The size of the footer after the directory.
-const END_BYTES: u64 = 12;
+const FOOTER_BYTES: u64 = 12;
 /// The writer emits its output in parts of at least this size.
-const TOGETHER: usize = 1 << 20;
+const PART_BYTES: usize = 1 << 20;
 
 /// The sizes of an object, which allow fetching its directory with one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,14 +37,14 @@ pub struct ObjectWriter {
     cipher: Cipher,
     directory: Vec<u8>,
     offset: u64,
-    ready: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 impl ObjectWriter {
     /// Creates a writer for the object `name`.
     pub fn new(name: &str, cipher: &Cipher) -> Self {
-        let (directory, ready) = (Vec::new(), Vec::new());
-        Self { name: name.to_owned(), cipher: cipher.clone(), directory, offset: 0, ready }
+        let (directory, buffer) = (Vec::new(), Vec::new());
+        Self { name: name.to_owned(), cipher: cipher.clone(), directory, offset: 0, buffer }
     }
 
     /// Adds a row. Returns the next part of the object once enough bytes are buffered.
@@ -56,14 +56,14 @@ impl ObjectWriter {
         put_varint(&mut self.directory, key.len() as u64);
         self.directory.extend_from_slice(key);
         put_varint(&mut self.directory, bytes);
-        Ok((self.ready.len() >= TOGETHER).then(|| std::mem::take(&mut self.ready)))
+        Ok((self.buffer.len() >= PART_BYTES).then(|| std::mem::take(&mut self.buffer)))
     }
 
-    fn add(&mut self, piece: &[u8]) -> Result<u64, ArchiveError> {
-        let packed = self.cipher.pack((&self.name, self.offset), piece)?;
+    fn add(&mut self, block: &[u8]) -> Result<u64, ArchiveError> {
+        let packed = self.cipher.pack((&self.name, self.offset), block)?;
         let bytes = packed.len() as u64;
         self.offset += bytes;
-        self.ready.extend_from_slice(&packed);
+        self.buffer.extend_from_slice(&packed);
         Ok(bytes)
     }
 
@@ -76,55 +76,55 @@ impl ObjectWriter {
         let directory_bytes = self.add(&directory)?;
         let length = u32::try_from(directory_bytes);
         let length = length.map_err(|_| ArchiveError::Invalid(format!("{} has too many rows", self.name)))?;
-        self.ready.extend_from_slice(&length.to_le_bytes());
-        self.ready.extend_from_slice(&MAGIC);
-        Ok((self.ready, ObjectSummary { bytes: self.offset + END_BYTES, directory_bytes }))
+        self.buffer.extend_from_slice(&length.to_le_bytes());
+        self.buffer.extend_from_slice(&MAGIC);
+        Ok((self.buffer, ObjectSummary { bytes: self.offset + FOOTER_BYTES, directory_bytes }))
     }
 }
 
 /// The location of a row in an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Row {
+pub struct RowLocation {
     /// The row's key.
     pub key: Vec<u8>,
     /// The byte range of the row's block.
-    pub place: Range<u64>,
+    pub range: Range<u64>,
 }
 
 /// The directory of an object, which locates its rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Directory {
+pub struct ObjectDirectory {
     /// The rows, sorted by key.
-    pub rows: Vec<Row>,
+    pub rows: Vec<RowLocation>,
 }
 
-impl Directory {
+impl ObjectDirectory {
     /// The byte range of the directory's block.
-    pub(crate) fn place(name: &str, summary: &ObjectSummary) -> Result<Range<u64>, ArchiveError> {
-        let end = summary.bytes.checked_sub(END_BYTES);
+    pub(crate) fn byte_range(name: &str, summary: &ObjectSummary) -> Result<Range<u64>, ArchiveError> {
+        let end = summary.bytes.checked_sub(FOOTER_BYTES);
         let start = end.and_then(|end| end.checked_sub(summary.directory_bytes));
         start
             .zip(end)
             .map(|(start, end)| start..end)
-            .ok_or_else(|| ArchiveError::damaged(name, "it is too short"))
+            .ok_or_else(|| ArchiveError::corrupt(name, "it is too short"))
     }
 
     /// Decodes the directory from its block, which begins at `offset`.
     pub(crate) fn read(
         cipher: &Cipher,
         (name, offset): (&str, u64),
-        piece: &[u8],
+        block: &[u8],
     ) -> Result<Self, ArchiveError> {
-        let bytes = cipher.unpack((name, offset), piece)?;
+        let bytes = cipher.unpack((name, offset), block)?;
         let (mut rest, mut rows, mut at) = (&bytes[..], Vec::new(), 0_u64);
         while !rest.is_empty() {
             let row = take_row(&mut rest, at)
-                .ok_or_else(|| ArchiveError::damaged(name, "its directory is invalid"))?;
-            at = row.place.end;
+                .ok_or_else(|| ArchiveError::corrupt(name, "its directory is invalid"))?;
+            at = row.range.end;
             rows.push(row);
         }
         if at != offset {
-            return Err(ArchiveError::damaged(name, "its directory does not fit its rows"));
+            return Err(ArchiveError::corrupt(name, "its directory does not fit its rows"));
         }
         rows.sort_by(|a, b| a.key.cmp(&b.key));
         Ok(Self { rows })
@@ -134,20 +134,20 @@ impl Directory {
     pub(crate) fn summary(name: &str, bytes: u64, end: &[u8]) -> Result<ObjectSummary, ArchiveError> {
         let length = end.strip_suffix(&MAGIC).and_then(|rest| rest.last_chunk().copied());
         let length =
-            length.ok_or_else(|| ArchiveError::damaged(name, "it has no end, or is of another version"))?;
+            length.ok_or_else(|| ArchiveError::corrupt(name, "it has no end, or is of another version"))?;
         Ok(ObjectSummary { bytes, directory_bytes: u64::from(u32::from_le_bytes(length)) })
     }
 
     /// The number of trailing bytes that [`ObjectDirectory::summary`] needs.
-    pub(crate) const END_BYTES: u64 = END_BYTES;
+    pub(crate) const FOOTER_BYTES: u64 = FOOTER_BYTES;
 }
 
-fn take_row(rest: &mut &[u8], at: u64) -> Option<Row> {
+fn take_row(rest: &mut &[u8], at: u64) -> Option<RowLocation> {
     let length = usize::try_from(split_varint(rest)?).ok()?;
-    let (key, behind) = rest.split_at_checked(length)?;
-    *rest = behind;
+    let (key, after) = rest.split_at_checked(length)?;
+    *rest = after;
     let end = at.checked_add(split_varint(rest)?)?;
-    Some(Row { key: key.to_vec(), place: at..end })
+    Some(RowLocation { key: key.to_vec(), range: at..end })
 }
 
 #[cfg(test)]
@@ -167,12 +167,12 @@ mod tests {
             let (end, summary) = writer.finish().expect("finished");
             object.extend(end);
             prop_assert_eq!(summary.bytes, object.len() as u64);
-            let end = &object[object.len() - END_BYTES as usize..];
-            prop_assert_eq!(Directory::summary(name, summary.bytes, end).expect("read"), summary);
-            let piece = |place: &Range<u64>| &object[place.start as usize..place.end as usize];
-            let place = Directory::place(name, &summary).expect("there");
-            let directory = Directory::read(&cipher, (name, place.start), piece(&place)).expect("read");
-            let read = |row: &Row| cipher.unpack((name, row.place.start), piece(&row.place)).expect("read");
+            let end = &object[object.len() - FOOTER_BYTES as usize..];
+            prop_assert_eq!(ObjectDirectory::summary(name, summary.bytes, end).expect("read"), summary);
+            let block = |range: &Range<u64>| &object[range.start as usize..range.end as usize];
+            let range = ObjectDirectory::byte_range(name, &summary).expect("there");
+            let directory = ObjectDirectory::read(&cipher, (name, range.start), block(&range)).expect("read");
+            let read = |row: &RowLocation| cipher.unpack((name, row.range.start), block(&row.range)).expect("read");
             let found: Vec<_> = directory.rows.iter().map(|row| (row.key.clone(), read(row))).collect();
             let wanted: Vec<_> = rows.into_iter().map(|(key, value)| (key.to_vec(), value)).collect();
             prop_assert_eq!(found, wanted);

@@ -5,23 +5,23 @@ use std::sync::Arc;
 use anyhow::{Context as _, anyhow, ensure};
 use saturn_model::ShardId;
 use saturn_ring::ArchivedObject;
-use saturn_storage::{ArchivedSpan, Engine, StorageError, StoredObject};
+use saturn_storage::{ArchivedStats, Engine, StorageError, StoredObject};
 use tokio::sync::mpsc;
 
 use crate::bucket::Bucket;
 use crate::error::ArchiveError;
-use crate::index::Span;
+use crate::index::ArchiveSpan;
 use crate::object::ObjectWriter;
 
 /// Maximum number of 1 MiB parts that are queued for the network.
-const PIECES_WAITING: usize = 8;
+const QUEUED_PARTS_MAX: usize = 8;
 
 /// The inputs for building a new object.
-pub(crate) struct Recipe {
+pub(crate) struct ObjectSpec {
     pub(crate) name: String,
     pub(crate) engine: Engine,
     pub(crate) shard: ShardId,
-    pub(crate) span: Span,
+    pub(crate) span: ArchiveSpan,
     pub(crate) replaced: Arc<Vec<StoredObject>>,
     /// The last deletion that `replaced` accounts for. The engine must be at the same one.
     pub(crate) deleted_through: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Recipe {
 }
 
 /// The outcome of an upload. Only the first variant creates an object.
-pub(crate) enum Uploaded {
+pub(crate) enum UploadOutcome {
     Object(ArchivedObject),
     /// No sample is left.
     Empty,
@@ -39,13 +39,15 @@ pub(crate) enum Uploaded {
     Shrunk(u64),
 }
 
-pub(crate) async fn upload(bucket: &Bucket, recipe: Recipe) -> anyhow::Result<Uploaded> {
-    let (pieces, received) = mpsc::channel(PIECES_WAITING);
-    let (name, writer) = (recipe.name.clone(), ObjectWriter::new(&recipe.name, bucket.cipher()));
-    let made = tokio::task::spawn_blocking(move || make(&recipe, writer, &pieces));
-    let (made, uploaded) = tokio::join!(made, bucket.upload(&name, received));
-    match (made.context("cannot make an object for the archive")?, uploaded) {
-        (Ok(Uploaded::Object(object)), uploaded) => Ok(uploaded.map(|()| Uploaded::Object(object))?),
+pub(crate) async fn upload(bucket: &Bucket, spec: ObjectSpec) -> anyhow::Result<UploadOutcome> {
+    let (parts, received) = mpsc::channel(QUEUED_PARTS_MAX);
+    let (name, writer) = (spec.name.clone(), ObjectWriter::new(&spec.name, bucket.cipher()));
+    let built = tokio::task::spawn_blocking(move || build(&spec, writer, &parts));
+    let (built, uploaded) = tokio::join!(built, bucket.upload(&name, received));
+    match (built.context("cannot make an object for the archive")?, uploaded) {
+        (Ok(UploadOutcome::Object(object)), uploaded) => {
+            Ok(uploaded.map(|()| UploadOutcome::Object(object))?)
+        }
         // The upload was abandoned on purpose.
         (Ok(other), _) => Ok(other),
         (Err(error), Err(cause @ ArchiveError::Unavailable { .. }))
@@ -60,34 +62,34 @@ pub(crate) async fn upload(bucket: &Bucket, recipe: Recipe) -> anyhow::Result<Up
 const ENDED: &str = "the upload has ended";
 
 /// Builds the object and sends its parts. The object is only created after the final `None`. Blocks.
-fn make(
-    recipe: &Recipe,
+fn build(
+    spec: &ObjectSpec,
     mut writer: ObjectWriter,
-    pieces: &mpsc::Sender<Option<Vec<u8>>>,
-) -> anyhow::Result<Uploaded> {
-    let Recipe { name, engine, shard, span, replaced, deleted_through, samples_min } = recipe;
+    parts: &mpsc::Sender<Option<Vec<u8>>>,
+) -> anyhow::Result<UploadOutcome> {
+    let ObjectSpec { name, engine, shard, span, replaced, deleted_through, samples_min } = spec;
     let (before, snapshot) = (engine.deleted_through(*shard), engine.snapshot(*shard));
     ensure!([before, engine.deleted_through(*shard)] == [*deleted_through; 2], "a deletion is under way");
     let invalid = |reason: String| StorageError::Invalid { reason };
-    let ArchivedSpan { series, samples, downsampled_series, deleted } =
+    let ArchivedStats { series, samples, downsampled_series, deleted } =
         snapshot.archive((span.start, span.end), replaced, |key, value| {
             match writer.put(key, value).map_err(|error| invalid(error.to_string()))? {
-                Some(piece) => pieces.blocking_send(Some(piece)).map_err(|_| invalid(ENDED.into())),
+                Some(part) => parts.blocking_send(Some(part)).map_err(|_| invalid(ENDED.into())),
                 None => Ok(()),
             }
         })?;
     if samples + deleted < *samples_min {
-        return Ok(Uploaded::Shrunk(samples_min - samples - deleted));
+        return Ok(UploadOutcome::Shrunk(samples_min - samples - deleted));
     }
     if series + downsampled_series == 0 {
-        return Ok(Uploaded::Empty);
+        return Ok(UploadOutcome::Empty);
     }
     let (end, summary) = writer.finish()?;
     [Some(end), None]
         .into_iter()
-        .try_for_each(|piece| pieces.blocking_send(piece))
+        .try_for_each(|part| parts.blocking_send(part))
         .map_err(|_| anyhow!(ENDED))?;
-    Ok(Uploaded::Object(ArchivedObject {
+    Ok(UploadOutcome::Object(ArchivedObject {
         name: name.clone(),
         bytes: summary.bytes,
         directory_bytes: summary.directory_bytes,

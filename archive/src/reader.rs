@@ -12,64 +12,65 @@ use tokio::runtime::Handle;
 
 use crate::bucket::Bucket;
 use crate::error::ArchiveError;
-use crate::object::{Directory, ObjectSummary, Row};
+use crate::object::{ObjectDirectory, ObjectSummary, RowLocation};
 
 /// Maximum number of concurrent requests.
 const REQUESTS: usize = 64;
 /// The number of rows that a sequential read fetches at once.
-const ROWS_TOGETHER: usize = 64;
+const ROWS_PER_FETCH: usize = 64;
 /// Maximum total number of rows in the cached directories.
 const DIRECTORY_ROWS_MAX: u64 = 1_000_000;
 
 /// Reads rows of objects, with an in-memory cache of directories and a disk cache of blocks.
 #[derive(Debug)]
-pub struct Reader {
+pub struct ObjectReader {
     bucket: Bucket,
-    directories: Cache<String, Arc<Directory>>,
-    folder: PathBuf,
+    directories: Cache<String, Arc<ObjectDirectory>>,
+    cache_dir: PathBuf,
     /// The cached blocks, by object name and offset.
-    pieces: Cache<(Arc<str>, u64), Arc<CachedPiece>>,
+    blocks: Cache<(Arc<str>, u64), Arc<CachedBlock>>,
     next_file: AtomicU64,
     fetched_bytes: AtomicU64,
 }
 
 /// A cache file, which is removed when its last reference is dropped.
 #[derive(Debug)]
-struct CachedPiece {
+struct CachedBlock {
     path: PathBuf,
     bytes: u32,
 }
 
-impl Drop for CachedPiece {
+impl Drop for CachedBlock {
     fn drop(&mut self) {
         // If this fails, the next startup empties the directory.
         let _ = std::fs::remove_file(&self.path);
     }
 }
 
-impl Reader {
+impl ObjectReader {
     /// Creates a reader with a cache of at most `bytes_max` bytes in `cache_dir`. The directory's current
     /// content is removed.
     ///
     /// # Errors
     /// `Unavailable` if the directory cannot be used.
-    pub fn open(bucket: Bucket, folder: PathBuf, bytes_max: u64) -> Result<Self, ArchiveError> {
+    pub fn open(bucket: Bucket, cache_dir: PathBuf, bytes_max: u64) -> Result<Self, ArchiveError> {
         let failed = |source: std::io::Error| ArchiveError::Unavailable {
-            doing: format!("keep a cache in {} of what is", folder.display()),
+            doing: format!("keep a cache in {} of what is", cache_dir.display()),
             source: source.into(),
         };
-        match std::fs::remove_dir_all(&folder) {
+        match std::fs::remove_dir_all(&cache_dir) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(failed(error)),
-            _ => std::fs::create_dir_all(&folder).map_err(failed)?,
+            _ => std::fs::create_dir_all(&cache_dir).map_err(failed)?,
         }
-        let rows =
-            |_: &String, directory: &Arc<Directory>| u32::try_from(directory.rows.len()).unwrap_or(u32::MAX);
-        let bytes = |_: &(Arc<str>, u64), piece: &Arc<CachedPiece>| piece.bytes;
+        let rows = |_: &String, directory: &Arc<ObjectDirectory>| {
+            u32::try_from(directory.rows.len()).unwrap_or(u32::MAX)
+        };
+        let bytes = |_: &(Arc<str>, u64), block: &Arc<CachedBlock>| block.bytes;
         Ok(Self {
             bucket,
             directories: Cache::builder().weigher(rows).max_capacity(DIRECTORY_ROWS_MAX).build(),
-            folder,
-            pieces: Cache::builder().weigher(bytes).max_capacity(bytes_max).build(),
+            cache_dir,
+            blocks: Cache::builder().weigher(bytes).max_capacity(bytes_max).build(),
             next_file: AtomicU64::new(0),
             fetched_bytes: AtomicU64::new(0),
         })
@@ -80,9 +81,9 @@ impl Reader {
     /// # Errors
     /// `Unavailable` if there is no directory for temporary files.
     pub fn without_cache(bucket: Bucket) -> Result<Self, ArchiveError> {
-        let folder = std::env::temp_dir().join(format!("saturn-archive-{}", std::process::id()));
-        let reader = Self::open(bucket, folder, 0)?;
-        let _ = std::fs::remove_dir(&reader.folder);
+        let cache_dir = std::env::temp_dir().join(format!("saturn-archive-{}", std::process::id()));
+        let reader = Self::open(bucket, cache_dir, 0)?;
+        let _ = std::fs::remove_dir(&reader.cache_dir);
         Ok(reader)
     }
 
@@ -104,21 +105,22 @@ impl Reader {
         &self,
         name: &str,
         summary: Option<ObjectSummary>,
-    ) -> Result<Arc<Directory>, ArchiveError> {
-        if let Some(known) = self.directories.get(name).await {
-            return Ok(known);
+    ) -> Result<Arc<ObjectDirectory>, ArchiveError> {
+        if let Some(cached_directory) = self.directories.get(name).await {
+            return Ok(cached_directory);
         }
         let summary = match summary {
             Some(summary) => summary,
             None => {
                 let bytes = self.bucket.size(name).await?;
-                let end = bytes.saturating_sub(Directory::END_BYTES)..bytes;
-                Directory::summary(name, bytes, &self.bucket.ranges(name, &[end]).await?[0])?
+                let end = bytes.saturating_sub(ObjectDirectory::FOOTER_BYTES)..bytes;
+                ObjectDirectory::summary(name, bytes, &self.bucket.ranges(name, &[end]).await?[0])?
             }
         };
-        let place = Directory::place(name, &summary)?;
-        let piece = self.bucket.ranges(name, std::slice::from_ref(&place)).await?;
-        let directory = Arc::new(Directory::read(self.bucket.cipher(), (name, place.start), &piece[0])?);
+        let range = ObjectDirectory::byte_range(name, &summary)?;
+        let block = self.bucket.ranges(name, std::slice::from_ref(&range)).await?;
+        let directory =
+            Arc::new(ObjectDirectory::read(self.bucket.cipher(), (name, range.start), &block[0])?);
         self.directories.insert(name.to_owned(), Arc::clone(&directory)).await;
         Ok(directory)
     }
@@ -128,7 +130,7 @@ impl Reader {
     ///
     /// # Errors
     /// As [`ObjectReader::directory`].
-    pub async fn rows(&self, wanted: &[(&str, &[Row])]) -> Result<Vec<Vec<Vec<u8>>>, ArchiveError> {
+    pub async fn rows(&self, wanted: &[(&str, &[RowLocation])]) -> Result<Vec<Vec<Vec<u8>>>, ArchiveError> {
         let mut fetched = Vec::with_capacity(wanted.len());
         for (name, rows) in wanted {
             fetched.push(self.rows_of(name, rows).boxed());
@@ -140,11 +142,12 @@ impl Reader {
     ///
     /// # Errors
     /// As [`ObjectReader::directory`].
-    pub async fn fetch(&self, name: &str, rows: &[Row]) -> Result<Vec<Vec<u8>>, ArchiveError> {
-        let places: Vec<_> = rows.iter().map(|row| row.place.clone()).collect();
-        let fetched = self.bucket.ranges(name, &places).await?;
-        let unpack =
-            |(row, bytes): (&Row, &bytes::Bytes)| self.bucket.cipher().unpack((name, row.place.start), bytes);
+    pub async fn fetch(&self, name: &str, rows: &[RowLocation]) -> Result<Vec<Vec<u8>>, ArchiveError> {
+        let ranges: Vec<_> = rows.iter().map(|row| row.range.clone()).collect();
+        let fetched = self.bucket.ranges(name, &ranges).await?;
+        let unpack = |(row, bytes): (&RowLocation, &bytes::Bytes)| {
+            self.bucket.cipher().unpack((name, row.range.start), bytes)
+        };
         rows.iter().zip(&fetched).map(unpack).collect()
     }
 
@@ -152,51 +155,51 @@ impl Reader {
     pub fn blocking_rows<'r>(
         &'r self,
         name: &'r str,
-        rows: &'r [Row],
+        rows: &'r [RowLocation],
         runtime: &'r Handle,
     ) -> impl Iterator<Item = Result<Vec<u8>, ArchiveError>> + 'r {
-        rows.chunks(ROWS_TOGETHER).flat_map(move |rows| match runtime.block_on(self.fetch(name, rows)) {
+        rows.chunks(ROWS_PER_FETCH).flat_map(move |rows| match runtime.block_on(self.fetch(name, rows)) {
             Ok(rows) => rows.into_iter().map(Ok).collect::<Vec<_>>(),
             Err(error) => vec![Err(error)],
         })
     }
 
-    async fn rows_of(&self, name: &str, rows: &[Row]) -> Result<Vec<Vec<u8>>, ArchiveError> {
+    async fn rows_of(&self, name: &str, rows: &[RowLocation]) -> Result<Vec<Vec<u8>>, ArchiveError> {
         let object: Arc<str> = name.into();
         let mut found: Vec<Option<Vec<u8>>> = Vec::with_capacity(rows.len());
         for row in rows {
-            let cached = self.pieces.get(&(Arc::clone(&object), row.place.start)).await;
+            let cached = self.blocks.get(&(Arc::clone(&object), row.range.start)).await;
             let read = match cached {
                 // An unreadable cache file counts as a cache miss.
-                Some(piece) => tokio::fs::read(&piece.path).await.ok(),
+                Some(block) => tokio::fs::read(&block.path).await.ok(),
                 None => None,
             };
             let read =
-                read.and_then(|bytes| self.bucket.cipher().unpack((name, row.place.start), &bytes).ok());
+                read.and_then(|bytes| self.bucket.cipher().unpack((name, row.range.start), &bytes).ok());
             found.push(read);
         }
-        let missing: Vec<&Row> =
+        let missing: Vec<&RowLocation> =
             rows.iter().zip(&found).filter(|(_, found)| found.is_none()).map(|(row, _)| row).collect();
         if !missing.is_empty() {
-            let places: Vec<_> = missing.iter().map(|row| row.place.clone()).collect();
-            let mut fetched = self.bucket.ranges(name, &places).await?.into_iter().zip(missing);
+            let ranges: Vec<_> = missing.iter().map(|row| row.range.clone()).collect();
+            let mut fetched = self.bucket.ranges(name, &ranges).await?.into_iter().zip(missing);
             for found in found.iter_mut().filter(|found| found.is_none()) {
                 let (bytes, row) =
-                    fetched.next().ok_or_else(|| ArchiveError::damaged(name, "it is too short"))?;
+                    fetched.next().ok_or_else(|| ArchiveError::corrupt(name, "it is too short"))?;
                 self.fetched_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
-                *found = Some(self.bucket.cipher().unpack((name, row.place.start), &bytes)?);
-                self.keep((Arc::clone(&object), row.place.start), &bytes).await;
+                *found = Some(self.bucket.cipher().unpack((name, row.range.start), &bytes)?);
+                self.cache_block((Arc::clone(&object), row.range.start), &bytes).await;
             }
         }
         Ok(found.into_iter().flatten().collect())
     }
 
     /// Adds a block to the disk cache. Blocks stay encrypted on disk.
-    async fn keep(&self, key: (Arc<str>, u64), bytes: &[u8]) {
-        let path = self.folder.join(self.next_file.fetch_add(1, Ordering::Relaxed).to_string());
-        let piece = CachedPiece { path, bytes: u32::try_from(bytes.len()).unwrap_or(u32::MAX) };
-        match tokio::fs::write(&piece.path, bytes).await {
-            Ok(()) => self.pieces.insert(key, Arc::new(piece)).await,
+    async fn cache_block(&self, key: (Arc<str>, u64), bytes: &[u8]) {
+        let path = self.cache_dir.join(self.next_file.fetch_add(1, Ordering::Relaxed).to_string());
+        let block = CachedBlock { path, bytes: u32::try_from(bytes.len()).unwrap_or(u32::MAX) };
+        match tokio::fs::write(&block.path, bytes).await {
+            Ok(()) => self.blocks.insert(key, Arc::new(block)).await,
             Err(error) => tracing::debug!(%error, "cannot cache a piece of the archive"),
         }
     }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use saturn_model::{ShardId, TimestampMs};
 use saturn_ring::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject};
-use saturn_storage::{ArchivedRow, Engine, ExportChunk, Importer, KeyValue, Rows, StorageError};
+use saturn_storage::{ArchiveRows, ArchivedRow, Engine, ExportChunk, Importer, KeyValue, StorageError};
 
 use crate::error::ArchiveError;
 use crate::index::{
-    CLUSTER, ROWS, Span, StateRow, catalogue_at, changed, deletion_row, listed, objects_in,
-    pending_deletions, replace, revision_of, sample_objects, with_objects,
+    ArchiveSpan, CLUSTER, SHARD_STORE, StoreWrite, catalogue_at, changed_write, deletion_write, listed_write,
+    objects_in, pending_deletions, replace, revision_of, sample_objects, with_objects,
 };
 use crate::view::{ArchiveView, of_kind, summary};
 
@@ -29,7 +29,7 @@ impl Catalogue {
     /// # Errors
     /// If the store fails, or the catalogue is corrupt.
     pub async fn read(view: &ArchiveView, shard: ShardId, at_ms: Option<i64>) -> Result<Self> {
-        let all = view.bucket().list(&ArchiveCatalogue::folder(shard)).await?;
+        let all = view.bucket().list(&ArchiveCatalogue::prefix(shard)).await?;
         let highest = all.iter().filter_map(|found| revision_of(&found.name)).max().unwrap_or(0);
         let Some(name) = catalogue_at(&all, shard, at_ms.unwrap_or(i64::MAX)) else {
             return Ok(Self { highest, ..Self::default() });
@@ -53,16 +53,16 @@ impl Catalogue {
     ///
     /// # Errors
     /// If the store fails, or the object with the entries is corrupt.
-    pub async fn rows(&self, view: &ArchiveView) -> Result<Vec<StateRow>> {
+    pub async fn store_writes(&self, view: &ArchiveView) -> Result<Vec<StoreWrite>> {
         let mut rows = Vec::new();
-        if let Some(object) = self.index.objects.get(ROWS) {
+        if let Some(object) = self.index.objects.get(SHARD_STORE) {
             let stored: Vec<KeyValue> = postcard::from_bytes(&view.bucket().read(&object.name).await?)?;
-            rows.extend(stored.into_iter().map(|(key, value)| StateRow { key, value: Some(value) }));
+            rows.extend(stored.into_iter().map(|(key, value)| StoreWrite { key, value: Some(value) }));
         }
         // The new cluster counts its deletions from the beginning.
         for (at, deletion) in self.index.deletions.values().enumerate() {
             let inherited = ArchiveDeletion { number: 0, ..with_objects(&self.index, deletion) };
-            rows.push(deletion_row(&format!("inherited-{at}"), Some(&inherited)));
+            rows.push(deletion_write(&format!("inherited-{at}"), Some(&inherited)));
         }
         let mut index = ArchiveIndex::default();
         for (key, object) in &self.index.objects {
@@ -72,7 +72,7 @@ impl Catalogue {
                 0,
             ));
         }
-        rows.push(listed(self.highest));
+        rows.push(listed_write(self.highest));
         rows.push(self.next_revision(0));
         Ok(rows)
     }
@@ -83,19 +83,19 @@ impl Catalogue {
     }
 
     /// The writes that remove from an older index the objects that this catalogue no longer lists.
-    pub fn superseded(&self, older: &ArchiveIndex) -> Vec<StateRow> {
+    pub fn superseded(&self, older: &ArchiveIndex) -> Vec<StoreWrite> {
         let gone = older.objects.keys().filter(|key| !self.index.objects.contains_key(*key));
         gone.flat_map(|key| replace(&mut ArchiveIndex::default(), (key, None), 0)).collect()
     }
 
     /// The write that makes a group continue after its own revision and after all catalogues in the store.
-    pub fn next_revision(&self, own: u64) -> StateRow {
-        changed(self.highest.max(own) + 1)
+    pub fn next_revision(&self, own: u64) -> StoreWrite {
+        changed_write(self.highest.max(own) + 1)
     }
 }
 
 /// The days and windows for which an index has objects.
-pub fn spans(index: &ArchiveIndex) -> Vec<Span> {
+pub fn spans(index: &ArchiveIndex) -> Vec<ArchiveSpan> {
     sample_objects(index).map(|(span, _)| span).collect()
 }
 
@@ -104,11 +104,11 @@ pub fn spans(index: &ArchiveIndex) -> Vec<Span> {
 ///
 /// # Errors
 /// If an object cannot be read, or the engine fails. No data of a corrupt object is stored.
-pub async fn samples(
+pub async fn restore_samples(
     view: &Arc<ArchiveView>,
     engine: &Engine,
     (shard, index): (ShardId, &ArchiveIndex),
-    span: Span,
+    span: ArchiveSpan,
     raw_from: TimestampMs,
 ) -> Result<u64> {
     let mut samples = 0;
@@ -118,9 +118,9 @@ pub async fn samples(
             if pending_deletions(index, span, object).is_empty()
                 && is_complete(view, span, object, wants_raw).await?
             {
-                as_it_is(view, engine, (shard, span, wants_raw), object).await
+                import_unchanged(view, engine, (shard, span, wants_raw), object).await
             } else {
-                rewritten(view, engine, (shard, span, wants_raw), (index, object)).await
+                import_rewritten(view, engine, (shard, span, wants_raw), (index, object)).await
             }
         };
         samples += restoring.await.with_context(|| format!("cannot restore {}", object.name))?;
@@ -131,7 +131,7 @@ pub async fn samples(
 /// Whether the object's raw samples (if `wants_raw`) or its downsampled data represent all of its content.
 async fn is_complete(
     view: &ArchiveView,
-    span: Span,
+    span: ArchiveSpan,
     object: &ArchivedObject,
     wants_raw: bool,
 ) -> Result<bool> {
@@ -140,24 +140,26 @@ async fn is_complete(
     }
     // Version 0.2.0 wrote no downsampled data of a day that was not compacted.
     let directory = view.reader().directory(&object.name, Some(summary(object))).await?;
-    Ok(!of_kind(&directory, ArchivedRow::Kept).is_empty())
+    Ok(!of_kind(&directory, ArchivedRow::Downsampled).is_empty())
 }
 
-fn import_downsampled(importer: &mut Importer<'_>, rows: &Rows) -> Result<(), StorageError> {
-    let kept = rows.iter().filter(|(key, _)| ArchivedRow::of(key) == Some(ArchivedRow::Kept));
-    let chunks = kept.map(|(_, row)| ExportChunk::from_bytes(row)).collect::<Result<Vec<_>, _>>()?;
+fn import_downsampled(importer: &mut Importer<'_>, rows: &ArchiveRows) -> Result<(), StorageError> {
+    let downsampled = rows.iter().filter(|(key, _)| ArchivedRow::of(key) == Some(ArchivedRow::Downsampled));
+    let chunks = downsampled.map(|(_, row)| ExportChunk::from_bytes(row)).collect::<Result<Vec<_>, _>>()?;
     importer.ingest(&chunks).map(drop)
 }
 
 /// Streams the pages of an object into the engine.
-async fn as_it_is(
+async fn import_unchanged(
     view: &Arc<ArchiveView>,
     engine: &Engine,
-    (shard, span, wants_raw): (ShardId, Span, bool),
+    (shard, span, wants_raw): (ShardId, ArchiveSpan, bool),
     object: &ArchivedObject,
 ) -> Result<u64> {
     let rows = view
-        .rows_of(object, |all| of_kind(all, if wants_raw { ArchivedRow::Names } else { ArchivedRow::Kept }))
+        .rows_of(object, |all| {
+            of_kind(all, if wants_raw { ArchivedRow::Names } else { ArchivedRow::Downsampled })
+        })
         .await?;
     let directory = view.reader().directory(&object.name, Some(summary(object))).await?;
     let (engine, view, name) = (engine.clone(), Arc::clone(view), object.name.clone());
@@ -184,15 +186,16 @@ async fn as_it_is(
 }
 
 /// Imports an object that has deleted samples or is incomplete, in the form in which the next upload would rewrite it.
-async fn rewritten(
+async fn import_rewritten(
     view: &ArchiveView,
     engine: &Engine,
-    (shard, span, wants_raw): (ShardId, Span, bool),
+    (shard, span, wants_raw): (ShardId, ArchiveSpan, bool),
     (index, object): (&ArchiveIndex, &ArchivedObject),
 ) -> Result<u64> {
     let (stored, engine) = (view.load(index, span, object).await?, engine.clone());
     let import = move || {
-        let (mut importer, mut rows) = (engine.importer(shard, engine.deleted_through(shard))?, Rows::new());
+        let (mut importer, mut rows) =
+            (engine.importer(shard, engine.deleted_through(shard))?, ArchiveRows::new());
         let archived = engine.snapshot(shard).archive((span.start, span.end), &[stored], |key, row| {
             rows.push((key.to_vec(), row.to_vec()));
             Ok(())

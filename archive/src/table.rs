@@ -19,13 +19,13 @@ use crate::error::ArchiveError;
 const GROUP_ROWS: usize = 128 * 1024;
 
 /// Writer of one Parquet file.
-pub struct TableWriter<W: Write + Send> {
+pub struct ParquetWriter<W: Write + Send> {
     file: SerializedFileWriter<W>,
-    rows: Rows,
+    rows: RowGroupBuffer,
 }
 
 #[derive(Default)]
-struct Rows {
+struct RowGroupBuffer {
     times: Vec<i64>,
     metrics: Vec<ByteArray>,
     label_names: Vec<ByteArray>,
@@ -41,7 +41,7 @@ fn failed(error: ParquetError) -> ArchiveError {
     ArchiveError::Unavailable { doing: "write a table for".into(), source: error.into() }
 }
 
-impl<W: Write + Send> TableWriter<W> {
+impl<W: Write + Send> ParquetWriter<W> {
     /// Starts a file. `numbers` are the names of the numeric columns.
     ///
     /// # Errors
@@ -62,7 +62,10 @@ impl<W: Write + Send> TableWriter<W> {
         let compression = Compression::ZSTD(ZstdLevel::default());
         let properties = Arc::new(WriterProperties::builder().set_compression(compression).build());
         let file = SerializedFileWriter::new(out, schema, properties).map_err(failed)?;
-        Ok(Self { file, rows: Rows { numbers: vec![Vec::new(); numbers.len()], ..Rows::default() } })
+        Ok(Self {
+            file,
+            rows: RowGroupBuffer { numbers: vec![Vec::new(); numbers.len()], ..RowGroupBuffer::default() },
+        })
     }
 
     /// Adds a row. `labels` excludes the metric name, and `numbers` has one value per numeric column.
@@ -115,7 +118,7 @@ impl<W: Write + Send> TableWriter<W> {
         }
         group.close().map_err(failed)?;
         let numbers = vec![Vec::new(); rows.numbers.len()];
-        *rows = Rows { numbers, ..Rows::default() };
+        *rows = RowGroupBuffer { numbers, ..RowGroupBuffer::default() };
         Ok(())
     }
 
@@ -138,8 +141,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_come_back() {
-        let mut table = TableWriter::new(Vec::new(), &["count", "max"]).expect("begun");
+    fn rows_round_trip() {
+        let mut table = ParquetWriter::new(Vec::new(), &["count", "max"]).expect("begun");
         for (at, labels) in [&[("a", "1"), ("b", "é")][..], &[], &[("c", "3")]].into_iter().enumerate() {
             let number = f64::from(u8::try_from(at).expect("small"));
             table.push(at as i64, "m", labels.iter().copied(), &[number, -number]).expect("pushed");

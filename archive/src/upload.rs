@@ -12,10 +12,10 @@ use sha2::{Digest as _, Sha256};
 
 use crate::error::ArchiveError;
 use crate::index::{
-    CLUSTER, Deletions, LISTED, PREFIX, ROWS, Span, StateRow, catalogue, changed, listed, new_name,
-    objects_in, read_index, replace, with_deletions,
+    ArchiveSpan, CLUSTER, LISTED, PREFIX, SHARD_STORE, ShardDeletions, StoreWrite, catalogue, changed_write,
+    listed_write, new_name, objects_in, read_index, replace, with_deletions,
 };
-use crate::objects::{self, Recipe, Uploaded};
+use crate::objects::{self, ObjectSpec, UploadOutcome};
 use crate::open_table;
 use crate::view::ArchiveView;
 
@@ -28,44 +28,44 @@ pub trait ShardGroup: Sync {
     ///
     /// # Errors
     /// If they cannot be read.
-    fn rows(&self, prefix: &str) -> Result<Vec<KeyValue>>;
+    fn entries(&self, prefix: &str) -> Result<Vec<KeyValue>>;
 
     /// The deletions in the shard's record.
     ///
     /// # Errors
     /// If the node does not know the record.
-    fn deletions(&self) -> Result<Deletions>;
+    fn deletions(&self) -> Result<ShardDeletions>;
 
     /// Writes shard store entries atomically.
-    fn write_rows(&self, rows: Vec<StateRow>) -> impl Future<Output = Result<()>> + Send;
+    fn write_entries(&self, entries: Vec<StoreWrite>) -> impl Future<Output = Result<()>> + Send;
 
     /// Copies the samples of a span that this node lacks from a quorum of the replicas.
-    fn gather(&self, span: Span) -> impl Future<Output = Result<()>> + Send;
+    fn fetch_missing_samples(&self, span: ArchiveSpan) -> impl Future<Output = Result<()>> + Send;
 
     /// Failpoint hook, called at each of `saturn_ring::steps::ARCHIVE_STEPS`.
     fn reach(&self, _step: &str) {}
 
     /// Reports the number of objects that this round still has to write.
-    fn note_waiting(&self, _objects: usize) {}
+    fn report_waiting(&self, _objects: usize) {}
 
     /// Reports an uploaded object.
-    fn note_uploaded(&self, _object: &ArchivedObject) {}
+    fn report_uploaded(&self, _object: &ArchivedObject) {}
 }
 
 /// The state that a leader keeps between the rounds of its term.
 #[derive(Debug, Default)]
-pub struct LeaderState {
+pub struct ArchiveLeaderState {
     /// The time of the last listing of the store.
     pub(crate) listed: Option<Instant>,
     /// For each span: the version of this node's segments and the revision of its objects when the two were compared.
-    pub(crate) compared: HashMap<Span, (u64, u64)>,
+    pub(crate) compared: HashMap<ArchiveSpan, (u64, u64)>,
     /// The same versions for spans that cannot be rewritten without losing samples, with the reason.
-    refused: HashMap<Span, ((u64, u64), String)>,
+    rejected: HashMap<ArchiveSpan, ((u64, u64), String)>,
 }
 
-impl LeaderState {
+impl ArchiveLeaderState {
     /// Makes the next round compare the index with a listing of the store.
-    pub fn list_again(&mut self) {
+    pub fn request_listing(&mut self) {
         self.listed = None;
     }
 
@@ -77,7 +77,7 @@ impl LeaderState {
 
 /// An object that a round could not write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pending {
+pub struct PendingObject {
     /// The key of the object, such as `day/2026-01-31`.
     pub key: String,
     /// The reason for the failure.
@@ -88,7 +88,7 @@ pub struct Pending {
 
 /// The inputs of one archiving round.
 #[derive(Debug)]
-pub struct Round<'a> {
+pub struct ArchiveRound<'a> {
     /// The node's view of the archive.
     pub view: &'a Arc<ArchiveView>,
     /// The node's storage engine.
@@ -102,7 +102,7 @@ pub struct Round<'a> {
     /// The retention clock, which does not follow untrusted clock jumps. Every deletion by age uses it.
     pub retention_ms: i64,
     /// The tenants with Parquet export enabled.
-    pub table_tenants: BTreeSet<TenantId>,
+    pub parquet_tenants: BTreeSet<TenantId>,
     /// For shard 0: the settings of the cluster, as JSON.
     pub settings: Option<Vec<u8>>,
     /// Whether lost objects are replaced with the samples that the nodes have, even if those are fewer.
@@ -111,27 +111,31 @@ pub struct Round<'a> {
 
 /// A round in progress.
 pub(crate) struct Archiver<'a, G> {
-    pub(crate) round: Round<'a>,
+    pub(crate) round: ArchiveRound<'a>,
     pub(crate) group: &'a G,
-    pub(crate) state: &'a mut LeaderState,
+    pub(crate) state: &'a mut ArchiveLeaderState,
     pub(crate) index: ArchiveIndex,
-    pub(crate) deletions: Deletions,
+    pub(crate) deletions: ShardDeletions,
 }
 
-impl<'a> Round<'a> {
+impl<'a> ArchiveRound<'a> {
     /// Brings the shard's archive up to date. The leader must have applied all committed entries of its
     /// group.
     ///
     /// # Errors
     /// If the store or the group fails. An error that affects only one object is returned as a pending object.
-    pub async fn run<G: ShardGroup>(self, group: &'a G, state: &'a mut LeaderState) -> Result<Vec<Pending>> {
+    pub async fn run<G: ShardGroup>(
+        self,
+        group: &'a G,
+        state: &'a mut ArchiveLeaderState,
+    ) -> Result<Vec<PendingObject>> {
         // A deletion leaves the record only after it is in the shard store, so this read order misses none.
-        let (deletions, rows) = (group.deletions()?, group.rows(PREFIX)?);
-        let index = with_deletions(read_index(&rows), &deletions);
+        let (deletions, entries) = (group.deletions()?, group.entries(PREFIX)?);
+        let index = with_deletions(read_index(&entries), &deletions);
         let mut archiver = Archiver { round: self, group, state, index, deletions };
-        if !rows.iter().any(|(key, _)| key == LISTED.as_bytes()) {
+        if !entries.iter().any(|(key, _)| key == LISTED.as_bytes()) {
             // Only groups that have an archive copy deletions to the shard store.
-            archiver.group.write_rows(vec![listed(0)]).await?;
+            archiver.group.write_entries(vec![listed_write(0)]).await?;
             archiver.deletions = group.deletions()?;
         }
         archiver.run().await
@@ -139,19 +143,19 @@ impl<'a> Round<'a> {
 }
 
 impl<G: ShardGroup> Archiver<'_, G> {
-    async fn run(&mut self) -> Result<Vec<Pending>> {
+    async fn run(&mut self) -> Result<Vec<PendingObject>> {
         let listing = self.check_store().await?;
-        self.archive_rows().await?;
+        self.archive_shard_store().await?;
         self.expire().await?;
         self.narrow_deletions().await?;
-        self.list().await?;
-        let (due, mut pending) = (self.due().await?, Vec::new());
+        self.write_catalogue().await?;
+        let (due, mut pending) = (self.due_spans().await?, Vec::new());
         for (at, (span, version)) in due.iter().enumerate() {
-            self.group.note_waiting(due.len() - at + pending.len());
+            self.group.report_waiting(due.len() - at + pending.len());
             let (reason, is_loss) = match self.archive_samples(*span, *version).await {
                 Ok(None) => {
                     // Write the catalogue now, because a restore only finds catalogued objects.
-                    self.list().await?;
+                    self.write_catalogue().await?;
                     continue;
                 }
                 Ok(Some(loss)) => (loss, true),
@@ -160,11 +164,11 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 }
                 Err(error) => (format!("{error:#}"), false),
             };
-            pending.push(Pending { key: span.key(), reason, is_loss });
+            pending.push(PendingObject { key: span.key(), reason, is_loss });
         }
-        self.group.note_waiting(pending.len());
+        self.group.report_waiting(pending.len());
         self.narrow_deletions().await?;
-        self.list().await?;
+        self.write_catalogue().await?;
         if let Some(listing) = listing {
             self.clean(listing).await?;
         }
@@ -172,21 +176,22 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 
     /// Archives the group's rules, alerts and dashboards, and the settings of the cluster.
-    async fn archive_rows(&mut self) -> Result<()> {
-        let rows = self.group.rows("")?;
-        let rows: Vec<_> = rows.into_iter().filter(|(key, _)| !key.starts_with(PREFIX.as_bytes())).collect();
+    async fn archive_shard_store(&mut self) -> Result<()> {
+        let entries = self.group.entries("")?;
+        let entries: Vec<_> =
+            entries.into_iter().filter(|(key, _)| !key.starts_with(PREFIX.as_bytes())).collect();
         // Frequently changing entries do not trigger a new object; they are included in the next one.
-        let is_quiet = |key: &[u8]| {
+        let triggers_upload = |key: &[u8]| {
             let key = String::from_utf8_lossy(key);
             !key.starts_with("event/") && !key.contains("/state/")
         };
-        let changing = rows.iter().filter(|(key, _)| is_quiet(key));
+        let changing = entries.iter().filter(|(key, _)| triggers_upload(key));
         let hash = changing.fold(Sha256::new(), |hash, (key, value)| {
             let lengths = [key.len(), value.len()].map(|length| (length as u64).to_le_bytes());
             hash.chain_update(lengths.concat()).chain_update(key).chain_update(value)
         });
-        if !rows.is_empty() || self.index.objects.contains_key(ROWS) {
-            self.archive_content(ROWS, hash, postcard::to_allocvec(&rows)?).await?;
+        if !entries.is_empty() || self.index.objects.contains_key(SHARD_STORE) {
+            self.archive_content(SHARD_STORE, hash, postcard::to_allocvec(&entries)?).await?;
         }
         if let Some(content) = self.round.settings.take() {
             self.archive_content(CLUSTER, Sha256::new().chain_update(&content), content).await?;
@@ -220,28 +225,28 @@ impl<G: ShardGroup> Archiver<'_, G> {
     ) -> Result<()> {
         let (revision, at_ms) = (self.index.revision() + 1, self.round.now_ms.max(self.round.retention_ms));
         let mut index = ArchiveIndex { changed: revision, ..self.index.clone() };
-        let mut rows = vec![changed(revision)];
+        let mut entries = vec![changed_write(revision)];
         for key in removed.iter().filter(|key| added.as_ref().is_none_or(|(added, _)| added != key)) {
-            rows.extend(replace(&mut index, (key, None), at_ms));
+            entries.extend(replace(&mut index, (key, None), at_ms));
         }
         if let Some((key, object)) = added {
-            rows.extend(replace(
+            entries.extend(replace(
                 &mut index,
                 (key, Some(ArchivedObject { revision, at_ms, ..object })),
                 at_ms,
             ));
         }
-        self.write(rows, index).await
+        self.write(entries, index).await
     }
 
-    pub(crate) async fn write(&mut self, rows: Vec<StateRow>, index: ArchiveIndex) -> Result<()> {
-        self.group.write_rows(rows).await.context(WriteFailed)?;
+    pub(crate) async fn write(&mut self, entries: Vec<StoreWrite>, index: ArchiveIndex) -> Result<()> {
+        self.group.write_entries(entries).await.context(WriteFailed)?;
         self.index = index;
         Ok(())
     }
 
     /// A number that changes with the objects of a span.
-    pub(crate) fn revision_of(&self, span: Span) -> u64 {
+    pub(crate) fn revision_of(&self, span: ArchiveSpan) -> u64 {
         objects_in(&self.index, span.range()).iter().map(|(_, object)| object.revision).max().unwrap_or(0)
     }
 
@@ -263,23 +268,23 @@ impl<G: ShardGroup> Archiver<'_, G> {
 
     /// Replaces the objects of a span with their union with the nodes' samples. If that would lose samples,
     /// returns the reason instead.
-    async fn archive_samples(&mut self, span: Span, version: u64) -> Result<Option<String>> {
-        let Round { shard, accepts_loss, .. } = self.round;
+    async fn archive_samples(&mut self, span: ArchiveSpan, version: u64) -> Result<Option<String>> {
+        let ArchiveRound { shard, accepts_loss, .. } = self.round;
         let versions = (version, self.revision_of(span));
-        let known = objects_in(&self.index, span.range());
-        let is_lost = known.iter().any(|(_, object)| self.round.view.unreadable(object).is_some());
+        let existing = objects_in(&self.index, span.range());
+        let is_lost = existing.iter().any(|(_, object)| self.round.view.unreadable(object).is_some());
         if let Some((_, reason)) =
-            self.state.refused.get(&span).filter(|(then, _)| *then == versions && is_lost && !accepts_loss)
+            self.state.rejected.get(&span).filter(|(then, _)| *then == versions && is_lost && !accepts_loss)
         {
             return Ok(Some(reason.clone()));
         }
-        let keys: Vec<String> = known.iter().map(|(span, _)| span.key()).collect();
-        let samples: u64 = known.iter().map(|(_, object)| object.samples).sum();
-        self.group.gather(span).await?;
+        let keys: Vec<String> = existing.iter().map(|(span, _)| span.key()).collect();
+        let samples: u64 = existing.iter().map(|(_, object)| object.samples).sum();
+        self.group.fetch_missing_samples(span).await?;
         let (replaced, lost) = self.load(span.range()).await?;
         let accepted: u64 = lost.iter().filter(|_| accepts_loss).map(|(samples, _)| samples).sum();
         let (key, replaced) = (span.key(), Arc::new(replaced));
-        let recipe = Recipe {
+        let spec = ObjectSpec {
             name: new_name(shard, &key, self.round.writer),
             engine: self.round.engine.clone(),
             shard,
@@ -288,23 +293,23 @@ impl<G: ShardGroup> Archiver<'_, G> {
             deleted_through: self.deletions.through,
             samples_min: samples - accepted,
         };
-        let object = match objects::upload(self.round.view.bucket(), recipe).await? {
-            Uploaded::Object(object) => Some(object),
-            Uploaded::Empty => None,
-            Uploaded::Shrunk(missing) => {
+        let object = match objects::upload(self.round.view.bucket(), spec).await? {
+            UploadOutcome::Object(object) => Some(object),
+            UploadOutcome::Empty => None,
+            UploadOutcome::Shrunk(missing) => {
                 let cause = lost.first().map_or("the new object would be smaller", |(_, cause)| cause);
                 let reason = format!("{cause}, and the nodes lack {missing} of its samples");
-                self.state.refused.insert(span, (versions, reason.clone()));
+                self.state.rejected.insert(span, (versions, reason.clone()));
                 return Ok(Some(reason));
             }
         };
         if let Some(object) = &object {
             self.group.reach("archive: uploaded");
-            self.group.note_uploaded(object);
+            self.group.report_uploaded(object);
         }
         // A day is not revisited once it is in the index, so write its Parquet tables first.
         if span.is_day() {
-            self.publish(span, Arc::unwrap_or_clone(replaced)).await?;
+            self.export_parquet(span, Arc::unwrap_or_clone(replaced)).await?;
         }
         if object.is_some() || !keys.is_empty() {
             self.replace(&keys, object.map(|object| (key.as_str(), object))).await?;
@@ -315,19 +320,19 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 
     /// Writes the Parquet tables of a day. `archived` are the objects that the day's new object replaces.
-    async fn publish(&self, day: Span, mut archived: Vec<StoredObject>) -> Result<()> {
-        let Round { shard, view, ref table_tenants, .. } = self.round;
+    async fn export_parquet(&self, day: ArchiveSpan, mut archived: Vec<StoredObject>) -> Result<()> {
+        let ArchiveRound { shard, view, ref parquet_tenants, .. } = self.round;
         // A deleted tenant has no settings any more.
         let deleting =
             archived.iter().flat_map(|object| &object.deletions).map(|deletion| deletion.tenant.clone());
         let mut outdated: BTreeSet<TenantId> = deleting.collect();
-        if !table_tenants.is_empty() {
-            outdated.extend(table_tenants.iter().filter(|_| !archived.is_empty()).cloned());
+        if !parquet_tenants.is_empty() {
+            outdated.extend(parquet_tenants.iter().filter(|_| !archived.is_empty()).cloned());
             let range = open_table::range(day);
             for edge in [*range.start()..day.start.0, day.end.0..range.end() + 1] {
                 archived.extend(self.load(edge).await?.0);
             }
-            let (engine, tenants) = (self.round.engine.clone(), table_tenants.clone());
+            let (engine, tenants) = (self.round.engine.clone(), parquet_tenants.clone());
             let tables = tokio::task::spawn_blocking(move || {
                 open_table::tables(&engine, (shard, day), &archived, &tenants)
             });
@@ -345,11 +350,11 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 
     /// Writes a catalogue, unless the latest revision already has one.
-    async fn list(&mut self) -> Result<()> {
+    async fn write_catalogue(&mut self) -> Result<()> {
         if !self.index.is_unlisted() {
             return Ok(());
         }
-        let (revision, Round { shard, now_ms: at_ms, writer: (cluster, _), .. }) =
+        let (revision, ArchiveRound { shard, now_ms: at_ms, writer: (cluster, _), .. }) =
             (self.index.revision(), &self.round);
         let listing = ArchiveCatalogue { cluster: *cluster, at_ms: *at_ms, index: self.index.clone() };
         match self
@@ -365,7 +370,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         }
         self.group.reach("archive: catalogue written");
         let index = ArchiveIndex { listed: revision, ..self.index.clone() };
-        self.write(vec![listed(revision)], index).await?;
+        self.write(vec![listed_write(revision)], index).await?;
         self.group.reach("archive: listed");
         Ok(())
     }

@@ -9,40 +9,42 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use saturn_model::{Selection, ShardId, TimestampMs};
 use saturn_ring::{ArchiveDeletion, ArchiveIndex, ArchivedObject};
-use saturn_storage::{Archive, ArchivedDay, ArchivedRow, KeyValue, Rows, StoredObject, check_archived};
+use saturn_storage::{
+    ArchiveBackend, ArchiveRows, ArchivedDay, ArchivedRow, KeyValue, StoredObject, check_archived,
+};
 use tokio::runtime::Handle;
 
 use crate::error::ArchiveError;
 use crate::index::{
-    Deletions, LISTED, PREFIX, Span, objects_in, pending_deletions, read_index, with_deletions,
+    ArchiveSpan, LISTED, PREFIX, ShardDeletions, objects_in, pending_deletions, read_index, with_deletions,
 };
-use crate::object::{Directory, ObjectSummary, Row};
-use crate::reader::Reader;
+use crate::object::{ObjectDirectory, ObjectSummary, RowLocation};
+use crate::reader::ObjectReader;
 
 /// How long a query waits for the archive.
 const READ_MAX: Duration = Duration::from_secs(10);
 /// How long the verification before retention waits for the archive.
 const COMPARE_MAX: Duration = Duration::from_secs(600);
 /// After the archive was unavailable, no requests are sent for this long.
-const REST: Duration = Duration::from_secs(15);
+const BACKOFF: Duration = Duration::from_secs(15);
 
 /// How long an early eviction stays in force. Old days that are imported later stay for their full retention.
-const RELEASE_HOLDS: Duration = Duration::from_secs(3600);
+const EVICTION_TTL: Duration = Duration::from_secs(3600);
 
 /// The archived objects of a node's shards.
 #[derive(Debug)]
 pub struct ArchiveView {
-    reader: Reader,
+    reader: ObjectReader,
     /// The runtime on which requests run while the engine waits for them.
     runtime: Handle,
-    kept: Option<Duration>,
+    retention: Option<Duration>,
     shards: RwLock<HashMap<ShardId, ShardView>>,
     /// Missing or corrupt objects, by name, with the error.
     unreadable: Mutex<HashMap<String, String>>,
     /// For each shard, the early eviction boundary and the time at which a node last requested it.
-    releases: Mutex<HashMap<ShardId, (TimestampMs, Instant)>>,
+    evictions: Mutex<HashMap<ShardId, (TimestampMs, Instant)>>,
     /// The time at which the archive was last unavailable.
-    failed: Mutex<Option<Instant>>,
+    failed_at: Mutex<Option<Instant>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -59,15 +61,15 @@ pub(crate) fn summary(object: &ArchivedObject) -> ObjectSummary {
 
 impl ArchiveView {
     /// Creates a view whose requests run on `runtime`. `retention` is the archive's own retention.
-    pub fn new(reader: Reader, runtime: Handle, kept: Option<Duration>) -> Self {
+    pub fn new(reader: ObjectReader, runtime: Handle, retention: Option<Duration>) -> Self {
         Self {
             reader,
             runtime,
-            kept,
+            retention,
             shards: RwLock::default(),
             unreadable: Mutex::default(),
-            releases: Mutex::default(),
-            failed: Mutex::default(),
+            evictions: Mutex::default(),
+            failed_at: Mutex::default(),
         }
     }
 
@@ -76,7 +78,7 @@ impl ArchiveView {
         self.reader.bucket()
     }
 
-    pub(crate) fn reader(&self) -> &Reader {
+    pub(crate) fn reader(&self) -> &ObjectReader {
         &self.reader
     }
 
@@ -92,15 +94,15 @@ impl ArchiveView {
     pub fn refresh<E>(
         &self,
         shard: ShardId,
-        deletions: &Deletions,
+        deletions: &ShardDeletions,
         rows: impl Fn(&str) -> Result<Vec<KeyValue>, E>,
     ) -> Result<bool, E> {
-        let watched = [rows(LISTED)?, rows(ArchiveDeletion::ROWS)?].concat();
+        let watched = [rows(LISTED)?, rows(ArchiveDeletion::KEY_PREFIX)?].concat();
         if self
             .shards
             .read()
             .get(&shard)
-            .is_some_and(|known| known.watched == watched && known.deleted_through == deletions.through)
+            .is_some_and(|cached| cached.watched == watched && cached.deleted_through == deletions.through)
         {
             return Ok(false);
         }
@@ -116,12 +118,12 @@ impl ArchiveView {
 
     /// Ends the backoff after a recent failure, so that the next read tries the store again.
     pub fn resume(&self) {
-        *self.failed.lock() = None;
+        *self.failed_at.lock() = None;
     }
 
     /// The index of a shard, as of the last refresh.
     pub fn index(&self, shard: ShardId) -> Arc<ArchiveIndex> {
-        self.shards.read().get(&shard).map(|known| Arc::clone(&known.index)).unwrap_or_default()
+        self.shards.read().get(&shard).map(|cached| Arc::clone(&cached.index)).unwrap_or_default()
     }
 
     /// Why an object cannot be read, if that is known.
@@ -130,7 +132,7 @@ impl ArchiveView {
     }
 
     /// Records which objects of an index are missing from a listing of the store.
-    pub(crate) fn note_listing(&self, index: &ArchiveIndex, present: &HashSet<&str>) {
+    pub(crate) fn record_listing(&self, index: &ArchiveIndex, present: &HashSet<&str>) {
         let mut unreadable = self.unreadable.lock();
         for ArchivedObject { name, .. } in index.objects.values() {
             let missing = ArchiveError::NotFound(name.clone()).to_string();
@@ -146,13 +148,13 @@ impl ArchiveView {
     pub(crate) async fn load(
         &self,
         index: &ArchiveIndex,
-        span: Span,
+        span: ArchiveSpan,
         object: &ArchivedObject,
     ) -> Result<StoredObject, ArchiveError> {
         let loading = async {
             let directory = self.reader.directory(&object.name, Some(summary(object))).await?;
             let values = self.reader.fetch(&object.name, &directory.rows).await?;
-            let rows: Rows = directory.rows.iter().map(|row| row.key.clone()).zip(values).collect();
+            let rows: ArchiveRows = directory.rows.iter().map(|row| row.key.clone()).zip(values).collect();
             let stored =
                 StoredObject { start: span.start, rows, deletions: pending_deletions(index, span, object) };
             let checking = tokio::task::spawn_blocking(move || (count(&stored), stored));
@@ -160,11 +162,11 @@ impl ArchiveView {
                 checking.await.map_err(|error| ArchiveError::Invalid(error.to_string()))?;
             match counted {
                 Ok(counted) if counted == (object.series, object.samples) => Ok(stored),
-                Ok((_, samples)) => Err(ArchiveError::damaged(
+                Ok((_, samples)) => Err(ArchiveError::corrupt(
                     &object.name,
                     format!("it has {samples} samples, expected {}", object.samples),
                 )),
-                Err(error) => Err(ArchiveError::damaged(&object.name, error.to_string())),
+                Err(error) => Err(ArchiveError::corrupt(&object.name, error.to_string())),
             }
         };
         let loaded = loading.await;
@@ -179,20 +181,20 @@ impl ArchiveView {
     }
 
     /// Allows early eviction of a shard's raw samples before `before`, as far as the archive has them.
-    pub fn release(&self, shard: ShardId, before: TimestampMs) {
-        let before = before.max(self.release_before(shard));
-        self.releases.lock().insert(shard, (before, Instant::now()));
+    pub fn evict(&self, shard: ShardId, before: TimestampMs) {
+        let before = before.max(self.evict_before(shard));
+        self.evictions.lock().insert(shard, (before, Instant::now()));
     }
 
     /// Whether the archive has an object of a whole day.
     pub fn has_day(&self, shard: ShardId, day: TimestampMs) -> bool {
-        self.index(shard).listed(&Span::day(day.0).key()).is_some()
+        self.index(shard).listed(&ArchiveSpan::day(day.0).key()).is_some()
     }
 
-    fn known(&self, shard: ShardId, day: TimestampMs) -> Result<ArchivedObject, String> {
+    fn day_object(&self, shard: ShardId, day: TimestampMs) -> Result<ArchivedObject, String> {
         self.index(shard)
             .objects
-            .get(&Span::day(day.0).key())
+            .get(&ArchiveSpan::day(day.0).key())
             .cloned()
             .ok_or_else(|| format!("the archive has no samples of shard {shard} from {day} ms on"))
     }
@@ -203,15 +205,15 @@ impl ArchiveView {
         limit: Duration,
         reading: impl Future<Output = Result<T, ArchiveError>>,
     ) -> Result<T, String> {
-        if self.failed.lock().is_some_and(|failed| failed.elapsed() < REST) {
+        if self.failed_at.lock().is_some_and(|failed| failed.elapsed() < BACKOFF) {
             return Err("it did not answer a moment ago".into());
         }
         let read = self.runtime.block_on(async { tokio::time::timeout(limit, reading).await });
         // One corrupt object does not mean that the others are unavailable.
-        let is_away = matches!(read, Err(_) | Ok(Err(ArchiveError::Unavailable { .. })));
-        *self.failed.lock() = is_away.then(Instant::now);
+        let is_unavailable = matches!(read, Err(_) | Ok(Err(ArchiveError::Unavailable { .. })));
+        *self.failed_at.lock() = is_unavailable.then(Instant::now);
         let read = match read {
-            Ok(read) => read.map_err(|error| text(&error)),
+            Ok(read) => read.map_err(|error| format_error(&error)),
             Err(_) => Err(format!("it did not answer within {} s", limit.as_secs())),
         };
         read.inspect_err(|error| {
@@ -223,8 +225,8 @@ impl ArchiveView {
     pub(crate) async fn rows_of(
         &self,
         object: &ArchivedObject,
-        choose: impl Fn(&Directory) -> Vec<Row>,
-    ) -> Result<Rows, ArchiveError> {
+        choose: impl Fn(&ObjectDirectory) -> Vec<RowLocation>,
+    ) -> Result<ArchiveRows, ArchiveError> {
         let directory = self.reader.directory(&object.name, Some(summary(object))).await?;
         let rows = choose(&directory);
         let values = self.reader.rows(&[(&object.name, &rows)]).await?.swap_remove(0);
@@ -233,12 +235,12 @@ impl ArchiveView {
 }
 
 /// The rows of a kind.
-pub(crate) fn of_kind(directory: &Directory, kind: ArchivedRow) -> Vec<Row> {
+pub(crate) fn of_kind(directory: &ObjectDirectory, kind: ArchivedRow) -> Vec<RowLocation> {
     directory.rows.iter().filter(|row| ArchivedRow::of(&row.key) == Some(kind)).cloned().collect()
 }
 
 /// Formats an error with its cause.
-pub(crate) fn text(error: &ArchiveError) -> String {
+pub(crate) fn format_error(error: &ArchiveError) -> String {
     let source = std::error::Error::source(error).map(|source| format!(": {source}"));
     format!("{error}{}", source.unwrap_or_default())
 }
@@ -260,11 +262,14 @@ fn count(object: &StoredObject) -> Result<(u64, u64), saturn_storage::StorageErr
 }
 
 /// The objects of a time range that a restore would find.
-fn listed_in(index: &ArchiveIndex, range: Range<i64>) -> impl Iterator<Item = (Span, &ArchivedObject)> {
+fn listed_in(
+    index: &ArchiveIndex,
+    range: Range<i64>,
+) -> impl Iterator<Item = (ArchiveSpan, &ArchivedObject)> {
     objects_in(index, range).into_iter().filter(|(_, object)| object.revision <= index.listed)
 }
 
-impl Archive for ArchiveView {
+impl ArchiveBackend for ArchiveView {
     fn revision(&self, shard: ShardId, range: Range<i64>) -> u64 {
         listed_in(&self.index(shard), range).map(|(_, object)| object.revision).max().unwrap_or(0)
     }
@@ -281,33 +286,33 @@ impl Archive for ArchiveView {
     }
 
     fn deleted_through(&self, shard: ShardId) -> u64 {
-        self.shards.read().get(&shard).map_or(0, |known| known.deleted_through)
+        self.shards.read().get(&shard).map_or(0, |cached| cached.deleted_through)
     }
 
     fn pending_deletions(&self, shard: ShardId, day: TimestampMs) -> Option<Vec<Selection>> {
-        let (index, day) = (self.index(shard), Span::day(day.0));
+        let (index, day) = (self.index(shard), ArchiveSpan::day(day.0));
         Some(pending_deletions(&index, day, index.objects.get(&day.key())?))
     }
 
-    fn kept(&self) -> Option<Duration> {
-        self.kept
+    fn retention(&self) -> Option<Duration> {
+        self.retention
     }
 
-    fn release_before(&self, shard: ShardId) -> TimestampMs {
-        let release = self.releases.lock().get(&shard).copied();
-        release
-            .filter(|(_, asked)| asked.elapsed() < RELEASE_HOLDS)
+    fn evict_before(&self, shard: ShardId) -> TimestampMs {
+        let eviction = self.evictions.lock().get(&shard).copied();
+        eviction
+            .filter(|(_, requested_at)| requested_at.elapsed() < EVICTION_TTL)
             .map_or(TimestampMs(i64::MIN), |(before, _)| before)
     }
 
-    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<Rows>, String> {
+    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<ArchiveRows>, String> {
         let objects: Result<Vec<ArchivedObject>, String> =
-            days.iter().map(|wanted| self.known(shard, wanted.day)).collect();
+            days.iter().map(|wanted| self.day_object(shard, wanted.day)).collect();
         let objects = objects?;
         let read = objects.iter().zip(days).map(|(object, wanted)| {
             self.rows_of(object, |directory| {
-                let mut rows: Vec<&Row> = directory.rows.iter().collect();
-                rows.sort_by_key(|row| row.place.start);
+                let mut rows: Vec<&RowLocation> = directory.rows.iter().collect();
+                rows.sort_by_key(|row| row.range.start);
                 let keys = rows.iter().map(|row| row.key.as_slice());
                 let selected = wanted.select(keys, object.has_shortened_keys());
                 selected.into_iter().map(|at| rows[at].clone()).collect()

@@ -1,27 +1,27 @@
 //! Tests of the bucket on a local directory, with the same calls as for any store.
 //! `chaos-tests/tests/it/archive/` uses a real S3 server.
 
-use saturn_archive::{ArchiveError, Bucket, Cipher, ObjectWriter, Reader};
+use saturn_archive::{ArchiveError, Bucket, Cipher, ObjectReader, ObjectWriter};
 use tokio::sync::mpsc;
 
-fn open(folder: &std::path::Path) -> Bucket {
-    let url = format!("file://{}", folder.display());
+fn open(directory: &std::path::Path) -> Bucket {
+    let url = format!("file://{}", directory.display());
     Bucket::open(&url, Cipher::new(&[b"a secret of sixteen bytes"])).expect("opened")
 }
 
 async fn upload(bucket: &Bucket, name: &str, rows: u32) -> saturn_archive::ObjectSummary {
-    let (pieces, received) = mpsc::channel(4);
+    let (parts, received) = mpsc::channel(4);
     let mut writer = ObjectWriter::new(name, bucket.cipher());
     let write = async {
         for number in 0..rows {
             let value: Vec<u8> = (0..9_000_u32).map(|at| (at.wrapping_mul(number) >> 7) as u8).collect();
             if let Some(piece) = writer.put(&number.to_be_bytes(), &value).expect("put") {
-                pieces.send(Some(piece)).await.expect("taken");
+                parts.send(Some(piece)).await.expect("taken");
             }
         }
         let (end, summary) = writer.finish().expect("finished");
-        pieces.send(Some(end)).await.expect("taken");
-        pieces.send(None).await.expect("taken");
+        parts.send(Some(end)).await.expect("taken");
+        parts.send(None).await.expect("taken");
         summary
     };
     let (summary, uploaded) = tokio::join!(write, bucket.upload(name, received));
@@ -40,19 +40,20 @@ async fn small_objects_are_created_once() {
     assert_eq!(bucket.read("a/1").await.expect("read"), b"first");
     assert!(matches!(bucket.read("a/2").await, Err(ArchiveError::NotFound(_))));
     bucket.create("b/1", b"other").await.expect("created");
-    let names =
-        |listed: Vec<saturn_archive::Listed>| listed.into_iter().map(|found| found.name).collect::<Vec<_>>();
+    let names = |listed: Vec<saturn_archive::ListedObject>| {
+        listed.into_iter().map(|found| found.name).collect::<Vec<_>>()
+    };
     assert_eq!(names(bucket.list("a").await.expect("listed")), ["a/1"]);
     bucket.delete(vec!["a/1".into(), "a/2".into()]).await.expect("deleted");
     assert_eq!(names(bucket.list("").await.expect("listed")), ["b/1"]);
 }
 
 #[tokio::test]
-async fn rows_are_fetched_once_and_damage_is_named() {
+async fn rows_are_fetched_once_and_corruption_is_reported() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let bucket = open(&dir.path().join("bucket"));
     let summary = upload(&bucket, "o", 2_000).await;
-    let reader = Reader::open(bucket.clone(), dir.path().join("cache"), 1 << 30).expect("opened");
+    let reader = ObjectReader::open(bucket.clone(), dir.path().join("cache"), 1 << 30).expect("opened");
     let directory = reader.directory("o", Some(summary)).await.expect("read");
     assert_eq!(directory.rows.len(), 2_000);
     let wanted = [directory.rows[7].clone(), directory.rows[1_500].clone()];
@@ -64,10 +65,10 @@ async fn rows_are_fetched_once_and_damage_is_named() {
 
     let path = dir.path().join("bucket/o");
     let mut bytes = std::fs::read(&path).expect("read");
-    let at = usize::try_from(directory.rows[9].place.start).expect("small") + 40;
+    let at = usize::try_from(directory.rows[9].range.start).expect("small") + 40;
     bytes[at] ^= 1;
     std::fs::write(&path, bytes).expect("written");
-    let fresh = Reader::open(bucket, dir.path().join("cache2"), 1 << 30).expect("opened");
+    let fresh = ObjectReader::open(bucket, dir.path().join("cache2"), 1 << 30).expect("opened");
     let directory = fresh.directory("o", None).await.expect("read");
     fresh.rows(&[("o", &wanted)]).await.expect("others are as they were");
     let damaged = fresh.rows(&[("o", &directory.rows[9..10])]).await.expect_err("damaged").to_string();
@@ -75,20 +76,20 @@ async fn rows_are_fetched_once_and_damage_is_named() {
 }
 
 #[tokio::test]
-async fn what_ends_too_early_never_was() {
+async fn incomplete_upload_creates_no_object() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let bucket = open(dir.path());
-    let (pieces, received) = mpsc::channel(4);
-    pieces.send(Some(vec![1; 100])).await.expect("taken");
-    drop(pieces);
+    let (parts, received) = mpsc::channel(4);
+    parts.send(Some(vec![1; 100])).await.expect("taken");
+    drop(parts);
     assert!(bucket.upload("o", received).await.is_err());
     assert_eq!(bucket.list("").await.expect("listed"), []);
 }
 
 #[test]
-fn addresses_that_make_no_sense_are_named() {
+fn invalid_addresses_are_reported() {
     for (url, reason) in [("ftp://a/b", "ftp://a/b"), ("bucket", "bucket"), ("s3://", "s3://")] {
-        let refused = Bucket::open(url, Cipher::default()).expect_err("refused").to_string();
-        assert!(refused.contains(reason) && refused.starts_with("invalid address"), "{refused}");
+        let error = Bucket::open(url, Cipher::default()).expect_err("refused").to_string();
+        assert!(error.contains(reason) && error.starts_with("invalid address"), "{error}");
     }
 }

@@ -14,7 +14,7 @@ use saturn_model::{
 };
 use saturn_proto::prometheus::remote_write::{self, TimeSeries};
 use saturn_proto::snappy;
-use saturn_storage::{Engine, EngineOptions, Offline};
+use saturn_storage::{Engine, EngineOptions, OfflineInspector};
 use tokio::task::JoinSet;
 
 use crate::Load;
@@ -41,7 +41,7 @@ const REQUEST_BYTES_MAX: usize = 256 << 20;
 
 /// CPU and disk cost of running a load through the engine.
 #[derive(Debug, Clone, PartialEq)]
-pub struct EngineFigures {
+pub struct EngineResult {
     /// Number of samples, including stale markers.
     pub samples: u64,
     /// CPU time of this process from request bytes to durable samples, in seconds.
@@ -49,24 +49,24 @@ pub struct EngineFigures {
     /// CPU time of the flushes, in seconds.
     pub flush_cpu_seconds: f64,
     /// CPU time of the compactions, in seconds.
-    pub merge_cpu_seconds: f64,
+    pub compaction_cpu_seconds: f64,
     /// Total bytes written to disk.
     pub written_bytes: u64,
     /// Size of the data directory after the final flush, in bytes. Closed windows are already compacted at
     /// this point.
     pub flushed_bytes: u64,
     /// Size of the data directory after all compactions, in bytes.
-    pub merged_bytes: u64,
+    pub compacted_bytes: u64,
     /// The part of `compacted_bytes` that holds samples.
-    pub merged_data_bytes: u64,
+    pub compacted_data_bytes: u64,
     /// The part of `compacted_data_bytes` in the 30-minute and in the 6-hour downsampling tier.
-    pub kept_bytes: (u64, u64),
+    pub downsampled_bytes: (u64, u64),
     /// The part of `compacted_bytes` that holds the index.
-    pub merged_index_bytes: u64,
+    pub compacted_index_bytes: u64,
 }
 
 /// One request, split into per-shard batches.
-pub(crate) struct Batches {
+pub(crate) struct SplitRequest {
     request: Vec<u8>,
     batches: Vec<ShardBatch>,
     /// For each batch and series, the series' byte range in the request.
@@ -77,28 +77,28 @@ pub(crate) struct Batches {
 
 /// Runs a load through an engine in `dir`. Flushes every half hour of data time, compacts after each flush,
 /// and verifies every sample at the end.
-pub async fn measure_engine(load: &Load, folder: &Path) -> Result<EngineFigures> {
-    let engine = open(folder)?;
+pub async fn measure_engine(load: &Load, dir: &Path) -> Result<EngineResult> {
+    let engine = open(dir)?;
     let tenant = TenantId::new(TENANT)?;
     let written_before = written_bytes("self")?;
-    let mut figures = EngineFigures {
+    let mut result = EngineResult {
         samples: 0,
         append_cpu_seconds: 0.0,
         flush_cpu_seconds: 0.0,
-        merge_cpu_seconds: 0.0,
+        compaction_cpu_seconds: 0.0,
         written_bytes: 0,
         flushed_bytes: 0,
-        merged_bytes: 0,
-        merged_data_bytes: 0,
-        kept_bytes: (0, 0),
-        merged_index_bytes: 0,
+        compacted_bytes: 0,
+        compacted_data_bytes: 0,
+        downsampled_bytes: (0, 0),
+        compacted_index_bytes: 0,
     };
     let (mut tasks, mut next_flush) = (JoinSet::new(), i64::MIN);
     let fingerprints = FingerprintCache::new(FINGERPRINTS_MAX);
     let mut started = process_cpu_seconds("self")?;
     for body in &load.requests {
-        let batches = cut(body, &tenant, &fingerprints)?;
-        figures.samples += batches.samples;
+        let batches = split_by_shard(body, &tenant, &fingerprints)?;
+        result.samples += batches.samples;
         let end_ms = batches.end_ms;
         if tasks.len() >= IN_FLIGHT_MAX {
             tasks.join_next().await.context("tasks run")???;
@@ -109,8 +109,8 @@ pub async fn measure_engine(load: &Load, folder: &Path) -> Result<EngineFigures>
                 done??;
             }
             if next_flush > i64::MIN {
-                figures.append_cpu_seconds += process_cpu_seconds("self")? - started;
-                flush_and_merge(&engine, end_ms, &mut figures)?;
+                result.append_cpu_seconds += process_cpu_seconds("self")? - started;
+                flush_and_compact(&engine, end_ms, &mut result)?;
                 started = process_cpu_seconds("self")?;
             }
             next_flush = end_ms + FLUSH_INTERVAL_MS;
@@ -119,70 +119,74 @@ pub async fn measure_engine(load: &Load, folder: &Path) -> Result<EngineFigures>
     while let Some(done) = tasks.join_next().await {
         done??;
     }
-    figures.append_cpu_seconds += process_cpu_seconds("self")? - started;
-    flush_and_merge(&engine, load.end_ms, &mut figures)?;
+    result.append_cpu_seconds += process_cpu_seconds("self")? - started;
+    flush_and_compact(&engine, load.end_ms, &mut result)?;
     // Close the engine first, so that RocksDB releases the space that it preallocated for its log.
     engine.close()?;
     drop(engine);
-    figures.flushed_bytes = disk_bytes(folder)?;
-    let engine = open(folder)?;
+    result.flushed_bytes = disk_bytes(dir)?;
+    let engine = open(dir)?;
     let before = process_cpu_seconds("self")?;
     engine.maintain(TimestampMs(load.end_ms + CLOSED_AFTER_MS))?;
-    figures.merge_cpu_seconds += process_cpu_seconds("self")? - before;
+    result.compaction_cpu_seconds += process_cpu_seconds("self")? - before;
     check_samples(&engine, load, &tenant)?;
     engine.close()?;
     drop(engine);
-    figures.written_bytes = written_bytes("self")? - written_before;
-    figures.merged_bytes = disk_bytes(folder)?;
-    let stats = Offline::open(folder)?.stats()?;
-    figures.kept_bytes = (stats.half_hours_bytes, stats.quarter_days_bytes);
-    (figures.merged_data_bytes, figures.merged_index_bytes) = (stats.data_bytes, stats.index_bytes);
-    Ok(figures)
+    result.written_bytes = written_bytes("self")? - written_before;
+    result.compacted_bytes = disk_bytes(dir)?;
+    let stats = OfflineInspector::open(dir)?.stats()?;
+    result.downsampled_bytes = (stats.half_hours_bytes, stats.quarter_days_bytes);
+    (result.compacted_data_bytes, result.compacted_index_bytes) = (stats.data_bytes, stats.index_bytes);
+    Ok(result)
 }
 
 /// Returns the size of a stopped node's data directory after a full flush, and after full compaction.
-pub(crate) fn weigh_data_dir(data_dir: &Path) -> Result<(u64, u64)> {
-    let folder = data_dir.join("storage");
-    let engine = open(&folder)?;
+pub(crate) fn measure_data_dir(data_dir: &Path) -> Result<(u64, u64)> {
+    let dir = data_dir.join("storage");
+    let engine = open(&dir)?;
     engine.flush()?;
     engine.close()?;
     drop(engine);
     let flushed = disk_bytes(data_dir)?;
-    let engine = open(&folder)?;
+    let engine = open(&dir)?;
     engine.maintain(TimestampMs(saturn_chaos_tests::now_ms() + CLOSED_AFTER_MS))?;
     engine.close()?;
     drop(engine);
     Ok((flushed, disk_bytes(data_dir)?))
 }
 
-fn open(folder: &Path) -> Result<Engine> {
-    let mut options = EngineOptions::new(folder);
+fn open(dir: &Path) -> Result<Engine> {
+    let mut options = EngineOptions::new(dir);
     // Only explicit flushes are wanted.
     options.flush_interval = Duration::from_secs(24 * 3600);
     Ok(Engine::open(options, &mut Registry::default())?)
 }
 
-fn flush_and_merge(engine: &Engine, now_ms: i64, figures: &mut EngineFigures) -> Result<()> {
+fn flush_and_compact(engine: &Engine, now_ms: i64, result: &mut EngineResult) -> Result<()> {
     let before = process_cpu_seconds("self")?;
     engine.flush()?;
     let between = process_cpu_seconds("self")?;
     engine.maintain(TimestampMs(now_ms))?;
-    figures.flush_cpu_seconds += between - before;
-    figures.merge_cpu_seconds += process_cpu_seconds("self")? - between;
+    result.flush_cpu_seconds += between - before;
+    result.compaction_cpu_seconds += process_cpu_seconds("self")? - between;
     Ok(())
 }
 
 /// Parses a request, fingerprints the label sets and splits the series by shard, as a gateway does.
-pub(crate) fn cut(body: &[u8], tenant: &TenantId, fingerprints: &FingerprintCache) -> Result<Batches> {
+pub(crate) fn split_by_shard(
+    body: &[u8],
+    tenant: &TenantId,
+    fingerprints: &FingerprintCache,
+) -> Result<SplitRequest> {
     let request = snappy::decompress(body, REQUEST_BYTES_MAX)?;
-    let mut of_shard = vec![None; usize::from(SHARDS)];
+    let mut batch_by_shard = vec![None; usize::from(SHARDS)];
     let (mut batches, mut ranges, mut samples, mut end_ms) = (Vec::new(), Vec::new(), 0, i64::MIN);
-    let of_tenant = fingerprints.of_tenant(tenant);
-    let mut known = of_tenant.of_request();
+    let tenant_cache = fingerprints.for_tenant(tenant);
+    let mut request_cache = tenant_cache.for_request();
     let (mut labels, mut encoded) = (Vec::new(), String::new());
     remote_write::walk_request(&request, |series| {
-        let key = series.label_bytes().map(|bytes| known.key(bytes));
-        let fingerprint = match key.and_then(|key| known.get(key)) {
+        let key = series.label_bytes().map(|bytes| request_cache.key(bytes));
+        let fingerprint = match key.and_then(|key| request_cache.get(key)) {
             Some(fingerprint) => fingerprint,
             None => {
                 series.labels_into(&mut labels)?;
@@ -191,12 +195,12 @@ pub(crate) fn cut(body: &[u8], tenant: &TenantId, fingerprints: &FingerprintCach
                     append_label_pair(&mut encoded, name, value);
                 }
                 let fingerprint = Fingerprint::of(tenant, &encoded);
-                key.into_iter().for_each(|key| known.put(key, fingerprint));
+                key.into_iter().for_each(|key| request_cache.put(key, fingerprint));
                 fingerprint
             }
         };
         let shard = fingerprint.shard(SHARDS);
-        let at = *of_shard[usize::from(shard.0)].get_or_insert_with(|| {
+        let at = *batch_by_shard[usize::from(shard.0)].get_or_insert_with(|| {
             let mut batch = ShardBatch::new(tenant.clone(), shard);
             batch.reserve(request.len() / 200 / usize::from(SHARDS) + 1);
             batches.push(batch);
@@ -212,29 +216,29 @@ pub(crate) fn cut(body: &[u8], tenant: &TenantId, fingerprints: &FingerprintCach
         })?;
         Ok(())
     })?;
-    known.finish();
-    Ok(Batches { request, batches, ranges, samples, end_ms })
+    request_cache.finish();
+    Ok(SplitRequest { request, batches, ranges, samples, end_ms })
 }
 
 /// Appends the batches, then resends with labels the series that the engine does not know yet.
-pub(crate) async fn append(engine: Engine, cut: Batches) -> Result<()> {
-    let batches: Vec<Arc<ShardBatch>> = cut.batches.into_iter().map(Arc::new).collect();
+pub(crate) async fn append(engine: Engine, split: SplitRequest) -> Result<()> {
+    let batches: Vec<Arc<ShardBatch>> = split.batches.into_iter().map(Arc::new).collect();
     let outcomes = engine.append(batches.clone()).await?;
-    let mut again = Vec::new();
-    for ((batch, outcome), ranges) in batches.iter().zip(outcomes).zip(&cut.ranges) {
+    let mut retries = Vec::new();
+    for ((batch, outcome), ranges) in batches.iter().zip(outcomes).zip(&split.ranges) {
         if !outcome.unknown.is_empty() {
             let labels_of = |series: u32| {
                 let series =
-                    TimeSeries::at(&cut.request, ranges[series as usize]).expect("it was found there");
+                    TimeSeries::at(&split.request, ranges[series as usize]).expect("it was found there");
                 let mut labels = Vec::new();
                 series.labels_into(&mut labels).expect("it was walked before");
                 Labels::from_pairs(labels).expect("the load is valid")
             };
-            again.push(Arc::new(batch.subset_with_labels(&outcome.unknown, labels_of)));
+            retries.push(Arc::new(batch.subset_with_labels(&outcome.unknown, labels_of)));
         }
     }
-    if !again.is_empty() {
-        engine.append(again).await?;
+    if !retries.is_empty() {
+        engine.append(retries).await?;
     }
     Ok(())
 }
@@ -244,7 +248,7 @@ fn check_samples(engine: &Engine, load: &Load, tenant: &TenantId) -> Result<()> 
     let fingerprints = FingerprintCache::new(FINGERPRINTS_MAX);
     let mut expected: HashMap<Fingerprint, Vec<(i64, u64)>> = HashMap::new();
     for body in &load.requests {
-        for batch in cut(body, tenant, &fingerprints)?.batches {
+        for batch in split_by_shard(body, tenant, &fingerprints)?.batches {
             for (_, fingerprint, timestamps, values) in batch.series() {
                 let samples = timestamps.iter().copied().zip(values.iter().map(|value| value.to_bits()));
                 expected.entry(fingerprint).or_default().extend(samples);
@@ -278,13 +282,13 @@ mod tests {
     use crate::LoadOptions;
 
     #[tokio::test]
-    async fn a_load_comes_out_as_it_went_in() -> Result<()> {
+    async fn load_round_trips_through_engine() -> Result<()> {
         let options =
             LoadOptions { series: 300, rounds: 500, series_per_request: 100, end_ms: 1_700_000_000_000 };
-        let folder = tempfile::tempdir()?;
-        let figures = measure_engine(&Load::encode(&options), folder.path()).await?;
-        assert_eq!(figures.samples, 150_000);
-        assert!(figures.written_bytes > 0 && figures.merged_bytes > 0);
+        let dir = tempfile::tempdir()?;
+        let result = measure_engine(&Load::encode(&options), dir.path()).await?;
+        assert_eq!(result.samples, 150_000);
+        assert!(result.written_bytes > 0 && result.compacted_bytes > 0);
         Ok(())
     }
 }

@@ -10,7 +10,7 @@ use crate::{Load, SCRAPE_INTERVAL_MS};
 /// Number of series per host.
 pub const SERIES_PER_HOST: usize = 100;
 /// Series per backfill request, each with a day of samples.
-const SERIES_PER_OLD_REQUEST: usize = 10;
+const SERIES_PER_BACKFILL_REQUEST: usize = 10;
 const DAY_MS: i64 = 24 * 3_600_000;
 /// Hosts in one request.
 const HOSTS_PER_REQUEST: usize = 20;
@@ -57,10 +57,10 @@ impl Fleet {
         let end_ms = time_of(rounds.end) - 1;
         let requests_per_round = self.requests_per_round();
         for round in rounds {
-            for (number, some) in self.series.chunks(SERIES_PER_HOST * HOSTS_PER_REQUEST).enumerate() {
+            for (number, chunk) in self.series.chunks(SERIES_PER_HOST * HOSTS_PER_REQUEST).enumerate() {
                 let mut request = Vec::new();
                 let offset_ms = SCRAPE_INTERVAL_MS * number as i64 / requests_per_round as i64;
-                for (index, (labels, shape)) in some.iter().enumerate() {
+                for (index, (labels, shape)) in chunk.iter().enumerate() {
                     let index = number * SERIES_PER_HOST * HOSTS_PER_REQUEST + index;
                     let sample = (time_of(round) + offset_ms, shape.value(index, round));
                     put_series(&mut request, labels, &[sample]);
@@ -79,14 +79,14 @@ impl Fleet {
 
     /// Returns the load for a range of days, batched as a backfill client would send it. Day 0 begins at
     /// `start_ms`.
-    pub fn days(&self, days: std::ops::Range<i64>, start_ms: i64) -> Load {
+    pub fn backfill_load(&self, days: std::ops::Range<i64>, start_ms: i64) -> Load {
         let (rounds, count) = (DAY_MS / SCRAPE_INTERVAL_MS, days.end - days.start);
         let mut requests = Vec::new();
         for day in days.clone() {
-            for (number, some) in self.series.chunks(SERIES_PER_OLD_REQUEST).enumerate() {
+            for (number, chunk) in self.series.chunks(SERIES_PER_BACKFILL_REQUEST).enumerate() {
                 let mut request = Vec::new();
-                for (index, (labels, shape)) in some.iter().enumerate() {
-                    let index = number * SERIES_PER_OLD_REQUEST + index;
+                for (index, (labels, shape)) in chunk.iter().enumerate() {
+                    let index = number * SERIES_PER_BACKFILL_REQUEST + index;
                     let sample = |round: i64| {
                         let value = shape.value(index, usize::try_from(round).unwrap_or_default());
                         (start_ms + round * SCRAPE_INTERVAL_MS + 4321, value)
@@ -110,19 +110,19 @@ impl Fleet {
 impl Shape {
     fn value(self, series: usize, round: usize) -> f64 {
         let (series, round) = (series as u64, round as u64);
-        let noise = |below: u64| mixed(series << 32 | round) % below.max(1);
-        let grown = |step: u64| mixed(series) % 1_000_000 + round * step + noise(step);
+        let noise = |below: u64| mix(series << 32 | round) % below.max(1);
+        let grown = |step: u64| mix(series) % 1_000_000 + round * step + noise(step);
         match self {
             Self::Seconds(step) => grown(step) as f64 / 100.0,
             Self::Counter(step) => grown(step) as f64,
-            Self::Gauge(max) => (mixed(series) % max / 2 + noise(max / 2)) as f64,
+            Self::Gauge(max) => (mix(series) % max / 2 + noise(max / 2)) as f64,
             Self::Constant(value) => value,
         }
     }
 }
 
 /// A hash (the finalizer of `SplitMix64`).
-fn mixed(number: u64) -> u64 {
+fn mix(number: u64) -> u64 {
     let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let number = (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
     number ^ number >> 31

@@ -11,13 +11,13 @@ use anyhow::{Context as _, Result, ensure};
 use prometheus_client::registry::Registry;
 use saturn_model::{FingerprintCache, Selection, SeriesColumns, ShardId, TenantId, TimestampMs};
 use saturn_promql::{
-    EvalParams, PartialGroups, SelectorAggregate, SelectorRequest, SeriesFold, Source, SourceError, Value,
-    evaluate, parse,
+    EvalParams, PartialAggregate, Queryable, SelectorAggregate, SelectorRequest, SeriesAggregator,
+    SourceError, Value, evaluate, parse,
 };
 use saturn_storage::{Engine, EngineOptions, ReadLimits};
 
 use crate::Fleet;
-use crate::engine::{FINGERPRINTS_MAX, SHARDS, append, cut};
+use crate::engine::{FINGERPRINTS_MAX, SHARDS, append, split_by_shard};
 use crate::load::TENANT;
 use crate::scan::best_of;
 
@@ -44,7 +44,7 @@ const QUERIES: [(&str, Option<i64>); 5] = [
 
 /// Cost of a query in CPU time and samples read.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Cost {
+pub struct QueryCost {
     /// CPU time of one thread, in seconds.
     pub cpu_seconds: f64,
     /// Number of samples that the engine returned.
@@ -53,13 +53,13 @@ pub struct Cost {
 
 /// Cost of one query with and without downsampled data.
 #[derive(Debug, Clone, PartialEq)]
-pub struct KeptFigures {
+pub struct DownsamplingResult {
     /// The PromQL query.
     pub query: &'static str,
     /// Cost when downsampled data is used.
-    pub kept: Cost,
+    pub downsampled: QueryCost,
     /// Cost when all raw samples are read.
-    pub all: Cost,
+    pub raw: QueryCost,
 }
 
 /// Fills an engine in `dir` with a month of data from `hosts` hosts, and runs each query on downsampled and
@@ -67,23 +67,23 @@ pub struct KeptFigures {
 ///
 /// # Errors
 /// Fails if the engine fails or the results differ.
-pub async fn measure_kept(hosts: usize, folder: &Path) -> Result<Vec<KeptFigures>> {
-    let mut options = EngineOptions::new(folder);
+pub async fn measure_downsampling(hosts: usize, dir: &Path) -> Result<Vec<DownsamplingResult>> {
+    let mut options = EngineOptions::new(dir);
     options.flush_interval = Duration::from_secs(24 * 3600);
     options.maintenance_interval = Duration::from_secs(24 * 3600);
     let engine = Engine::open(options, &mut Registry::default())?;
     let (fleet, tenant) = (Fleet::new(hosts), TenantId::new(TENANT)?);
     let fingerprints = FingerprintCache::new(FINGERPRINTS_MAX);
     for day in 0..DAYS {
-        for body in &fleet.days(day..day + 1, START).requests {
-            append(engine.clone(), cut(body, &tenant, &fingerprints)?).await?;
+        for body in &fleet.backfill_load(day..day + 1, START).requests {
+            append(engine.clone(), split_by_shard(body, &tenant, &fingerprints)?).await?;
         }
         engine.flush()?;
     }
     engine.maintain(TimestampMs(LATER))?;
-    let figures = QUERIES.into_iter().map(|(query, step_ms)| {
-        let (all, other) = ask(&engine, query, step_ms, true)?;
-        let (kept, one) = ask(&engine, query, step_ms, false)?;
+    let results = QUERIES.into_iter().map(|(query, step_ms)| {
+        let (raw, other) = run_query(&engine, query, step_ms, true)?;
+        let (downsampled, one) = run_query(&engine, query, step_ms, false)?;
         ensure!(
             one.len() == other.len() && !one.is_empty(),
             "{query}: {} and {} values",
@@ -93,14 +93,19 @@ pub async fn measure_kept(hosts: usize, folder: &Path) -> Result<Vec<KeptFigures
         for (one, other) in one.iter().zip(&other) {
             ensure!((one - other).abs() <= 1e-11 * one.abs(), "{query}: {one} and {other}");
         }
-        Ok(KeptFigures { query, kept, all })
+        Ok(DownsamplingResult { query, downsampled, raw })
     });
-    let figures = figures.collect::<Result<Vec<_>>>()?;
+    let results = results.collect::<Result<Vec<_>>>()?;
     engine.close()?;
-    Ok(figures)
+    Ok(results)
 }
 
-fn ask(engine: &Engine, query: &str, step_ms: Option<i64>, needs_all: bool) -> Result<(Cost, Vec<f64>)> {
+fn run_query(
+    engine: &Engine,
+    query: &str,
+    step_ms: Option<i64>,
+    needs_raw: bool,
+) -> Result<(QueryCost, Vec<f64>)> {
     let end = TimestampMs(START + DAYS * DAY);
     let params = match step_ms {
         Some(step_ms) => EvalParams::range(TimestampMs(START + 30 * MINUTE), end, step_ms),
@@ -109,13 +114,13 @@ fn ask(engine: &Engine, query: &str, step_ms: Option<i64>, needs_all: bool) -> R
     let expr = parse(query)?;
     let mut last = None;
     let cpu_seconds = best_of(|| {
-        let source = Samples { engine, needs_all, read: AtomicU64::new(0) };
+        let source = EngineSource { engine, needs_raw, samples_read: AtomicU64::new(0) };
         let value = evaluate(&expr, &params, &source, &|| false)?.value;
-        last = Some((source.read.into_inner(), value));
+        last = Some((source.samples_read.into_inner(), value));
         Ok(())
     })?;
     let (samples, value) = last.context("an evaluation")?;
-    Ok((Cost { cpu_seconds, samples }, values(value)))
+    Ok((QueryCost { cpu_seconds, samples }, values(value)))
 }
 
 fn values(value: Value) -> Vec<f64> {
@@ -133,14 +138,14 @@ fn values(value: Value) -> Vec<f64> {
 }
 
 /// Query source that reads from an engine like a node that holds all shards.
-struct Samples<'a> {
+struct EngineSource<'a> {
     engine: &'a Engine,
-    needs_all: bool,
-    read: AtomicU64,
+    needs_raw: bool,
+    samples_read: AtomicU64,
 }
 
-impl Samples<'_> {
-    fn each(
+impl EngineSource<'_> {
+    fn for_each_series(
         &self,
         request: &SelectorRequest,
         mut each: impl FnMut(&SeriesColumns),
@@ -151,14 +156,14 @@ impl Samples<'_> {
             matchers: request.matchers.clone(),
             start: request.start,
             end: request.end,
-            windows: request.hints.windows.filter(|_| !self.needs_all),
+            windows: request.hints.windows.filter(|_| !self.needs_raw),
         };
         let limits = ReadLimits { series_max: usize::MAX, bytes_max: u64::MAX };
         for shard in (0..SHARDS).map(ShardId) {
             let stream =
                 self.engine.select_stream(shard, &selection, limits).map_err(|error| failed(&error))?;
             let read = stream.for_each(|_, series| {
-                self.read.fetch_add(series.len() as u64, Ordering::Relaxed);
+                self.samples_read.fetch_add(series.len() as u64, Ordering::Relaxed);
                 each(series);
                 ControlFlow::Continue(())
             });
@@ -168,16 +173,16 @@ impl Samples<'_> {
     }
 }
 
-impl Source for Samples<'_> {
+impl Queryable for EngineSource<'_> {
     fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
         let mut found = Vec::new();
-        self.each(request, |series| found.push(series.clone()))?;
+        self.for_each_series(request, |series| found.push(series.clone()))?;
         Ok(found.into())
     }
 
-    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialGroups>>, SourceError> {
-        let (mut fold, mut apart) = (SeriesFold::new(aggregate.clone()), true);
-        self.each(aggregate.request(), |series| apart &= fold.add(series).is_ok())?;
+    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialAggregate>>, SourceError> {
+        let (mut fold, mut apart) = (SeriesAggregator::new(aggregate.clone()), true);
+        self.for_each_series(aggregate.request(), |series| apart &= fold.add(series).is_ok())?;
         Ok(apart.then(|| Arc::new(fold.finish())))
     }
 }

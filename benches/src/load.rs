@@ -59,8 +59,8 @@ impl Load {
     /// Generates and encodes a load. The same options always produce the same bytes.
     pub fn encode(options: &LoadOptions) -> Self {
         let mut generator = Generator { state: 0x9e37_79b9_7f4a_7c15 };
-        let mut sources: Vec<Source> =
-            (0..options.series).map(|index| Source::new(index, &mut generator)).collect();
+        let mut sources: Vec<SeriesState> =
+            (0..options.series).map(|index| SeriesState::new(index, &mut generator)).collect();
         let mut requests = Vec::new();
         for round in 0..options.rounds {
             let rounds_left = i64::try_from(options.rounds - 1 - round).unwrap_or(i64::MAX);
@@ -141,27 +141,28 @@ enum Shape {
 
 /// A series and its latest value.
 #[derive(Debug)]
-struct Source {
+struct SeriesState {
     /// Labels, encoded as in a request.
     labels: Vec<u8>,
     shape: Shape,
     value: f64,
 }
 
-impl Source {
+impl SeriesState {
     fn new(index: usize, generator: &mut Generator) -> Self {
-        let (host, of_host) = (index / SERIES_PER_HOST, index % SERIES_PER_HOST);
-        let (metric, of_metric) = (of_host / SERIES_PER_METRIC, of_host % SERIES_PER_METRIC);
+        let (host, index_in_host) = (index / SERIES_PER_HOST, index % SERIES_PER_HOST);
+        let (metric, index_in_metric) =
+            (index_in_host / SERIES_PER_METRIC, index_in_host % SERIES_PER_METRIC);
         let mode = ["idle", "iowait", "irq", "nice", "softirq", "steal", "system", "user", "guest", "other"];
         let labels = [
             ("__name__", metric_name(metric)),
             ("cluster", format!("production-{}", host % 3)),
-            ("cpu", (of_metric % 4).to_string()),
+            ("cpu", (index_in_metric % 4).to_string()),
             ("datacenter", format!("eu-central-{}", host % 2)),
-            ("device", format!("/dev/disk/by-id/nvme-{:08x}", host * 31 + of_metric)),
+            ("device", format!("/dev/disk/by-id/nvme-{:08x}", host * 31 + index_in_metric)),
             ("instance", format!("10.{}.{}.{}:9100", host / 65_536, host / 256 % 256, host % 256)),
             ("job", "node-exporter".to_owned()),
-            ("mode", mode[of_metric].to_owned()),
+            ("mode", mode[index_in_metric].to_owned()),
             ("team", format!("team-{}", host % 17)),
         ];
         let shape = match metric % 5 {
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_load_is_whole_and_repeatable() {
+    fn load_is_complete_and_deterministic() {
         let load = Load::encode(&options());
         assert_eq!((load.requests.len(), load.samples, load.metrics.len()), (15, 3000, 50));
         assert_eq!(load.requests, Load::encode(&options()).requests);
@@ -225,7 +226,8 @@ mod tests {
     #[test]
     fn series_are_distinct() {
         let mut generator = Generator { state: 1 };
-        let sources: Vec<Source> = (0..2000).map(|index| Source::new(index, &mut generator)).collect();
+        let sources: Vec<SeriesState> =
+            (0..2000).map(|index| SeriesState::new(index, &mut generator)).collect();
         let mut labels: Vec<_> = sources.iter().map(|source| source.labels.clone()).collect();
         labels.sort();
         labels.dedup();

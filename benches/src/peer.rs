@@ -16,7 +16,7 @@ use crate::usage::disk_bytes;
 const START_LIMIT: Duration = Duration::from_secs(300);
 
 /// Maximum time for a peer's forced compaction.
-const MERGE_LIMIT: Duration = Duration::from_secs(300);
+const COMPACTION_LIMIT: Duration = Duration::from_secs(300);
 
 /// The kind of peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,20 +33,20 @@ pub struct Peer {
     kind: PeerKind,
     process: Process,
     address: String,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Peer {
     /// Starts a peer with an empty data directory.
     pub async fn start(kind: PeerKind) -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("saturn-bench-peer-").tempdir()?;
+        let dir = tempfile::Builder::new().prefix("saturn-bench-peer-").tempdir()?;
         // Prometheus accepts samples from concurrent clients only with an out-of-order window.
         let config =
             "global: {}\nrule_files: [rules.yml]\nstorage:\n  tsdb:\n    out_of_order_time_window: 1h\n";
-        fs::write(folder.path().join("prometheus.yml"), config)?;
+        fs::write(dir.path().join("prometheus.yml"), config)?;
         let address = format!("127.0.0.1:{}", free_ports(1)[0]);
-        let process = spawn(kind, folder.path(), &address)?;
-        let mut peer = Self { kind, process, address, folder };
+        let process = spawn(kind, dir.path(), &address)?;
+        let mut peer = Self { kind, process, address, dir };
         peer.wait_ready().await?;
         Ok(peer)
     }
@@ -73,17 +73,14 @@ impl Peer {
     pub async fn set_rules(&self, groups: &[String]) -> Result<()> {
         ensure!(self.kind == PeerKind::Prometheus, "{} evaluates no rules", self.name());
         let indented = groups.iter().map(|group| format!("- {}\n", group.trim_end().replace('\n', "\n  ")));
-        fs::write(
-            self.folder.path().join("rules.yml"),
-            format!("groups:\n{}", indented.collect::<String>()),
-        )?;
-        let reply = self.endpoint().post_form("/-/reload", &[]).await?;
-        ensure!(reply.status == 200, "the rules are refused: {}", reply.text);
+        fs::write(self.dir.path().join("rules.yml"), format!("groups:\n{}", indented.collect::<String>()))?;
+        let response = self.endpoint().post_form("/-/reload", &[]).await?;
+        ensure!(response.status == 200, "the rules are refused: {}", response.text);
         Ok(())
     }
 
-    fn data(&self) -> PathBuf {
-        self.folder.path().join("data")
+    fn data_dir(&self) -> PathBuf {
+        self.dir.path().join("data")
     }
 
     async fn wait_ready(&mut self) -> Result<()> {
@@ -103,44 +100,44 @@ impl Peer {
     /// Shuts the peer down cleanly and returns the disk usage of its data.
     pub async fn stop(mut self) -> Result<u64> {
         self.process.terminate().await?;
-        disk_bytes(&self.data())
+        disk_bytes(&self.data_dir())
     }
 
     /// Kills the peer, restarts it on the same data, and waits until it is ready.
     pub async fn kill_and_restart(&mut self) -> Result<()> {
         self.process.kill9()?;
-        self.process = spawn(self.kind, self.folder.path(), &self.address)?;
+        self.process = spawn(self.kind, self.dir.path(), &self.address)?;
         self.wait_ready().await
     }
 
     /// Stops the peer. Returns the disk usage of its data after a full flush and, if the peer can be forced
     /// to compact, after full compaction.
-    pub async fn weigh(mut self) -> Result<(u64, Option<u64>)> {
+    pub async fn measure_disk_usage(mut self) -> Result<(u64, Option<u64>)> {
         match self.kind {
             PeerKind::VictoriaMetrics => {
                 self.process.terminate().await?;
-                let flushed = disk_bytes(&self.data())?;
-                self.process = spawn(self.kind, self.folder.path(), &self.address)?;
+                let flushed = disk_bytes(&self.data_dir())?;
+                self.process = spawn(self.kind, self.dir.path(), &self.address)?;
                 self.wait_ready().await?;
-                self.merge_all().await?;
+                self.force_compaction().await?;
                 self.process.terminate().await?;
-                Ok((flushed, Some(disk_bytes(&self.data())?)))
+                Ok((flushed, Some(disk_bytes(&self.data_dir())?)))
             }
             PeerKind::Prometheus => {
                 let request = self.endpoint().request("POST", "/api/v1/admin/tsdb/snapshot")?;
-                let reply = self.endpoint().send(request).await?;
-                ensure!(reply.status == 200, "no snapshot: {}", reply.text);
-                let flushed = disk_bytes(&self.data().join("snapshots"))?;
+                let response = self.endpoint().send(request).await?;
+                ensure!(response.status == 200, "no snapshot: {}", response.text);
+                let flushed = disk_bytes(&self.data_dir().join("snapshots"))?;
                 self.process.terminate().await?;
                 Ok((flushed, None))
             }
         }
     }
 
-    async fn merge_all(&self) -> Result<()> {
+    async fn force_compaction(&self) -> Result<()> {
         let endpoint = self.endpoint();
         ensure!(endpoint.get("/internal/force_merge", &[]).await?.status == 200, "no merge");
-        eventually("all is merged", MERGE_LIMIT, async || {
+        eventually("all is merged", COMPACTION_LIMIT, async || {
             tokio::time::sleep(Duration::from_secs(1)).await;
             let text = endpoint.get("/metrics", &[]).await?.text;
             let busy = text
@@ -156,8 +153,8 @@ impl Peer {
     }
 }
 
-fn spawn(kind: PeerKind, folder: &Path, address: &str) -> Result<Process> {
-    let data = folder.join("data");
+fn spawn(kind: PeerKind, dir: &Path, address: &str) -> Result<Process> {
+    let data = dir.join("data");
     let (binary, args) = match kind {
         PeerKind::VictoriaMetrics => (
             "victoria-metrics",
@@ -175,7 +172,7 @@ fn spawn(kind: PeerKind, folder: &Path, address: &str) -> Result<Process> {
             vec![
                 format!("--storage.tsdb.path={}", data.display()),
                 format!("--web.listen-address={address}"),
-                format!("--config.file={}", folder.join("prometheus.yml").display()),
+                format!("--config.file={}", dir.join("prometheus.yml").display()),
                 "--storage.tsdb.retention.time=100y".to_owned(),
                 "--web.enable-remote-write-receiver".to_owned(),
                 "--web.enable-admin-api".to_owned(),
@@ -187,6 +184,6 @@ fn spawn(kind: PeerKind, folder: &Path, address: &str) -> Result<Process> {
     // The environment can select a version other than Debian's.
     let other = std::env::var("VICTORIA_METRICS").ok().filter(|_| kind == PeerKind::VictoriaMetrics);
     let mut command = Command::new(other.as_deref().unwrap_or(binary));
-    Process::spawn(binary, command.args(args), &folder.join("log"))
+    Process::spawn(binary, command.args(args), &dir.join("log"))
         .with_context(|| format!("install the Debian package {binary}"))
 }

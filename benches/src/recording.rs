@@ -15,7 +15,9 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::StatusCode;
-use saturn_chaos_tests::{Cluster, ClusterOptions, NodeExporter, Prometheus, PrometheusOptions, Tolerance};
+use saturn_chaos_tests::{
+    Cluster, ClusterOptions, LogTolerance, NodeExporter, Prometheus, PrometheusOptions,
+};
 use tokio::net::TcpListener;
 
 /// Maximum size of a recorded request, in bytes. Prometheus sends a few hundred samples at a time.
@@ -35,9 +37,9 @@ pub async fn record(path: &Path, length: Duration, interval: Duration) -> Result
     })
     .await?;
     // Nodes that share a busy machine for an hour may log warnings about a slow disk.
-    cluster.tolerate(Tolerance::Warnings);
-    let folder = tempfile::tempdir()?;
-    let exporter = NodeExporter::start(folder.path()).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let dir = tempfile::tempdir()?;
+    let exporter = NodeExporter::start(dir.path()).await?;
     let saturn = (0..cluster.size()).map(|index| cluster.http_address(index).to_owned()).collect();
     let options = PrometheusOptions {
         scrape_interval: interval,
@@ -45,7 +47,7 @@ pub async fn record(path: &Path, length: Duration, interval: Duration) -> Result
         remote_write: vec![url, format!("{}/t/{TENANT}/api/v1/write", cluster.url(0))],
         ..PrometheusOptions::default()
     };
-    let mut prometheus = Prometheus::start(folder.path(), &options).await?;
+    let mut prometheus = Prometheus::start(dir.path(), &options).await?;
     tokio::time::sleep(length).await;
     prometheus.check_running()?;
     drop(prometheus);
@@ -100,9 +102,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_recording_gives_its_requests_back() -> Result<()> {
-        let folder = tempfile::tempdir()?;
-        let path = folder.path().join("recording");
+    fn recording_round_trips_requests() -> Result<()> {
+        let dir = tempfile::tempdir()?;
+        let path = dir.path().join("recording");
         fs::write(&path, [&[2, 0, 0, 0, 7, 8][..], &[1, 0, 0, 0, 9], &[9, 0, 0, 0, 1]].concat())?;
         assert_eq!(read_recording(&path)?, [vec![7, 8], vec![9]]);
         fs::write(&path, [])?;

@@ -8,28 +8,28 @@ use anyhow::{Context, Result, ensure};
 use saturn_chaos_tests::{Endpoint, eventually};
 
 use crate::usage::ended_children_cpu_seconds;
-use crate::{Figures, Load, Subject, send_all};
+use crate::{Load, RunResult, SystemUnderTest, send_all};
 
 /// Maximum time for acknowledged samples to become visible to queries.
-const FOUND_LIMIT: Duration = Duration::from_secs(30);
+const VISIBILITY_LIMIT: Duration = Duration::from_secs(30);
 
 /// Measures ingestion into a freshly started, empty system, and stops the system afterwards.
-pub async fn measure(subject: Subject, load: &Arc<Load>, senders: usize) -> Result<Figures> {
-    let name = subject.name();
-    let copies = subject.copies();
+pub async fn measure(system: SystemUnderTest, load: &Arc<Load>, clients: usize) -> Result<RunResult> {
+    let name = system.name();
+    let copies = system.copies();
     let cpu_of_others = ended_children_cpu_seconds()?;
-    let cpu_at_start = subject.cpu_seconds()?;
-    let sent = send_all(load, &subject.endpoints(), senders).await.with_context(|| name.clone())?;
-    let cpu_at_last_ack = subject.cpu_seconds()?;
-    check_count(&subject, load).await.with_context(|| name.clone())?;
-    let cpu_of_check = subject.cpu_seconds()? - cpu_at_last_ack;
-    let disk_bytes = subject.stop().await?;
+    let cpu_at_start = system.cpu_seconds()?;
+    let send_stats = send_all(load, &system.endpoints(), clients).await.with_context(|| name.clone())?;
+    let cpu_at_last_ack = system.cpu_seconds()?;
+    check_count(&system, load).await.with_context(|| name.clone())?;
+    let cpu_of_check = system.cpu_seconds()? - cpu_at_last_ack;
+    let disk_bytes = system.stop().await?;
     let cpu_in_all = ended_children_cpu_seconds()? - cpu_of_others;
-    Ok(Figures {
+    Ok(RunResult {
         name,
         copies,
         samples: load.samples,
-        sent,
+        send_stats,
         cpu_seconds: cpu_at_last_ack - cpu_at_start,
         cpu_seconds_to_stop: cpu_in_all - cpu_at_start - cpu_of_check,
         disk_bytes,
@@ -38,9 +38,9 @@ pub async fn measure(subject: Subject, load: &Arc<Load>, senders: usize) -> Resu
 
 /// Checks through the last node that every sample is stored. Retries, because a peer may make samples visible
 /// only some time after accepting them.
-pub async fn check_count(subject: &Subject, load: &Load) -> Result<()> {
-    let endpoint = subject.endpoints().pop().context("a subject has an endpoint")?;
-    eventually("all samples are found", FOUND_LIMIT, async || {
+pub async fn check_count(system: &SystemUnderTest, load: &Load) -> Result<()> {
+    let endpoint = system.endpoints().pop().context("a subject has an endpoint")?;
+    eventually("all samples are found", VISIBILITY_LIMIT, async || {
         let found = count(&endpoint, load).await?;
         ensure!(found == load.samples, "{} samples were acked, {found} are found", load.samples);
         Ok(Some(()))
@@ -56,9 +56,9 @@ async fn count(endpoint: &Endpoint, load: &Load) -> Result<u64> {
     let mut found = 0;
     for metric in &load.metrics {
         let query = format!("sum(count_over_time({metric}[{range_seconds}s]))");
-        let answer = endpoint.query(&query, load.end_ms).await?.complete()?;
-        if !answer.is_empty() {
-            found += answer.single()?.parse::<u64>()?;
+        let result = endpoint.query(&query, load.end_ms).await?.complete()?;
+        if !result.is_empty() {
+            found += result.single()?.parse::<u64>()?;
         }
     }
     Ok(found)

@@ -13,8 +13,8 @@ use saturn_model::{
     TimestampMs,
 };
 use saturn_promql::{
-    DataRequest, EvalParams, PartialGroups, SampleValue, SelectorAggregate, SelectorRequest, SeriesFold,
-    Source, SourceError, Value, data_requests, evaluate, parse,
+    DataRequest, EvalParams, PartialAggregate, Queryable, SampleValue, SelectorAggregate, SelectorRequest,
+    SeriesAggregator, SourceError, Value, data_requests, evaluate, parse,
 };
 use saturn_storage::{Engine, EngineOptions, ReadLimits};
 
@@ -43,22 +43,22 @@ const LIMITS: ReadLimits = ReadLimits { series_max: usize::MAX, bytes_max: u64::
 
 /// Read cost for one state of the data.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ScanFigures {
+pub struct ScanResult {
     /// State of the data: in memory, flushed or compacted.
     pub state: &'static str,
     /// Samples per second on one core, when reading all series as columns.
     pub samples_per_second: f64,
     /// A one-hour rate, evaluated at a single step.
-    pub one_step: AggregateFigures,
+    pub one_step: AggregationCost,
     /// Five-minute rates, evaluated every minute for an hour.
-    pub sixty_steps: AggregateFigures,
+    pub sixty_steps: AggregationCost,
 }
 
 /// CPU time of one core for an aggregation of 10,000 series, in seconds.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub struct AggregateFigures {
+pub struct AggregationCost {
     /// With pushdown: aggregated series by series while reading from the engine.
-    pub at_data: f64,
+    pub pushed_down: f64,
     /// Without pushdown: all series are read as columns and then passed to the evaluator.
     pub evaluated: f64,
 }
@@ -67,8 +67,8 @@ pub struct AggregateFigures {
 ///
 /// # Errors
 /// Fails if the engine fails.
-pub async fn measure_scan(folder: &Path) -> Result<Vec<ScanFigures>> {
-    let mut options = EngineOptions::new(folder);
+pub async fn measure_scan(dir: &Path) -> Result<Vec<ScanResult>> {
+    let mut options = EngineOptions::new(dir);
     options.flush_interval = Duration::from_secs(24 * 3600);
     options.maintenance_interval = Duration::from_secs(24 * 3600);
     let engine = Engine::open(options, &mut Registry::default())?;
@@ -80,13 +80,13 @@ pub async fn measure_scan(folder: &Path) -> Result<Vec<ScanFigures>> {
     for round in (0..ROUNDS).step_by(usize::try_from(ROUNDS_PER_APPEND)?) {
         engine.append(batches(&series, round)?).await?;
     }
-    let mut figures = vec![measure(&engine, "in memory")?];
+    let mut results = vec![measure(&engine, "in memory")?];
     engine.flush()?;
-    figures.push(measure(&engine, "flushed")?);
+    results.push(measure(&engine, "flushed")?);
     engine.maintain(TimestampMs(START + 100 * 7_200_000))?;
-    figures.push(measure(&engine, "merged")?);
+    results.push(measure(&engine, "merged")?);
     engine.close()?;
-    Ok(figures)
+    Ok(results)
 }
 
 fn labels_of_target(target: u32) -> impl Iterator<Item = Labels> {
@@ -116,7 +116,8 @@ fn batches(series: &[(Labels, Fingerprint)], first: i64) -> Result<Vec<Arc<Shard
         (0..SHARDS).map(|shard| ShardBatch::new(tenant.clone(), ShardId(shard))).collect();
     for ((labels, fingerprint), at) in series.iter().zip(0_i64..) {
         let batch = &mut batches[usize::from(fingerprint.shard(SHARDS).0)];
-        let (target, of_target) = (at / i64::from(COUNTERS + OTHERS), at % i64::from(COUNTERS + OTHERS));
+        let (target, index_in_target) =
+            (at / i64::from(COUNTERS + OTHERS), at % i64::from(COUNTERS + OTHERS));
         if first == 0 {
             batch.labels.push((u32::try_from(batch.series_count())?, labels.clone()));
         }
@@ -124,12 +125,13 @@ fn batches(series: &[(Labels, Fingerprint)], first: i64) -> Result<Vec<Arc<Shard
         for round in first..first + ROUNDS_PER_APPEND {
             let late = if (round * 31 + target * 7) % 50 == 0 { 1 } else { 0 };
             let timestamp = START + target * 7919 % SCRAPE_INTERVAL_MS + round * SCRAPE_INTERVAL_MS + late;
-            let value = match of_target {
+            let value = match index_in_target {
                 0..50 => {
-                    (at % 100_000 * 1000 + round * (20 + of_target) + (round * 7919 + at * 31) % 17) as f64
+                    (at % 100_000 * 1000 + round * (20 + index_in_target) + (round * 7919 + at * 31) % 17)
+                        as f64
                 }
                 50..75 => ((round * 7919 + at) % 10_000) as f64 / 100.0,
-                _ => of_target as f64,
+                _ => index_in_target as f64,
             };
             batch.push_sample(Sample { timestamp: TimestampMs(timestamp), value });
         }
@@ -137,7 +139,7 @@ fn batches(series: &[(Labels, Fingerprint)], first: i64) -> Result<Vec<Arc<Shard
     Ok(batches.into_iter().map(Arc::new).collect())
 }
 
-fn measure(engine: &Engine, state: &'static str) -> Result<ScanFigures> {
+fn measure(engine: &Engine, state: &'static str) -> Result<ScanResult> {
     let everything = Selection {
         tenant: TenantId::new(TENANT)?,
         matchers: vec![Matcher::new("__name__", MatchOp::NotEqual, "")?],
@@ -163,47 +165,50 @@ fn measure(engine: &Engine, state: &'static str) -> Result<ScanFigures> {
         aggregate(engine, "sum by (instance) (rate(http_requests_total[1h]))", &EvalParams::instant(end))?;
     let steps = EvalParams::range(hour_before, end, 60_000);
     let sixty_steps = aggregate(engine, "sum by (instance) (rate(http_requests_total[5m]))", &steps)?;
-    Ok(ScanFigures { state, samples_per_second: samples as f64 / scan, one_step, sixty_steps })
+    Ok(ScanResult { state, samples_per_second: samples as f64 / scan, one_step, sixty_steps })
 }
 
 /// Measures one query with and without pushdown, and checks that the results are equal.
-fn aggregate(engine: &Engine, query: &str, params: &EvalParams) -> Result<AggregateFigures> {
+fn aggregate(engine: &Engine, query: &str, params: &EvalParams) -> Result<AggregationCost> {
     let expr = parse(query)?;
     let Some(DataRequest::Aggregate(plan)) = data_requests(&expr, params).pop() else {
         bail!("{query} cannot be aggregated at the data");
     };
-    let fold = || -> Result<PartialGroups> {
-        let mut fold = SeriesFold::new((*plan).clone());
+    let fold = || -> Result<PartialAggregate> {
+        let mut fold = SeriesAggregator::new((*plan).clone());
         for shard in (0..SHARDS).map(ShardId) {
-            engine.select_stream(shard, &selected(plan.request())?, LIMITS)?.for_each(
-                |_, series| match fold.add(series) {
+            engine.select_stream(shard, &to_selection(plan.request())?, LIMITS)?.for_each(|_, series| {
+                match fold.add(series) {
                     Ok(()) => ControlFlow::Continue(()),
                     Err(_) => ControlFlow::Break(()),
-                },
-            )?;
+                }
+            })?;
         }
         Ok(fold.finish())
     };
-    let mut answers = Vec::new();
-    let at_data = best_of(|| {
-        let source = Fetched { groups: Some(Arc::new(fold()?)), series: Arc::default() };
-        answers = vec![evaluate(&expr, params, &source, &|| false)?.value];
+    let mut results = Vec::new();
+    let pushed_down = best_of(|| {
+        let source = PrefetchedSource { groups: Some(Arc::new(fold()?)), series: Arc::default() };
+        results = vec![evaluate(&expr, params, &source, &|| false)?.value];
         Ok(())
     })?;
     let evaluated = best_of(|| {
         let mut series = Vec::new();
         for shard in (0..SHARDS).map(ShardId) {
-            series.extend(engine.select(shard, &selected(plan.request())?, usize::MAX)?);
+            series.extend(engine.select(shard, &to_selection(plan.request())?, usize::MAX)?);
         }
         ensure!(series.len() == (TARGETS * COUNTERS) as usize, "{} series", series.len());
-        let source = Fetched { groups: None, series: series.into() };
-        answers.truncate(1);
-        answers.push(evaluate(&expr, params, &source, &|| false)?.value);
+        let source = PrefetchedSource { groups: None, series: series.into() };
+        results.truncate(1);
+        results.push(evaluate(&expr, params, &source, &|| false)?.value);
         Ok(())
     })?;
-    let texts: Vec<Vec<String>> = answers.iter().map(rounded).collect();
-    ensure!(texts[0].len() == TARGETS as usize && texts[0] == texts[1], "the answers of {query} differ");
-    Ok(AggregateFigures { at_data, evaluated })
+    let formatted: Vec<Vec<String>> = results.iter().map(rounded).collect();
+    ensure!(
+        formatted[0].len() == TARGETS as usize && formatted[0] == formatted[1],
+        "the answers of {query} differ"
+    );
+    Ok(AggregationCost { pushed_down, evaluated })
 }
 
 /// Formats series and values to 12 digits, because the two methods sum in a different order.
@@ -225,23 +230,23 @@ fn rounded(value: &Value) -> Vec<String> {
     }
 }
 
-fn selected(request: &SelectorRequest) -> Result<Selection> {
+fn to_selection(request: &SelectorRequest) -> Result<Selection> {
     let SelectorRequest { matchers, start, end, .. } = request.clone();
     Ok(Selection { tenant: TenantId::new(TENANT)?, matchers, start, end, windows: None })
 }
 
 /// Prefetched data of one selector: either partial aggregates or series.
-struct Fetched {
-    groups: Option<Arc<PartialGroups>>,
+struct PrefetchedSource {
+    groups: Option<Arc<PartialAggregate>>,
     series: Arc<[SeriesColumns]>,
 }
 
-impl Source for Fetched {
+impl Queryable for PrefetchedSource {
     fn select(&self, _: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
         Ok(Arc::clone(&self.series))
     }
 
-    fn aggregate(&self, _: &SelectorAggregate) -> Result<Option<Arc<PartialGroups>>, SourceError> {
+    fn aggregate(&self, _: &SelectorAggregate) -> Result<Option<Arc<PartialAggregate>>, SourceError> {
         Ok(self.groups.clone())
     }
 }

@@ -18,7 +18,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Client-side statistics of sending a load.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Sent {
+pub struct SendStats {
     /// Time from the first request to the last response.
     pub elapsed: Duration,
     /// Request latencies, sorted.
@@ -27,7 +27,7 @@ pub struct Sent {
     pub retries: usize,
 }
 
-impl Sent {
+impl SendStats {
     /// Returns the given percentile of the latencies.
     pub fn latency_percentile(&self, percent: usize) -> Duration {
         let index = (self.latencies.len() * percent).div_ceil(100).saturating_sub(1);
@@ -36,27 +36,27 @@ impl Sent {
 }
 
 /// Sends every request of `load`, spreading the clients over the endpoints. Fails if a request is rejected.
-pub async fn send_all(load: &Arc<Load>, endpoints: &[Endpoint], senders: usize) -> Result<Sent> {
+pub async fn send_all(load: &Arc<Load>, endpoints: &[Endpoint], clients: usize) -> Result<SendStats> {
     let next = Arc::new(AtomicUsize::new(0));
     let started = Instant::now();
-    let tasks: Vec<_> = (0..senders)
-        .map(|sender| {
-            let endpoint = endpoints[sender % endpoints.len()].clone();
-            tokio::spawn(send_some(Arc::clone(load), endpoint, Arc::clone(&next)))
+    let tasks: Vec<_> = (0..clients)
+        .map(|client| {
+            let endpoint = endpoints[client % endpoints.len()].clone();
+            tokio::spawn(run_client(Arc::clone(load), endpoint, Arc::clone(&next)))
         })
         .collect();
-    let mut sent = Sent { elapsed: Duration::ZERO, latencies: Vec::new(), retries: 0 };
+    let mut stats = SendStats { elapsed: Duration::ZERO, latencies: Vec::new(), retries: 0 };
     for task in tasks {
         let (latencies, retries) = task.await.context("a sender panicked")??;
-        sent.latencies.extend(latencies);
-        sent.retries += retries;
+        stats.latencies.extend(latencies);
+        stats.retries += retries;
     }
-    sent.elapsed = started.elapsed();
-    sent.latencies.sort_unstable();
-    Ok(sent)
+    stats.elapsed = started.elapsed();
+    stats.latencies.sort_unstable();
+    Ok(stats)
 }
 
-async fn send_some(
+async fn run_client(
     load: Arc<Load>,
     endpoint: Endpoint,
     next: Arc<AtomicUsize>,
@@ -66,16 +66,16 @@ async fn send_some(
         let started = Instant::now();
         let mut tries = 0;
         loop {
-            let reply = endpoint.write_body(body.clone()).await?;
+            let response = endpoint.write_body(body.clone()).await?;
             tries += 1;
-            match reply.status {
+            match response.status {
                 200..=299 => break,
                 // 429 is not retried, because the benchmark would then measure a rate limit.
                 503 if tries < TRIES_MAX => {
                     retries += 1;
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
-                status => bail!("a write was refused with {status}: {}", reply.text),
+                status => bail!("a write was refused with {status}: {}", response.text),
             }
         }
         latencies.push(started.elapsed());
@@ -88,11 +88,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_of_the_sorted_list() {
+    fn percentiles_come_from_sorted_latencies() {
         let latencies = (1..=100).map(Duration::from_millis).collect();
-        let sent = Sent { elapsed: Duration::ZERO, latencies, retries: 0 };
-        assert_eq!(sent.latency_percentile(50), Duration::from_millis(50));
-        assert_eq!(sent.latency_percentile(99), Duration::from_millis(99));
-        assert_eq!(sent.latency_percentile(100), Duration::from_millis(100));
+        let stats = SendStats { elapsed: Duration::ZERO, latencies, retries: 0 };
+        assert_eq!(stats.latency_percentile(50), Duration::from_millis(50));
+        assert_eq!(stats.latency_percentile(99), Duration::from_millis(99));
+        assert_eq!(stats.latency_percentile(100), Duration::from_millis(100));
     }
 }

@@ -3,23 +3,23 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, Tolerance, resident_bytes};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, resident_bytes};
 
-use crate::engine::weigh_data_dir;
+use crate::engine::measure_data_dir;
 use crate::load::TENANT;
 use crate::peer::{Peer, PeerKind};
 use crate::usage::{disk_bytes, process_cpu_seconds, written_bytes};
 
 /// A running Saturn cluster or peer.
 #[derive(Debug)]
-pub enum Subject {
+pub enum SystemUnderTest {
     /// A Saturn cluster whose replication factor is the number of nodes, up to three.
     Saturn(Cluster),
     /// A third-party single-node server.
     Peer(Peer),
 }
 
-impl Subject {
+impl SystemUnderTest {
     /// Starts `nodes` nodes of Saturn.
     pub async fn saturn(nodes: usize) -> Result<Self> {
         Self::start(ClusterOptions { nodes, with_default_shards: true, ..ClusterOptions::default() }).await
@@ -40,7 +40,7 @@ impl Subject {
     async fn start(options: ClusterOptions) -> Result<Self> {
         let mut cluster = Cluster::start_with(options).await?;
         // Under full load a node may log warnings about its disk.
-        cluster.tolerate(Tolerance::Warnings);
+        cluster.tolerate(LogTolerance::Warnings);
         // A node can ingest faster than the default tenant rate limit allows.
         cluster.saturnctl(0, &["tenant", "set", "--all", "write_rate_max=unlimited"])?;
         Ok(Self::Saturn(cluster))
@@ -89,8 +89,8 @@ impl Subject {
         let endpoint = cluster.endpoint(0, TENANT);
         for group in groups {
             let request = endpoint.request("POST", "/config/v1/rules/bench")?;
-            let reply = endpoint.send(request.body(group.clone())).await?;
-            ensure!(reply.status == 202, "the rules are refused: {}", reply.text);
+            let response = endpoint.send(request.body(group.clone())).await?;
+            ensure!(response.status == 202, "the rules are refused: {}", response.text);
         }
         Ok(())
     }
@@ -152,19 +152,19 @@ impl Subject {
 
     /// Stops the system. Returns the disk usage of its data after a full flush and, if the system can be
     /// forced to compact, after full compaction.
-    pub async fn weigh(self) -> Result<(u64, Option<u64>)> {
+    pub async fn measure_disk_usage(self) -> Result<(u64, Option<u64>)> {
         match self {
             Self::Saturn(mut cluster) => {
                 stop_nodes(&mut cluster).await?;
-                let (mut flushed, mut merged) = (0, 0);
+                let (mut flushed, mut compacted) = (0, 0);
                 for node in cluster.nodes() {
-                    let one = weigh_data_dir(&node.data_dir)?;
-                    (flushed, merged) = (flushed + one.0, merged + one.1);
+                    let one = measure_data_dir(&node.data_dir)?;
+                    (flushed, compacted) = (flushed + one.0, compacted + one.1);
                 }
                 cluster.finish().await?;
-                Ok((flushed, Some(merged)))
+                Ok((flushed, Some(compacted)))
             }
-            Self::Peer(peer) => peer.weigh().await,
+            Self::Peer(peer) => peer.measure_disk_usage().await,
         }
     }
 }

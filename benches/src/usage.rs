@@ -55,17 +55,17 @@ pub(crate) fn written_bytes(pid: &str) -> Result<u64> {
 
 /// Returns the disk usage of a directory. Space preallocated beyond the end of a file is excluded: it does
 /// not depend on the amount of data and would dominate a short run.
-pub(crate) fn disk_bytes(folder: &Path) -> Result<u64> {
+pub(crate) fn disk_bytes(dir: &Path) -> Result<u64> {
     let mut bytes = 0;
-    let mut folders: Vec<PathBuf> = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).with_context(|| folder.display().to_string())? {
+    let mut dirs: Vec<PathBuf> = vec![dir.to_owned()];
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(&dir).with_context(|| dir.display().to_string())? {
             let entry = entry?;
             let metadata = entry.metadata()?;
             bytes += (metadata.blocks() * STAT_BLOCK_BYTES)
                 .min(metadata.len().next_multiple_of(metadata.blksize()));
             if metadata.is_dir() {
-                folders.push(entry.path());
+                dirs.push(entry.path());
             }
         }
     }
@@ -85,15 +85,15 @@ mod tests {
     }
 
     #[test]
-    fn disk_space_is_what_files_take() -> Result<()> {
-        let folder = tempfile::tempdir()?;
-        fs::create_dir(folder.path().join("inner"))?;
-        fs::write(folder.path().join("inner/file"), vec![1; 100_000])?;
-        let reserved = folder.path().join("reserved");
+    fn disk_bytes_counts_space_used_by_files() -> Result<()> {
+        let dir = tempfile::tempdir()?;
+        fs::create_dir(dir.path().join("inner"))?;
+        fs::write(dir.path().join("inner/file"), vec![1; 100_000])?;
+        let reserved = dir.path().join("reserved");
         fs::write(&reserved, [1])?;
         let mut fallocate = std::process::Command::new("fallocate");
         assert!(fallocate.args(["--keep-size", "--length", "1MiB"]).arg(reserved).status()?.success());
-        assert!((100_000..200_000).contains(&disk_bytes(folder.path())?));
+        assert!((100_000..200_000).contains(&disk_bytes(dir.path())?));
         assert!(written_bytes("self")? > 0);
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Map, Value};
 
-use crate::Answer;
+use crate::QueryResponse;
 
 /// Maximum relative difference of two values, because servers may add in a different order.
 const RELATIVE_TOLERANCE: f64 = 1e-9;
@@ -15,15 +15,15 @@ const ABSOLUTE_TOLERANCE: f64 = 1e-12;
 
 /// Whether the order of the series matters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub enum SeriesOrder {
     /// The query sorts its result.
     Matters,
     /// The query does not sort its result.
-    Free,
+    Any,
 }
 
 /// Fails with the first difference. The type, labels and timestamps must be equal, and the values nearly so.
-pub fn compare(expected: &Answer, actual: &Answer, order: Order) -> Result<()> {
+pub fn compare(expected: &QueryResponse, actual: &QueryResponse, order: SeriesOrder) -> Result<()> {
     ensure!(
         expected.result_type == actual.result_type,
         "want a {}, got a {}",
@@ -37,8 +37,8 @@ pub fn compare(expected: &Answer, actual: &Answer, order: Order) -> Result<()> {
     }
 }
 
-fn compare_series(expected: &[Value], actual: &[Value], order: Order) -> Result<()> {
-    if order == Order::Matters {
+fn compare_series(expected: &[Value], actual: &[Value], order: SeriesOrder) -> Result<()> {
+    if order == SeriesOrder::Matters {
         let labels = |series: &[Value]| series.iter().map(label_text).collect::<Vec<_>>();
         ensure!(
             labels(expected) == labels(actual),
@@ -98,9 +98,9 @@ fn compare_points(expected: &Value, actual: &Value) -> Result<()> {
 
 fn compare_histograms(expected: &Map<String, Value>, actual: &Map<String, Value>) -> Result<()> {
     let numbers = |histogram: &Map<String, Value>| -> Result<Vec<f64>> {
-        let figures = ["count", "sum"].iter().filter_map(|key| histogram.get(*key));
+        let totals = ["count", "sum"].iter().filter_map(|key| histogram.get(*key));
         let buckets = histogram.get("buckets").and_then(Value::as_array).into_iter().flatten();
-        let fields = figures.chain(buckets.filter_map(Value::as_array).flatten());
+        let fields = totals.chain(buckets.filter_map(Value::as_array).flatten());
         let number = |field: &Value| match field.as_str() {
             Some(text) => text.parse().with_context(|| text.to_owned()),
             None => field.as_f64().with_context(|| format!("no number: {field}")),
@@ -139,8 +139,8 @@ mod tests {
 
     use super::*;
 
-    fn vector(result: Value) -> Answer {
-        Answer { result_type: "vector".to_owned(), result, warnings: Vec::new() }
+    fn vector(result: Value) -> QueryResponse {
+        QueryResponse { result_type: "vector".to_owned(), result, warnings: Vec::new() }
     }
 
     #[test]
@@ -151,9 +151,9 @@ mod tests {
         let b = vector(
             json!([{"metric": {}, "value": [1.5, "2"]}, {"metric": {"y": "2", "x": "1"}, "value": [1.500, "1"]}]),
         );
-        compare(&a, &b, Order::Free).expect("equal");
-        assert!(compare(&a, &b, Order::Matters).is_err());
-        compare(&a, &a, Order::Matters).expect("equal");
+        compare(&a, &b, SeriesOrder::Any).expect("equal");
+        assert!(compare(&a, &b, SeriesOrder::Matters).is_err());
+        compare(&a, &a, SeriesOrder::Matters).expect("equal");
     }
 
     #[test]
@@ -162,14 +162,16 @@ mod tests {
             vector(json!([{"metric": labels, "value": [time, value]}]))
         };
         let base = one(json!({"a": "b"}), 1.0, "1");
-        let difference =
-            |other: &Answer| format!("{:#}", compare(&base, other, Order::Free).expect_err("different"));
+        let difference = |other: &QueryResponse| {
+            format!("{:#}", compare(&base, other, SeriesOrder::Any).expect_err("different"))
+        };
         assert!(difference(&one(json!({"a": "c"}), 1.0, "1")).contains("is missing"));
         assert!(difference(&one(json!({"a": "b"}), 2.0, "1")).contains("the time of"));
         assert!(difference(&one(json!({"a": "b"}), 1.0, "1.000001")).contains("want 1, got 1.000001"));
         assert!(difference(&one(json!({"a": "b"}), 1.0, "NaN")).contains("got NaN"));
         assert!(difference(&vector(json!([]))).contains("is missing"));
-        compare(&base, &one(json!({"a": "b"}), 1.0, "1.0000000000001"), Order::Free).expect("near enough");
+        compare(&base, &one(json!({"a": "b"}), 1.0, "1.0000000000001"), SeriesOrder::Any)
+            .expect("near enough");
     }
 
     #[test]

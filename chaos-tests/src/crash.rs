@@ -17,7 +17,7 @@ use prometheus_client::registry::Registry;
 use saturn_model::{
     Fingerprint, Labels, MatchOp, Matcher, Selection, ShardId, TenantId, TimestampMs, WINDOW_MS,
 };
-use saturn_storage::{Engine, EngineOptions, Ladder, Retention, StepHook};
+use saturn_storage::{Engine, EngineOptions, FailpointHook, Retention, RetentionPolicy};
 
 /// Number of concurrent writers, so that one fdatasync covers several appends.
 pub const WRITERS: u32 = 3;
@@ -33,7 +33,7 @@ const STEP_MS: i64 = 291_000;
 const SERIES_LIFE: u64 = 100;
 const SHARDS: u16 = 4;
 /// Retention of the first tenant, in windows. The second tenant's is half as long.
-const WINDOWS_KEPT: i64 = 6;
+const RETENTION_WINDOWS: i64 = 6;
 
 /// One sample of the load.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,7 +50,7 @@ pub struct CrashSample {
 
 impl CrashSample {
     /// Returns sample `number` of a writer.
-    pub fn of(writer: u32, number: u64) -> Self {
+    pub fn new(writer: u32, number: u64) -> Self {
         let (lane, nth) = (number % LANES, number / LANES);
         let texts = [writer.to_string(), lane.to_string(), (nth / SERIES_LIFE).to_string()];
         let pairs =
@@ -78,19 +78,19 @@ fn tenant_of(writer: u32) -> TenantId {
 /// Returns a sample's timestamp. Even lanes are reversed in groups of four, so they are out of order as from
 /// a client that retries.
 fn time(lane: u64, nth: u64) -> i64 {
-    let place = if lane.is_multiple_of(2) { nth ^ 3 } else { nth };
-    i64::try_from(place).expect("small") * STEP_MS + i64::try_from(lane).expect("small")
+    let position = if lane.is_multiple_of(2) { nth ^ 3 } else { nth };
+    i64::try_from(position).expect("small") * STEP_MS + i64::try_from(lane).expect("small")
 }
 
 /// Returns the number of the sample of `lane` at a timestamp.
 fn number(lane: u64, timestamp: i64) -> Option<u64> {
-    let place = u64::try_from(timestamp.checked_sub(i64::try_from(lane).ok()?)?).ok()?;
+    let position = u64::try_from(timestamp.checked_sub(i64::try_from(lane).ok()?)?).ok()?;
     let step = STEP_MS.unsigned_abs();
-    if !place.is_multiple_of(step) {
+    if !position.is_multiple_of(step) {
         return None;
     }
-    let place = place / step;
-    Some((if lane.is_multiple_of(2) { place ^ 3 } else { place }) * LANES + lane)
+    let position = position / step;
+    Some((if lane.is_multiple_of(2) { position ^ 3 } else { position }) * LANES + lane)
 }
 
 /// Returns a sample's value: a counter, or random bits in every fifth lane.
@@ -124,25 +124,26 @@ pub fn clock(number: u64) -> i64 {
 }
 
 /// Returns the engine options of the crash tests. All sizes are small, so that every operation happens often.
-pub fn crash_options(dir: &Path, steps: StepHook) -> EngineOptions {
-    let kept =
-        |windows: i64| Ladder::of_samples(Some(Duration::from_millis((windows * WINDOW_MS).unsigned_abs())));
-    let tenants = [(tenant_of(1), kept(WINDOWS_KEPT / 2))].into();
-    let retention = Retention { default: kept(WINDOWS_KEPT), tenants, series: Vec::new() };
+pub fn crash_options(dir: &Path, steps: FailpointHook) -> EngineOptions {
+    let kept = |windows: i64| {
+        RetentionPolicy::raw_only(Some(Duration::from_millis((windows * WINDOW_MS).unsigned_abs())))
+    };
+    let tenants = [(tenant_of(1), kept(RETENTION_WINDOWS / 2))].into();
+    let retention = Retention { default: kept(RETENTION_WINDOWS), tenants, series: Vec::new() };
     EngineOptions {
         wal_segment_bytes: 32 << 10,
         // The load has a clock of its own.
         maintenance_interval: Duration::from_secs(86_400),
         retention,
         reserve_bytes: 0,
-        steps,
+        failpoints: steps,
         ..EngineOptions::new(dir)
     }
 }
 
 /// An event that a writer process prints.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum WriterEvent {
     /// The engine is open.
     Open,
     /// The writer is about to append its samples below this number.
@@ -161,7 +162,7 @@ pub enum Said {
     Failed(String),
 }
 
-impl fmt::Display for Said {
+impl fmt::Display for WriterEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Open => f.write_str("open"),
@@ -176,7 +177,7 @@ impl fmt::Display for Said {
     }
 }
 
-impl FromStr for Said {
+impl FromStr for WriterEvent {
     type Err = anyhow::Error;
 
     fn from_str(line: &str) -> Result<Self> {
@@ -201,7 +202,7 @@ impl FromStr for Said {
 
 /// The expected state of a data directory, built from all events so far.
 #[derive(Clone, Debug, Default)]
-pub struct Told {
+pub struct ExpectedState {
     /// Per writer: acknowledged numbers, as ranges.
     acked: [Vec<std::ops::Range<u64>>; WRITERS as usize],
     /// Per writer: numbers below were perhaps sent.
@@ -215,29 +216,29 @@ pub struct Told {
 
 /// The sample counts of a successful check.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Found {
+pub struct CheckSummary {
     /// Samples that were required and present.
-    pub kept: u64,
+    pub required: u64,
     /// Samples that were present but not required: unacknowledged, or not yet dropped.
-    pub other: u64,
+    pub optional: u64,
 }
 
-impl Told {
+impl ExpectedState {
     /// Updates the expected state with an event.
-    pub fn hear(&mut self, said: &Said) {
-        match *said {
-            Said::Sending(writer, number) => self.sent[writer as usize] = number,
-            Said::Acked(writer, number) => {
+    pub fn record(&mut self, event: &WriterEvent) {
+        match *event {
+            WriterEvent::Sending(writer, number) => self.sent[writer as usize] = number,
+            WriterEvent::Acked(writer, number) => {
                 let ranges = &mut self.acked[writer as usize];
                 match ranges.last_mut() {
                     Some(last) if last.end + BATCH == number => last.end = number,
                     _ => ranges.push(number - BATCH..number),
                 }
             }
-            Said::Deleting(writer, number) => self.deleting[writer as usize] = number,
-            Said::Deleted(writer, number) => self.deleted[writer as usize] = number,
-            Said::Maintaining(clock) => self.clock = self.clock.max(clock),
-            Said::Open | Said::Reached(_) | Said::Failed(_) => {}
+            WriterEvent::Deleting(writer, number) => self.deleting[writer as usize] = number,
+            WriterEvent::Deleted(writer, number) => self.deleted[writer as usize] = number,
+            WriterEvent::Maintaining(clock) => self.clock = self.clock.max(clock),
+            WriterEvent::Open | WriterEvent::Reached(_) | WriterEvent::Failed(_) => {}
         }
     }
 
@@ -252,11 +253,11 @@ impl Told {
     }
 
     /// Whether a sample must be there.
-    fn is_due(&self, writer: u32, number: u64) -> bool {
-        let kept = if writer.is_multiple_of(2) { WINDOWS_KEPT } else { WINDOWS_KEPT / 2 };
+    fn is_required(&self, writer: u32, number: u64) -> bool {
+        let retention = if writer.is_multiple_of(2) { RETENTION_WINDOWS } else { RETENTION_WINDOWS / 2 };
         let sample_time = time(number % LANES, number / LANES);
         let window_end = (sample_time.div_euclid(WINDOW_MS) + 1) * WINDOW_MS;
-        let in_time = window_end > self.clock - kept * WINDOW_MS;
+        let in_time = window_end > self.clock - retention * WINDOW_MS;
         in_time && !(number % LANES == DELETED_LANE && number < self.deleting[writer as usize])
     }
 
@@ -265,10 +266,10 @@ impl Told {
     /// # Errors
     ///
     /// Names the first sample that is missing, wrong, deleted, or was never sent.
-    pub fn check(&self, dir: &Path) -> Result<Found> {
-        let engine = Engine::open(crash_options(dir, StepHook::default()), &mut Registry::default());
+    pub fn check(&self, dir: &Path) -> Result<CheckSummary> {
+        let engine = Engine::open(crash_options(dir, FailpointHook::default()), &mut Registry::default());
         let engine = engine.context("the data directory does not open after a power cut")?;
-        let mut there: BTreeMap<(u32, u64), u64> = BTreeMap::new();
+        let mut present: BTreeMap<(u32, u64), u64> = BTreeMap::new();
         for (shard, tenant) in (0..SHARDS).flat_map(|shard| [(shard, 0), (shard, 1)]) {
             let tenant = tenant_of(tenant);
             let (start, end) = (TimestampMs(i64::MIN), TimestampMs(i64::MAX));
@@ -280,38 +281,39 @@ impl Told {
                 for (timestamp, value) in series.timestamps.iter().zip(&series.values) {
                     let number = number(lane, *timestamp)
                         .with_context(|| format!("nobody wrote {} at {timestamp}", series.labels))?;
-                    let want = CrashSample::of(writer, number);
+                    let want = CrashSample::new(writer, number);
                     ensure!(
                         want.labels == series.labels && want.value.to_bits() == value.to_bits(),
                         "sample {number} of writer {writer} is wrong: {value} in {}, not {want:?}",
                         series.labels
                     );
-                    ensure!(there.insert((writer, number), value.to_bits()).is_none(), "{number} twice");
+                    ensure!(present.insert((writer, number), value.to_bits()).is_none(), "{number} twice");
                 }
             }
         }
         engine.close().context("closing")?;
-        self.compare(&there)
+        self.compare(&present)
     }
 
-    fn compare(&self, there: &BTreeMap<(u32, u64), u64>) -> Result<Found> {
-        let mut found = Found::default();
-        for (writer, number) in there.keys() {
+    fn compare(&self, present: &BTreeMap<(u32, u64), u64>) -> Result<CheckSummary> {
+        let mut found = CheckSummary::default();
+        for (writer, number) in present.keys() {
             let at = *writer as usize;
             ensure!(*number < self.sent[at], "sample {number} of writer {writer} was never sent");
             let is_deleted = number % LANES == DELETED_LANE && *number < self.deleted[at];
             ensure!(!is_deleted, "sample {number} of writer {writer} was deleted, and is there again");
         }
         for (writer, ranges) in (0..).zip(&self.acked) {
-            for number in ranges.iter().cloned().flatten().filter(|number| self.is_due(writer, *number)) {
+            for number in ranges.iter().cloned().flatten().filter(|number| self.is_required(writer, *number))
+            {
                 ensure!(
-                    there.contains_key(&(writer, number)),
+                    present.contains_key(&(writer, number)),
                     "LOST: sample {number} of writer {writer} was acknowledged and is not there"
                 );
-                found.kept += 1;
+                found.required += 1;
             }
         }
-        found.other = there.len() as u64 - found.kept;
+        found.optional = present.len() as u64 - found.required;
         Ok(found)
     }
 }
@@ -321,32 +323,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sample_tells_its_number() {
+    fn sample_number_follows_from_its_timestamp() {
         for n in (0..5000).chain([1_000_000_007]) {
-            assert_eq!(number(n % LANES, CrashSample::of(1, n).timestamp), Some(n));
+            assert_eq!(number(n % LANES, CrashSample::new(1, n).timestamp), Some(n));
         }
         assert_eq!(number(3, 4), None);
     }
 
     #[test]
-    fn lines_survive_and_the_check_finds_what_is_lost_or_invented() {
-        let lines = [Said::Open, Said::Sending(1, 50), Said::Acked(1, 50), Said::Maintaining(-3)];
-        let mut told = Told::default();
-        for said in &lines {
-            assert_eq!(said.to_string().parse::<Said>().expect("parses"), *said);
-            told.hear(said);
+    fn events_round_trip_and_check_detects_lost_or_invented_samples() {
+        let lines = [
+            WriterEvent::Open,
+            WriterEvent::Sending(1, 50),
+            WriterEvent::Acked(1, 50),
+            WriterEvent::Maintaining(-3),
+        ];
+        let mut expected = ExpectedState::default();
+        for event in &lines {
+            assert_eq!(event.to_string().parse::<WriterEvent>().expect("parses"), *event);
+            expected.record(event);
         }
-        assert_eq!((told.acked(), told.next()), (50, [0, 50, 0]));
-        let mut there: BTreeMap<(u32, u64), u64> = (0..50).map(|n| ((1, n), 0)).collect();
-        assert_eq!(told.compare(&there).expect("all there").kept, 50);
-        there.insert((1, 50), 0);
-        assert!(told.compare(&there).expect_err("invented").to_string().contains("never sent"));
-        there.remove(&(1, 50));
-        there.remove(&(1, 7));
-        assert!(told.compare(&there).expect_err("lost").to_string().contains("LOST"));
-        told.hear(&Said::Deleting(1, 50));
-        told.hear(&Said::Deleted(1, 50));
-        there.insert((1, 7), 0);
-        assert!(told.compare(&there).expect_err("deleted").to_string().contains("there again"));
+        assert_eq!((expected.acked(), expected.next()), (50, [0, 50, 0]));
+        let mut present: BTreeMap<(u32, u64), u64> = (0..50).map(|n| ((1, n), 0)).collect();
+        assert_eq!(expected.compare(&present).expect("all there").required, 50);
+        present.insert((1, 50), 0);
+        assert!(expected.compare(&present).expect_err("invented").to_string().contains("never sent"));
+        present.remove(&(1, 50));
+        present.remove(&(1, 7));
+        assert!(expected.compare(&present).expect_err("lost").to_string().contains("LOST"));
+        expected.record(&WriterEvent::Deleting(1, 50));
+        expected.record(&WriterEvent::Deleted(1, 50));
+        present.insert((1, 7), 0);
+        assert!(expected.compare(&present).expect_err("deleted").to_string().contains("there again"));
     }
 }

@@ -8,14 +8,14 @@ use serde_json::Value;
 use crate::remote_write::{Series, compress, encode};
 
 /// Timeout of a request.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a client waits for a connection.
-const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An HTTP response with any status.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reply {
+pub struct HttpResponse {
     /// The status code.
     pub status: u16,
     /// The body.
@@ -26,7 +26,7 @@ pub struct Reply {
 
 /// The result of a successful query.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Answer {
+pub struct QueryResponse {
     /// `vector`, `matrix`, `scalar` or `string`.
     pub result_type: String,
     /// The result as JSON.
@@ -35,7 +35,7 @@ pub struct Answer {
     pub warnings: Vec<String>,
 }
 
-impl Answer {
+impl QueryResponse {
     /// Parses Prometheus's JSON envelope of a query.
     pub fn parse(text: &str) -> Result<Self> {
         let envelope: Value = serde_json::from_str(text).with_context(|| text.to_owned())?;
@@ -91,8 +91,8 @@ impl Endpoint {
     pub fn plain(url: &str) -> Self {
         let client = reqwest::Client::builder()
             .no_proxy()
-            .timeout(ANSWER_LIMIT)
-            .connect_timeout(CONNECT_LIMIT)
+            .timeout(REQUEST_TIMEOUT)
+            .connect_timeout(CONNECT_TIMEOUT)
             // Loading the system's certificates takes longer than a request.
             .tls_certs_only([])
             .build();
@@ -101,7 +101,7 @@ impl Endpoint {
     }
 
     /// A client that names its tenant in the header.
-    pub fn of_tenant(url: &str, tenant: &str) -> Self {
+    pub fn for_tenant(url: &str, tenant: &str) -> Self {
         Self { tenant: Some(tenant.to_owned()), ..Self::plain(url) }
     }
 
@@ -121,62 +121,78 @@ impl Endpoint {
     }
 
     /// Sends a request and reads the response, whatever its status.
-    pub async fn send(&self, request: reqwest::RequestBuilder) -> Result<Reply> {
+    pub async fn send(&self, request: reqwest::RequestBuilder) -> Result<HttpResponse> {
         let response = request.send().await?;
         let status = response.status().as_u16();
         let seconds = response.headers().get("Retry-After").and_then(|text| text.to_str().ok()?.parse().ok());
-        Ok(Reply { status, text: response.text().await?, retry_after: seconds.map(Duration::from_secs) })
+        Ok(HttpResponse {
+            status,
+            text: response.text().await?,
+            retry_after: seconds.map(Duration::from_secs),
+        })
     }
 
     /// GET with parameters.
-    pub async fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Reply> {
+    pub async fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<HttpResponse> {
         self.send(self.request("GET", path)?.query(parameters)).await
     }
 
     /// Posts a form.
-    pub async fn post_form(&self, path: &str, form: &[(&str, String)]) -> Result<Reply> {
+    pub async fn post_form(&self, path: &str, form: &[(&str, String)]) -> Result<HttpResponse> {
         self.send(self.request("POST", path)?.form(form)).await
     }
 
     /// The `data` of a successful GET.
     pub async fn data(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
-        let reply = self.get(path, parameters).await?;
-        ensure!(reply.status == 200, "{path}: status {}: {}", reply.status, reply.text);
-        let mut envelope: Value = serde_json::from_str(&reply.text)?;
-        ensure!(envelope["status"] == "success", "{path}: {}", reply.text);
+        let response = self.get(path, parameters).await?;
+        ensure!(response.status == 200, "{path}: status {}: {}", response.status, response.text);
+        let mut envelope: Value = serde_json::from_str(&response.text)?;
+        ensure!(envelope["status"] == "success", "{path}: {}", response.text);
         Ok(envelope["data"].take())
     }
 
     /// An instant query at a time in milliseconds.
-    pub async fn query(&self, query: &str, time_ms: i64) -> Result<Answer> {
+    pub async fn query(&self, query: &str, time_ms: i64) -> Result<QueryResponse> {
         let form = [("query", query.to_owned()), ("time", seconds(time_ms))];
-        self.answer("/api/v1/query", &form).await
+        self.run_query("/api/v1/query", &form).await
     }
 
     /// A range query, all times in milliseconds.
-    pub async fn query_range(&self, query: &str, start_ms: i64, end_ms: i64, step_ms: i64) -> Result<Answer> {
+    pub async fn query_range(
+        &self,
+        query: &str,
+        start_ms: i64,
+        end_ms: i64,
+        step_ms: i64,
+    ) -> Result<QueryResponse> {
         let form = [
             ("query", query.to_owned()),
             ("start", seconds(start_ms)),
             ("end", seconds(end_ms)),
             ("step", seconds(step_ms)),
         ];
-        self.answer("/api/v1/query_range", &form).await
+        self.run_query("/api/v1/query_range", &form).await
     }
 
-    async fn answer(&self, path: &str, form: &[(&str, String)]) -> Result<Answer> {
-        let reply = self.send(self.request("POST", path)?.form(form)).await?;
-        ensure!(reply.status == 200, "{form:?} at {}: status {}: {}", self.url, reply.status, reply.text);
-        Answer::parse(&reply.text).with_context(|| format!("{form:?} at {}", self.url))
+    async fn run_query(&self, path: &str, form: &[(&str, String)]) -> Result<QueryResponse> {
+        let response = self.send(self.request("POST", path)?.form(form)).await?;
+        ensure!(
+            response.status == 200,
+            "{form:?} at {}: status {}: {}",
+            self.url,
+            response.status,
+            response.text
+        );
+        QueryResponse::parse(&response.text).with_context(|| format!("{form:?} at {}", self.url))
     }
 
     /// Writes series by remote-write 1.0.
-    pub async fn write(&self, series: &[Series]) -> Result<Reply> {
+    pub async fn write(&self, series: &[Series]) -> Result<HttpResponse> {
         self.write_body(compress(&encode(series))).await
     }
 
     /// Writes a body that is compressed already.
-    pub async fn write_body(&self, body: impl Into<reqwest::Body>) -> Result<Reply> {
+    pub async fn write_body(&self, body: impl Into<reqwest::Body>) -> Result<HttpResponse> {
         self.send(self.write_request(body)?).await
     }
 
@@ -204,13 +220,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_are_read_with_their_warnings() -> Result<()> {
+    fn results_are_parsed_with_their_warnings() -> Result<()> {
         let text = r#"{"status":"success","data":{"resultType":"vector","result":[{"metric":{},"value":[1,"2"]}]},"warnings":["w"]}"#;
-        let answer = Answer::parse(text)?;
-        assert_eq!(answer.single()?, "2");
-        assert_eq!(answer.series().len(), 1);
-        assert!(answer.complete().is_err());
-        assert!(Answer::parse(r#"{"status":"error","error":"x"}"#).is_err());
+        let result = QueryResponse::parse(text)?;
+        assert_eq!(result.single()?, "2");
+        assert_eq!(result.series().len(), 1);
+        assert!(result.complete().is_err());
+        assert!(QueryResponse::parse(r#"{"status":"error","error":"x"}"#).is_err());
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::remote_write::{NativeHistogram, Series, compress, put_histograms};
-use crate::{Agent, Cluster, ClusterOptions, Endpoint, Tolerance, eventually, free_ports, now_ms};
+use crate::{Agent, Cluster, ClusterOptions, Endpoint, LogTolerance, eventually, free_ports, now_ms};
 
 /// The tenant with raw samples, rules, silences and dashboards.
 pub const TENANT: &str = "shop";
@@ -31,7 +31,7 @@ const NODES: usize = 3;
 
 /// A request, and the response of the version that wrote the fixture.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Recorded {
+pub struct RecordedResponse {
     /// The tenant of the request.
     pub tenant: String,
     /// The path with its query string.
@@ -44,9 +44,9 @@ pub struct Recorded {
 
 /// The expected responses and the credentials of a fixture.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Contents {
+pub struct FixtureContents {
     /// Responses about samples, rules, silences, dashboards, tenants and keys.
-    pub recorded: Vec<Recorded>,
+    pub recorded: Vec<RecordedResponse>,
     /// An API key that may read [`TENANT`].
     pub key: String,
     /// An API key that was revoked.
@@ -58,23 +58,23 @@ pub struct Contents {
 }
 
 /// Returns the options of a cluster whose archive and archive key are in `dir`.
-pub fn options(folder: &Path) -> Result<ClusterOptions> {
-    let key = folder.join("archive.key");
+pub fn options(dir: &Path) -> Result<ClusterOptions> {
+    let key = dir.join("archive.key");
     std::fs::write(&key, "the secret of an archive under test")?;
     std::fs::set_permissions(&key, Permissions::from_mode(0o600))?;
     let extra_args = vec![
         "--cluster.shards=4".to_owned(),
         "--web.enable-admin-api".to_owned(),
         "--archive.release-above=100".to_owned(),
-        format!("--archive.url={}", folder.join("archive").display()),
+        format!("--archive.url={}", dir.join("archive").display()),
         format!("--archive.key-file={}", key.display()),
     ];
     Ok(ClusterOptions { nodes: NODES, with_secret: true, extra_args, ..ClusterOptions::default() })
 }
 
 /// Returns the data directories in a fixture's directory.
-pub fn data_dirs(folder: &Path) -> Vec<PathBuf> {
-    (1..=NODES).map(|number| folder.join(format!("node-{number}"))).collect()
+pub fn data_dirs(dir: &Path) -> Vec<PathBuf> {
+    (1..=NODES).map(|number| dir.join(format!("node-{number}"))).collect()
 }
 
 /// The configuration of an agent that delivers its spool to `url`.
@@ -99,7 +99,7 @@ pub async fn get(cluster: &Cluster, index: usize, tenant: &str, path: &str) -> R
 pub fn configure(cluster: &Cluster) -> Result<[String; 2]> {
     let ctl = |args: &[&str]| cluster.saturnctl(0, &[args, &["--tenant", TENANT]].concat());
     let file = |name: &str, text: &str| {
-        let file = cluster.folder().join(name);
+        let file = cluster.dir().join(name);
         std::fs::write(&file, text).map(|()| file.display().to_string())
     };
     ctl(&["tenant", "set", "retention=forever", "shards=2", "series_max=5000"])?;
@@ -155,7 +155,7 @@ async fn write_samples(endpoint: &Endpoint, start_ms: i64, end_ms: i64) -> Resul
         let buckets = vec![count, 2.0 * count];
         NativeHistogram {
             timestamp_ms: *timestamp_ms,
-            whole: true,
+            is_integer: true,
             count: 3.0 * count,
             sum: count,
             buckets,
@@ -198,10 +198,10 @@ async fn fill(cluster: &Cluster, first_ms: i64) -> Result<()> {
             cluster.saturnctl(index, &["archive", "save"])?;
             let endpoint = cluster.endpoint(index, OLD_TENANT);
             for day in 0..3 {
-                let answer =
+                let result =
                     endpoint.query("max_over_time(load[7m])", first_ms + day * DAY + 617 * MINUTE).await?;
                 ensure!(
-                    answer.warnings.iter().any(|warning| warning.starts_with("PromQL warning: approximate"))
+                    result.warnings.iter().any(|warning| warning.starts_with("PromQL warning: approximate"))
                 );
             }
             Ok(Some(()))
@@ -262,7 +262,7 @@ fn requests(first_ms: i64) -> Vec<(&'static str, String, bool)> {
 }
 
 /// Has an agent without a reachable cluster spool some samples, and kills it. Returns the time of the last one and their sum.
-async fn write_spool(folder: &Path, first_ms: i64) -> Result<(i64, f64)> {
+async fn write_spool(dir: &Path, first_ms: i64) -> Result<(i64, f64)> {
     let ports = free_ports(2);
     let mut config = agent_config(&format!("http://127.0.0.1:{}", ports[0]));
     config["agent"]["gateway"] = json!({"listen": format!("127.0.0.1:{}", ports[1])});
@@ -278,29 +278,30 @@ async fn write_spool(folder: &Path, first_ms: i64) -> Result<(i64, f64)> {
         .await?;
     }
     agent.process()?.kill9()?;
-    std::fs::rename(agent.folder().join("spool"), folder.join("spool"))?;
+    std::fs::rename(agent.dir().join("spool"), dir.join("spool"))?;
     Ok((first_ms + 10 * MINUTE, 110.0))
 }
 
 /// Kills the cluster's nodes, and returns the name of the fixture for its format versions.
 pub fn stop_and_name(cluster: &mut Cluster) -> Result<String> {
     let history = cluster.saturnctl(0, &["ring", "history"])?;
-    let (_, level) = history.rsplit_once("metadata level ").context("the history names no metadata level")?;
-    let level: String = level.chars().take_while(char::is_ascii_digit).collect();
+    let (_, version) =
+        history.rsplit_once("metadata level ").context("the history names no metadata level")?;
+    let version: String = version.chars().take_while(char::is_ascii_digit).collect();
     cluster.kill9_all()?;
     let stats =
         ["-o", "json", "storage", "stats", &cluster.nodes()[0].data_dir.to_string_lossy()].map(str::to_owned);
     let stats: Value = serde_json::from_str(&cluster.saturnctl(0, &stats.each_ref().map(String::as_str))?)?;
-    Ok(format!("storage-{}-metadata-{level}.tar.gz", stats["formatVersion"]))
+    Ok(format!("storage-{}-metadata-{version}.tar.gz", stats["formatVersion"]))
 }
 
 /// Writes the fixture of the binaries under test into the directory `out`, and returns its file.
 pub async fn write(out: &Path) -> Result<PathBuf> {
     let work = tempfile::tempdir()?;
-    let (folder, first_ms) = (work.path(), (now_ms() / DAY - 10) * DAY);
+    let (dir, first_ms) = (work.path(), (now_ms() / DAY - 10) * DAY);
     let mut cluster =
-        Cluster::start_with(ClusterOptions { data_dirs: data_dirs(folder), ..options(folder)? }).await?;
-    cluster.tolerate(Tolerance::Warnings);
+        Cluster::start_with(ClusterOptions { data_dirs: data_dirs(dir), ..options(dir)? }).await?;
+    cluster.tolerate(LogTolerance::Warnings);
     let [key, revoked_key] = configure(&cluster)?;
     fill(&cluster, first_ms).await?;
     let mut recorded = Vec::new();
@@ -310,14 +311,14 @@ pub async fn write(out: &Path) -> Result<PathBuf> {
             response["warnings"].is_null() && response["data"]["result"] != json!([]),
             "{path}: {response}"
         );
-        recorded.push(Recorded { tenant: tenant.to_owned(), path, response, is_archived });
+        recorded.push(RecordedResponse { tenant: tenant.to_owned(), path, response, is_archived });
     }
     let file = out.join(stop_and_name(&mut cluster)?);
     cluster.finish().await?;
     ensure!(!file.exists(), "{} exists: the fixture of a format version never changes", file.display());
-    let (spooled_ms, spooled_sum) = write_spool(folder, first_ms).await?;
-    let contents = Contents { recorded, key, revoked_key, spooled_ms, spooled_sum };
-    std::fs::write(folder.join(CONTENTS), serde_json::to_vec(&contents)?)?;
+    let (spooled_ms, spooled_sum) = write_spool(dir, first_ms).await?;
+    let contents = FixtureContents { recorded, key, revoked_key, spooled_ms, spooled_sum };
+    std::fs::write(dir.join(CONTENTS), serde_json::to_vec(&contents)?)?;
     // RocksDB's logs and options hold paths of this machine, and opening needs neither.
     let excluded = ["LOG*", "OPTIONS-*", "archive-cache", "audit"].map(|name| format!("--exclude={name}"));
     let mut tar = Command::new("tar");
@@ -326,7 +327,7 @@ pub async fn write(out: &Path) -> Result<PathBuf> {
         .arg("-czf")
         .arg(&file)
         .arg("-C")
-        .arg(folder)
+        .arg(dir)
         .arg(".");
     ensure!(tar.status()?.success(), "{tar:?} failed");
     Ok(file)

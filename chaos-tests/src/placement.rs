@@ -14,9 +14,9 @@ const MOVES_LIMIT: Duration = Duration::from_secs(120);
 const DELETIONS_LIMIT: Duration = Duration::from_secs(60);
 
 /// Waits until [`check_settled`] succeeds.
-pub async fn settled(cluster: &Cluster, ask: usize, owners: &[usize]) -> Result<BTreeMap<String, usize>> {
+pub async fn settled(cluster: &Cluster, via: usize, owners: &[usize]) -> Result<BTreeMap<String, usize>> {
     eventually("the shards have moved", MOVES_LIMIT, async || {
-        check_settled(cluster, ask, owners).await.map(Some)
+        check_settled(cluster, via, owners).await.map(Some)
     })
     .await
 }
@@ -25,10 +25,10 @@ pub async fn settled(cluster: &Cluster, ask: usize, owners: &[usize]) -> Result<
 /// how many each owns.
 pub async fn check_settled(
     cluster: &Cluster,
-    ask: usize,
+    via: usize,
     owners: &[usize],
 ) -> Result<BTreeMap<String, usize>> {
-    let status = Endpoint::plain(&cluster.url(ask)).data("/api/v1/status/ring", &[]).await?;
+    let status = Endpoint::plain(&cluster.url(via)).data("/api/v1/status/ring", &[]).await?;
     ensure!(status["movesPlanned"] == 0 && status["movesUnderWay"] == 0, "{status}");
     let members = status["members"].as_array().context("members")?;
     let owned: BTreeMap<String, usize> = members
@@ -44,9 +44,9 @@ pub async fn check_settled(
 }
 
 /// Waits until all nodes are known to have applied all deletions, as node `via` sees it.
-pub async fn settled_deletions(cluster: &Cluster, ask: usize) -> Result<()> {
+pub async fn settled_deletions(cluster: &Cluster, via: usize) -> Result<()> {
     eventually("all are known to have deleted", DELETIONS_LIMIT, async || {
-        let shards = Endpoint::plain(&cluster.url(ask)).data("/api/v1/status/shards", &[]).await?;
+        let shards = Endpoint::plain(&cluster.url(via)).data("/api/v1/status/shards", &[]).await?;
         let left = shards.as_array().context("shards")?.iter().find(|shard| shard["deletions"] != 0);
         ensure!(left.is_none(), "{left:?}");
         Ok(Some(()))
@@ -80,14 +80,14 @@ pub async fn equal_replicas(cluster: &Cluster, alive: &[usize]) -> Result<()> {
 }
 
 /// Returns the index of the leader of the member list, as node `via` sees it.
-pub async fn member_list_leader(cluster: &Cluster, ask: usize) -> Result<usize> {
-    let status = Endpoint::plain(&cluster.url(ask)).data("/api/v1/status/ring", &[]).await?;
+pub async fn member_list_leader(cluster: &Cluster, via: usize) -> Result<usize> {
+    let status = Endpoint::plain(&cluster.url(via)).data("/api/v1/status/ring", &[]).await?;
     index_of(cluster, &status["leader"])
 }
 
 /// Returns the indexes of the metadata voters, as node `via` sees them.
-pub async fn metadata_voters(cluster: &Cluster, ask: usize) -> Result<BTreeSet<usize>> {
-    let status = Endpoint::plain(&cluster.url(ask)).data("/api/v1/status/ring", &[]).await?;
+pub async fn metadata_voters(cluster: &Cluster, via: usize) -> Result<BTreeSet<usize>> {
+    let status = Endpoint::plain(&cluster.url(via)).data("/api/v1/status/ring", &[]).await?;
     status["metadataVoters"]
         .as_array()
         .context("metadataVoters")?
@@ -97,8 +97,8 @@ pub async fn metadata_voters(cluster: &Cluster, ask: usize) -> Result<BTreeSet<u
 }
 
 /// Returns the indexes of the leaders of the shard groups in which node `via` takes part, in shard order.
-pub async fn shard_leaders(cluster: &Cluster, ask: usize) -> Result<Vec<usize>> {
-    let shards = Endpoint::plain(&cluster.url(ask)).data("/api/v1/status/shards", &[]).await?;
+pub async fn shard_leaders(cluster: &Cluster, via: usize) -> Result<Vec<usize>> {
+    let shards = Endpoint::plain(&cluster.url(via)).data("/api/v1/status/shards", &[]).await?;
     let leaders = shards.as_array().context("shards")?.iter().map(|shard| &shard["leader"]);
     leaders.filter(|leader| !leader.is_null()).map(|leader| index_of(cluster, leader)).collect()
 }

@@ -125,7 +125,7 @@ pub struct NativeHistogram {
     /// Resolution, or -53 for custom bounds.
     pub schema: i64,
     /// Whether the counts are sent as integers.
-    pub whole: bool,
+    pub is_integer: bool,
     /// All observations.
     pub count: f64,
     /// Observations in the zero bucket.
@@ -169,7 +169,7 @@ fn encode_histogram(histogram: &NativeHistogram) -> Vec<u8> {
         message.extend_from_slice(&value.to_bits().to_le_bytes());
     };
     let zigzag = |value: i64| ((value << 1) ^ (value >> 63)).cast_unsigned();
-    if histogram.whole {
+    if histogram.is_integer {
         for (field, count) in [(1, histogram.count), (6, histogram.zero_count)] {
             message.push(field << 3);
             put_varint(&mut message, count as u64);
@@ -190,14 +190,14 @@ fn encode_histogram(histogram: &NativeHistogram) -> Vec<u8> {
         let mut packed = Vec::new();
         let mut last = 0;
         for count in &histogram.buckets {
-            if histogram.whole {
+            if histogram.is_integer {
                 put_varint(&mut packed, zigzag(*count as i64 - last));
                 last = *count as i64;
             } else {
                 packed.extend_from_slice(&count.to_bits().to_le_bytes());
             }
         }
-        put_bytes(&mut message, if histogram.whole { 12 } else { 13 }, &packed);
+        put_bytes(&mut message, if histogram.is_integer { 12 } else { 13 }, &packed);
     }
     message.push(14 << 3);
     put_varint(&mut message, histogram.reset_hint);
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_is_only_a_claim() {
+    fn snappy_header_claims_a_length_without_the_data() {
         assert!(snappy_claiming(u64::from(u32::MAX)).len() < 16);
         assert_eq!(snap::raw::decompress_len(&snappy_claiming(1 << 31)).expect("a header"), 1 << 31);
     }

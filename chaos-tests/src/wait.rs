@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_limit_holds_and_tells_the_last_error() {
+    async fn timeout_reports_the_last_error() {
         let error = eventually("a miracle", Duration::from_millis(10), async || -> Result<Option<()>> {
             bail!("the sea is calm")
         });

@@ -3,12 +3,12 @@
 
 use saturn_model::{ShardId, TimestampMs};
 use saturn_ring::{
-    ClusterId, Deletion, KeyChange, Keys, MemberChange, SHARDS, TenantChanges, TenantRecord, Tenants,
+    ApiKeys, ClusterId, Deletion, KeyChange, MemberChange, SHARDS, TenantChanges, TenantConfigs, TenantRecord,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::core::{Cluster, Refusal};
-use crate::peers::greetings::GREET_EVERY;
+use crate::core::{Cluster, ClusterError};
+use crate::peers::greetings::HEARTBEAT_EVERY;
 
 /// The cluster-wide tenant settings and API keys, as stored in a backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -18,9 +18,9 @@ pub struct ClusterSettings {
     /// The cluster's number of shards.
     pub shards: u16,
     /// Settings of tenants.
-    pub tenants: Tenants,
+    pub tenants: TenantConfigs,
     /// API keys, without their secrets.
-    pub keys: Keys,
+    pub keys: ApiKeys,
 }
 
 impl Cluster {
@@ -29,8 +29,8 @@ impl Cluster {
     /// # Errors
     ///
     /// If this node has not joined a cluster yet.
-    pub fn settings(&self) -> Result<ClusterSettings, Refusal> {
-        let placement = self.authority()?.placement.load();
+    pub fn settings(&self) -> Result<ClusterSettings, ClusterError> {
+        let placement = self.leader_client()?.placement.load();
         Ok(ClusterSettings {
             cluster: placement.cluster,
             shards: u16::try_from(placement.shards.len()).unwrap_or(u16::MAX),
@@ -44,11 +44,11 @@ impl Cluster {
     /// # Errors
     ///
     /// If the cluster cannot commit the changes now. Some of them may have been applied.
-    pub async fn take_settings(&self, settings: &ClusterSettings) -> Result<(), Refusal> {
-        let authority = self.authority()?;
+    pub async fn import_settings(&self, settings: &ClusterSettings) -> Result<(), ClusterError> {
+        let leader_client = self.leader_client()?;
         let changes = |record: &TenantRecord| -> TenantChanges {
             let shards =
-                record.spread.and_then(|spread| spread.wanted).map(|shards| (SHARDS, u64::from(shards)));
+                record.shard_size.and_then(|size| size.desired).map(|shards| (SHARDS, u64::from(shards)));
             let values = record.settings.iter().map(|(name, value)| (name.as_str(), *value));
             values.chain(shards).map(|(name, value)| (name.to_owned(), Some(value))).collect()
         };
@@ -57,18 +57,18 @@ impl Cluster {
         let records = tenants.records.iter().map(|(tenant, record)| (Some(tenant.clone()), record));
         for (tenant, record) in default.chain(records) {
             if !record.ingest.is_empty() {
-                authority
+                leader_client
                     .change_members(MemberChange::SetIngest(tenant.clone(), record.ingest.clone()))
                     .await?;
             }
             let changes = changes(record);
             if !changes.is_empty() {
-                authority.change_members(MemberChange::SetTenant { tenant, changes }).await?;
+                leader_client.change_members(MemberChange::SetTenant { tenant, changes }).await?;
             }
         }
         for (id, key) in &settings.keys {
             let change = KeyChange::Create(key.clone());
-            authority.change_members(MemberChange::ChangeKey(id.clone(), change)).await?;
+            leader_client.change_members(MemberChange::ChangeKey(id.clone(), change)).await?;
         }
         Ok(())
     }
@@ -77,39 +77,39 @@ impl Cluster {
     ///
     /// # Errors
     /// If this node has not joined a cluster yet.
-    pub fn held_shards(&self) -> Result<Vec<ShardId>, Refusal> {
-        let authority = self.authority()?;
-        let placement = authority.placement.load();
+    pub fn held_shards(&self) -> Result<Vec<ShardId>, ClusterError> {
+        let leader_client = self.leader_client()?;
+        let placement = leader_client.placement.load();
         let held = (0..).map(ShardId).zip(&placement.shards);
-        let held = held.filter(|(_, record)| record.slots.contains(&authority.me));
+        let held = held.filter(|(_, record)| record.slots.contains(&leader_client.me));
         Ok(held.map(|(shard, _)| shard).collect())
     }
 
     /// Announces to all nodes that this one is still restoring its samples before a timestamp.
-    pub fn note_restoring(&self, before: TimestampMs) {
-        self.0.neighbours.note_restoring(Some(before.0));
+    pub fn announce_restoring(&self, before: TimestampMs) {
+        self.0.peer_health.set_restoring(Some(before.0));
     }
 
     /// Announces that this node has restored its samples, and waits one heartbeat interval so that all nodes
     /// learn it.
-    pub async fn note_restored(&self) {
-        self.0.neighbours.note_restoring(None);
-        if self.authority().is_ok_and(|authority| authority.placement.load().members.len() > 1) {
-            tokio::time::sleep(GREET_EVERY + GREET_EVERY / 4).await;
+    pub async fn announce_restored(&self) {
+        self.0.peer_health.set_restoring(None);
+        if self.leader_client().is_ok_and(|leader_client| leader_client.placement.load().members.len() > 1) {
+            tokio::time::sleep(HEARTBEAT_EVERY + HEARTBEAT_EVERY / 4).await;
         }
     }
 
     /// The time before which some node is still restoring samples from the archive.
     pub fn restoring_before(&self) -> Option<TimestampMs> {
-        self.0.neighbours.restoring_before_ms().map(TimestampMs)
+        self.0.peer_health.restoring_before_ms().map(TimestampMs)
     }
 
     /// The number of a shard's last deletion, and the deletions that its record still lists.
     ///
     /// # Errors
     /// If this node has not joined a cluster yet.
-    pub fn deletions(&self, shard: ShardId) -> Result<(u64, Vec<Deletion>), Refusal> {
-        let placement = self.authority()?.placement.load();
+    pub fn deletions(&self, shard: ShardId) -> Result<(u64, Vec<Deletion>), ClusterError> {
+        let placement = self.leader_client()?.placement.load();
         Ok(placement
             .record(shard)
             .map(|record| (record.deleted_through().0, record.deletions.clone()))

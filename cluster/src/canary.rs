@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use saturn_model::{Memory, SampleBudget, Selection};
+use saturn_model::{MemoryPool, SampleBudget, Selection};
 use saturn_proto::{convert, peer};
 use saturn_replication::{Completeness, Freshness};
 use saturn_ring::NodeId;
@@ -15,25 +15,25 @@ use crate::core::Cluster;
 use crate::peers::clients::Coordinator;
 
 /// How long another node may take to respond.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of series and samples that the check reads.
-const FOUND_MAX: usize = 100;
+const RESULTS_MAX: usize = 100;
 
 /// Whether a client of this node would find any of these samples.
 pub(crate) async fn find(
     coordinator: &Coordinator,
     selection: &Selection,
-    memory: &Memory,
+    memory: &MemoryPool,
 ) -> Result<bool, String> {
-    let budget = Arc::new(SampleBudget::new(FOUND_MAX, usize::MAX, memory));
-    let answer = coordinator
-        .select(selection, FOUND_MAX, &budget, Freshness::default())
+    let budget = Arc::new(SampleBudget::new(RESULTS_MAX, usize::MAX, memory));
+    let result = coordinator
+        .select(selection, RESULTS_MAX, &budget, Freshness::default())
         .await
         .map_err(|error| error.to_string())?;
-    if answer.value.iter().any(|series| !series.timestamps.is_empty()) {
+    if result.value.iter().any(|series| !series.timestamps.is_empty()) {
         return Ok(true);
     }
-    match answer.completeness {
+    match result.completeness {
         Completeness::Complete => Ok(false),
         Completeness::Partial { missing } => Err(format!("{} shards have no quorum", missing.len())),
     }
@@ -52,26 +52,26 @@ impl Cluster {
         turn: usize,
         selection: &Selection,
     ) -> Result<Option<bool>, String> {
-        let serving = self.serving().map_err(|refusal| refusal.to_string())?;
-        let placement = serving.authority.placement.load();
+        let serving = self.serving().map_err(|error| error.to_string())?;
+        let placement = serving.leader_client.placement.load();
         let others: Vec<NodeId> = {
             let view = self.0.view.borrow();
             let others = placement.members.iter().map(|member| &member.id);
             others.filter(|id| **id != self.0.node.me.id && view.is_alive(id)).cloned().collect()
         };
         let Some(other) = others.get(turn % others.len().max(1)) else {
-            return find(&serving.doors.coordinator, selection, &self.0.node.memory).await.map(Some);
+            return find(&serving.handles.coordinator, selection, &self.0.node.memory).await.map(Some);
         };
         let request = peer::FindRequest {
             cluster: Bytes::copy_from_slice(placement.cluster.0.as_bytes()),
             selection: Some(convert::selection_to_message(selection)),
         };
-        let mut client = serving.authority.groups.control().client(other)?;
-        match tokio::time::timeout(ANSWER_WITHIN, client.find(request)).await {
+        let mut client = serving.leader_client.groups.control().client(other)?;
+        match tokio::time::timeout(RESPONSE_TIMEOUT, client.find(request)).await {
             Ok(Ok(reply)) => Ok(Some(reply.into_inner().found)),
             Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(None),
             Ok(Err(status)) => Err(format!("{other}: {}", status.message())),
-            Err(_) => Err(format!("{other} gave no answer within {ANSWER_WITHIN:?}")),
+            Err(_) => Err(format!("{other} gave no answer within {RESPONSE_TIMEOUT:?}")),
         }
     }
 }

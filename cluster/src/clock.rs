@@ -27,11 +27,11 @@ use serde::{Deserialize, Serialize};
 use crate::files::replace_file;
 
 /// The maximum difference between two clocks that count as agreeing.
-pub const AGREE_MS: i64 = 60_000;
+pub const SKEW_MAX_MS: i64 = 60_000;
 /// A smaller jump is trusted after a while; a larger one could delete days of data.
 const DAY_MS: i64 = 24 * 3_600_000;
 /// The time after which a jump of less than a day is trusted.
-const BELIEVED_AFTER_MS: i64 = 3_600_000;
+const TRUSTED_AFTER_MS: i64 = 3_600_000;
 /// Interval at which the trusted time is saved to disk.
 const SAVE_EVERY_MS: i64 = 600_000;
 
@@ -48,35 +48,37 @@ pub fn rfc3339(unix_ms: i64) -> String {
 
 /// A reading of the wall clock together with the monotonic uptime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Reading {
+struct ClockReading {
     unix_ms: i64,
     /// Time since the host started, including the time that it was suspended.
     up_ms: i64,
 }
 
-impl Reading {
+impl ClockReading {
     fn now() -> Self {
         let up = clock_gettime(ClockId::Boottime);
         Self { unix_ms: unix_ms(), up_ms: up.tv_sec * 1000 + up.tv_nsec / 1_000_000 }
     }
 
     /// Returns the wall-clock time to expect at the `later` reading.
-    fn expect_at(self, later: Self) -> i64 {
+    fn expected_at(self, later: Self) -> i64 {
         self.unix_ms.saturating_add(later.up_ms - self.up_ms)
     }
 }
 
 /// The contents of `clock.json`.
 #[derive(Debug, Serialize, Deserialize)]
-struct Remembered {
-    believed: Reading,
+struct ClockFile {
+    #[serde(rename = "believed")]
+    trusted: ClockReading,
     /// The host's boot id, to which the reading's uptime refers.
-    host_start: String,
+    #[serde(rename = "host_start")]
+    boot_id: String,
 }
 
 /// An unconfirmed jump of the wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Jump {
+pub struct ClockJump {
     /// How far the clock is ahead of the expected time.
     pub by_ms: i64,
     /// Whether the node was down in between, so that the real length of the gap is unknown.
@@ -86,17 +88,17 @@ pub struct Jump {
 
 /// Another member's clock, as reported in its heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OtherClock {
+pub struct PeerClock {
     /// How far it is ahead of this node's clock.
     pub ahead_ms: i64,
     /// Whether the member itself does not trust it.
-    pub is_doubted: bool,
+    pub is_untrusted: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct State {
-    believed: Reading,
-    jump: Option<Jump>,
+struct ClockState {
+    trusted: ClockReading,
+    jump: Option<ClockJump>,
     /// How far the clocks of most members are ahead, or 0 if they agree with this one.
     majority_ahead_ms: i64,
     saved_up_ms: i64,
@@ -106,65 +108,65 @@ struct State {
 #[derive(Debug)]
 pub struct Clock {
     file: PathBuf,
-    host_start: String,
-    state: Mutex<State>,
-    doubted: Gauge,
+    boot_id: String,
+    state: Mutex<ClockState>,
+    untrusted: Gauge,
     ahead: Gauge<f64, AtomicU64>,
 }
 
 impl Clock {
     /// Opens the clock, which keeps its last trusted time in `file`.
     pub fn open(file: PathBuf, registry: &mut Registry) -> Self {
-        let host_start = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        let host_start = host_start.trim().to_owned();
-        let remembered = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let state = State::start(Reading::now(), remembered, &host_start);
+        let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let boot_id = boot_id.trim().to_owned();
+        let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let state = ClockState::start(ClockReading::now(), saved, &boot_id);
         let clock = Self {
             file,
-            host_start,
+            boot_id,
             state: Mutex::new(state),
-            doubted: Gauge::default(),
+            untrusted: Gauge::default(),
             ahead: Gauge::default(),
         };
         let registry = registry.sub_registry_with_prefix("saturn_node");
         let help = "1 while this node's clock has jumped and the new time is not confirmed; retention uses the \
              last trusted time";
-        registry.register("clock_doubted", help, clock.doubted.clone());
+        registry.register("clock_doubted", help, clock.untrusted.clone());
         let help = "How far the clocks of most members are ahead of this node's clock; 0 if the difference is \
              below a minute";
         registry.register("clock_majority_ahead_seconds", help, clock.ahead.clone());
-        clock.look();
+        clock.observe();
         clock
     }
 
     /// The time for queries and for records with a timestamp.
     pub fn now_ms(&self) -> i64 {
-        let (now, state) = self.look();
+        let (now, state) = self.observe();
         now.unix_ms.saturating_add(state.majority_ahead_ms)
     }
 
     /// The latest time that a sample from now can have.
     pub fn latest_ms(&self) -> i64 {
-        let (now, state) = self.look();
+        let (now, state) = self.observe();
         let by_majority = now.unix_ms.saturating_add(state.majority_ahead_ms);
-        by_majority.max(now.unix_ms).max(state.believed.expect_at(now))
+        by_majority.max(now.unix_ms).max(state.trusted.expected_at(now))
     }
 
     /// The time that retention compares samples with.
     pub fn retention_ms(&self) -> i64 {
-        let (now, state) = self.look();
+        let (now, state) = self.observe();
         let by_majority = now.unix_ms.saturating_add(state.majority_ahead_ms);
-        by_majority.min(state.believed.expect_at(now))
+        by_majority.min(state.trusted.expected_at(now))
     }
 
     /// Returns the unconfirmed jump, if there is one.
-    pub fn jump(&self) -> Option<Jump> {
-        self.look().1.jump
+    pub fn jump(&self) -> Option<ClockJump> {
+        self.observe().1.jump
     }
 
     /// Returns a warning for queries that rely on the current time, if the clock is untrusted.
     pub fn warning(&self) -> Option<String> {
-        let state = self.look().1;
+        let state = self.observe().1;
         let jump = state.jump.filter(|jump| !jump.was_off && state.majority_ahead_ms == 0)?;
         Some(format!(
             "this node's clock jumped by {}, so \"now\" may be wrong: set the time of the query, or run \
@@ -175,20 +177,20 @@ impl Clock {
 
     /// Trusts the current time, on the operator's confirmation.
     pub fn confirm(&self) {
-        let now = Reading::now();
-        self.state.lock().believe(now);
+        let now = ClockReading::now();
+        self.state.lock().trust(now);
         tracing::info!("the operator confirmed this node's clock");
-        self.look();
+        self.observe();
     }
 
     /// Compares this clock with the clocks of the members that responded. `members` is the number of all
     /// members.
-    pub fn compare(&self, members: usize, others: &[OtherClock]) {
-        let (now, _) = self.look();
+    pub fn compare(&self, members: usize, others: &[PeerClock]) {
+        let (now, _) = self.observe();
         let mut state = self.state.lock();
         if state.jump.is_some() && is_confirmed(members, others) {
             tracing::info!("the clocks of most members confirm this node's clock; trusting it again");
-            state.believe(now);
+            state.trust(now);
         }
         let ahead = majority_ahead(state.jump.is_some(), others);
         match (state.majority_ahead_ms, ahead) {
@@ -205,9 +207,9 @@ impl Clock {
         self.ahead.set(ahead as f64 / 1000.0);
         if now.up_ms - state.saved_up_ms >= SAVE_EVERY_MS {
             state.saved_up_ms = now.up_ms;
-            let remembered = Remembered { believed: state.believed, host_start: self.host_start.clone() };
+            let saved = ClockFile { trusted: state.trusted, boot_id: self.boot_id.clone() };
             drop(state);
-            let bytes = serde_json::to_vec(&remembered).expect("numbers and a string serialise");
+            let bytes = serde_json::to_vec(&saved).expect("numbers and a string serialise");
             let file = self.file.clone();
             // Heartbeats must not wait for a slow disk.
             tokio::task::spawn_blocking(move || {
@@ -218,54 +220,54 @@ impl Clock {
         }
     }
 
-    fn look(&self) -> (Reading, State) {
-        let now = Reading::now();
+    fn observe(&self) -> (ClockReading, ClockState) {
+        let now = ClockReading::now();
         let mut state = self.state.lock();
-        state.look(now);
-        self.doubted.set(i64::from(state.jump.is_some()));
+        state.observe(now);
+        self.untrusted.set(i64::from(state.jump.is_some()));
         (now, *state)
     }
 }
 
-impl State {
-    fn start(now: Reading, remembered: Option<Remembered>, host_start: &str) -> Self {
-        let mut state = Self { believed: now, jump: None, majority_ahead_ms: 0, saved_up_ms: i64::MIN / 2 };
-        let Some(Remembered { believed, host_start: counted_from }) = remembered else { return state };
-        if counted_from == host_start && believed.up_ms <= now.up_ms {
-            state.believed = believed;
-        } else if !(-AGREE_MS..=DAY_MS).contains(&(now.unix_ms - believed.unix_ms)) {
+impl ClockState {
+    fn start(now: ClockReading, saved: Option<ClockFile>, boot_id: &str) -> Self {
+        let mut state = Self { trusted: now, jump: None, majority_ahead_ms: 0, saved_up_ms: i64::MIN / 2 };
+        let Some(ClockFile { trusted, boot_id: saved_boot_id }) = saved else { return state };
+        if saved_boot_id == boot_id && trusted.up_ms <= now.up_ms {
+            state.trusted = trusted;
+        } else if !(-SKEW_MAX_MS..=DAY_MS).contains(&(now.unix_ms - trusted.unix_ms)) {
             // The real time is at least the remembered one; only the clock could say how much later.
-            state.believed = Reading { unix_ms: believed.unix_ms, up_ms: now.up_ms };
-            let by_ms = now.unix_ms - believed.unix_ms;
+            state.trusted = ClockReading { unix_ms: trusted.unix_ms, up_ms: now.up_ms };
+            let by_ms = now.unix_ms - trusted.unix_ms;
             tracing::warn!(
                 days = by_ms / DAY_MS,
                 "this node was down for long, or its clock is wrong; retention uses the last trusted time \
                  until most members confirm the clock, or the operator does (saturnctl clock confirm)"
             );
-            state.jump = Some(Jump { by_ms, was_off: true, seen_up_ms: now.up_ms });
+            state.jump = Some(ClockJump { by_ms, was_off: true, seen_up_ms: now.up_ms });
         }
         state
     }
 
-    fn look(&mut self, now: Reading) {
-        let by_ms = now.unix_ms - self.believed.expect_at(now);
+    fn observe(&mut self, now: ClockReading) {
+        let by_ms = now.unix_ms - self.trusted.expected_at(now);
         let moved_ms = by_ms - self.jump.map_or(0, |jump| jump.by_ms);
-        if self.majority_ahead_ms != 0 && moved_ms.abs() > AGREE_MS {
+        if self.majority_ahead_ms != 0 && moved_ms.abs() > SKEW_MAX_MS {
             // Only this clock has moved, so correct the offset to the others.
             let ahead_ms = self.majority_ahead_ms - moved_ms;
-            self.majority_ahead_ms = if ahead_ms.abs() > AGREE_MS { ahead_ms } else { 0 };
+            self.majority_ahead_ms = if ahead_ms.abs() > SKEW_MAX_MS { ahead_ms } else { 0 };
         }
-        if by_ms.abs() <= AGREE_MS {
+        if by_ms.abs() <= SKEW_MAX_MS {
             if self.jump.take().is_some() {
                 tracing::info!("this node's clock shows the expected time again");
             }
-            self.believed = now;
+            self.trusted = now;
             return;
         }
         match self.jump {
-            Some(jump) if (jump.by_ms - by_ms).abs() <= AGREE_MS => {
-                if by_ms.abs() < DAY_MS && now.up_ms - jump.seen_up_ms >= BELIEVED_AFTER_MS {
-                    self.believe(now);
+            Some(jump) if (jump.by_ms - by_ms).abs() <= SKEW_MAX_MS => {
+                if by_ms.abs() < DAY_MS && now.up_ms - jump.seen_up_ms >= TRUSTED_AFTER_MS {
+                    self.trust(now);
                 }
             }
             _ => {
@@ -274,21 +276,21 @@ impl State {
                     "this node's clock jumped; retention uses the last trusted time until most members \
                      confirm the clock, or the operator does (saturnctl clock confirm)"
                 );
-                self.jump = Some(Jump { by_ms, was_off: false, seen_up_ms: now.up_ms });
+                self.jump = Some(ClockJump { by_ms, was_off: false, seen_up_ms: now.up_ms });
             }
         }
     }
 
-    fn believe(&mut self, now: Reading) {
-        self.believed = now;
+    fn trust(&mut self, now: ClockReading) {
+        self.trusted = now;
         self.jump = None;
     }
 }
 
 /// Returns whether a majority of all members, including this one, has this node's time. Untrusted clocks do
 /// not count.
-fn is_confirmed(members: usize, others: &[OtherClock]) -> bool {
-    let agree = |other: &&OtherClock| !other.is_doubted && other.ahead_ms.abs() <= AGREE_MS;
+fn is_confirmed(members: usize, others: &[PeerClock]) -> bool {
+    let agree = |other: &&PeerClock| !other.is_untrusted && other.ahead_ms.abs() <= SKEW_MAX_MS;
     let agreeing = others.iter().filter(agree).count();
     agreeing > 0 && agreeing + 1 > members / 2
 }
@@ -296,14 +298,14 @@ fn is_confirmed(members: usize, others: &[OtherClock]) -> bool {
 /// Returns how far the majority's clocks are ahead, where the majority is the largest group of clocks that
 /// agree. Returns 0 if this node's clock is in that group, or if there is no majority. Untrusted clocks do
 /// not count.
-fn majority_ahead(is_doubted: bool, others: &[OtherClock]) -> i64 {
-    let mine = (!is_doubted).then_some(0);
-    let others = others.iter().filter(|other| !other.is_doubted).map(|other| other.ahead_ms);
+fn majority_ahead(is_untrusted: bool, others: &[PeerClock]) -> i64 {
+    let mine = (!is_untrusted).then_some(0);
+    let others = others.iter().filter(|other| !other.is_untrusted).map(|other| other.ahead_ms);
     let mut ahead: Vec<i64> = mine.into_iter().chain(others).collect();
     ahead.sort_unstable();
     let Some(median) = ahead.get(ahead.len() / 2).copied() else { return 0 };
-    let agreeing = ahead.iter().filter(|ahead| (**ahead - median).abs() <= AGREE_MS).count();
-    if median.abs() > AGREE_MS && 2 * agreeing > ahead.len() { median } else { 0 }
+    let agreeing = ahead.iter().filter(|ahead| (**ahead - median).abs() <= SKEW_MAX_MS).count();
+    if median.abs() > SKEW_MAX_MS && 2 * agreeing > ahead.len() { median } else { 0 }
 }
 
 /// Formats a clock difference for humans.
@@ -325,65 +327,65 @@ mod tests {
     const HOUR: i64 = 3_600_000;
     const NOW: i64 = 1_800_000_000_000;
 
-    fn at(up_ms: i64, ahead: i64) -> Reading {
-        Reading { unix_ms: NOW + up_ms + ahead, up_ms }
+    fn at(up_ms: i64, ahead: i64) -> ClockReading {
+        ClockReading { unix_ms: NOW + up_ms + ahead, up_ms }
     }
 
-    fn other(ahead_ms: i64, is_doubted: bool) -> OtherClock {
-        OtherClock { ahead_ms, is_doubted }
+    fn other(ahead_ms: i64, is_untrusted: bool) -> PeerClock {
+        PeerClock { ahead_ms, is_untrusted }
     }
 
     #[test]
-    fn a_jump_is_doubted_and_time_goes_on_as_before() {
-        let mut state = State::start(at(0, 0), None, "boot");
-        state.look(at(HOUR, 30_000));
+    fn jump_is_untrusted_and_trusted_time_keeps_advancing() {
+        let mut state = ClockState::start(at(0, 0), None, "boot");
+        state.observe(at(HOUR, 30_000));
         assert_eq!(state.jump, None, "half a minute is followed");
-        state.look(at(2 * HOUR, 365 * DAY_MS));
+        state.observe(at(2 * HOUR, 365 * DAY_MS));
         assert_eq!(state.jump.map(|jump| jump.by_ms / DAY_MS), Some(364));
-        state.look(at(200 * HOUR, 365 * DAY_MS));
-        assert_eq!(state.believed.expect_at(at(200 * HOUR, 0)), NOW + 200 * HOUR + 30_000);
-        state.look(at(201 * HOUR, 0));
-        assert_eq!((state.jump, state.believed), (None, at(201 * HOUR, 0)), "it is back");
+        state.observe(at(200 * HOUR, 365 * DAY_MS));
+        assert_eq!(state.trusted.expected_at(at(200 * HOUR, 0)), NOW + 200 * HOUR + 30_000);
+        state.observe(at(201 * HOUR, 0));
+        assert_eq!((state.jump, state.trusted), (None, at(201 * HOUR, 0)), "it is back");
     }
 
     #[test]
-    fn another_jump_moves_no_other_clock() {
-        let mut state = State::start(at(0, 0), None, "boot");
-        state.look(at(1000, HOUR));
+    fn second_jump_does_not_shift_peer_clocks() {
+        let mut state = ClockState::start(at(0, 0), None, "boot");
+        state.observe(at(1000, HOUR));
         state.majority_ahead_ms = -HOUR;
-        state.look(at(2000, -HOUR));
+        state.observe(at(2000, -HOUR));
         assert_eq!(state.majority_ahead_ms, HOUR);
-        state.look(at(3000, 0));
+        state.observe(at(3000, 0));
         assert_eq!(state.majority_ahead_ms, 0);
     }
 
     #[test]
-    fn a_small_jump_is_believed_after_an_hour() {
-        let mut state = State::start(at(0, 0), None, "boot");
-        state.look(at(HOUR, -HOUR));
-        state.look(at(2 * HOUR - 1, -HOUR));
+    fn small_jump_is_trusted_after_an_hour() {
+        let mut state = ClockState::start(at(0, 0), None, "boot");
+        state.observe(at(HOUR, -HOUR));
+        state.observe(at(2 * HOUR - 1, -HOUR));
         assert!(state.jump.is_some());
-        state.look(at(2 * HOUR, -HOUR));
-        assert_eq!((state.jump, state.believed), (None, at(2 * HOUR, -HOUR)));
+        state.observe(at(2 * HOUR, -HOUR));
+        assert_eq!((state.jump, state.trusted), (None, at(2 * HOUR, -HOUR)));
     }
 
     #[test]
     fn a_restart_changes_nothing_unless_the_host_was_off_for_long() {
-        let remembered = |host: &str| Some(Remembered { believed: at(0, 0), host_start: host.into() });
-        let mut same_host = State::start(at(90 * 24 * HOUR, 0), remembered("boot"), "boot");
-        same_host.look(at(90 * 24 * HOUR, 0));
+        let saved = |host: &str| Some(ClockFile { trusted: at(0, 0), boot_id: host.into() });
+        let mut same_host = ClockState::start(at(90 * 24 * HOUR, 0), saved("boot"), "boot");
+        same_host.observe(at(90 * 24 * HOUR, 0));
         assert_eq!(same_host.jump, None);
-        let hours_later = Reading { unix_ms: NOW + 5 * HOUR, up_ms: 1000 };
-        assert_eq!(State::start(hours_later, remembered("boot"), "other").jump, None);
-        let years_later = Reading { unix_ms: NOW + 365 * DAY_MS, up_ms: 1000 };
-        let mut away = State::start(years_later, remembered("boot"), "other");
-        away.look(years_later);
+        let hours_later = ClockReading { unix_ms: NOW + 5 * HOUR, up_ms: 1000 };
+        assert_eq!(ClockState::start(hours_later, saved("boot"), "other").jump, None);
+        let years_later = ClockReading { unix_ms: NOW + 365 * DAY_MS, up_ms: 1000 };
+        let mut away = ClockState::start(years_later, saved("boot"), "other");
+        away.observe(years_later);
         assert!(away.jump.is_some_and(|jump| jump.was_off), "{away:?}");
-        assert_eq!(away.believed.expect_at(years_later), NOW);
+        assert_eq!(away.trusted.expected_at(years_later), NOW);
     }
 
     #[test]
-    fn members_that_doubt_themselves_confirm_nobody() {
+    fn untrusted_peer_clocks_do_not_confirm() {
         assert!(is_confirmed(3, &[other(500, false)]));
         assert!(!is_confirmed(3, &[other(500, true), other(-500, true)]));
         assert!(!is_confirmed(3, &[other(HOUR, false), other(HOUR, false)]));
@@ -392,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_is_that_of_most() {
+    fn majority_time_is_used() {
         assert_eq!(majority_ahead(false, &[other(HOUR, false), other(HOUR + 5, false)]), HOUR);
         assert_eq!(majority_ahead(false, &[other(HOUR, false), other(3, false)]), 0);
         assert_eq!(majority_ahead(false, &[other(HOUR, false)]), 0, "one against one");

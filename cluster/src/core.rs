@@ -7,54 +7,54 @@ use std::sync::atomic::AtomicBool;
 use saturn_ring::NodeId;
 use tokio::sync::{Notify, mpsc, watch};
 
-use crate::membership::durability::{LostShards, Positions};
-use crate::membership::gossip::{GossipRequest, View};
-use crate::membership::identity::Losses;
-use crate::membership::neighbours::Neighbours;
-use crate::metadata::authority::Authority;
+use crate::membership::durability::{DurablePositions, LostShards};
+use crate::membership::gossip::{GossipRequest, GossipView};
+use crate::membership::identity::DiskLosses;
+use crate::membership::neighbours::PeerHealth;
+use crate::metadata::authority::LeaderClient;
 use crate::metadata::raft::ProposeError;
 use crate::peers::clients::Connections;
-use crate::peers::rpc_auth::Token;
-use crate::recovery::Participant;
+use crate::peers::rpc_auth::ClusterToken;
+use crate::recovery::RecoveryParticipant;
 use crate::report::RingStatus;
-use crate::shards::markers::Markers;
-use crate::stage::{LocalNode, Options, Serving, Stage};
+use crate::shards::markers::RepairMarkers;
+use crate::stage::{ClusterOptions, JoinStage, LocalNode, ServingState};
 
 /// The handle through which the rest of a node uses its cluster. Clones share their state.
 #[derive(Clone)]
-pub struct Cluster(pub(crate) Arc<Core>);
+pub struct Cluster(pub(crate) Arc<ClusterInner>);
 
 /// The state behind [`Cluster`], which lives as long as the node takes part in the cluster.
-pub(crate) struct Core {
+pub(crate) struct ClusterInner {
     pub(crate) node: LocalNode,
-    pub(crate) options: Options,
-    pub(crate) token: Token,
-    pub(crate) neighbours: Arc<Neighbours>,
+    pub(crate) options: ClusterOptions,
+    pub(crate) token: ClusterToken,
+    pub(crate) peer_health: Arc<PeerHealth>,
     /// The shards for which this node's disk has lost data.
     pub(crate) lost_shards: Arc<LostShards>,
     pub(crate) ring: RingStatus,
-    pub(crate) stage: watch::Sender<Stage>,
+    pub(crate) stage: watch::Sender<JoinStage>,
     /// Why the node does not serve yet.
     pub(crate) waiting_for: watch::Sender<String>,
-    pub(crate) losses: Losses,
-    pub(crate) positions: Arc<Positions>,
+    pub(crate) losses: DiskLosses,
+    pub(crate) positions: Arc<DurablePositions>,
     pub(crate) connections: Arc<Connections>,
-    pub(crate) view: watch::Receiver<View>,
+    pub(crate) view: watch::Receiver<GossipView>,
     pub(crate) gossip: mpsc::Sender<GossipRequest>,
     /// Whether this node takes part in the initial formation of the cluster.
-    pub(crate) is_founder: Arc<AtomicBool>,
+    pub(crate) is_initial_member: Arc<AtomicBool>,
     /// Notified when the node must restart to apply a recovery.
     pub(crate) restart: Arc<Notify>,
-    pub(crate) markers: Arc<Markers>,
+    pub(crate) markers: Arc<RepairMarkers>,
 }
 
-impl Core {
+impl ClusterInner {
     /// Returns the executor of this node's recovery steps.
-    pub(crate) fn participant(&self) -> Participant {
-        Participant {
+    pub(crate) fn participant(&self) -> RecoveryParticipant {
+        RecoveryParticipant {
             me: self.node.me.clone(),
             data: self.node.data.clone(),
-            neighbours: Arc::clone(&self.neighbours),
+            peer_health: Arc::clone(&self.peer_health),
             lost_shards: Arc::clone(&self.lost_shards),
             restart: Arc::clone(&self.restart),
         }
@@ -63,7 +63,7 @@ impl Core {
 
 /// Error for a cluster operation that was not carried out.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum ClusterError {
     /// The request is invalid.
     #[error("{0}")]
     Invalid(String),
@@ -72,16 +72,16 @@ pub enum Refusal {
     NotFound(String),
     /// The operation would lose data or availability, and was not forced.
     #[error("{0}")]
-    Harmful(String),
+    Unsafe(String),
     /// The operation is temporarily impossible.
     #[error("{0}")]
     Unavailable(String),
 }
 
-impl From<ProposeError> for Refusal {
+impl From<ProposeError> for ClusterError {
     fn from(error: ProposeError) -> Self {
         match error {
-            ProposeError::Refused(reason) => Self::Invalid(reason),
+            ProposeError::Rejected(reason) => Self::Invalid(reason),
             other => Self::Unavailable(other.to_string()),
         }
     }
@@ -107,15 +107,15 @@ impl Cluster {
         &self.0.node.me.id
     }
 
-    pub(crate) fn authority(&self) -> Result<Authority, Refusal> {
-        let authority = self.0.stage.borrow().authority().cloned();
-        let not_yet = || Refusal::Unavailable("this node has not joined a cluster yet".into());
-        authority.ok_or_else(not_yet)
+    pub(crate) fn leader_client(&self) -> Result<LeaderClient, ClusterError> {
+        let leader_client = self.0.stage.borrow().leader_client().cloned();
+        let not_yet = || ClusterError::Unavailable("this node has not joined a cluster yet".into());
+        leader_client.ok_or_else(not_yet)
     }
 
-    pub(crate) fn serving(&self) -> Result<Arc<Serving>, Refusal> {
+    pub(crate) fn serving(&self) -> Result<Arc<ServingState>, ClusterError> {
         let serving = self.0.stage.borrow().serving().cloned();
         let not_yet = || format!("this node is not ready yet: {}", self.waiting_for());
-        serving.ok_or_else(|| Refusal::Unavailable(not_yet()))
+        serving.ok_or_else(|| ClusterError::Unavailable(not_yet()))
     }
 }

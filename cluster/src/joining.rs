@@ -15,17 +15,17 @@ use saturn_ring::Member;
 use tokio::sync::{mpsc, watch};
 
 use crate::joining::seeds::Seeds;
-use crate::membership::durability::Positions;
-use crate::membership::gossip::{GossipRequest, View};
-use crate::membership::identity::{DataDir, Role};
+use crate::membership::durability::DurablePositions;
+use crate::membership::gossip::{GossipRequest, GossipView};
+use crate::membership::identity::{DataDir, NodeRole};
 use crate::peers::clients::Connections;
 
 /// How long a member may take to send its placement.
 const PULL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The settings and handles that the steps of joining share.
-pub(crate) struct Joining {
-    pub(crate) role: Role,
+pub(crate) struct JoinContext {
+    pub(crate) role: NodeRole,
     pub(crate) me: Member,
     pub(crate) data: DataDir,
     /// The resolved addresses of the join list.
@@ -33,22 +33,22 @@ pub(crate) struct Joining {
     /// Minimum number of members of a new cluster, or 0 if it is not set.
     pub(crate) expected: usize,
     /// Whether this node takes part in the initial formation of the cluster.
-    pub(crate) is_founder: Arc<AtomicBool>,
+    pub(crate) is_initial_member: Arc<AtomicBool>,
     pub(crate) replication_factor: u8,
     pub(crate) shards: u16,
     /// Share of data that this node should hold, relative to the others of its zone.
     pub(crate) weight: u32,
     pub(crate) started: Instant,
-    pub(crate) view: watch::Receiver<View>,
+    pub(crate) view: watch::Receiver<GossipView>,
     pub(crate) gossip: mpsc::Sender<GossipRequest>,
     pub(crate) connections: Arc<Connections>,
     /// Publishes the reason why the node is not ready yet.
     pub(crate) waiting_for: watch::Sender<String>,
-    pub(crate) positions: Arc<Positions>,
+    pub(crate) positions: Arc<DurablePositions>,
 }
 
 /// The node must restart: its data directory has a new generation, or its storage had stopped and can be
 /// reopened.
 #[derive(Debug, thiserror::Error)]
 #[error("this node must restart")]
-pub struct StartAgain;
+pub struct RestartRequired;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use saturn_proto::operator;
-use saturn_replication::{PlacementHandle, Settings as ReplicationSettings};
+use saturn_replication::{CoordinatorSettings as ReplicationSettings, PlacementHandle};
 use saturn_ring::{KeyRing, Membership, MembershipConfig, Placement};
 use saturn_storage::GroupLog;
 use tokio::net::{TcpListener, UdpSocket};
@@ -15,46 +15,46 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::clock::{self};
-use crate::core::{Cluster, Core};
-use crate::joining::seeds::{Names, Seeds};
-use crate::joining::{Joining, StartAgain, confirming, forming};
-use crate::membership::durability::{LostShards, Positions};
-use crate::membership::gossip::{self, GossipRequest, View};
-use crate::membership::identity::Role;
-use crate::membership::neighbours::Neighbours;
-use crate::metadata::authority::Authority;
-use crate::metadata::raft::{Control, Founding, Groups, Voter};
-use crate::metadata::shepherd::{self, Shepherd};
-use crate::metadata::tenants::{self, Keeper};
+use crate::core::{Cluster, ClusterInner};
+use crate::joining::seeds::{SeedResolver, Seeds};
+use crate::joining::{JoinContext, RestartRequired, confirming, forming};
+use crate::membership::durability::{DurablePositions, LostShards};
+use crate::membership::gossip::{self, GossipRequest, GossipView};
+use crate::membership::identity::NodeRole;
+use crate::membership::neighbours::PeerHealth;
+use crate::metadata::authority::LeaderClient;
+use crate::metadata::raft::{BootstrapPhase, ControlClient, RaftGroups, Voter};
+use crate::metadata::shepherd::{self, Reconciler};
+use crate::metadata::tenants::{self, TenantSync};
 use crate::peers::clients::{Connections, Coordinator, NodePeers};
-use crate::peers::greetings::Greeter;
-use crate::peers::replica::{Admission, Replica};
-use crate::peers::rpc_auth::Token;
+use crate::peers::greetings::HeartbeatSender;
+use crate::peers::replica::{AppendLocks, Replica};
+use crate::peers::rpc_auth::ClusterToken;
 use crate::peers::secrets;
 use crate::recovery;
 use crate::report::RingStatus;
 use crate::service::{self, PeerService};
-use crate::shards::agreement::Agreement;
-use crate::shards::markers::Markers;
+use crate::shards::agreement::QuorumChecker;
+use crate::shards::markers::RepairMarkers;
 use crate::shards::moves::Mover;
 use crate::shards::rebalance;
 use crate::shards::repair::Repairer;
 use crate::shards::transfer::Transfers;
-use crate::shards::transfer::source::Streams;
-use crate::stage::{Doors, LocalNode, Options, Serving, Sockets, Stage};
-use crate::tasks::{Task, until_ended, until_true};
+use crate::shards::transfer::source::TransferSource;
+use crate::stage::{ClusterOptions, ClusterSockets, JoinStage, LocalNode, ServingHandles, ServingState};
+use crate::tasks::{TaskGuard, until_ended, until_true};
 
 /// Time between two log lines that say why the node is not ready yet.
 const LOG_WAITING_EVERY: Duration = Duration::from_secs(10);
 
 /// The handle with which the node stops its cluster tasks, or waits for their failure.
-pub struct Running {
+pub struct ClusterTasks {
     failure: oneshot::Receiver<anyhow::Error>,
     leave: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
 
-impl Running {
+impl ClusterTasks {
     /// Waits for a failure that requires the node to stop, and returns it.
     pub async fn failed(&mut self) -> anyhow::Error {
         let failure = (&mut self.failure).await;
@@ -70,7 +70,7 @@ impl Running {
 }
 
 /// The gossip task's ends of its channels.
-type GossipEnds = (watch::Sender<View>, mpsc::Receiver<GossipRequest>);
+type GossipChannels = (watch::Sender<GossipView>, mpsc::Receiver<GossipRequest>);
 
 impl Cluster {
     /// Starts to join a cluster, on the threads of `runtime`: otherwise a node whose threads are busy with
@@ -80,85 +80,90 @@ impl Cluster {
     /// If the data directory is damaged, or the sockets cannot be used.
     pub fn start(
         node: LocalNode,
-        sockets: Sockets,
-        options: Options,
+        sockets: ClusterSockets,
+        options: ClusterOptions,
         runtime: &Handle,
         hangup: Signal,
-    ) -> anyhow::Result<(Self, Running)> {
+    ) -> anyhow::Result<(Self, ClusterTasks)> {
         recovery::apply(&node).context("cannot apply the recovery")?;
         let (gossip, inbox) = mpsc::channel(16);
-        let (view_sender, view) = watch::channel(View::default());
-        let core = Arc::new(Core::new(node, options, runtime, view, gossip)?);
-        core.positions.load(&core.node.data.positions_path());
-        core.node.engine.use_replicas(Arc::new(Agreement::new(&core, runtime)));
+        let (view_sender, view) = watch::channel(GossipView::default());
+        let inner = Arc::new(ClusterInner::new(node, options, runtime, view, gossip)?);
+        inner.positions.load(&inner.node.data.positions_path());
+        inner.node.engine.set_replicas(Arc::new(QuorumChecker::new(&inner, runtime)));
         let (leave, left) = watch::channel(false);
         let (failed, failure) = oneshot::channel();
-        let running = Arc::clone(&core);
+        let running = Arc::clone(&inner);
         let task = runtime.spawn(async move {
             running.run(sockets, (view_sender, inbox), hangup, (failed, left)).await;
         });
-        Ok((Self(core), Running { failure, leave, task }))
+        Ok((Self(inner), ClusterTasks { failure, leave, task }))
     }
 
     /// Returns when the cluster has confirmed this node as a member.
-    pub async fn joined(&self) -> Doors {
+    pub async fn joined(&self) -> ServingHandles {
         let mut stage = self.0.stage.subscribe();
         let serving = stage.wait_for(|stage| stage.serving().is_some()).await;
         let serving = serving.expect("the sender lives as long as this");
-        serving.serving().expect("it was waited for").doors.clone()
+        serving.serving().expect("it was waited for").handles.clone()
     }
 
     /// Whether the log of the metadata has failed and must be reopened.
     pub fn has_log_failed(&self) -> bool {
-        self.0.stage.borrow().authority().is_some_and(|authority| authority.groups.has_log_failed())
+        self.0
+            .stage
+            .borrow()
+            .leader_client()
+            .is_some_and(|leader_client| leader_client.groups.has_log_failed())
     }
 
     /// Shuts down the Raft groups, which write metadata to the disk.
     pub async fn close(&self) {
-        let authority = self.0.stage.borrow().authority().cloned();
-        if let Some(authority) = authority {
-            authority.groups.close().await;
+        let leader_client = self.0.stage.borrow().leader_client().cloned();
+        if let Some(leader_client) = leader_client {
+            leader_client.groups.close().await;
         }
     }
 }
 
-impl Core {
+impl ClusterInner {
     fn new(
         node: LocalNode,
-        options: Options,
+        options: ClusterOptions,
         runtime: &Handle,
-        view: watch::Receiver<View>,
+        view: watch::Receiver<GossipView>,
         gossip: mpsc::Sender<GossipRequest>,
     ) -> anyhow::Result<Self> {
         let losses = node.data.load_losses()?;
         let secrets =
             options.secret.as_ref().map_or(vec![operator::LOOPBACK_SECRET], |file| file.secrets.expose());
-        let token = Token::derive(&secrets);
-        let stage = watch::Sender::new(Stage::default());
+        let token = ClusterToken::derive(&secrets);
+        let stage = watch::Sender::new(JoinStage::default());
         let mut registry = node.registry.lock();
         let (me, clock, engine) = (node.me.id.clone(), Arc::clone(&node.clock), node.engine.clone());
-        let neighbours =
-            Neighbours::new((me, options.role), options.tenant_texts.clone(), clock, engine, &mut registry);
-        let neighbours = Arc::new(neighbours);
+        let peer_health =
+            PeerHealth::new((me, options.role), options.tenant_texts.clone(), clock, engine, &mut registry);
+        let peer_health = Arc::new(peer_health);
         let lost_shards = Arc::new(LostShards::new(losses, options.shards, &mut registry));
-        let ring = RingStatus::new(view.clone(), stage.subscribe(), Arc::clone(&neighbours), &node, &options);
+        let ring =
+            RingStatus::new(view.clone(), stage.subscribe(), Arc::clone(&peer_health), &node, &options);
         registry.register_collector(Box::new(ring.clone()));
         drop(registry);
         Ok(Self {
-            neighbours,
+            peer_health,
             lost_shards,
             ring,
             stage,
             waiting_for: watch::Sender::new("starting".to_owned()),
             losses,
-            positions: Arc::new(Positions::new(node.engine.clone(), node.me.generation)),
+            positions: Arc::new(DurablePositions::new(node.engine.clone(), node.me.generation)),
             connections: Arc::new(Connections::new(token.clone(), options.tls.clone(), runtime.clone())),
             token,
             view,
             gossip,
-            is_founder: Arc::default(),
+            is_initial_member: Arc::default(),
             restart: Arc::default(),
-            markers: Arc::new(Markers::open(node.data.markers_path(), node.data.was_member())),
+            markers: Arc::new(RepairMarkers::open(node.data.markers_path(), node.data.was_member())),
             node,
             options,
         })
@@ -167,12 +172,12 @@ impl Core {
     /// Runs until the node leaves. An earlier error goes to `failed`.
     async fn run(
         self: Arc<Self>,
-        sockets: Sockets,
-        ends: GossipEnds,
+        sockets: ClusterSockets,
+        channels: GossipChannels,
         hangup: Signal,
         (failed, left): (oneshot::Sender<anyhow::Error>, watch::Receiver<bool>),
     ) {
-        let (gossip, grpc, names) = match self.open(sockets, ends, left.clone()).await {
+        let (gossip, grpc, resolver) = match self.open(sockets, channels, left.clone()).await {
             Ok(opened) => opened,
             Err(error) => {
                 let _ = failed.send(error);
@@ -180,26 +185,26 @@ impl Core {
             }
         };
         let (mut gossip, mut grpc) = (tokio::spawn(gossip), tokio::spawn(grpc));
-        let (names, seeds, seeds_now) = names;
-        let _names =
-            Task::spawn("join list lookup", names.follow(seeds, self.view.clone(), self.gossip.clone()));
-        let _waiting = Task::spawn("log of the start", Arc::clone(&self).log_waiting());
+        let (resolver, seeds, seeds_now) = resolver;
+        let _resolver =
+            TaskGuard::spawn("join list lookup", resolver.run(seeds, self.view.clone(), self.gossip.clone()));
+        let _waiting = TaskGuard::spawn("log of the start", Arc::clone(&self).log_waiting());
         let tls = self.options.tls.clone();
         let _tls = tls.map(|tls| {
-            Task::spawn("certificate for other nodes", tls.follow(Arc::clone(&self.node.registry)))
+            TaskGuard::spawn("certificate for other nodes", tls.watch_files(Arc::clone(&self.node.registry)))
         });
         let secrets =
-            secrets::follow(self.options.secret.clone(), hangup, self.token.clone(), self.gossip.clone());
+            secrets::watch_file(self.options.secret.clone(), hangup, self.token.clone(), self.gossip.clone());
         let error = tokio::select! {
             () = until_true(left.clone()) => None,
-            ended = &mut gossip => Some(why_ended(ended, "gossip")),
-            ended = &mut grpc => Some(why_ended(ended, "the RPC server")),
+            ended = &mut gossip => Some(exit_error(ended, "gossip")),
+            ended = &mut grpc => Some(exit_error(ended, "the RPC server")),
             // Joining fails if gossip has stopped. In that case, gossip's error is the real cause.
             failed = self.join(seeds_now) => match failed {
-                Err(_) if self.gossip.is_closed() => Some(why_ended((&mut gossip).await, "gossip")),
+                Err(_) if self.gossip.is_closed() => Some(exit_error((&mut gossip).await, "gossip")),
                 failed => failed.err(),
             },
-            () = self.restart.notified() => Some(StartAgain.into()),
+            () = self.restart.notified() => Some(RestartRequired.into()),
             () = secrets => Some(anyhow::anyhow!("the task that handles SIGHUP stopped unexpectedly")),
         };
         if let Some(error) = error {
@@ -215,38 +220,38 @@ impl Core {
     /// Prepares the gossip task, the gRPC server and the seed resolver.
     async fn open(
         &self,
-        sockets: Sockets,
-        (view, commands): GossipEnds,
+        sockets: ClusterSockets,
+        (view, commands): GossipChannels,
         left: watch::Receiver<bool>,
     ) -> anyhow::Result<(
         impl Future<Output = anyhow::Result<()>> + Send + use<>,
         impl Future<Output = anyhow::Result<()>> + Send + use<>,
-        (Names, watch::Sender<Seeds>, watch::Receiver<Seeds>),
+        (SeedResolver, watch::Sender<Seeds>, watch::Receiver<Seeds>),
     )> {
         // The sockets must be registered with the runtime that serves them.
         let (udp, tcp) = (UdpSocket::from_std(sockets.gossip)?, TcpListener::from_std(sockets.grpc)?);
-        let mut names = Names::new(self.options.join.clone(), self.node.me.clone());
-        let seeds = names.look_up().await;
+        let mut resolver = SeedResolver::new(self.options.join.clone(), self.node.me.clone());
+        let seeds = resolver.resolve().await;
         let membership = self.membership(&seeds)?;
-        let outlets = (view, Arc::clone(&self.positions));
-        let gossip = gossip::run(membership, udp, self.node.started, commands, outlets);
+        let outputs = (view, Arc::clone(&self.positions));
+        let gossip = gossip::run(membership, udp, self.node.started, commands, outputs);
         let service = PeerService {
             me: self.node.me.clone(),
             view: self.view.clone(),
-            is_founder: Arc::clone(&self.is_founder),
+            is_initial_member: Arc::clone(&self.is_initial_member),
             stage: self.stage.subscribe(),
-            streams: Streams::new(&self.node.memory),
+            streams: TransferSource::new(&self.node.memory),
             memory: self.node.memory.clone(),
             positions: Arc::clone(&self.positions),
-            neighbours: Arc::clone(&self.neighbours),
-            questions: self.node.questions.clone(),
+            peer_health: Arc::clone(&self.peer_health),
+            service_requests: self.node.service_requests.clone(),
             queries: self.node.queries.clone(),
             recovery: self.participant(),
         };
         let grpc =
             service::serve(service, (self.token.clone(), self.options.tls.clone()), tcp, until_true(left));
         let (seeds, seeds_now) = watch::channel(seeds);
-        Ok((gossip, grpc, (names, seeds, seeds_now)))
+        Ok((gossip, grpc, (resolver, seeds, seeds_now)))
     }
 
     fn membership(&self, seeds: &Seeds) -> anyhow::Result<Membership> {
@@ -284,37 +289,42 @@ impl Core {
     /// Joins the cluster, starts to serve, and runs the background tasks. Returns only when the node must
     /// stop.
     async fn join(&self, seeds: watch::Receiver<Seeds>) -> anyhow::Result<()> {
-        let joining = &self.joining(seeds);
+        let context = &self.join_context(seeds);
         let data = &self.node.data;
         let was_member = data.was_member();
-        let (placement, admission) =
-            forming::establish(joining, &self.node.engine, &self.lost_shards).await?;
-        self.stage.send_replace(Stage::Placed(Arc::clone(&placement)));
-        confirming::recall(&placement.load(), joining).await?;
-        let authority = self.authority(&placement).await?;
-        self.stage.send_replace(Stage::Deciding(authority.clone()));
-        let founding = self.founding(&placement.load());
-        let _shepherd = Task::spawn("shepherd", Shepherd::new(authority.clone(), founding).run());
-        let following = shepherd::follow(authority.clone(), self.gossip.clone());
+        let (placement, append_locks) =
+            forming::establish(context, &self.node.engine, &self.lost_shards).await?;
+        self.stage.send_replace(JoinStage::Placed(Arc::clone(&placement)));
+        confirming::check_for_data_loss(&placement.load(), context).await?;
+        let leader_client = self.open_raft_groups(&placement).await?;
+        self.stage.send_replace(JoinStage::Registering(leader_client.clone()));
+        let bootstrap_phase = self.bootstrap_phase(&placement.load());
+        let _reconciler =
+            TaskGuard::spawn("shepherd", Reconciler::new(leader_client.clone(), bootstrap_phase).run());
+        let following = shepherd::sync_placement(leader_client.clone(), self.gossip.clone());
         let serving = async {
-            match joining.role {
-                Role::Member => confirming::become_member(&authority, joining, &self.lost_shards).await?,
-                Role::Frontend => confirming::become_frontend(&authority, joining).await?,
+            match context.role {
+                NodeRole::Member => {
+                    confirming::become_member(&leader_client, context, &self.lost_shards).await?
+                }
+                NodeRole::Frontend => confirming::become_frontend(&leader_client, context).await?,
             }
-            let peers = self.peers(&authority, admission);
+            let peers = self.peers(&leader_client, append_locks);
             // All nodes must use the same tenant settings before the first write or read.
-            let greeter = Greeter { neighbours: Arc::clone(&self.neighbours), peers: Arc::clone(&peers) };
-            greeter.greet_all(|_| 0).await;
-            let (neighbours, clock) = (Arc::clone(&self.neighbours), Arc::clone(&self.node.clock));
+            let heartbeats =
+                HeartbeatSender { peer_health: Arc::clone(&self.peer_health), peers: Arc::clone(&peers) };
+            heartbeats.send_all(|_| 0).await;
+            let (peer_health, clock) = (Arc::clone(&self.peer_health), Arc::clone(&self.node.clock));
             let (engine, own) = (self.node.engine.clone(), Arc::clone(&self.options.tenants));
-            let selector = self.options.selector;
-            let keeper = Keeper::new(authority.clone(), neighbours, clock, engine, own, selector);
-            let _keeper = Task::spawn("tenant settings", keeper.run());
-            tenants::decided(&placement).await;
-            tenants::name_ignored(&self.options.tenant_flags, &placement.load().tenants);
-            let behind = Arc::clone(self.neighbours.behind());
+            let selector = self.options.parse_selector;
+            let tenant_sync =
+                TenantSync::new(leader_client.clone(), peer_health, clock, engine, own, selector);
+            let _tenant_sync = TaskGuard::spawn("tenant settings", tenant_sync.run());
+            tenants::wait_until_initialized(&placement).await;
+            tenants::log_ignored_flags(&self.options.tenant_flags, &placement.load().tenants);
+            let catch_up = Arc::clone(self.peer_health.catch_up());
             if was_member && placement.load().replication_factor > 1 {
-                behind.missed(self.node.clock.now_ms());
+                catch_up.record_missed(self.node.clock.now_ms());
             }
             let (wanted, kept) = (self.options.replication_factor, placement.load().replication_factor);
             if wanted != kept {
@@ -325,40 +335,41 @@ impl Core {
                      when a cluster forms: `saturnctl ring replication` changes it"
                 );
             }
-            let Serving { doors, mover, .. } = &*self.open_doors(&authority, &peers);
+            let ServingState { handles, mover, .. } = &*self.start_serving(&leader_client, &peers);
             tracing::info!(
                 cluster = %placement.load().cluster,
                 shards_owned = placement.load().slots_of(&self.node.me.id),
                 ready_after_ms = u64::try_from(self.node.started.elapsed().as_millis()).unwrap_or(u64::MAX),
                 "ready"
             );
-            let repairer = Repairer::new(authority.clone(), mover.transfers(), Arc::clone(&self.node.clock));
+            let repairer =
+                Repairer::new(leader_client.clone(), mover.transfers(), Arc::clone(&self.node.clock));
             let repairing = repairer.with_markers(Arc::clone(&self.markers)).run(
                 Arc::clone(&self.lost_shards),
-                behind,
+                catch_up,
                 data.clone(),
             );
-            let _repairer = Task::spawn("repair", repairing);
-            let _greeter = Task::spawn("greetings", greeter.run(doors.coordinator.clone()));
-            let _mover = Task::spawn("moves", mover.clone().run());
+            let _repairer = TaskGuard::spawn("repair", repairing);
+            let _heartbeats = TaskGuard::spawn("greetings", heartbeats.run(handles.coordinator.clone()));
+            let _mover = TaskGuard::spawn("moves", mover.clone().run());
             let _rebalancer =
-                Task::spawn("rebalancing", rebalance::run(authority.clone(), self.node.started));
+                TaskGuard::spawn("rebalancing", rebalance::run(leader_client.clone(), self.node.started));
             std::future::pending::<anyhow::Result<()>>().await
         };
         let myself = (self.node.me.clone(), data.clone());
         let (started, view) = (self.node.started, self.view.clone());
-        let watching = forming::watch_for_strangers(Arc::clone(&placement), myself, started, view);
+        let watching = forming::watch_for_foreign_cluster(Arc::clone(&placement), myself, started, view);
         tokio::try_join!(following, serving, watching).map(|((), (), ())| ())
     }
 
-    fn joining(&self, seeds: watch::Receiver<Seeds>) -> Joining {
-        Joining {
+    fn join_context(&self, seeds: watch::Receiver<Seeds>) -> JoinContext {
+        JoinContext {
             role: self.options.role,
             me: self.node.me.clone(),
             data: self.node.data.clone(),
             seeds,
             expected: self.options.expected,
-            is_founder: Arc::clone(&self.is_founder),
+            is_initial_member: Arc::clone(&self.is_initial_member),
             replication_factor: self.options.replication_factor,
             shards: self.options.shards,
             weight: self.options.weight,
@@ -373,48 +384,48 @@ impl Core {
 
     /// Whether this node may create Raft groups. A node that has lost its Raft log could create them a second
     /// time, and so could an empty data directory that replaces a lost one.
-    fn founding(&self, placement: &Placement) -> Founding {
+    fn bootstrap_phase(&self, placement: &Placement) -> BootstrapPhase {
         let was_there = self.node.data.was_member() || placement.version == 1;
-        if self.losses.noticed == 0 && was_there { Founding::Possible } else { Founding::Over }
+        if self.losses.noticed == 0 && was_there { BootstrapPhase::Possible } else { BootstrapPhase::Over }
     }
 
     /// Opens the Raft groups that this node is in.
-    async fn authority(&self, placement: &Arc<PlacementHandle>) -> anyhow::Result<Authority> {
+    async fn open_raft_groups(&self, placement: &Arc<PlacementHandle>) -> anyhow::Result<LeaderClient> {
         let path = self.node.data.raft_path();
         let log = tokio::task::spawn_blocking(move || GroupLog::open(&path)).await?;
         let log = log.context("cannot open the log of the cluster metadata")?;
         let (id, voter) = (self.node.me.id.clone(), Voter::from(self.node.me.generation));
         let (cluster, view) = (placement.load().cluster, self.view.clone());
-        let spoken = self.neighbours.spoken().clone();
-        let control = Control::new(cluster, view, Arc::clone(&self.connections), spoken);
-        let groups = Groups::open(voter, log, control).await?;
-        Ok(Authority { me: id, voter, groups, placement: Arc::clone(placement) })
+        let metadata_version = self.peer_health.metadata_version().clone();
+        let control = ControlClient::new(cluster, view, Arc::clone(&self.connections), metadata_version);
+        let groups = RaftGroups::open(voter, log, control).await?;
+        Ok(LeaderClient { me: id, voter, groups, placement: Arc::clone(placement) })
     }
 
     /// Creates the clients for all replicas, including the local one.
-    fn peers(&self, authority: &Authority, admission: Admission) -> Arc<NodePeers> {
-        let placement = &authority.placement;
+    fn peers(&self, leader_client: &LeaderClient, append_locks: AppendLocks) -> Arc<NodePeers> {
+        let placement = &leader_client.placement;
         let (me, engine) = (self.node.me.id.clone(), self.node.engine.clone());
         let replica =
-            Replica::new(me, engine, Arc::clone(placement), admission, Arc::clone(&self.lost_shards));
+            Replica::new(me, engine, Arc::clone(placement), append_locks, Arc::clone(&self.lost_shards));
         Arc::new(NodePeers {
             replica,
             cluster: placement.load().cluster,
             view: self.view.clone(),
             connections: Arc::clone(&self.connections),
             positions: Arc::clone(&self.positions),
-            neighbours: Arc::clone(&self.neighbours),
+            peer_health: Arc::clone(&self.peer_health),
         })
     }
 
     /// Creates the coordinator and enters the serving stage.
-    fn open_doors(&self, authority: &Authority, peers: &Arc<NodePeers>) -> Arc<Serving> {
+    fn start_serving(&self, leader_client: &LeaderClient, peers: &Arc<NodePeers>) -> Arc<ServingState> {
         let mut registry = self.node.registry.lock();
         let transfers = Transfers::new(Arc::clone(peers), self.options.moves_rate.clone(), &mut registry);
         let coordinator = Coordinator::new(
             Arc::clone(peers),
             self.node.me.id.clone(),
-            Arc::clone(&authority.placement),
+            Arc::clone(&leader_client.placement),
             ReplicationSettings {
                 tenants: Arc::clone(&self.options.tenants),
                 ..ReplicationSettings::default()
@@ -422,15 +433,15 @@ impl Core {
             &mut registry,
         );
         drop(registry);
-        let mover = Mover::new(authority.clone(), Arc::new(transfers), self.node.engine.clone());
-        let doors = Doors { coordinator, replica: peers.replica.clone() };
-        let serving = Arc::new(Serving { authority: authority.clone(), doors, mover });
-        self.stage.send_replace(Stage::Serving(Arc::clone(&serving)));
+        let mover = Mover::new(leader_client.clone(), Arc::new(transfers), self.node.engine.clone());
+        let handles = ServingHandles { coordinator, replica: peers.replica.clone() };
+        let serving = Arc::new(ServingState { leader_client: leader_client.clone(), handles, mover });
+        self.stage.send_replace(JoinStage::Serving(Arc::clone(&serving)));
         serving
     }
 }
 
-fn why_ended(ended: Result<anyhow::Result<()>, tokio::task::JoinError>, what: &str) -> anyhow::Error {
+fn exit_error(ended: Result<anyhow::Result<()>, tokio::task::JoinError>, what: &str) -> anyhow::Error {
     let error = ended.context("a background task panicked").and_then(|outcome| outcome).err();
     error.unwrap_or_else(|| anyhow::anyhow!("{what} stopped unexpectedly"))
 }

@@ -9,15 +9,15 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use prometheus_client::registry::Registry;
-use saturn_ring::{Member, Recovery, Survivor};
+use saturn_ring::{Member, RecoveryPlan, Survivor};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::files::replace_file;
 use crate::membership::durability::LostShards;
-use crate::membership::identity::{DataDir, Losses};
-use crate::membership::neighbours::Neighbours;
-use crate::metadata::authority::Authority;
+use crate::membership::identity::{DataDir, DiskLosses};
+use crate::membership::neighbours::PeerHealth;
+use crate::metadata::authority::LeaderClient;
 use crate::metadata::raft::reseed::reseed;
 use crate::shards::deletions;
 use crate::stage::LocalNode;
@@ -28,7 +28,7 @@ pub(crate) enum RecoveryStep {
     /// Only report the state.
     Report,
     /// Store the plan.
-    Store(Box<Recovery>),
+    Store(Box<RecoveryPlan>),
     /// Remove the plan, because another node could not store it.
     Discard,
     /// Restart, and apply the plan.
@@ -37,28 +37,33 @@ pub(crate) enum RecoveryStep {
 
 /// The state of a node before a recovery.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct NodeState {
+pub(crate) struct RecoveryStatus {
     /// `None` for a frontend, and for a node with a new data directory.
     pub(crate) survivor: Option<Survivor>,
     /// Since when the node may have missed writes (Unix milliseconds).
-    pub(crate) behind_since_ms: Option<i64>,
+    #[serde(rename = "behind_since_ms")]
+    pub(crate) lagging_since_ms: Option<i64>,
     /// The number of shards that it had not finished copying after it lost its disk.
     pub(crate) incomplete_shards: usize,
 }
 
 /// Carries out the recovery steps on this node.
 #[derive(Clone)]
-pub(crate) struct Participant {
+pub(crate) struct RecoveryParticipant {
     pub(crate) me: Member,
     pub(crate) data: DataDir,
-    pub(crate) neighbours: Arc<Neighbours>,
+    pub(crate) peer_health: Arc<PeerHealth>,
     pub(crate) lost_shards: Arc<LostShards>,
     /// Notified when the node must restart.
     pub(crate) restart: Arc<Notify>,
 }
 
-impl Participant {
-    pub(crate) fn take(&self, authority: &Authority, step: &RecoveryStep) -> anyhow::Result<NodeState> {
+impl RecoveryParticipant {
+    pub(crate) fn run_step(
+        &self,
+        leader_client: &LeaderClient,
+        step: &RecoveryStep,
+    ) -> anyhow::Result<RecoveryStatus> {
         match step {
             RecoveryStep::Report => {}
             RecoveryStep::Store(recovery) => {
@@ -70,12 +75,12 @@ impl Participant {
         let survivor = self.data.was_member().then(|| Survivor {
             id: self.me.id.clone(),
             generation: self.me.generation,
-            placement: (*authority.placement.load()).clone(),
-            applied: authority.groups.applied(),
+            placement: (*leader_client.placement.load()).clone(),
+            applied: leader_client.groups.applied(),
         });
-        Ok(NodeState {
+        Ok(RecoveryStatus {
             survivor,
-            behind_since_ms: self.neighbours.behind().since_ms(),
+            lagging_since_ms: self.peer_health.catch_up().since_ms(),
             incomplete_shards: self.lost_shards.shards().len(),
         })
     }
@@ -88,7 +93,7 @@ pub(crate) fn apply(LocalNode { me, data, engine, .. }: &LocalNode) -> anyhow::R
         return Ok(());
     }
     let bytes = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
-    let recovery: Recovery =
+    let recovery: RecoveryPlan =
         serde_json::from_slice(&bytes).with_context(|| format!("{} is damaged", file.display()))?;
     let (raft, placement) = (data.raft_path(), &recovery.placement);
     let (new, former) = (raft.with_extension("new"), raft.with_extension("before-recovery"));
@@ -107,10 +112,10 @@ pub(crate) fn apply(LocalNode { me, data, engine, .. }: &LocalNode) -> anyhow::R
         fs::rename(&new, &raft).with_context(|| format!("cannot rename {}", new.display()))?;
     }
     // No replica is left to copy from, and the operator has accepted that.
-    let losses = Losses { is_lacking: false, former: None, ..data.load_losses()? };
+    let losses = DiskLosses { needs_repair: false, former: None, ..data.load_losses()? };
     data.save_losses(losses)?;
     let none_lost = LostShards::new(losses, placement.shard_count(), &mut Registry::default());
-    deletions::carry_out(engine, &me.id, &none_lost, placement)?;
+    deletions::apply(engine, &me.id, &none_lost, placement)?;
     data.save_placement(placement)?;
     remove(&file)?;
     remove(&written)?;

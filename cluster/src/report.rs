@@ -17,17 +17,17 @@ use saturn_ring::{
 };
 use tokio::sync::watch;
 
-use crate::membership::gossip::View;
-use crate::membership::neighbours::Neighbours;
-use crate::metadata::raft::{GroupId, Groups};
-use crate::stage::{LocalNode, Options, Stage};
+use crate::membership::gossip::GossipView;
+use crate::membership::neighbours::PeerHealth;
+use crate::metadata::raft::{GroupId, RaftGroups};
+use crate::stage::{ClusterOptions, JoinStage, LocalNode};
 
 /// Builds the ring report on demand.
 #[derive(Clone)]
 pub(crate) struct RingStatus {
-    view: watch::Receiver<View>,
-    stage: watch::Receiver<Stage>,
-    neighbours: Arc<Neighbours>,
+    view: watch::Receiver<GossipView>,
+    stage: watch::Receiver<JoinStage>,
+    peer_health: Arc<PeerHealth>,
     /// Wall-clock time of the process's start, to which gossip's times are relative.
     started: jiff::Timestamp,
     /// The operator's settings, shown until the cluster is formed.
@@ -39,14 +39,14 @@ pub(crate) struct RingStatus {
 /// The number of moves that a placement needs. It is cached, because planning takes up to a second for hundreds
 /// of nodes.
 #[derive(Clone, Default)]
-pub(crate) struct PlannedMoves(Arc<Mutex<Option<Planned>>>);
+pub(crate) struct PlannedMoves(Arc<Mutex<Option<CachedPlan>>>);
 
 /// A placement and its number of planned moves.
-type Planned = (Arc<Placement>, Option<usize>);
+type CachedPlan = (Arc<Placement>, Option<usize>);
 
 impl PlannedMoves {
     /// Returns the number of planned moves, or `None` if there are too few members for the placement.
-    fn of(&self, placement: &Arc<Placement>) -> Option<usize> {
+    fn count(&self, placement: &Arc<Placement>) -> Option<usize> {
         let mut last = self.0.lock();
         if let Some((known, moves)) = &*last
             && Arc::ptr_eq(known, placement)
@@ -65,17 +65,17 @@ impl PlannedMoves {
 
 impl RingStatus {
     pub(crate) fn new(
-        view: watch::Receiver<View>,
-        stage: watch::Receiver<Stage>,
-        neighbours: Arc<Neighbours>,
+        view: watch::Receiver<GossipView>,
+        stage: watch::Receiver<JoinStage>,
+        peer_health: Arc<PeerHealth>,
         node: &LocalNode,
-        options: &Options,
+        options: &ClusterOptions,
     ) -> Self {
         let up = jiff::SignedDuration::try_from(node.started.elapsed()).unwrap_or_default();
         Self {
             view,
             stage,
-            neighbours,
+            peer_health,
             started: jiff::Timestamp::now() - up,
             wanted_replication_factor: options.replication_factor,
             wanted_shards: options.shards,
@@ -87,8 +87,8 @@ impl RingStatus {
         self.stage.borrow().placement().map(|handle| handle.load())
     }
 
-    fn groups(&self) -> Option<Arc<Groups>> {
-        self.stage.borrow().authority().map(|authority| Arc::clone(&authority.groups))
+    fn groups(&self) -> Option<Arc<RaftGroups>> {
+        self.stage.borrow().leader_client().map(|leader_client| Arc::clone(&leader_client.groups))
     }
 
     pub(crate) fn report(&self) -> RingReport {
@@ -98,15 +98,15 @@ impl RingStatus {
         let registered: BTreeMap<&NodeId, &PlacementMember> =
             placement.iter().flat_map(|p| &p.members).map(|m| (&m.id, m)).collect();
         // A node that was removed and is not alive is not reported.
-        let concerns = |state: &&MemberState| {
+        let is_relevant = |state: &&MemberState| {
             let is_member = placement.is_none() || registered.contains_key(&state.member.id);
             is_member || state.liveness == Liveness::Alive
         };
-        let heard: BTreeMap<&NodeId, &MemberState> =
-            view.members.iter().filter(concerns).map(|state| (&state.member.id, state)).collect();
-        let ids: BTreeSet<&NodeId> = registered.keys().chain(heard.keys()).copied().collect();
+        let gossiped: BTreeMap<&NodeId, &MemberState> =
+            view.members.iter().filter(is_relevant).map(|state| (&state.member.id, state)).collect();
+        let ids: BTreeSet<&NodeId> = registered.keys().chain(gossiped.keys()).copied().collect();
         let members = ids.into_iter().map(|id| {
-            let (state, member) = (heard.get(id), registered.get(id));
+            let (state, member) = (gossiped.get(id), registered.get(id));
             self.member_report(id, state.copied(), member.copied(), placement)
         });
         let alive = alive_replicas(&view, placement);
@@ -119,7 +119,7 @@ impl RingStatus {
             shards_without_quorum: alive.iter().filter(|(alive, _, quorum)| alive < quorum).count(),
             moves_under_way: placement
                 .map_or(0, |p| p.shards.iter().filter(|record| record.moving.is_some()).count()),
-            moves_planned: loaded.as_ref().map_or(Some(0), |placement| self.planned.of(placement)),
+            moves_planned: loaded.as_ref().map_or(Some(0), |placement| self.planned.count(placement)),
             is_paused: self
                 .groups()
                 .and_then(|groups| groups.cluster_meta())
@@ -134,7 +134,7 @@ impl RingStatus {
     pub(crate) fn reaches_a_quorum(&self) -> bool {
         let Some(placement) = self.placement() else { return false };
         let view = self.view.borrow().clone();
-        let is_reached = |id: &NodeId| view.is_alive(id) && self.neighbours.answers(id);
+        let is_reached = |id: &NodeId| view.is_alive(id) && self.peer_health.is_responsive(id);
         let reached = |record: &ShardRecord| record.slots.iter().filter(|id| is_reached(id)).count();
         placement.shards.iter().any(|record| reached(record) >= record.quorum())
     }
@@ -154,8 +154,8 @@ impl RingStatus {
 
     fn metadata_voters(&self) -> Vec<String> {
         let Some(groups) = self.groups() else { return Vec::new() };
-        let standing = groups.status(GroupId::CLUSTER);
-        let voters = standing.map(|standing| standing.voters).unwrap_or_default().into_iter();
+        let status = groups.status(GroupId::CLUSTER);
+        let voters = status.map(|status| status.voters).unwrap_or_default().into_iter();
         let names = voters.filter_map(|voter| groups.name_of(Some(voter)));
         let mut metadata_voters: Vec<String> = names.map(|id| id.to_string()).collect();
         metadata_voters.sort();
@@ -186,17 +186,17 @@ impl RingStatus {
                 record.slots.get(usize::from(moving.slot)) == Some(id)
             }),
             standing: match registered {
-                None if self.neighbours.is_frontend(id) => "frontend".into(),
-                registered => standing_text(registered).into(),
+                None if self.peer_health.is_frontend(id) => "frontend".into(),
+                registered => status_text(registered).into(),
             },
             weight: registered.map_or(0, |registered| registered.weight),
             since,
             generation: generation.or(from_gossip(|s| s.member.generation.to_string())).unwrap_or_default(),
-            version: self.neighbours.version(id),
+            version: self.peer_health.version(id),
             http_address: from_gossip(|s| s.member.http_addr.to_string()),
             grpc_address: from_gossip(|s| s.member.grpc_addr.to_string()),
             gossip_address: from_gossip(|s| s.member.gossip_addr.to_string()),
-            problems: self.neighbours.problems(id),
+            problems: self.peer_health.problems(id),
         }
     }
 }
@@ -206,7 +206,7 @@ fn count_moves(placement: Option<&Placement>, counts: impl Fn(&ShardRecord, &Slo
     records.filter(|record| record.moving.as_ref().is_some_and(|moving| counts(record, moving))).count()
 }
 
-fn standing_text(registered: Option<&PlacementMember>) -> &'static str {
+fn status_text(registered: Option<&PlacementMember>) -> &'static str {
     match registered.map(|registered| registered.standing) {
         None => "stranger",
         Some(MemberStatus::Active) => "active",
@@ -215,7 +215,7 @@ fn standing_text(registered: Option<&PlacementMember>) -> &'static str {
 }
 
 /// Per shard: replicas alive, slots, quorum.
-fn alive_replicas(view: &View, placement: Option<&Placement>) -> Vec<(usize, usize, usize)> {
+fn alive_replicas(view: &GossipView, placement: Option<&Placement>) -> Vec<(usize, usize, usize)> {
     let Some(placement) = placement else { return Vec::new() };
     // A node that runs with another data directory is not a replica until the cluster has accepted it.
     let is_up = |member: &&PlacementMember| {
@@ -303,15 +303,15 @@ mod tests {
             zone: Zone::new(&format!("z{}", i % 3)).expect("valid"),
             weight: PlacementMember::WEIGHT,
             standing: MemberStatus::Active,
-            stands_for: None,
+            replaces: None,
         };
         let members: Vec<PlacementMember> = (0..6).map(member).collect();
         let placement = || Placement::form(ClusterId(Uuid::nil()), &members, 16, 3).expect("formed");
         let (one, other, planned) = (Arc::new(placement()), Arc::new(placement()), PlannedMoves::default());
-        assert_eq!(planned.of(&one), Some(0));
+        assert_eq!(planned.count(&one), Some(0));
         *planned.0.lock() = Some((Arc::clone(&one), Some(7)));
         assert_eq!(
-            [planned.of(&one), planned.of(&other)],
+            [planned.count(&one), planned.count(&other)],
             [Some(7), Some(0)],
             "what is known is not planned again"
         );

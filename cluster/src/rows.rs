@@ -11,21 +11,21 @@ use saturn_model::ShardId;
 use saturn_ring::{NodeId, ShardRecord};
 use saturn_storage::KeyValue;
 
-use crate::core::{Cluster, Refusal};
-use crate::membership::levels::LEVEL_OF_ROWS;
-use crate::metadata::authority::Authority;
+use crate::core::{Cluster, ClusterError};
+use crate::membership::levels::SHARD_STORE_VERSION;
+use crate::metadata::authority::LeaderClient;
 use crate::metadata::questions;
-use crate::metadata::raft::{MetaCommand, ProposeError, Row, RowsCommand};
+use crate::metadata::raft::{MetaCommand, ProposeError, StoreCommand, StoreEntry};
 
 /// This node's leadership of a shard's Raft group in one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Lead {
+pub struct Leadership {
     /// The shard.
     pub shard: ShardId,
     term: u64,
 }
 
-impl Lead {
+impl Leadership {
     /// Returns the Raft term, which no other leader of the group has.
     pub fn term(self) -> u64 {
         self.term
@@ -34,18 +34,23 @@ impl Lead {
 
 impl Cluster {
     /// The shards whose Raft groups this node leads, as far as it knows.
-    pub fn leads(&self) -> Vec<Lead> {
-        let Ok(authority) = self.authority() else { return Vec::new() };
-        authority.groups.led().into_iter().map(|(shard, term)| Lead { shard, term }).collect()
+    pub fn leaderships(&self) -> Vec<Leadership> {
+        let Ok(leader_client) = self.leader_client() else { return Vec::new() };
+        leader_client
+            .groups
+            .led_shards()
+            .into_iter()
+            .map(|(shard, term)| Leadership { shard, term })
+            .collect()
     }
 
     /// Returns a read-only handle for a shard that has no quorum, if this node has a replica of it. Its
     /// entries may lack the last changes.
-    pub fn stand_in(&self, shard: ShardId) -> Option<Lead> {
-        let authority = self.authority().ok()?;
-        let is_replica = authority.placement.load().record(shard)?.slots.contains(&authority.me);
+    pub fn read_only_access(&self, shard: ShardId) -> Option<Leadership> {
+        let leader_client = self.leader_client().ok()?;
+        let is_replica = leader_client.placement.load().record(shard)?.slots.contains(&leader_client.me);
         // No leader has this term.
-        (is_replica && self.0.ring.lacks_quorum(shard)).then_some(Lead { shard, term: 0 })
+        (is_replica && self.0.ring.lacks_quorum(shard)).then_some(Leadership { shard, term: 0 })
     }
 
     /// Succeeds if this node still leads the group and has applied everything that was committed before the
@@ -54,13 +59,16 @@ impl Cluster {
     /// # Errors
     ///
     /// If it is not the leader, or no majority confirms it.
-    pub async fn confirm(&self, lead: Lead) -> Result<(), Refusal> {
-        let authority = self.authority()?;
-        authority.groups.linearize(lead.shard.into()).await?;
-        if authority.groups.led().contains(&(lead.shard, lead.term)) {
+    pub async fn confirm_leadership(&self, leadership: Leadership) -> Result<(), ClusterError> {
+        let leader_client = self.leader_client()?;
+        leader_client.groups.linearize(leadership.shard.into()).await?;
+        if leader_client.groups.led_shards().contains(&(leadership.shard, leadership.term)) {
             return Ok(());
         }
-        Err(Refusal::Unavailable(format!("another node leads the Raft group of shard {} now", lead.shard)))
+        Err(ClusterError::Unavailable(format!(
+            "another node leads the Raft group of shard {} now",
+            leadership.shard
+        )))
     }
 
     /// Returns the entries of a shard's store whose keys begin with `prefix`, as this node has applied them.
@@ -68,9 +76,9 @@ impl Cluster {
     /// # Errors
     ///
     /// If they cannot be read.
-    pub fn rows(&self, shard: ShardId, prefix: &str) -> Result<Vec<KeyValue>, Refusal> {
-        let rows = self.authority()?.groups.rows(shard, prefix.as_bytes());
-        rows.map_err(|error| Refusal::Unavailable(error.to_string()))
+    pub fn read_entries(&self, shard: ShardId, prefix: &str) -> Result<Vec<KeyValue>, ClusterError> {
+        let entries = self.leader_client()?.groups.store_entries(shard, prefix.as_bytes());
+        entries.map_err(|error| ClusterError::Unavailable(error.to_string()))
     }
 
     /// Writes entries atomically. If this fails, the write may still have taken effect, so read the entries
@@ -80,15 +88,19 @@ impl Cluster {
     ///
     /// If this node is no longer the leader, if there is no majority, or if some member runs a release
     /// without shard stores.
-    pub async fn write_rows(&self, lead: Lead, rows: Vec<Row>) -> Result<(), Refusal> {
-        let authority = self.authority()?;
-        if authority.groups.control().spoken().level() < LEVEL_OF_ROWS {
+    pub async fn write_entries(
+        &self,
+        leadership: Leadership,
+        entries: Vec<StoreEntry>,
+    ) -> Result<(), ClusterError> {
+        let leader_client = self.leader_client()?;
+        if leader_client.groups.control().metadata_version().get() < SHARD_STORE_VERSION {
             let text = "rules and alerts cannot be changed until all members run this version of saturn";
-            return Err(Refusal::Unavailable(text.into()));
+            return Err(ClusterError::Unavailable(text.into()));
         }
-        let command = MetaCommand::Rows(RowsCommand { term: lead.term, rows });
-        let proposed = authority.groups.propose(lead.shard.into(), command).await;
-        proposed.map(drop).map_err(|error| Refusal::Unavailable(error.to_string()))
+        let command = MetaCommand::Store(StoreCommand { term: leadership.term, entries });
+        let proposed = leader_client.groups.propose(leadership.shard.into(), command).await;
+        proposed.map(drop).map_err(|error| ClusterError::Unavailable(error.to_string()))
     }
 
     /// Sends a service request to the leader of a shard's Raft group. The request may arrive twice.
@@ -96,10 +108,10 @@ impl Cluster {
     /// # Errors
     ///
     /// If no leader responds.
-    pub async fn ask(&self, shard: ShardId, question: Bytes) -> Result<Bytes, Refusal> {
-        let authority = self.authority()?;
-        let ask = |node| self.ask_node(&authority, node, Some(shard), question.clone());
-        authority.at_leader(shard.into(), ask).await.map_err(Refusal::from)
+    pub async fn call_leader(&self, shard: ShardId, request: Bytes) -> Result<Bytes, ClusterError> {
+        let leader_client = self.leader_client()?;
+        let call = |node| self.call_node(&leader_client, node, Some(shard), request.clone());
+        leader_client.call_leader(shard.into(), call).await.map_err(ClusterError::from)
     }
 
     /// Sends a service request to all live members concurrently.
@@ -107,24 +119,24 @@ impl Cluster {
     /// # Errors
     ///
     /// If this node has not joined a cluster yet.
-    pub async fn ask_members(
+    pub async fn call_members(
         &self,
-        question: Bytes,
-    ) -> Result<Vec<(NodeId, Result<Bytes, Refusal>)>, Refusal> {
-        let authority = &self.authority()?;
+        request: Bytes,
+    ) -> Result<Vec<(NodeId, Result<Bytes, ClusterError>)>, ClusterError> {
+        let leader_client = &self.leader_client()?;
         let members: Vec<NodeId> = {
-            let (view, placement) = (self.0.view.borrow(), authority.placement.load());
+            let (view, placement) = (self.0.view.borrow(), leader_client.placement.load());
             let members = placement.members.iter().map(|member| &member.id);
-            members.filter(|id| **id == authority.me || view.is_alive(id)).cloned().collect()
+            members.filter(|id| **id == leader_client.me || view.is_alive(id)).cloned().collect()
         };
-        let answers = members.into_iter().map(|node| {
-            let question = question.clone();
+        let responses = members.into_iter().map(|node| {
+            let request = request.clone();
             async move {
-                let answer = self.ask_node(authority, node.clone(), None, question).await;
-                (node, answer.map_err(Refusal::from))
+                let response = self.call_node(leader_client, node.clone(), None, request).await;
+                (node, response.map_err(ClusterError::from))
             }
         });
-        Ok(futures::future::join_all(answers).await)
+        Ok(futures::future::join_all(responses).await)
     }
 
     /// Sends a service request to one member.
@@ -132,36 +144,36 @@ impl Cluster {
     /// # Errors
     ///
     /// If it does not respond.
-    pub async fn ask_member(&self, node: NodeId, question: Bytes) -> Result<Bytes, Refusal> {
-        Ok(self.ask_node(&self.authority()?, node, None, question).await?)
+    pub async fn call_member(&self, node: NodeId, request: Bytes) -> Result<Bytes, ClusterError> {
+        Ok(self.call_node(&self.leader_client()?, node, None, request).await?)
     }
 
     /// Returns the other live voters of a shard's Raft group. Each of them could become its leader.
     pub fn followers(&self, shard: ShardId) -> Vec<NodeId> {
-        let Ok(authority) = self.authority() else { return Vec::new() };
-        let (view, placement) = (self.0.view.borrow(), authority.placement.load());
+        let Ok(leader_client) = self.leader_client() else { return Vec::new() };
+        let (view, placement) = (self.0.view.borrow(), leader_client.placement.load());
         let voters = placement.record(shard).map(ShardRecord::voters).unwrap_or_default();
-        voters.into_iter().filter(|id| *id != authority.me && view.is_alive(id)).collect()
+        voters.into_iter().filter(|id| *id != leader_client.me && view.is_alive(id)).collect()
     }
 
     /// Starts an election for this node in a shard's Raft group. The voters deny it while they hear from
     /// another leader.
-    pub async fn stand_for_election(&self, shard: ShardId) {
-        if let Ok(authority) = self.authority() {
-            authority.groups.elect(shard.into()).await;
+    pub async fn campaign(&self, shard: ShardId) {
+        if let Ok(leader_client) = self.leader_client() {
+            leader_client.groups.elect(shard.into()).await;
         }
     }
 
-    async fn ask_node(
+    async fn call_node(
         &self,
-        authority: &Authority,
+        leader_client: &LeaderClient,
         node: NodeId,
         shard: Option<ShardId>,
-        question: Bytes,
+        request: Bytes,
     ) -> Result<Bytes, ProposeError> {
-        if node == authority.me {
-            return questions::answer(authority, &self.0.node.questions, shard, question).await;
+        if node == leader_client.me {
+            return questions::dispatch(leader_client, &self.0.node.service_requests, shard, request).await;
         }
-        authority.groups.control().ask(&node, shard, question).await
+        leader_client.groups.control().call_service(&node, shard, request).await
     }
 }

@@ -8,10 +8,10 @@ use anyhow::Context as _;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use prost::Message as _;
-use saturn_model::{Memory, OutOfMemory, TenantId};
+use saturn_model::{MemoryPool, OutOfMemory, TenantId};
 use saturn_proto::peer::peer_server::{Peer, PeerServer};
 use saturn_proto::{convert, peer};
-use saturn_replication::{Changes, PlacementHandle, SelectRequest};
+use saturn_replication::{PlacementHandle, ReplicaChanges, SelectRequest};
 use saturn_ring::{ClusterId, Epoch, Generation, Member, NodeId, Placement};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -22,19 +22,19 @@ use uuid::Uuid;
 
 use crate::canary;
 use crate::joining::{confirming, forming};
-use crate::membership::durability::Positions;
-use crate::membership::gossip::View;
-use crate::membership::neighbours::Neighbours;
-use crate::metadata::questions::{self, Question};
-use crate::metadata::raft::{Founding, GroupId, Groups, ProposeError, Voter};
+use crate::membership::durability::DurablePositions;
+use crate::membership::gossip::GossipView;
+use crate::membership::neighbours::PeerHealth;
+use crate::metadata::questions::{self, ServiceRequest};
+use crate::metadata::raft::{BootstrapPhase, GroupId, ProposeError, RaftGroups, Voter};
 use crate::peers::queries::{self, PeerQuery};
 use crate::peers::replica::Replica;
-use crate::peers::rpc_auth::Token;
+use crate::peers::rpc_auth::ClusterToken;
 use crate::peers::tls::NodeTls;
 use crate::peers::{clients, incoming, spans, wire};
-use crate::recovery::Participant;
+use crate::recovery::RecoveryParticipant;
 use crate::shards::transfer::source;
-use crate::stage::Stage;
+use crate::stage::JoinStage;
 use crate::steps;
 
 /// Size at which a frame of a response is sent.
@@ -47,20 +47,20 @@ const LABELS_WAITING_MAX: usize = 16;
 /// Handles the RPCs of other nodes.
 pub(crate) struct PeerService {
     pub(crate) me: Member,
-    pub(crate) view: watch::Receiver<View>,
+    pub(crate) view: watch::Receiver<GossipView>,
     /// Set when this node has agreed that another one forms the cluster with it.
-    pub(crate) is_founder: Arc<AtomicBool>,
-    pub(crate) stage: watch::Receiver<Stage>,
-    pub(crate) streams: source::Streams,
+    pub(crate) is_initial_member: Arc<AtomicBool>,
+    pub(crate) stage: watch::Receiver<JoinStage>,
+    pub(crate) streams: source::TransferSource,
     /// The memory budget of all requests.
-    pub(crate) memory: Memory,
-    pub(crate) positions: Arc<Positions>,
-    pub(crate) neighbours: Arc<Neighbours>,
+    pub(crate) memory: MemoryPool,
+    pub(crate) positions: Arc<DurablePositions>,
+    pub(crate) peer_health: Arc<PeerHealth>,
     /// The channel to the services that handle opaque requests.
-    pub(crate) questions: mpsc::Sender<Question>,
+    pub(crate) service_requests: mpsc::Sender<ServiceRequest>,
     /// The channel to the handler of forwarded queries.
     pub(crate) queries: mpsc::Sender<PeerQuery>,
-    pub(crate) recovery: Participant,
+    pub(crate) recovery: RecoveryParticipant,
 }
 
 type LabelsStream = BoxStream<'static, Result<peer::ShardLabels, Status>>;
@@ -70,8 +70,8 @@ type PieceStream = BoxStream<'static, Result<peer::QueryPiece, Status>>;
 impl PeerService {
     /// This node's replica, if the caller belongs to the same cluster.
     fn replica(&self, cluster: &[u8]) -> Result<Replica, Status> {
-        let replica = self.stage.borrow().serving().map(|serving| serving.doors.replica.clone());
-        let replica = replica.ok_or_else(not_yet)?;
+        let replica = self.stage.borrow().serving().map(|serving| serving.handles.replica.clone());
+        let replica = replica.ok_or_else(not_joined)?;
         check_cluster(cluster, &replica.placement)?;
         Ok(replica)
     }
@@ -79,20 +79,19 @@ impl PeerService {
 
 impl PeerService {
     /// This node's metadata, if the caller belongs to the same cluster.
-    fn metadata(&self, cluster: &[u8]) -> Result<(Arc<PlacementHandle>, Arc<Groups>), Status> {
-        let authority = self.stage.borrow().authority().cloned().ok_or_else(not_yet)?;
-        check_cluster(cluster, &authority.placement)?;
-        Ok((authority.placement, authority.groups))
+    fn metadata(&self, cluster: &[u8]) -> Result<(Arc<PlacementHandle>, Arc<RaftGroups>), Status> {
+        let leader_client = self.stage.borrow().leader_client().cloned().ok_or_else(not_joined)?;
+        check_cluster(cluster, &leader_client.placement)?;
+        Ok((leader_client.placement, leader_client.groups))
     }
 
     /// Returns whether this node has complete data and sees the node alive with this generation. See
     /// `ConfirmReply`.
     fn vouches_for(&self, id: &NodeId, generation: Generation) -> bool {
         let view = self.view.borrow();
-        let is_heard =
-            view.is_alive(id) && view.member(id).is_some_and(|s| s.member.generation == generation);
+        let is_seen = view.is_alive(id) && view.member(id).is_some_and(|s| s.member.generation == generation);
         let stage = self.stage.borrow();
-        is_heard && stage.serving().is_some_and(|serving| serving.doors.replica.is_whole())
+        is_seen && stage.serving().is_some_and(|serving| serving.handles.replica.is_complete())
     }
 
     /// This node's placement, once it has one.
@@ -101,7 +100,7 @@ impl PeerService {
     }
 }
 
-fn not_yet() -> Status {
+fn not_joined() -> Status {
     Status::unavailable("this node has not joined a cluster yet")
 }
 
@@ -117,7 +116,7 @@ fn check_cluster(theirs: &[u8], placement: &PlacementHandle) -> Result<(), Statu
 /// Serves other nodes until `stop` resolves, and then completes the calls in progress.
 pub(crate) fn serve(
     service: PeerService,
-    (token, tls): (Token, Option<NodeTls>),
+    (token, tls): (ClusterToken, Option<NodeTls>),
     listener: TcpListener,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> impl Future<Output = anyhow::Result<()>> + Send + 'static {
@@ -131,7 +130,7 @@ pub(crate) fn serve(
         .initial_connection_window_size(clients::CONNECTION_WINDOW_BYTES)
         .http2_keepalive_interval(Some(clients::KEEP_ALIVE_EVERY))
         .http2_keepalive_timeout(Some(clients::KEEP_ALIVE_TIMEOUT))
-        .trace_fn(|request| spans::wanted_by(request.headers(), || method(request.uri())))
+        .trace_fn(|request| spans::from_headers(request.headers(), || method(request.uri())))
         .add_service(service)
         .serve_with_incoming_shutdown(incoming::connections(listener, tls), stop);
     async move { server.await.context("the RPC server failed") }
@@ -144,13 +143,13 @@ fn method(uri: &http::Uri) -> String {
 
 /// Returns whether a group may still need to be created, which is the case until it commits its first change.
 /// Returns `None` if there is no such group.
-fn founding_of(placement: &Placement, group: GroupId) -> Option<Founding> {
+fn bootstrap_phase_of(placement: &Placement, group: GroupId) -> Option<BootstrapPhase> {
     let is_first = match group.shard() {
         Some(shard) => placement.record(shard)?.epoch == Epoch::FIRST,
         None if group == GroupId::CLUSTER => placement.version <= 1,
         None => return None,
     };
-    Some(if is_first { Founding::Possible } else { Founding::Over })
+    Some(if is_first { BootstrapPhase::Possible } else { BootstrapPhase::Over })
 }
 
 fn cluster_from(bytes: &[u8]) -> Result<ClusterId, Status> {
@@ -162,7 +161,7 @@ fn invalid(error: saturn_proto::WireError) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-fn short_of_memory(error: OutOfMemory) -> Status {
+fn out_of_memory(error: OutOfMemory) -> Status {
     Status::resource_exhausted(error.to_string())
 }
 
@@ -198,7 +197,7 @@ impl Peer for PeerService {
         let message = request.into_inner();
         let replica = self.replica(&message.cluster)?;
         // The message is already in memory, and its batches take about as much again.
-        let held = self.memory.take(2 * message.encoded_len()).map_err(short_of_memory)?;
+        let held = self.memory.reserve(2 * message.encoded_len()).map_err(out_of_memory)?;
         let request = wire::append_request_from(&message).map_err(invalid)?;
         drop(message);
         // The append runs in its own task, so that it is completed even if the caller hangs up.
@@ -212,18 +211,18 @@ impl Peer for PeerService {
         Ok(Response::new(wire::append_reply_message(
             replies,
             durable,
-            self.neighbours.pressure().is_held_up(),
+            self.peer_health.backpressure().is_overloaded(),
         )))
     }
 
     async fn find(&self, request: Request<peer::FindRequest>) -> Result<Response<peer::FindReply>, Status> {
         let message = request.into_inner();
         self.replica(&message.cluster)?;
-        let serving = self.stage.borrow().serving().cloned().ok_or_else(not_yet)?;
+        let serving = self.stage.borrow().serving().cloned().ok_or_else(not_joined)?;
         let selection =
             message.selection.ok_or_else(|| Status::invalid_argument("the selection is missing"))?;
         let selection = convert::selection_from_message(&selection).map_err(invalid)?;
-        let found = canary::find(&serving.doors.coordinator, &selection, &self.memory).await;
+        let found = canary::find(&serving.handles.coordinator, &selection, &self.memory).await;
         Ok(Response::new(peer::FindReply { found: found.map_err(Status::unavailable)? }))
     }
 
@@ -231,15 +230,15 @@ impl Peer for PeerService {
         let message = request.into_inner();
         let replica = self.replica(&message.cluster)?;
         let request = wire::select_request_from(&message).map_err(invalid)?;
-        let memory = self.memory.where_others_come_first();
-        let held = memory.take(FRAME_BYTES * (FRAMES_WAITING_MAX + 1)).map_err(short_of_memory)?;
-        let (frames, answer) = mpsc::channel(FRAMES_WAITING_MAX);
+        let memory = self.memory.low_priority();
+        let held = memory.reserve(FRAME_BYTES * (FRAMES_WAITING_MAX + 1)).map_err(out_of_memory)?;
+        let (frames, response) = mpsc::channel(FRAMES_WAITING_MAX);
         let span = Span::current();
         tokio::task::spawn_blocking(move || {
             let _held = held;
             span.in_scope(|| send_series(&replica, &request, &frames));
         });
-        Ok(Response::new(ReceiverStream::new(answer)))
+        Ok(Response::new(ReceiverStream::new(response)))
     }
 
     async fn labels(&self, request: Request<peer::LabelsRequest>) -> Result<Response<LabelsStream>, Status> {
@@ -247,20 +246,20 @@ impl Peer for PeerService {
         let replica = self.replica(&message.cluster)?;
         let request = wire::labels_request_from(&message).map_err(invalid)?;
         let is_together = message.together;
-        let (replies, answers) = mpsc::channel(LABELS_WAITING_MAX);
-        let answering = async move {
+        let (replies, responses) = mpsc::channel(LABELS_WAITING_MAX);
+        let responding = async move {
             // The caller notices that shards are missing.
             if let Err(error) = replica.labels(request, replies).await {
                 tracing::warn!(%error, "cannot answer a label query of another node");
             }
         };
-        tokio::spawn(answering.in_current_span());
-        let messages = ReceiverStream::new(answers).flat_map(move |replies| {
-            let mut answers: Vec<_> = replies.into_iter().map(wire::shard_labels_message).collect();
-            if is_together && let Some(last) = answers.pop() {
-                answers = vec![peer::ShardLabels { others: answers, ..last }];
+        tokio::spawn(responding.in_current_span());
+        let messages = ReceiverStream::new(responses).flat_map(move |replies| {
+            let mut responses: Vec<_> = replies.into_iter().map(wire::shard_labels_message).collect();
+            if is_together && let Some(last) = responses.pop() {
+                responses = vec![peer::ShardLabels { others: responses, ..last }];
             }
-            stream::iter(answers.into_iter().map(Ok))
+            stream::iter(responses.into_iter().map(Ok))
         });
         Ok(Response::new(messages.boxed()))
     }
@@ -318,12 +317,12 @@ impl Peer for PeerService {
         &self,
         request: Request<peer::PullPlacementRequest>,
     ) -> Result<Response<peer::PlacementReply>, Status> {
-        let peer::PullPlacementRequest { cluster: asker, fingerprint } = request.into_inner();
+        let peer::PullPlacementRequest { cluster: caller_cluster, fingerprint } = request.into_inner();
         let Some(handle) = self.placement() else {
             return Ok(Response::new(peer::PlacementReply::default()));
         };
         let placement = handle.load();
-        if !asker.is_empty() && cluster_from(&asker)? != placement.cluster {
+        if !caller_cluster.is_empty() && cluster_from(&caller_cluster)? != placement.cluster {
             return Err(Status::failed_precondition("this node belongs to another cluster"));
         }
         if fingerprint == placement.fingerprint() {
@@ -357,18 +356,18 @@ impl Peer for PeerService {
         let adopt = tokio::task::spawn_blocking(move || handle.adopt(shard, record));
         let adopted = adopt.await.map_err(|e| Status::internal(e.to_string()))?;
         adopted.map_err(|e| Status::failed_precondition(e.to_string()))?;
-        steps::reach("source: record adopted");
+        steps::hit("source: record adopted");
         Ok(Response::new(peer::PushRecordReply {}))
     }
 
     async fn raft(&self, request: Request<peer::RaftRequest>) -> Result<Response<peer::RaftReply>, Status> {
         let message = request.into_inner();
         let (placement, groups) = self.metadata(&message.cluster)?;
-        let founding = founding_of(&placement.load(), GroupId(message.group))
+        let bootstrap_phase = bootstrap_phase_of(&placement.load(), GroupId(message.group))
             .ok_or_else(|| Status::invalid_argument(format!("there is no Raft group {}", message.group)))?;
         // The handler runs in its own task, so that a caller that hangs up does not cancel it.
-        let answer = tokio::spawn(async move { groups.answer(&message, founding).await });
-        let payload = answer.await.map_err(|e| Status::internal(e.to_string()))?;
+        let response = tokio::spawn(async move { groups.handle_message(&message, bootstrap_phase).await });
+        let payload = response.await.map_err(|e| Status::internal(e.to_string()))?;
         let payload = payload.map_err(|e| Status::failed_precondition(format!("{e:#}")))?;
         Ok(Response::new(peer::RaftReply { payload: payload.into() }))
     }
@@ -379,7 +378,7 @@ impl Peer for PeerService {
     ) -> Result<Response<peer::ProposeReply>, Status> {
         let message = request.into_inner();
         let (_, groups) = self.metadata(&message.cluster)?;
-        Ok(Response::new(groups.answer_proposal(&message).await))
+        Ok(Response::new(groups.handle_proposal(&message).await))
     }
 
     async fn confirm(
@@ -387,9 +386,9 @@ impl Peer for PeerService {
         request: Request<peer::ConfirmRequest>,
     ) -> Result<Response<peer::ConfirmReply>, Status> {
         let message = request.into_inner();
-        let (placement, authority) = {
+        let (placement, leader_client) = {
             let stage = self.stage.borrow();
-            (stage.placement().cloned().ok_or_else(not_yet)?, stage.authority().cloned())
+            (stage.placement().cloned().ok_or_else(not_joined)?, stage.leader_client().cloned())
         };
         check_cluster(&message.cluster, &placement)?;
         let id = NodeId::new(&message.node).map_err(|e| Status::invalid_argument(e.to_string()))?;
@@ -397,8 +396,10 @@ impl Peer for PeerService {
         let generation =
             generation.map_err(|_| Status::invalid_argument("the generation is not 16 bytes"))?;
         // A node can report remembered positions before it takes part in Raft groups.
-        let mut reply = match authority {
-            Some(authority) => confirming::judge(&authority, &id, (Voter(generation), message.speaks)).await,
+        let mut reply = match leader_client {
+            Some(leader_client) => {
+                confirming::check_member(&leader_client, &id, (Voter(generation), message.speaks)).await
+            }
             None => peer::ConfirmReply::default(),
         };
         reply.remembered = self.positions.remembered_message(&id, Generation(generation));
@@ -412,23 +413,30 @@ impl Peer for PeerService {
     ) -> Result<Response<peer::FounderReply>, Status> {
         let version = self.placement().map_or(0, |placement| placement.load().version);
         let view = self.view.borrow().clone();
-        let answer = forming::answer_founder(&self.me, &view, version, request.get_ref());
-        if answer.is_ok() {
-            self.is_founder.store(true, Ordering::Release);
+        let response = forming::handle_formation_proposal(&self.me, &view, version, request.get_ref());
+        if response.is_ok() {
+            self.is_initial_member.store(true, Ordering::Release);
         }
         let (objection, stores_nothing) =
-            (answer.err().unwrap_or_default(), self.neighbours.is_frontend(&self.me.id));
+            (response.err().unwrap_or_default(), self.peer_health.is_frontend(&self.me.id));
         Ok(Response::new(peer::FounderReply { objection, stores_nothing }))
     }
 
     async fn ask(&self, request: Request<peer::AskRequest>) -> Result<Response<peer::AskReply>, Status> {
         use peer::ask_reply::Outcome;
         let message = request.into_inner();
-        let authority = self.stage.borrow().authority().cloned().ok_or_else(not_yet)?;
-        check_cluster(&message.cluster, &authority.placement)?;
+        let leader_client = self.stage.borrow().leader_client().cloned().ok_or_else(not_joined)?;
+        check_cluster(&message.cluster, &leader_client.placement)?;
         let shard = message.shard.map(convert::shard_from_number).transpose().map_err(invalid)?;
-        let outcome = match questions::answer(&authority, &self.questions, shard, message.question).await {
-            Ok(answer) => Outcome::Answer(answer),
+        let outcome = match questions::dispatch(
+            &leader_client,
+            &self.service_requests,
+            shard,
+            message.question,
+        )
+        .await
+        {
+            Ok(response) => Outcome::Answer(response),
             Err(ProposeError::NotLeader(leader)) => {
                 Outcome::Leader(leader.map(|id| id.to_string()).unwrap_or_default())
             }
@@ -445,14 +453,14 @@ impl Peer for PeerService {
         let replica = self.replica(&cluster)?;
         let tenants: Result<Vec<TenantId>, _> = tenants.iter().map(|tenant| TenantId::new(tenant)).collect();
         let tenants = tenants.map_err(|e| Status::invalid_argument(e.to_string()))?;
-        let Changes { now, from } = replica.changes(&tenants, since.map(wire::position_from));
+        let ReplicaChanges { now, from } = replica.changes(&tenants, since.map(wire::position_from));
         Ok(Response::new(peer::ChangesReply { now: Some(wire::position(now)), from_ms: from.0 }))
     }
 
     async fn query(&self, request: Request<peer::QueryRequest>) -> Result<Response<PieceStream>, Status> {
         let query = request.into_inner();
         self.replica(&query.cluster)?;
-        Ok(Response::new(queries::answer(&self.queries, query).await?))
+        Ok(Response::new(queries::dispatch(&self.queries, query).await?))
     }
 
     async fn spans(
@@ -461,7 +469,7 @@ impl Peer for PeerService {
     ) -> Result<Response<peer::SpansReply>, Status> {
         let peer::SpansRequest { cluster, trace } = request.into_inner();
         self.metadata(&cluster)?;
-        Ok(Response::new(peer::SpansReply { spans: spans::kept(&trace) }))
+        Ok(Response::new(peer::SpansReply { spans: spans::buffered(&trace) }))
     }
 
     async fn recover(
@@ -469,22 +477,24 @@ impl Peer for PeerService {
         request: Request<peer::RecoverRequest>,
     ) -> Result<Response<peer::RecoverReply>, Status> {
         let peer::RecoverRequest { cluster, step } = request.into_inner();
-        let authority = self.stage.borrow().authority().cloned().ok_or_else(not_yet)?;
-        check_cluster(&cluster, &authority.placement)?;
+        let leader_client = self.stage.borrow().leader_client().cloned().ok_or_else(not_joined)?;
+        check_cluster(&cluster, &leader_client.placement)?;
         let take = || {
-            anyhow::Ok(serde_json::to_vec(&self.recovery.take(&authority, &serde_json::from_slice(&step)?)?)?)
+            anyhow::Ok(serde_json::to_vec(
+                &self.recovery.run_step(&leader_client, &serde_json::from_slice(&step)?)?,
+            )?)
         };
         let state = take().map_err(|error| Status::unavailable(format!("{error:#}")))?;
         Ok(Response::new(peer::RecoverReply { state: state.into() }))
     }
 
     async fn greet(&self, request: Request<peer::Greeting>) -> Result<Response<peer::Greeting>, Status> {
-        let greeting = request.into_inner();
-        let cluster = cluster_from(&greeting.cluster)?;
+        let heartbeat = request.into_inner();
+        let cluster = cluster_from(&heartbeat.cluster)?;
         // A node without a placement can report its health, too.
         if let Some(placement) = self.placement() {
-            check_cluster(&greeting.cluster, &placement)?;
+            check_cluster(&heartbeat.cluster, &placement)?;
         }
-        Ok(Response::new(self.neighbours.answer(greeting, cluster)))
+        Ok(Response::new(self.peer_health.handle_heartbeat(heartbeat, cluster)))
     }
 }

@@ -6,18 +6,18 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use saturn_model::{Matcher, Memory};
+use saturn_model::{Matcher, MemoryPool};
 use saturn_replication::PlacementHandle;
-use saturn_ring::{Member, Tenants};
+use saturn_ring::{Member, TenantConfigs};
 use saturn_storage::Engine;
 use tokio::sync::mpsc;
 
 use crate::clock::Clock;
-use crate::membership::identity::{DataDir, Role};
+use crate::membership::identity::{DataDir, NodeRole};
 use crate::membership::neighbours::SettingText;
 use crate::membership::secret_file::SecretFile;
-use crate::metadata::authority::Authority;
-use crate::metadata::questions::Question;
+use crate::metadata::authority::LeaderClient;
+use crate::metadata::questions::ServiceRequest;
 use crate::metadata::tenants::TenantFlag;
 use crate::peers::clients::Coordinator;
 use crate::peers::queries::PeerQuery;
@@ -28,9 +28,9 @@ use crate::shards::transfer::pace::MovesRate;
 
 /// The operator's settings for a node's part in its cluster.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct ClusterOptions {
     /// Whether the node is a member or a frontend.
-    pub role: Role,
+    pub role: NodeRole,
     /// Gossip addresses `HOST:PORT` of the members. Empty: this node is alone.
     pub join: Vec<String>,
     /// Minimum number of nodes that form a new cluster. With 0, it follows from the join list.
@@ -49,11 +49,11 @@ pub struct Options {
     pub moves_rate: MovesRate,
     /// The tenant settings to use until the cluster has initialised its own. A new cluster takes over those
     /// of its first node.
-    pub tenants: Arc<Tenants>,
+    pub tenants: Arc<TenantConfigs>,
     /// The tenant settings that were set by flags. They are ignored once the cluster has other values.
     pub tenant_flags: Vec<TenantFlag>,
     /// Parses a PromQL series selector.
-    pub selector: fn(&str) -> Result<Vec<Matcher>, String>,
+    pub parse_selector: fn(&str) -> Result<Vec<Matcher>, String>,
     /// The tenant settings as flags with formatted values, for members that run older releases.
     pub tenant_texts: Vec<SettingText>,
 }
@@ -69,19 +69,19 @@ pub struct LocalNode {
     /// Its storage.
     pub engine: Engine,
     /// The memory budget of all requests.
-    pub memory: Memory,
+    pub memory: MemoryPool,
     /// Its metrics registry.
     pub registry: Arc<Mutex<Registry>>,
     /// When its process started.
     pub started: Instant,
     /// The channel to the services that handle opaque requests from other nodes.
-    pub questions: mpsc::Sender<Question>,
+    pub service_requests: mpsc::Sender<ServiceRequest>,
     /// The channel to the handler of forwarded queries.
     pub queries: mpsc::Sender<PeerQuery>,
 }
 
 /// The sockets on which other nodes reach this one.
-pub struct Sockets {
+pub struct ClusterSockets {
     /// The gRPC listener.
     pub grpc: net::TcpListener,
     /// The gossip socket.
@@ -90,7 +90,7 @@ pub struct Sockets {
 
 /// The handles for reads and writes, available once the cluster has confirmed the node.
 #[derive(Clone)]
-pub struct Doors {
+pub struct ServingHandles {
     /// The coordinator over all replicas.
     pub coordinator: Coordinator,
     /// The local replica.
@@ -99,43 +99,45 @@ pub struct Doors {
 
 /// How far a node has joined its cluster. Each stage includes the resources of the earlier ones.
 #[derive(Clone, Default)]
-pub(crate) enum Stage {
+pub(crate) enum JoinStage {
     /// The node waits for a placement.
     #[default]
     Joining,
     /// The node has a placement, and requests its last durable WAL position from its peers.
     Placed(Arc<PlacementHandle>),
     /// The node takes part in Raft groups, and waits to be confirmed as a member.
-    Deciding(Authority),
+    Registering(LeaderClient),
     /// The node serves reads and writes.
-    Serving(Arc<Serving>),
+    Serving(Arc<ServingState>),
 }
 
 /// The resources of a node that is serving.
-pub(crate) struct Serving {
-    pub(crate) authority: Authority,
-    pub(crate) doors: Doors,
+pub(crate) struct ServingState {
+    pub(crate) leader_client: LeaderClient,
+    pub(crate) handles: ServingHandles,
     pub(crate) mover: Mover,
 }
 
-impl Stage {
+impl JoinStage {
     pub(crate) fn placement(&self) -> Option<&Arc<PlacementHandle>> {
         match self {
             Self::Joining => None,
             Self::Placed(placement) => Some(placement),
-            Self::Deciding(_) | Self::Serving(_) => self.authority().map(|authority| &authority.placement),
+            Self::Registering(_) | Self::Serving(_) => {
+                self.leader_client().map(|leader_client| &leader_client.placement)
+            }
         }
     }
 
-    pub(crate) fn authority(&self) -> Option<&Authority> {
+    pub(crate) fn leader_client(&self) -> Option<&LeaderClient> {
         match self {
             Self::Joining | Self::Placed(_) => None,
-            Self::Deciding(authority) => Some(authority),
-            Self::Serving(serving) => Some(&serving.authority),
+            Self::Registering(leader_client) => Some(leader_client),
+            Self::Serving(serving) => Some(&serving.leader_client),
         }
     }
 
-    pub(crate) fn serving(&self) -> Option<&Arc<Serving>> {
+    pub(crate) fn serving(&self) -> Option<&Arc<ServingState>> {
         match self {
             Self::Serving(serving) => Some(serving),
             _ => None,

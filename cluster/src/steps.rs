@@ -10,10 +10,10 @@ use std::io::Write as _;
 use anyhow::ensure;
 use saturn_model::ShardId;
 use saturn_ring::RecordStep;
-use saturn_ring::steps::{ALERTING_STEPS, ARCHIVE_STEPS, STEPS};
+use saturn_ring::steps::{ALERTING_FAILPOINTS, ARCHIVE_FAILPOINTS, MOVE_FAILPOINTS};
 
 /// Environment variable that names the failpoint.
-const SETTING: &str = "SATURN_DIE_AT";
+const ENV_VAR: &str = "SATURN_DIE_AT";
 
 /// Activates the failpoint that the environment names, if any.
 ///
@@ -21,28 +21,28 @@ const SETTING: &str = "SATURN_DIE_AT";
 ///
 /// If there is no such failpoint, or this binary has none at all.
 pub fn arm() -> anyhow::Result<()> {
-    let Ok(step) = std::env::var(SETTING) else { return Ok(()) };
-    ensure!(fail::has_failpoints(), "{SETTING} is set, but this binary was built without steps to die at");
-    ensure!(is_known(&step), "{SETTING} is {step:?}, which is no step");
+    let Ok(step) = std::env::var(ENV_VAR) else { return Ok(()) };
+    ensure!(fail::has_failpoints(), "{ENV_VAR} is set, but this binary was built without steps to die at");
+    ensure!(is_known(&step), "{ENV_VAR} is {step:?}, which is no step");
     let name = step.clone();
     fail::cfg_callback(step, move || die(&name)).map_err(anyhow::Error::msg)
 }
 
 fn die(step: &str) {
-    let _ = writeln!(std::io::stderr(), "saturn: dies at {step:?}, as {SETTING} says");
+    let _ = writeln!(std::io::stderr(), "saturn: dies at {step:?}, as {ENV_VAR} says");
     let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
     // The signal stops all threads, so this is only a fallback.
     std::process::abort()
 }
 
 fn is_known(step: &str) -> bool {
-    STEPS.iter().any(|(name, _)| *name == step)
-        || ALERTING_STEPS.contains(&step)
-        || ARCHIVE_STEPS.contains(&step)
+    MOVE_FAILPOINTS.iter().any(|(name, _)| *name == step)
+        || ALERTING_FAILPOINTS.contains(&step)
+        || ARCHIVE_FAILPOINTS.contains(&step)
 }
 
 /// Kills the process if the failpoint `step` is active.
-pub fn reach(step: &str) {
+pub fn hit(step: &str) {
     if fail::has_failpoints() {
         assert!(is_known(step), "{step:?} is not in the list of steps");
     }
@@ -50,7 +50,7 @@ pub fn reach(step: &str) {
 }
 
 /// Marks a point in committing a step of a shard's record.
-pub(crate) fn reach_in(step: &RecordStep, moment: &str) {
+pub(crate) fn hit_record_step(step: &RecordStep, phase: &str) {
     let name = match step {
         RecordStep::Begin { .. } => "begin",
         RecordStep::Activate { .. } => "activate",
@@ -58,14 +58,14 @@ pub(crate) fn reach_in(step: &RecordStep, moment: &str) {
         RecordStep::Abort | RecordStep::Settle { .. } | RecordStep::Resize { .. } => return,
     };
     if fail::has_failpoints() {
-        reach(&format!("{name}: {moment}"));
+        hit(&format!("{name}: {phase}"));
     }
 }
 
 /// Marks a point in changing the voters of a shard's group or of the member list's group.
-pub(crate) fn reach_in_voters(shard: Option<ShardId>, moment: &str) {
+pub(crate) fn hit_voter_change(shard: Option<ShardId>, phase: &str) {
     let name = if shard.is_some() { "voters" } else { "metadata voters" };
     if fail::has_failpoints() {
-        reach(&format!("{name}: {moment}"));
+        hit(&format!("{name}: {phase}"));
     }
 }

@@ -43,16 +43,16 @@ pub async fn until_true(mut flag: watch::Receiver<bool>) {
 }
 
 /// A background task that is aborted when this handle is dropped.
-pub struct Task(JoinHandle<()>);
+pub struct TaskGuard(JoinHandle<()>);
 
-impl Task {
+impl TaskGuard {
     /// See [`spawn`].
     pub fn spawn(name: &'static str, work: impl Future<Output = ()> + Send + 'static) -> Self {
         Self(spawn(name, work))
     }
 }
 
-impl Drop for Task {
+impl Drop for TaskGuard {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -66,19 +66,20 @@ mod tests {
     use super::*;
 
     /// Environment variable that marks the child process, which is expected to abort.
-    const ENDS: &str = "TEST_ENDS";
+    const CHILD_VAR: &str = "TEST_ENDS";
     const SIGABRT: i32 = 6;
 
     #[tokio::test]
     async fn a_panic_ends_the_process_and_names_the_task() {
-        if std::env::var_os(ENDS).is_some() {
+        if std::env::var_os(CHILD_VAR).is_some() {
             tracing_subscriber::fmt().with_ansi(false).init();
             let _ = spawn("sweeper", async { panic!("on purpose") }).await;
             return;
         }
         let test = "tasks::tests::a_panic_ends_the_process_and_names_the_task";
         let mut command = Command::new(std::env::current_exe().expect("this test"));
-        let output = command.args(["--exact", test, "--nocapture"]).env(ENDS, "1").output().expect("runs");
+        let output =
+            command.args(["--exact", test, "--nocapture"]).env(CHILD_VAR, "1").output().expect("runs");
         let text = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
         assert_eq!(output.status.signal(), Some(SIGABRT), "{text}");
         assert!(text.contains("task=\"sweeper\""), "{text}");
@@ -87,7 +88,7 @@ mod tests {
     #[tokio::test]
     async fn work_ends_when_its_task_is_dropped() {
         let (kept, ended) = tokio::sync::oneshot::channel::<()>();
-        let task = Task::spawn("kept", async move {
+        let task = TaskGuard::spawn("kept", async move {
             let _kept = kept;
             std::future::pending::<()>().await;
         });

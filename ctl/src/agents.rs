@@ -9,14 +9,14 @@ use reqwest::{Method, Url};
 use saturn_proto::fleet::{AgentReport, ConfigReport, FleetReport};
 use serde_json::Value;
 
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output};
-use crate::terminal::table::{counted, layout};
+use crate::terminal::table::{format_table, pluralize};
 use crate::{read, time};
 
 #[derive(Args)]
-pub(crate) struct Agents {
+pub(crate) struct AgentsArgs {
     /// Tenant to ask for; without one, the node's default tenant.
     #[arg(long, env = "SATURN_TENANT", value_name = "NAME", global = true)]
     tenant: Option<String>,
@@ -25,7 +25,7 @@ pub(crate) struct Agents {
 }
 
 #[derive(Default, Args)]
-struct Filter {
+struct AgentFilter {
     /// Only agents with this tag, label or fact, as NAME=VALUE. Repeat it for further ones.
     #[arg(long = "label", value_name = "TEXT")]
     labels: Vec<String>,
@@ -35,9 +35,9 @@ struct Filter {
 enum AgentsCommand {
     /// List the agents, those with trouble first. This is the default.
     #[command(alias = "list")]
-    Ls(Filter),
+    Ls(AgentFilter),
     /// List the agents that have missed two heartbeats.
-    Silent(Filter),
+    Silent(AgentFilter),
     /// Show all that is known about an agent.
     Show {
         /// Name of the agent: the label instance of its host.
@@ -80,7 +80,7 @@ Example:
         /// File with the keys and jobs that replace those of the agents.
         file: PathBuf,
         #[command(flatten)]
-        filter: Filter,
+        filter: AgentFilter,
         /// How long each step lasts at least.
         #[arg(long, value_name = "DURATION", default_value = "10m")]
         step: String,
@@ -95,7 +95,7 @@ Example:
     },
 }
 
-impl Filter {
+impl AgentFilter {
     fn with(&self, more: &[(&'static str, &str)]) -> Vec<(&'static str, String)> {
         let labels = self.labels.iter().map(|label| ("label", label.clone()));
         labels.chain(more.iter().map(|(name, value)| (*name, (*value).to_owned()))).collect()
@@ -118,10 +118,13 @@ fn printable(text: String) -> String {
     text.replace(|next: char| next.is_control() && next != '\n', " ")
 }
 
-fn troubles(agent: &AgentReport) -> impl Iterator<Item = String> {
-    let refused =
-        agent.heartbeat.refused.iter().map(|refused| format!("refused {}: {}", refused.id, refused.reason));
-    agent.heartbeat.problems.iter().cloned().chain(refused)
+fn problems(agent: &AgentReport) -> impl Iterator<Item = String> {
+    let rejected = agent
+        .heartbeat
+        .refused
+        .iter()
+        .map(|rejected| format!("refused {}: {}", rejected.id, rejected.reason));
+    agent.heartbeat.problems.iter().cloned().chain(rejected)
 }
 
 const COLUMNS: [&str; 7] =
@@ -153,24 +156,24 @@ fn row(agent @ AgentReport { heartbeat, .. }: &AgentReport) -> Vec<String> {
 }
 
 fn list(FleetReport { agents, total, silent, .. }: &FleetReport) -> String {
-    let table = layout(&COLUMNS, &agents.iter().map(row).collect::<Vec<_>>());
-    let troubles: String = agents
+    let table = format_table(&COLUMNS, &agents.iter().map(row).collect::<Vec<_>>());
+    let problem_lines: String = agents
         .iter()
-        .flat_map(|agent| troubles(agent).map(|text| format!("{}: {text}\n", agent.heartbeat.name)))
+        .flat_map(|agent| problems(agent).map(|text| format!("{}: {text}\n", agent.heartbeat.name)))
         .collect();
     let cut = if agents.len() < *total {
         format!("; {} are shown, choose others with --label", agents.len())
     } else {
         String::new()
     };
-    printable(format!("{table}\n{troubles}{}, {silent} silent{cut}\n", counted(total, "agent")))
+    printable(format!("{table}\n{problem_lines}{}, {silent} silent{cut}\n", pluralize(total, "agent")))
 }
 
 fn show(agent: &AgentReport) -> String {
     let lines = COLUMNS.map(str::to_lowercase).into_iter().zip(row(agent));
     let lines =
         lines.chain([("labels".into(), pairs(&agent.heartbeat.labels))]).chain(agent.heartbeat.facts.clone());
-    let lines = lines.chain(troubles(agent).map(|text| ("problem".into(), text)));
+    let lines = lines.chain(problems(agent).map(|text| ("problem".into(), text)));
     printable(
         lines
             .filter(|(_, value)| !value.is_empty())
@@ -196,14 +199,14 @@ fn configs(all: &[ConfigReport]) -> String {
         .filter_map(|one| Some(format!("\n{} stopped because of {}\n", one.id, one.reason.as_ref()?)))
         .collect();
     printable(
-        layout(
+        format_table(
             &["CONFIGURATION", "FOR", "ROLLOUT", "RUNNING", "FAILED", "BY"],
             &all.iter().map(row).collect::<Vec<_>>(),
         ) + &reasons,
     )
 }
 
-pub(crate) async fn run(api: &Api, args: &Agents, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, args: &AgentsArgs, output: Output) -> anyhow::Result<Exit> {
     let tenant = args.tenant.as_deref();
     let report = async |parameters: &[_]| {
         anyhow::Ok(serde_json::from_value::<FleetReport>(
@@ -211,9 +214,9 @@ pub(crate) async fn run(api: &Api, args: &Agents, output: Output) -> anyhow::Res
         )?)
     };
     let send = async |method, path: String, body| {
-        anyhow::Ok(serde_json::from_str::<Value>(&api.plain((method, &path), tenant, body).await?)?)
+        anyhow::Ok(serde_json::from_str::<Value>(&api.request_plain((method, &path), tenant, body).await?)?)
     };
-    match args.command.as_ref().unwrap_or(&AgentsCommand::Ls(Filter::default())) {
+    match args.command.as_ref().unwrap_or(&AgentsCommand::Ls(AgentFilter::default())) {
         AgentsCommand::Ls(filter) => output.print(&report(&filter.with(&[])).await?, list)?,
         AgentsCommand::Silent(filter) => {
             output.print(&report(&filter.with(&[("silent", "true")])).await?, list)?
@@ -229,11 +232,11 @@ pub(crate) async fn run(api: &Api, args: &Agents, output: Output) -> anyhow::Res
                 String::new(),
             )
             .await?;
-            output::tell(&format!("tagged {name}\n"));
+            output::print_stderr(&format!("tagged {name}\n"));
         }
         AgentsCommand::Retire { name } => {
             send(Method::DELETE, path("hosts", name, &[]), String::new()).await?;
-            output::tell(&format!("retired {name}\n"));
+            output::print_stderr(&format!("retired {name}\n"));
         }
         AgentsCommand::Config(ConfigCommand::Ls) => {
             output.print(&report(&[("limit", "1".into())]).await?.configs[..], configs)?
@@ -254,14 +257,14 @@ pub(crate) async fn run(api: &Api, args: &Agents, output: Output) -> anyhow::Res
                 text,
             )
             .await?;
-            output::tell(&format!(
+            output::print_stderr(&format!(
                 "rolling out {}; follow it with `saturnctl agents config ls`\n",
                 stored["data"]["id"].as_str().unwrap_or(name)
             ));
         }
         AgentsCommand::Config(ConfigCommand::Delete { name }) => {
             send(Method::DELETE, path("configs", name, &[]), String::new()).await?;
-            output::tell(&format!("deleted {name}\n"));
+            output::print_stderr(&format!("deleted {name}\n"));
         }
     }
     Ok(Exit::Success)

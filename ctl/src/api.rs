@@ -22,13 +22,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Whose data a command is about.
 #[derive(Args)]
-pub(crate) struct Tenant {
+pub(crate) struct TenantArg {
     /// Tenant to ask for; without one, the node's default tenant.
     #[arg(long, value_name = "NAME", env = "SATURN_TENANT")]
     tenant: Option<String>,
 }
 
-impl Tenant {
+impl TenantArg {
     pub(crate) fn name(&self) -> Option<&str> {
         self.tenant.as_deref().filter(|name| !name.is_empty())
     }
@@ -52,7 +52,7 @@ pub(crate) fn parse_label(text: &str) -> Result<(String, String), String> {
 
 /// The credentials that `saturnctl` presents, and the CAs that it trusts.
 #[derive(Default)]
-pub(crate) struct Login {
+pub(crate) struct Credentials {
     /// The cluster secret, if there is one.
     pub(crate) secret: Option<Vec<u8>>,
     /// An API key.
@@ -68,7 +68,7 @@ pub(crate) struct Login {
 }
 
 /// HTTP client for one node.
-pub(crate) struct Api {
+pub(crate) struct ApiClient {
     http: reqwest::Client,
     /// The node's address without a password, for error messages.
     address: String,
@@ -106,12 +106,12 @@ pub(crate) struct Envelope {
 /// An error response from the node.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
-pub(crate) struct Refused {
+pub(crate) struct ApiError {
     status: StatusCode,
     text: String,
 }
 
-impl Refused {
+impl ApiError {
     pub(crate) fn is_not_found(&self) -> bool {
         self.status == StatusCode::NOT_FOUND
     }
@@ -122,17 +122,17 @@ impl Refused {
     }
 }
 
-impl Api {
-    pub(crate) fn new(address: &str, login: &Login) -> anyhow::Result<Self> {
-        let secret = login.secret.as_deref().map(operator::authorization);
-        let key = login.key.as_ref().map(|key| format!("Bearer {key}"));
+impl ApiClient {
+    pub(crate) fn new(address: &str, credentials: &Credentials) -> anyhow::Result<Self> {
+        let secret = credentials.secret.as_deref().map(operator::authorization);
+        let key = credentials.key.as_ref().map(|key| format!("Bearer {key}"));
         let basic = |(name, password)| format!("Basic {}", BASE64.encode(format!("{name}:{password}")));
-        let user = login.user.as_ref().map(|(name, password)| basic((name, password)));
+        let user = credentials.user.as_ref().map(|(name, password)| basic((name, password)));
         let reader = key.clone().or_else(|| user.clone()).or_else(|| secret.clone());
         let authorization = secret.or(key).or(user);
         let authorization =
             authorization.unwrap_or_else(|| operator::authorization(operator::LOOPBACK_SECRET));
-        let mut headers = login.headers.clone();
+        let mut headers = credentials.headers.clone();
         if let Some(reader) = reader {
             let mut value = HeaderValue::from_str(&reader).context("the user and password cannot be sent")?;
             value.set_sensitive(true);
@@ -142,20 +142,21 @@ impl Api {
             .timeout(TIMEOUT)
             .connect_timeout(CONNECT_TIMEOUT)
             .default_headers(headers)
-            .tls_certs_merge(login.authorities.clone())
+            .tls_certs_merge(credentials.authorities.clone())
             .build()?;
         let with_scheme =
             if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
         let base = with_scheme.trim_end_matches('/').to_owned();
         let address = without_password(&base);
-        let tenant = login.tenant.clone();
+        let tenant = credentials.tenant.clone();
         Ok(Self { http, address, base, authorization, is_operator: false, tenant, is_own: true })
     }
 
     /// Creates a client for a server of another system.
     pub(crate) fn foreign(address: &str, headers: &[(HeaderName, HeaderValue)]) -> anyhow::Result<Self> {
-        let login = Login { headers: headers.iter().cloned().collect(), ..Login::default() };
-        Ok(Self { is_own: false, ..Self::new(address, &login)? })
+        let credentials =
+            Credentials { headers: headers.iter().cloned().collect(), ..Credentials::default() };
+        Ok(Self { is_own: false, ..Self::new(address, &credentials)? })
     }
 
     /// Returns a client with admin authorization, which can also read the data of suspended tenants.
@@ -188,7 +189,7 @@ impl Api {
     }
 
     /// The tenant of requests for which a command names none.
-    pub(crate) async fn usual_tenant(&self) -> anyhow::Result<String> {
+    pub(crate) async fn default_tenant(&self) -> anyhow::Result<String> {
         if let Some(tenant) = &self.tenant {
             return Ok(tenant.clone());
         }
@@ -204,7 +205,8 @@ impl Api {
         tenant: Option<&str>,
         parameters: &[(&str, String)],
     ) -> anyhow::Result<Envelope> {
-        self.open(self.of_tenant(self.http.post(self.url(path)).form(parameters), tenant)).await
+        self.send_for_envelope(self.with_tenant(self.http.post(self.url(path)).form(parameters), tenant))
+            .await
     }
 
     /// Queries a tenant's data with a GET request, for endpoints that take their parameters in the URL.
@@ -214,38 +216,39 @@ impl Api {
         tenant: Option<&str>,
         parameters: &[(&str, String)],
     ) -> anyhow::Result<Envelope> {
-        self.open(self.of_tenant(self.http.get(self.url(path)).query(parameters), tenant)).await
+        self.send_for_envelope(self.with_tenant(self.http.get(self.url(path)).query(parameters), tenant))
+            .await
     }
 
     /// Sends a request to Mimir's or Alertmanager's API, whose responses have no envelope. Returns the body
     /// of a successful response.
-    pub(crate) async fn plain(
+    pub(crate) async fn request_plain(
         &self,
         (method, path): (Method, &str),
         tenant: Option<&str>,
         body: String,
     ) -> anyhow::Result<String> {
         let request = self.http.request(method, self.url(path)).body(body);
-        let (status, _, text) = self.send(self.of_tenant(request, tenant)).await?;
+        let (status, _, text) = self.send(self.with_tenant(request, tenant)).await?;
         if status.is_success() {
             return Ok(text);
         }
         let envelope = serde_json::from_str::<Envelope>(&text).map(|envelope| envelope.error);
-        Err(Refused { status, text: explained(status, envelope.unwrap_or_else(|_| text.trim().to_owned())) }
+        Err(ApiError { status, text: with_hint(status, envelope.unwrap_or_else(|_| text.trim().to_owned())) }
             .into())
     }
 
     /// Posts a form to a server of another system. Returns the body of a successful response.
-    pub(crate) async fn form(&self, path: &str, form: &[(&str, String)]) -> anyhow::Result<String> {
+    pub(crate) async fn post_form(&self, path: &str, form: &[(&str, String)]) -> anyhow::Result<String> {
         let (status, _, text) = self.send(self.http.post(self.url(path)).form(form)).await?;
         match status.is_success() {
             true => Ok(text),
-            false => Err(Refused { status, text: explained(status, text.trim().to_owned()) }.into()),
+            false => Err(ApiError { status, text: with_hint(status, text.trim().to_owned()) }.into()),
         }
     }
 
     /// Posts a remote-write or remote-read message. Returns the response regardless of its status.
-    pub(crate) async fn message(
+    pub(crate) async fn post_protobuf(
         &self,
         path: &str,
         tenant: Option<&str>,
@@ -259,20 +262,20 @@ impl Api {
             .header("x-prometheus-remote-write-version", "0.1.0")
             .header("x-prometheus-remote-read-version", "0.1.0")
             .body(snappy::compress(message));
-        let reply = self.of_tenant(request, tenant).send().await.map_err(|e| self.unreachable(e))?;
-        let (status, headers) = (reply.status(), reply.headers().clone());
+        let response = self.with_tenant(request, tenant).send().await.map_err(|e| self.unreachable(e))?;
+        let (status, headers) = (response.status(), response.headers().clone());
         let body =
-            reply.bytes().await.with_context(|| format!("the answer of {} broke off", self.address))?;
+            response.bytes().await.with_context(|| format!("the answer of {} broke off", self.address))?;
         Ok((status, headers, body.to_vec()))
     }
 
     /// Fetches a report.
     pub(crate) async fn report<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        self.report_of(path, None, &[]).await
+        self.report_with(path, None, &[]).await
     }
 
     /// Fetches a report for a tenant or with parameters.
-    pub(crate) async fn report_of<T: DeserializeOwned>(
+    pub(crate) async fn report_with<T: DeserializeOwned>(
         &self,
         path: &str,
         tenant: Option<&str>,
@@ -282,13 +285,13 @@ impl Api {
     }
 
     /// Posts an admin request, which needs the cluster secret.
-    pub(crate) async fn operate<T: DeserializeOwned>(
+    pub(crate) async fn admin_post<T: DeserializeOwned>(
         &self,
         path: &str,
         form: &[(&str, String)],
     ) -> anyhow::Result<T> {
         let request = self.http.post(self.url(path)).form(form);
-        self.parsed(self.open(request.header(AUTHORIZATION, &self.authorization)).await?)
+        self.parsed(self.send_for_envelope(request.header(AUTHORIZATION, &self.authorization)).await?)
     }
 
     /// Starts an admin operation that has no result, and waits until it ends.
@@ -300,20 +303,20 @@ impl Api {
             return Ok(());
         }
         let text = serde_json::from_str::<Envelope>(&text).map_or(text, |envelope| envelope.error);
-        Err(Refused { status, text: explained(status, text.trim().to_owned()) }.into())
+        Err(ApiError { status, text: with_hint(status, text.trim().to_owned()) }.into())
     }
 
     /// Fetches a report that needs the cluster secret.
-    pub(crate) async fn report_to_operator<T: DeserializeOwned>(
+    pub(crate) async fn admin_report<T: DeserializeOwned>(
         &self,
         path: &str,
         parameters: &[(&str, String)],
     ) -> anyhow::Result<T> {
         let request = self.http.get(self.url(path)).query(parameters);
-        self.parsed(self.open(request.header(AUTHORIZATION, &self.authorization)).await?)
+        self.parsed(self.send_for_envelope(request.header(AUTHORIZATION, &self.authorization)).await?)
     }
 
-    fn of_tenant(&self, request: reqwest::RequestBuilder, tenant: Option<&str>) -> reqwest::RequestBuilder {
+    fn with_tenant(&self, request: reqwest::RequestBuilder, tenant: Option<&str>) -> reqwest::RequestBuilder {
         let request =
             if self.is_operator { request.header(AUTHORIZATION, &self.authorization) } else { request };
         match tenant.or(self.tenant.as_deref()) {
@@ -344,21 +347,22 @@ impl Api {
 
     /// Sends a request. Returns the status, whether a part of the cluster did not respond, and the body.
     async fn send(&self, request: reqwest::RequestBuilder) -> anyhow::Result<(StatusCode, bool, String)> {
-        let reply = request.send().await.map_err(|e| self.unreachable(e))?;
-        let status = reply.status();
-        let is_incomplete = reply.headers().get(CACHE_CONTROL).is_some_and(|value| value == "no-store");
-        let text = reply.text().await.with_context(|| format!("the answer of {} broke off", self.address))?;
+        let response = request.send().await.map_err(|e| self.unreachable(e))?;
+        let status = response.status();
+        let is_incomplete = response.headers().get(CACHE_CONTROL).is_some_and(|value| value == "no-store");
+        let text =
+            response.text().await.with_context(|| format!("the answer of {} broke off", self.address))?;
         Ok((status, is_incomplete, text))
     }
 
-    async fn open(&self, request: reqwest::RequestBuilder) -> anyhow::Result<Envelope> {
+    async fn send_for_envelope(&self, request: reqwest::RequestBuilder) -> anyhow::Result<Envelope> {
         let (status, is_incomplete, text) = self.send(request).await?;
         let envelope: Envelope = serde_json::from_str(&text).with_context(|| {
             let start: String = text.chars().take(200).collect();
             format!("{} answered {status} without JSON: {start:?}", self.address)
         })?;
         if envelope.status != "success" {
-            return Err(Refused { status, text: explained(status, envelope.error) }.into());
+            return Err(ApiError { status, text: with_hint(status, envelope.error) }.into());
         }
         Ok(Envelope { is_incomplete, ..envelope })
     }
@@ -372,7 +376,7 @@ fn without_password(address: &str) -> String {
 }
 
 /// Adds a hint to errors about credentials or the disabled admin API.
-fn explained(status: StatusCode, mut text: String) -> String {
+fn with_hint(status: StatusCode, mut text: String) -> String {
     if status == StatusCode::UNAUTHORIZED {
         text.push_str(" (--secret-file, --key-file, or --user with --password-file)");
     } else if text == "admin APIs disabled" {

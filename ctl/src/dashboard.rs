@@ -7,11 +7,11 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::Value;
 
-use crate::api::{Api, Tenant};
+use crate::api::{ApiClient, TenantArg};
 use crate::read;
-use crate::terminal::exit::{Exit, warned};
+use crate::terminal::exit::{Exit, report_warnings};
 use crate::terminal::output::{self, Output};
-use crate::terminal::table::layout;
+use crate::terminal::table::format_table;
 use crate::time::{self, Time};
 
 const PATH: &str = "/api/v1/dashboards";
@@ -19,7 +19,7 @@ const PATH: &str = "/api/v1/dashboards";
 #[derive(Subcommand)]
 pub(crate) enum DashboardCommand {
     /// List the dashboards of a tenant, and those that come with Saturn.
-    Ls(Tenant),
+    Ls(TenantArg),
     /// Print a dashboard as JSON, as Grafana takes it.
     Get {
         /// Uid of the dashboard, as `saturnctl dashboard ls` shows it.
@@ -28,7 +28,7 @@ pub(crate) enum DashboardCommand {
         #[arg(long, value_name = "NUMBER")]
         version: Option<u64>,
         #[command(flatten)]
-        tenant: Tenant,
+        tenant: TenantArg,
     },
     /// Store dashboards that Grafana has exported. One with the same uid is replaced. Warns of queries that are not PromQL.
     #[command(after_help = "\
@@ -39,31 +39,31 @@ Example:
         #[arg(required = true)]
         files: Vec<PathBuf>,
         #[command(flatten)]
-        tenant: Tenant,
+        tenant: TenantArg,
     },
     /// Delete a dashboard. Its versions stay.
     Delete {
         /// Uid of the dashboard.
         uid: String,
         #[command(flatten)]
-        tenant: Tenant,
+        tenant: TenantArg,
     },
     /// Show who changed a dashboard, and when.
     History {
         /// Uid of the dashboard.
         uid: String,
         #[command(flatten)]
-        tenant: Tenant,
+        tenant: TenantArg,
     },
     /// Mark all graphs of a tenant with something that happened, such as a deployment.
     #[command(after_help = "\
 Example:
   saturnctl dashboard mark 'payment 2.4.1 deployed' --label service=payment")]
-    Mark(Mark),
+    Mark(AnnotationArgs),
 }
 
 #[derive(Args)]
-pub(crate) struct Mark {
+pub(crate) struct AnnotationArgs {
     /// What happened.
     text: String,
     /// NAME=VALUE that says what it is about. Repeat it for further ones.
@@ -73,7 +73,7 @@ pub(crate) struct Mark {
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     time: Option<Time>,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 fn text(value: &Value) -> String {
@@ -87,7 +87,7 @@ fn path_of(uid: &str) -> String {
 }
 
 /// The parse errors of the queries of all panels in a part of a dashboard.
-fn wrong_queries(part: &Value) -> Vec<String> {
+fn query_errors(part: &Value) -> Vec<String> {
     let is_of_logs = |owner: &Value| owner["datasource"]["type"] == "loki";
     let targets = part["targets"].as_array().into_iter().flatten();
     let own = targets.filter(|target| !is_of_logs(part) && !is_of_logs(target)).filter_map(|target| {
@@ -96,7 +96,7 @@ fn wrong_queries(part: &Value) -> Vec<String> {
         Some(format!("panel {:?} cannot show `{query}`: {error}", text(&part["title"])))
     });
     let lists = ["panels", "rows"].into_iter().filter_map(|key| part[key].as_array()).flatten();
-    own.chain(lists.chain(part.get("dashboard")).flat_map(wrong_queries)).collect()
+    own.chain(lists.chain(part.get("dashboard")).flat_map(query_errors)).collect()
 }
 
 /// Substitutes a duration for each variable in square brackets. Returns `None` if the query has a variable
@@ -125,71 +125,71 @@ fn with_durations(query: &str) -> Option<String> {
     Some(plain)
 }
 
-pub(crate) async fn run(api: &Api, command: &DashboardCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         DashboardCommand::Ls(tenant) => {
-            let answer = api.get(PATH, tenant.name(), &[]).await?;
-            output.print(&answer.data["dashboards"], |dashboards| {
+            let response = api.get(PATH, tenant.name(), &[]).await?;
+            output.print(&response.data["dashboards"], |dashboards| {
                 let row = |one: &Value| {
                     let version = one["version"].as_u64().unwrap_or(0);
                     let by = if version == 0 { "comes with Saturn".to_owned() } else { text(&one["by"]) };
                     vec![text(&one["uid"]), text(&one["title"]), version.to_string(), text(&one["time"]), by]
                 };
                 let rows: Vec<_> = dashboards.as_array().into_iter().flatten().map(row).collect();
-                layout(&["UID", "TITLE", "VERSION", "CHANGED", "BY"], &rows)
+                format_table(&["UID", "TITLE", "VERSION", "CHANGED", "BY"], &rows)
             })?;
-            return Ok(warned(&answer.warnings));
+            return Ok(report_warnings(&response.warnings));
         }
         DashboardCommand::Get { uid, version, tenant } => {
             let version: Vec<_> = version.iter().map(|version| ("version", version.to_string())).collect();
-            let answer = api.get(&path_of(uid), tenant.name(), &version).await?;
-            output::print(&(serde_json::to_string_pretty(&answer.data["dashboard"])? + "\n"))?;
-            return Ok(warned(&answer.warnings));
+            let response = api.get(&path_of(uid), tenant.name(), &version).await?;
+            output::print(&(serde_json::to_string_pretty(&response.data["dashboard"])? + "\n"))?;
+            return Ok(report_warnings(&response.warnings));
         }
         DashboardCommand::Load { files, tenant } => {
             for file in files {
                 let body = String::from_utf8(read(file)?)
                     .with_context(|| format!("{} is no text", file.display()))?;
                 // If the file is not a dashboard, the node reports the error.
-                let mistakes = wrong_queries(&serde_json::from_str(&body).unwrap_or_default());
-                let stored = api.plain((Method::POST, PATH), tenant.name(), body).await;
+                let errors = query_errors(&serde_json::from_str(&body).unwrap_or_default());
+                let stored = api.request_plain((Method::POST, PATH), tenant.name(), body).await;
                 let stored = stored.with_context(|| format!("cannot store {}", file.display()))?;
                 let stored: Value = serde_json::from_str(&stored)?;
-                output::tell(&format!(
+                output::print_stderr(&format!(
                     "{}: {} version {}\n",
                     file.display(),
                     text(&stored["data"]["uid"]),
                     stored["data"]["version"]
                 ));
-                for mistake in mistakes {
-                    output::tell(&format!(
-                        "warning: {}: {mistake}. Write the query in PromQL and load the file again\n",
+                for query_error in errors {
+                    output::print_stderr(&format!(
+                        "warning: {}: {query_error}. Write the query in PromQL and load the file again\n",
                         file.display()
                     ));
                 }
             }
         }
         DashboardCommand::Delete { uid, tenant } => {
-            api.plain((Method::DELETE, &path_of(uid)), tenant.name(), String::new()).await?;
-            output::tell(&format!("deleted {uid}\n"));
+            api.request_plain((Method::DELETE, &path_of(uid)), tenant.name(), String::new()).await?;
+            output::print_stderr(&format!("deleted {uid}\n"));
         }
         DashboardCommand::History { uid, tenant } => {
-            let answer = api.get(&format!("{}/versions", path_of(uid)), tenant.name(), &[]).await?;
-            output.print(&answer.data["versions"], |versions| {
+            let response = api.get(&format!("{}/versions", path_of(uid)), tenant.name(), &[]).await?;
+            output.print(&response.data["versions"], |versions| {
                 let row = |one: &Value| {
                     let what = if one["isDeleted"] == true { "deleted" } else { "changed" };
                     vec![one["version"].to_string(), text(&one["time"]), what.to_owned(), text(&one["by"])]
                 };
                 let rows: Vec<_> = versions.as_array().into_iter().flatten().map(row).collect();
-                layout(&["VERSION", "TIME", "WHAT", "BY"], &rows)
+                format_table(&["VERSION", "TIME", "WHAT", "BY"], &rows)
             })?;
         }
         DashboardCommand::Mark(args) => {
             let mut form = vec![("text", args.text.clone())];
             form.extend(args.labels.iter().map(|label| ("label", label.clone())));
             form.extend(args.time.map(|time| ("time", time::unix_seconds(time.unix_ms(time::now_ms())))));
-            let answer = api.query("/api/v1/marks", args.tenant.name(), &form).await?;
-            output.print(&answer.data, |data| format!("marked {}\n", text(&data["time"])))?;
+            let response = api.query("/api/v1/marks", args.tenant.name(), &form).await?;
+            output.print(&response.data, |data| format!("marked {}\n", text(&data["time"])))?;
         }
     }
     Ok(Exit::Success)
@@ -202,9 +202,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_queries_that_are_wrong_with_any_variables_are_named() {
+    fn only_queries_that_are_invalid_for_all_variable_values_are_reported() {
         let panel = |title: &str, query: &str| json!({"title": title, "targets": [{"expr": query}]});
-        let mistakes = wrong_queries(&json!({"dashboard": {"panels": [
+        let errors = query_errors(&json!({"dashboard": {"panels": [
             panel("good", r#"rate(a{b=~"\"[x]$c"}[$__rate_interval:${step}])"#),
             panel("unknown", "topk($n, a[[[range]]])"),
             panel("empty", ""),
@@ -212,15 +212,15 @@ mod tests {
             {"type": "row", "panels": [panel("Orders", r#"sum(rate(a{b="$c"}[$d])) default 0"#)]},
         ]}}));
         assert!(
-            matches!(&mistakes[..], [only] if only.starts_with("panel \"Orders\" cannot show")),
-            "{mistakes:?}"
+            matches!(&errors[..], [only] if only.starts_with("panel \"Orders\" cannot show")),
+            "{errors:?}"
         );
     }
 
     #[test]
-    fn the_dashboards_of_saturn_have_no_mistakes() -> anyhow::Result<()> {
+    fn builtin_dashboards_have_no_query_errors() -> anyhow::Result<()> {
         for file in std::fs::read_dir("../deploy/helm/saturn/files/dashboards")? {
-            assert_eq!(wrong_queries(&serde_json::from_slice(&std::fs::read(file?.path())?)?), [""; 0]);
+            assert_eq!(query_errors(&serde_json::from_slice(&std::fs::read(file?.path())?)?), [""; 0]);
         }
         Ok(())
     }

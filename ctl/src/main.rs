@@ -29,7 +29,7 @@ use saturn_proto::report::ReloadReport;
 
 use crate::access::{audit, certificate, key};
 use crate::alerting::{alerts, rules};
-use crate::api::{Api, Login};
+use crate::api::{ApiClient, Credentials};
 use crate::cluster::{archive, clock, doctor, maintenance, ring, shard, storage};
 use crate::profile::Profile;
 use crate::query::series;
@@ -96,9 +96,9 @@ enum Command {
     #[command(subcommand)]
     Query(query::QueryCommand),
     /// List the series that match selectors, by default those of the last hour.
-    Series(series::Series),
+    Series(series::SeriesArgs),
     /// List label names, or the values of one label, by default those of the last hour.
-    Labels(series::Labels),
+    Labels(series::LabelsArgs),
     /// Show the nodes of the cluster; add, drain, replace and remove them.
     #[command(subcommand)]
     Ring(ring::RingCommand),
@@ -117,11 +117,11 @@ enum Command {
     /// Check all nodes: reachability, clocks, disks and replication.
     Doctor,
     /// Compare the shards on the node at --address with their other replicas, and copy missing samples to it.
-    Repair(shard::Repair),
+    Repair(shard::RepairArgs),
     /// Write the samples in the memory of the node at --address to disk.
-    Flush(maintenance::Maintenance),
+    Flush(maintenance::MaintenanceArgs),
     /// Apply retention and run all due compactions on the node at --address now.
-    Compact(maintenance::Maintenance),
+    Compact(maintenance::MaintenanceArgs),
     /// Have the node at --address read its settings again.
     Reload,
     /// Confirm clocks that jumped.
@@ -141,7 +141,7 @@ enum Command {
     Alerts(alerts::AlertsCommand),
     /// List the hosts that run saturn-agent, tag them, and configure them.
     #[command(alias = "agent")]
-    Agents(agents::Agents),
+    Agents(agents::AgentsArgs),
     /// Store and print dashboards, and mark their graphs.
     #[command(subcommand)]
     Dashboard(dashboard::DashboardCommand),
@@ -165,7 +165,7 @@ enum Command {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let exit = run(Cli::parse()).await.unwrap_or_else(|e| {
-        output::complain(&format!("{e:#}"));
+        output::print_error(&format!("{e:#}"));
         Exit::from(&e)
     });
     exit.into()
@@ -176,7 +176,7 @@ fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 /// Loads the credentials. Any credential on the command line replaces all of those in the profile.
-fn login(cli: &Cli, profile: &Profile) -> anyhow::Result<Login> {
+fn credentials(cli: &Cli, profile: &Profile) -> anyhow::Result<Credentials> {
     let is_given = cli.secret_file.is_some() || cli.key_file.is_some() || cli.user.is_some();
     let Profile { secret_file, key_file, user, password_file, .. } = if is_given {
         let (secret_file, key_file) = (cli.secret_file.clone(), cli.key_file.clone());
@@ -194,7 +194,7 @@ fn login(cli: &Cli, profile: &Profile) -> anyhow::Result<Login> {
         let found = Certificate::from_pem_bundle(&read(file)?).ok().filter(|found| !found.is_empty());
         found.with_context(|| format!("{} has no certificate in PEM", file.display()))
     });
-    Ok(Login {
+    Ok(Credentials {
         secret: secret_file.as_deref().map(read_secret).transpose()?,
         key: key_file.as_deref().map(text).transpose()?,
         user: user.zip(password),
@@ -225,7 +225,7 @@ async fn run(cli: Cli) -> anyhow::Result<Exit> {
     let address = cli.address.as_ref().or(profile.address.as_ref()).map_or(ADDRESS, String::as_str);
     // Defer errors, because offline commands need no credentials: `certificate create` creates the file that
     // SATURN_CA_FILE names.
-    let api = login(&cli, &profile).and_then(|login| Api::new(address, &login));
+    let api = credentials(&cli, &profile).and_then(|login| ApiClient::new(address, &login));
     match cli.command {
         Command::Query(command) => query::run(&api?, &command, cli.output).await,
         Command::Series(args) => series::series(&api?, &args, cli.output).await,
@@ -255,8 +255,8 @@ async fn run(cli: Cli) -> anyhow::Result<Exit> {
     }
 }
 
-async fn reload(api: &Api, output: Output) -> anyhow::Result<Exit> {
-    let report: ReloadReport = api.operate("/-/reload", &[]).await?;
+async fn reload(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
+    let report: ReloadReport = api.admin_post("/-/reload", &[]).await?;
     output.print(&report, |report| {
         let line = |what: &str, flags: &[String]| match flags {
             [] => String::new(),
@@ -313,9 +313,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn certificates_are_made_though_the_file_of_their_authority_is_named_already() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let dir = folder.path().display().to_string();
+    async fn certificate_create_works_when_the_ca_file_is_configured_but_missing() {
+        let temp_dir = tempfile::tempdir().expect("a folder");
+        let dir = temp_dir.path().display().to_string();
         let cli = Cli::parse_from([
             "saturnctl",
             "--ca-file",
@@ -325,7 +325,7 @@ mod tests {
             &dir,
         ]);
         run(cli).await.expect("made");
-        assert!(folder.path().join("ca.crt").exists());
+        assert!(temp_dir.path().join("ca.crt").exists());
     }
 
     /// The help of a command and of all its subcommands. Only the first shows the global flags.
@@ -350,8 +350,8 @@ mod tests {
 
     #[test]
     fn the_reference_has_the_public_interface() {
-        use Exit::{Failure, Incomplete, Problem, Refused, Success, TimedOut, Usage};
-        let codes = [Success, Failure, Usage, Problem, Refused, TimedOut, Incomplete];
+        use Exit::{Aborted, Failure, Incomplete, Problem, Success, TimedOut, Usage};
+        let codes = [Success, Failure, Usage, Problem, Aborted, TimedOut, Incomplete];
         let codes = codes.map(|exit| format!("exit code {}: {exit:?}", exit as u8));
         interface::check(
             "saturnctl",
@@ -361,7 +361,7 @@ mod tests {
 
     /// A value's name says what to type, and the same name has the same meaning everywhere.
     #[test]
-    fn values_of_flags_have_names_that_are_known() {
+    fn flag_values_use_known_names() {
         const KNOWN: [&str; 12] = [
             "DURATION", "FILE", "FORMAT", "HEADER", "N", "NAME", "NUMBER", "SELECTOR", "TEXT", "TIME", "URL",
             "WHEN",

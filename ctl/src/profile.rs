@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde::Deserialize;
 
-use crate::terminal::exit::WrongUsage;
+use crate::terminal::exit::UsageError;
 
 /// The content of the profiles file.
 #[derive(Debug, Default, Deserialize)]
@@ -56,15 +56,15 @@ impl Profile {
             let known: Vec<&str> = profiles.profiles.keys().map(String::as_str).collect();
             let text =
                 format!("there is no profile {name:?} in {file}: expected one of {}", known.join(", "));
-            return Err(WrongUsage(text).into());
+            return Err(UsageError(text).into());
         };
-        let folder = path.parent().unwrap_or(Path::new("."));
-        let beside = |file: &Option<PathBuf>| file.as_ref().map(|file| folder.join(file));
+        let dir = path.parent().unwrap_or(Path::new("."));
+        let resolve = |file: &Option<PathBuf>| file.as_ref().map(|file| dir.join(file));
         Ok(Self {
-            secret_file: beside(&profile.secret_file),
-            key_file: beside(&profile.key_file),
-            password_file: beside(&profile.password_file),
-            ca_file: beside(&profile.ca_file),
+            secret_file: resolve(&profile.secret_file),
+            key_file: resolve(&profile.key_file),
+            password_file: resolve(&profile.password_file),
+            ca_file: resolve(&profile.ca_file),
             ..profile.clone()
         })
     }
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_is_found_by_its_name_and_its_files_are_beside_the_list() {
+    fn profile_is_found_by_name_and_its_paths_are_relative_to_the_file() {
         let text = "default: test\nprofiles:\n  test: {address: 'http://a'}\n  live: {address: 'https://b', key-file: live.key}\n";
         let find = |name| Profile::find(text, Path::new("/etc/x/saturnctl.yaml"), name);
         assert_eq!(find(None).expect("the default").address.as_deref(), Some("http://a"));

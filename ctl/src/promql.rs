@@ -16,12 +16,12 @@ use reqwest::header::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::api::{Api, Tenant, parse_header};
+use crate::api::{ApiClient, TenantArg, parse_header};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
-use crate::time::{self, DefaultRange, Range};
-use expand::Expand;
-use test::Test;
+use crate::time::{self, DefaultRange, RangeArgs};
+use expand::ExpandArgs;
+use test::TestArgs;
 
 /// Largest relative difference of two values that count as equal.
 const TOLERANCE: f64 = 0.00001;
@@ -36,18 +36,18 @@ pub(crate) enum PromqlCommand {
 Example:
   saturnctl promql diff --reference http://prometheus:9090 \\
       --queries queries.json --ignore-label replica --last 1h")]
-    Diff(Diff),
+    Diff(DiffArgs),
     /// Run test scripts in the language of Prometheus's promqltest. Needs no server.
-    Test(Test),
+    Test(TestArgs),
     /// Write out functions that stand for longer queries, such as anomaly_score. Needs no server.
     #[command(after_help = "\
 Example:
   saturnctl promql expand 'anomaly_score(sum by (job) (rate(http_requests_total[5m]))) > 1'")]
-    Expand(Expand),
+    Expand(ExpandArgs),
 }
 
 #[derive(Args)]
-pub(crate) struct Diff {
+pub(crate) struct DiffArgs {
     /// HTTP address of the server whose answers count as right.
     #[arg(long, value_name = "URL")]
     reference: String,
@@ -64,16 +64,17 @@ pub(crate) struct Diff {
     #[arg(long = "ignore-label", value_name = "NAME")]
     ignored_labels: Vec<String>,
     #[command(flatten)]
-    range: Range,
+    range: RangeArgs,
     /// Time between two points: 15s, 1m, or a number of seconds.
     #[arg(long, value_name = "DURATION", value_parser = time::step, default_value = "10s")]
     step: Duration,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 #[derive(Debug, Deserialize)]
-struct Query {
+#[serde(rename = "Query")]
+struct DiffQuery {
     expr: String,
     /// Whether the query is invalid and must be rejected.
     #[serde(default)]
@@ -82,7 +83,8 @@ struct Query {
 
 /// The comparison of the two results of one query.
 #[derive(Debug, Serialize)]
-struct Verdict {
+#[serde(rename = "Verdict")]
+struct Comparison {
     expr: String,
     /// The first difference, or `None` if the results agree.
     difference: Option<String>,
@@ -90,7 +92,7 @@ struct Verdict {
     empty: bool,
 }
 
-pub(crate) async fn run(api: &Api, command: &PromqlCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &PromqlCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         PromqlCommand::Diff(args) => diff(api, args, output).await,
         PromqlCommand::Test(args) => test::run(args, output),
@@ -98,19 +100,19 @@ pub(crate) async fn run(api: &Api, command: &PromqlCommand, output: Output) -> a
     }
 }
 
-async fn diff(api: &Api, args: &Diff, output: Output) -> anyhow::Result<Exit> {
+async fn diff(api: &ApiClient, args: &DiffArgs, output: Output) -> anyhow::Result<Exit> {
     let text = std::fs::read_to_string(&args.queries)
         .with_context(|| format!("cannot read {}", args.queries.display()))?;
-    let queries: Vec<Query> = serde_json::from_str(&text)
+    let queries: Vec<DiffQuery> = serde_json::from_str(&text)
         .with_context(|| format!("{} is not a JSON list of queries", args.queries.display()))?;
-    let reference = Api::foreign(&args.reference, &args.reference_header)?;
-    let other = args.test.as_ref().map(|address| Api::foreign(address, &[])).transpose()?;
+    let reference = ApiClient::foreign(&args.reference, &args.reference_header)?;
+    let other = args.test.as_ref().map(|address| ApiClient::foreign(address, &[])).transpose()?;
     let test = other.as_ref().unwrap_or(api);
     let (start, end) = args.range.bounds_ms(&DEFAULT_RANGE)?;
     // Align the range, because VictoriaMetrics and Mimir move result timestamps to multiples of the step.
     let past_step = if args.range.is_relative() { start.rem_euclid(time::millis(args.step)) } else { 0 };
     let (start, end) = (start - past_step, end - past_step);
-    let mut verdicts = Vec::new();
+    let mut comparisons = Vec::new();
     for query in queries {
         let form = [
             ("query", query.expr.clone()),
@@ -118,68 +120,69 @@ async fn diff(api: &Api, args: &Diff, output: Output) -> anyhow::Result<Exit> {
             ("end", time::unix_seconds(end)),
             ("step", args.step.as_secs_f64().to_string()),
         ];
-        let wanted = reference.query("/api/v1/query_range", None, &form).await;
+        let expected = reference.query("/api/v1/query_range", None, &form).await;
         let got = test.query("/api/v1/query_range", args.tenant.name(), &form).await;
-        let empty = [&wanted, &got]
+        let empty = [&expected, &got]
             .iter()
-            .all(|answer| answer.as_ref().is_ok_and(|answer| answer.data["result"][0].is_null()));
-        let difference = match (wanted, got) {
+            .all(|response| response.as_ref().is_ok_and(|response| response.data["result"][0].is_null()));
+        let difference = match (expected, got) {
             (Ok(_), Ok(_)) if query.fail => Some("both servers answer, but the query should fail".to_owned()),
-            (Ok(wanted), Ok(got)) => {
-                compare(&wanted.data["result"], &got.data["result"], &args.ignored_labels)
+            (Ok(expected), Ok(got)) => {
+                compare(&expected.data["result"], &got.data["result"], &args.ignored_labels)
             }
             (Err(_), Err(_)) if query.fail => None,
             (Err(e), Err(_)) => Some(format!("the query fails on both servers: {e:#}")),
             (Err(e), Ok(_)) => Some(format!("the query fails only on the reference: {e:#}")),
             (Ok(_), Err(e)) => Some(format!("the query fails only on the tested server: {e:#}")),
         };
-        verdicts.push(Verdict { expr: query.expr, difference, empty });
+        comparisons.push(Comparison { expr: query.expr, difference, empty });
     }
-    output.print(&verdicts, |verdicts| describe(verdicts))?;
-    let agree = verdicts.iter().all(|verdict| verdict.difference.is_none());
+    output.print(&comparisons, |comparisons| describe(comparisons))?;
+    let agree = comparisons.iter().all(|comparison| comparison.difference.is_none());
     Ok(if agree { Exit::Success } else { Exit::Problem })
 }
 
-fn describe(verdicts: &[Verdict]) -> String {
-    let differing = verdicts.iter().filter_map(|verdict| Some((&verdict.expr, verdict.difference.as_ref()?)));
+fn describe(comparisons: &[Comparison]) -> String {
+    let differing =
+        comparisons.iter().filter_map(|comparison| Some((&comparison.expr, comparison.difference.as_ref()?)));
     let lines: Vec<String> =
         differing.map(|(expr, difference)| format!("DIFFERS  {expr}\n         {difference}\n")).collect();
-    let agreeing = verdicts.len() - lines.len();
-    let empty = verdicts.iter().filter(|verdict| verdict.empty);
-    let empty: String = empty.map(|verdict| format!("EMPTY    {}\n", verdict.expr)).collect();
-    format!("{empty}{}{agreeing} of {} queries agree.\n", lines.concat(), verdicts.len())
+    let agreeing = comparisons.len() - lines.len();
+    let empty = comparisons.iter().filter(|comparison| comparison.empty);
+    let empty: String = empty.map(|comparison| format!("EMPTY    {}\n", comparison.expr)).collect();
+    format!("{empty}{}{agreeing} of {} queries agree.\n", lines.concat(), comparisons.len())
 }
 
 /// A series of a matrix: its labels and its samples, floats before histograms.
 type Series<'a> = (String, Vec<&'a Value>);
 
 /// The first difference between two matrices, if there is one. The order of series is ignored.
-fn compare(wanted: &Value, got: &Value, ignored_labels: &[String]) -> Option<String> {
-    let (wanted, mut got) = (by_labels(wanted, ignored_labels), by_labels(got, ignored_labels));
-    if wanted.len() != got.len() {
-        return Some(format!("{} series, expected {}", got.len(), wanted.len()));
+fn compare(expected: &Value, got: &Value, ignored_labels: &[String]) -> Option<String> {
+    let (expected, mut got) = (by_labels(expected, ignored_labels), by_labels(got, ignored_labels));
+    if expected.len() != got.len() {
+        return Some(format!("{} series, expected {}", got.len(), expected.len()));
     }
-    for (index, (labels, points)) in wanted.iter().enumerate() {
+    for (index, (labels, points)) in expected.iter().enumerate() {
         // Without the ignored labels, several series may have the same label set; any of them may match.
         let mut alike = got[index..].iter().take_while(|(other, _)| other == labels);
         match alike.position(|(_, other)| same_points(points, other)) {
             Some(offset) => got.swap(index, index + offset),
-            None => return Some(difference(&wanted[index], &got[index])),
+            None => return Some(difference(&expected[index], &got[index])),
         }
     }
     None
 }
 
-fn difference((wanted_labels, wanted): &Series<'_>, (got_labels, got): &Series<'_>) -> String {
-    if wanted_labels != got_labels {
-        return format!("series {got_labels}, expected {wanted_labels}");
+fn difference((expected_labels, expected): &Series<'_>, (got_labels, got): &Series<'_>) -> String {
+    if expected_labels != got_labels {
+        return format!("series {got_labels}, expected {expected_labels}");
     }
-    if wanted.len() != got.len() {
-        return format!("{} samples of {got_labels}, expected {}", got.len(), wanted.len());
+    if expected.len() != got.len() {
+        return format!("{} samples of {got_labels}, expected {}", got.len(), expected.len());
     }
-    let differing = wanted.iter().zip(got).find(|(wanted, got)| !same(wanted, got));
-    let (wanted, got) = differing.expect("series that agree are not described");
-    format!("{got} of {got_labels}, expected {wanted}")
+    let differing = expected.iter().zip(got).find(|(expected, got)| !same(expected, got));
+    let (expected, got) = differing.expect("series that agree are not described");
+    format!("{got} of {got_labels}, expected {expected}")
 }
 
 /// The series of a matrix, sorted by their labels without the ignored ones.
@@ -198,34 +201,34 @@ fn by_labels<'a>(matrix: &'a Value, ignored_labels: &[String]) -> Vec<Series<'a>
     all
 }
 
-fn same_points(wanted: &[&Value], got: &[&Value]) -> bool {
-    wanted.len() == got.len() && wanted.iter().zip(got).all(|(wanted, got)| same(wanted, got))
+fn same_points(expected: &[&Value], got: &[&Value]) -> bool {
+    expected.len() == got.len() && expected.iter().zip(got).all(|(expected, got)| same(expected, got))
 }
 
 /// Whether two samples, or parts of them, agree. Sample values are strings; timestamps and bucket kinds are
 /// numbers, and must be equal.
-fn same(wanted: &Value, got: &Value) -> bool {
-    match (wanted, got) {
-        (Value::String(wanted), Value::String(got)) => match (wanted.parse(), got.parse()) {
-            (Ok(wanted), Ok(got)) => same_value(wanted, got),
-            _ => wanted == got,
+fn same(expected: &Value, got: &Value) -> bool {
+    match (expected, got) {
+        (Value::String(expected), Value::String(got)) => match (expected.parse(), got.parse()) {
+            (Ok(expected), Ok(got)) => same_value(expected, got),
+            _ => expected == got,
         },
-        (Value::Number(wanted), Value::Number(got)) => wanted.as_f64() == got.as_f64(),
-        (Value::Array(wanted), Value::Array(got)) => {
-            wanted.len() == got.len() && wanted.iter().zip(got).all(|(wanted, got)| same(wanted, got))
+        (Value::Number(expected), Value::Number(got)) => expected.as_f64() == got.as_f64(),
+        (Value::Array(expected), Value::Array(got)) => {
+            expected.len() == got.len() && expected.iter().zip(got).all(|(expected, got)| same(expected, got))
         }
-        (Value::Object(wanted), Value::Object(got)) => {
-            wanted.len() == got.len()
-                && wanted.iter().all(|(key, value)| got.get(key).is_some_and(|other| same(value, other)))
+        (Value::Object(expected), Value::Object(got)) => {
+            expected.len() == got.len()
+                && expected.iter().all(|(key, value)| got.get(key).is_some_and(|other| same(value, other)))
         }
-        _ => wanted == got,
+        _ => expected == got,
     }
 }
 
-fn same_value(wanted: f64, got: f64) -> bool {
-    let both_finite = wanted.is_finite() && got.is_finite();
-    let within = (wanted - got).abs() <= TOLERANCE * wanted.abs().min(got.abs());
-    wanted == got || (wanted.is_nan() && got.is_nan()) || (both_finite && within)
+fn same_value(expected: f64, got: f64) -> bool {
+    let both_finite = expected.is_finite() && got.is_finite();
+    let within = (expected - got).abs() <= TOLERANCE * expected.abs().min(got.abs());
+    expected == got || (expected.is_nan() && got.is_nan()) || (both_finite && within)
 }
 
 #[cfg(test)]
@@ -234,7 +237,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn differences_are_named() {
+    fn differences_are_reported() {
         let a = json!([{"metric": {"a": "1"}, "values": [[1, "1"], [2, "NaN"]]}, {"metric": {}, "values": [[1, "2"]]}]);
         let reordered = json!([{"metric": {}, "values": [[1, "2.000001"]]}, {"metric": {"a": "1"}, "values": [[1, "1"], [2, "NaN"]]}]);
         assert_eq!(compare(&a, &reordered, &[]), None);
@@ -247,14 +250,14 @@ mod tests {
     }
 
     #[test]
-    fn ignored_labels_count_for_nothing() {
+    fn ignored_labels_do_not_affect_the_comparison() {
         let series = |replica: &str, value: &str| json!({"metric": {"a": "1", "replica": replica}, "values": [[1, value]]});
-        let (wanted, got) =
+        let (expected, got) =
             (json!([series("x", "1"), series("y", "2")]), json!([series("v", "2"), series("w", "1")]));
-        assert!(compare(&wanted, &got, &[]).is_some());
-        assert_eq!(compare(&wanted, &got, &["replica".to_owned()]), None);
+        assert!(compare(&expected, &got, &[]).is_some());
+        assert_eq!(compare(&expected, &got, &["replica".to_owned()]), None);
         let other = json!([series("v", "2"), series("w", "3")]);
-        assert!(compare(&wanted, &other, &["replica".to_owned()]).is_some());
+        assert!(compare(&expected, &other, &["replica".to_owned()]).is_some());
     }
 
     #[test]

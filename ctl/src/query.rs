@@ -10,11 +10,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::Value;
 
-use crate::api::{Api, Envelope, Tenant};
+use crate::api::{ApiClient, Envelope, TenantArg};
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, tell};
+use crate::terminal::output::{Output, print_stderr};
 use crate::terminal::plot;
-use crate::time::{self, DefaultRange, Range, Time};
+use crate::time::{self, DefaultRange, RangeArgs, Time};
 
 #[derive(Subcommand)]
 pub(crate) enum QueryCommand {
@@ -30,14 +30,14 @@ Examples:
     #[command(after_help = "\
 Example:
   saturnctl query explain 'sum by (job) (rate(http_requests_total[5m]))' --last 7d")]
-    Explain(explain::Explain),
+    Explain(explain::ExplainArgs),
     /// List the queries that run now on any node, the longest first.
     Running,
     /// List the latest queries of all nodes, or the slowest or heaviest of them.
     #[command(after_help = "\
 Example:
   saturnctl query log --sort samples --limit 5")]
-    Log(running::Log),
+    Log(running::LogArgs),
     /// End a query that runs.
     Kill {
         /// Id of the query, as `saturnctl query running` shows it.
@@ -57,7 +57,7 @@ pub(crate) struct InstantQuery {
     #[arg(long)]
     trace: bool,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 #[derive(Args)]
@@ -65,28 +65,28 @@ pub(crate) struct RangeQuery {
     /// PromQL expression.
     query: String,
     #[command(flatten)]
-    range: Range,
+    range: RangeArgs,
     /// Time between two points: 15s, 1m, or a number of seconds; by default one that gives up to 250 points.
     #[arg(long, value_name = "DURATION", value_parser = time::step)]
     step: Option<Duration>,
     /// Draw a graph, or list the values; by default a graph on a terminal, and values elsewhere.
     #[arg(long = "as", value_name = "FORMAT", value_enum)]
-    form: Option<Form>,
+    form: Option<RangeFormat>,
     /// Show on standard error where the time went, on all nodes.
     #[arg(long)]
     trace: bool,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 /// What becomes of the answer to a range query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Form {
+enum RangeFormat {
     Graph,
     Values,
 }
 
-pub(crate) async fn run(api: &Api, command: &QueryCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &QueryCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         QueryCommand::Instant(args) => instant(api, args, output).await,
         QueryCommand::Range(args) => range(api, args, output).await,
@@ -97,17 +97,17 @@ pub(crate) async fn run(api: &Api, command: &QueryCommand, output: Output) -> an
     }
 }
 
-async fn instant(api: &Api, args: &InstantQuery, output: Output) -> anyhow::Result<Exit> {
+async fn instant(api: &ApiClient, args: &InstantQuery, output: Output) -> anyhow::Result<Exit> {
     let mut form = vec![("query", args.query.clone())];
     form.extend(args.time.map(|time| ("time", time::unix_seconds(time.unix_ms(time::now_ms())))));
     form.extend(args.trace.then(|| ("trace", "1".to_owned())));
-    let answer = api.query("/api/v1/query", args.tenant.name(), &form).await?;
-    show(&answer, &args.tenant, output, describe)
+    let response = api.query("/api/v1/query", args.tenant.name(), &form).await?;
+    show(&response, &args.tenant, output, describe)
 }
 
-async fn range(api: &Api, args: &RangeQuery, output: Output) -> anyhow::Result<Exit> {
+async fn range(api: &ApiClient, args: &RangeQuery, output: Output) -> anyhow::Result<Exit> {
     let bounds = args.range.bounds_ms(&DefaultRange::LAST_HOUR)?;
-    let step = args.step.unwrap_or_else(|| time::fitting_step(bounds));
+    let step = args.step.unwrap_or_else(|| time::default_step(bounds));
     let mut form = vec![
         ("query", args.query.clone()),
         ("start", time::unix_seconds(bounds.0)),
@@ -115,13 +115,13 @@ async fn range(api: &Api, args: &RangeQuery, output: Output) -> anyhow::Result<E
         ("step", step.as_secs_f64().to_string()),
     ];
     form.extend(args.trace.then(|| ("trace", "1".to_owned())));
-    let answer = api.query("/api/v1/query_range", args.tenant.name(), &form).await?;
-    let default = if std::io::stdout().is_terminal() { Form::Graph } else { Form::Values };
+    let response = api.query("/api/v1/query_range", args.tenant.name(), &form).await?;
+    let default = if std::io::stdout().is_terminal() { RangeFormat::Graph } else { RangeFormat::Values };
     let describe = match args.form.unwrap_or(default) {
-        Form::Graph => graph,
-        Form::Values => describe,
+        RangeFormat::Graph => graph,
+        RangeFormat::Values => describe,
     };
-    show(&answer, &args.tenant, output, describe)
+    show(&response, &args.tenant, output, describe)
 }
 
 /// Draws a graph of the series. Native histograms cannot be drawn, so they are listed instead.
@@ -138,24 +138,24 @@ fn graph(data: &Value) -> String {
 
 /// Prints the result of a query, and its warnings, infos and trace on standard error.
 pub(crate) fn show(
-    answer: &Envelope,
-    tenant: &Tenant,
+    response: &Envelope,
+    tenant: &TenantArg,
     output: Output,
     describe: fn(&Value) -> String,
 ) -> anyhow::Result<Exit> {
-    answer.warnings.iter().for_each(|warning| tell(&format!("warning: {warning}\n")));
-    answer.infos.iter().for_each(|info| tell(&format!("info: {info}\n")));
-    tell(&spans(&answer.trace, 0));
-    let text = describe(&answer.data);
+    response.warnings.iter().for_each(|warning| print_stderr(&format!("warning: {warning}\n")));
+    response.infos.iter().for_each(|info| print_stderr(&format!("info: {info}\n")));
+    print_stderr(&spans(&response.trace, 0));
+    let text = describe(&response.data);
     if text.is_empty() {
-        let whose = tenant.name().map_or_else(
+        let tenant_name = tenant.name().map_or_else(
             || "the node's default tenant; --tenant asks for another".to_owned(),
             |name| format!("tenant {name}"),
         );
-        tell(&format!("nothing found for {whose}\n"));
+        print_stderr(&format!("nothing found for {tenant_name}\n"));
     }
-    output.print(&answer.data, |_| text)?;
-    Ok(if answer.is_incomplete { Exit::Incomplete } else { Exit::Success })
+    output.print(&response.data, |_| text)?;
+    Ok(if response.is_incomplete { Exit::Incomplete } else { Exit::Success })
 }
 
 /// Formats a trace with one line per span, each below its parent.

@@ -12,12 +12,12 @@ use clap::Subcommand;
 use saturn_model::TenantId;
 use saturn_promql::parse_duration;
 use saturn_proto::report::{TenantReport, TenantSettingReport, TenantShardsReport};
-use saturn_ring::{RETENTION, selector_of};
+use saturn_ring::{RETENTION, split_selector};
 
-use crate::api::Api;
-use crate::terminal::exit::{Exit, WrongUsage};
-use crate::terminal::output::{Output, is_confirmed};
-use crate::terminal::table::layout;
+use crate::api::ApiClient;
+use crate::terminal::exit::{Exit, UsageError};
+use crate::terminal::output::{Output, confirm};
+use crate::terminal::table::format_table;
 
 #[derive(Subcommand)]
 pub(crate) enum TenantCommand {
@@ -25,13 +25,13 @@ pub(crate) enum TenantCommand {
     #[command(after_help = "\
 Example:
   saturnctl tenant create payments retention=90d series_max=200000 > payments.key")]
-    Create(life::Create),
+    Create(life::CreateArgs),
     /// Show what tenants used: samples, active series, hosts, queries.
     #[command(after_help = "\
 Examples:
   saturnctl tenant usage payments
   saturnctl tenant usage --last 31d --step 1d -o json")]
-    Usage(usage::Usage),
+    Usage(usage::UsageArgs),
     /// Refuse the writes, queries and rules of a tenant. Its samples are kept.
     Suspend {
         /// Name of the tenant.
@@ -45,7 +45,7 @@ Examples:
         name: String,
     },
     /// Delete all samples, rules and keys of a tenant. The node needs --web.enable-admin-api.
-    Delete(life::Delete),
+    Delete(life::DeleteArgs),
     /// List the settings for all tenants, and the tenants with settings of their own.
     Ls,
     /// Show every setting of a tenant, and where its value comes from.
@@ -64,7 +64,7 @@ Examples:
         #[arg(required = true, value_name = "NAME=VALUE")]
         settings: Vec<String>,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantTarget,
         /// Change nothing, and compare the new values with what the tenant used within the last day.
         #[arg(long, conflicts_with = "all")]
         dry_run: bool,
@@ -78,7 +78,7 @@ Examples:
         #[arg(required = true, value_name = "NAME")]
         settings: Vec<String>,
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantTarget,
     },
     /// Show or replace what is done to samples on their way in: relabel rules, HA pairs, deltas, names of OpenTelemetry.
     #[command(after_help = "\
@@ -87,7 +87,7 @@ Examples:
   saturnctl tenant ingest --tenant payments --file ingest.yml")]
     Ingest {
         #[command(flatten)]
-        whose: Whose,
+        whose: TenantTarget,
         /// YAML file with the new settings. They are in force on all running nodes when the command returns.
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
@@ -106,7 +106,7 @@ Examples:
 /// Whose settings are changed.
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
-pub(crate) struct Whose {
+pub(crate) struct TenantTarget {
     /// Change the settings of this tenant.
     #[arg(long, short, value_name = "NAME")]
     tenant: Option<String>,
@@ -119,7 +119,7 @@ const TENANTS: &str = "/api/v1/admin/tenants";
 const INGEST: &str = "/api/v1/admin/ingest";
 
 /// Runs a command.
-pub(crate) async fn run(api: &Api, command: &TenantCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output) -> anyhow::Result<Exit> {
     let pairs = |key: &'static str, settings: &[String]| -> Vec<(&str, String)> {
         settings.iter().map(|setting| (key, setting.clone())).collect()
     };
@@ -129,12 +129,12 @@ pub(crate) async fn run(api: &Api, command: &TenantCommand, output: Output) -> a
         TenantCommand::Suspend { name } => return life::suspend(api, name, true, output).await,
         TenantCommand::Resume { name } => return life::suspend(api, name, false, output).await,
         TenantCommand::Delete(args) => return life::delete(api, args).await,
-        TenantCommand::Ingest { whose, file, reset } => {
+        TenantCommand::Ingest { whose: target, file, reset } => {
             let read = |file: &PathBuf| {
                 std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
             };
             let text = file.as_ref().map(read).transpose()?.or(reset.then(String::new));
-            let in_force = ingest(api, whose.tenant.as_deref(), text).await?;
+            let in_force = ingest(api, target.tenant.as_deref(), text).await?;
             output.print(&in_force, |text| {
                 if text.is_empty() { "# Nothing is set.\n".to_owned() } else { text.clone() }
             })?;
@@ -143,34 +143,44 @@ pub(crate) async fn run(api: &Api, command: &TenantCommand, output: Output) -> a
         TenantCommand::Ls => return list(api, output).await,
         TenantCommand::Shards { name } => return shards(api, name, output).await,
         TenantCommand::Show { name } => settings_of(api, name.as_deref()).await?,
-        TenantCommand::Set { settings, whose: Whose { tenant: Some(name), .. }, dry_run: true, .. } => {
-            let now: TenantReport = api.report_to_operator(&path_of(name)?, &[]).await?;
+        TenantCommand::Set {
+            settings,
+            whose: TenantTarget { tenant: Some(name), .. },
+            dry_run: true,
+            ..
+        } => {
+            let current: TenantReport = api.admin_report(&path_of(name)?, &[]).await?;
             let mut form = pairs("set", settings);
             form.push(("dry_run", "true".to_owned()));
-            let then: TenantReport = api.operate(&path_of(name)?, &form).await?;
-            let compared = usage::compare(api, name, &now, &then).await?;
-            output.print(&then, |_| compared)?;
+            let proposed: TenantReport = api.admin_post(&path_of(name)?, &form).await?;
+            let compared = usage::compare(api, name, &current, &proposed).await?;
+            output.print(&proposed, |_| compared)?;
             return Ok(Exit::Success);
         }
-        TenantCommand::Set { settings, whose, yes, .. } => {
+        TenantCommand::Set { settings, whose: target, yes, .. } => {
             let form = pairs("set", settings);
-            if !yes && std::io::stdin().is_terminal() && !may_shorten(api, whose, &form).await? {
-                return Ok(Exit::Refused);
+            if !yes
+                && std::io::stdin().is_terminal()
+                && !confirm_shorter_retention(api, target, &form).await?
+            {
+                return Ok(Exit::Aborted);
             }
-            change(api, whose, &form).await?
+            change(api, target, &form).await?
         }
-        TenantCommand::Unset { settings, whose } => change(api, whose, &pairs("unset", settings)).await?,
+        TenantCommand::Unset { settings, whose: target } => {
+            change(api, target, &pairs("unset", settings)).await?
+        }
     };
     output.print(&report, describe_settings)?;
     Ok(Exit::Success)
 }
 
 /// The settings of a tenant, or the defaults for all tenants.
-async fn settings_of(api: &Api, tenant: Option<&str>) -> anyhow::Result<TenantReport> {
+async fn settings_of(api: &ApiClient, tenant: Option<&str>) -> anyhow::Result<TenantReport> {
     if let Some(name) = tenant {
-        return api.report_to_operator(&path_of(name)?, &[]).await;
+        return api.admin_report(&path_of(name)?, &[]).await;
     }
-    let all: Vec<TenantReport> = api.report_to_operator(TENANTS, &[]).await?;
+    let all: Vec<TenantReport> = api.admin_report(TENANTS, &[]).await?;
     all.into_iter()
         .find(|report| report.tenant.is_none())
         .context("the node did not send the settings for all tenants")
@@ -178,50 +188,58 @@ async fn settings_of(api: &Api, tenant: Option<&str>) -> anyhow::Result<TenantRe
 
 /// Asks for confirmation if a change would shorten a retention and so delete samples. Returns whether to
 /// proceed.
-async fn may_shorten(api: &Api, whose: &Whose, form: &[(&str, String)]) -> anyhow::Result<bool> {
-    let now = settings_of(api, whose.tenant.as_deref()).await?;
-    let then = change(api, whose, &[form, &[("dry_run", "true".to_owned())]].concat()).await?;
-    let shorter = shortened(&now, &then);
-    Ok(shorter.is_empty() || is_confirmed(&format!("{shorter}Nodes then delete what is older. Go on?"))?)
+async fn confirm_shorter_retention(
+    api: &ApiClient,
+    target: &TenantTarget,
+    form: &[(&str, String)],
+) -> anyhow::Result<bool> {
+    let current = settings_of(api, target.tenant.as_deref()).await?;
+    let proposed = change(api, target, &[form, &[("dry_run", "true".to_owned())]].concat()).await?;
+    let shorter = shortened(&current, &proposed);
+    Ok(shorter.is_empty() || confirm(&format!("{shorter}Nodes then delete what is older. Go on?"))?)
 }
 
 /// A line for each retention that gets shorter. One setting can change several.
-fn shortened(now: &TenantReport, then: &TenantReport) -> String {
-    let named = |name: &str| now.settings.iter().find(|setting| setting.name == name);
+fn shortened(current: &TenantReport, proposed: &TenantReport) -> String {
+    let named = |name: &str| current.settings.iter().find(|setting| setting.name == name);
     let ms = |value: &str| parse_duration(value).unwrap_or(i64::MAX);
     let line = |new: &TenantSettingReport| {
-        let old = named(&new.name).or_else(|| named(selector_of(&new.name)?.0))?;
+        let old = named(&new.name).or_else(|| named(split_selector(&new.name)?.0))?;
         (ms(&new.value) < ms(&old.value))
             .then(|| format!("{}: {} instead of {}\n", new.name, new.value, old.value))
     };
-    then.settings.iter().filter(|setting| setting.name.starts_with(RETENTION)).filter_map(line).collect()
+    proposed.settings.iter().filter(|setting| setting.name.starts_with(RETENTION)).filter_map(line).collect()
 }
 
 /// Returns the ingest settings of a tenant or of all tenants, after replacing them with `new` if given.
-async fn ingest(api: &Api, tenant: Option<&str>, new: Option<String>) -> anyhow::Result<String> {
+async fn ingest(api: &ApiClient, tenant: Option<&str>, new: Option<String>) -> anyhow::Result<String> {
     let path = match tenant {
         Some(name) => format!("{INGEST}/{}", TenantId::new(name)?),
         None => INGEST.to_owned(),
     };
     match new {
-        None => api.report_to_operator(&path, &[]).await,
-        Some(text) if text.is_empty() => api.operate(&path, &[("reset", "true".to_owned())]).await,
-        Some(text) => api.operate(&path, &[("text", text)]).await,
+        None => api.admin_report(&path, &[]).await,
+        Some(text) if text.is_empty() => api.admin_post(&path, &[("reset", "true".to_owned())]).await,
+        Some(text) => api.admin_post(&path, &[("text", text)]).await,
     }
 }
 
-async fn change(api: &Api, whose: &Whose, form: &[(&str, String)]) -> anyhow::Result<TenantReport> {
-    let path = whose.tenant.as_deref().map_or_else(|| Ok(TENANTS.to_owned()), path_of)?;
-    api.operate(&path, form).await
+async fn change(
+    api: &ApiClient,
+    target: &TenantTarget,
+    form: &[(&str, String)],
+) -> anyhow::Result<TenantReport> {
+    let path = target.tenant.as_deref().map_or_else(|| Ok(TENANTS.to_owned()), path_of)?;
+    api.admin_post(&path, form).await
 }
 
-fn path_of(name: &str) -> Result<String, WrongUsage> {
-    let tenant = TenantId::new(name).map_err(|error| WrongUsage(error.to_string()))?;
+fn path_of(name: &str) -> Result<String, UsageError> {
+    let tenant = TenantId::new(name).map_err(|error| UsageError(error.to_string()))?;
     Ok(format!("{TENANTS}/{tenant}"))
 }
 
-async fn list(api: &Api, output: Output) -> anyhow::Result<Exit> {
-    let reports: Vec<TenantReport> = api.report_to_operator(TENANTS, &[]).await?;
+async fn list(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
+    let reports: Vec<TenantReport> = api.admin_report(TENANTS, &[]).await?;
     output.print(&reports, |reports| describe_all(reports))?;
     Ok(Exit::Success)
 }
@@ -229,11 +247,11 @@ async fn list(api: &Api, output: Output) -> anyhow::Result<Exit> {
 fn describe_all(reports: &[TenantReport]) -> String {
     let text = |setting: &TenantSettingReport| format!("{}={}", setting.name, setting.value);
     let row = |report: &TenantReport| {
-        let whose = report.tenant.clone().unwrap_or_else(|| "(all)".to_owned());
+        let target = report.tenant.clone().unwrap_or_else(|| "(all)".to_owned());
         let set = report.settings.iter().filter(|setting| setting.origin != "built in");
-        vec![whose, set.map(text).collect::<Vec<_>>().join(" ")]
+        vec![target, set.map(text).collect::<Vec<_>>().join(" ")]
     };
-    layout(&["TENANT", "SETTINGS"], &reports.iter().map(row).collect::<Vec<_>>())
+    format_table(&["TENANT", "SETTINGS"], &reports.iter().map(row).collect::<Vec<_>>())
 }
 
 fn describe_settings(report: &TenantReport) -> String {
@@ -242,10 +260,10 @@ fn describe_settings(report: &TenantReport) -> String {
         vec![name, value, origin, help]
     };
     let rows: Vec<Vec<String>> = report.settings.iter().map(row).collect();
-    layout(&["SETTING", "VALUE", "SET FOR", "DESCRIPTION"], &rows)
+    format_table(&["SETTING", "VALUE", "SET FOR", "DESCRIPTION"], &rows)
 }
 
-async fn shards(api: &Api, name: &str, output: Output) -> anyhow::Result<Exit> {
+async fn shards(api: &ApiClient, name: &str, output: Output) -> anyhow::Result<Exit> {
     let report: TenantShardsReport = api
         .report(&format!("{}/shards", path_of(name)?))
         .await
@@ -277,7 +295,7 @@ fn describe(report: &TenantShardsReport) -> String {
         of_all(written),
         of_all(report.placement.len())
     );
-    text += &layout(&["SHARD", "USED BY", "NODES"], &rows);
+    text += &format_table(&["SHARD", "USED BY", "NODES"], &rows);
     text
 }
 
@@ -288,7 +306,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn settings_are_told_with_their_origin() {
+    fn settings_are_shown_with_their_origin() {
         let setting = |name: &str, value: &str, origin: &str| TenantSettingReport {
             name: name.into(),
             value: value.into(),
@@ -311,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn each_shorter_retention_is_named() {
+    fn each_shorter_retention_is_listed() {
         let report = |settings: &str| {
             let pairs = settings.split(' ').filter_map(|pair| pair.rsplit_once('='));
             let setting = |(name, value): (&str, &str)| TenantSettingReport {
@@ -322,16 +340,16 @@ mod tests {
             };
             TenantReport { tenant: None, settings: pairs.map(setting).collect() }
         };
-        let now = report("retention=30d retention_half_hours=forever query_timeout=2m");
-        let then = report("retention=60d retention_half_hours=60d retention{a='b'}=3d query_timeout=1m");
+        let current = report("retention=30d retention_half_hours=forever query_timeout=2m");
+        let proposed = report("retention=60d retention_half_hours=60d retention{a='b'}=3d query_timeout=1m");
         assert_eq!(
-            shortened(&now, &then),
+            shortened(&current, &proposed),
             "retention_half_hours: 60d instead of forever\nretention{a='b'}: 3d instead of 30d\n"
         );
     }
 
     #[test]
-    fn the_table_tells_writes_from_queries() {
+    fn table_distinguishes_write_shards_from_query_shards() {
         let shard =
             |shard, written| TenantShard { shard, written, epoch: 1, nodes: vec!["n1".into(), "n2".into()] };
         let report = TenantShardsReport {

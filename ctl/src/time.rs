@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::Args;
 use saturn_promql::parse_duration;
 
-use crate::terminal::exit::WrongUsage;
+use crate::terminal::exit::UsageError;
 
 /// The last second of the year 9999. A larger number was probably meant as milliseconds.
 const UNIX_SECONDS_MAX: f64 = 253_402_300_799.0;
@@ -80,7 +80,7 @@ pub(crate) fn step(text: &str) -> Result<Duration, String> {
 
 /// A range of time.
 #[derive(Args)]
-pub(crate) struct Range {
+pub(crate) struct RangeArgs {
     /// Length of the range, which ends at --end: 30m, 1h, 7d.
     #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with = "start")]
     last: Option<Duration>,
@@ -103,28 +103,28 @@ impl DefaultRange {
     pub(crate) const LAST_HOUR: Self = Self { length: Duration::from_secs(3600), age: Duration::ZERO };
 }
 
-impl Range {
+impl RangeArgs {
     /// Whether the user has given neither a start nor an end.
     pub(crate) fn is_relative(&self) -> bool {
         self.start.is_none() && self.end.is_none()
     }
 
     /// The start and end of the range in Unix milliseconds.
-    pub(crate) fn bounds_ms(&self, default: &DefaultRange) -> Result<(i64, i64), WrongUsage> {
+    pub(crate) fn bounds_ms(&self, default: &DefaultRange) -> Result<(i64, i64), UsageError> {
         let now = now_ms();
         let end = self.end.map_or(now - millis(default.age), |end| end.unix_ms(now));
         let length = self.last.unwrap_or(default.length);
         let start = self.start.map_or(end - millis(length), |start| start.unix_ms(now));
         if start > end {
             let text = format!("the range starts at {}, after its end at {}", rfc3339(start), rfc3339(end));
-            return Err(WrongUsage(text));
+            return Err(UsageError(text));
         }
         Ok((start, end))
     }
 }
 
 /// The shortest round step that gives a range at most [`POINTS_MAX`] points.
-pub(crate) fn fitting_step((start_ms, end_ms): (i64, i64)) -> Duration {
+pub(crate) fn default_step((start_ms, end_ms): (i64, i64)) -> Duration {
     let least = (end_ms - start_ms + 1000 * POINTS_MAX - 1) / (1000 * POINTS_MAX);
     let step = STEPS_SECONDS.into_iter().find(|step| *step >= least);
     let whole_days = (least + DAY_SECONDS - 1) / DAY_SECONDS * DAY_SECONDS;
@@ -172,9 +172,9 @@ mod tests {
     }
 
     #[test]
-    fn a_range_follows_from_what_is_given() {
-        let range = |last, start, end| Range { last, start, end };
-        let bounds = |range: Range| range.bounds_ms(&DefaultRange::LAST_HOUR).map_err(|e| e.to_string());
+    fn range_is_derived_from_the_given_flags() {
+        let range = |last, start, end| RangeArgs { last, start, end };
+        let bounds = |range: RangeArgs| range.bounds_ms(&DefaultRange::LAST_HOUR).map_err(|e| e.to_string());
         let (start, end) = bounds(range(None, None, None)).expect("the last hour");
         assert!(end - start == HOUR_MS && (now_ms() - end).abs() < 10_000, "{start} to {end}");
         let at = |ms| Some(Time::At(ms));
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn the_step_fits_the_range() {
-        let step = |hours: i64| fitting_step((0, hours * HOUR_MS)).as_secs();
+        let step = |hours: i64| default_step((0, hours * HOUR_MS)).as_secs();
         assert_eq!((step(0), step(1), step(24), step(24 * 30)), (1, 15, 600, 21_600));
         assert_eq!(step(24 * 365), 2 * 86_400);
     }

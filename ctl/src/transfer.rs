@@ -21,13 +21,13 @@ use saturn_promql::{parse_duration, parse_selector};
 use saturn_proto::prometheus::remote_read::TimeSeries;
 use saturn_proto::report::TenantReport;
 
-use crate::api::{Api, Tenant, parse_header, parse_label};
-use crate::terminal::exit::{Exit, WrongUsage};
-use crate::terminal::output::{Output, tell};
+use crate::api::{ApiClient, TenantArg, parse_header, parse_label};
+use crate::terminal::exit::{Exit, UsageError};
+use crate::terminal::output::{Output, print_stderr};
 use crate::terminal::progress::Progress;
-use crate::terminal::table::counted;
-use crate::time::{DefaultRange, Range, now_ms, rfc3339};
-use writer::Writer;
+use crate::terminal::table::pluralize;
+use crate::time::{DefaultRange, RangeArgs, now_ms, rfc3339};
+use writer::RemoteWriter;
 
 #[derive(Subcommand)]
 pub(crate) enum ExportCommand {
@@ -36,35 +36,35 @@ pub(crate) enum ExportCommand {
 Example, for Prometheus:
   saturnctl export openmetrics --last 7d --match '{job=\"node\"}' --file week.txt
   promtool tsdb create-blocks-from openmetrics week.txt DATA_DIRECTORY")]
-    Openmetrics(ToFile),
+    Openmetrics(FileExportArgs),
     /// Write samples as a Parquet file, for DuckDB, Spark and pandas; by default those of the last 30 days.
     #[command(after_help = "\
 Example:
   saturnctl export parquet --last 7d --match 'node_load1' --file week.parquet
   duckdb -c \"select labels['instance'], max(value) from 'week.parquet' group by all\"")]
-    Parquet(ToTable),
+    Parquet(ParquetExportArgs),
 }
 
 #[derive(Args)]
-pub(crate) struct ToTable {
+pub(crate) struct ParquetExportArgs {
     #[command(flatten)]
-    what: What,
+    what: SampleSelection,
     /// File to write.
     #[arg(long, value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 #[derive(Args)]
-pub(crate) struct ToFile {
+pub(crate) struct FileExportArgs {
     #[command(flatten)]
-    what: What,
+    what: SampleSelection,
     /// File to write; without it, standard output.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 #[derive(Subcommand)]
@@ -76,26 +76,26 @@ Examples:
   saturnctl import prometheus http://name:password@mimir:8080/prometheus --source-header 'X-Scope-OrgID: payments'
 
 Any server that answers remote-read will do, at URL/api/v1/read.")]
-    Prometheus(FromServer),
+    Prometheus(ServerImportArgs),
     /// Read a folder with blocks of Prometheus, Thanos, Mimir or Cortex, by default all of it.
     #[command(after_help = "\
 Example:
   saturnctl import prometheus-blocks /var/lib/prometheus/metrics2 --tenant payments")]
-    PrometheusBlocks(FromBlocks),
+    PrometheusBlocks(BlocksImportArgs),
     /// Copy samples of VictoriaMetrics, by default those of the last 30 days.
     #[command(after_help = "\
 Example:
   saturnctl import victoriametrics http://old:8428 --last 1y --tenant payments")]
-    Victoriametrics(FromServer),
+    Victoriametrics(ServerImportArgs),
     /// Read OpenMetrics text in which each sample has its time.
     #[command(after_help = "\
 Example:
   saturnctl import openmetrics week.txt --tenant payments")]
-    Openmetrics(FromFile),
+    Openmetrics(FileImportArgs),
 }
 
 #[derive(Args)]
-pub(crate) struct FromServer {
+pub(crate) struct ServerImportArgs {
     /// Address of the server, with its path.
     #[arg(value_name = "URL")]
     url: String,
@@ -103,36 +103,36 @@ pub(crate) struct FromServer {
     #[arg(long, value_name = "HEADER", value_parser = parse_header)]
     source_header: Vec<(HeaderName, HeaderValue)>,
     #[command(flatten)]
-    what: What,
+    what: SampleSelection,
     #[command(flatten)]
-    into: Into,
+    into: ImportTarget,
 }
 
 #[derive(Args)]
-pub(crate) struct FromFile {
+pub(crate) struct FileImportArgs {
     /// File to read; `-` is standard input.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
-    into: Into,
+    into: ImportTarget,
 }
 
 #[derive(Args)]
-pub(crate) struct FromBlocks {
+pub(crate) struct BlocksImportArgs {
     /// A data directory, a snapshot, or one block.
     #[arg(value_name = "FOLDER")]
     folder: PathBuf,
     #[command(flatten)]
-    what: What,
+    what: SampleSelection,
     #[command(flatten)]
-    into: Into,
+    into: ImportTarget,
 }
 
 /// Who gets the samples.
 #[derive(Args)]
-struct Into {
+struct ImportTarget {
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
     /// Add this label to series that lack it, such as the external label site=eu. Repeat it for further labels.
     #[arg(long, value_name = "TEXT", value_parser = parse_label)]
     label: Vec<(String, String)>,
@@ -143,12 +143,12 @@ struct Into {
 
 /// Which samples.
 #[derive(Args)]
-struct What {
+struct SampleSelection {
     /// Only series that match, such as 'up{job="a"}'; may be given several times.
     #[arg(long = "match", value_name = "SELECTOR")]
     selectors: Vec<String>,
     #[command(flatten)]
-    range: Range,
+    range: RangeArgs,
     /// If the source is a Saturn that has lost its quorum: take what its remaining nodes have.
     #[arg(long)]
     partial: bool,
@@ -158,8 +158,8 @@ const DAY_MS: i64 = 24 * 3_600_000;
 const MONTH: DefaultRange = DefaultRange { length: Duration::from_secs(30 * 24 * 3600), age: Duration::ZERO };
 const ALL_TIME: DefaultRange = DefaultRange { length: Duration::from_hours(100 * 365 * 24), ..MONTH };
 
-impl What {
-    fn bounds_ms(&self) -> Result<(i64, i64), WrongUsage> {
+impl SampleSelection {
+    fn bounds_ms(&self) -> Result<(i64, i64), UsageError> {
         self.range.bounds_ms(&MONTH)
     }
 
@@ -168,14 +168,14 @@ impl What {
         let all = [r#"{__name__!=""}"#.to_owned()];
         let selectors = if self.selectors.is_empty() { &all[..] } else { &self.selectors };
         let parse = |text: &String| {
-            parse_selector(text).map_err(|e| WrongUsage(format!("invalid selector {text:?}: {e}")).into())
+            parse_selector(text).map_err(|e| UsageError(format!("invalid selector {text:?}: {e}")).into())
         };
         selectors.iter().map(parse).collect()
     }
 }
 
 /// Removes duplicate series, because several selectors may match the same one.
-fn same_once(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
+fn dedup_series(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
     fn key(series: &TimeSeries) -> Vec<(&str, &str)> {
         series.labels.iter().map(|label| (label.name.as_str(), label.value.as_str())).collect()
     }
@@ -185,14 +185,14 @@ fn same_once(mut series: Vec<TimeSeries>) -> Vec<TimeSeries> {
 }
 
 /// Splits a time range into slices, and adapts their length to the number of samples.
-struct Pieces {
+struct TimeSlices {
     from: i64,
     to: i64,
     length: i64,
     start: i64,
 }
 
-impl Pieces {
+impl TimeSlices {
     const SAMPLES: usize = 500_000;
     const SHORTEST: i64 = 60_000;
     const LONGEST: i64 = 24 * 3_600_000;
@@ -207,7 +207,7 @@ impl Pieces {
     }
 
     /// Advances past the current slice, which had `samples` samples.
-    fn done(&mut self, samples: usize) {
+    fn advance(&mut self, samples: usize) {
         self.from += self.length;
         if samples < Self::SAMPLES / 4 {
             self.length = (self.length * 2).min(Self::LONGEST);
@@ -225,32 +225,33 @@ impl Pieces {
 
     fn show(&self, progress: &mut Progress, samples: u64) {
         let days = |ms: i64| usize::try_from(ms / 3_600_000).unwrap_or(0);
-        let text = format!("up to {}, {}", rfc3339(self.from.min(self.to)), counted(samples, "sample"));
+        let text = format!("up to {}, {}", rfc3339(self.from.min(self.to)), pluralize(samples, "sample"));
         progress.show(days(self.from - self.start), days(self.to - self.start).max(1), &text);
     }
 }
 
-pub(crate) async fn export(api: &Api, command: &ExportCommand) -> anyhow::Result<Exit> {
+pub(crate) async fn export(api: &ApiClient, command: &ExportCommand) -> anyhow::Result<Exit> {
     match command {
         ExportCommand::Openmetrics(args) => openmetrics::export(api, args).await,
         ExportCommand::Parquet(args) => parquet::export(api, args).await,
     }
 }
 
-pub(crate) async fn import(api: &Api, command: &ImportCommand, output: Output) -> anyhow::Result<Exit> {
-    let (ImportCommand::Prometheus(FromServer { into, .. })
-    | ImportCommand::Victoriametrics(FromServer { into, .. })
-    | ImportCommand::PrometheusBlocks(FromBlocks { into, .. })
-    | ImportCommand::Openmetrics(FromFile { into, .. })) = command;
-    let (kept, mut writer) = (Kept::ask(api, into).await?, Writer::new(api, into.tenant.name(), &into.label));
+pub(crate) async fn import(api: &ApiClient, command: &ImportCommand, output: Output) -> anyhow::Result<Exit> {
+    let (ImportCommand::Prometheus(ServerImportArgs { into, .. })
+    | ImportCommand::Victoriametrics(ServerImportArgs { into, .. })
+    | ImportCommand::PrometheusBlocks(BlocksImportArgs { into, .. })
+    | ImportCommand::Openmetrics(FileImportArgs { into, .. })) = command;
+    let (retention, mut writer) =
+        (RetentionCheck::fetch(api, into).await?, RemoteWriter::new(api, into.tenant.name(), &into.label));
     if let ImportCommand::Prometheus(args) | ImportCommand::Victoriametrics(args) = command {
-        kept.check(args.what.bounds_ms()?.0)?;
+        retention.check(args.what.bounds_ms()?.0)?;
     }
     match command {
         ImportCommand::Prometheus(args) => prometheus::import(args, &mut writer).await?,
-        ImportCommand::PrometheusBlocks(args) => blocks::import(args, &kept, &mut writer).await?,
+        ImportCommand::PrometheusBlocks(args) => blocks::import(args, &retention, &mut writer).await?,
         ImportCommand::Victoriametrics(args) => victoriametrics::import(args, &mut writer).await?,
-        ImportCommand::Openmetrics(args) => openmetrics::import(args, &kept, &mut writer).await?,
+        ImportCommand::Openmetrics(args) => openmetrics::import(args, &retention, &mut writer).await?,
     }
     writer.finish(output).await
 }
@@ -258,47 +259,49 @@ pub(crate) async fn import(api: &Api, command: &ImportCommand, output: Output) -
 /// The start of a tenant's retention. Older samples are rejected, because a day that expires during the
 /// import would be left incomplete.
 #[derive(Default)]
-struct Kept {
+struct RetentionCheck {
     /// The earliest accepted timestamp; `None` accepts all samples.
     from_ms: Option<i64>,
     advice: String,
 }
 
-impl Kept {
-    async fn ask(api: &Api, into: &Into) -> anyhow::Result<Self> {
+impl RetentionCheck {
+    async fn fetch(api: &ApiClient, into: &ImportTarget) -> anyhow::Result<Self> {
         if into.force {
             return Ok(Self::default());
         }
-        let asking = async {
+        let lookup = async {
             let name = match into.tenant.name() {
                 Some(name) => name.to_owned(),
-                None => api.usual_tenant().await?,
+                None => api.default_tenant().await?,
             };
             let report: TenantReport =
-                api.report_to_operator(&format!("/api/v1/admin/tenants/{name}"), &[]).await?;
+                api.admin_report(&format!("/api/v1/admin/tenants/{name}"), &[]).await?;
             anyhow::Ok((name, report.settings.into_iter().find(|setting| setting.name == "retention")))
         };
-        let (name, kept) = asking.await.unwrap_or_else(|error| {
-            tell(&format!(
+        let (name, retention) = lookup.await.unwrap_or_else(|error| {
+            print_stderr(&format!(
                 "cannot see how long the tenant's samples are kept ({error:#}): make sure that its retention is longer than the import\n"
             ));
             Default::default()
         });
-        let Some(kept) = kept.filter(|kept| kept.value != "forever") else { return Ok(Self::default()) };
-        let kept_ms = parse_duration(&kept.value).map_err(|error| anyhow::anyhow!("{error}"))?;
+        let Some(retention) = retention.filter(|retention| retention.value != "forever") else {
+            return Ok(Self::default());
+        };
+        let retention_ms = parse_duration(&retention.value).map_err(|error| anyhow::anyhow!("{error}"))?;
         // Restore the setting to its origin: a tenant-level retention would also shorten the downsampling
         // tiers that the tenant inherits from the defaults.
-        let back = match kept.origin.as_str() {
-            "tenant" => format!("set --tenant {name} retention={}", kept.value),
+        let revert = match retention.origin.as_str() {
+            "tenant" => format!("set --tenant {name} retention={}", retention.value),
             _ => format!("unset --tenant {name} retention"),
         };
         let advice = format!(
             "the tenant keeps samples for {}: run `saturnctl tenant set --tenant {name} retention=forever` before the import \
-             and `saturnctl tenant {back}` after it, or lose what is older with --force",
-            kept.value
+             and `saturnctl tenant {revert}` after it, or lose what is older with --force",
+            retention.value
         );
         // Retention drops whole days.
-        Ok(Self { from_ms: Some((now_ms() - kept_ms).div_euclid(DAY_MS) * DAY_MS), advice })
+        Ok(Self { from_ms: Some((now_ms() - retention_ms).div_euclid(DAY_MS) * DAY_MS), advice })
     }
 
     fn check(&self, time_ms: i64) -> anyhow::Result<()> {
@@ -314,19 +317,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_cover_the_range_and_fit_what_is_there() {
+    fn slices_cover_the_range_and_adapt_to_the_data() {
         let hour = 3_600_000;
-        let mut pieces = Pieces::new((1000, 1000 + 100 * hour));
+        let mut slices = TimeSlices::new((1000, 1000 + 100 * hour));
         let mut seen = Vec::new();
-        while let Some(piece) = pieces.next() {
+        while let Some(piece) = slices.next() {
             seen.push(piece);
-            pieces.done(if piece.0 < 50 * hour { 10 } else { 10_000_000 });
+            slices.advance(if piece.0 < 50 * hour { 10 } else { 10_000_000 });
         }
         assert!(seen.windows(2).all(|pair| pair[0].1 + 1 == pair[1].0), "{seen:?}");
         assert_eq!((seen[0].0, seen[seen.len() - 1].1), (1000, 1000 + 100 * hour));
         assert!(seen.iter().any(|piece| piece.1 - piece.0 + 1 == 24 * hour));
         assert!(seen[seen.len() - 2].1 - seen[seen.len() - 2].0 <= 6 * hour, "{seen:?}");
-        pieces.length = 2 * Pieces::SHORTEST;
-        assert_eq!([pieces.shorten(), pieces.shorten()], [true, false]);
+        slices.length = 2 * TimeSlices::SHORTEST;
+        assert_eq!([slices.shorten(), slices.shorten()], [true, false]);
     }
 }

@@ -188,12 +188,12 @@ impl ShardBatch {
     }
 
     /// Whether the batch has exemplars or metadata.
-    pub fn has_notes(&self) -> bool {
+    pub fn has_auxiliary_data(&self) -> bool {
         !self.exemplars.is_empty() || !self.metadata.is_empty()
     }
 
     /// Approximate size of the exemplars and metadata in bytes.
-    pub fn notes_bytes(&self) -> usize {
+    pub fn auxiliary_bytes(&self) -> usize {
         let exemplars: usize = self.exemplars.iter().map(|(_, exemplar)| exemplar.size_bytes()).sum();
         exemplars + self.metadata.iter().map(MetricMetadata::size_bytes).sum::<usize>()
     }

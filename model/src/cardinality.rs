@@ -18,7 +18,7 @@ const HASHES_MAX: usize = 1024;
 
 /// Selects the in-memory series and the labels that a cardinality request counts.
 #[derive(Clone, Debug, Default)]
-pub struct CountedSeries {
+pub struct CardinalityFilter {
     /// Only series that satisfy all of these matchers are counted.
     pub matchers: Vec<Matcher>,
     /// Only series that were created after this time are counted. The time is approximate and at most one day
@@ -38,7 +38,7 @@ pub struct Cardinality {
     /// Timestamps of the first and the last sample in milliseconds, or `None` if there are no samples.
     pub times: Option<(i64, i64)>,
     /// Distinct label pairs.
-    pub label_pairs: Distinct,
+    pub label_pairs: DistinctCounter,
     /// The metric names with the most series, and their series counts.
     pub series_by_metric: Vec<(String, u64)>,
     /// The label pairs (`name=value`) with the most series, and their series counts.
@@ -46,12 +46,12 @@ pub struct Cardinality {
     /// The label names with the most distinct values.
     pub labels: Vec<LabelCardinality>,
     /// Series that are not in memory because a limit rejected them.
-    pub refused: RefusedSeries,
+    pub rejected: RejectedSeries,
 }
 
 /// Distinct new series that were rejected recently.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RefusedSeries {
+pub struct RejectedSeries {
     /// The number of rejected series per metric.
     pub metrics: Vec<LabelCardinality>,
     /// The number of distinct values per label of the rejected series.
@@ -64,14 +64,14 @@ pub struct LabelCardinality {
     /// The label name.
     pub name: String,
     /// The distinct values of the label.
-    pub values: Distinct,
+    pub values: DistinctCounter,
     /// Bytes of these values, each counted once per node.
     pub value_bytes: u64,
 }
 
 /// Distinct-count sketch (k minimum values) for items that may be counted on several nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Distinct {
+pub struct DistinctCounter {
     /// Lower bound: the highest count of any single node.
     pub at_least: u64,
     /// Upper bound: the sum of the counts of all nodes.
@@ -80,36 +80,36 @@ pub struct Distinct {
     pub smallest: Vec<u64>,
 }
 
-impl Distinct {
+impl DistinctCounter {
     /// Counts an item that this counter has not counted before.
     pub fn add(&mut self, hash: u64) {
         self.at_least += 1;
         self.at_most += 1;
         self.smallest.push(hash);
         if self.smallest.len() >= 2 * HASHES_MAX {
-            self.settle();
+            self.normalize();
         }
     }
 
     /// Counts an item that may have been counted before.
-    pub fn note(&mut self, hash: u64) {
+    pub fn observe(&mut self, hash: u64) {
         self.at_most += 1;
         self.smallest.push(hash);
         if self.smallest.len() >= 2 * HASHES_MAX {
-            self.settle();
+            self.normalize();
         }
     }
 
     /// Returns the finished counter. Must be called after the last [`DistinctCounter::observe`].
     #[must_use]
-    pub fn noted(mut self) -> Self {
-        self.settle();
+    pub fn finish_observing(mut self) -> Self {
+        self.normalize();
         let count = self.count();
         Self { at_least: count, at_most: count, smallest: self.smallest }
     }
 
     /// Sorts, deduplicates and truncates the hashes. Must be called after the last [`DistinctCounter::add`].
-    pub fn settle(&mut self) {
+    pub fn normalize(&mut self) {
         self.smallest.sort_unstable();
         self.smallest.dedup();
         self.smallest.truncate(HASHES_MAX);
@@ -120,7 +120,7 @@ impl Distinct {
         self.at_least = self.at_least.max(other.at_least);
         self.at_most += other.at_most;
         self.smallest.extend_from_slice(&other.smallest);
-        self.settle();
+        self.normalize();
     }
 
     /// The number of distinct items, exact or estimated.
@@ -162,14 +162,14 @@ impl Cardinality {
             (a, b) => a.or(b),
         };
         self.label_pairs.merge(&other.label_pairs);
-        add_up(&mut self.series_by_metric, other.series_by_metric, top);
-        add_up(&mut self.series_by_pair, other.series_by_pair, top);
+        merge_counts(&mut self.series_by_metric, other.series_by_metric, top);
+        merge_counts(&mut self.series_by_pair, other.series_by_pair, top);
         merge_labels(&mut self.labels, other.labels, top);
-        self.refused.merge(other.refused, top);
+        self.rejected.merge(other.rejected, top);
     }
 }
 
-impl RefusedSeries {
+impl RejectedSeries {
     /// Merges the rejected series of another node, which may overlap with these. Keeps the `top` entries of
     /// each list.
     pub fn merge(&mut self, other: Self, top: usize) {
@@ -192,16 +192,16 @@ fn merge_labels(labels: &mut Vec<LabelCardinality>, others: Vec<LabelCardinality
     labels.truncate(top);
 }
 
-fn add_up(counts: &mut Vec<(String, u64)>, others: Vec<(String, u64)>, top: usize) {
+fn merge_counts(counts: &mut Vec<(String, u64)>, others: Vec<(String, u64)>, top: usize) {
     let mut sums: HashMap<String, u64> = counts.drain(..).collect();
     for (name, count) in others {
         *sums.entry(name).or_default() += count;
     }
-    *counts = largest(sums, top);
+    *counts = top_counts(sums, top);
 }
 
 /// Returns the `top` entries with the highest counts, in descending order. Ties are sorted by name.
-pub fn largest(all: impl IntoIterator<Item = (String, u64)>, top: usize) -> Vec<(String, u64)> {
+pub fn top_counts(all: impl IntoIterator<Item = (String, u64)>, top: usize) -> Vec<(String, u64)> {
     let mut all: Vec<(String, u64)> = all.into_iter().collect();
     all.sort_unstable_by(|a, b| (Reverse(a.1), &a.0).cmp(&(Reverse(b.1), &b.0)));
     all.truncate(top);
@@ -212,16 +212,16 @@ pub fn largest(all: impl IntoIterator<Item = (String, u64)>, top: usize) -> Vec<
 mod tests {
     use super::*;
 
-    fn distinct(values: std::ops::Range<u32>) -> Distinct {
-        let mut distinct = Distinct::default();
+    fn distinct(values: std::ops::Range<u32>) -> DistinctCounter {
+        let mut distinct = DistinctCounter::default();
         values.for_each(|value| distinct.add(Cardinality::pair_hash("pod", &value.to_string())));
-        distinct.settle();
+        distinct.normalize();
         distinct
     }
 
     #[test]
-    fn what_one_counted_or_what_is_little_is_exact() {
-        assert_eq!(Distinct::default().count(), 0);
+    fn single_node_counts_and_small_counts_are_exact() {
+        assert_eq!(DistinctCounter::default().count(), 0);
         assert_eq!(distinct(0..100_000).count(), 100_000);
         let mut few = distinct(0..600);
         few.merge(&distinct(300..900));
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_several_counted_is_estimated() {
+    fn counts_merged_from_several_nodes_are_estimated() {
         for (other, want) in [(20_000..60_000, 60_000_u64), (0..40_000, 40_000), (40_000..90_000, 90_000)] {
             let mut both = distinct(0..40_000);
             both.merge(&distinct(other));
@@ -240,12 +240,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_noted_again_counts_once() {
-        let mut distinct = Distinct::default();
+    fn repeatedly_observed_items_count_once() {
+        let mut distinct = DistinctCounter::default();
         for _ in 0..10 {
-            (0..900_u32).for_each(|value| distinct.note(Cardinality::pair_hash("pod", &value.to_string())));
+            (0..900_u32)
+                .for_each(|value| distinct.observe(Cardinality::pair_hash("pod", &value.to_string())));
         }
-        let noted = distinct.noted();
+        let noted = distinct.finish_observing();
         assert_eq!(noted.count(), 900);
         let mut both = noted.clone();
         both.merge(&noted);
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_add_up() {
+    fn statistics_of_nodes_are_summed() {
         let one = |series, pod: &str, times| Cardinality {
             series,
             chunks: series,

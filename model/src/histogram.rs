@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_and_indexes_are_the_same_thing() {
+    fn spans_and_indexes_are_equivalent() {
         let spans = vec![Span { offset: -2, length: 2 }, Span { offset: 3, length: 1 }];
         let buckets = Buckets::new(spans, vec![1.0, 0.0, 5.0]).expect("valid");
         assert_eq!(buckets.iter().collect::<Vec<_>>(), [(-2, 1.0), (-1, 0.0), (3, 5.0)]);
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn inconsistent_spans_are_rejected() {
         let span = |offset, length| Span { offset, length };
         assert!(Buckets::new(vec![span(0, 2)], vec![1.0]).is_err());
         assert!(Buckets::new(vec![span(0, 1), span(-1, 1)], vec![1.0, 2.0]).is_err());

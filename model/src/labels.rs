@@ -16,7 +16,7 @@ pub const METRIC_NAME: &str = "__name__";
 /// Length byte that announces a four-byte length.
 const LONG: u8 = 127;
 /// Longest name or value that the encoding can hold, in bytes.
-const TEXT_BYTES_MAX: usize = (1 << 28) - 1;
+const STRING_BYTES_MAX: usize = (1 << 28) - 1;
 
 /// An immutable, canonical label set. Cloning shares the storage.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -39,7 +39,7 @@ pub enum InvalidLabels {
     },
     /// An encoded label set is corrupt.
     #[error("label encoding is damaged at byte {at}")]
-    Damaged {
+    Corrupt {
         /// Offset of the first invalid byte.
         at: usize,
     },
@@ -47,13 +47,13 @@ pub enum InvalidLabels {
 
 /// Appends one label to `encoded`. Labels must be appended in ascending order of their names.
 pub fn append_label_pair(encoded: &mut String, name: &str, value: &str) {
-    append_text(encoded, name);
-    append_text(encoded, value);
+    append_string(encoded, name);
+    append_string(encoded, value);
 }
 
-fn append_text(encoded: &mut String, text: &str) {
+fn append_string(encoded: &mut String, text: &str) {
     let len = text.len();
-    assert!(len <= TEXT_BYTES_MAX, "label text of {len} bytes");
+    assert!(len <= STRING_BYTES_MAX, "label text of {len} bytes");
     if len < usize::from(LONG) {
         encoded.push(char::from(len.to_le_bytes()[0]));
     } else {
@@ -66,7 +66,7 @@ fn append_text(encoded: &mut String, text: &str) {
 }
 
 /// Reads the length-prefixed string at `at`. Returns it with the offset of the next one.
-fn take_text(encoded: &str, at: usize) -> Option<(&str, usize)> {
+fn take_string(encoded: &str, at: usize) -> Option<(&str, usize)> {
     let bytes = encoded.as_bytes();
     let first = *bytes.get(at)?;
     let (len, start) = match first {
@@ -86,8 +86,8 @@ fn take_text(encoded: &str, at: usize) -> Option<(&str, usize)> {
 pub fn decode_label_pairs(encoded: &str) -> impl Iterator<Item = (&str, &str)> {
     let mut at = 0;
     std::iter::from_fn(move || {
-        let (name, next) = take_text(encoded, at)?;
-        let (value, next) = take_text(encoded, next)?;
+        let (name, next) = take_string(encoded, at)?;
+        let (value, next) = take_string(encoded, next)?;
         at = next;
         Some((name, value))
     })
@@ -124,11 +124,11 @@ impl Labels {
         let mut at = 0;
         let mut last_name: Option<&str> = None;
         while at < encoded.len() {
-            let damaged = InvalidLabels::Damaged { at };
-            let Some((name, next)) = take_text(encoded, at) else {
+            let damaged = InvalidLabels::Corrupt { at };
+            let Some((name, next)) = take_string(encoded, at) else {
                 return Err(damaged);
             };
-            let Some((value, next)) = take_text(encoded, next) else {
+            let Some((value, next)) = take_string(encoded, next) else {
                 return Err(damaged);
             };
             let in_order = last_name.is_none_or(|last| last < name);
@@ -278,7 +278,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_pairs_survive(pairs in proptest::collection::btree_map("\\PC{1,200}", "\\PC{1,300}", 0..8)) {
+        fn arbitrary_pairs_round_trip(pairs in proptest::collection::btree_map("\\PC{1,200}", "\\PC{1,300}", 0..8)) {
             let labels = Labels::from_pairs(pairs.iter().map(|(n, v)| (n.as_str(), v.as_str()))).expect("valid");
             let back: Vec<(&str, &str)> = labels.iter().collect();
             let want: Vec<(&str, &str)> = pairs.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
@@ -288,7 +288,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_decodes_or_is_refused(text in "\\PC{0,60}") {
+        fn any_string_decodes_or_is_rejected(text in "\\PC{0,60}") {
             if let Ok(labels) = Labels::from_encoded(&text) {
                 prop_assert_eq!(Labels::from_pairs(labels.iter()).expect("valid"), labels);
             }
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_duplicates_and_empty_names() {
+    fn rejects_duplicates_and_empty_names() {
         assert_eq!(
             Labels::from_pairs([("a", "1"), ("a", "2")]),
             Err(InvalidLabels::Duplicate { name: "a".into() })

@@ -34,10 +34,12 @@ mod tenant;
 pub mod varint;
 
 pub use batch::{BatchHistograms, ShardBatch};
-pub use cardinality::{Cardinality, CountedSeries, Distinct, LabelCardinality, RefusedSeries, largest};
+pub use cardinality::{
+    Cardinality, CardinalityFilter, DistinctCounter, LabelCardinality, RejectedSeries, top_counts,
+};
 pub use exemplar::{Exemplar, SeriesExemplars};
 pub use fingerprint::cache::{FingerprintCache, LabelBytesKey, RequestFingerprints, TenantFingerprints};
-pub use fingerprint::in_order::InOrder;
+pub use fingerprint::in_order::InsertionOrderMap;
 pub use fingerprint::{Fingerprint, ShardId};
 pub use histogram::{
     BUCKETS_MAX, Buckets, CUSTOM_BUCKETS_SCHEMA, CountKind, CounterResetHint, Histogram, InvalidBuckets,
@@ -45,16 +47,17 @@ pub use histogram::{
 };
 pub use labels::{InvalidLabels, Labels, LabelsBuilder, METRIC_NAME, append_label_pair, decode_label_pairs};
 pub use limits::{Limit, Limits};
-pub use listed::Listed;
+pub use listed::LimitedList;
 pub use matcher::{MatchOp, Matcher, MatcherError, compile_anchored_regex, translate_re2};
 pub use memory::budget::{Footprint, OverBudget, SampleBudget};
-pub use memory::cache::Cache;
-pub use memory::{Memory, OutOfMemory, TakenMemory};
+pub use memory::cache::BoundedCache;
+pub use memory::{MemoryPool, MemoryReservation, OutOfMemory};
 pub use metadata::{MetricMetadata, MetricType};
 pub use sample::stale::{STALE_NAN_BITS, is_stale_nan};
 pub use sample::{Sample, TimestampMs, WINDOW_MS, float_beats_histogram, resolve, resolve_histograms};
 pub use series::{
-    Estimate, Figure, HistogramColumns, Known, LeftOut, Resolution, Resolutions, SampleTimes, Selection,
-    SeriesColumns, Unread, Windows, merge_columns, merge_histograms, union_pieces,
+    GapAggregate, HistogramColumns, OmittedSamples, QueryWindows, Resolution, Resolutions, SampleTimes,
+    Selection, SelectionEstimate, SeriesColumns, ShardHashes, UnreadRange, merge_columns, merge_histograms,
+    union_pieces,
 };
 pub use tenant::{InvalidTenant, TenantId};

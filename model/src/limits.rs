@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_is_what_it_was_set_to() {
+    fn set_and_get_round_trip() {
         let mut limits = Limits::default();
         for (_, limit) in limits.by_name() {
             limit.set(5);

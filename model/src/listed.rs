@@ -2,16 +2,16 @@
 
 /// A list of items that may have been truncated at a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Listed<T> {
+pub struct LimitedList<T> {
     /// The items, without duplicates.
     pub items: Vec<T>,
     /// Whether items were omitted because of the limit.
     pub truncated: bool,
 }
 
-impl<T> Listed<T> {
+impl<T> LimitedList<T> {
     /// An empty list that is not truncated.
-    pub fn nothing() -> Self {
+    pub fn empty() -> Self {
         Self { items: Vec::new(), truncated: false }
     }
 

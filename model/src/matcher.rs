@@ -34,7 +34,7 @@ pub enum MatchOp {
 
 /// One condition on one label. A missing label counts as the empty value.
 #[derive(Clone, Serialize, Deserialize)]
-#[serde(try_from = "WrittenMatcher", into = "WrittenMatcher")]
+#[serde(try_from = "SerializedMatcher", into = "SerializedMatcher")]
 pub struct Matcher {
     name: Arc<str>,
     op: MatchOp,
@@ -47,18 +47,18 @@ enum Pattern {
     /// A sorted list of literal values.
     Values(Vec<String>),
     /// A prefix followed by arbitrary characters: `foo.*`, `foo.+`.
-    Prefix { prefix: String, rest: Rest },
+    Prefix { prefix: String, rest: Wildcard },
     /// Any other expression, with the literal prefix of all its matches, if there is one.
     Regex { regex: Regex, prefix: String },
 }
 
 /// The wildcard that follows a prefix.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Rest {
+enum Wildcard {
     /// `.*`
-    Anything,
+    ZeroOrMore,
     /// `.+`
-    Something,
+    OneOrMore,
 }
 
 /// Error for an invalid regular expression.
@@ -117,7 +117,8 @@ impl Pattern {
                 _ => values.binary_search_by(|candidate| candidate.as_str().cmp(value)).is_ok(),
             },
             Pattern::Prefix { prefix, rest } => {
-                value.starts_with(prefix.as_str()) && (*rest == Rest::Anything || value.len() > prefix.len())
+                value.starts_with(prefix.as_str())
+                    && (*rest == Wildcard::ZeroOrMore || value.len() > prefix.len())
             }
             Pattern::Regex { regex, .. } => regex.is_match(value),
         }
@@ -164,16 +165,16 @@ fn literal_values(hir: &Hir) -> Option<Vec<String>> {
 }
 
 /// Returns the literal prefix of every match, and the wildcard after it if the rest of the expression is one.
-fn split_prefix(hir: &Hir) -> (String, Option<Rest>) {
+fn split_prefix(hir: &Hir) -> (String, Option<Wildcard>) {
     match hir.kind() {
         HirKind::Capture(capture) => split_prefix(&capture.sub),
         HirKind::Literal(literal) => (String::from_utf8_lossy(&literal.0).into_owned(), None),
-        HirKind::Repetition(_) => (String::new(), rest_of(hir)),
+        HirKind::Repetition(_) => (String::new(), wildcard_of(hir)),
         HirKind::Concat(parts) => match parts.as_slice() {
             [first, others @ ..] => match first.kind() {
                 HirKind::Literal(literal) => {
                     let prefix = String::from_utf8_lossy(&literal.0).into_owned();
-                    let rest = if let [only] = others { rest_of(only) } else { None };
+                    let rest = if let [only] = others { wildcard_of(only) } else { None };
                     (prefix, rest)
                 }
                 _ => Default::default(),
@@ -185,7 +186,7 @@ fn split_prefix(hir: &Hir) -> (String, Option<Rest>) {
 }
 
 /// Returns the wildcard that an expression consists of, if it is `.*` or `.+`.
-fn rest_of(hir: &Hir) -> Option<Rest> {
+fn wildcard_of(hir: &Hir) -> Option<Wildcard> {
     let HirKind::Repetition(repetition) = hir.kind() else {
         return None;
     };
@@ -194,29 +195,29 @@ fn rest_of(hir: &Hir) -> Option<Rest> {
     };
     let any_char = class.ranges() == [regex_syntax::hir::ClassUnicodeRange::new('\0', char::MAX)];
     match (repetition.min, repetition.max) {
-        (0, None) if any_char => Some(Rest::Anything),
-        (1, None) if any_char => Some(Rest::Something),
+        (0, None) if any_char => Some(Wildcard::ZeroOrMore),
+        (1, None) if any_char => Some(Wildcard::OneOrMore),
         _ => None,
     }
 }
 
 /// The serialized form of a matcher.
 #[derive(Serialize, Deserialize)]
-struct WrittenMatcher {
+struct SerializedMatcher {
     name: String,
     op: MatchOp,
     value: String,
 }
 
-impl TryFrom<WrittenMatcher> for Matcher {
+impl TryFrom<SerializedMatcher> for Matcher {
     type Error = MatcherError;
 
-    fn try_from(written: WrittenMatcher) -> Result<Self, MatcherError> {
-        Self::new(&written.name, written.op, &written.value)
+    fn try_from(serialized: SerializedMatcher) -> Result<Self, MatcherError> {
+        Self::new(&serialized.name, serialized.op, &serialized.value)
     }
 }
 
-impl From<Matcher> for WrittenMatcher {
+impl From<Matcher> for SerializedMatcher {
     fn from(matcher: Matcher) -> Self {
         Self { name: matcher.name().to_owned(), op: matcher.op, value: matcher.value().to_owned() }
     }
@@ -325,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn the_four_kinds() {
+    fn all_four_operators_match() {
         assert!(matcher(MatchOp::Equal, "a").matches("a"));
         assert!(matcher(MatchOp::NotEqual, "a").matches("b"));
         assert!(matcher(MatchOp::Regex, "a|b").matches("b"));
@@ -350,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_pattern_is_named() {
+    fn error_names_the_invalid_pattern() {
         for pattern in ["a(", "a**", "(?x)a"] {
             let error = Matcher::new("l", MatchOp::Regex, pattern).expect_err("invalid");
             assert_eq!(error.pattern, pattern);

@@ -12,27 +12,27 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// Low-priority requests may use at most this many quarters of the pool.
-const PARTS_WHERE_OTHERS_COME_FIRST: usize = 3;
+const LOW_PRIORITY_QUARTERS: usize = 3;
 
 /// Handle to the memory pool for requests. Clones share the pool.
 #[derive(Clone, Debug)]
-pub struct Memory {
-    shared: Arc<Shared>,
+pub struct MemoryPool {
+    shared: Arc<PoolState>,
     /// The number of quarters of the pool that this handle may use.
-    parts: usize,
+    quarters: usize,
 }
 
 #[derive(Debug)]
-struct Shared {
+struct PoolState {
     bytes_max: AtomicUsize,
-    taken: AtomicUsize,
-    refused: AtomicU64,
+    reserved: AtomicUsize,
+    rejections: AtomicU64,
 }
 
 /// A reservation of memory, which is released on drop.
 #[derive(Debug)]
-pub struct TakenMemory {
-    memory: Memory,
+pub struct MemoryReservation {
+    memory: MemoryPool,
     bytes: AtomicUsize,
 }
 
@@ -47,19 +47,19 @@ pub struct TakenMemory {
 )]
 pub struct OutOfMemory {
     /// Bytes that were requested.
-    pub wanted: usize,
+    pub requested: usize,
     /// Bytes that all requests have reserved.
-    pub taken: usize,
+    pub reserved: usize,
     /// The limit for all requests together.
     pub bytes_max: usize,
 }
 
-impl Memory {
+impl MemoryPool {
     /// Creates a pool of `bytes_max` bytes for all requests together.
     pub fn new(bytes_max: usize) -> Self {
         let bytes_max = AtomicUsize::new(bytes_max);
-        let shared = Shared { bytes_max, taken: AtomicUsize::new(0), refused: AtomicU64::new(0) };
-        Self { shared: Arc::new(shared), parts: 4 }
+        let shared = PoolState { bytes_max, reserved: AtomicUsize::new(0), rejections: AtomicU64::new(0) };
+        Self { shared: Arc::new(shared), quarters: 4 }
     }
 
     /// Creates a pool without a limit, for tools and tests.
@@ -68,8 +68,8 @@ impl Memory {
     }
 
     /// Returns a handle to the same pool that always leaves a quarter of it to other requests.
-    pub fn where_others_come_first(&self) -> Self {
-        Self { shared: Arc::clone(&self.shared), parts: PARTS_WHERE_OTHERS_COME_FIRST }
+    pub fn low_priority(&self) -> Self {
+        Self { shared: Arc::clone(&self.shared), quarters: LOW_PRIORITY_QUARTERS }
     }
 
     /// Sets the limit. Requests keep what they already hold.
@@ -79,51 +79,51 @@ impl Memory {
 
     /// The maximum number of bytes that requests with this handle may reserve together.
     pub fn bytes_max(&self) -> usize {
-        self.shared.bytes_max.load(Ordering::Relaxed) / 4 * self.parts
+        self.shared.bytes_max.load(Ordering::Relaxed) / 4 * self.quarters
     }
 
     /// Bytes that all requests have reserved.
-    pub fn taken(&self) -> usize {
-        self.shared.taken.load(Ordering::Relaxed)
+    pub fn reserved(&self) -> usize {
+        self.shared.reserved.load(Ordering::Relaxed)
     }
 
     /// The number of rejected reservations.
-    pub fn refused(&self) -> u64 {
-        self.shared.refused.load(Ordering::Relaxed)
+    pub fn rejections(&self) -> u64 {
+        self.shared.rejections.load(Ordering::Relaxed)
     }
 
     /// Returns an empty reservation; see [`MemoryReservation::grow`].
-    pub fn take_nothing(&self) -> TakenMemory {
-        TakenMemory { memory: self.clone(), bytes: AtomicUsize::new(0) }
+    pub fn empty_reservation(&self) -> MemoryReservation {
+        MemoryReservation { memory: self.clone(), bytes: AtomicUsize::new(0) }
     }
 
     /// Reserves `bytes`.
     ///
     /// # Errors
     /// [`OutOfMemory`]
-    pub fn take(&self, bytes: usize) -> Result<TakenMemory, OutOfMemory> {
-        let taken = self.take_nothing();
-        taken.grow(bytes)?;
-        Ok(taken)
+    pub fn reserve(&self, bytes: usize) -> Result<MemoryReservation, OutOfMemory> {
+        let reserved = self.empty_reservation();
+        reserved.grow(bytes)?;
+        Ok(reserved)
     }
 }
 
-impl TakenMemory {
+impl MemoryReservation {
     /// Reserves `bytes` more.
     ///
     /// # Errors
     /// [`OutOfMemory`]: the reservation is unchanged.
     pub fn grow(&self, bytes: usize) -> Result<(), OutOfMemory> {
         let (shared, bytes_max) = (&self.memory.shared, self.memory.bytes_max());
-        let within = |taken: usize| taken.checked_add(bytes).filter(|taken| *taken <= bytes_max);
-        match shared.taken.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within) {
+        let within = |reserved: usize| reserved.checked_add(bytes).filter(|reserved| *reserved <= bytes_max);
+        match shared.reserved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within) {
             Ok(_) => {
                 self.bytes.fetch_add(bytes, Ordering::Relaxed);
                 Ok(())
             }
-            Err(taken) => {
-                shared.refused.fetch_add(1, Ordering::Relaxed);
-                Err(OutOfMemory { wanted: bytes, taken, bytes_max })
+            Err(reserved) => {
+                shared.rejections.fetch_add(1, Ordering::Relaxed);
+                Err(OutOfMemory { requested: bytes, reserved, bytes_max })
             }
         }
     }
@@ -139,9 +139,9 @@ impl TakenMemory {
     }
 }
 
-impl Drop for TakenMemory {
+impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        self.memory.shared.taken.fetch_sub(self.bytes(), Ordering::Relaxed);
+        self.memory.shared.reserved.fetch_sub(self.bytes(), Ordering::Relaxed);
     }
 }
 
@@ -150,31 +150,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_is_refused_and_what_is_dropped_is_free() {
-        let memory = Memory::new(100);
-        let queries = memory.where_others_come_first();
-        let query = queries.take(70).expect("fits");
-        assert_eq!(query.grow(6), Err(OutOfMemory { wanted: 6, taken: 70, bytes_max: 75 }));
+    fn oversized_reservations_are_rejected_and_drop_releases_memory() {
+        let memory = MemoryPool::new(100);
+        let queries = memory.low_priority();
+        let query = queries.reserve(70).expect("fits");
+        assert_eq!(query.grow(6), Err(OutOfMemory { requested: 6, reserved: 70, bytes_max: 75 }));
         assert_eq!((query.grow(5), query.bytes()), (Ok(()), 75));
-        let body = memory.take(25).expect("a quarter is left");
-        assert_eq!(memory.take(1).map(drop), Err(OutOfMemory { wanted: 1, taken: 100, bytes_max: 100 }));
+        let body = memory.reserve(25).expect("a quarter is left");
+        assert_eq!(
+            memory.reserve(1).map(drop),
+            Err(OutOfMemory { requested: 1, reserved: 100, bytes_max: 100 })
+        );
         drop(query);
-        assert_eq!((memory.taken(), memory.refused()), (25, 2));
+        assert_eq!((memory.reserved(), memory.rejections()), (25, 2));
         memory.set_bytes_max(20);
-        assert!(body.grow(1).is_err() && memory.take(0).is_err());
-        let heir = memory.take_nothing();
+        assert!(body.grow(1).is_err() && memory.reserve(0).is_err());
+        let heir = memory.empty_reservation();
         heir.absorb(&body);
         drop(body);
-        assert_eq!(memory.taken(), 25);
+        assert_eq!(memory.reserved(), 25);
         drop(heir);
-        assert!(memory.take(20).is_ok());
-        assert_eq!(memory.taken(), 0);
+        assert!(memory.reserve(20).is_ok());
+        assert_eq!(memory.reserved(), 0);
     }
 
     #[test]
-    fn who_has_no_limit_is_never_refused() {
-        let memory = Memory::unlimited();
-        assert!(memory.take(1 << 40).is_ok());
-        assert!(memory.where_others_come_first().take(1 << 40).is_ok());
+    fn unlimited_pool_never_rejects() {
+        let memory = MemoryPool::unlimited();
+        assert!(memory.reserve(1 << 40).is_ok());
+        assert!(memory.low_priority().reserve(1 << 40).is_ok());
     }
 }

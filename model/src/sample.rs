@@ -86,12 +86,12 @@ mod tests {
 
     /// A float or histogram sample.
     #[derive(Clone, Debug)]
-    enum Either {
+    enum AnySample {
         Float(f64),
         Histogram(Arc<Histogram>),
     }
 
-    impl Either {
+    impl AnySample {
         fn resolve(&self, other: &Self) -> Self {
             match (self, other) {
                 (Self::Float(a), Self::Float(b)) => Self::Float(resolve(*a, *b)),
@@ -116,24 +116,24 @@ mod tests {
         }
     }
 
-    fn either() -> impl Strategy<Value = Either> {
+    fn any_sample() -> impl Strategy<Value = AnySample> {
         let histogram = crate::histogram::random::any_histogram();
         prop_oneof![
-            value().prop_map(Either::Float),
-            histogram.prop_map(|histogram| Either::Histogram(Arc::new(histogram))),
+            value().prop_map(AnySample::Float),
+            histogram.prop_map(|histogram| AnySample::Histogram(Arc::new(histogram))),
         ]
     }
 
     proptest! {
         #[test]
-        fn resolving_kinds_is_order_free(a in either(), b in either(), c in either()) {
+        fn resolving_floats_and_histograms_is_order_independent(a in any_sample(), b in any_sample(), c in any_sample()) {
             prop_assert_eq!(a.resolve(&b).bits(), b.resolve(&a).bits());
             prop_assert_eq!(a.resolve(&b).resolve(&c).bits(), a.resolve(&b.resolve(&c)).bits());
             prop_assert_eq!(a.resolve(&a).bits(), a.bits());
         }
 
         #[test]
-        fn resolve_is_order_free(a in value(), b in value(), c in value()) {
+        fn resolve_is_order_independent(a in value(), b in value(), c in value()) {
             let bits = |v: f64| v.to_bits();
             prop_assert_eq!(bits(resolve(a, b)), bits(resolve(b, a)));
             prop_assert_eq!(bits(resolve(resolve(a, b), c)), bits(resolve(a, resolve(b, c))));

@@ -14,7 +14,7 @@ use crate::{
 mod left_out;
 mod union;
 
-pub use left_out::{Figure, LeftOut, Resolution, Resolutions, Unread, Windows};
+pub use left_out::{GapAggregate, OmittedSamples, QueryWindows, Resolution, Resolutions, UnreadRange};
 pub use union::{SampleTimes, union_pieces};
 
 /// Memory per sample: its time, its value, and half as much again for spare capacity of the columns.
@@ -34,36 +34,36 @@ pub struct Selection {
     /// The windows that the query evaluates, if it does not need every sample. Not serialized: deletions are
     /// stored as selections, and they always apply to raw samples.
     #[serde(skip)]
-    pub windows: Option<Windows>,
+    pub windows: Option<QueryWindows>,
 }
 
 /// Hashes of a shard's samples that a replica has without reading them. Replicas with equal hashes have equal
 /// samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Known {
+pub struct ShardHashes {
     /// One hash per window, starting with the window in which the selection begins.
     pub windows: Vec<u64>,
     /// For a recent selection: sums of sample hashes, up to the end of the selection and up to earlier times.
-    pub lately: Vec<u64>,
+    pub recent_sums: Vec<u64>,
 }
 
-impl Known {
+impl ShardHashes {
     /// Whether there are no hashes to compare.
-    pub fn is_nothing(&self) -> bool {
-        self.windows.is_empty() && self.lately.is_empty()
+    pub fn is_empty(&self) -> bool {
+        self.windows.is_empty() && self.recent_sums.is_empty()
     }
 }
 
 /// The estimated size of a selection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Estimate {
+pub struct SelectionEstimate {
     /// The number of series.
     pub series: u64,
     /// The number of samples in these series.
     pub samples: u64,
 }
 
-impl Estimate {
+impl SelectionEstimate {
     /// The bytes that the series use of a query's budget, excluding their labels.
     pub fn bytes(self) -> u64 {
         self.samples * SAMPLE_BYTES as u64 + self.series * size_of::<SeriesColumns>() as u64
@@ -85,7 +85,7 @@ pub struct SeriesColumns {
     /// The samples that are native histograms.
     pub histograms: HistogramColumns,
     /// Describes the floats that downsampling omitted. Only set for reads that specify [`QueryWindows`].
-    pub left_out: LeftOut,
+    pub omitted: OmittedSamples,
 }
 
 /// Samples that are native histograms.
@@ -98,7 +98,7 @@ pub struct HistogramColumns {
     /// Start timestamps, as in [`SeriesColumns::start_timestamps`].
     pub start_timestamps: Vec<i64>,
     /// Describes the histograms that downsampling omitted. Has no aggregates.
-    pub left_out: LeftOut,
+    pub omitted: OmittedSamples,
 }
 
 /// Merges two runs of samples (each strictly ascending in time) into one. Where both hold a
@@ -204,17 +204,17 @@ impl SeriesColumns {
         let (float, histogram) = (first(&self.timestamps), first(&self.histograms.timestamps));
         let times = xxh3_64(bytemuck::cast_slice(&self.timestamps[float..]));
         let mut floats = xxh3_64_with_seed(bytemuck::cast_slice(&self.values[float..]), times);
-        if let Some(counts) = self.left_out.counts.get(float..).filter(|counts| counts.iter().any(|n| *n > 0))
+        if let Some(counts) = self.omitted.counts.get(float..).filter(|counts| counts.iter().any(|n| *n > 0))
         {
-            let figures = self.left_out.figures.get(float..).unwrap_or_default();
+            let aggregates = self.omitted.aggregates.get(float..).unwrap_or_default();
             floats = xxh3_64_with_seed(bytemuck::cast_slice(counts), floats);
-            floats = xxh3_64_with_seed(bytemuck::cast_slice(figures), floats);
+            floats = xxh3_64_with_seed(bytemuck::cast_slice(aggregates), floats);
         }
         let mut bytes = Vec::new();
         for at in histogram..self.histograms.values.len() {
             bytes.extend_from_slice(&self.histograms.timestamps[at].to_le_bytes());
             self.histograms.values[at].append_bytes(&mut bytes);
-            if let Some(count) = self.histograms.left_out.counts.get(at).filter(|count| **count > 0) {
+            if let Some(count) = self.histograms.omitted.counts.get(at).filter(|count| **count > 0) {
                 bytes.extend_from_slice(&count.to_le_bytes());
             }
         }
@@ -241,9 +241,9 @@ impl SeriesColumns {
                 timestamps: self.histograms.timestamps[histograms.clone()].to_vec(),
                 values: self.histograms.values[histograms].to_vec(),
                 start_timestamps: Vec::new(),
-                left_out: LeftOut::default(),
+                omitted: OmittedSamples::default(),
             },
-            left_out: LeftOut::default(),
+            omitted: OmittedSamples::default(),
         }
     }
 
@@ -267,52 +267,52 @@ impl SeriesColumns {
         self.histograms.timestamps.clear();
         self.histograms.values.clear();
         self.histograms.start_timestamps.clear();
-        self.histograms.left_out.clear();
-        self.left_out.clear();
+        self.histograms.omitted.clear();
+        self.omitted.clear();
     }
 
     /// Merges another replica's copy of the series. If the copies differ in a range with omitted samples, the
     /// result is their union, and [`OmittedSamples::differs`] is set.
     pub fn merge_copy(&mut self, other: &Self) {
         let bits = |value: &f64| value.to_bits();
-        let floats = self.left_out.join(
+        let floats = self.omitted.join(
             (&self.timestamps, self.values.iter().map(bits)),
             (&other.timestamps, other.values.iter().map(bits)),
-            &other.left_out,
+            &other.omitted,
         );
         let (own, others) = (&self.histograms, &other.histograms);
-        let histograms = own.left_out.join(
+        let histograms = own.omitted.join(
             (&own.timestamps, own.values.iter()),
             (&others.timestamps, others.values.iter()),
-            &others.left_out,
+            &others.omitted,
         );
         if floats.differs || histograms.differs {
             self.merge_downsampled(other);
-            self.left_out.differs = true;
+            self.omitted.differs = true;
             return;
         }
         self.merge(&other.timestamps, &other.values);
         self.merge_histograms(&other.histograms.timestamps, &other.histograms.values);
-        (self.left_out, self.histograms.left_out) = (floats, histograms);
-        self.extend_left_out();
+        (self.omitted, self.histograms.omitted) = (floats, histograms);
+        self.pad_omitted();
     }
 
     /// Whether copies of the series differ in a range with omitted samples.
-    pub fn differs_in_part(&self) -> bool {
-        self.left_out.differs || self.histograms.left_out.differs
+    pub fn has_downsampled_conflict(&self) -> bool {
+        self.omitted.differs || self.histograms.omitted.differs
     }
 
     /// The resolutions of floats and histograms together; see [`OmittedSamples::resolutions`].
     pub fn resolutions(&self) -> Resolutions {
-        let mut all = self.left_out.resolutions;
-        all.join(&self.histograms.left_out.resolutions);
+        let mut all = self.omitted.resolutions;
+        all.join(&self.histograms.omitted.resolutions);
         all
     }
 
     /// Pads the columns of omitted samples with zeros up to the number of samples.
-    pub fn extend_left_out(&mut self) {
-        self.left_out.extend_to(self.timestamps.len());
-        self.histograms.left_out.extend_to(self.histograms.timestamps.len());
+    pub fn pad_omitted(&mut self) {
+        self.omitted.extend_to(self.timestamps.len());
+        self.histograms.omitted.extend_to(self.histograms.timestamps.len());
     }
 
     /// Adds another run of floats of the same series, by [`merge_columns`]. Only for series without start
@@ -330,20 +330,20 @@ impl SeriesColumns {
             let own = (self.timestamps.as_slice(), self.values.as_slice());
             (self.timestamps, self.values) = merge_columns(own, (timestamps, values));
         }
-        self.settle();
+        self.resolve_kind_conflicts();
     }
 
     /// Adds native histograms of the same series, as [`SeriesColumns::merge`] adds floats.
     pub fn merge_histograms(&mut self, timestamps: &[i64], values: &[Arc<Histogram>]) {
         if !timestamps.is_empty() {
             self.histograms.merge(timestamps, values);
-            self.settle();
+            self.resolve_kind_conflicts();
         }
     }
 
     /// Where there is a float and a histogram at the same time, removes the one that loses
     /// ([`float_beats_histogram`]).
-    fn settle(&mut self) {
+    fn resolve_kind_conflicts(&mut self) {
         let (floats, histograms) = (&self.timestamps, &self.histograms.timestamps);
         let (mut i, mut j) = (0, 0);
         let (mut lost_floats, mut lost_histograms) = (Vec::new(), Vec::new());
@@ -369,15 +369,15 @@ impl SeriesColumns {
 }
 
 /// Removes the items at `positions`, which must be ascending.
-fn remove<T>(column: &mut Vec<T>, places: &[usize]) {
-    if places.is_empty() {
+fn remove<T>(column: &mut Vec<T>, positions: &[usize]) {
+    if positions.is_empty() {
         return;
     }
-    let (mut at, mut places) = (0, places.iter().peekable());
+    let (mut at, mut positions) = (0, positions.iter().peekable());
     column.retain(|_| {
-        let goes = places.next_if(|place| **place == at).is_some();
+        let is_removed = positions.next_if(|position| **position == at).is_some();
         at += 1;
-        !goes
+        !is_removed
     });
 }
 
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn the_digest_is_pinned_and_knows_each_bit() {
+    fn digest_is_pinned_and_covers_every_bit() {
         let series = |timestamps: &[i64], values: &[f64]| {
             SeriesColumns::floats(Labels::empty(), timestamps.to_vec(), values.to_vec())
         };
@@ -466,7 +466,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn of_two_kinds_one_is_left_per_time(samples in mixed(), cut in any::<prop::sample::Index>()) {
+        fn one_sample_per_timestamp_remains_of_floats_and_histograms(samples in mixed(), cut in any::<prop::sample::Index>()) {
             // 0 < 1 < 2, 4 < 3, 5: histograms above floats, both above stale markers.
             let rank = |value: u8| if value < 2 { (0, 0, value) } else { (1, value % 2, value) };
             let mut model: BTreeMap<i64, u8> = BTreeMap::new();

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_could_leave_its_key_or_path() {
+    fn rejects_names_that_could_escape_a_key_or_path() {
         for name in ["", "a/b", ".", "..", "a|b", "a b", "a%2fb", "a=b", "a,b", "é", &"x".repeat(151), "a\0"]
         {
             assert!(TenantId::new(name).is_err(), "{name:?}");

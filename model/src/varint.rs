@@ -72,7 +72,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn varints_survive(value in any::<u64>(), signed in any::<i64>()) {
+        fn varints_round_trip(value in any::<u64>(), signed in any::<i64>()) {
             let mut bytes = Vec::new();
             put_varint(&mut bytes, value);
             let mut at = 0;
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn overlong_varints_are_refused() {
+    fn overlong_varints_are_rejected() {
         assert_eq!(take_varint(&[0xff; 11], &mut 0), None);
         assert_eq!(take_varint(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2], &mut 0), None);
     }

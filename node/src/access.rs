@@ -27,13 +27,13 @@ use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use saturn_proto::audit::AuditEntry;
-use saturn_ring::Scope;
+use saturn_ring::AccessScope;
 
 use crate::api::FORM_BYTES_MAX;
 use crate::api::error::ApiError;
-use caller::{Caller, Proof};
-use credentials::Credentials;
-use door::client_of;
+use caller::{Authentication, Caller};
+use credentials::Authenticator;
+use door::client_address;
 
 /// Whether the admin endpoints are enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,55 +44,55 @@ pub(crate) enum AdminApi {
 
 /// The permission that a group of endpoints requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Right {
+pub(crate) enum Permission {
     /// No credentials: load balancers have none, and users who are signing in do not have theirs yet.
-    Nothing,
+    Public,
     /// A scope for the tenant of the request.
-    Tenant(Scope),
+    Tenant(AccessScope),
     /// A scope for all tenants.
-    Cluster(Scope),
+    Cluster(AccessScope),
     /// Permission to change the cluster.
     Operate,
 }
 
-impl Right {
+impl Permission {
     /// The required scope.
-    fn scope(self) -> Option<Scope> {
+    fn scope(self) -> Option<AccessScope> {
         match self {
-            Self::Nothing => None,
+            Self::Public => None,
             Self::Tenant(scope) | Self::Cluster(scope) => Some(scope),
-            Self::Operate => Some(Scope::Admin),
+            Self::Operate => Some(AccessScope::Admin),
         }
     }
 
     /// Whether a revoked credential could do harm with this permission.
     fn is_administration(self) -> bool {
-        matches!(self.scope(), Some(Scope::Admin | Scope::Rules))
+        matches!(self.scope(), Some(AccessScope::Admin | AccessScope::Rules))
     }
 }
 
 /// Authenticates and authorizes requests. Clones share the same state.
 #[derive(Clone)]
-pub(crate) struct Access {
+pub(crate) struct AccessControl {
     pub(crate) admin: AdminApi,
-    pub(crate) credentials: Arc<Credentials>,
+    pub(crate) authenticator: Arc<Authenticator>,
 }
 
-impl Access {
+impl AccessControl {
     /// The same routes, for callers who have the right.
-    pub(crate) fn guard(&self, right: Right, routes: Router) -> Router {
+    pub(crate) fn guard(&self, permission: Permission, routes: Router) -> Router {
         let access = self.clone();
-        let check = async move |right, request: Request, next: Next| {
-            let invitation = sign_in::invitation(&access.credentials, &request);
+        let check = async move |permission, request: Request, next: Next| {
+            let redirect = sign_in::redirect(&access.authenticator, &request);
             // With this header, a browser would open its own password dialog instead of the web UI's sign-in
             // form.
             let is_script = request.headers().get("sec-fetch-dest").is_some_and(|dest| dest == "empty");
-            match access.admitted(right, request).await {
-                Ok(request) if right.is_administration() && !request.method().is_safe() => {
-                    access.recorded(right, request, next).await
+            match access.admitted(permission, request).await {
+                Ok(request) if permission.is_administration() && !request.method().is_safe() => {
+                    access.recorded(permission, request, next).await
                 }
                 Ok(request) => next.run(request).await,
-                Err(error) => match invitation.filter(|_| error.is_unauthorized()) {
+                Err(error) => match redirect.filter(|_| error.is_unauthorized()) {
                     Some(page) => page.into_response(),
                     None => {
                         let mut response = error.into_response();
@@ -107,7 +107,7 @@ impl Access {
         let check = Arc::new(check);
         routes.layer(middleware::from_fn(move |request: Request, next: Next| {
             let check = Arc::clone(&check);
-            async move { check(right, request, next).await }
+            async move { check(permission, request, next).await }
         }))
     }
 
@@ -124,35 +124,37 @@ impl Access {
     }
 
     /// The request with its caller and its tenants, if the caller may send it.
-    async fn admitted(&self, right: Right, request: Request) -> Result<Request, ApiError> {
-        if right == Right::Nothing {
+    async fn admitted(&self, permission: Permission, request: Request) -> Result<Request, ApiError> {
+        if permission == Permission::Public {
             return Ok(request);
         }
         let (mut parts, body) = request.into_parts();
-        let (caller, tenant) = self.credentials.identify(&parts).await?;
-        let grant =
-            caller.check(right).inspect_err(|error| self.credentials.note_refusal(&caller, &parts, error))?;
-        let now = &self.credentials.now;
-        if right.is_administration() {
-            check_site(&parts.method, &parts.headers)?;
-            if caller.proof == Proof::Credential && now.cluster()?.is_cut_off() {
+        let (caller, tenant) = self.authenticator.authenticate(&parts).await?;
+        let grant = caller
+            .check(permission)
+            .inspect_err(|error| self.authenticator.record_denial(&caller, &parts, error))?;
+        let state = &self.authenticator.state;
+        if permission.is_administration() {
+            reject_cross_site(&parts.method, &parts.headers)?;
+            if caller.authentication == Authentication::Credential && state.cluster()?.is_cut_off() {
                 return Err(ApiError::unavailable(
                     "this node has not heard from most of the cluster for over a minute, so it cannot know whether \
                      your credential is still valid: ask another node, or use the cluster secret",
                 ));
             }
         }
-        let names = tenant::named(&mut parts, &grant, tenant).await;
-        let names = names.inspect_err(|error| self.credentials.note_refusal(&caller, &parts, error))?;
+        let names = tenant::requested_names(&mut parts, &grant, tenant).await;
+        let names = names.inspect_err(|error| self.authenticator.record_denial(&caller, &parts, error))?;
         // Operators can still work with suspended tenants.
-        let is_operator = caller.proof == Proof::Secret || right.scope() == Some(Scope::Admin);
-        parts.extensions.insert(tenant::found(&names, now, is_operator));
+        let is_operator =
+            caller.authentication == Authentication::Secret || permission.scope() == Some(AccessScope::Admin);
+        parts.extensions.insert(tenant::resolve(&names, state, is_operator));
         parts.extensions.insert(caller);
         Ok(Request::from_parts(parts, body))
     }
 
     /// Serves a request that changes something, and records the outcome in the audit log.
-    async fn recorded(&self, right: Right, request: Request, next: Next) -> Response {
+    async fn recorded(&self, permission: Permission, request: Request, next: Next) -> Response {
         let (parts, body) = request.into_parts();
         let form = match axum::body::to_bytes(body, FORM_BYTES_MAX).await {
             Ok(form) => form,
@@ -167,24 +169,24 @@ impl Access {
         let in_body = form_urlencoded::parse(if is_form { &form } else { b"" });
         let parameters = form_urlencoded::parse(query).chain(in_body);
         let with: Vec<String> = parameters.map(|(name, value)| format!("{name}={value}")).collect();
-        let tenants = parts.extensions.get().filter(|_| matches!(right, Right::Tenant(_)));
+        let tenants = parts.extensions.get().filter(|_| matches!(permission, Permission::Tenant(_)));
         let mut entry = AuditEntry {
             who: parts.extensions.get().map(|caller: &Caller| caller.name.clone()).unwrap_or_default(),
-            from: client_of(&parts),
+            from: client_address(&parts),
             what: format!("{} {}", parts.method, parts.uri.path()),
-            tenant: tenants.map(tenant::Found::names).unwrap_or_default(),
+            tenant: tenants.map(tenant::ResolvedTenants::names).unwrap_or_default(),
             with: with.join(" "),
             ..AuditEntry::default()
         };
-        let answer = next.run(Request::from_parts(parts, Body::from(form))).await;
-        entry.status = answer.status().as_u16();
-        self.credentials.audit.record(entry).await;
-        answer
+        let response = next.run(Request::from_parts(parts, Body::from(form))).await;
+        entry.status = response.status().as_u16();
+        self.authenticator.audit.record(entry).await;
+        response
     }
 }
 
 /// Rejects cross-site requests that change something (CSRF): browsers add credentials to them automatically.
-fn check_site(method: &Method, headers: &HeaderMap) -> Result<(), ApiError> {
+fn reject_cross_site(method: &Method, headers: &HeaderMap) -> Result<(), ApiError> {
     let site = headers.get("sec-fetch-site").map(|site| site.as_bytes());
     if method.is_safe() || matches!(site, None | Some(b"same-origin" | b"none")) {
         return Ok(());

@@ -30,129 +30,131 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use saturn_cluster::{Clock, Question};
+use saturn_cluster::{Clock, ServiceRequest};
 use saturn_model::{TenantId, TimestampMs};
-use saturn_ruler::alertmanager::tenant::TenantConfig;
-use saturn_ruler::rules::{PostedAlert, Surroundings};
+use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
+use saturn_ruler::rules::{OutgoingAlert, ServerContext};
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::archiving::Archiving;
+use crate::archiving::Archiver;
 use crate::config::AlertingConfig;
 use crate::ingest::{Ingest, delays};
-use crate::life::Now;
-use balance::Balance;
+use crate::life::NodeState;
+use balance::Balancer;
 use metrics::AlertingMetrics;
-use outbox::Outbox;
-use owner::Owned;
-use questions::Request;
+use outbox::NotificationSender;
+use owner::LedShards;
+use questions::TenantRequest;
 
 /// Evaluation interval of a group that does not set one.
 const INTERVAL_MS: i64 = 15_000;
 /// How often the ingestion delays are collected from all nodes.
-const DELAYS_EVERY: Duration = Duration::from_secs(60);
+const DELAYS_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause before a task retries, or checks again for work.
-const REST: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The rule evaluation and Alertmanager service of this node.
 pub(crate) struct Alerting {
-    now: Now,
+    state: NodeState,
     clock: Arc<Clock>,
     ingest: Ingest,
-    settings: AlertingConfig,
+    config: AlertingConfig,
     /// The Alertmanager configuration of tenants that have none.
-    fallback: Arc<TenantConfig>,
+    fallback: Arc<TenantAlertmanagerConfig>,
     metrics: AlertingMetrics,
-    outbox: Outbox,
-    owned: Owned,
+    sender: NotificationSender,
+    led_shards: LedShards,
     /// Other nodes ask about it, too.
-    archiving: Option<Arc<Archiving>>,
+    archiving: Option<Arc<Archiver>>,
     /// One permit for each group that may be evaluated concurrently.
     evaluations: Semaphore,
-    balance: Balance,
+    balancer: Balancer,
     /// How long each tenant's rules wait for late samples.
     waits_ms: Mutex<HashMap<TenantId, i64>>,
 }
 
 impl Alerting {
     pub(crate) fn new(
-        now: Now,
+        state: NodeState,
         ingest: Ingest,
-        (settings, archiving): (AlertingConfig, Option<Arc<Archiving>>),
+        (config, archiving): (AlertingConfig, Option<Arc<Archiver>>),
         registry: &mut Registry,
     ) -> anyhow::Result<Arc<Self>> {
-        let fallback = TenantConfig::read(&settings.fallback, TimestampMs(ingest.clock.now_ms()));
+        let fallback = TenantAlertmanagerConfig::parse(&config.fallback, TimestampMs(ingest.clock.now_ms()));
         Ok(Arc::new(Self {
-            now,
+            state,
             clock: Arc::clone(&ingest.clock),
             ingest,
             fallback: Arc::new(fallback?),
-            outbox: Outbox::new(settings.networks.clone())?,
-            evaluations: Semaphore::new(settings.evaluations),
-            balance: Balance::default(),
-            settings,
+            sender: NotificationSender::new(config.networks.clone())?,
+            evaluations: Semaphore::new(config.concurrency),
+            balancer: Balancer::default(),
+            config,
             metrics: AlertingMetrics::new(registry),
-            owned: Owned::default(),
+            led_shards: LedShards::default(),
             archiving,
             waits_ms: Mutex::default(),
         }))
     }
 
     /// Does what this node's shards ask for, and answers other nodes, for ever.
-    pub(crate) async fn run(self: Arc<Self>, questions: mpsc::Receiver<Question>) {
+    pub(crate) async fn run(self: Arc<Self>, questions: mpsc::Receiver<ServiceRequest>) {
         if let Some(archiving) = &self.archiving {
             let alerting = Arc::downgrade(&self);
             // Reload the shard's rules after the restore.
             archiving.on_rows_restored(move |shard| {
-                alerting.upgrade().iter().for_each(|alerting| alerting.owned.leave(shard))
+                alerting.upgrade().iter().for_each(|alerting| alerting.led_shards.unload(shard))
             });
         }
         tokio::join!(
             Arc::clone(&self).answer_all(questions),
-            Arc::clone(&self).look_after_shards(),
-            self.follow_delays(),
+            Arc::clone(&self).follow_leadership(),
+            self.track_delays(),
             self.compare_offers(),
             self.balance()
         );
     }
 
-    fn time(&self) -> TimestampMs {
+    fn now(&self) -> TimestampMs {
         TimestampMs(self.clock.now_ms())
     }
 
-    fn surroundings(&self) -> Surroundings<'_> {
-        Surroundings {
-            external_labels: &self.settings.external_labels,
-            external_url: &self.settings.external_url,
+    fn external(&self) -> ServerContext<'_> {
+        ServerContext {
+            external_labels: &self.config.external_labels,
+            external_url: &self.config.external_url,
         }
     }
 
     /// How long a tenant's rules wait for late samples.
     fn wait_ms(&self, tenant: &TenantId) -> i64 {
         let known = self.waits_ms.lock().get(tenant).copied();
-        known.unwrap_or_else(|| delays::wait_ms(&delays::Counts::default()))
+        known.unwrap_or_else(|| delays::wait_ms(&delays::DelayHistogram::default()))
     }
 
     /// Sends a tenant's alerts to the built-in Alertmanager, or to the external ones.
-    async fn pass_on(&self, tenant: &TenantId, alerts: &[PostedAlert]) -> Result<(), String> {
-        if !self.settings.alertmanagers.is_empty() {
-            return self.outbox.forward(&self.settings.alertmanagers, tenant, alerts).await;
+    async fn send_alerts(&self, tenant: &TenantId, alerts: &[OutgoingAlert]) -> Result<(), String> {
+        if !self.config.alertmanagers.is_empty() {
+            return self.sender.forward(&self.config.alertmanagers, tenant, alerts).await;
         }
         let alerts = serde_json::to_value(alerts).expect("plain data can be written");
-        let reply =
-            self.ask_desk(tenant, Request::Alerts(alerts)).await.map_err(|error| error.into_plain().1)?;
+        let reply = self
+            .call_tenant_store(tenant, TenantRequest::Alerts(alerts))
+            .await
+            .map_err(|error| error.into_plain().1)?;
         if reply.status == 200 { Ok(()) } else { Err(reply.body.to_string()) }
     }
 
     /// Collects from all nodes how late samples arrive, for the tenants whose rules this node evaluates.
-    async fn follow_delays(&self) {
+    async fn track_delays(&self) {
         loop {
-            let tenants = self.owned.tenants_with_rules();
+            let tenants = self.led_shards.tenants_with_rules();
             if !tenants.is_empty() {
                 let counts = self.delays(&tenants).await;
                 let waits = counts.iter().map(|(tenant, counts)| (tenant.clone(), delays::wait_ms(counts)));
                 *self.waits_ms.lock() = waits.collect();
             }
-            tokio::time::sleep(if tenants.is_empty() { REST } else { DELAYS_EVERY }).await;
+            tokio::time::sleep(if tenants.is_empty() { RETRY_INTERVAL } else { DELAYS_INTERVAL }).await;
         }
     }
 }

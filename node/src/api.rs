@@ -15,7 +15,7 @@ pub(crate) const FORM_BYTES_MAX: usize = 1 << 20;
 
 /// Limits the bodies of these routes to the size of a form, and compresses their responses if the client
 /// accepts that.
-pub(crate) fn small<S: Clone + Send + Sync + 'static>(routes: Router<S>) -> Router<S> {
+pub(crate) fn form_routes<S: Clone + Send + Sync + 'static>(routes: Router<S>) -> Router<S> {
     let compression = CompressionLayer::new().gzip(true).zstd(true).quality(CompressionLevel::Fastest);
     routes.layer(DefaultBodyLimit::max(FORM_BYTES_MAX)).layer(compression)
 }

@@ -18,10 +18,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_archive::{
-    ArchiveError, ArchiveView, LeaderState, OWNERS, PREFIX, Pending, Reader, Span, read_index,
+    ArchiveError, ArchiveLeaderState, ArchiveSpan, ArchiveView, OWNERS, ObjectReader, PREFIX, PendingObject,
+    read_index,
 };
-use saturn_cluster::tasks::Task;
-use saturn_cluster::{Clock, Intervals, Lead};
+use saturn_cluster::tasks::TaskGuard;
+use saturn_cluster::{Clock, Intervals, Leadership};
 use saturn_model::ShardId;
 use saturn_proto::report::{ArchiveNodeReport, PendingObjectReport, RestoreReport};
 use saturn_ring::ClusterId;
@@ -30,13 +31,13 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use crate::config::ArchiveConfig;
-use crate::life::{Now, Serving};
+use crate::life::{NodeState, Serving};
 use metrics::ArchiveMetrics;
-pub(crate) use release::Release;
-pub(crate) use restore::{Order, Wish};
+pub(crate) use release::Eviction;
+pub(crate) use restore::{RestoreOptions, RestorePlan};
 
 /// How often the archiver checks whether the node has started to serve.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Time until the next round, after one that left objects pending.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// Number of consecutive rounds with pending objects that count as an error.
@@ -45,8 +46,8 @@ const RETRIES_MAX: u32 = 6;
 const PENDING_REPORTED_MAX: usize = 20;
 
 /// The archiver of one node.
-pub(crate) struct Archiving {
-    now: Now,
+pub(crate) struct Archiver {
+    state: NodeState,
     clock: Arc<Clock>,
     config: ArchiveConfig,
     view: Arc<ArchiveView>,
@@ -57,7 +58,7 @@ pub(crate) struct Archiving {
     metrics: ArchiveMetrics,
     progress: Mutex<Progress>,
     /// Wakes the archiver for an immediate round.
-    wanted: Notify,
+    wake: Notify,
 }
 
 /// The state that `saturnctl archive status` shows.
@@ -75,21 +76,21 @@ struct Progress {
     accepts_loss: bool,
     restore: Option<RestoreReport>,
     /// When this node last requested an early eviction.
-    released: Option<Instant>,
+    last_eviction: Option<Instant>,
 }
 
 /// The record of which cluster writes to a bucket.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Owner {
+struct BucketOwner {
     cluster: ClusterId,
     since_ms: i64,
 }
 
-impl Archiving {
+impl Archiver {
     /// Creates an archiver with its cache in `data_dir`. Requests to the store run on `runtime`.
     pub(crate) fn new(
-        (now, clock): (Now, Arc<Clock>),
+        (state, clock): (NodeState, Arc<Clock>),
         config: ArchiveConfig,
         data_dir: &Path,
         runtime: Handle,
@@ -98,47 +99,47 @@ impl Archiving {
         let bucket = config.open().map_err(anyhow::Error::msg)?;
         let metrics = ArchiveMetrics::new(registry);
         metrics.done.set(clock.now_ms() as f64 / 1000.0);
-        let reader = Reader::open(bucket, data_dir.join("archive-cache"), config.cache_bytes)?;
+        let reader = ObjectReader::open(bucket, data_dir.join("archive-cache"), config.cache_bytes)?;
         Ok(Arc::new(Self {
-            now,
+            state,
             clock,
-            view: Arc::new(ArchiveView::new(reader, runtime, config.kept)),
+            view: Arc::new(ArchiveView::new(reader, runtime, config.retention)),
             restore_file: data_dir.join("restore.json"),
             rows_restored: OnceLock::new(),
             config,
             metrics,
             progress: Mutex::default(),
-            wanted: Notify::new(),
+            wake: Notify::new(),
         }))
     }
 
     /// Begins to archive. Returns what the storage engine asks, and the task, which ends with its handle. `question` puts a release
     /// into the form in which members ask each other.
-    pub(crate) fn start(self: Arc<Self>, question: fn(Release) -> Bytes) -> (Arc<ArchiveView>, Task) {
-        (Arc::clone(&self.view), Task::spawn("archive", self.run(question)))
+    pub(crate) fn start(self: Arc<Self>, question: fn(Eviction) -> Bytes) -> (Arc<ArchiveView>, TaskGuard) {
+        (Arc::clone(&self.view), TaskGuard::spawn("archive", self.run(question)))
     }
 
     /// Archives the shards that this node leads. Never returns.
-    async fn run(self: Arc<Self>, question: fn(Release) -> Bytes) {
-        let mut leaders: HashMap<Lead, LeaderState> = HashMap::new();
+    async fn run(self: Arc<Self>, question: fn(Eviction) -> Bytes) {
+        let mut leaders: HashMap<Leadership, ArchiveLeaderState> = HashMap::new();
         loop {
-            let Ok(serving) = self.now.serving() else {
-                tokio::time::sleep(LOOK_EVERY).await;
+            let Ok(serving) = self.state.serving() else {
+                tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
                 continue;
             };
             self.resume_restore(&serving);
             self.refresh(&serving);
-            if let Some(release) = self.next_release(&serving) {
+            if let Some(eviction) = self.next_eviction(&serving) {
                 // A member that misses this request keeps the day until the next eviction.
-                let _ = serving.cluster.ask_members(question(release)).await;
+                let _ = serving.cluster.call_members(question(eviction)).await;
             }
             self.progress.lock().rounds.0 += 1;
             let archived = self.round(&serving, &mut leaders).await;
             self.refresh(&serving);
             let pause = Intervals::get().archive;
-            let pause = if self.note(archived) { pause.min(RETRY_AFTER) } else { pause };
-            if tokio::time::timeout(pause, self.wanted.notified()).await.is_ok() {
-                leaders.values_mut().for_each(LeaderState::list_again);
+            let pause = if self.record_round(archived) { pause.min(RETRY_AFTER) } else { pause };
+            if tokio::time::timeout(pause, self.wake.notified()).await.is_ok() {
+                leaders.values_mut().for_each(ArchiveLeaderState::request_listing);
                 // Flush the head, so that the requested round includes the newest samples.
                 let engine = serving.engine.clone();
                 let _ = tokio::task::spawn_blocking(move || engine.flush()).await;
@@ -151,17 +152,18 @@ impl Archiving {
         let cluster = &serving.cluster;
         let Ok(held) = cluster.held_shards() else { return };
         let refresh = |shard: &ShardId| {
-            self.view
-                .refresh(*shard, &group::deletions(cluster, *shard)?, |prefix| cluster.rows(*shard, prefix))
+            self.view.refresh(*shard, &group::deletions(cluster, *shard)?, |prefix| {
+                cluster.read_entries(*shard, prefix)
+            })
         };
         if held.iter().filter(|shard| refresh(shard) == Ok(true)).count() > 0 {
-            serving.engine.look_at_retention();
+            serving.engine.recheck_retention();
         }
         self.view.retain(&held);
     }
 
     /// Records the outcome of a round. Returns whether another one should follow soon.
-    fn note(&self, archived: anyhow::Result<Vec<PendingObjectReport>>) -> bool {
+    fn record_round(&self, archived: anyhow::Result<Vec<PendingObjectReport>>) -> bool {
         let mut progress = self.progress.lock();
         let waiting: usize = progress.waiting.values().sum();
         self.metrics.waiting.set(i64::try_from(waiting).unwrap_or(i64::MAX));
@@ -210,9 +212,9 @@ impl Archiving {
     async fn round(
         &self,
         serving: &Serving,
-        leaders: &mut HashMap<Lead, LeaderState>,
+        leaders: &mut HashMap<Leadership, ArchiveLeaderState>,
     ) -> anyhow::Result<Vec<PendingObjectReport>> {
-        let leads = serving.cluster.leads();
+        let leads = serving.cluster.leaderships();
         self.progress.lock().waiting.retain(|shard, _| leads.iter().any(|lead| lead.shard == *shard));
         leaders.retain(|lead, _| leads.contains(lead));
         let accepts_loss = std::mem::take(&mut self.progress.lock().accepts_loss);
@@ -226,11 +228,11 @@ impl Archiving {
         self.view.resume();
         let (mut pending, mut failure) = (Vec::new(), None);
         for lead in leads {
-            let group = group::Group { archiving: self, serving, lead };
+            let group = group::LedShard { archiver: self, serving, lead };
             match group.archive(leaders.entry(lead).or_default(), accepts_loss).await {
                 Ok(undone) => {
                     let shard = lead.shard.0;
-                    pending.extend(undone.into_iter().map(|Pending { key, reason, is_loss }| {
+                    pending.extend(undone.into_iter().map(|PendingObject { key, reason, is_loss }| {
                         PendingObjectReport { shard, key, reason, is_loss }
                     }));
                 }
@@ -247,7 +249,7 @@ impl Archiving {
     async fn owner(&self, cluster: ClusterId) -> anyhow::Result<(u64, bool)> {
         let bucket = self.view.bucket();
         let Some(last) = bucket.list(OWNERS).await?.pop() else { return Ok((0, false)) };
-        let owner: Owner = serde_json::from_slice(&bucket.read(&last.name).await?)?;
+        let owner: BucketOwner = serde_json::from_slice(&bucket.read(&last.name).await?)?;
         let number = last.name.rsplit_once('/').and_then(|(_, number)| number.parse().ok()).unwrap_or(0);
         Ok((number, owner.cluster == cluster))
     }
@@ -255,7 +257,7 @@ impl Archiving {
     /// Whether a cluster has ever written to the archive.
     async fn was_owner(&self, cluster: ClusterId) -> anyhow::Result<bool> {
         for found in self.view.bucket().list(OWNERS).await? {
-            if serde_json::from_slice::<Owner>(&self.view.bucket().read(&found.name).await?)?.cluster
+            if serde_json::from_slice::<BucketOwner>(&self.view.bucket().read(&found.name).await?)?.cluster
                 == cluster
             {
                 return Ok(true);
@@ -269,7 +271,7 @@ impl Archiving {
     async fn check_owner(&self, cluster: ClusterId) -> anyhow::Result<()> {
         match self.owner(cluster).await? {
             (_, true) => Ok(()),
-            (0, false) => self.own(cluster, 1).await,
+            (0, false) => self.claim(cluster, 1).await,
             (_, false) => bail!(
                 "another cluster writes to this archive: choose another prefix with --archive.url, or take it over with \
                  `saturnctl archive restore`, which changes nothing in a cluster that has written to it before"
@@ -277,8 +279,8 @@ impl Archiving {
         }
     }
 
-    async fn own(&self, cluster: ClusterId, number: u64) -> anyhow::Result<()> {
-        let owner = serde_json::to_vec(&Owner { cluster, since_ms: self.clock.now_ms() })?;
+    async fn claim(&self, cluster: ClusterId, number: u64) -> anyhow::Result<()> {
+        let owner = serde_json::to_vec(&BucketOwner { cluster, since_ms: self.clock.now_ms() })?;
         match self.view.bucket().create(&format!("{OWNERS}/{number:06}"), &owner).await {
             // Another node of this cluster may have created it. The next round checks that.
             Ok(()) | Err(ArchiveError::Exists(_)) => Ok(()),
@@ -287,21 +289,21 @@ impl Archiving {
     }
 
     /// Starts a round now. With `accepts_loss`, it replaces lost objects with the nodes' samples.
-    pub(crate) fn hurry(&self, accepts_loss: bool) {
+    pub(crate) fn trigger(&self, accepts_loss: bool) {
         let mut progress = self.progress.lock();
         if accepts_loss {
             (progress.accepts_loss, progress.error) = (true, None);
         }
-        self.wanted.notify_one();
+        self.wake.notify_one();
     }
 
     /// The URL of the archive, and whether it is encrypted.
-    pub(crate) fn place(&self) -> (String, bool) {
+    pub(crate) fn location(&self) -> (String, bool) {
         (self.config.url.clone(), self.view.bucket().cipher().encrypts())
     }
 
     /// This node's part of the archive status.
-    pub(crate) fn report_of_node(&self) -> ArchiveNodeReport {
+    pub(crate) fn node_report(&self) -> ArchiveNodeReport {
         let mut report = ArchiveNodeReport::default();
         {
             let progress = self.progress.lock();
@@ -312,12 +314,12 @@ impl Archiving {
             report.restore.clone_from(&progress.restore);
             report.waiting = progress.waiting.values().sum::<usize>() as u64;
         }
-        let Ok(cluster) = self.now.cluster() else { return report };
+        let Ok(cluster) = self.state.cluster() else { return report };
         report.node = cluster.id().to_string();
-        for lead in cluster.leads() {
-            let rows = cluster.rows(lead.shard, PREFIX).unwrap_or_default();
+        for lead in cluster.leaderships() {
+            let rows = cluster.read_entries(lead.shard, PREFIX).unwrap_or_default();
             let objects: BTreeMap<_, _> = read_index(&rows).objects;
-            let spans = objects.iter().filter_map(|(key, object)| Some((Span::of_key(key)?, object)));
+            let spans = objects.iter().filter_map(|(key, object)| Some((ArchiveSpan::of_key(key)?, object)));
             let mut is_here = 0;
             for (span, object) in spans {
                 is_here = 1;

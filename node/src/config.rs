@@ -25,15 +25,15 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use saturn_cluster::{NodeTls, Role, SecretFile};
+use saturn_cluster::{NodeRole, NodeTls, SecretFile};
 use saturn_model::TenantId;
 use saturn_ring::REPLICATION_FACTORS;
 
 pub(crate) use alerting::AlertingConfig;
 pub(crate) use archive::ArchiveConfig;
-pub(crate) use listing::Listing;
+pub(crate) use listing::EffectiveSettings;
 pub(crate) use prometheus_flags::matches;
-pub(crate) use settings::APPLIED;
+pub(crate) use settings::RELOADABLE;
 pub(crate) use storage::StorageConfig;
 pub(crate) use tenants::TenantConfig;
 pub(crate) use value::Origin;
@@ -65,7 +65,7 @@ pub(crate) struct Config {
     /// Failure domain of this node.
     pub(crate) zone: String,
     /// Whether this node stores samples or is only a frontend.
-    pub(crate) role: Role,
+    pub(crate) role: NodeRole,
     /// Address of the HTTP API.
     pub(crate) http_listen: SocketAddr,
     /// Address of the RPCs between nodes.
@@ -120,7 +120,7 @@ pub(crate) struct Config {
     /// Trace sampling and export.
     pub(crate) tracing: TracingConfig,
     /// All settings as strings.
-    pub(crate) listing: Listing,
+    pub(crate) effective: EffectiveSettings,
 }
 
 /// Trace sampling and export.
@@ -159,7 +159,7 @@ pub(crate) enum ConfigError {
         text: String,
     },
     /// A value has the wrong form or is out of bounds.
-    #[error("invalid value {text:?} for --{flag} (from {origin}): expected {wants}")]
+    #[error("invalid value {text:?} for --{flag} (from {origin}): expected {expected}")]
     Invalid {
         /// The flag of the setting.
         flag: &'static str,
@@ -168,7 +168,7 @@ pub(crate) enum ConfigError {
         /// The origin of the value.
         origin: Origin,
         /// A description of the accepted values.
-        wants: String,
+        expected: String,
     },
     /// Two settings conflict.
     #[error("{0}")]
@@ -203,63 +203,67 @@ impl Config {
         matches: &ArgMatches,
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let given = Given::collect(matches, env)?;
-        let address = |flag| given.value(flag).listen_address();
-        let join = given.set(settings::CLUSTER_JOIN).map_or(Ok(Vec::new()), Value::address_list)?;
-        let log_format = match given.value(settings::LOG_FORMAT).choice()? {
+        let raw = RawSettings::collect(matches, env)?;
+        let address = |flag| raw.value(flag).listen_address();
+        let join = raw.explicit(settings::CLUSTER_JOIN).map_or(Ok(Vec::new()), Value::address_list)?;
+        let log_format = match raw.value(settings::LOG_FORMAT).choice()? {
             "json" => LogFormat::Json,
             _ => LogFormat::Logfmt,
         };
-        let memory_bytes_max = memory::usable_bytes(given.value(settings::MEMORY_MAX).integer()?);
+        let memory_bytes_max = memory::usable_bytes(raw.value(settings::MEMORY_MAX).integer()?);
         let mut config = Self {
-            data_dir: given.value(settings::DATA_DIR).path()?,
-            node_id: node_id(&given)?,
-            zone: given.value(settings::NODE_ZONE).name()?,
-            role: role(&given, join.is_empty())?,
+            data_dir: raw.value(settings::DATA_DIR).path()?,
+            node_id: node_id(&raw)?,
+            zone: raw.value(settings::NODE_ZONE).name()?,
+            role: role(&raw, join.is_empty())?,
             http_listen: address(settings::HTTP_LISTEN)?,
             grpc_listen: address(settings::GRPC_LISTEN)?,
             gossip_listen: address(settings::GOSSIP_LISTEN)?,
-            advertise: given.set(settings::CLUSTER_ADVERTISE).map(Value::host).transpose()?,
-            replication_factor: replication_factor(&given, join.is_empty())?,
+            advertise: raw.explicit(settings::CLUSTER_ADVERTISE).map(Value::host).transpose()?,
+            replication_factor: replication_factor(&raw, join.is_empty())?,
             join,
-            expected: given.value(settings::CLUSTER_EXPECT).integer()?,
-            shards: given.value(settings::CLUSTER_SHARDS).integer()?,
-            weight: given.value(settings::CLUSTER_WEIGHT).integer()?,
-            secret: given.set(settings::CLUSTER_SECRET_FILE).map(read_secret).transpose()?,
-            tls: read_tls(&given)?,
-            tenants: tenants::read(&given)?,
-            storage: StorageConfig::read(&given, memory_bytes_max)?,
+            expected: raw.value(settings::CLUSTER_EXPECT).integer()?,
+            shards: raw.value(settings::CLUSTER_SHARDS).integer()?,
+            weight: raw.value(settings::CLUSTER_WEIGHT).integer()?,
+            secret: raw.explicit(settings::CLUSTER_SECRET_FILE).map(read_secret).transpose()?,
+            tls: read_tls(&raw)?,
+            tenants: tenants::read(&raw)?,
+            storage: StorageConfig::read(&raw, memory_bytes_max)?,
             memory_bytes_max,
-            connections_max: given.value(settings::CONNECTIONS_MAX).integer()?,
-            web: given.set(settings::WEB_CONFIG_FILE).map(read_web_config).transpose()?.unwrap_or_default(),
-            allows_anonymous: match given.set(settings::ALLOW_ANONYMOUS) {
+            connections_max: raw.value(settings::CONNECTIONS_MAX).integer()?,
+            web: raw
+                .explicit(settings::WEB_CONFIG_FILE)
+                .map(read_web_config)
+                .transpose()?
+                .unwrap_or_default(),
+            allows_anonymous: match raw.explicit(settings::ALLOW_ANONYMOUS) {
                 Some(value) => value.switch()?,
                 None => address(settings::HTTP_LISTEN)?.ip().is_loopback(),
             },
-            moves_bytes_per_second: NonZeroU64::new(given.value(settings::MOVES_RATE).integer()?),
-            shutdown_delay: given.value(settings::SHUTDOWN_DELAY).duration()?,
-            admin: if given.value(settings::ENABLE_ADMIN_API).switch()? {
+            moves_bytes_per_second: NonZeroU64::new(raw.value(settings::MOVES_RATE).integer()?),
+            shutdown_delay: raw.value(settings::SHUTDOWN_DELAY).duration()?,
+            admin: if raw.value(settings::ENABLE_ADMIN_API).switch()? {
                 AdminApi::Enabled
             } else {
                 AdminApi::Disabled
             },
-            canary: given.set(settings::CANARY_TENANT).map(Value::tenant).transpose()?,
-            alerting: alerting::read(&given)?,
-            sources: sources::SourcesConfig::read(&given)?,
-            archive: ArchiveConfig::read(&given)?,
-            log_level: given.value(settings::LOG_LEVEL).choice()?.to_owned(),
+            canary: raw.explicit(settings::CANARY_TENANT).map(Value::tenant).transpose()?,
+            alerting: alerting::read(&raw)?,
+            sources: sources::SourcesConfig::read(&raw)?,
+            archive: ArchiveConfig::read(&raw)?,
+            log_level: raw.value(settings::LOG_LEVEL).choice()?.to_owned(),
             log_format,
             tracing: TracingConfig {
-                endpoint: given
-                    .set(settings::TRACING_ENDPOINT)
+                endpoint: raw
+                    .explicit(settings::TRACING_ENDPOINT)
                     .map(Value::urls)
                     .transpose()?
                     .and_then(|mut urls| urls.pop()),
-                one_in: given.value(settings::TRACING_ONE_IN).integer()?,
+                one_in: raw.value(settings::TRACING_ONE_IN).integer()?,
             },
-            listing: Listing::default(),
+            effective: EffectiveSettings::default(),
         };
-        config.listing = config.list(&given);
+        config.effective = config.list(&raw);
         config.check_addresses()?;
         config.secure_addresses()?;
         Ok(config)
@@ -273,20 +277,20 @@ impl Config {
     }
 
     /// Size of the results cache: a 32nd of the node's memory, and at most 1 GiB.
-    pub(crate) fn answers_bytes_max(&self) -> usize {
+    pub(crate) fn results_cache_bytes_max(&self) -> usize {
         let bytes = self.memory_bytes_max.map_or(u64::MAX, |bytes| bytes / 32);
         usize::try_from(bytes).unwrap_or(usize::MAX).min(1 << 30)
     }
 
     /// All settings as strings, including the values that the node derived itself.
-    fn list(&self, given: &Given) -> Listing {
+    fn list(&self, raw: &RawSettings) -> EffectiveSettings {
         let text = |setting: &Setting| match setting.flag {
             settings::NODE_ID => self.node_id.clone(),
             settings::ALLOW_ANONYMOUS => self.allows_anonymous.to_string(),
             settings::CLUSTER_REPLICATION_FACTOR => self.replication_factor.to_string(),
-            flag => given.value(flag).text,
+            flag => raw.value(flag).text,
         };
-        Listing(SETTINGS.iter().map(|setting| (setting.flag, text(setting))).collect())
+        EffectiveSettings(SETTINGS.iter().map(|setting| (setting.flag, text(setting))).collect())
     }
 
     fn check_addresses(&self) -> Result<(), ConfigError> {
@@ -331,12 +335,12 @@ impl Config {
 
     /// Whether unauthenticated clients on other hosts can use the HTTP API.
     pub(crate) fn is_open(&self) -> bool {
-        !self.http_listen.ip().is_loopback() && self.allows_anonymous && !self.web.is_closed()
+        !self.http_listen.ip().is_loopback() && self.allows_anonymous && !self.web.requires_authentication()
     }
 }
 
-fn node_id(given: &Given) -> Result<String, ConfigError> {
-    if let Some(value) = given.set(settings::NODE_ID) {
+fn node_id(raw: &RawSettings) -> Result<String, ConfigError> {
+    if let Some(value) = raw.explicit(settings::NODE_ID) {
         return value.name();
     }
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
@@ -344,28 +348,28 @@ fn node_id(given: &Given) -> Result<String, ConfigError> {
     Value { setting: settings::named(settings::NODE_ID), text, origin: Origin::Default }.name()
 }
 
-fn role(given: &Given, alone: bool) -> Result<Role, ConfigError> {
-    let value = given.value(settings::ROLES);
+fn role(raw: &RawSettings, alone: bool) -> Result<NodeRole, ConfigError> {
+    let value = raw.value(settings::ROLES);
     match value.choice()? {
-        "frontend" if alone => Err(value.refused(format!(
+        "frontend" if alone => Err(value.invalid(format!(
             "all, because a node without --{} runs alone and must store samples",
             settings::CLUSTER_JOIN
         ))),
-        "frontend" => Ok(Role::Frontend),
-        _ => Ok(Role::Member),
+        "frontend" => Ok(NodeRole::Frontend),
+        _ => Ok(NodeRole::Member),
     }
 }
 
-fn replication_factor(given: &Given, alone: bool) -> Result<u8, ConfigError> {
-    let Some(value) = given.set(settings::CLUSTER_REPLICATION_FACTOR) else {
+fn replication_factor(raw: &RawSettings, alone: bool) -> Result<u8, ConfigError> {
+    let Some(value) = raw.explicit(settings::CLUSTER_REPLICATION_FACTOR) else {
         return Ok(if alone { 1 } else { 3 });
     };
     match value.integer()? {
         factor if !REPLICATION_FACTORS.contains(&factor) => {
             Err(value
-                .refused("1, 3 or 5: an even number tolerates no more failures than the odd one below it"))
+                .invalid("1, 3 or 5: an even number tolerates no more failures than the odd one below it"))
         }
-        factor if alone && factor > 1 => Err(value.refused(format!(
+        factor if alone && factor > 1 => Err(value.invalid(format!(
             "1, because this node runs alone: set --{} to have more replicas",
             settings::CLUSTER_JOIN
         ))),
@@ -375,12 +379,12 @@ fn replication_factor(given: &Given, alone: bool) -> Result<u8, ConfigError> {
 
 fn read_secret(value: &Value) -> Result<SecretFile, ConfigError> {
     SecretFile::read(value.path()?)
-        .map_err(|problem| value.refused(format!("a file with the cluster secret, but this file {problem}")))
+        .map_err(|problem| value.invalid(format!("a file with the cluster secret, but this file {problem}")))
 }
 
-fn read_tls(given: &Given) -> Result<Option<NodeTls>, ConfigError> {
-    let is_optional = given.value(settings::CLUSTER_TLS_OPTIONAL).switch()?;
-    let Some(value) = given.set(settings::CLUSTER_TLS_DIR) else {
+fn read_tls(raw: &RawSettings) -> Result<Option<NodeTls>, ConfigError> {
+    let is_optional = raw.value(settings::CLUSTER_TLS_OPTIONAL).switch()?;
+    let Some(value) = raw.explicit(settings::CLUSTER_TLS_DIR) else {
         let text = format!(
             "--{} has no effect without --{}: set both, or neither",
             settings::CLUSTER_TLS_OPTIONAL,
@@ -390,21 +394,21 @@ fn read_tls(given: &Given) -> Result<Option<NodeTls>, ConfigError> {
     };
     let tls = NodeTls::read(value.path()?, is_optional);
     let refused =
-        |problem| value.refused(format!("a folder with ca.crt, tls.crt and tls.key, but {problem}"));
+        |problem| value.invalid(format!("a folder with ca.crt, tls.crt and tls.key, but {problem}"));
     tls.map(Some).map_err(refused)
 }
 
 fn read_web_config(value: &Value) -> Result<WebConfig, ConfigError> {
     WebConfig::read(value.path()?)
-        .map_err(|problem| value.refused(format!("a file of users and certificates, but {problem}")))
+        .map_err(|problem| value.invalid(format!("a file of users and certificates, but {problem}")))
 }
 
 /// The settings that were set explicitly, each from its origin with the highest precedence.
-struct Given {
+struct RawSettings {
     set: HashMap<&'static str, Value>,
 }
 
-impl Given {
+impl RawSettings {
     fn collect(matches: &ArgMatches, env: &dyn Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let mut set = HashMap::new();
         for setting in SETTINGS {
@@ -419,12 +423,12 @@ impl Given {
                 set.insert(setting.flag, Value { setting, text, origin });
             }
         }
-        let mut given = Self { set };
-        if let Some(file) = given.set(settings::CONFIG_FILE) {
+        let mut raw = Self { set };
+        if let Some(file) = raw.explicit(settings::CONFIG_FILE) {
             let path = file.path()?;
-            given.add_file(&path)?;
+            raw.add_file(&path)?;
         }
-        Ok(given)
+        Ok(raw)
     }
 
     /// Adds the file's entries for the settings that no flag or variable has set.
@@ -445,13 +449,13 @@ impl Given {
     }
 
     /// The value of a setting, if it was set explicitly.
-    fn set(&self, flag: &str) -> Option<&Value> {
+    fn explicit(&self, flag: &str) -> Option<&Value> {
         self.set.get(flag)
     }
 
     /// The value of a setting, or its default.
     fn value(&self, flag: &str) -> Value {
-        self.set(flag).cloned().unwrap_or_else(|| {
+        self.explicit(flag).cloned().unwrap_or_else(|| {
             let setting = settings::named(flag);
             Value { setting, text: setting.default.to_owned(), origin: Origin::Default }
         })

@@ -21,13 +21,13 @@ use saturn_cluster::{Intervals, clock};
 use crate::StopSignals;
 use inbox::Messages;
 pub(crate) use nodes::die_with_parent_if_child;
-use nodes::{Nodes, Place};
+use nodes::{NodeConfig, Nodes};
 use shop::Shop;
 
 const NODES: u16 = 3;
 const TENANT: &str = "demo";
 /// How often the demo checks whether a node has died.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const SUPERVISE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The command-line options of the demo.
 pub(crate) struct Options {
@@ -66,7 +66,7 @@ impl Options {
 }
 
 /// The processes and the shared state of the demo.
-struct Stage {
+struct Demo {
     nodes: Mutex<Nodes>,
     agent: Mutex<Option<tokio::process::Child>>,
     shop: Mutex<Shop>,
@@ -76,7 +76,7 @@ struct Stage {
 
 /// Runs the demo until Ctrl-C.
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
-    let mut stop_asked = StopSignals::install();
+    let mut stop_signals = StopSignals::install();
     Intervals::load()?;
     let temporary;
     let dir: &Path = match &options.keep {
@@ -89,53 +89,53 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
             temporary.path()
         }
     };
-    let (door, places) = plan(dir, options.http_port)?;
-    let is_new = !places[0].data_dir.exists();
-    say(&format!("Starting {NODES} nodes with data under {} ...", dir.display()));
+    let (address, configs) = plan(dir, options.http_port)?;
+    let is_new = !configs[0].data_dir.exists();
+    print_line(&format!("Starting {NODES} nodes with data under {} ...", dir.display()));
     let http = reqwest::Client::builder().timeout(Duration::from_secs(120)).build();
-    let stage = Arc::new(Stage {
-        nodes: Mutex::new(Nodes::start(places, &format!("http://{door}"))?),
+    let demo = Arc::new(Demo {
+        nodes: Mutex::new(Nodes::start(configs, &format!("http://{address}"))?),
         shop: Mutex::new(Shop::new(clock::unix_ms())),
         agent: Mutex::default(),
         messages: Messages::default(),
         http: http.context("cannot create an HTTP client")?,
     });
-    front::open(door, &stage).await?;
+    front::start(address, &demo).await?;
     let outcome = tokio::select! {
-        () = stop_asked.next() => Ok(()),
-        failed = play(&stage, door, dir, is_new) => Err(failed),
+        () = stop_signals.next() => Ok(()),
+        failed = supervise(&demo, address, dir, is_new) => Err(failed),
     };
-    say("\nStopping ...");
-    let agent = stage.agent.lock().take();
+    print_line("\nStopping ...");
+    let agent = demo.agent.lock().take();
     nodes::stop(agent.into_iter().collect()).await;
-    let children = stage.nodes.lock().take_children();
+    let children = demo.nodes.lock().take_children();
     nodes::stop(children).await;
     if options.keep.is_some() {
-        say(&format!(
+        print_line(&format!(
             "Stopped. The data is still in {}; run the same command again to continue with it.",
             dir.display()
         ));
     } else {
-        say("Stopped. The data was removed.");
+        print_line("Stopped. The data was removed.");
     }
     outcome
 }
 
 /// Prints to standard output, and ignores a closed one.
-fn say(text: &str) {
+fn print_line(text: &str) {
     use std::io::Write as _;
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
 /// Chooses the address of the load balancer, and the names and ports of the nodes. Ports may differ between
 /// runs, because the cluster in a kept directory identifies nodes by id.
-fn plan(dir: &Path, http_port: u16) -> anyhow::Result<(SocketAddr, Vec<Place>)> {
+fn plan(dir: &Path, http_port: u16) -> anyhow::Result<(SocketAddr, Vec<NodeConfig>)> {
     let mut taken = Vec::new();
     let mut port = |wanted: u16| free_port(wanted, &mut taken);
-    let door = port(http_port)?;
-    let mut places = Vec::new();
+    let address = port(http_port)?;
+    let mut configs = Vec::new();
     for i in 1..=NODES {
-        places.push(Place {
+        configs.push(NodeConfig {
             id: format!("demo-{i}"),
             zone: format!("zone-{}", char::from(b'a' + u8::try_from(i - 1).expect("few nodes"))),
             http: port(http_port + i)?,
@@ -145,7 +145,7 @@ fn plan(dir: &Path, http_port: u16) -> anyhow::Result<(SocketAddr, Vec<Place>)> 
             log: dir.join(format!("demo-{i}.log")),
         });
     }
-    Ok((door, places))
+    Ok((address, configs))
 }
 
 /// The first loopback port from `wanted` upwards that is free for both TCP and UDP.
@@ -161,44 +161,44 @@ fn free_port(wanted: u16, taken: &mut Vec<u16>) -> anyhow::Result<SocketAddr> {
 }
 
 /// Sets the demo up, prints the introduction, and then restarts nodes that die. Returns only on an error.
-async fn play(stage: &Stage, door: SocketAddr, dir: &Path, is_new: bool) -> anyhow::Error {
+async fn supervise(demo: &Demo, address: SocketAddr, dir: &Path, is_new: bool) -> anyhow::Error {
     let began = async {
-        nodes::wait_until_ready(stage).await?;
+        nodes::wait_until_ready(demo).await?;
         if is_new {
-            samples::write_past(stage).await.context("cannot store the past of the shop")?;
+            samples::backfill(demo).await.context("cannot store the past of the shop")?;
         }
-        agent::start(stage, door, dir).await?;
-        inbox::connect(stage, &format!("http://{door}/demo/inbox")).await
+        agent::start(demo, address, dir).await?;
+        inbox::connect(demo, &format!("http://{address}/demo/inbox")).await
     };
     if let Err(error) = began.await {
         return error;
     }
-    say(&introduction(&stage.nodes.lock(), door));
+    print_line(&introduction(&demo.nodes.lock(), address));
     let breaks_at = Instant::now() + Intervals::get().demo_failure;
     let mut has_broken = false;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        if let Err(error) = stage.nodes.lock().look_after() {
+        tokio::time::sleep(SUPERVISE_INTERVAL).await;
+        if let Err(error) = demo.nodes.lock().restart_dead() {
             return error;
         }
         if !has_broken && Instant::now() > breaks_at {
             has_broken = true;
-            stage.shop.lock().break_down();
-            say("The payments of the shop have become slow. Who notices?");
+            demo.shop.lock().break_down();
+            print_line("The payments of the shop have become slow. Who notices?");
         }
     }
 }
 
 /// The path of another Saturn program in the directory of this one, or its bare name.
-fn beside(name: &str) -> String {
+fn sibling_program(name: &str) -> String {
     let beside = std::env::current_exe().ok().map(|program| program.with_file_name(name));
     let beside = beside.filter(|path| path.exists());
     beside.map_or_else(|| name.into(), |path| path.display().to_string())
 }
 
-fn introduction(nodes: &Nodes, door: SocketAddr) -> String {
+fn introduction(nodes: &Nodes, address: SocketAddr) -> String {
     let list: String = nodes
-        .places()
+        .configs()
         .map(|node| {
             format!("  {}  {}  http://{}  log: {}\n", node.id, node.zone, node.http, node.log.display())
         })
@@ -207,33 +207,33 @@ fn introduction(nodes: &Nodes, door: SocketAddr) -> String {
         r#"
 Saturn is ready. Open it in a browser:
 
-  http://{door}
+  http://{address}
 
 You see a small shop in which something goes wrong, and can stop any of the three nodes that watch it:
 
 {list}
 The API has the same address, and passes requests to a node that answers:
 
-  curl -s 'http://{door}/api/v1/query?query=sum(up)'
+  curl -s 'http://{address}/api/v1/query?query=sum(up)'
 
 Send it your own metrics (prometheus.yml):
 
   remote_write:
-    - url: http://{door}/t/{TENANT}/api/v1/write
+    - url: http://{address}/t/{TENANT}/api/v1/write
 
 On the command line:
 
-  {ctl} --address http://{door} ring status
-  {ctl} --address http://{door} query range 'rate(process_cpu_seconds_total[1m])'
-  {ctl} --address http://{door} agents
-  {ctl} --address http://{door} doctor
+  {ctl} --address http://{address} ring status
+  {ctl} --address http://{address} query range 'rate(process_cpu_seconds_total[1m])'
+  {ctl} --address http://{address} agents
+  {ctl} --address http://{address} doctor
   kill -9 $(pgrep -f 'node.id {victim}')
 
 The answers stay complete without {victim}, which starts again after {restart} seconds.
 
 Ctrl-C stops everything.
 "#,
-        ctl = beside("saturnctl"),
+        ctl = sibling_program("saturnctl"),
         victim = format!("demo-{NODES}"),
         restart = Intervals::get().demo_restart.as_secs(),
     )

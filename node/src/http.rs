@@ -10,27 +10,27 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use saturn_cluster::spans;
-use saturn_ring::Scope;
+use saturn_ring::AccessScope;
 use tracing::{Instrument as _, Span};
 
-use crate::access::{Access, Right, sign_in};
+use crate::access::{AccessControl, Permission, sign_in};
 use crate::alerting::{self, Alerting};
 use crate::api::filters::Filtering::{self, Applied, Rejected};
 use crate::ingest::{self, Ingest};
-use crate::operator::{self, Operator};
-use crate::prometheus::{self, Queries, absent};
+use crate::operator::{self, AdminState};
+use crate::prometheus::{self, QueryApi, absent};
 use crate::ui;
 
 /// Routes by the right that they ask for, and by what they do with label filters.
-type Groups = Vec<(Right, Filtering, Router)>;
+type Groups = Vec<(Permission, Filtering, Router)>;
 
 /// What all endpoints need.
 pub(crate) struct Endpoints {
-    pub(crate) access: Access,
+    pub(crate) access: AccessControl,
     pub(crate) ingest: Ingest,
-    pub(crate) queries: Queries,
+    pub(crate) queries: QueryApi,
     pub(crate) alerting: Arc<Alerting>,
-    pub(crate) operator: Operator,
+    pub(crate) operator: AdminState,
 }
 
 /// Which requests are traced though nobody asked for it.
@@ -47,7 +47,7 @@ impl Sampling {
             let path = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
             format!("{} {path}", request.method())
         };
-        let span = spans::wanted_by(request.headers(), name);
+        let span = spans::from_headers(request.headers(), name);
         if !span.is_none() || self.one_in == 0 {
             return span;
         }
@@ -70,10 +70,10 @@ pub(crate) fn router(endpoints: Endpoints, traced_one_in: u64) -> Router {
     let merged = |groups: Groups| {
         let guarded = groups
             .into_iter()
-            .map(|(right, filtering, routes)| access.guard(right, filtering.enforce(routes)));
+            .map(|(permission, filtering, routes)| access.guard(permission, filtering.enforce(routes)));
         guarded.fold(Router::new(), Router::merge)
     };
-    let top = merged(pages(&endpoints));
+    let top = merged(root_routes(&endpoints));
     let api = merged(api(endpoints));
     top.merge(api.clone())
         .nest("/prometheus", api.clone())
@@ -86,43 +86,48 @@ pub(crate) fn router(endpoints: Endpoints, traced_one_in: u64) -> Router {
 /// What a listener for OpenTelemetry answers.
 pub(crate) fn otlp_router(Endpoints { access, ingest, .. }: &Endpoints) -> Router {
     let routes = ingest::protocols::otlp_routes().with_state(ingest.clone());
-    access.guard(Right::Tenant(Scope::Write), Applied.enforce(routes))
+    access.guard(Permission::Tenant(AccessScope::Write), Applied.enforce(routes))
 }
 
 /// The routes that exist only at the root.
-fn pages(Endpoints { access, operator, alerting, .. }: &Endpoints) -> Groups {
+fn root_routes(Endpoints { access, operator, alerting, .. }: &Endpoints) -> Groups {
     vec![
-        (Right::Nothing, Applied, ui::routes()),
-        (Right::Nothing, Applied, sign_in::routes(Arc::clone(&access.credentials))),
-        (Right::Nothing, Applied, operator::routes::probes(operator.clone())),
-        (Right::Nothing, Rejected, alerting::api::links(Arc::clone(alerting))),
-        (Right::Cluster(Scope::Read), Rejected, operator::routes::metrics(operator.clone())),
-        (Right::Operate, Rejected, operator::routes::reload(operator.clone())),
+        (Permission::Public, Applied, ui::routes()),
+        (Permission::Public, Applied, sign_in::routes(Arc::clone(&access.authenticator))),
+        (Permission::Public, Applied, operator::routes::probes(operator.clone())),
+        (Permission::Public, Rejected, alerting::api::link_routes(Arc::clone(alerting))),
+        (Permission::Cluster(AccessScope::Read), Rejected, operator::routes::metrics(operator.clone())),
+        (Permission::Operate, Rejected, operator::routes::reload(operator.clone())),
     ]
 }
 
 fn api(Endpoints { access, ingest, queries, alerting, operator }: Endpoints) -> Groups {
     let deletion = access.if_enabled(operator::routes::deletion(operator.clone()));
-    let storage = access.if_enabled(operator::routes::storage(operator.clone()).merge(absent::snapshots()));
+    let storage =
+        access.if_enabled(operator::routes::storage(operator.clone()).merge(absent::snapshot_routes()));
     vec![
-        (Right::Tenant(Scope::Write), Applied, ingest::protocols::routes(ingest.clone())),
-        (Right::Tenant(Scope::Write), Rejected, ingest::agents::sending(ingest.clone())),
-        (Right::Tenant(Scope::Read), Rejected, ingest::agents::reading(ingest.clone())),
-        (Right::Tenant(Scope::Admin), Rejected, ingest::agents::managing(ingest)),
-        (Right::Nothing, Applied, ingest::protocols::greetings()),
-        (Right::Tenant(Scope::Read), Applied, prometheus::routes::routes(queries.clone())),
-        (Right::Tenant(Scope::Read), Rejected, prometheus::routes::reports(queries)),
-        (Right::Tenant(Scope::Read), Applied, absent::routes()),
-        (Right::Tenant(Scope::Read), Rejected, alerting::api::reading(Arc::clone(&alerting))),
-        (Right::Tenant(Scope::Write), Rejected, alerting::api::sending(Arc::clone(&alerting))),
-        (Right::Tenant(Scope::Rules), Rejected, alerting::api::managing(alerting)),
-        (Right::Tenant(Scope::Read), Applied, operator::routes::version()),
-        (Right::Tenant(Scope::Read), Rejected, operator::routes::of_tenant(operator.clone())),
-        (Right::Tenant(Scope::Admin), Applied, deletion),
-        (Right::Cluster(Scope::Read), Rejected, operator::routes::status(operator.clone())),
-        (Right::Cluster(Scope::Read), Rejected, absent::of_storage()),
-        (Right::Cluster(Scope::Admin), Rejected, storage),
-        (Right::Operate, Rejected, operator::routes::changes(operator)),
+        (Permission::Tenant(AccessScope::Write), Applied, ingest::protocols::routes(ingest.clone())),
+        (Permission::Tenant(AccessScope::Write), Rejected, ingest::agents::write_routes(ingest.clone())),
+        (Permission::Tenant(AccessScope::Read), Rejected, ingest::agents::read_routes(ingest.clone())),
+        (Permission::Tenant(AccessScope::Admin), Rejected, ingest::agents::admin_routes(ingest)),
+        (Permission::Public, Applied, ingest::protocols::influx_probe_routes()),
+        (Permission::Tenant(AccessScope::Read), Applied, prometheus::routes::routes(queries.clone())),
+        (Permission::Tenant(AccessScope::Read), Rejected, prometheus::routes::reports(queries)),
+        (Permission::Tenant(AccessScope::Read), Applied, absent::routes()),
+        (Permission::Tenant(AccessScope::Read), Rejected, alerting::api::read_routes(Arc::clone(&alerting))),
+        (
+            Permission::Tenant(AccessScope::Write),
+            Rejected,
+            alerting::api::write_routes(Arc::clone(&alerting)),
+        ),
+        (Permission::Tenant(AccessScope::Rules), Rejected, alerting::api::management_routes(alerting)),
+        (Permission::Tenant(AccessScope::Read), Applied, operator::routes::version()),
+        (Permission::Tenant(AccessScope::Read), Rejected, operator::routes::of_tenant(operator.clone())),
+        (Permission::Tenant(AccessScope::Admin), Applied, deletion),
+        (Permission::Cluster(AccessScope::Read), Rejected, operator::routes::status(operator.clone())),
+        (Permission::Cluster(AccessScope::Read), Rejected, absent::storage_routes()),
+        (Permission::Cluster(AccessScope::Admin), Rejected, storage),
+        (Permission::Operate, Rejected, operator::routes::changes(operator)),
     ]
 }
 
@@ -132,12 +137,12 @@ pub(crate) async fn table(endpoints: Endpoints) -> String {
     use tower::ServiceExt as _;
 
     let mut rows = std::collections::BTreeSet::new();
-    for (right, _, routes) in pages(&endpoints).into_iter().chain(api(endpoints)) {
-        let needs = match right {
-            Right::Nothing => "nothing".to_owned(),
-            Right::Tenant(scope) => format!("`{}`", scope.name()),
-            Right::Cluster(scope) => format!("`{}` for all tenants", scope.name()),
-            Right::Operate => "the cluster secret, or `admin` for all tenants".to_owned(),
+    for (permission, _, routes) in root_routes(&endpoints).into_iter().chain(api(endpoints)) {
+        let needs = match permission {
+            Permission::Public => "nothing".to_owned(),
+            Permission::Tenant(scope) => format!("`{}`", scope.name()),
+            Permission::Cluster(scope) => format!("`{}` for all tenants", scope.name()),
+            Permission::Operate => "the cluster secret, or `admin` for all tenants".to_owned(),
         };
         // A router shows its paths only in its debug form.
         let shown = format!("{routes:?}");
@@ -145,8 +150,8 @@ pub(crate) async fn table(endpoints: Endpoints) -> String {
         for path in shown.split('"').filter(|path| path.starts_with('/')) {
             // A router lists its methods when it rejects another one.
             let request = Request::trace(path.replace(['{', '}', '*'], "")).body(axum::body::Body::empty());
-            let Ok(answer) = routes.clone().oneshot(request.expect("valid")).await;
-            if let Some(methods) = answer.headers().get("allow").and_then(|methods| methods.to_str().ok()) {
+            let Ok(response) = routes.clone().oneshot(request.expect("valid")).await;
+            if let Some(methods) = response.headers().get("allow").and_then(|methods| methods.to_str().ok()) {
                 rows.insert(format!(
                     "| `{path}` | {} | {needs} |\n",
                     methods.replace(",HEAD", "").replace(',', ", ")

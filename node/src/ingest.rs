@@ -27,49 +27,49 @@ mod store;
 use std::sync::Arc;
 
 use saturn_cluster::Clock;
-use saturn_model::Memory;
+use saturn_model::MemoryPool;
 use tokio::runtime::Handle;
 
-use crate::ingest::delays::Delays;
-use crate::ingest::dictionaries::Dictionaries;
-use crate::ingest::gate::Gate;
-use crate::ingest::intake::KnownSeries;
+use crate::ingest::delays::IngestDelays;
+use crate::ingest::dictionaries::DictionaryCache;
+use crate::ingest::gate::WriteAdmission;
+use crate::ingest::intake::SeriesCache;
 use crate::ingest::metrics::WriteMetrics;
-use crate::ingest::owners::known::Owners;
-use crate::ingest::settings::KnownSettings;
-use crate::life::Now;
-use crate::quotas::Quotas;
-use crate::quotas::reads::Reads;
+use crate::ingest::owners::known::LeaderCache;
+use crate::ingest::settings::SettingsCache;
+use crate::life::NodeState;
+use crate::quotas::Limiter;
+use crate::quotas::reads::QueriedMetrics;
 
 /// Does what writes need all the time, for ever.
 pub(crate) async fn look_after(ingest: Ingest) {
     tokio::join!(
-        ingest.gate.follow(),
-        ingest.known.forget_unused(),
-        ingest.owners.forget_unused(),
+        ingest.admission.adapt(),
+        ingest.series_cache.evict_idle(),
+        ingest.leaders.evict_idle(),
         owners::fleet::keep(&ingest),
-        own::usage::keep(ingest.clone())
+        own::usage::record(ingest.clone())
     );
 }
 
 /// The shared state of the write path.
 #[derive(Clone)]
 pub(crate) struct Ingest {
-    pub(crate) now: Now,
+    pub(crate) state: NodeState,
     pub(crate) clock: Arc<Clock>,
     /// The memory budget of all requests.
-    pub(crate) memory: Memory,
-    pub(crate) known: Arc<KnownSeries>,
+    pub(crate) memory: MemoryPool,
+    pub(crate) series_cache: Arc<SeriesCache>,
     pub(crate) metrics: Arc<WriteMetrics>,
-    pub(crate) delays: Arc<Delays>,
-    pub(crate) quotas: Arc<Quotas>,
-    pub(crate) gate: Arc<Gate>,
-    pub(crate) settings: Arc<KnownSettings>,
-    pub(crate) dictionaries: Arc<Dictionaries>,
-    pub(crate) owners: Arc<Owners>,
+    pub(crate) delays: Arc<IngestDelays>,
+    pub(crate) limits: Arc<Limiter>,
+    pub(crate) admission: Arc<WriteAdmission>,
+    pub(crate) settings: Arc<SettingsCache>,
+    pub(crate) dictionaries: Arc<DictionaryCache>,
+    pub(crate) leaders: Arc<LeaderCache>,
     /// The runtime that decodes and stores requests. Its threads have a lower priority than those that serve
     /// clients.
-    pub(crate) work: Handle,
+    pub(crate) workers: Handle,
     /// What queries have read, which is written down with the rest of the usage.
-    pub(crate) reads: Arc<Reads>,
+    pub(crate) reads: Arc<QueriedMetrics>,
 }

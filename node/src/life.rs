@@ -12,7 +12,7 @@ use crate::read_path::QuorumSource;
 
 /// The phase of a node's lifecycle.
 #[derive(Clone)]
-pub(crate) enum Life {
+pub(crate) enum Lifecycle {
     /// The storage is opening, or waits for the disk. The string describes the progress or the problem.
     Opening(String),
     /// The node waits for the cluster to confirm it as a member.
@@ -33,9 +33,9 @@ pub(crate) struct Serving {
     pub(crate) source: Arc<QuorumSource>,
 }
 
-impl Life {
+impl Lifecycle {
     /// The reason why the node is not ready.
-    pub(crate) fn waits_for(&self) -> String {
+    pub(crate) fn waiting_for(&self) -> String {
         match self {
             Self::Opening(progress) => progress.clone(),
             Self::Joining { cluster, .. } => cluster.waiting_for(),
@@ -58,9 +58,9 @@ impl From<NotReady> for ApiError {
 
 /// Read access to the current lifecycle phase.
 #[derive(Clone)]
-pub(crate) struct Now(pub(crate) watch::Receiver<Life>);
+pub(crate) struct NodeState(pub(crate) watch::Receiver<Lifecycle>);
 
-impl Now {
+impl NodeState {
     /// Returns the handles for serving clients.
     ///
     /// # Errors
@@ -68,8 +68,8 @@ impl Now {
     /// If this node has not joined a cluster yet.
     pub(crate) fn serving(&self) -> Result<Arc<Serving>, NotReady> {
         match &*self.0.borrow() {
-            Life::Serving(serving) | Life::Stopping(serving) => Ok(Arc::clone(serving)),
-            other => Err(NotReady(other.waits_for())),
+            Lifecycle::Serving(serving) | Lifecycle::Stopping(serving) => Ok(Arc::clone(serving)),
+            other => Err(NotReady(other.waiting_for())),
         }
     }
 
@@ -80,9 +80,9 @@ impl Now {
     /// If it is not open yet.
     pub(crate) fn engine(&self) -> Result<Engine, NotReady> {
         match &*self.0.borrow() {
-            Life::Opening(progress) => Err(NotReady(progress.clone())),
-            Life::Joining { engine, .. } => Ok(engine.clone()),
-            Life::Serving(serving) | Life::Stopping(serving) => Ok(serving.engine.clone()),
+            Lifecycle::Opening(progress) => Err(NotReady(progress.clone())),
+            Lifecycle::Joining { engine, .. } => Ok(engine.clone()),
+            Lifecycle::Serving(serving) | Lifecycle::Stopping(serving) => Ok(serving.engine.clone()),
         }
     }
 
@@ -93,9 +93,9 @@ impl Now {
     /// If the storage is not open yet.
     pub(crate) fn cluster(&self) -> Result<Cluster, NotReady> {
         match &*self.0.borrow() {
-            Life::Opening(progress) => Err(NotReady(progress.clone())),
-            Life::Joining { cluster, .. } => Ok(cluster.clone()),
-            Life::Serving(serving) | Life::Stopping(serving) => Ok(serving.cluster.clone()),
+            Lifecycle::Opening(progress) => Err(NotReady(progress.clone())),
+            Lifecycle::Joining { cluster, .. } => Ok(cluster.clone()),
+            Lifecycle::Serving(serving) | Lifecycle::Stopping(serving) => Ok(serving.cluster.clone()),
         }
     }
 }

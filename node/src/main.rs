@@ -39,9 +39,9 @@ use crate::config::{Config, ConfigError};
 /// Exit code for an invalid command line or configuration, as usual in Unix tools.
 const EXIT_USAGE: u8 = 2;
 /// How long a stopping node tries to send its last spans.
-const SPANS_SENT_WITHIN: Duration = Duration::from_secs(1);
+const SPAN_EXPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Niceness of the worker threads. When the CPU is saturated, they get a third of the time of other threads.
-const WORK_NICENESS: i32 = 5;
+const WORKER_NICENESS: i32 = 5;
 
 fn main() -> ExitCode {
     let matches = config::matches(config::command().subcommand(demo::command()));
@@ -55,18 +55,18 @@ fn main() -> ExitCode {
         Ok(config) => config,
         Err(ConfigError::Usage(usage)) => usage.exit(),
         Err(e) => {
-            complain(&anyhow::Error::new(e));
+            print_error(&anyhow::Error::new(e));
             return ExitCode::from(EXIT_USAGE);
         }
     };
     // Gossip and Raft have their own threads, so that heavy queries cannot cause elections.
     let control = runtime();
     // Writes run on worker threads, so that rejections and small requests do not wait behind them.
-    let work = tokio::runtime::Builder::new_multi_thread()
+    let workers = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_name("saturn-work")
         // This sets the priority of the calling thread. If it fails, all threads have the same priority.
-        .on_thread_start(|| _ = rustix::process::setpriority_process(None, WORK_NICENESS))
+        .on_thread_start(|| _ = rustix::process::setpriority_process(None, WORKER_NICENESS))
         .build()
         .expect("the system gives threads to a new process");
     let outcome = runtime().block_on(async {
@@ -78,12 +78,12 @@ fn main() -> ExitCode {
         let outcome = server::serve(
             config,
             (Box::new(read), log_level),
-            (control.handle().clone(), work.handle().clone()),
+            (control.handle().clone(), workers.handle().clone()),
             stop,
         )
         .await;
         // The collector may be unreachable.
-        let _ = tracer.shutdown_with_timeout(SPANS_SENT_WITHIN);
+        let _ = tracer.shutdown_with_timeout(SPAN_EXPORT_TIMEOUT);
         outcome
     });
     report(outcome)
@@ -113,13 +113,13 @@ fn report(outcome: anyhow::Result<()>) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
-            complain(&e);
+            print_error(&e);
             ExitCode::FAILURE
         }
     }
 }
 
 /// Prints the error that ends the process.
-fn complain(error: &anyhow::Error) {
+fn print_error(error: &anyhow::Error) {
     let _ = writeln!(std::io::stderr(), "saturn: {error:#}");
 }

@@ -18,17 +18,17 @@ mod trace;
 use std::sync::Arc;
 
 use saturn_cluster::Clock;
-use saturn_model::Memory;
+use saturn_model::MemoryPool;
 
-use crate::life::Now;
-use crate::quotas::Quotas;
+use crate::life::NodeState;
+use crate::quotas::Limiter;
 
 /// The state of the query API's handlers.
 #[derive(Clone)]
-pub(crate) struct Queries {
-    pub(crate) now: Now,
+pub(crate) struct QueryApi {
+    pub(crate) state: NodeState,
     pub(crate) clock: Arc<Clock>,
     /// The memory budget of all requests.
-    pub(crate) memory: Memory,
-    pub(crate) quotas: Arc<Quotas>,
+    pub(crate) memory: MemoryPool,
+    pub(crate) limits: Arc<Limiter>,
 }

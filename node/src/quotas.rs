@@ -19,73 +19,73 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_model::TenantId;
-use saturn_replication::{RefusedNewSeries, Tenant};
+use saturn_replication::{RejectedNewSeries, Tenant};
 
 use crate::access::caller::Caller;
 use crate::api::error::ApiError;
-use account::Account;
+use account::TokenBucket;
 
-pub(crate) use account::{Allowance, Good, Payer};
-pub(crate) use metrics::Counted;
+pub(crate) use account::{Rate, Resource, Subject};
 use metrics::TenantMetrics;
-pub(crate) use shares::{COMPARED_EVERY, Offer, Offers};
+pub(crate) use metrics::TenantUsage;
+pub(crate) use shares::{Demand, DemandTable, REPORT_INTERVAL};
 
 /// Maximum `Retry-After` of a rejection.
 const WAIT_SECONDS_MAX: f64 = 60.0;
 
 /// A tenant or API key has exceeded a limit.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{text}")]
-pub(crate) struct OverQuota {
-    text: String,
+#[error("{message}")]
+pub(crate) struct LimitExceeded {
+    message: String,
     /// The `Retry-After` value, in seconds.
     pub(crate) wait_seconds: u64,
 }
 
-impl From<OverQuota> for ApiError {
-    fn from(error: OverQuota) -> Self {
-        Self::too_many_for(error.text, error.wait_seconds)
+impl From<LimitExceeded> for ApiError {
+    fn from(error: LimitExceeded) -> Self {
+        Self::too_many_for(error.message, error.wait_seconds)
     }
 }
 
 /// The subjects that a request is charged to, each with its limit.
-pub(crate) struct Bill {
+pub(crate) struct Charge {
     tenant: TenantId,
-    good: Good,
-    payers: Vec<(Payer, Allowance)>,
+    resource: Resource,
+    subjects: Vec<(Subject, Rate)>,
 }
 
-impl Bill {
+impl Charge {
     /// The charge for samples that a socket listener or Kafka consumer writes to a tenant.
-    pub(crate) fn of_tenant(tenant: &Tenant, good: Good) -> Self {
-        let payers = vec![(Payer::Tenant(tenant.id.clone()), Allowance::of_tenant(&tenant.limits, good))];
-        Self { tenant: tenant.id.clone(), good, payers }
+    pub(crate) fn of_tenant(tenant: &Tenant, resource: Resource) -> Self {
+        let subjects = vec![(Subject::Tenant(tenant.id.clone()), Rate::of_tenant(&tenant.limits, resource))];
+        Self { tenant: tenant.id.clone(), resource, subjects }
     }
 
     /// The charge for a request of a caller: the tenant, and the API key if it has its own limit.
-    pub(crate) fn new(tenant: &Tenant, caller: &Caller, good: Good) -> Self {
-        let mut bill = Self::of_tenant(tenant, good);
-        bill.payers.extend(caller.key().and_then(|(id, settings)| {
-            let allowance = Allowance::of_key(settings, good)?;
-            Some((Payer::Key(id.to_owned()), allowance))
+    pub(crate) fn new(tenant: &Tenant, caller: &Caller, resource: Resource) -> Self {
+        let mut charge = Self::of_tenant(tenant, resource);
+        charge.subjects.extend(caller.key().and_then(|(id, settings)| {
+            let limit_rate = Rate::of_key(settings, resource)?;
+            Some((Subject::Key(id.to_owned()), limit_rate))
         }));
-        bill
+        charge
     }
 }
 
 /// The rate limiters and usage counters of all tenants and API keys on this node.
-pub(crate) struct Quotas {
-    accounts: Mutex<HashMap<(Payer, Good), Account>>,
+pub(crate) struct Limiter {
+    buckets: Mutex<HashMap<(Subject, Resource), TokenBucket>>,
     metrics: TenantMetrics,
-    offers: Offers,
+    demands: DemandTable,
     /// The estimated disk usage of the tenants that have a storage limit.
     stored: Mutex<HashMap<TenantId, u64>>,
 }
 
-impl Quotas {
+impl Limiter {
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        let (metrics, offers) = (TenantMetrics::new(registry), Offers::default());
-        Self { accounts: Mutex::default(), metrics, offers, stored: Mutex::default() }
+        let (metrics, demands) = (TenantMetrics::new(registry), DemandTable::default());
+        Self { buckets: Mutex::default(), metrics, demands, stored: Mutex::default() }
     }
 
     /// Checks the rate limits of all subjects of a charge.
@@ -93,25 +93,29 @@ impl Quotas {
     /// # Errors
     ///
     /// If a subject's balance is negative.
-    pub(crate) fn admit(&self, bill: &Bill) -> Result<(), OverQuota> {
-        let mut accounts = self.accounts.lock();
-        for (payer, allowance) in &bill.payers {
+    pub(crate) fn admit(&self, charge: &Charge) -> Result<(), LimitExceeded> {
+        let mut buckets = self.buckets.lock();
+        for (subject, limit_rate) in &charge.subjects {
             let now = Instant::now();
-            let account = accounts.entry((payer.clone(), bill.good));
-            let account = account.or_insert_with(|| Account::new(*allowance, now));
-            let Err(wait_seconds) = account.admit(*allowance, now) else { continue };
-            drop(accounts);
-            self.metrics.refuse(&bill.tenant, bill.good.limit());
-            let (rate, limit, what) = (allowance.rate, bill.good.limit(), bill.good.text());
-            let raise = match payer {
-                Payer::Tenant(tenant) => format!("saturnctl tenant set --tenant {tenant} {limit}=..."),
-                Payer::Key(id) => format!("saturnctl key set {id} {limit}=..."),
+            let bucket = buckets.entry((subject.clone(), charge.resource));
+            let bucket = bucket.or_insert_with(|| TokenBucket::new(*limit_rate, now));
+            let Err(wait_seconds) = bucket.admit(*limit_rate, now) else { continue };
+            drop(buckets);
+            self.metrics.count_rejected_request(&charge.tenant, charge.resource.limit());
+            let (rate, limit, what) =
+                (limit_rate.per_second, charge.resource.limit(), charge.resource.unit());
+            let raise = match subject {
+                Subject::Tenant(tenant) => format!("saturnctl tenant set --tenant {tenant} {limit}=..."),
+                Subject::Key(id) => format!("saturnctl key set {id} {limit}=..."),
             };
             let text = format!(
-                "{payer} is over its limit of {rate} {what} per second ({limit}): send less, or raise the limit with \
+                "{subject} is over its limit of {rate} {what} per second ({limit}): send less, or raise the limit with \
                  `{raise}`"
             );
-            return Err(OverQuota { text, wait_seconds: wait_seconds.clamp(1.0, WAIT_SECONDS_MAX) as u64 });
+            return Err(LimitExceeded {
+                message: text,
+                wait_seconds: wait_seconds.clamp(1.0, WAIT_SECONDS_MAX) as u64,
+            });
         }
         Ok(())
     }
@@ -121,7 +125,7 @@ impl Quotas {
     /// # Errors
     ///
     /// If the tenant has too much data on disk.
-    pub(crate) fn check_stored(&self, tenant: &Tenant) -> Result<(), OverQuota> {
+    pub(crate) fn check_stored(&self, tenant: &Tenant) -> Result<(), LimitExceeded> {
         let max = tenant.limits.stored_bytes_max;
         if max == u64::MAX {
             return Ok(());
@@ -130,13 +134,13 @@ impl Quotas {
         if stored <= max {
             return Ok(());
         }
-        self.metrics.refuse(&tenant.id, "stored_bytes_max");
+        self.metrics.count_rejected_request(&tenant.id, "stored_bytes_max");
         let text = format!(
             "tenant {} has {stored} bytes of samples on disk, over its limit of {max} (tenant setting \
              stored_bytes_max): shorten its retention, delete series, or raise the limit",
             tenant.id
         );
-        Err(OverQuota { text, wait_seconds: WAIT_SECONDS_MAX as u64 })
+        Err(LimitExceeded { message: text, wait_seconds: WAIT_SECONDS_MAX as u64 })
     }
 
     /// Updates the disk usage of tenants.
@@ -145,12 +149,12 @@ impl Quotas {
     }
 
     /// Deducts an amount from all subjects of a charge.
-    pub(crate) fn charge(&self, bill: &Bill, amount: usize) {
-        self.metrics.count(&bill.tenant, bill.good, amount as u64);
-        let mut accounts = self.accounts.lock();
-        for (payer, _) in &bill.payers {
-            if let Some(account) = accounts.get_mut(&(payer.clone(), bill.good)) {
-                account.charge(amount as f64);
+    pub(crate) fn charge(&self, charge: &Charge, amount: usize) {
+        self.metrics.count(&charge.tenant, charge.resource, amount as u64);
+        let mut buckets = self.buckets.lock();
+        for (subject, _) in &charge.subjects {
+            if let Some(bucket) = buckets.get_mut(&(subject.clone(), charge.resource)) {
+                bucket.charge(amount as f64);
             }
         }
     }
@@ -161,48 +165,48 @@ impl Quotas {
     }
 
     /// Returns the usage of each tenant since the last call.
-    pub(crate) fn take_counted(&self) -> Vec<(TenantId, Counted)> {
-        self.metrics.take_counted()
+    pub(crate) fn take_usage(&self) -> Vec<(TenantId, TenantUsage)> {
+        self.metrics.take_usage()
     }
 
     /// Counts new series of a tenant that a limit rejected.
-    pub(crate) fn count_refused_series(&self, tenant: &TenantId, refused: &[RefusedNewSeries]) {
-        for refused in refused {
-            self.metrics.refuse_samples(tenant, &refused.limit, refused.samples as u64);
+    pub(crate) fn count_rejected_series(&self, tenant: &TenantId, rejected: &[RejectedNewSeries]) {
+        for rejected in rejected {
+            self.metrics.count_rejected_samples(tenant, &rejected.limit, rejected.samples as u64);
         }
     }
 
     /// Returns this node's demand since the last call, where it is significant for a limit. Also removes idle
     /// buckets.
-    pub(crate) fn offered(&self) -> Vec<Offer> {
+    pub(crate) fn take_demand(&self) -> Vec<Demand> {
         let now = Instant::now();
-        let mut accounts = self.accounts.lock();
-        accounts.retain(|_, account| !account.is_forgotten(now));
-        self.metrics.keep(|tenant| {
-            [Good::Samples, Good::Queries]
+        let mut buckets = self.buckets.lock();
+        buckets.retain(|_, bucket| !bucket.is_idle(now));
+        self.metrics.retain(|tenant| {
+            [Resource::Samples, Resource::Queries]
                 .iter()
-                .any(|good| accounts.contains_key(&(Payer::Tenant(tenant.clone()), *good)))
+                .any(|resource| buckets.contains_key(&(Subject::Tenant(tenant.clone()), *resource)))
         });
-        let offers = accounts.iter_mut().filter_map(|((payer, good), account)| {
-            let per_second = account.take_offered(now)?;
-            Some(Offer { payer: payer.clone(), good: *good, per_second })
+        let demands = buckets.iter_mut().filter_map(|((subject, resource), bucket)| {
+            let per_second = bucket.take_demand(now)?;
+            Some(Demand { subject: subject.clone(), resource: *resource, per_second })
         });
-        offers.collect()
+        demands.collect()
     }
 
     /// Sets this node's share of each limit from its own demand and the cluster's total.
-    pub(crate) fn share(&self, offers: &[Offer], totals: &[f64]) {
-        let mut accounts = self.accounts.lock();
-        for (offer, total) in offers.iter().zip(totals) {
-            if let Some(account) = accounts.get_mut(&(offer.payer.clone(), offer.good)) {
-                account.share(offer.per_second, *total);
+    pub(crate) fn set_shares(&self, demands: &[Demand], totals: &[f64]) {
+        let mut buckets = self.buckets.lock();
+        for (demand, total) in demands.iter().zip(totals) {
+            if let Some(bucket) = buckets.get_mut(&(demand.subject.clone(), demand.resource)) {
+                bucket.set_share(demand.per_second, *total);
             }
         }
     }
 
     /// The demand that other nodes have reported to this one.
-    pub(crate) fn offers(&self) -> &Offers {
-        &self.offers
+    pub(crate) fn demands(&self) -> &DemandTable {
+        &self.demands
     }
 }
 
@@ -220,17 +224,17 @@ mod tests {
     #[test]
     fn limits_cost_less_than_two_percent_of_a_write() {
         const REQUESTS: u32 = 20_000;
-        let quotas = Quotas::new(&mut Registry::default());
+        let limiter = Limiter::new(&mut Registry::default());
         let tenants: Vec<TenantId> =
             (0..500).map(|i| TenantId::new(&format!("team-{i}")).expect("valid")).collect();
         let limits = Limits::default();
         let begun = Instant::now();
         for tenant in tenants.iter().cycle().take(REQUESTS as usize) {
-            let allowance = Allowance::of_tenant(&limits, Good::Samples);
-            let payers = vec![(Payer::Tenant(tenant.clone()), allowance)];
-            let bill = Bill { tenant: tenant.clone(), good: Good::Samples, payers };
-            quotas.admit(&bill).expect("far below the limit");
-            quotas.charge(&bill, 1000);
+            let limit_rate = Rate::of_tenant(&limits, Resource::Samples);
+            let subjects = vec![(Subject::Tenant(tenant.clone()), limit_rate)];
+            let charge = Charge { tenant: tenant.clone(), resource: Resource::Samples, subjects };
+            limiter.admit(&charge).expect("far below the limit");
+            limiter.charge(&charge, 1000);
         }
         let each = begun.elapsed() / REQUESTS;
         assert!(each < TWO_PERCENT_OF_A_WRITE, "{each:?}");

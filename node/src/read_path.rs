@@ -21,31 +21,33 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use saturn_cluster::{Cluster, Coordinator, Replica};
 use saturn_model::{
-    Estimate, Fingerprint, OverBudget, Selection, SeriesColumns, ShardId, TenantId, TimestampMs, Unread,
+    Fingerprint, OverBudget, Selection, SelectionEstimate, SeriesColumns, ShardId, TenantId, TimestampMs,
+    UnreadRange,
 };
-use saturn_promql::{PartialGroups, SelectorAggregate, SeriesFold};
-use saturn_query_frontend::{FetchError, Fetched, SeriesSource, Within};
+use saturn_promql::{PartialAggregate, SelectorAggregate, SeriesAggregator};
+use saturn_query_frontend::{FetchError, FetchedSeries, ReadScope, SeriesSource};
 use saturn_replication::{
-    Completeness, Differing, Freshness, Moment, Others, ReadError, Readers, SelectRequest,
+    Completeness, DifferingSeries, Freshness, PeerDigests, ReadError, ReadPosition, SelectRequest,
+    ShardAssignment,
 };
-use saturn_ring::Subset;
+use saturn_ring::ShuffleShard;
 use tracing::Instrument as _;
 
-use crate::quotas::reads::Reads;
-use parts::Part;
+use crate::quotas::reads::QueriedMetrics;
+use parts::PushdownRequest;
 
 /// Maximum number of shards that a warning names per reason.
 const SHARDS_NAMED_MAX: usize = 8;
 
 /// Maximum number of series that may differ between replicas in a pushed-down aggregation.
-const APART_MAX: usize = 10_000;
+const DIVERGENT_MAX: usize = 10_000;
 
 /// Reads series from a quorum of replicas.
 pub(crate) struct QuorumSource {
     pub(crate) coordinator: Coordinator,
     pub(crate) replica: Replica,
     pub(crate) cluster: Cluster,
-    pub(crate) reads: Arc<Reads>,
+    pub(crate) queried_metrics: Arc<QueriedMetrics>,
 }
 
 /// Stops a thread when its result is no longer needed.
@@ -58,25 +60,29 @@ impl Drop for StopOnDrop {
 }
 
 impl SeriesSource for QuorumSource {
-    type Moment = Moment;
+    type Position = ReadPosition;
 
-    async fn begin(&self, tenants: &[TenantId], earlier: Option<&Moment>) -> (Moment, Option<TimestampMs>) {
-        self.coordinator.begin(tenants, earlier).await
+    async fn begin(
+        &self,
+        tenants: &[TenantId],
+        earlier: Option<&ReadPosition>,
+    ) -> (ReadPosition, Option<TimestampMs>) {
+        self.coordinator.begin_read(tenants, earlier).await
     }
 
-    fn is_known(moment: &Moment) -> bool {
-        moment.is_known()
+    fn is_comparable(position: &ReadPosition) -> bool {
+        position.is_complete()
     }
 
     async fn select(
         &self,
         selection: Selection,
         series_max: usize,
-        Within { budget, moment, age_max }: Within<'_, Moment>,
-    ) -> Result<Fetched, FetchError> {
-        let answer = self
+        ReadScope { budget, position, age_max }: ReadScope<'_, ReadPosition>,
+    ) -> Result<FetchedSeries, FetchError> {
+        let response = self
             .coordinator
-            .select(&selection, series_max, budget, Freshness { moment, age_max })
+            .select(&selection, series_max, budget, Freshness { position, age_max })
             .await
             .map_err(|e| match e {
                 ReadError::TooManySeries { .. } | ReadError::OverBudget(OverBudget::Bytes { .. }) => {
@@ -86,20 +92,20 @@ impl SeriesSource for QuorumSource {
                 ReadError::OverBudget(OverBudget::Memory(error)) => error.into(),
                 other => FetchError::Unavailable(other.to_string()),
             })?;
-        let asked = self.coordinator.tenant(&selection.tenant).read.len();
-        if nothing_answered(&answer.completeness, asked) {
-            return Err(FetchError::Unavailable(describe_missing(&answer.completeness).join("; ")));
+        let shards = self.coordinator.tenant(&selection.tenant).read_shards.len();
+        if no_shard_responded(&response.completeness, shards) {
+            return Err(FetchError::Unavailable(describe_missing(&response.completeness).join("; ")));
         }
-        let metrics = answer.value.iter().map(|series| series.labels.metric_name());
-        self.reads.note(&selection.tenant, metrics);
-        let mut missing = describe_missing(&answer.completeness);
-        missing.extend(describe_unread(&answer.value));
+        let metrics = response.value.iter().map(|series| series.labels.metric_name());
+        self.queried_metrics.observe(&selection.tenant, metrics);
+        let mut missing = describe_missing(&response.completeness);
+        missing.extend(describe_unread(&response.value));
         missing.extend(describe_restore(&self.cluster, &selection));
-        Ok(Fetched { series: answer.value, missing })
+        Ok(FetchedSeries { series: response.value, missing })
     }
 
-    async fn estimate(&self, selection: Selection) -> Option<Estimate> {
-        let shards = self.coordinator.tenant(&selection.tenant).read.ids();
+    async fn estimate(&self, selection: Selection) -> Option<SelectionEstimate> {
+        let shards = self.coordinator.tenant(&selection.tenant).read_shards.ids();
         self.replica.estimate(selection, shards.into_iter().collect()).await
     }
 
@@ -108,28 +114,36 @@ impl SeriesSource for QuorumSource {
         selection: Selection,
         aggregate: &SelectorAggregate,
         series_max: usize,
-        within: Within<'_, Moment>,
-    ) -> Result<Option<PartialGroups>, FetchError> {
+        scope: ReadScope<'_, ReadPosition>,
+    ) -> Result<Option<PartialAggregate>, FetchError> {
         // Only a plain read can carry the warning about a restore.
         let readers = self
             .coordinator
-            .readers(&selection.tenant)
+            .assign_shards(&selection.tenant)
             .filter(|_| describe_restore(&self.cluster, &selection).is_none());
-        let Some(Readers { members, shards }) = readers else {
+        let Some(ShardAssignment { members_version: members, shards }) = readers else {
             return Ok(None);
         };
-        let written = self.coordinator.tenant(&selection.tenant).written.len();
+        let written = self.coordinator.tenant(&selection.tenant).write_shards.len();
         let written_shards =
             (shards.len() > 1).then(|| u16::try_from(written).expect("shard ids are 16 bits"));
         let parts = shards.into_iter().map(async |(node, shards)| {
-            let (selection, aggregate, age_max) = (selection.clone(), aggregate.clone(), within.age_max);
+            let (selection, aggregate, age_max) = (selection.clone(), aggregate.clone(), scope.age_max);
             let windows = selection.windows;
-            let part =
-                Part { selection, windows, aggregate, shards, series_max, members, age_max, written_shards };
+            let pushdown = PushdownRequest {
+                selection,
+                windows,
+                aggregate,
+                shards,
+                series_max,
+                members,
+                age_max,
+                written_shards,
+            };
             if node == *self.cluster.id() {
-                self.aggregate_here(&part, within).await
+                self.aggregate_locally(&pushdown, scope).await
             } else {
-                Ok(parts::ask(&self.cluster, &node, &part, within.moment).await)
+                Ok(parts::call(&self.cluster, &node, &pushdown, scope.position).await)
             }
         });
         // The results are in node order, so that floating-point sums are reproducible.
@@ -137,7 +151,7 @@ impl SeriesSource for QuorumSource {
         let Some(parts) = parts.into_iter().collect::<Option<Vec<_>>>() else { return Ok(None) };
         let mut parts = parts.into_iter();
         let Some(mut whole) = parts.next() else { return Ok(None) };
-        let all_fit = parts.all(|part| whole.merge(&part).is_ok());
+        let all_fit = parts.all(|pushdown| whole.merge(&pushdown).is_ok());
         Ok(all_fit.then_some(whole))
     }
 }
@@ -145,78 +159,83 @@ impl SeriesSource for QuorumSource {
 impl QuorumSource {
     /// Aggregates the series of shards that this node has. `None` means that they must be read normally,
     /// which also reports any error.
-    pub(crate) async fn aggregate_here(
+    pub(crate) async fn aggregate_locally(
         &self,
-        part: &Part,
-        Within { budget, moment, age_max }: Within<'_, Moment>,
-    ) -> Result<Option<PartialGroups>, FetchError> {
-        let Part { selection, aggregate, shards, series_max, members, .. } = part;
-        let (series_max, freshness) = (*series_max, Freshness { moment, age_max });
-        let others = self.coordinator.others(selection, series_max, shards.clone(), freshness).await;
+        pushdown: &PushdownRequest,
+        ReadScope { budget, position, age_max }: ReadScope<'_, ReadPosition>,
+    ) -> Result<Option<PartialAggregate>, FetchError> {
+        let PushdownRequest { selection, aggregate, shards, series_max, members, .. } = pushdown;
+        let (series_max, freshness) = (*series_max, Freshness { position, age_max });
+        let others = self.coordinator.peer_digests(selection, series_max, shards.clone(), freshness).await;
         let Ok(Some(shards)) = others else { return Ok(None) };
         let stopped = Arc::new(AtomicBool::new(false));
         let _stop = StopOnDrop(Arc::clone(&stopped));
         let (selection, members) = (selection.clone(), *members);
-        let request = SelectRequest { selection, shards: Vec::new(), members, series_max, only: None };
+        let request =
+            SelectRequest { selection, shards: Vec::new(), members_version: members, series_max, only: None };
         let request = Arc::new(request);
         // Rules are not interactive, so they use one thread.
-        let threads = if age_max.is_zero() { self.replica.threads(&part.selection) } else { 1 };
+        let threads = if age_max.is_zero() { self.replica.threads(&pushdown.selection) } else { 1 };
         let parts = threads.min(shards.len().max(1));
-        let mut shares: Vec<Vec<Others>> = (0..parts).map(|_| Vec::new()).collect();
+        let mut shares: Vec<Vec<PeerDigests>> = (0..parts).map(|_| Vec::new()).collect();
         shards.into_iter().enumerate().for_each(|(at, shard)| shares[at % parts].push(shard));
-        let tenant = self.coordinator.tenant(&part.selection.tenant);
-        let written =
-            part.written_shards.map(|size| Subset::of(&tenant.id, size, tenant.read.cluster_shards()));
-        let folding = shares.into_iter().map(|shards| {
-            let fold = Folding::new(aggregate.clone(), written.clone());
+        let tenant = self.coordinator.tenant(&pushdown.selection.tenant);
+        let written = pushdown
+            .written_shards
+            .map(|size| ShuffleShard::for_tenant(&tenant.id, size, tenant.read_shards.cluster_shards()));
+        let tasks = shares.into_iter().map(|shards| {
+            let fold = LocalAggregation::new(aggregate.clone(), written.clone());
             let (replica, request, stopped) =
                 (self.replica.clone(), Arc::clone(&request), Arc::clone(&stopped));
             tokio::task::spawn_blocking(move || fold.read(&replica, &request, shards, &stopped))
         });
-        let folding = futures::future::try_join_all(folding);
-        let folded = folding.instrument(tracing::info_span!("aggregate on this node")).await;
+        let tasks = futures::future::try_join_all(tasks);
+        let folded = tasks.instrument(tracing::info_span!("aggregate on this node")).await;
         let folded = folded.map_err(|e| FetchError::Unavailable(format!("the aggregation failed: {e}")))?;
-        let Some(mut whole) = folded.into_iter().reduce(Folding::join).flatten() else { return Ok(None) };
+        let Some(mut whole) = folded.into_iter().reduce(LocalAggregation::join).flatten() else {
+            return Ok(None);
+        };
         if !whole.differing.is_empty() {
-            let own = (std::mem::take(&mut whole.apart), std::mem::take(&mut whole.differing));
-            let settled = self.coordinator.settle(&part.selection, series_max, own, budget).await;
+            let own = (std::mem::take(&mut whole.divergent), std::mem::take(&mut whole.differing));
+            let settled =
+                self.coordinator.merge_differing(&pushdown.selection, series_max, own, budget).await;
             let Ok(Some(series)) = settled else { return Ok(None) };
             if series
                 .iter()
-                .any(|series| series.left_out.unread.0.is_some() || whole.fold.add(series).is_err())
+                .any(|series| series.omitted.unread.0.is_some() || whole.fold.add(series).is_err())
             {
                 return Ok(None);
             }
         }
-        self.reads.note(&part.selection.tenant, whole.metrics.iter().map(String::as_str));
+        self.queried_metrics.observe(&pushdown.selection.tenant, whole.metrics.iter().map(String::as_str));
         Ok(whole.finish())
     }
 }
 
 /// The aggregation of some shards' series on one thread.
-struct Folding {
-    fold: SeriesFold,
+struct LocalAggregation {
+    fold: SeriesAggregator,
     /// The results of other threads.
-    others: Vec<PartialGroups>,
+    others: Vec<PartialAggregate>,
     seen: HashSet<Fingerprint>,
     /// The shards that writes use, if other nodes aggregate some of the tenant's shards.
-    written: Option<Subset>,
+    written: Option<ShuffleShard>,
     metrics: HashSet<String>,
     /// This node's samples of the series that differ between replicas.
-    apart: Vec<SeriesColumns>,
-    differing: Differing,
+    divergent: Vec<SeriesColumns>,
+    differing: DifferingSeries,
 }
 
-impl Folding {
-    fn new(aggregate: SelectorAggregate, written: Option<Subset>) -> Self {
+impl LocalAggregation {
+    fn new(aggregate: SelectorAggregate, written: Option<ShuffleShard>) -> Self {
         Self {
-            fold: SeriesFold::new(aggregate),
+            fold: SeriesAggregator::new(aggregate),
             others: Vec::new(),
             seen: HashSet::new(),
             written,
             metrics: HashSet::new(),
-            apart: Vec::new(),
-            differing: Differing::default(),
+            divergent: Vec::new(),
+            differing: DifferingSeries::default(),
         }
     }
 
@@ -231,27 +250,27 @@ impl Folding {
         mut self,
         replica: &Replica,
         request: &SelectRequest,
-        shards: Vec<Others>,
+        shards: Vec<PeerDigests>,
         stopped: &AtomicBool,
     ) -> Option<Self> {
         for mut others in shards {
-            let mut goes_on = true;
+            let mut proceeds = true;
             let read = replica.read_shard((others.shard, others.epoch), request, |fingerprint, series| {
                 let metric = series.labels.metric_name();
                 if !self.metrics.contains(metric) {
                     self.metrics.insert(metric.to_owned());
                 }
-                goes_on = self.claim(fingerprint, others.shard) && !stopped.load(Ordering::Relaxed);
-                goes_on &= series.left_out.unread.0.is_none();
-                if !others.agree(series, fingerprint) {
-                    self.apart.push(series.clone());
-                    goes_on &= self.apart.len() <= APART_MAX;
-                } else if goes_on {
-                    goes_on = self.fold.add(series).is_ok();
+                proceeds = self.claim(fingerprint, others.shard) && !stopped.load(Ordering::Relaxed);
+                proceeds &= series.omitted.unread.0.is_none();
+                if !others.check_series(series, fingerprint) {
+                    self.divergent.push(series.clone());
+                    proceeds &= self.divergent.len() <= DIVERGENT_MAX;
+                } else if proceeds {
+                    proceeds = self.fold.add(series).is_ok();
                 }
-                if goes_on { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                if proceeds { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             });
-            if read.is_err() || !goes_on {
+            if read.is_err() || !proceeds {
                 return None;
             }
             if !others.unseen().into_iter().all(|fingerprint| self.claim(fingerprint, others.shard)) {
@@ -270,15 +289,15 @@ impl Folding {
         }
         one.seen.extend(other.seen);
         one.metrics.extend(other.metrics);
-        one.apart.extend(other.apart);
-        one.differing.join(other.differing);
+        one.divergent.extend(other.divergent);
+        one.differing.merge(other.differing);
         one.others.push(other.fold.finish());
         one.others.extend(other.others);
         Some(one)
     }
 
     /// The groups of all series, or `None` if there are too many.
-    fn finish(self) -> Option<PartialGroups> {
+    fn finish(self) -> Option<PartialAggregate> {
         let mut groups = self.fold.finish();
         self.others.iter().try_for_each(|other| groups.merge(other)).ok()?;
         Some(groups)
@@ -286,14 +305,14 @@ impl Folding {
 }
 
 /// Whether none of the `shards` that were asked responded. If some did, a partial result is still useful.
-pub(crate) fn nothing_answered(completeness: &Completeness, asked: usize) -> bool {
+pub(crate) fn no_shard_responded(completeness: &Completeness, shards: usize) -> bool {
     let Completeness::Partial { missing } = completeness else { return false };
-    missing.len() == asked && missing.iter().all(|shard| !shard.is_partly_read)
+    missing.len() == shards && missing.iter().all(|shard| !shard.is_partly_read)
 }
 
 /// The warning for the time range whose samples could not be read from the archive.
 pub(crate) fn describe_unread(series: &[SeriesColumns]) -> Option<String> {
-    let (first, last) = series.iter().map(|series| series.left_out.unread).reduce(Unread::join)?.0?;
+    let (first, last) = series.iter().map(|series| series.omitted.unread).reduce(UnreadRange::join)?.0?;
     let [first, last] = [first, last].map(|ms| jiff::Timestamp::from_millisecond(ms).unwrap_or_default());
     Some(format!(
         "incomplete answer: cannot read the archive, so most samples from {first:.0} to {last:.0} are missing: see \

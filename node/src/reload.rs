@@ -16,8 +16,8 @@ use saturn_cluster::{MovesRate, clock};
 use saturn_proto::report::ReloadReport;
 use tokio::signal::unix::Signal;
 
-use crate::access::door::Door;
-use crate::config::{APPLIED, Config, ConfigError, Listing};
+use crate::access::door::HttpListener;
+use crate::config::{Config, ConfigError, EffectiveSettings, RELOADABLE};
 use crate::process::logging::LogLevel;
 
 /// A function that reads the settings again.
@@ -28,69 +28,69 @@ pub(crate) struct Reloader {
     /// Locked for a whole reload, so that the settings read last are those in effect.
     read: Mutex<Box<ReadSettings>>,
     /// The settings in effect. Never locked while files are read.
-    now: Mutex<Config>,
+    current: Mutex<Config>,
     log_level: LogLevel,
-    door: Door,
+    listener: HttpListener,
     moves_rate: MovesRate,
     /// Memory that the node may use; 0 if it is unknown.
     memory_bytes_max: Arc<AtomicU64>,
-    is_good: Gauge,
-    good_since: Gauge,
+    is_valid: Gauge,
+    last_success: Gauge,
 }
 
 impl Reloader {
     /// Creates a reloader for the settings in effect.
     pub(crate) fn new(
-        now: Config,
+        current: Config,
         (read, log_level): (Box<ReadSettings>, LogLevel),
-        door: Door,
+        listener: HttpListener,
         registry: &mut Registry,
     ) -> Self {
-        let (is_good, good_since) = (Gauge::default(), Gauge::default());
+        let (is_valid, last_success) = (Gauge::default(), Gauge::default());
         let help = "Whether the settings were valid when they were last read";
-        registry.register("saturn_node_config_last_reload_successful", help, is_good.clone());
+        registry.register("saturn_node_config_last_reload_successful", help, is_valid.clone());
         let help = "When valid settings were last read, in Unix seconds";
         let name = "saturn_node_config_last_reload_success_timestamp_seconds";
-        registry.register(name, help, good_since.clone());
-        let memory_bytes_max = Arc::new(AtomicU64::new(now.memory_bytes_max.unwrap_or_default()));
-        let moves_rate = MovesRate::new(now.moves_bytes_per_second);
+        registry.register(name, help, last_success.clone());
+        let memory_bytes_max = Arc::new(AtomicU64::new(current.memory_bytes_max.unwrap_or_default()));
+        let moves_rate = MovesRate::new(current.moves_bytes_per_second);
         let reloader = Self {
             read: Mutex::new(read),
-            now: Mutex::new(now),
+            current: Mutex::new(current),
             log_level,
-            door,
+            listener,
             moves_rate,
             memory_bytes_max,
-            is_good,
-            good_since,
+            is_valid,
+            last_success,
         };
-        reloader.note_success();
+        reloader.record_success();
         reloader
     }
 
-    fn note_success(&self) {
-        self.is_good.set(1);
-        self.good_since.set(clock::unix_ms() / 1000);
+    fn record_success(&self) {
+        self.is_valid.set(1);
+        self.last_success.set(clock::unix_ms() / 1000);
     }
 
     /// The settings in effect, as strings.
-    pub(crate) fn listing(&self) -> Listing {
-        self.now.lock().listing.clone()
+    pub(crate) fn effective(&self) -> EffectiveSettings {
+        self.current.lock().effective.clone()
     }
 
     /// Whether the settings were valid when they were last read.
-    pub(crate) fn is_good(&self) -> bool {
-        self.is_good.get() == 1
+    pub(crate) fn is_valid(&self) -> bool {
+        self.is_valid.get() == 1
     }
 
     /// When valid settings were last read, in Unix milliseconds.
-    pub(crate) fn good_since_ms(&self) -> i64 {
-        self.good_since.get() * 1000
+    pub(crate) fn last_success_ms(&self) -> i64 {
+        self.last_success.get() * 1000
     }
 
     /// How long the node still accepts requests when it stops.
     pub(crate) fn shutdown_delay(&self) -> Duration {
-        self.now.lock().shutdown_delay
+        self.current.lock().shutdown_delay
     }
 
     /// Memory that the node may use; 0 if it is unknown.
@@ -110,15 +110,15 @@ impl Reloader {
     /// If the settings are invalid. Nothing has changed then.
     pub(crate) fn reload(&self) -> Result<ReloadReport, ConfigError> {
         let read = self.read.lock();
-        let new = read().inspect_err(|_| _ = self.is_good.set(0))?;
-        let mut now = self.now.lock();
+        let new = read().inspect_err(|_| _ = self.is_valid.set(0))?;
+        let mut current = self.current.lock();
         let mut report = ReloadReport::default();
-        let mut listing = now.listing.clone();
-        for ((flag, text), (_, new_text)) in listing.0.iter_mut().zip(&new.listing.0) {
+        let mut effective = current.effective.clone();
+        for ((flag, text), (_, new_text)) in effective.0.iter_mut().zip(&new.effective.0) {
             if text == new_text {
                 continue;
             }
-            if APPLIED.contains(flag) {
+            if RELOADABLE.contains(flag) {
                 report.applied.push((*flag).to_owned());
                 text.clone_from(new_text);
             } else {
@@ -126,8 +126,8 @@ impl Reloader {
             }
         }
         self.log_level.set(&new.log_level);
-        if new.connections_max != now.connections_max {
-            self.door.set_connections_max(new.connections_max);
+        if new.connections_max != current.connections_max {
+            self.listener.set_connections_max(new.connections_max);
         }
         self.moves_rate.set(new.moves_bytes_per_second);
         self.memory_bytes_max.store(new.memory_bytes_max.unwrap_or_default(), Ordering::Relaxed);
@@ -139,16 +139,16 @@ impl Reloader {
             shutdown_delay,
             ..
         } = new;
-        *now = Config {
+        *current = Config {
             log_level,
             connections_max,
             moves_bytes_per_second,
             memory_bytes_max,
             shutdown_delay,
-            listing,
-            ..now.clone()
+            effective,
+            ..current.clone()
         };
-        self.note_success();
+        self.record_success();
         tracing::info!(
             applied = report.applied.join(" "),
             needs_restart = report.needs_restart.join(" "),
@@ -158,7 +158,7 @@ impl Reloader {
     }
 
     /// Reloads on each SIGHUP. Never returns.
-    pub(crate) async fn follow(self: Arc<Self>, mut hangup: Signal) {
+    pub(crate) async fn reload_on_hangup(self: Arc<Self>, mut hangup: Signal) {
         while hangup.recv().await.is_some() {
             let reloader = Arc::clone(&self);
             // The file may be on a slow disk.

@@ -11,15 +11,15 @@ use anyhow::Context as _;
 use parking_lot::Mutex;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
-use saturn_cluster::tasks::{Task, until_ended, until_true};
+use saturn_cluster::tasks::{TaskGuard, until_ended, until_true};
 use saturn_cluster::{
-    Clock, Cluster, DataDir, Doors, Intervals, LocalNode, MovesRate, Options, PeerQuery, Question, Running,
-    Sockets, StartAgain,
+    Clock, Cluster, ClusterOptions, ClusterSockets, ClusterTasks, DataDir, Intervals, LocalNode, MovesRate,
+    PeerQuery, RestartRequired, ServiceRequest, ServingHandles,
 };
-use saturn_model::Memory;
-use saturn_query_frontend::{Frontend, Settings as FrontendSettings};
+use saturn_model::MemoryPool;
+use saturn_query_frontend::{Frontend, FrontendConfig as FrontendSettings};
 use saturn_ring::{Member, NodeId, Zone};
-use saturn_storage::{Engine, EngineOptions, OpenProgress, Opening, StorageClock};
+use saturn_storage::{Engine, EngineOpener, EngineOptions, OpenProgress, StorageClock};
 use sd_notify::NotifyState;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::runtime::Handle;
@@ -27,32 +27,32 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 
 use crate::StopSignals;
-use crate::access::Access;
-use crate::access::audit::Audit;
-use crate::access::credentials::Credentials;
-use crate::access::door::Door;
+use crate::access::AccessControl;
+use crate::access::audit::AuditLog;
+use crate::access::credentials::Authenticator;
+use crate::access::door::HttpListener;
 use crate::alerting::{Alerting, questions};
-use crate::archiving::Archiving;
+use crate::archiving::Archiver;
 use crate::config::Config;
 use crate::http::{self, Endpoints};
-use crate::ingest::delays::Delays;
-use crate::ingest::dictionaries::Dictionaries;
-use crate::ingest::gate::Gate;
-use crate::ingest::intake::KnownSeries;
+use crate::ingest::delays::IngestDelays;
+use crate::ingest::dictionaries::DictionaryCache;
+use crate::ingest::gate::WriteAdmission;
+use crate::ingest::intake::SeriesCache;
 use crate::ingest::metrics::WriteMetrics;
 use crate::ingest::own::canary::Canary;
 use crate::ingest::sources::Sources;
 use crate::ingest::{self, Ingest};
-use crate::life::{Life, Now, Serving};
+use crate::life::{Lifecycle, NodeState, Serving};
 use crate::operator::status::DiskProbe;
-use crate::operator::{About, Operator};
+use crate::operator::{AdminState, NodeInfo};
 use crate::process::logging::LogLevel;
 use crate::process::memory;
 use crate::process::memory::MemoryMetrics;
 use crate::process::metrics::ProcessMetrics;
-use crate::prometheus::{Queries, home};
-use crate::quotas::Quotas;
-use crate::quotas::reads::Reads;
+use crate::prometheus::{QueryApi, home};
+use crate::quotas::Limiter;
+use crate::quotas::reads::QueriedMetrics;
 use crate::read_path::QuorumSource;
 use crate::reload::{ReadSettings, Reloader};
 
@@ -69,11 +69,11 @@ const DISK_PROBES: u32 = 3;
 /// Questions of other nodes that may wait.
 const QUESTIONS_MAX: usize = 1024;
 /// Time between two warnings that the API needs no authentication.
-const WARN_EVERY: Duration = Duration::from_secs(3600);
+const WARN_INTERVAL: Duration = Duration::from_secs(3600);
 /// A documentation address (RFC 5737), for finding the default route.
-const SOMEWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);
+const DEFAULT_ROUTE_PROBE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);
 /// How often the text of `/-/ready` is updated while the storage opens.
-const PROGRESS_EVERY: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The sockets of a node, bound before anything else happens.
 struct Listeners {
@@ -109,7 +109,7 @@ fn own_address(join: &[String]) -> IpAddr {
         socket.connect(to).ok()?;
         Some(socket.local_addr().ok()?.ip())
     };
-    others.chain([SOMEWHERE]).find_map(from).unwrap_or(Ipv4Addr::LOCALHOST.into())
+    others.chain([DEFAULT_ROUTE_PROBE]).find_map(from).unwrap_or(Ipv4Addr::LOCALHOST.into())
 }
 
 /// Opens the data directory, and builds the member record that this node presents to the others.
@@ -149,15 +149,15 @@ struct Node {
     clock: Arc<Clock>,
     registry: Arc<Mutex<Registry>>,
     /// The memory budget of all requests.
-    memory: Memory,
-    audit: Audit,
-    known: Arc<KnownSeries>,
+    memory: MemoryPool,
+    audit: AuditLog,
+    known: Arc<SeriesCache>,
     answers_bytes_max: usize,
-    reads: Arc<Reads>,
+    reads: Arc<QueriedMetrics>,
     /// Where other nodes' questions about alerts go, and their queries.
-    questions: mpsc::Sender<Question>,
+    questions: mpsc::Sender<ServiceRequest>,
     peer_queries: mpsc::Sender<PeerQuery>,
-    life: watch::Sender<Life>,
+    life: watch::Sender<Lifecycle>,
     started: Instant,
 }
 
@@ -166,7 +166,7 @@ struct Node {
 pub(crate) async fn serve(
     config: Config,
     reading: (Box<ReadSettings>, LogLevel),
-    (control, work): (Handle, Handle),
+    (control, workers): (Handle, Handle),
     mut stop: StopSignals,
 ) -> anyhow::Result<()> {
     // This comes first: without a handler, SIGHUP kills the process.
@@ -175,59 +175,67 @@ pub(crate) async fn serve(
     let listeners = Listeners::bind(&config).await?;
     let (data, me) = identify(&config, &listeners)?;
     let Listeners { http, grpc, gossip } = listeners;
-    let sockets = Sockets { grpc: grpc.into_std()?, gossip: gossip.into_std()? };
+    let sockets = ClusterSockets { grpc: grpc.into_std()?, gossip: gossip.into_std()? };
     let (questions, asked) = mpsc::channel(QUESTIONS_MAX);
     let (peer_queries, queried) = mpsc::channel(QUESTIONS_MAX);
     let (node, opening) = Node::new(&config, me, data, (questions, peer_queries));
     let (draining, drained) = watch::channel(false);
     let web = config.web.clone();
-    let door = Door::new(config.connections_max, node.memory.clone(), web.clone(), &mut node.registry.lock());
-    let reloader = Reloader::new(config.clone(), reading, door.clone(), &mut node.registry.lock());
+    let listener = HttpListener::new(
+        config.connections_max,
+        node.memory.clone(),
+        web.clone(),
+        &mut node.registry.lock(),
+    );
+    let reloader = Reloader::new(config.clone(), reading, listener.clone(), &mut node.registry.lock());
     let reloader = Arc::new(reloader);
-    let endpoints = node.endpoints(&config, &reloader, &work)?;
-    let archive = endpoints.operator.archiving.clone().map(|archive| archive.start(questions::release));
-    let _alerting = Task::spawn("rules and alerts", Arc::clone(&endpoints.alerting).run(asked));
+    let endpoints = node.endpoints(&config, &reloader, &workers)?;
+    let archive = endpoints.operator.archiver.clone().map(|archive| archive.start(questions::release));
+    let _alerting = TaskGuard::spawn("rules and alerts", Arc::clone(&endpoints.alerting).run(asked));
     let _canary = node.canary(&config, &endpoints.ingest);
-    let _ingest = Task::spawn("writes", ingest::look_after(endpoints.ingest.clone()));
-    let _queries = Task::spawn("others' queries", home::answer_all(endpoints.queries.clone(), queried));
+    let _ingest = TaskGuard::spawn("writes", ingest::look_after(endpoints.ingest.clone()));
+    let _queries = TaskGuard::spawn("others' queries", home::serve_peers(endpoints.queries.clone(), queried));
     let sources =
-        Sources::start(&config.sources, &endpoints.ingest, (&door, http::otlp_router(&endpoints))).await?;
+        Sources::start(&config.sources, &endpoints.ingest, (&listener, http::otlp_router(&endpoints)))
+            .await?;
     let router = http::router(endpoints, config.tracing.one_in);
-    let _reloading = Task::spawn("reload of settings", Arc::clone(&reloader).follow(reload_asked));
-    let _open = Task::spawn("warning about strangers", warn_of_strangers(config.clone()));
-    let _web = Task::spawn("web configuration", web.follow(Arc::clone(&node.registry), node.audit.clone()));
-    let mut http = tokio::spawn(door.serve(http, router, until_true(drained)));
+    let _reloading =
+        TaskGuard::spawn("reload of settings", Arc::clone(&reloader).reload_on_hangup(reload_asked));
+    let _open = TaskGuard::spawn("warning about strangers", warn_if_unauthenticated(config.clone()));
+    let _web =
+        TaskGuard::spawn("web configuration", web.watch(Arc::clone(&node.registry), node.audit.clone()));
+    let mut http = tokio::spawn(listener.serve(http, router, until_true(drained)));
     let watching = memory::watch(node.memory.clone(), reloader.memory_bytes_max());
-    let _memory = Task::spawn("memory budget", watching);
+    let _memory = TaskGuard::spawn("memory budget", watching);
     // Health, readiness and metrics work already. The other nodes do not know this node yet.
     let opened = tokio::select! {
         opened = node.open(opening, |engine| {
             // The archive must be attached before retention first runs.
-            archive.iter().for_each(|(view, _)| engine.use_archive(Arc::clone(view) as _));
+            archive.iter().for_each(|(view, _)| engine.set_archive(Arc::clone(view) as _));
             node.start(engine, sockets, &config, reloader.moves_rate(), (&control, hangup))
         }) => opened,
         () = stop.next() => {
             tracing::info!("stopped before the storage was open");
             return Ok(());
         }
-        ended = &mut http => return Err(why_http_ended(ended)),
+        ended = &mut http => return Err(http_exit_error(ended)),
     };
     let (engine, cluster, mut running) = match opened {
-        Err(error) if error.is::<StartAgain>() => return Err(start_again()),
+        Err(error) if error.is::<RestartRequired>() => return Err(restart_process()),
         opened => opened?,
     };
 
     let outcome = tokio::select! {
         () = stop.next() => Ok(()),
-        ended = &mut http => Err(why_http_ended(ended)),
+        ended = &mut http => Err(http_exit_error(ended)),
         error = node.failed(&mut running) => Err(error),
-        () = node.can_go_on(&engine, &cluster) => Err(StartAgain.into()),
+        () = node.disk_recovered(&engine, &cluster) => Err(RestartRequired.into()),
         () = node.serve(&engine, &cluster) => unreachable!("it serves until it is dropped"),
     };
     tracing::info!("stopping");
     let drained = async {
         if outcome.is_ok() {
-            node.turn_away();
+            node.mark_stopping();
             tokio::time::sleep(reloader.shutdown_delay()).await;
         }
         let _ = tokio::time::timeout(DRAIN_MAX, sources.stop()).await;
@@ -242,10 +250,10 @@ pub(crate) async fn serve(
     if !is_drained {
         tracing::info!("aborted the requests still in flight");
     }
-    if outcome.as_ref().is_err_and(|error| error.is::<StartAgain>()) {
+    if outcome.as_ref().is_err_and(|error| error.is::<RestartRequired>()) {
         // Closing may hang for ever on a failed disk. The new process then finds the same as after a power cut.
         let _ = tokio::time::timeout(DRAIN_MAX, close(&engine, &cluster)).await;
-        return Err(start_again());
+        return Err(restart_process());
     }
     outcome.and(close(&engine, &cluster).await)?;
     tracing::info!("stopped");
@@ -263,25 +271,25 @@ fn engine_options(config: &Config, data: &DataDir, clock: &Arc<Clock>) -> Engine
 }
 
 /// Notifies systemd, which waits until a node is ready before it starts dependent units.
-fn tell_service_manager(state: NotifyState<'_>) {
+fn notify_service_manager(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "cannot tell the service manager about this node's state");
     }
 }
 
 /// Warns periodically while unauthenticated clients on other hosts can use the API.
-async fn warn_of_strangers(config: Config) {
+async fn warn_if_unauthenticated(config: Config) {
     loop {
         if config.is_open() {
             let address = config.http_listen;
             tracing::warn!(%address, "everybody who reaches this address can read and write all tenants");
         }
-        tokio::time::sleep(WARN_EVERY).await;
+        tokio::time::sleep(WARN_INTERVAL).await;
     }
 }
 
 /// Replaces this process with a new one that has the same id and arguments. Returns only if that fails.
-fn start_again() -> anyhow::Error {
+fn restart_process() -> anyhow::Error {
     // This runs the same program even if its file has been replaced.
     let error = process::Command::new("/proc/self/exe").args(std::env::args_os().skip(1)).exec();
     anyhow::Error::new(error).context("cannot restart this process")
@@ -295,7 +303,7 @@ fn is_disk_failure(error: &anyhow::Error) -> bool {
         .any(|why| text.contains(why))
 }
 
-fn why_http_ended(ended: Result<std::io::Result<()>, tokio::task::JoinError>) -> anyhow::Error {
+fn http_exit_error(ended: Result<std::io::Result<()>, tokio::task::JoinError>) -> anyhow::Error {
     match ended {
         Ok(Ok(())) => anyhow::anyhow!("the HTTP server stopped unexpectedly"),
         Ok(Err(error)) => anyhow::Error::new(error).context("the HTTP server failed"),
@@ -326,48 +334,48 @@ impl Node {
         config: &Config,
         me: Member,
         data: DataDir,
-        (questions, peer_queries): (mpsc::Sender<Question>, mpsc::Sender<PeerQuery>),
-    ) -> (Self, Opening) {
+        (questions, peer_queries): (mpsc::Sender<ServiceRequest>, mpsc::Sender<PeerQuery>),
+    ) -> (Self, EngineOpener) {
         let mut registry = Registry::default();
         let clock = Arc::new(Clock::open(data.clock_path(), &mut registry));
-        let opening = Opening::new(engine_options(config, &data, &clock), &mut registry);
-        let memory = Memory::unlimited();
+        let opening = EngineOpener::new(engine_options(config, &data, &clock), &mut registry);
+        let memory = MemoryPool::unlimited();
         registry.register_collector(Box::new(MemoryMetrics(memory.clone())));
         registry.register_collector(Box::new(ProcessMetrics));
         let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("saturn_build", "Version of this node", version);
-        let audit = Audit::start(config.data_dir.join("audit"), me.id.as_str(), &mut registry);
+        let audit = AuditLog::start(config.data_dir.join("audit"), me.id.as_str(), &mut registry);
         let node = Self {
             me,
             audit,
             data,
             clock,
             registry: Arc::new(Mutex::new(registry)),
-            known: Arc::new(KnownSeries::new(config.fingerprints_max())),
-            answers_bytes_max: config.answers_bytes_max(),
+            known: Arc::new(SeriesCache::new(config.fingerprints_max())),
+            answers_bytes_max: config.results_cache_bytes_max(),
             reads: Arc::default(),
             memory,
             questions,
             peer_queries,
-            life: watch::Sender::new(Life::Opening("starting".to_owned())),
+            life: watch::Sender::new(Lifecycle::Opening("starting".to_owned())),
             started: Instant::now(),
         };
         (node, opening)
     }
 
     /// Starts the canary, if it is configured.
-    fn canary(&self, config: &Config, ingest: &Ingest) -> Option<Task> {
+    fn canary(&self, config: &Config, ingest: &Ingest) -> Option<TaskGuard> {
         let tenant = config.canary.clone()?;
         let canary = Canary::new(tenant, self.me.id.clone(), ingest.clone(), &mut self.registry.lock());
-        Some(Task::spawn("test samples", canary.run()))
+        Some(TaskGuard::spawn("test samples", canary.run()))
     }
 
     /// Opens the storage and reports the progress, then calls `start` with it.
     async fn open(
         &self,
-        opening: Opening,
-        start: impl FnOnce(Engine) -> anyhow::Result<(Cluster, Running)>,
-    ) -> anyhow::Result<(Engine, Cluster, Running)> {
+        opening: EngineOpener,
+        start: impl FnOnce(Engine) -> anyhow::Result<(Cluster, ClusterTasks)>,
+    ) -> anyhow::Result<(Engine, Cluster, ClusterTasks)> {
         let opened = async {
             let engine = self.open_engine(opening).await?;
             let (cluster, running) = start(engine.clone())?;
@@ -375,16 +383,16 @@ impl Node {
         };
         match opened.await {
             Ok(opened) => Ok(opened),
-            Err(error) => Err(self.outlast_disk(error).await),
+            Err(error) => Err(self.handle_disk_failure(error).await),
         }
     }
 
-    async fn open_engine(&self, opening: Opening) -> anyhow::Result<Engine> {
+    async fn open_engine(&self, opening: EngineOpener) -> anyhow::Result<Engine> {
         let progress = CancelOnDrop(opening.progress());
         let mut open = tokio::task::spawn_blocking(move || opening.open());
         let opened = loop {
-            self.life.send_replace(Life::Opening(progress.0.to_string()));
-            if let Ok(opened) = tokio::time::timeout(PROGRESS_EVERY, &mut open).await {
+            self.life.send_replace(Lifecycle::Opening(progress.0.to_string()));
+            if let Ok(opened) = tokio::time::timeout(PROGRESS_INTERVAL, &mut open).await {
                 break opened;
             }
         };
@@ -395,11 +403,11 @@ impl Node {
     fn start(
         &self,
         engine: Engine,
-        sockets: Sockets,
+        sockets: ClusterSockets,
         config: &Config,
         moves_rate: MovesRate,
         (control, hangup): (&Handle, Signal),
-    ) -> anyhow::Result<(Cluster, Running)> {
+    ) -> anyhow::Result<(Cluster, ClusterTasks)> {
         let node = LocalNode {
             me: self.me.clone(),
             data: self.data.clone(),
@@ -408,10 +416,10 @@ impl Node {
             memory: self.memory.clone(),
             registry: Arc::clone(&self.registry),
             started: self.started,
-            questions: self.questions.clone(),
+            service_requests: self.questions.clone(),
             queries: self.peer_queries.clone(),
         };
-        let options = Options {
+        let options = ClusterOptions {
             role: config.role,
             join: config.join.clone(),
             expected: config.expected,
@@ -423,11 +431,11 @@ impl Node {
             moves_rate,
             tenants: Arc::clone(&config.tenants.tenants),
             tenant_flags: config.tenants.flags.clone(),
-            selector: |text| saturn_promql::parse_selector(text).map_err(|error| error.to_string()),
-            tenant_texts: config.listing.about_tenants(),
+            parse_selector: |text| saturn_promql::parse_selector(text).map_err(|error| error.to_string()),
+            tenant_texts: config.effective.tenant_flags(),
         };
         let (cluster, running) = Cluster::start(node, sockets, options, control, hangup)?;
-        self.life.send_replace(Life::Joining { engine, cluster: cluster.clone() });
+        self.life.send_replace(Lifecycle::Joining { engine, cluster: cluster.clone() });
         Ok((cluster, running))
     }
 
@@ -436,106 +444,112 @@ impl Node {
         &self,
         config: &Config,
         reloader: &Arc<Reloader>,
-        work: &Handle,
+        workers: &Handle,
     ) -> anyhow::Result<Endpoints> {
-        let now = Now(self.life.subscribe());
+        let now = NodeState(self.life.subscribe());
         let (has_secret, web) = (config.secret.is_some(), config.web.clone());
         let credentials =
-            Credentials::new(now.clone(), has_secret, config.allows_anonymous, web, self.audit.clone());
-        let access = Access { admin: config.admin, credentials: Arc::new(credentials) };
+            Authenticator::new(now.clone(), has_secret, config.allows_anonymous, web, self.audit.clone());
+        let access = AccessControl { admin: config.admin, authenticator: Arc::new(credentials) };
         let metrics = Arc::new(WriteMetrics::new(&mut self.registry.lock()));
-        let delays = Arc::new(Delays::new(&mut self.registry.lock()));
-        let quotas = Arc::new(Quotas::new(&mut self.registry.lock()));
-        let gate = Arc::new(Gate::new(&mut self.registry.lock()));
+        let delays = Arc::new(IngestDelays::new(&mut self.registry.lock()));
+        let limits = Arc::new(Limiter::new(&mut self.registry.lock()));
+        let admission = Arc::new(WriteAdmission::new(&mut self.registry.lock()));
         let ingest = Ingest {
-            now: now.clone(),
+            state: now.clone(),
             clock: Arc::clone(&self.clock),
             memory: self.memory.clone(),
-            known: Arc::clone(&self.known),
+            series_cache: Arc::clone(&self.known),
             metrics,
             delays,
-            quotas: Arc::clone(&quotas),
-            gate,
+            limits: Arc::clone(&limits),
+            admission,
             settings: Arc::default(),
-            owners: Arc::default(),
-            dictionaries: Arc::new(Dictionaries::new(self.memory.bytes_max() / 4)),
-            work: work.clone(),
+            leaders: Arc::default(),
+            dictionaries: Arc::new(DictionaryCache::new(self.memory.bytes_max() / 4)),
+            workers: workers.clone(),
             reads: Arc::clone(&self.reads),
         };
-        let archiving = config.archive.clone().map(|archive| {
-            let (state, runtime) = ((now.clone(), Arc::clone(&self.clock)), work.clone());
-            Archiving::new(state, archive, &config.data_dir, runtime, &mut self.registry.lock())
+        let archiver = config.archive.clone().map(|archive| {
+            let (state, runtime) = ((now.clone(), Arc::clone(&self.clock)), workers.clone());
+            Archiver::new(state, archive, &config.data_dir, runtime, &mut self.registry.lock())
         });
-        let archiving = archiving.transpose()?;
+        let archiver = archiver.transpose()?;
         let alerting = Alerting::new(
             now.clone(),
             ingest.clone(),
-            (config.alerting.clone(), archiving.clone()),
+            (config.alerting.clone(), archiver.clone()),
             &mut self.registry.lock(),
         )?;
         let (clock, memory) = (Arc::clone(&self.clock), self.memory.clone());
-        let queries = Queries { now: now.clone(), clock, memory, quotas };
-        let about = About {
+        let queries = QueryApi { state: now.clone(), clock, memory, limits };
+        let about = NodeInfo {
             node_id: self.me.id.clone(),
             zone: self.me.zone.clone(),
             started: jiff::Timestamp::now(),
         };
-        let operator = Operator {
-            now,
+        let admin = AdminState {
+            state: now,
             access: access.clone(),
             clock: Arc::clone(&self.clock),
             registry: Arc::clone(&self.registry),
             disk: DiskProbe::default(),
-            about: Arc::new(about),
+            info: Arc::new(about),
             reloader: Arc::clone(reloader),
-            archiving,
+            archiver,
         };
-        Ok(Endpoints { access, ingest, queries, alerting, operator })
+        Ok(Endpoints { access, ingest, queries, alerting, operator: admin })
     }
 
     /// Serves clients once the node has joined the cluster. Never returns.
     async fn serve(&self, engine: &Engine, cluster: &Cluster) {
-        let Doors { coordinator, replica } = cluster.joined().await;
+        let ServingHandles { coordinator, replica } = cluster.joined().await;
         let reads = Arc::clone(&self.reads);
         let (engine, cluster) = (engine.clone(), cluster.clone());
-        let source =
-            QuorumSource { coordinator: coordinator.clone(), replica, cluster: cluster.clone(), reads };
+        let source = QuorumSource {
+            coordinator: coordinator.clone(),
+            replica,
+            cluster: cluster.clone(),
+            queried_metrics: reads,
+        };
         let source = Arc::new(source);
-        let settings =
-            FrontendSettings { answers_bytes_max: self.answers_bytes_max, ..FrontendSettings::default() };
+        let settings = FrontendSettings {
+            results_cache_bytes_max: self.answers_bytes_max,
+            ..FrontendSettings::default()
+        };
         let frontend = Frontend::new(Arc::clone(&source), settings, &self.memory, &mut self.registry.lock());
         let serving = Arc::new(Serving { engine, cluster, coordinator, frontend, source });
-        self.life.send_replace(Life::Serving(Arc::clone(&serving)));
+        self.life.send_replace(Lifecycle::Serving(Arc::clone(&serving)));
         while serving.cluster.check_ready().is_err() {
-            tokio::time::sleep(PROGRESS_EVERY).await;
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
         }
-        tell_service_manager(NotifyState::Ready);
+        notify_service_manager(NotifyState::Ready);
         std::future::pending().await
     }
 
     /// Makes `/-/ready` report that this node will stop.
-    fn turn_away(&self) {
-        tell_service_manager(NotifyState::Stopping);
-        self.life.send_if_modified(|life| {
-            let Life::Serving(serving) = life else { return false };
-            *life = Life::Stopping(Arc::clone(serving));
+    fn mark_stopping(&self) {
+        notify_service_manager(NotifyState::Stopping);
+        self.life.send_if_modified(|phase| {
+            let Lifecycle::Serving(serving) = phase else { return false };
+            *phase = Lifecycle::Stopping(Arc::clone(serving));
             true
         });
     }
 
     /// Waits until the storage has stopped because of a disk error and the disk works again. The storage must
     /// then be reopened.
-    async fn can_go_on(&self, engine: &Engine, cluster: &Cluster) {
+    async fn disk_recovered(&self, engine: &Engine, cluster: &Cluster) {
         let has_stopped = || engine.has_stopped() || cluster.has_log_failed();
         // If a disk fails repeatedly, the node must still serve queries in between.
         while !has_stopped() || self.started.elapsed() < STEADY_AFTER {
             tokio::time::sleep(DISK_PROBE_MIN).await;
         }
-        self.disk_works().await;
+        self.wait_for_disk().await;
     }
 
     /// Waits until several consecutive durable writes succeed.
-    async fn disk_works(&self) {
+    async fn wait_for_disk(&self) {
         let (mut pause, mut good) = (DISK_PROBE_MIN, 0);
         while good < DISK_PROBES {
             tokio::time::sleep(pause).await;
@@ -550,29 +564,29 @@ impl Node {
     }
 
     /// Waits until the node's cluster tasks fail, and returns the reason.
-    async fn failed(&self, running: &mut Running) -> anyhow::Error {
+    async fn failed(&self, running: &mut ClusterTasks) -> anyhow::Error {
         let error = running.failed().await;
-        self.outlast_disk(error).await
+        self.handle_disk_failure(error).await
     }
 
     /// Returns the error that ends the node. If the disk is the cause, this waits until the disk works and asks
     /// for a restart instead: a disk may fail again during the restart that followed its recovery.
-    async fn outlast_disk(&self, error: anyhow::Error) -> anyhow::Error {
+    async fn handle_disk_failure(&self, error: anyhow::Error) -> anyhow::Error {
         if !is_disk_failure(&error) {
             return error;
         }
         let error = format!("{error:#}");
         tracing::error!(error, "the disk failed; this node restarts once the disk accepts writes again");
-        self.life.send_if_modified(|life| {
+        self.life.send_if_modified(|phase| {
             // A serving node keeps serving queries.
-            let is_waiting = !matches!(life, Life::Serving(_) | Life::Stopping(_));
+            let is_waiting = !matches!(phase, Lifecycle::Serving(_) | Lifecycle::Stopping(_));
             if is_waiting {
-                *life = Life::Opening(format!("the disk failed: {error}"));
+                *phase = Lifecycle::Opening(format!("the disk failed: {error}"));
             }
             is_waiting
         });
-        self.disk_works().await;
-        StartAgain.into()
+        self.wait_for_disk().await;
+        RestartRequired.into()
     }
 }
 
@@ -597,12 +611,12 @@ mod tests {
         let (node, _opening) = Node::new(&config, me, data, (mpsc::channel(1).0, mpsc::channel(1).0));
         let (_, log_level) = crate::process::logging::filtering("info").expect("a level");
         let (mut registry, again) = (Registry::default(), config.clone());
-        let door = Door::new(1, node.memory.clone(), config.web.clone(), &mut registry);
+        let listener = HttpListener::new(1, node.memory.clone(), config.web.clone(), &mut registry);
         let reading: (Box<ReadSettings>, _) = (Box::new(move || Ok(again.clone())), log_level);
-        let reloader = Arc::new(Reloader::new(config.clone(), reading, door, &mut registry));
-        let work = tokio::runtime::Runtime::new().expect("threads");
-        let rows =
-            work.block_on(http::table(node.endpoints(&config, &reloader, work.handle()).expect("valid")));
+        let reloader = Arc::new(Reloader::new(config.clone(), reading, listener, &mut registry));
+        let workers = tokio::runtime::Runtime::new().expect("threads");
+        let rows = workers
+            .block_on(http::table(node.endpoints(&config, &reloader, workers.handle()).expect("valid")));
         let routes = rows.lines().flat_map(|row| {
             let cells: Vec<&str> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
             cells[2].split(", ").map(|method| format!("{} {method}", cells[1])).collect::<Vec<_>>()

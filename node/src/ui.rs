@@ -21,7 +21,7 @@ use crate::api::error::ApiError;
 #[derive(Embed)]
 #[folder = "../ui/dist/pages"]
 #[allow_missing = true]
-struct Built;
+struct Assets;
 
 const PLAIN: &str = include_str!("ui/plain.html");
 /// Content security policy: only this server's scripts, styles and requests. Forms are allowed for the plain
@@ -29,21 +29,21 @@ const PLAIN: &str = include_str!("ui/plain.html");
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data: blob:; \
                       connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'self'";
 /// Cache policy of files whose names change with their content.
-const FOR_EVER: &str = "public, max-age=31536000, immutable";
+const IMMUTABLE: &str = "public, max-age=31536000, immutable";
 
 /// The routes of the web UI. Links in alerts lead to `/graph` and `/query`, the paths of Prometheus's
 /// expression browser.
 pub(crate) fn routes() -> Router {
     Router::new()
-        .route("/", get(front))
-        .route("/graph", get(front))
-        .route("/query", get(front))
-        .route("/ui/{file}", get(part))
+        .route("/", get(index))
+        .route("/graph", get(index))
+        .route("/query", get(index))
+        .route("/ui/{file}", get(asset))
 }
 
 /// The single page of the web UI.
-async fn front(headers: HeaderMap) -> Response {
-    let mut response = match Built::get("index.html") {
+async fn index(headers: HeaderMap) -> Response {
+    let mut response = match Assets::get("index.html") {
         Some(page) => respond("index.html", page, &headers, "no-cache"),
         None => ([(CONTENT_TYPE, "text/html; charset=utf-8")], PLAIN).into_response(),
     };
@@ -54,16 +54,16 @@ async fn front(headers: HeaderMap) -> Response {
 }
 
 /// A script, style sheet or image.
-async fn part(Path(name): Path<String>, headers: HeaderMap) -> Result<Response, ApiError> {
+async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Result<Response, ApiError> {
     let path = format!("ui/{name}");
-    let file = Built::get(&path).ok_or_else(|| ApiError::not_found(format!("there is no file {path}")))?;
-    Ok(respond(&path, file, &headers, FOR_EVER))
+    let file = Assets::get(&path).ok_or_else(|| ApiError::not_found(format!("there is no file {path}")))?;
+    Ok(respond(&path, file, &headers, IMMUTABLE))
 }
 
 fn respond(path: &str, file: EmbeddedFile, request: &HeaderMap, cached: &'static str) -> Response {
     let hash: String = file.metadata.sha256_hash()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
     let accepts_brotli = list(request, ACCEPT_ENCODING).any(|coding| coding == "br");
-    let compressed = Built::get(&format!("{path}.br")).filter(|_| accepts_brotli);
+    let compressed = Assets::get(&format!("{path}.br")).filter(|_| accepts_brotli);
     // Each encoding of a file has its own ETag.
     let tag = format!("\"{hash}{}\"", if compressed.is_some() { "-br" } else { "" });
     let is_known = list(request, IF_NONE_MATCH).any(|known| known.trim_start_matches("W/") == tag);
@@ -107,7 +107,7 @@ mod tests {
 
     #[tokio::test]
     async fn files_are_compressed_and_sent_once() {
-        let Some(name) = Built::iter().find(|name| name.ends_with(".js")) else {
+        let Some(name) = Assets::iter().find(|name| name.ends_with(".js")) else {
             // The crate was compiled without the web UI.
             let plain = get_it("/", (ACCEPT_ENCODING, "br")).await;
             assert!(
@@ -119,7 +119,7 @@ mod tests {
         let answer = get_it(&path, (ACCEPT_ENCODING, "gzip, br;q=0.9")).await;
         assert_eq!(answer.headers()[CONTENT_ENCODING], "br");
         assert_eq!(answer.headers()[CONTENT_TYPE], "text/javascript; charset=utf-8");
-        assert_eq!(answer.headers()[CACHE_CONTROL], FOR_EVER);
+        assert_eq!(answer.headers()[CACHE_CONTROL], IMMUTABLE);
         assert!(!get_it(&path, (ACCEPT_ENCODING, "gzip")).await.headers().contains_key(CONTENT_ENCODING));
         let page = get_it("/", (ACCEPT_ENCODING, "")).await;
         let tag = page.headers()[ETAG].to_str().expect("text");

@@ -52,12 +52,12 @@ impl Annotations {
     }
 
     /// Adds an info. `text` excludes the `PromQL info:` prefix.
-    pub(crate) fn inform(&mut self, span: Span, text: &str) {
+    pub(crate) fn info(&mut self, span: Span, text: &str) {
         add(&mut self.infos, Annotation { text: format!("PromQL info: {text}"), span, repair: None });
     }
 
     /// Adds the info that a histogram's buckets had to be repaired.
-    pub(crate) fn inform_of_repair(&mut self, span: Span, text: &str, repair: MonotonicityRepair) {
+    pub(crate) fn info_with_repair(&mut self, span: Span, text: &str, repair: MonotonicityRepair) {
         let text = format!("PromQL info: {text}");
         add(&mut self.infos, Annotation { text, span, repair: Some(repair) });
     }
@@ -83,7 +83,7 @@ impl Annotations {
     }
 
     /// Whether any annotation has statistics that accumulate over all steps of the query.
-    pub fn count_steps(&self) -> bool {
+    pub fn has_step_statistics(&self) -> bool {
         self.infos.iter().any(|info| info.repair.is_some())
     }
 
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_texts_are_one_and_the_rest_is_counted() {
+    fn duplicates_are_merged_and_omitted_ones_are_counted() {
         let mut annotations = Annotations::default();
         for i in 0..12 {
             annotations.warn(Span::new(i, i + 1), &format!("number {}", i / 2));

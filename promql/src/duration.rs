@@ -60,16 +60,16 @@ pub fn parse_duration(text: &str) -> Result<i64, InvalidDuration> {
             return Err(malformed());
         }
         let (number, unit) = (&rest[..digits], &rest[digits..digits + letters]);
-        let Some(place) = UNITS.iter().position(|(name, _)| *name == unit) else {
+        let Some(index) = UNITS.iter().position(|(name, _)| *name == unit) else {
             return Err(InvalidDuration::UnknownUnit { unit: unit.into(), text: text.into() });
         };
-        if place < next_unit {
+        if index < next_unit {
             return Err(malformed());
         }
-        next_unit = place + 1;
+        next_unit = index + 1;
         let number: i64 = number.parse().map_err(|_| InvalidDuration::OutOfRange)?;
         total_ms = number
-            .checked_mul(UNITS[place].1)
+            .checked_mul(UNITS[index].1)
             .and_then(|part| total_ms.checked_add(part))
             .filter(|total| *total <= DURATION_MS_MAX)
             .ok_or(InvalidDuration::OutOfRange)?;
@@ -106,7 +106,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn reads_what_prometheus_reads() {
+    fn parses_like_prometheus() {
         for (text, want) in [
             ("0", 0),
             ("0s", 0),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_what_prometheus_writes() {
+    fn formats_like_prometheus() {
         for (milliseconds, want) in [
             (0, "0s"),
             (324_000, "5m24s"),
@@ -150,7 +150,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_reads_back(milliseconds in 0..=DURATION_MS_MAX) {
+        fn durations_round_trip(milliseconds in 0..=DURATION_MS_MAX) {
             prop_assert_eq!(parse_duration(&format_duration(milliseconds)), Ok(milliseconds));
         }
     }

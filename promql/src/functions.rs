@@ -15,7 +15,7 @@ pub enum ValueType {
     /// A range of samples for each series.
     Matrix,
     /// A string.
-    Text,
+    String,
 }
 
 impl ValueType {
@@ -25,7 +25,7 @@ impl ValueType {
             ValueType::Scalar => "scalar",
             ValueType::Vector => "instant vector",
             ValueType::Matrix => "range vector",
-            ValueType::Text => "string",
+            ValueType::String => "string",
         }
     }
 
@@ -35,7 +35,7 @@ impl ValueType {
             ValueType::Scalar => "scalar",
             ValueType::Vector => "vector",
             ValueType::Matrix => "matrix",
-            ValueType::Text => "string",
+            ValueType::String => "string",
         }
     }
 }
@@ -188,7 +188,7 @@ const SCALAR_MATRIX: &[ValueType] = &[ValueType::Scalar, ValueType::Matrix];
 const SCALAR_VECTOR: &[ValueType] = &[ValueType::Scalar, ValueType::Vector];
 const MATRIX_SCALAR: &[ValueType] = &[ValueType::Matrix, ValueType::Scalar];
 const VECTOR_SCALAR: &[ValueType] = &[ValueType::Vector, ValueType::Scalar];
-const VECTOR_TEXT: &[ValueType] = &[ValueType::Vector, ValueType::Text];
+const VECTOR_STRING: &[ValueType] = &[ValueType::Vector, ValueType::String];
 const VECTOR_VECTOR: &[ValueType] = &[ValueType::Vector, ValueType::Vector];
 
 /// Defines a function that takes a fixed number of arguments and returns a vector.
@@ -221,7 +221,7 @@ static FUNCTIONS: &[Function] = &[
     variadic(
         "anomaly_score",
         FunctionId::AnomalyScore,
-        &[ValueType::Vector, ValueType::Text, ValueType::Scalar],
+        &[ValueType::Vector, ValueType::String, ValueType::Scalar],
         Variadic::AllButFirst,
     ),
     fixed("asin", FunctionId::Asin, VECTOR),
@@ -251,7 +251,7 @@ static FUNCTIONS: &[Function] = &[
     ),
     scalar("end", FunctionId::End, NONE),
     fixed("exp", FunctionId::Exp, VECTOR),
-    variadic("expected", FunctionId::Expected, VECTOR_TEXT, Variadic::AllButFirst),
+    variadic("expected", FunctionId::Expected, VECTOR_STRING, Variadic::AllButFirst),
     fixed("first_over_time", FunctionId::FirstOverTime, MATRIX),
     fixed("floor", FunctionId::Floor, VECTOR),
     fixed("histogram_avg", FunctionId::HistogramAvg, VECTOR),
@@ -265,7 +265,7 @@ static FUNCTIONS: &[Function] = &[
     variadic(
         "histogram_quantiles",
         FunctionId::HistogramQuantiles,
-        &[ValueType::Vector, ValueType::Text, ValueType::Scalar, ValueType::Scalar],
+        &[ValueType::Vector, ValueType::String, ValueType::Scalar, ValueType::Scalar],
         Variadic::UpTo(9),
     ),
     fixed("histogram_stddev", FunctionId::HistogramStddev, VECTOR),
@@ -279,13 +279,13 @@ static FUNCTIONS: &[Function] = &[
     variadic(
         "label_join",
         FunctionId::LabelJoin,
-        &[ValueType::Vector, ValueType::Text, ValueType::Text, ValueType::Text],
+        &[ValueType::Vector, ValueType::String, ValueType::String, ValueType::String],
         Variadic::Any,
     ),
     fixed(
         "label_replace",
         FunctionId::LabelReplace,
-        &[ValueType::Vector, ValueType::Text, ValueType::Text, ValueType::Text, ValueType::Text],
+        &[ValueType::Vector, ValueType::String, ValueType::String, ValueType::String, ValueType::String],
     ),
     fixed("last_over_time", FunctionId::LastOverTime, MATRIX),
     fixed("ln", FunctionId::Ln, VECTOR),
@@ -298,7 +298,7 @@ static FUNCTIONS: &[Function] = &[
     fixed("min_over_time", FunctionId::MinOverTime, MATRIX),
     variadic("minute", FunctionId::Minute, VECTOR, Variadic::UpTo(1)),
     variadic("month", FunctionId::Month, VECTOR, Variadic::UpTo(1)),
-    variadic("outlier_score", FunctionId::OutlierScore, VECTOR_TEXT, Variadic::Any),
+    variadic("outlier_score", FunctionId::OutlierScore, VECTOR_STRING, Variadic::Any),
     scalar("pi", FunctionId::Pi, NONE),
     fixed("predict_linear", FunctionId::PredictLinear, MATRIX_SCALAR),
     fixed("present_over_time", FunctionId::PresentOverTime, MATRIX),
@@ -313,8 +313,8 @@ static FUNCTIONS: &[Function] = &[
     fixed("sin", FunctionId::Sin, VECTOR),
     fixed("sinh", FunctionId::Sinh, VECTOR),
     fixed("sort", FunctionId::Sort, VECTOR),
-    variadic("sort_by_label", FunctionId::SortByLabel, VECTOR_TEXT, Variadic::Any),
-    variadic("sort_by_label_desc", FunctionId::SortByLabelDesc, VECTOR_TEXT, Variadic::Any),
+    variadic("sort_by_label", FunctionId::SortByLabel, VECTOR_STRING, Variadic::Any),
+    variadic("sort_by_label_desc", FunctionId::SortByLabelDesc, VECTOR_STRING, Variadic::Any),
     fixed("sort_desc", FunctionId::SortDesc, VECTOR),
     fixed("sqrt", FunctionId::Sqrt, VECTOR),
     scalar("start", FunctionId::Start, NONE),

@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use saturn_model::{Labels, TimestampMs};
 
 use crate::ast::Expr;
-use crate::promqltest::{Aggregating, Announced, Store};
+use crate::promqltest::{CheckedSource, PushdownSource, TestStore};
 use crate::{
-    EvalError, EvalParams, NameRemoval, Source, StartTimestamps, Value, data_requests, evaluate, parse,
+    EvalError, EvalParams, NameRemoval, Queryable, StartTimestamps, Value, data_requests, evaluate, parse,
     parse_duration, parse_selector, selector_requests,
 };
 
@@ -64,15 +64,15 @@ pub fn evaluator(data: &[u8]) {
         params.start_timestamps = StartTimestamps::Used;
     }
     let store = store();
-    let source = Announced { store: &store, requests: selector_requests(&expr, &params) };
+    let source = CheckedSource { store: &store, requests: selector_requests(&expr, &params) };
     evaluate_over(&source, &expr, &params, &text);
-    let source = Aggregating { store: &store, requests: data_requests(&expr, &params) };
+    let source = PushdownSource { store: &store, requests: data_requests(&expr, &params) };
     evaluate_over(&source, &expr, &params, &text);
 }
 
-fn evaluate_over(source: &dyn Source, expr: &Expr, params: &EvalParams, text: &str) {
-    let asked = std::sync::atomic::AtomicUsize::new(0);
-    let cancelled = || asked.fetch_add(1, std::sync::atomic::Ordering::Relaxed) > CHECKS_MAX;
+fn evaluate_over(source: &dyn Queryable, expr: &Expr, params: &EvalParams, text: &str) {
+    let polls = std::sync::atomic::AtomicUsize::new(0);
+    let cancelled = || polls.fetch_add(1, std::sync::atomic::Ordering::Relaxed) > CHECKS_MAX;
     match evaluate(expr, params, source, &cancelled) {
         Ok(result) => {
             check(&result.value, params, text);
@@ -99,8 +99,8 @@ fn check(value: &Value, params: &EvalParams, text: &str) {
 }
 
 /// Builds test data with counters, gauges, buckets, gaps and non-finite values.
-fn store() -> Store {
-    let mut store = Store::default();
+fn store() -> TestStore {
+    let mut store = TestStore::default();
     let value = Cell::new(0.0_f64);
     let series = |pairs: &[(&str, &str)], next: &dyn Fn(f64, i64) -> Option<f64>| {
         value.set(0.0);

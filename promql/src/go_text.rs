@@ -184,8 +184,8 @@ pub fn quote(text: impl AsRef<[u8]>) -> String {
 }
 
 /// Quotes a string with `delimiter`. Characters for which `printable` returns false are escaped.
-pub fn quote_as(text: impl AsRef<[u8]>, mark: char, shown: fn(char) -> bool) -> String {
-    let mut quoted = String::from(mark);
+pub fn quote_as(text: impl AsRef<[u8]>, delimiter: char, printable: fn(char) -> bool) -> String {
+    let mut quoted = String::from(delimiter);
     for chunk in text.as_ref().utf8_chunks() {
         for c in chunk.valid().chars() {
             match c {
@@ -196,8 +196,8 @@ pub fn quote_as(text: impl AsRef<[u8]>, mark: char, shown: fn(char) -> bool) -> 
                 '\r' => quoted.push_str("\\r"),
                 '\t' => quoted.push_str("\\t"),
                 '\u{b}' => quoted.push_str("\\v"),
-                _ if c == mark || c == '\\' => quoted.extend(['\\', c]),
-                _ if shown(c) => quoted.push(c),
+                _ if c == delimiter || c == '\\' => quoted.extend(['\\', c]),
+                _ if printable(c) => quoted.push(c),
                 _ => quoted.push_str(&match u32::from(c) {
                     code @ 0..0x80 => format!("\\x{code:02x}"),
                     code @ 0x80..0x1_0000 => format!("\\u{code:04x}"),
@@ -209,7 +209,7 @@ pub fn quote_as(text: impl AsRef<[u8]>, mark: char, shown: fn(char) -> bool) -> 
             write!(quoted, "\\x{byte:02x}").expect("writing to a String succeeds");
         }
     }
-    quoted.push(mark);
+    quoted.push(delimiter);
     quoted
 }
 
@@ -276,7 +276,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn values_are_short_and_read_back(
+        fn values_are_shortest_and_round_trip(
             value in prop_oneof![any::<f64>(), -1e9..1e9, (any::<i32>(), 0..9).prop_map(|(n, e)| f64::from(n) / 10_f64.powi(e))],
         ) {
             if (1e-6..1e21).contains(&value.abs()) {
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn values_look_like_gos() {
+    fn values_are_formatted_like_go() {
         for (value, want) in [
             (0.0, "0"),
             (-0.0, "-0"),
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_read_like_gos() {
+    fn numbers_are_parsed_like_go() {
         for (text, want) in
             [("0755", 493.0), ("0xc", 12.0), ("5.", 5.0), (".5", 0.5), ("1_000", 1000.0), ("089", 89.0)]
         {

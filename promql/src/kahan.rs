@@ -37,7 +37,7 @@ impl KahanSum {
     }
 
     /// Combines two sums.
-    pub(crate) fn joined(self, other: Self) -> Self {
+    pub(crate) fn combined(self, other: Self) -> Self {
         let mut sum = self.plus(other.sum);
         if !sum.sum.is_infinite() {
             sum.compensation += other.compensation;

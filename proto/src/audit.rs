@@ -37,7 +37,8 @@ pub struct AuditEntry {
 
 /// An entry as it is stored in the file, without its own hash.
 #[derive(Serialize, Deserialize)]
-struct Line {
+#[serde(rename = "Line")]
+struct ChainedEntry {
     previous: String,
     #[serde(flatten)]
     entry: AuditEntry,
@@ -48,7 +49,7 @@ struct Line {
 pub enum BrokenChain {
     /// The line is not an audit entry.
     #[error("is no entry of an audit log")]
-    NoEntry,
+    NotAnEntry,
     /// The line's own hash is wrong.
     #[error("was changed: its hash is wrong")]
     Changed,
@@ -67,24 +68,24 @@ pub struct AuditChain {
 impl AuditChain {
     /// Appends an entry to the chain, and returns its line without a line break.
     pub fn add(&mut self, entry: AuditEntry) -> String {
-        let line = Line { previous: self.last.take().unwrap_or_default(), entry };
+        let line = ChainedEntry { previous: self.last.take().unwrap_or_default(), entry };
         let text = serde_json::to_string(&line).expect("texts and numbers are JSON");
         let hash = hash_of(&text);
         let open = text.strip_suffix('}').expect("it is an object");
-        let sealed = format!("{open}{HASH_FIELD}{hash}\"}}");
+        let hashed_line = format!("{open}{HASH_FIELD}{hash}\"}}");
         self.last = Some(hash);
-        sealed
+        hashed_line
     }
 
     /// Verifies the next line of a log. After a wrong hash or a gap, the chain continues from that line. The
     /// first line may follow one that no longer exists.
-    pub fn check(&mut self, sealed: &str) -> Result<AuditEntry, BrokenChain> {
+    pub fn check(&mut self, hashed_line: &str) -> Result<AuditEntry, BrokenChain> {
         let split = || {
-            let (open, hash) = sealed.strip_suffix("\"}")?.rsplit_once(HASH_FIELD)?;
+            let (open, hash) = hashed_line.strip_suffix("\"}")?.rsplit_once(HASH_FIELD)?;
             (hash.len() == HASH_CHARS).then(|| (format!("{open}}}"), hash.to_owned()))
         };
-        let (text, hash) = split().ok_or(BrokenChain::NoEntry)?;
-        let line: Line = serde_json::from_str(&text).map_err(|_| BrokenChain::NoEntry)?;
+        let (text, hash) = split().ok_or(BrokenChain::NotAnEntry)?;
+        let line: ChainedEntry = serde_json::from_str(&text).map_err(|_| BrokenChain::NotAnEntry)?;
         let before = self.last.replace(hash.clone());
         if hash_of(&text) != hash {
             return Err(BrokenChain::Changed);
@@ -122,6 +123,6 @@ mod tests {
         let forged = b.replace("\"what\":\"b\"", "\"what\":\"x\"");
         assert_eq!(check(&[a, &forged, c]), [ok("a"), Err(BrokenChain::Changed), ok("c")]);
         let no_entries = check(&["{}", "", &a[..a.len() - 1]]);
-        assert!(no_entries.iter().all(|line| *line == Err(BrokenChain::NoEntry)), "{no_entries:?}");
+        assert!(no_entries.iter().all(|line| *line == Err(BrokenChain::NotAnEntry)), "{no_entries:?}");
     }
 }

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use saturn_model::varint::{put_varint, take_varint, unzigzag, zigzag};
 use saturn_model::{
-    BatchHistograms, Cardinality, Distinct, Exemplar, Figure, Fingerprint, Histogram, HistogramColumns,
-    LabelCardinality, Labels, LeftOut, MatchOp, Matcher, MetricMetadata, MetricType, RefusedSeries,
-    Resolution, Selection, SeriesColumns, ShardBatch, ShardId, TenantId, TimestampMs, Windows,
+    BatchHistograms, Cardinality, DistinctCounter, Exemplar, Fingerprint, GapAggregate, Histogram,
+    HistogramColumns, LabelCardinality, Labels, MatchOp, Matcher, MetricMetadata, MetricType, OmittedSamples,
+    QueryWindows, RejectedSeries, Resolution, Selection, SeriesColumns, ShardBatch, ShardId, TenantId,
+    TimestampMs,
 };
 
 use crate::{WireError, peer};
@@ -152,32 +153,38 @@ pub fn selection_to_message(selection: &Selection) -> peer::Selection {
 }
 
 /// Maps each aggregate to its protobuf enum value.
-const FIGURES: [(Figure, peer::windows::Figure); 7] = [
-    (Figure::Sum, peer::windows::Figure::Sum),
-    (Figure::Changes, peer::windows::Figure::Changes),
-    (Figure::Min, peer::windows::Figure::Min),
-    (Figure::Max, peer::windows::Figure::Max),
-    (Figure::Lost, peer::windows::Figure::Lost),
-    (Figure::Resets, peer::windows::Figure::Resets),
-    (Figure::Values, peer::windows::Figure::Values),
+const AGGREGATES: [(GapAggregate, peer::windows::Figure); 7] = [
+    (GapAggregate::Sum, peer::windows::Figure::Sum),
+    (GapAggregate::Changes, peer::windows::Figure::Changes),
+    (GapAggregate::Min, peer::windows::Figure::Min),
+    (GapAggregate::Max, peer::windows::Figure::Max),
+    (GapAggregate::ResetCorrection, peer::windows::Figure::Lost),
+    (GapAggregate::Resets, peer::windows::Figure::Resets),
+    (GapAggregate::Values, peer::windows::Figure::Values),
 ];
 
-fn windows_to_message(windows: &Windows) -> peer::Windows {
-    let Windows { first_ms, last_ms, step_ms, range_ms, figure } = *windows;
-    let figure = FIGURES.iter().find(|(known, _)| Some(*known) == figure);
-    let figure = figure.map_or(peer::windows::Figure::None, |(_, figure)| *figure).into();
-    peer::Windows { first_ms, last_ms, step_ms, range_ms, figure }
+fn windows_to_message(windows: &QueryWindows) -> peer::Windows {
+    let QueryWindows { first_ms, last_ms, step_ms, range_ms, aggregate } = *windows;
+    let aggregate = AGGREGATES.iter().find(|(known, _)| Some(*known) == aggregate);
+    let aggregate = aggregate.map_or(peer::windows::Figure::None, |(_, aggregate)| *aggregate).into();
+    peer::Windows { first_ms, last_ms, step_ms, range_ms, figure: aggregate }
 }
 
 /// Returns `None` if a later release requests an aggregate that this one does not know. The caller then gets
 /// all samples.
-fn windows_from_message(message: &peer::Windows) -> Option<Windows> {
-    let peer::Windows { first_ms, last_ms, step_ms, range_ms, figure } = *message;
-    let figure = match peer::windows::Figure::try_from(figure).ok()? {
+fn windows_from_message(message: &peer::Windows) -> Option<QueryWindows> {
+    let peer::Windows { first_ms, last_ms, step_ms, range_ms, figure: aggregate } = *message;
+    let aggregate = match peer::windows::Figure::try_from(aggregate).ok()? {
         peer::windows::Figure::None => None,
-        wanted => Some(FIGURES.iter().find(|(_, figure)| *figure == wanted)?.0),
+        wanted => Some(AGGREGATES.iter().find(|(_, aggregate)| *aggregate == wanted)?.0),
     };
-    (step_ms >= 0 && range_ms >= 0).then_some(Windows { first_ms, last_ms, step_ms, range_ms, figure })
+    (step_ms >= 0 && range_ms >= 0).then_some(QueryWindows {
+        first_ms,
+        last_ms,
+        step_ms,
+        range_ms,
+        aggregate,
+    })
 }
 
 /// Checks a received selection.
@@ -199,10 +206,10 @@ pub fn series_to_message(series: &SeriesColumns) -> peer::Series {
         values: values_to_bytes(&series.values),
         histogram_timestamps: timestamps_to_bytes(&series.histograms.timestamps),
         histograms: histograms_to_bytes(&series.histograms.values),
-        left_out: counts_to_bytes(&series.left_out.counts),
-        figures: values_to_bytes(&series.left_out.figures),
-        histograms_left_out: counts_to_bytes(&series.histograms.left_out.counts),
-        unread: series.left_out.unread.0.map_or_else(Vec::new, |(first, last)| vec![first, last]),
+        left_out: counts_to_bytes(&series.omitted.counts),
+        figures: values_to_bytes(&series.omitted.aggregates),
+        histograms_left_out: counts_to_bytes(&series.histograms.omitted.counts),
+        unread: series.omitted.unread.0.map_or_else(Vec::new, |(first, last)| vec![first, last]),
         resolutions: series
             .resolutions()
             .iter()
@@ -230,10 +237,10 @@ pub fn series_from_message(message: &peer::Series) -> Result<SeriesColumns, Wire
         && ascending(&histograms.timestamps, histograms.values.len())
     {
         let len = series.timestamps.len();
-        series.left_out.counts = counts_from_bytes(&message.left_out)?;
-        series.left_out.figures = values_from_bytes(&message.figures)?;
+        series.omitted.counts = counts_from_bytes(&message.left_out)?;
+        series.omitted.aggregates = values_from_bytes(&message.figures)?;
         let of_histograms = counts_from_bytes(&message.histograms_left_out)?;
-        let LeftOut { counts, figures, .. } = &series.left_out;
+        let OmittedSamples { counts, aggregates: figures, .. } = &series.omitted;
         if !(counts.is_empty() && figures.is_empty()
             || counts.len() == len && [0, len].contains(&figures.len()))
             || ![0, histograms.timestamps.len()].contains(&of_histograms.len())
@@ -241,11 +248,11 @@ pub fn series_from_message(message: &peer::Series) -> Result<SeriesColumns, Wire
             return Err(WireError::Invalid("a series has more or fewer counts than samples".into()));
         }
         series.merge_histograms(&histograms.timestamps, &histograms.values);
-        series.histograms.left_out.counts = of_histograms;
-        series.left_out.unread.0 = message.unread.first().copied().zip(message.unread.last().copied());
+        series.histograms.omitted.counts = of_histograms;
+        series.omitted.unread.0 = message.unread.first().copied().zip(message.unread.last().copied());
         for peer::Resolution { period_ms, until_ms } in &message.resolutions {
             let resolution = Resolution { period_ms: *period_ms, until_ms: *until_ms };
-            series.left_out.resolutions.add(resolution);
+            series.omitted.resolutions.add(resolution);
         }
         Ok(series)
     } else {
@@ -258,8 +265,9 @@ pub fn cardinality_to_message(counted: Cardinality) -> peer::CountReply {
     let counts = |counts: Vec<(String, u64)>| {
         counts.into_iter().map(|(name, count)| peer::Count { name, count }).collect()
     };
-    let distinct =
-        |distinct: Distinct| Some(peer::Distinct { count: distinct.at_most, smallest: distinct.smallest });
+    let distinct = |distinct: DistinctCounter| {
+        Some(peer::Distinct { count: distinct.at_most, smallest: distinct.smallest })
+    };
     let label = |label: LabelCardinality| peer::LabelCount {
         name: label.name,
         values: distinct(label.values),
@@ -276,8 +284,8 @@ pub fn cardinality_to_message(counted: Cardinality) -> peer::CountReply {
         series_by_pair: counts(counted.series_by_pair),
         labels: labels(counted.labels),
         refused: Vec::new(),
-        refused_metrics: labels(counted.refused.metrics),
-        refused_labels: labels(counted.refused.labels),
+        refused_metrics: labels(counted.rejected.metrics),
+        refused_labels: labels(counted.rejected.labels),
     }
 }
 
@@ -286,8 +294,8 @@ pub fn cardinality_from_message(message: peer::CountReply) -> Cardinality {
     let counts = |counts: Vec<peer::Count>| counts.into_iter().map(|c| (c.name, c.count)).collect();
     let distinct = |distinct: Option<peer::Distinct>| {
         let peer::Distinct { count, smallest } = distinct.unwrap_or_default();
-        let mut distinct = Distinct { at_least: count, at_most: count, smallest };
-        distinct.settle();
+        let mut distinct = DistinctCounter { at_least: count, at_most: count, smallest };
+        distinct.normalize();
         distinct
     };
     let label = |label: peer::LabelCount| LabelCardinality {
@@ -304,7 +312,7 @@ pub fn cardinality_from_message(message: peer::CountReply) -> Cardinality {
         series_by_metric: counts(message.series_by_metric),
         series_by_pair: counts(message.series_by_pair),
         labels: labels(message.labels),
-        refused: RefusedSeries {
+        rejected: RejectedSeries {
             metrics: labels(message.refused_metrics),
             labels: labels(message.refused_labels),
         },
@@ -455,7 +463,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn batches_survive(batch in any_batch()) {
+        fn batches_round_trip(batch in any_batch()) {
             let back = batch_from_message(&batch_to_message(&batch, 7)).expect("valid");
             let bits = |values: &[f64]| values.iter().map(|v| v.to_bits()).collect::<Vec<_>>();
             prop_assert_eq!(bits(&back.values), bits(&batch.values));
@@ -469,7 +477,7 @@ mod tests {
         }
 
         #[test]
-        fn damaged_columns_are_refused_or_consistent(
+        fn damaged_columns_are_rejected_or_consistent(
             batch in any_batch(), column in 0..7, cut in 0_usize..9,
         ) {
             let mut message = batch_to_message(&batch, 7);
@@ -490,17 +498,17 @@ mod tests {
     }
 
     #[test]
-    fn counts_survive() {
+    fn counts_round_trip() {
         let distinct = |hashes: &[u64]| {
-            let mut distinct = Distinct::default();
+            let mut distinct = DistinctCounter::default();
             hashes.iter().for_each(|hash| distinct.add(*hash));
-            distinct.settle();
+            distinct.normalize();
             distinct
         };
         let label = LabelCardinality { name: "job".into(), values: distinct(&[7]), value_bytes: 3 };
-        let refused = RefusedSeries { metrics: vec![label.clone()], labels: vec![label.clone(); 2] };
+        let refused = RejectedSeries { metrics: vec![label.clone()], labels: vec![label.clone(); 2] };
         let counted = Cardinality {
-            refused,
+            rejected: refused,
             series: 5,
             chunks: 6,
             times: Some((-1, 9)),
@@ -515,7 +523,7 @@ mod tests {
     }
 
     #[test]
-    fn a_series_must_ascend() {
+    fn series_timestamps_must_ascend() {
         let series = |timestamps: Vec<i64>| {
             let values = vec![0.0; timestamps.len()];
             SeriesColumns::floats(Labels::empty(), timestamps, values)

@@ -19,13 +19,13 @@ pub(crate) enum Field<'a> {
 }
 
 /// Reads the fields of one message. `base` is the message's offset in the request, for error messages.
-pub(crate) struct Fields<'a> {
+pub(crate) struct FieldReader<'a> {
     bytes: &'a [u8],
     pub(crate) at: usize,
     base: usize,
 }
 
-impl<'a> Fields<'a> {
+impl<'a> FieldReader<'a> {
     pub(crate) fn new(bytes: &'a [u8], base: usize) -> Self {
         Self { bytes, at: 0, base }
     }

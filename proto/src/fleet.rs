@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// Where agents send a [`Heartbeat`].
 pub const HEARTBEAT_PATH: &str = "/api/v1/agents/heartbeat";
 /// The header that has the value `replay` in requests from the replay queue. A busy node rejects these first.
-pub const LANE_HEADER: &str = "x-saturn-lane";
+pub const QUEUE_HEADER: &str = "x-saturn-lane";
 /// A response header of writes. It says that the receiver accepts out-of-order samples, and gives the allowed
 /// replay rate as a multiple of real time.
 pub const REPLAY_RATE_HEADER: &str = "x-saturn-replay-rate";
@@ -45,14 +45,15 @@ pub struct Heartbeat {
     /// Whether that configuration is still in its trial period.
     pub is_on_probation: bool,
     /// The last remote configuration that it rejected.
-    pub refused: Option<RefusedConfig>,
+    pub refused: Option<RejectedConfig>,
     /// Whether the host is being decommissioned.
     pub retires: bool,
 }
 
 /// A remote configuration that an agent rejected or rolled back.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct RefusedConfig {
+#[serde(rename = "RefusedConfig")]
+pub struct RejectedConfig {
     /// See [`ConfigOffer::id`].
     pub id: String,
     /// A human-readable reason.
@@ -62,16 +63,18 @@ pub struct RefusedConfig {
 /// The response to a heartbeat.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct HeartbeatAnswer {
+#[serde(rename = "HeartbeatAnswer")]
+pub struct HeartbeatResponse {
     /// The cluster's time.
     pub now_ms: i64,
     /// The remote configuration to run. With `None`, the agent runs only its local file.
-    pub offer: Option<Offer>,
+    pub offer: Option<ConfigOffer>,
 }
 
 /// A version of a remote configuration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Offer {
+#[serde(rename = "Offer")]
+pub struct ConfigOffer {
     /// `NAME@VERSION`.
     pub id: String,
     /// The configuration as YAML. It is not sent again to an agent that runs it or has rejected it.

@@ -477,7 +477,7 @@ pub struct CardinalityReport {
     /// The metrics with the most series, in descending order.
     pub metrics: Vec<MetricReport>,
     /// New series that were rejected within the last 30 to 60 minutes.
-    pub refused: RefusedReport,
+    pub refused: RejectedSeriesReport,
 }
 
 /// A metric and its labels.
@@ -505,7 +505,8 @@ pub struct LabelReport {
 /// New series that a limit rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct RefusedReport {
+#[serde(rename = "RefusedReport")]
+pub struct RejectedSeriesReport {
     /// The number of rejected series by metric.
     pub metrics: Vec<LabelReport>,
     /// The labels with the most values among them.
@@ -514,7 +515,8 @@ pub struct RefusedReport {
 
 /// The requests and samples that one limit has rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RefusedCount {
+#[serde(rename = "RefusedCount")]
+pub struct RejectedCount {
     /// Whole requests.
     pub requests: u64,
     /// Samples of new series, in requests whose other samples were stored.
@@ -541,7 +543,7 @@ pub struct UsageReport {
     pub refused_samples: u64,
     /// Rejections, by the limit that the tenant or its key exceeded.
     #[serde(default)]
-    pub refused: BTreeMap<String, RefusedCount>,
+    pub refused: BTreeMap<String, RejectedCount>,
     /// Peak number of active series.
     pub series: u64,
     /// Peak number of hosts.

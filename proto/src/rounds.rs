@@ -13,28 +13,28 @@ mod row;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-pub use dictionary::{Dictionary, Series};
+pub use dictionary::{Dictionary, DictionaryEntry};
 use reader::{Reader, put_bytes};
 pub use remote_write::{remote_write_1, remote_write_2};
 use saturn_model::{Exemplar, Histogram, Labels, append_label_pair};
 
-use crate::senders::points::{DecodeError, Kind, Point, Points, Value};
+use crate::senders::points::{DecodeError, Point, PointValue, Points, Temporality};
 
 /// The value of a series that has no sample in a collection: a NaN that no calculation produces.
 pub const ABSENT: f64 = f64::from_bits(0x7ff0_0000_0000_0003);
 /// The HTTP path of the compact protocol.
-pub const ROWS_PATH: &str = "/api/v1/agent/rows";
+pub const COMPACT_PATH: &str = "/api/v1/agent/rows";
 /// The content type of the compact protocol.
-pub const ROWS_TYPE: &str = "application/vnd.saturn.rows.v1";
+pub const COMPACT_CONTENT_TYPE: &str = "application/vnd.saturn.rows.v1";
 
 /// The record types in a request of the compact protocol.
-const LASTING_DICTIONARY: u8 = 1;
-const PASSING_DICTIONARY: u8 = 2;
+const CACHED_DICTIONARY: u8 = 1;
+const TRANSIENT_DICTIONARY: u8 = 2;
 const ROW: u8 = 3;
 
 /// All values of one source, such as a scrape target or the host, at one timestamp.
 #[derive(Clone, Debug)]
-pub struct Round {
+pub struct Collection {
     /// Identifies the source. The collections of one source keep their order.
     pub source: u64,
     /// The series, in the order of `values`.
@@ -44,16 +44,16 @@ pub struct Round {
     /// One value for each series. For a histogram, its sum.
     pub values: Vec<f64>,
     /// Extra data of some samples, by series index in ascending order.
-    pub details: Vec<(usize, Detail)>,
+    pub details: Vec<(usize, SampleDetail)>,
     /// Whether more collections of these series follow on a schedule.
     pub is_regular: bool,
     /// Whether the metadata of the series is sent with this collection.
-    pub is_described: bool,
+    pub includes_metadata: bool,
 }
 
 /// The optional parts of a sample, which few samples have.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Detail {
+pub struct SampleDetail {
     /// The sample's own timestamp, if it differs from the collection's.
     pub time_ms: Option<i64>,
     /// The start timestamp of a cumulative value, or 0 if it is unknown.
@@ -68,7 +68,7 @@ fn is_absent(value: f64) -> bool {
     value.to_bits() == ABSENT.to_bits()
 }
 
-impl Round {
+impl Collection {
     /// Creates a regular collection of float values.
     pub fn new(source: u64, dictionary: Arc<Dictionary>, time_ms: i64, values: Vec<f64>) -> Self {
         Self {
@@ -78,26 +78,30 @@ impl Round {
             values,
             details: Vec::new(),
             is_regular: true,
-            is_described: false,
+            includes_metadata: false,
         }
     }
 
     /// Creates a regular collection from these points.
-    pub fn of_points(source: u64, time_ms: i64, points: impl IntoIterator<Item = (Series, Point)>) -> Self {
+    pub fn from_points(
+        source: u64,
+        time_ms: i64,
+        points: impl IntoIterator<Item = (DictionaryEntry, Point)>,
+    ) -> Self {
         let (mut all, mut values, mut details) = (Vec::new(), Vec::new(), Vec::new());
         for (series, point) in points {
-            values.push(point.value.as_ref().map_or(ABSENT, Value::sum));
-            let detail = Detail {
+            values.push(point.value.as_ref().map_or(ABSENT, PointValue::sum));
+            let detail = SampleDetail {
                 time_ms: Some(point.time_ms).filter(|own| *own != time_ms),
                 start_ms: point.start_ms,
-                histogram: if let Some(Value::Histogram(histogram)) = point.value {
+                histogram: if let Some(PointValue::Histogram(histogram)) = point.value {
                     Some(histogram)
                 } else {
                     None
                 },
                 exemplars: point.exemplars,
             };
-            if detail != Detail::default() {
+            if detail != SampleDetail::default() {
                 details.push((all.len(), detail));
             }
             all.push(series);
@@ -110,32 +114,38 @@ impl Round {
         self.values.iter().filter(|value| !is_absent(**value)).count()
     }
 
-    fn detail(&self, at: usize) -> Option<&Detail> {
+    fn detail(&self, at: usize) -> Option<&SampleDetail> {
         self.details.binary_search_by_key(&at, |(at, _)| *at).ok().map(|found| &self.details[found].1)
     }
 
     /// Returns the point of the series at index `at`.
     pub fn point(&self, at: usize) -> Point {
-        let Detail { time_ms, start_ms, histogram, exemplars } = self.detail(at).cloned().unwrap_or_default();
+        let SampleDetail { time_ms, start_ms, histogram, exemplars } =
+            self.detail(at).cloned().unwrap_or_default();
         let number = self.values[at];
-        let value = (!is_absent(number)).then(|| histogram.map_or(Value::Float(number), Value::Histogram));
-        let kind = if start_ms == 0 { Kind::Plain } else { Kind::Total };
-        Point { time_ms: time_ms.unwrap_or(self.time_ms), start_ms, value, kind, exemplars }
+        let value =
+            (!is_absent(number)).then(|| histogram.map_or(PointValue::Float(number), PointValue::Histogram));
+        let kind = if start_ms == 0 { Temporality::Unspecified } else { Temporality::Cumulative };
+        Point { time_ms: time_ms.unwrap_or(self.time_ms), start_ms, value, temporality: kind, exemplars }
     }
 
     /// Returns a collection of the samples at `indexes`, whose series are in `dictionary`.
     #[must_use]
-    pub fn part(&self, dictionary: Arc<Dictionary>, places: impl Iterator<Item = usize> + Clone) -> Self {
-        let values = places.clone().map(|at| self.values[at]).collect();
-        let details = places.enumerate().filter_map(|(new, old)| Some((new, self.detail(old)?.clone())));
+    pub fn subset_with(
+        &self,
+        dictionary: Arc<Dictionary>,
+        indexes: impl Iterator<Item = usize> + Clone,
+    ) -> Self {
+        let values = indexes.clone().map(|at| self.values[at]).collect();
+        let details = indexes.enumerate().filter_map(|(new, old)| Some((new, self.detail(old)?.clone())));
         Self { dictionary, values, details: details.collect(), ..*self }
     }
 
     /// Returns a collection of the samples at `indexes`, with a new single-use dictionary.
     #[must_use]
-    pub fn only(&self, places: impl Iterator<Item = usize> + Clone) -> Self {
-        let dictionary = Dictionary::new(places.clone().map(|at| self.dictionary.series(at)).collect());
-        Self { is_regular: false, ..self.part(Arc::new(dictionary), places) }
+    pub fn subset(&self, indexes: impl Iterator<Item = usize> + Clone) -> Self {
+        let dictionary = Dictionary::new(indexes.clone().map(|at| self.dictionary.series(at)).collect());
+        Self { is_regular: false, ..self.subset_with(Arc::new(dictionary), indexes) }
     }
 
     fn add_to(&self, points: &mut Points) -> Result<(), DecodeError> {
@@ -145,7 +155,7 @@ impl Round {
             self.dictionary.labels(at).for_each(|(name, value)| append_label_pair(&mut labels, name, value));
             points.push_encoded(&labels, self.point(at))?;
         }
-        for metadata in self.dictionary.metadata().take_while(|_| self.is_described) {
+        for metadata in self.dictionary.metadata().take_while(|_| self.includes_metadata) {
             points.charge(metadata.size_bytes())?;
             points.metadata.insert(metadata.metric.clone(), metadata.clone());
         }
@@ -154,36 +164,39 @@ impl Round {
 }
 
 /// A receiver's cache of dictionaries.
-pub trait KnownDictionaries {
+pub trait DictionaryStore {
     /// Returns the dictionary with this id.
     fn get(&self, id: u128) -> Option<Arc<Dictionary>>;
     /// Caches a dictionary that takes about `bytes` of memory.
-    fn keep(&self, dictionary: &Arc<Dictionary>, bytes: usize);
+    fn insert(&self, dictionary: &Arc<Dictionary>, bytes: usize);
 }
 
 /// A store that caches nothing.
-impl KnownDictionaries for () {
+impl DictionaryStore for () {
     fn get(&self, _: u128) -> Option<Arc<Dictionary>> {
         None
     }
 
-    fn keep(&self, _: &Arc<Dictionary>, _: usize) {}
+    fn insert(&self, _: &Arc<Dictionary>, _: usize) {}
 }
 
 /// Encodes a request of the compact protocol. It includes the dictionaries that the receiver lacks, and the
 /// single-use ones.
-pub fn rows(rounds: &[Round], is_missing: impl Fn(u128) -> bool) -> Vec<u8> {
+pub fn encode_compact(collections: &[Collection], is_missing: impl Fn(u128) -> bool) -> Vec<u8> {
     let mut out = Vec::new();
     let mut latest: HashMap<u128, &[f64]> = HashMap::new();
-    for round in rounds {
-        let id = round.dictionary.id();
-        let before = latest.insert(id, &round.values);
-        if before.is_none() && (!round.is_regular || is_missing(id)) {
-            out.push(if round.is_regular { LASTING_DICTIONARY } else { PASSING_DICTIONARY });
-            put_bytes(&mut out, &round.dictionary.to_bytes());
+    for collection in collections {
+        let id = collection.dictionary.id();
+        let before = latest.insert(id, &collection.values);
+        if before.is_none() && (!collection.is_regular || is_missing(id)) {
+            out.push(if collection.is_regular { CACHED_DICTIONARY } else { TRANSIENT_DICTIONARY });
+            put_bytes(&mut out, &collection.dictionary.to_bytes());
         }
         out.push(ROW);
-        put_bytes(&mut out, &[&id.to_le_bytes()[..], &round.row(before.unwrap_or_default())].concat());
+        put_bytes(
+            &mut out,
+            &[&id.to_le_bytes()[..], &collection.to_row(before.unwrap_or_default())].concat(),
+        );
     }
     out
 }
@@ -194,9 +207,9 @@ pub fn rows(rounds: &[Round], is_missing: impl Fn(u128) -> bool) -> Vec<u8> {
 /// # Errors
 ///
 /// If the request is malformed or becomes too large.
-pub fn read_rows(
+pub fn decode_compact(
     body: &[u8],
-    known: &dyn KnownDictionaries,
+    store: &dyn DictionaryStore,
     points: &mut Points,
 ) -> Result<HashSet<u128>, DecodeError> {
     let (mut reader, mut missing) = (Reader::new(body), HashSet::new());
@@ -207,20 +220,20 @@ pub fn read_rows(
             let id = u128::from_le_bytes(*id);
             points.charge(bytes.len() * size_of::<f64>())?;
             let Some((dictionary, before)) =
-                latest.remove(&id).or_else(|| Some((known.get(id)?, Vec::new())))
+                latest.remove(&id).or_else(|| Some((store.get(id)?, Vec::new())))
             else {
                 missing.insert(id);
                 continue;
             };
-            let round = Round::of_row(dictionary, row, &before)?;
-            round.add_to(points)?;
-            latest.insert(id, (round.dictionary, round.values));
-        } else if kind == LASTING_DICTIONARY || kind == PASSING_DICTIONARY {
+            let collection = Collection::from_row(dictionary, row, &before)?;
+            collection.add_to(points)?;
+            latest.insert(id, (collection.dictionary, collection.values));
+        } else if kind == CACHED_DICTIONARY || kind == TRANSIENT_DICTIONARY {
             let size = Dictionary::size_bytes(bytes)?;
             points.charge(size)?;
             let dictionary = Arc::new(Dictionary::from_bytes(bytes)?);
-            if kind == LASTING_DICTIONARY {
-                known.keep(&dictionary, size);
+            if kind == CACHED_DICTIONARY {
+                store.insert(&dictionary, size);
             }
             latest.insert(dictionary.id(), (dictionary, Vec::new()));
         } else {
@@ -231,7 +244,7 @@ pub fn read_rows(
 }
 
 /// Returns each of the points with its series.
-pub fn series_of(points: &Points) -> impl Iterator<Item = (Series, Point)> {
+pub fn series_of(points: &Points) -> impl Iterator<Item = (DictionaryEntry, Point)> {
     let described: HashMap<_, _> =
         points.metadata.iter().map(|(name, one)| (name.as_str(), Arc::new(one.clone()))).collect();
     points.iter().filter_map(move |(labels, point)| {
@@ -239,20 +252,20 @@ pub fn series_of(points: &Points) -> impl Iterator<Item = (Series, Point)> {
         let families =
             ["", "_total", "_bucket", "_sum", "_count"].map(|end| labels.metric_name().strip_suffix(end));
         let metadata = families.into_iter().find_map(|family| described.get(family?)).cloned();
-        Some((Series { metadata, ..Series::new(labels) }, point.clone()))
+        Some((DictionaryEntry { metadata, ..DictionaryEntry::new(labels) }, point.clone()))
     })
 }
 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use saturn_model::{Buckets, Memory, MetricMetadata, MetricType, STALE_NAN_BITS, TimestampMs};
+    use saturn_model::{Buckets, MemoryPool, MetricMetadata, MetricType, STALE_NAN_BITS, TimestampMs};
 
     use super::*;
-    use crate::senders::Format;
+    use crate::senders::IngestFormat;
 
-    fn room() -> Points {
-        Points::new(Arc::default(), 0, (1 << 24, Memory::unlimited().take_nothing()))
+    fn empty_points() -> Points {
+        Points::new(Arc::default(), 0, (1 << 24, MemoryPool::unlimited().empty_reservation()))
     }
 
     fn labels(at: usize) -> Labels {
@@ -261,7 +274,7 @@ mod tests {
     }
 
     /// `kind` chooses the detail of a sample.
-    fn round(time_ms: i64, samples: &[(f64, u8)]) -> Round {
+    fn collection(time_ms: i64, samples: &[(f64, u8)]) -> Collection {
         let metadata = MetricMetadata {
             metric: "m".into(),
             kind: MetricType::Counter,
@@ -281,7 +294,7 @@ mod tests {
                 }),
                 4 => {
                     let positive = Buckets::from_indexed([(3, 2.0)]);
-                    point.value = Some(Value::Histogram(Arc::new(Histogram {
+                    point.value = Some(PointValue::Histogram(Arc::new(Histogram {
                         count: 2.0,
                         sum: 9.0,
                         positive,
@@ -290,16 +303,22 @@ mod tests {
                 }
                 _ => {}
             }
-            (Series { metadata: Some(Arc::new(metadata.clone())), ..Series::new(labels(at)) }, point)
+            (
+                DictionaryEntry {
+                    metadata: Some(Arc::new(metadata.clone())),
+                    ..DictionaryEntry::new(labels(at))
+                },
+                point,
+            )
         });
-        Round { is_described: true, ..Round::of_points(1, time_ms, points) }
+        Collection { includes_metadata: true, ..Collection::from_points(1, time_ms, points) }
     }
 
     /// All samples and exemplars, in an order that does not depend on the protocol.
     fn lines(points: &Points, start_ms: fn(&Point) -> i64) -> Vec<String> {
         let mut lines = Vec::new();
         for (labels, point) in points.iter() {
-            let sample = |value: &Value| {
+            let sample = |value: &PointValue| {
                 format!("{labels} {} {} {value:?} {}", point.time_ms, start_ms(point), value.sum().to_bits())
             };
             lines.extend(point.value.iter().map(sample));
@@ -321,54 +340,58 @@ mod tests {
     proptest! {
         #[test]
         fn all_protocols_carry_the_same_bits(samples in prop::collection::vec(prop::collection::vec((value(), 0..12_u8), 8..11), 1..6)) {
-            let rounds: Vec<_> = (100..).zip(&samples).map(|(time, samples)| round(time, samples)).collect();
-            let (mut expected, mut rows, mut first, mut second) = (room(), room(), room(), room());
-            rounds.iter().try_for_each(|round| round.add_to(&mut expected))?;
-            let body = super::rows(&rounds, |_| true);
-            prop_assert!(read_rows(&body, &(), &mut rows)?.is_empty());
-            Format::RemoteWrite.decode(&remote_write_1(&rounds), &mut first)?;
-            Format::RemoteWrite2.decode(&remote_write_2(&rounds), &mut second)?;
+            let collections: Vec<_> = (100..).zip(&samples).map(|(time, samples)| collection(time, samples)).collect();
+            let (mut expected, mut rows, mut first, mut second) = (empty_points(), empty_points(), empty_points(), empty_points());
+            collections.iter().try_for_each(|round| round.add_to(&mut expected))?;
+            let body = super::encode_compact(&collections, |_| true);
+            prop_assert!(decode_compact(&body, &(), &mut rows)?.is_empty());
+            IngestFormat::RemoteWrite.decode(&remote_write_1(&collections), &mut first)?;
+            IngestFormat::RemoteWrite2.decode(&remote_write_2(&collections), &mut second)?;
             prop_assert_eq!(lines(&first, |_| 0), lines(&expected, |_| 0));
             for points in [&rows, &second] {
                 prop_assert_eq!(lines(points, |point| point.start_ms), lines(&expected, |point| point.start_ms));
             }
             for points in [rows, first, second] {
-                prop_assert_eq!((points.refusals.count, &points.metadata["m"].help[..]), (0, "h"));
+                prop_assert_eq!((points.skipped.count, &points.metadata["m"].help[..]), (0, "h"));
             }
         }
 
         #[test]
-        fn damaged_rows_are_read_or_refused(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
-            let mut body = rows(&[round(9, &[(1.0, 0), (0.1, 1), (2.0, 3), (3.0, 4)])], |_| true);
+        fn damaged_requests_do_not_panic(at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+            let mut body = encode_compact(&[collection(9, &[(1.0, 0), (0.1, 1), (2.0, 3), (3.0, 4)])], |_| true);
             *at.get_mut(&mut body) = byte;
-            let _ = read_rows(&body, &(), &mut room());
+            let _ = decode_compact(&body, &(), &mut empty_points());
         }
     }
 
     #[test]
     fn a_row_has_the_documented_bytes_and_an_unchanged_value_costs_a_bit() {
-        let round = round(1, &[(3.0, 9), (0.0, 9), (0.01, 9)]);
-        assert_eq!(round.row(&[]), [2, 1, 0b101, 24, 81]);
-        assert_eq!(round.row(&round.values), [2, 1, 0]);
+        let round = collection(1, &[(3.0, 9), (0.0, 9), (0.01, 9)]);
+        assert_eq!(round.to_row(&[]), [2, 1, 0b101, 24, 81]);
+        assert_eq!(round.to_row(&round.values), [2, 1, 0]);
     }
 
     #[test]
     fn targets_that_share_entries_keep_their_own_labels() {
         let mut pool = HashSet::new();
-        let rounds = [("instance", "0"), ("instance", "b"), ("zone", "c")].map(|(name, value)| {
-            let series = [0, 1].map(|at| Series::new(labels(at).to_builder().set(name, value).build()));
-            Round::new(1, Dictionary::sharing(series.into(), &mut pool).into(), 1, vec![1.0, 2.0])
+        let collections = [("instance", "0"), ("instance", "b"), ("zone", "c")].map(|(name, value)| {
+            let series =
+                [0, 1].map(|at| DictionaryEntry::new(labels(at).to_builder().set(name, value).build()));
+            Collection::new(1, Dictionary::with_pool(series.into(), &mut pool).into(), 1, vec![1.0, 2.0])
         });
-        let (mut first, mut second) = (room(), room());
-        Format::RemoteWrite.decode(&remote_write_1(&rounds), &mut first).expect("valid");
-        Format::RemoteWrite2.decode(&remote_write_2(&rounds), &mut second).expect("valid");
+        let (mut first, mut second) = (empty_points(), empty_points());
+        IngestFormat::RemoteWrite.decode(&remote_write_1(&collections), &mut first).expect("valid");
+        IngestFormat::RemoteWrite2.decode(&remote_write_2(&collections), &mut second).expect("valid");
         assert_eq!((pool.len(), lines(&second, |_| 0)), (2, lines(&first, |_| 0)));
     }
 
     #[test]
     fn missing_dictionaries_are_named() {
-        let rounds = [round(1, &[(3.0, 9)])];
-        let body = rows(&rounds, |_| false);
-        assert_eq!(read_rows(&body, &(), &mut room()).expect("valid"), [rounds[0].dictionary.id()].into());
+        let collections = [collection(1, &[(3.0, 9)])];
+        let body = encode_compact(&collections, |_| false);
+        assert_eq!(
+            decode_compact(&body, &(), &mut empty_points()).expect("valid"),
+            [collections[0].dictionary.id()].into()
+        );
     }
 }

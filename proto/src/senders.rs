@@ -22,24 +22,24 @@ mod text;
 
 use std::sync::Arc;
 
-pub use encoding::Encoding;
-pub use otlp::answer::{Exported, GRPC_EXPORT_PATH, unframe};
-pub use points::{DecodeError, Kind, Point, Points, Refusals, Value};
-use saturn_model::Memory;
-pub use settings::{HaPairs, Settings, duration};
-pub use statsd::{Dialect, Statsd};
-pub use text::Syntax;
+pub use encoding::ContentEncoding;
+pub use otlp::answer::{ExportResponse, GRPC_EXPORT_PATH, unframe};
+pub use points::{DecodeError, Point, PointValue, Points, SkippedItems, Temporality};
+use saturn_model::MemoryPool;
+pub use settings::{HaPairs, IngestSettings, duration};
+pub use statsd::{Statsd, StatsdDialect};
+pub use text::ExpositionFormat;
 
 /// The format of a request body. StatsD is not among these, because it keeps state between requests: see
 /// [`Statsd`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum IngestFormat {
     /// Prometheus remote-write 1.0.
     RemoteWrite,
     /// Prometheus remote-write 2.0.
     RemoteWrite2,
     /// The agent's compact protocol. The request must include all of its dictionaries.
-    Rows,
+    Compact,
     /// OpenTelemetry, as protobuf.
     Otlp,
     /// OpenTelemetry, as JSON.
@@ -52,9 +52,9 @@ pub enum Format {
         database: String,
     },
     /// Prometheus's exposition formats.
-    Text(Syntax),
+    Text(ExpositionFormat),
     /// An exposition pushed as to a Pushgateway, with the labels of its group.
-    Push(Syntax, Vec<(String, String)>),
+    Push(ExpositionFormat, Vec<(String, String)>),
     /// Graphite's plaintext.
     Graphite,
     /// The JSON of collectd's `write_http`.
@@ -69,7 +69,7 @@ pub enum Format {
     KafkaAdapter,
 }
 
-impl Format {
+impl IngestFormat {
     /// Decodes a body and adds its points.
     ///
     /// # Errors
@@ -79,8 +79,8 @@ impl Format {
         match self {
             Self::RemoteWrite => remote_write::decode(body, points),
             Self::RemoteWrite2 => remote_write::decode_2(body, points),
-            Self::Rows if crate::rounds::read_rows(body, &(), points)?.is_empty() => Ok(()),
-            Self::Rows => Err(crate::WireError::Invalid("a row has no dictionary".into()).into()),
+            Self::Compact if crate::rounds::decode_compact(body, &(), points)?.is_empty() => Ok(()),
+            Self::Compact => Err(crate::WireError::Invalid("a row has no dictionary".into()).into()),
             Self::Otlp => otlp::decode(body, points),
             Self::OtlpJson => otlp::decode_json(body, points),
             Self::Influx { precision_ns, database } => {
@@ -105,38 +105,40 @@ impl Format {
 /// If a decoder panics, or produces labels that are not canonical.
 pub fn fuzz(body: &[u8]) {
     const BYTES_MAX: usize = 1 << 20;
-    let memory = Memory::unlimited();
-    let mut settings = Settings::default();
+    let memory = MemoryPool::unlimited();
+    let mut settings = IngestSettings::default();
     if body.len() % 2 == 1 {
         settings.otlp.promote_all_resource_attributes = true;
         settings.otlp.promote_scope_metadata = true;
         settings.otlp.convert_histograms_to_nhcb = true;
-        settings.otlp.translation_strategy = settings::Translation::NoUTF8EscapingWithSuffixes;
+        settings.otlp.translation_strategy = settings::TranslationStrategy::NoUTF8EscapingWithSuffixes;
     }
-    let mut points = Points::new(Arc::new(settings), 1, (BYTES_MAX, memory.take_nothing()));
-    for encoding in [Encoding::Gzip, Encoding::Deflate, Encoding::Zstd, Encoding::Snappy] {
-        let _ = encoding.unpack(body, BYTES_MAX, &memory.take_nothing());
+    let mut points = Points::new(Arc::new(settings), 1, (BYTES_MAX, memory.empty_reservation()));
+    for encoding in
+        [ContentEncoding::Gzip, ContentEncoding::Deflate, ContentEncoding::Zstd, ContentEncoding::Snappy]
+    {
+        let _ = encoding.decompress(body, BYTES_MAX, &memory.empty_reservation());
     }
     for format in [
-        Format::RemoteWrite,
-        Format::RemoteWrite2,
-        Format::Rows,
-        Format::Otlp,
-        Format::OtlpJson,
-        Format::Influx { precision_ns: None, database: String::new() },
-        Format::Text(Syntax::OpenMetrics),
-        Format::Push(Syntax::Classic, Vec::new()),
-        Format::Push(Syntax::Protobuf, Vec::new()),
-        Format::Graphite,
-        Format::Collectd,
-        Format::Datadog,
-        Format::DatadogProtobuf,
-        Format::Json,
-        Format::KafkaAdapter,
+        IngestFormat::RemoteWrite,
+        IngestFormat::RemoteWrite2,
+        IngestFormat::Compact,
+        IngestFormat::Otlp,
+        IngestFormat::OtlpJson,
+        IngestFormat::Influx { precision_ns: None, database: String::new() },
+        IngestFormat::Text(ExpositionFormat::OpenMetrics),
+        IngestFormat::Push(ExpositionFormat::Classic, Vec::new()),
+        IngestFormat::Push(ExpositionFormat::Protobuf, Vec::new()),
+        IngestFormat::Graphite,
+        IngestFormat::Collectd,
+        IngestFormat::Datadog,
+        IngestFormat::DatadogProtobuf,
+        IngestFormat::Json,
+        IngestFormat::KafkaAdapter,
     ] {
         let _ = format.decode(body, &mut points);
     }
-    let mut statsd = Statsd::new(Dialect::Statsd, BYTES_MAX);
+    let mut statsd = Statsd::new(StatsdDialect::Statsd, BYTES_MAX);
     let _ = statsd.decode(body, &mut points).and_then(|()| statsd.flush(&mut points));
     for (labels, _) in points.iter() {
         assert!(saturn_model::Labels::from_encoded(labels).is_ok(), "invalid labels {labels:?}");

@@ -4,17 +4,17 @@
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
-use saturn_model::{Limits, Memory, TenantId};
+use saturn_model::{Limits, MemoryPool, TenantId};
 
 use crate::QueryError;
-use crate::line::{Line, LineIsFull, Place, Standing};
+use crate::line::{FairQueue, Permit, QueueFull, Requester};
 
 /// How often a query that waits for memory checks whether enough is free.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The tenants, limits and caller of a read request.
 #[derive(Clone, Debug)]
-pub struct Asker {
+pub struct QueryContext {
     /// The tenants whose data is queried. Never empty.
     pub tenants: Vec<TenantId>,
     /// The limits that apply to these tenants.
@@ -22,53 +22,53 @@ pub struct Asker {
     /// Whether the request goes ahead of other queued requests.
     pub is_critical: bool,
     /// The caller's name, for the query log.
-    pub by: String,
+    pub caller: String,
 }
 
 /// The queues of read requests.
 pub(crate) struct Admission {
-    line: Line,
+    queue: FairQueue,
     /// Queue for queries that ran out of memory while other queries were running.
-    heavy: Line,
-    memory: Memory,
+    heavy: FairQueue,
+    memory: MemoryPool,
 }
 
 /// Permission to read. Dropping it admits the next request.
-pub struct Turn {
-    _place: Place,
-    _heavy: Option<Place>,
+pub struct QueryPermit {
+    _permit: Permit,
+    _heavy: Option<Permit>,
 }
 
 impl Admission {
     /// Creates the queues. The gauge `running` counts admitted requests.
-    pub(crate) fn new((running_max, queue_max): (usize, usize), running: Gauge, memory: Memory) -> Self {
-        let heavy = Line::new((1, queue_max), Gauge::default());
-        Self { line: Line::new((running_max, queue_max), running), heavy, memory }
+    pub(crate) fn new((running_max, queue_max): (usize, usize), running: Gauge, memory: MemoryPool) -> Self {
+        let heavy = FairQueue::new((1, queue_max), Gauge::default());
+        Self { queue: FairQueue::new((running_max, queue_max), running), heavy, memory }
     }
 
     /// Waits until the request may run.
-    pub(crate) async fn turn(&self, asker: &Asker) -> Result<Turn, QueryError> {
-        Ok(Turn { _place: self.line.place(standing(asker)).await?, _heavy: None })
+    pub(crate) async fn admit(&self, context: &QueryContext) -> Result<QueryPermit, QueryError> {
+        Ok(QueryPermit { _permit: self.queue.acquire(requester(context)).await?, _heavy: None })
     }
 
     /// Admits a request that ran out of memory: waits until no other such request runs and half of the memory
     /// is free.
-    pub(crate) async fn turn_of_heavy(&self, asker: &Asker) -> Result<Turn, QueryError> {
-        let heavy = self.heavy.place(standing(asker)).await?;
-        while self.memory.taken() > self.memory.bytes_max() / 2 {
-            tokio::time::sleep(LOOK_EVERY).await;
+    pub(crate) async fn admit_heavy(&self, context: &QueryContext) -> Result<QueryPermit, QueryError> {
+        let heavy = self.heavy.acquire(requester(context)).await?;
+        while self.memory.reserved() > self.memory.bytes_max() / 2 {
+            tokio::time::sleep(MEMORY_POLL_INTERVAL).await;
         }
-        Ok(Turn { _place: self.line.place(standing(asker)).await?, _heavy: Some(heavy) })
+        Ok(QueryPermit { _permit: self.queue.acquire(requester(context)).await?, _heavy: Some(heavy) })
     }
 }
 
-fn standing(asker: &Asker) -> Standing {
-    let tenant = asker.tenants.first().expect("somebody's data is asked for").clone();
-    Standing { tenant, is_critical: asker.is_critical, running_max: asker.limits.queries_running_max }
+fn requester(context: &QueryContext) -> Requester {
+    let tenant = context.tenants.first().expect("somebody's data is asked for").clone();
+    Requester { tenant, is_critical: context.is_critical, running_max: context.limits.queries_running_max }
 }
 
-impl From<LineIsFull> for QueryError {
-    fn from(full: LineIsFull) -> Self {
+impl From<QueueFull> for QueryError {
+    fn from(full: QueueFull) -> Self {
         Self::Overloaded { running_max: full.running_max, queue_max: full.queue_max }
     }
 }
@@ -77,30 +77,30 @@ impl From<LineIsFull> for QueryError {
 mod tests {
     use super::*;
 
-    fn admission(running: usize, queue: usize, memory: &Memory) -> Admission {
+    fn admission(running: usize, queue: usize, memory: &MemoryPool) -> Admission {
         Admission::new((running, queue), Gauge::default(), memory.clone())
     }
 
-    fn asker(tenant: &str) -> Asker {
+    fn context(tenant: &str) -> QueryContext {
         let tenants = vec![TenantId::new(tenant).expect("valid")];
-        Asker { tenants, limits: Limits::default(), is_critical: false, by: String::new() }
+        QueryContext { tenants, limits: Limits::default(), is_critical: false, caller: String::new() }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn heavy_ones_wait_for_memory_and_for_each_other() {
-        let memory = Memory::new(100);
+    async fn heavy_queries_wait_for_memory_and_for_each_other() {
+        let memory = MemoryPool::new(100);
         let admission = admission(9, 9, &memory);
-        let taken = memory.take(60).expect("fits");
+        let taken = memory.reserve(60).expect("fits");
         let begun = tokio::time::Instant::now();
         let first = async {
-            let turn = admission.turn_of_heavy(&asker("a")).await.expect("some time");
+            let turn = admission.admit_heavy(&context("a")).await.expect("some time");
             let waited = begun.elapsed();
             tokio::time::sleep(Duration::from_secs(5)).await;
             drop(turn);
             waited
         };
         let second = async {
-            admission.turn_of_heavy(&asker("a")).await.map(drop).expect("some time");
+            admission.admit_heavy(&context("a")).await.map(drop).expect("some time");
             begun.elapsed()
         };
         let free = async {

@@ -12,38 +12,38 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use saturn_model::{Cache, SeriesColumns, TenantId, TimestampMs};
+use saturn_model::{BoundedCache, SeriesColumns, TenantId, TimestampMs};
 use saturn_promql::Annotations;
 use tokio::sync::Semaphore;
 
 use crate::filters::LabelFilters;
 
 /// Cached results of range queries. `M` is the source's read position.
-pub(crate) struct Answers<M> {
-    known: Mutex<Cache<Question, Arc<Answer<M>>>>,
-    running: Running,
+pub(crate) struct ResultsCache<M> {
+    results: Mutex<BoundedCache<CacheKey, Arc<CachedResult<M>>>>,
+    running: InFlight,
 }
 
 /// The queries in flight, by cache key and first and last step. A semaphore closes when its query ends.
-type Running = Arc<Mutex<HashMap<(Question, (i64, i64)), Arc<Semaphore>>>>;
+type InFlight = Arc<Mutex<HashMap<(CacheKey, (i64, i64)), Arc<Semaphore>>>>;
 
 /// Marks a query as in flight. Identical queries wait until the guard is dropped.
-pub(crate) struct First {
-    running: Running,
-    query: (Question, (i64, i64)),
+pub(crate) struct InFlightGuard {
+    running: InFlight,
+    query: (CacheKey, (i64, i64)),
 }
 
-impl Drop for First {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        if let Some(over) = self.running.lock().remove(&self.query) {
-            over.close();
+        if let Some(done) = self.running.lock().remove(&self.query) {
+            done.close();
         }
     }
 }
 
 /// The cache key: everything that decides the result of a step, apart from the samples. The source compares the tenants' shards.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Question {
+pub(crate) struct CacheKey {
     pub(crate) tenants: Vec<TenantId>,
     pub(crate) text: String,
     pub(crate) filters: LabelFilters,
@@ -58,14 +58,14 @@ pub(crate) struct Question {
 
 /// A cached result, and the position at which its samples were read.
 #[derive(Debug)]
-pub(crate) struct Answer<M> {
-    pub(crate) moment: M,
-    pub(crate) steps: Steps,
+pub(crate) struct CachedResult<M> {
+    pub(crate) position: M,
+    pub(crate) steps: StepResults,
 }
 
 /// The results of consecutive steps.
 #[derive(Clone, Debug)]
-pub(crate) struct Steps {
+pub(crate) struct StepResults {
     /// Timestamps of the first and the last step.
     pub(crate) steps: (i64, i64),
     /// Sorted by labels.
@@ -73,60 +73,60 @@ pub(crate) struct Steps {
     pub(crate) annotations: Annotations,
 }
 
-impl<M> Answers<M> {
+impl<M> ResultsCache<M> {
     /// Creates a cache of at most `bytes_max` bytes.
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { known: Mutex::new(Cache::new(bytes_max)), running: Running::default() }
+        Self { results: Mutex::new(BoundedCache::new(bytes_max)), running: InFlight::default() }
     }
 
     /// Marks the query as in flight. If an identical query is in flight already, waits for its end and
     /// returns `None`: its result may then be in the cache.
-    pub(crate) async fn first(&self, question: &Question, steps: (i64, i64)) -> Option<First> {
-        let query = (question.clone(), steps);
-        let over = match self.running.lock().entry(query.clone()) {
+    pub(crate) async fn deduplicate(&self, key: &CacheKey, steps: (i64, i64)) -> Option<InFlightGuard> {
+        let query = (key.clone(), steps);
+        let done = match self.running.lock().entry(query.clone()) {
             Entry::Occupied(running) => Arc::clone(running.get()),
             Entry::Vacant(free) => {
                 free.insert(Arc::new(Semaphore::new(0)));
-                return Some(First { running: Arc::clone(&self.running), query });
+                return Some(InFlightGuard { running: Arc::clone(&self.running), query });
             }
         };
         // The semaphore has no permits, so this returns only when it closes.
-        let _closed = over.acquire().await;
+        let _closed = done.acquire().await;
         None
     }
 
-    pub(crate) fn get(&self, question: &Question) -> Option<Arc<Answer<M>>> {
-        self.known.lock().get(question).map(Arc::clone)
+    pub(crate) fn get(&self, key: &CacheKey) -> Option<Arc<CachedResult<M>>> {
+        self.results.lock().get(key).map(Arc::clone)
     }
 
     /// Caches a result, replacing any result with the same key. `bytes` is the approximate size of the
     /// series.
-    pub(crate) fn remember(
+    pub(crate) fn insert(
         &self,
-        question: Question,
+        key: CacheKey,
         bytes: usize,
-        moment: M,
-        steps: impl FnOnce() -> Steps,
+        position: M,
+        steps: impl FnOnce() -> StepResults,
     ) {
         let bytes = bytes
-            + size_of::<Answer<M>>()
-            + 2 * (size_of::<Question>() + question.text.len() + question.filters.bytes());
+            + size_of::<CachedResult<M>>()
+            + 2 * (size_of::<CacheKey>() + key.text.len() + key.filters.bytes());
         // The result is copied without holding the lock.
-        let is_taken = self.known.lock().takes(bytes);
-        if is_taken {
-            let answer = Arc::new(Answer { moment, steps: steps() });
-            self.known.lock().insert(question, answer, bytes);
+        let fits = self.results.lock().accepts(bytes);
+        if fits {
+            let result = Arc::new(CachedResult { position, steps: steps() });
+            self.results.lock().insert(key, result, bytes);
         }
     }
 }
 
-impl Steps {
+impl StepResults {
     /// Returns the cached steps from `first` to `last` that are earlier than `unchanged_before`, or `None` if
     /// there are none.
     ///
     /// If the result has annotations and the range differs, the last step is left out, so that computing it
     /// can confirm the annotations.
-    pub(crate) fn part(
+    pub(crate) fn reusable(
         &self,
         (first, last): (i64, i64),
         step_ms: i64,
@@ -136,7 +136,7 @@ impl Steps {
         let mut unchanged = unchanged_before.0.saturating_sub(1).min(self.steps.1).min(last);
         let is_same_range = (first, last) == self.steps && unchanged == last;
         if !is_same_range && !self.annotations.is_empty() {
-            if self.annotations.count_steps() {
+            if self.annotations.has_step_statistics() {
                 return None;
             }
             unchanged = unchanged.min(last - step_ms);
@@ -191,14 +191,14 @@ mod tests {
     }
 
     #[test]
-    fn steps_hold_until_something_changed() {
+    fn cached_steps_are_valid_until_samples_change() {
         let steps = [10, 20, 30, 40];
-        let answer = Steps {
+        let result = StepResults {
             steps: (10, 40),
             series: vec![series("x", &steps), series("y", &steps[..1])],
             annotations: Annotations::default(),
         };
-        let part = |asked, unchanged| answer.part(asked, 10, TimestampMs(unchanged));
+        let part = |asked, unchanged| result.reusable(asked, 10, TimestampMs(unchanged));
         let all = part((10, 40), i64::MAX).expect("everything holds");
         assert_eq!((all.steps, times(&all.series)), ((10, 40), vec![("x", &steps[..]), ("y", &[10])]));
         let some = part((20, 100), 40).expect("the step at the changed sample does not hold");
@@ -210,21 +210,21 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn equal_queries_wait_for_the_first() {
-        let question = Question::default();
-        let answers = Answers::<()>::new(1000);
-        let first = answers.first(&question, (0, 40)).await.expect("nobody else asks");
-        assert!(answers.first(&question, (0, 50)).await.is_some(), "other steps are another query");
+    async fn identical_queries_wait_for_the_first() {
+        let key = CacheKey::default();
+        let cache = ResultsCache::<()>::new(1000);
+        let first = cache.deduplicate(&key, (0, 40)).await.expect("nobody else asks");
+        assert!(cache.deduplicate(&key, (0, 50)).await.is_some(), "other steps are another query");
         let begun = tokio::time::Instant::now();
         let end_first = async {
             tokio::time::sleep(Duration::from_secs(3)).await;
             drop(first);
         };
         let (second, third, ()) =
-            tokio::join!(answers.first(&question, (0, 40)), answers.first(&question, (0, 40)), end_first);
+            tokio::join!(cache.deduplicate(&key, (0, 40)), cache.deduplicate(&key, (0, 40)), end_first);
         assert!(second.is_none() && third.is_none());
         assert_eq!(begun.elapsed(), Duration::from_secs(3));
-        assert!(answers.first(&question, (0, 40)).await.is_some(), "it is over");
+        assert!(cache.deduplicate(&key, (0, 40)).await.is_some(), "it is over");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::num::NonZero;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use saturn_model::Memory;
+use saturn_model::MemoryPool;
 use saturn_promql::Executor;
 
 /// Minimum work of a parallel task, in samples and steps. It takes a few hundred microseconds; starting a
@@ -16,45 +16,45 @@ const WORK_PER_PART_MIN: usize = 1 << 17;
 
 /// Runs the parallel tasks of queries on additional threads.
 #[derive(Debug)]
-pub(crate) struct Cores {
+pub(crate) struct ParallelExecutor {
     threads_max: usize,
     /// Threads that may be started now.
     idle: AtomicUsize,
-    memory: Memory,
+    memory: MemoryPool,
 }
 
 /// Borrowed threads, which are returned on drop.
-struct Taken<'a> {
-    cores: &'a Cores,
+struct BorrowedThreads<'a> {
+    executor: &'a ParallelExecutor,
     threads: usize,
 }
 
-impl Drop for Taken<'_> {
+impl Drop for BorrowedThreads<'_> {
     fn drop(&mut self) {
-        self.cores.idle.fetch_add(self.threads, Ordering::Relaxed);
+        self.executor.idle.fetch_add(self.threads, Ordering::Relaxed);
     }
 }
 
-impl Cores {
+impl ParallelExecutor {
     /// At most `threads_max` threads per query including its own, and `threads_max - 1` additional threads for
     /// all queries together.
-    pub(crate) fn new(threads_max: NonZero<usize>, memory: Memory) -> Self {
+    pub(crate) fn new(threads_max: NonZero<usize>, memory: MemoryPool) -> Self {
         Self { threads_max: threads_max.get(), idle: AtomicUsize::new(threads_max.get() - 1), memory }
     }
 
-    fn take(&self, wanted: usize) -> Taken<'_> {
+    fn borrow_threads(&self, wanted: usize) -> BorrowedThreads<'_> {
         let mut threads = 0;
         let take = |idle: usize| {
             threads = wanted.min(idle);
             Some(idle - threads)
         };
         let _ = self.idle.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
-        Taken { cores: self, threads }
+        BorrowedThreads { executor: self, threads }
     }
 }
 
-impl Executor for Cores {
-    fn memory(&self) -> Memory {
+impl Executor for ParallelExecutor {
+    fn memory(&self) -> MemoryPool {
         self.memory.clone()
     }
 
@@ -64,7 +64,7 @@ impl Executor for Cores {
 
     fn run(&self, parts: usize, part: &(dyn Fn(usize) + Sync)) {
         let next = AtomicUsize::new(0);
-        let run_what_is_left = || {
+        let run_remaining = || {
             loop {
                 let at = next.fetch_add(1, Ordering::Relaxed);
                 if at >= parts {
@@ -73,16 +73,16 @@ impl Executor for Cores {
                 part(at);
             }
         };
-        let taken = self.take(parts.saturating_sub(1));
+        let borrowed = self.borrow_threads(parts.saturating_sub(1));
         thread::scope(|scope| {
-            for _ in 0..taken.threads {
+            for _ in 0..borrowed.threads {
                 let helper = thread::Builder::new().name("saturn-query".into());
                 // If no thread can be started, the current thread does the work.
-                if helper.spawn_scoped(scope, run_what_is_left).is_err() {
+                if helper.spawn_scoped(scope, run_remaining).is_err() {
                     break;
                 }
             }
-            run_what_is_left();
+            run_remaining();
         });
     }
 }
@@ -91,13 +91,13 @@ impl Executor for Cores {
 mod tests {
     use super::*;
 
-    fn cores(threads: usize) -> Cores {
-        Cores::new(NonZero::new(threads).expect("not 0"), Memory::unlimited())
+    fn executor(threads: usize) -> ParallelExecutor {
+        ParallelExecutor::new(NonZero::new(threads).expect("not 0"), MemoryPool::unlimited())
     }
 
     #[test]
-    fn every_part_runs_once_and_threads_come_back() {
-        let cores = cores(4);
+    fn every_task_runs_once_and_threads_are_returned() {
+        let cores = executor(4);
         for parts in [0, 1, 3, 100] {
             let runs: Vec<AtomicUsize> = (0..parts).map(|_| AtomicUsize::new(0)).collect();
             cores.run(parts, &|at| _ = runs[at].fetch_add(1, Ordering::Relaxed));
@@ -107,16 +107,16 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_parts_run_even_if_no_thread_is_idle() {
-        let cores = cores(2);
+    fn nested_tasks_run_even_if_no_thread_is_idle() {
+        let cores = executor(2);
         let runs = AtomicUsize::new(0);
         cores.run(3, &|_| cores.run(3, &|_| cores.run(3, &|_| _ = runs.fetch_add(1, Ordering::Relaxed))));
         assert_eq!((runs.into_inner(), cores.idle.load(Ordering::Relaxed)), (27, 1));
     }
 
     #[test]
-    fn little_work_is_not_cut() {
-        let cores = cores(4);
+    fn small_work_is_not_split() {
+        let cores = executor(4);
         assert_eq!([0, WORK_PER_PART_MIN, 3 * WORK_PER_PART_MIN].map(|work| cores.parts(work)), [1, 1, 3]);
         assert_eq!(cores.parts(usize::MAX), 4);
     }

@@ -3,7 +3,7 @@
 //! `saturnctl query explain` shows them. The frontend also uses them under memory pressure: a query that does
 //! not fit beside the running ones waits until it can run alone.
 
-use saturn_model::{Estimate, Matcher, TimestampMs};
+use saturn_model::{Matcher, SelectionEstimate, TimestampMs};
 use saturn_promql::ast::Expr;
 use saturn_promql::{DataRequest, EvalParams, data_requests};
 
@@ -12,11 +12,11 @@ use crate::fetch::selections;
 use crate::frontend::{Frontend, QueryRequest, SeriesSource, params, parse};
 
 /// Queries are not estimated while at most one part in this many of the memory is in use.
-const FREE_PART: usize = 4;
+const UNCHECKED_MEMORY_DIVISOR: usize = 4;
 
 /// The estimated reads and duration of a query.
 #[derive(Clone, Debug)]
-pub struct Plan {
+pub struct QueryPlan {
     /// One for each selector and tenant.
     pub reads: Vec<PlannedRead>,
     /// Expected duration in seconds, based on the throughput of recent queries. `None` if there were none.
@@ -31,7 +31,7 @@ pub struct PlannedRead {
     /// The time range of its samples, both ends included.
     pub range: (TimestampMs, TimestampMs),
     /// The number of series and samples.
-    pub estimate: Estimate,
+    pub estimate: SelectionEstimate,
     /// Memory that the query needs for these samples. Zero for a selector that is aggregated while it is
     /// read.
     pub bytes: u64,
@@ -43,23 +43,28 @@ impl<S: SeriesSource> Frontend<S> {
     /// # Errors
     ///
     /// If the query is invalid, or this node has no data to base an estimate on.
-    pub async fn explain(&self, request: &QueryRequest) -> Result<Plan, QueryError> {
+    pub async fn explain(&self, request: &QueryRequest) -> Result<QueryPlan, QueryError> {
         let (params, expr) = (params(request)?, parse(request)?);
-        let _turn = self.turn(&request.asker).await?;
+        let _permit = self.admit(&request.context).await?;
         let reads = self.plan(request, (&expr, &params)).await.ok_or_else(|| {
             QueryError::Unavailable(
                 "this node has none of the tenant's shards, or cannot read them: ask another one".into(),
             )
         })?;
         let samples: u64 = reads.iter().map(|read| read.estimate.samples).sum();
-        let seconds = self.journal.seconds_per_sample().map(|pace| pace * samples as f64);
-        Ok(Plan { reads, seconds })
+        let seconds =
+            self.query_log.seconds_per_sample().map(|seconds_per_sample| seconds_per_sample * samples as f64);
+        Ok(QueryPlan { reads, seconds })
     }
 
     /// Whether a query needs more memory than other requests have left free.
-    pub(crate) async fn is_too_much_now(&self, request: &QueryRequest, query: (&Expr, &EvalParams)) -> bool {
-        let (taken, max) = (self.memory.taken(), self.memory.bytes_max());
-        if taken <= max / FREE_PART {
+    pub(crate) async fn exceeds_free_memory(
+        &self,
+        request: &QueryRequest,
+        query: (&Expr, &EvalParams),
+    ) -> bool {
+        let (taken, max) = (self.memory.reserved(), self.memory.bytes_max());
+        if taken <= max / UNCHECKED_MEMORY_DIVISOR {
             return false;
         }
         let reads = self.plan(request, query).await.unwrap_or_default();
@@ -75,7 +80,8 @@ impl<S: SeriesSource> Frontend<S> {
         let mut reads = Vec::new();
         for data in data_requests(expr, params) {
             for selection in selections(request, data.selector()) {
-                let (selector, range) = (written(&selection.matchers), (selection.start, selection.end));
+                let (selector, range) =
+                    (format_selector(&selection.matchers), (selection.start, selection.end));
                 let estimate = self.source.estimate(selection).await?;
                 let bytes = match &data {
                     DataRequest::Aggregate(_) => 0,
@@ -88,7 +94,7 @@ impl<S: SeriesSource> Frontend<S> {
     }
 }
 
-fn written(matchers: &[Matcher]) -> String {
+fn format_selector(matchers: &[Matcher]) -> String {
     let each: Vec<String> = matchers.iter().map(|matcher| format!("{matcher:?}")).collect();
     format!("{{{}}}", each.join(", "))
 }
@@ -100,35 +106,41 @@ mod tests {
     use std::time::Duration;
 
     use prometheus_client::registry::Registry;
-    use saturn_model::{Limits, Memory, Selection, TenantId};
-    use saturn_promql::{PartialGroups, SelectorAggregate};
+    use saturn_model::{Limits, MemoryPool, Selection, TenantId};
+    use saturn_promql::{PartialAggregate, SelectorAggregate};
 
     use super::*;
     use crate::{
-        Asker, Detail, EarlierAnswers, FetchError, Fetched, LabelFilters, QueryTime, Settings, Within,
+        CacheMode, FetchError, FetchedSeries, FrontendConfig, LabelFilters, QueryContext, QueryTime,
+        ReadResolution, ReadScope,
     };
 
     /// An empty source that estimates the given number of samples and counts its reads.
     struct Source(u64, AtomicUsize);
 
     impl SeriesSource for Source {
-        type Moment = ();
+        type Position = ();
 
         async fn begin(&self, _: &[TenantId], _: Option<&()>) -> ((), Option<TimestampMs>) {
             ((), None)
         }
 
-        fn is_known((): &()) -> bool {
+        fn is_comparable((): &()) -> bool {
             false
         }
 
-        async fn select(&self, _: Selection, _: usize, _: Within<'_, ()>) -> Result<Fetched, FetchError> {
+        async fn select(
+            &self,
+            _: Selection,
+            _: usize,
+            _: ReadScope<'_, ()>,
+        ) -> Result<FetchedSeries, FetchError> {
             self.1.fetch_add(1, Ordering::SeqCst);
-            Ok(Fetched::default())
+            Ok(FetchedSeries::default())
         }
 
-        async fn estimate(&self, _: Selection) -> Option<Estimate> {
-            Some(Estimate { series: 1, samples: self.0 })
+        async fn estimate(&self, _: Selection) -> Option<SelectionEstimate> {
+            Some(SelectionEstimate { series: 1, samples: self.0 })
         }
 
         async fn aggregate(
@@ -136,33 +148,33 @@ mod tests {
             _: Selection,
             _: &SelectorAggregate,
             _: usize,
-            _: Within<'_, ()>,
-        ) -> Result<Option<PartialGroups>, FetchError> {
+            _: ReadScope<'_, ()>,
+        ) -> Result<Option<PartialAggregate>, FetchError> {
             Ok(None)
         }
     }
 
     /// Returns the number of reads while other requests held most of the memory, and the total afterwards.
     async fn reads(samples: u64) -> (usize, usize) {
-        let (memory, source) = (Memory::new(1_000_000), Arc::new(Source(samples, AtomicUsize::new(0))));
+        let (memory, source) = (MemoryPool::new(1_000_000), Arc::new(Source(samples, AtomicUsize::new(0))));
         let frontend =
-            Frontend::new(Arc::clone(&source), Settings::default(), &memory, &mut Registry::default());
-        let others = memory.take(600_000).expect("fits");
-        let asker = Asker {
+            Frontend::new(Arc::clone(&source), FrontendConfig::default(), &memory, &mut Registry::default());
+        let others = memory.reserve(600_000).expect("fits");
+        let context = QueryContext {
             tenants: vec![TenantId::new("a").expect("valid")],
             limits: Limits::default(),
             is_critical: false,
-            by: String::new(),
+            caller: String::new(),
         };
         let request = QueryRequest {
-            asker,
+            context,
             text: "up".into(),
             time: QueryTime::Instant(TimestampMs(0)),
             timeout: None,
             lookback_ms: None,
-            answers: EarlierAnswers::Ignored,
+            cache: CacheMode::Bypass,
             age_max: Duration::ZERO,
-            detail: Detail::Enough,
+            resolution: ReadResolution::Auto,
             filters: LabelFilters::default(),
         };
         let end_others = async {
@@ -170,13 +182,13 @@ mod tests {
             drop(others);
             source.1.load(Ordering::SeqCst)
         };
-        let (answer, before) = tokio::join!(frontend.query(request), end_others);
-        answer.expect("an answer");
+        let (response, before) = tokio::join!(frontend.query(request), end_others);
+        response.expect("an answer");
         (before, source.1.load(Ordering::SeqCst))
     }
 
     #[tokio::test]
-    async fn what_does_not_fit_beside_others_waits_without_beginning() {
+    async fn a_query_that_does_not_fit_waits_before_reading() {
         assert_eq!(reads(100).await, (1, 1));
         assert_eq!(reads(100_000).await, (0, 1));
     }

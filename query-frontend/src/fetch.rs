@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use saturn_model::{Selection, SeriesColumns, TenantId};
 use saturn_promql::ast::Expr;
-use saturn_promql::{DataRequest, EvalParams, PartialGroups, SelectorRequest, data_requests};
+use saturn_promql::{DataRequest, EvalParams, PartialAggregate, SelectorRequest, data_requests};
 use tracing::{Instrument as _, info_span};
 
 use crate::frontend::{
-    FetchError, Fetched, Frontend, Prefetched, QueryRequest, SeriesSource, Within, too_many_samples,
+    FetchError, FetchedSeries, Frontend, Prefetched, QueryRequest, ReadScope, SeriesSource, too_many_samples,
 };
 use crate::{QueryError, tenants};
 
 /// The result of one data request.
-enum Found {
-    Series(Fetched),
-    Groups(PartialGroups),
+enum FetchedData {
+    Series(FetchedSeries),
+    Groups(PartialAggregate),
 }
 
 /// The reads that one selector of a query needs.
@@ -24,13 +24,13 @@ pub(crate) fn selections(query: &QueryRequest, selector: &SelectorRequest) -> Ve
     let SelectorRequest { matchers, start, end, hints } = selector;
     let mut selections = Vec::new();
     for matchers in query.filters.apply(matchers) {
-        let (tenants, matchers) = tenants::chosen(&query.asker.tenants, &matchers);
+        let (tenants, matchers) = tenants::select_tenants(&query.context.tenants, &matchers);
         selections.extend(tenants.into_iter().map(|tenant: &TenantId| Selection {
             tenant: tenant.clone(),
             matchers: matchers.clone(),
             start: *start,
             end: *end,
-            windows: query.detail.windows(*hints),
+            windows: query.resolution.windows(*hints),
         }));
     }
     selections
@@ -42,15 +42,15 @@ impl<S: SeriesSource> Frontend<S> {
         &self,
         query: &QueryRequest,
         (expr, params): (&Expr, &EvalParams),
-        moment: Option<&S::Moment>,
+        position: Option<&S::Position>,
     ) -> Result<(Prefetched, Vec<String>), QueryError> {
         let requests = data_requests(expr, params);
-        let budget = self.budget(&query.asker.limits);
+        let budget = self.budget(&query.context.limits);
         let fetches = requests.iter().map(|request| {
             let SelectorRequest { matchers, start, end, .. } = request.selector();
             let span = info_span!("read", selector = ?matchers, seconds = (end.0 - start.0) / 1000);
-            let within = Within { budget: &budget, moment, age_max: query.age_max };
-            self.fetch_one(query, request, within).instrument(span)
+            let scope = ReadScope { budget: &budget, position, age_max: query.age_max };
+            self.fetch_one(query, request, scope).instrument(span)
         });
         let mut prefetched =
             Prefetched { _budget: Arc::clone(&budget), series: Vec::new(), aggregates: Vec::new() };
@@ -58,23 +58,23 @@ impl<S: SeriesSource> Frontend<S> {
         let mut samples = 0;
         // The first error cancels the other fetches.
         let all = futures::future::try_join_all(fetches).await.map_err(|e| match e {
-            FetchError::TooManySamples => too_many_samples(&e, query.asker.limits.query_samples_max),
+            FetchError::TooManySamples => too_many_samples(&e, query.context.limits.query_samples_max),
             FetchError::TooLarge(_) => QueryError::Execution(e.to_string()),
             FetchError::OutOfMemory(e) => QueryError::OutOfMemory(e),
             FetchError::Unavailable(text) => QueryError::Unavailable(text),
         })?;
-        for (request, found) in requests.into_iter().zip(all) {
-            match (found, request) {
-                (Found::Groups(groups), DataRequest::Aggregate(aggregate)) => {
+        for (request, data) in requests.into_iter().zip(all) {
+            match (data, request) {
+                (FetchedData::Groups(groups), DataRequest::Aggregate(aggregate)) => {
                     self.metrics.aggregated_selectors.inc();
                     prefetched.aggregates.push((*aggregate, Arc::new(groups)));
                 }
-                (Found::Series(fetched), request) => {
+                (FetchedData::Series(fetched), request) => {
                     samples += fetched.series.iter().map(SeriesColumns::weight).sum::<usize>();
                     missing.extend(fetched.missing);
                     prefetched.series.push((request.selector().clone(), fetched.series.into()));
                 }
-                (Found::Groups(_), DataRequest::Series(_)) => {}
+                (FetchedData::Groups(_), DataRequest::Series(_)) => {}
             }
         }
         self.metrics.fetched_samples.inc_by(samples as u64);
@@ -88,21 +88,21 @@ impl<S: SeriesSource> Frontend<S> {
         &self,
         query: &QueryRequest,
         request: &DataRequest,
-        within: Within<'_, S::Moment>,
-    ) -> Result<Found, FetchError> {
-        let series_max = query.asker.limits.query_series_max;
+        scope: ReadScope<'_, S::Position>,
+    ) -> Result<FetchedData, FetchError> {
+        let series_max = query.context.limits.query_series_max;
         let selection = match <[Selection; 1]>::try_from(selections(query, request.selector())) {
-            Ok([selection]) if query.asker.tenants.len() == 1 => selection,
-            Ok(one) => return self.fetch_union(query, one.into(), within).await.map(Found::Series),
-            Err(several) => return self.fetch_union(query, several, within).await.map(Found::Series),
+            Ok([selection]) if query.context.tenants.len() == 1 => selection,
+            Ok(one) => return self.fetch_union(query, one.into(), scope).await.map(FetchedData::Series),
+            Err(several) => return self.fetch_union(query, several, scope).await.map(FetchedData::Series),
         };
         if let DataRequest::Aggregate(aggregate) = request
             && let Some(groups) =
-                self.source.aggregate(selection.clone(), aggregate, series_max, within).await?
+                self.source.aggregate(selection.clone(), aggregate, series_max, scope).await?
         {
-            return Ok(Found::Groups(groups));
+            return Ok(FetchedData::Groups(groups));
         }
-        self.source.select(selection, series_max, within).await.map(Found::Series)
+        self.source.select(selection, series_max, scope).await.map(FetchedData::Series)
     }
 
     /// Fetches the series of several selections, each series once. In a query over several tenants, a label names the tenant.
@@ -110,14 +110,14 @@ impl<S: SeriesSource> Frontend<S> {
         &self,
         query: &QueryRequest,
         selections: Vec<Selection>,
-        within: Within<'_, S::Moment>,
-    ) -> Result<Fetched, FetchError> {
-        let series_max = query.asker.limits.query_series_max;
+        scope: ReadScope<'_, S::Position>,
+    ) -> Result<FetchedSeries, FetchError> {
+        let series_max = query.context.limits.query_series_max;
         let fetches = selections.into_iter().map(async |selection| -> Result<_, FetchError> {
-            Ok((selection.tenant.clone(), self.source.select(selection, series_max, within).await?))
+            Ok((selection.tenant.clone(), self.source.select(selection, series_max, scope).await?))
         });
         let mut by_tenant: BTreeMap<TenantId, Vec<SeriesColumns>> = BTreeMap::new();
-        let mut all = Fetched::default();
+        let mut all = FetchedSeries::default();
         for (tenant, fetched) in futures::future::try_join_all(fetches).await? {
             by_tenant.entry(tenant).or_default().extend(fetched.series);
             all.missing.extend(fetched.missing);
@@ -131,8 +131,10 @@ impl<S: SeriesSource> Frontend<S> {
                     series.len()
                 )));
             }
-            if query.asker.tenants.len() > 1 {
-                series.iter_mut().for_each(|series| series.labels = tenants::marked(&series.labels, &tenant));
+            if query.context.tenants.len() > 1 {
+                series
+                    .iter_mut()
+                    .for_each(|series| series.labels = tenants::with_tenant_label(&series.labels, &tenant));
             }
             all.series.extend(series);
         }

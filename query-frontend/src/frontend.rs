@@ -13,24 +13,24 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use prometheus_client::registry::Registry;
 use saturn_model::{
-    Estimate, Figure, Limit as _, Limits, Memory, OutOfMemory, Resolutions, SampleBudget, Selection,
-    SeriesColumns, TakenMemory, TenantId, TimestampMs, Windows,
+    GapAggregate, Limit as _, Limits, MemoryPool, MemoryReservation, OutOfMemory, QueryWindows, Resolutions,
+    SampleBudget, Selection, SelectionEstimate, SeriesColumns, TenantId, TimestampMs,
 };
 use saturn_promql::ast::{Expr, ExprKind};
 use saturn_promql::{
-    Annotations, EvalError, EvalParams, ParseLimits, PartialGroups, QueryResult, RenderedAnnotations,
-    SampleStats, SelectorAggregate, SelectorHints, SelectorRequest, Source, SourceError, Value, evaluate_on,
-    is_same_in_every_range, parse_with_limits,
+    Annotations, EvalError, EvalParams, ParseLimits, PartialAggregate, QueryResult, Queryable,
+    RenderedAnnotations, SampleStats, SelectorAggregate, SelectorHints, SelectorRequest, SourceError, Value,
+    evaluate_on, is_range_independent, parse_with_limits,
 };
 
 use tracing::{Instrument as _, info_span};
 
-use crate::admission::{Admission, Asker, Turn};
-use crate::answers::{self, Answers, Question, Steps};
-use crate::cores::Cores;
+use crate::admission::{Admission, QueryContext, QueryPermit};
+use crate::answers::{self, CacheKey, ResultsCache, StepResults};
+use crate::cores::ParallelExecutor;
 use crate::error::QueryError;
 use crate::filters::LabelFilters;
-use crate::journal::{Journal, QueryEntry};
+use crate::journal::{QueryLog, QueryLogEntry};
 use crate::metrics::{Metrics, Outcome};
 
 /// Maximum number of steps of a range query, as in Prometheus.
@@ -39,7 +39,7 @@ const STEPS_MAX: i128 = 11_000;
 const ANNOTATIONS_MAX: usize = 10;
 
 /// Samples younger than this are never downsampled, whatever the retention.
-const SURELY_WHOLE_MS: i64 = 24 * 3_600_000;
+const RAW_AGE_MIN_MS: i64 = 24 * 3_600_000;
 
 /// An evaluation of this many values takes less than 0.1 ms.
 const COST_QUICK: u64 = 10_000;
@@ -50,18 +50,18 @@ const TOO_MANY_SAMPLES: &str = "query processing would load too many samples int
 /// The source of series for queries: the merged responses of the shards' replicas.
 pub trait SeriesSource: Send + Sync + 'static {
     /// The position at which a read began, which [`SeriesSource::begin`] compares with later reads.
-    type Moment: Send + Sync + 'static;
+    type Position: Send + Sync + 'static;
 
     /// Begins a read. Also returns the time before which the tenants' samples are unchanged since the
     /// `earlier` read, if that is known.
     fn begin(
         &self,
         tenants: &[TenantId],
-        earlier: Option<&Self::Moment>,
-    ) -> impl Future<Output = (Self::Moment, Option<TimestampMs>)> + Send;
+        earlier: Option<&Self::Position>,
+    ) -> impl Future<Output = (Self::Position, Option<TimestampMs>)> + Send;
 
     /// Whether later reads can be compared with this position.
-    fn is_known(moment: &Self::Moment) -> bool;
+    fn is_comparable(position: &Self::Position) -> bool;
 
     /// Returns all matching series with their samples in the selection's range. Samples are charged to the
     /// query's budget as they arrive.
@@ -69,11 +69,11 @@ pub trait SeriesSource: Send + Sync + 'static {
         &self,
         selection: Selection,
         series_max: usize,
-        within: Within<'_, Self::Moment>,
-    ) -> impl Future<Output = Result<Fetched, FetchError>> + Send;
+        scope: ReadScope<'_, Self::Position>,
+    ) -> impl Future<Output = Result<FetchedSeries, FetchError>> + Send;
 
     /// Estimates the size of a selection. Returns `None` if the source cannot.
-    fn estimate(&self, selection: Selection) -> impl Future<Output = Option<Estimate>> + Send;
+    fn estimate(&self, selection: Selection) -> impl Future<Output = Option<SelectionEstimate>> + Send;
 
     /// Aggregates all matching series on the nodes that store them. Returns `None` if that is not possible
     /// for all of them; the caller then reads the series.
@@ -82,31 +82,31 @@ pub trait SeriesSource: Send + Sync + 'static {
         selection: Selection,
         aggregate: &SelectorAggregate,
         series_max: usize,
-        within: Within<'_, Self::Moment>,
-    ) -> impl Future<Output = Result<Option<PartialGroups>, FetchError>> + Send;
+        scope: ReadScope<'_, Self::Position>,
+    ) -> impl Future<Output = Result<Option<PartialAggregate>, FetchError>> + Send;
 }
 
 /// The properties of a query that apply to each of its reads.
-pub struct Within<'a, M> {
+pub struct ReadScope<'a, M> {
     /// The query's sample and memory budget.
     pub budget: &'a Arc<SampleBudget>,
     /// The query's read position, if its result may be cached.
-    pub moment: Option<&'a M>,
+    pub position: Option<&'a M>,
     /// See [`QueryRequest::age_max`].
     pub age_max: Duration,
 }
 
-impl<M> Clone for Within<'_, M> {
+impl<M> Clone for ReadScope<'_, M> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<M> Copy for Within<'_, M> {}
+impl<M> Copy for ReadScope<'_, M> {}
 
 /// The series that a source returned.
 #[derive(Debug, Default)]
-pub struct Fetched {
+pub struct FetchedSeries {
     /// The series, each with times strictly ascending.
     pub series: Vec<SeriesColumns>,
     /// One message for each shard that the result does not cover. Empty if the result is complete.
@@ -132,7 +132,7 @@ pub enum FetchError {
 
 /// Limits of the frontend as a whole. Tenant limits are in [`Limits`].
 #[derive(Clone, Copy, Debug)]
-pub struct Settings {
+pub struct FrontendConfig {
     /// Maximum number of concurrent queries.
     pub concurrency_max: usize,
     /// Maximum number of queued queries.
@@ -141,17 +141,17 @@ pub struct Settings {
     /// run.
     pub evaluation_threads_max: NonZero<usize>,
     /// Maximum size of the results cache.
-    pub answers_bytes_max: usize,
+    pub results_cache_bytes_max: usize,
 }
 
-impl Default for Settings {
+impl Default for FrontendConfig {
     fn default() -> Self {
-        let cores = std::thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN);
+        let executor = std::thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN);
         Self {
             concurrency_max: 20,
             queue_max: 200,
-            evaluation_threads_max: cores,
-            answers_bytes_max: 64 << 20,
+            evaluation_threads_max: executor,
+            results_cache_bytes_max: 64 << 20,
         }
     }
 }
@@ -160,7 +160,7 @@ impl Default for Settings {
 #[derive(Clone, Debug)]
 pub struct QueryRequest {
     /// The tenants, limits and caller.
-    pub asker: Asker,
+    pub context: QueryContext,
     /// The PromQL expression.
     pub text: String,
     /// The evaluation time or range.
@@ -170,32 +170,32 @@ pub struct QueryRequest {
     /// How far an instant selector looks back, in milliseconds; Prometheus's default of 5 m if not given.
     pub lookback_ms: Option<i64>,
     /// Whether the results cache is used.
-    pub answers: EarlierAnswers,
+    pub cache: CacheMode,
     /// Samples written within this time may be missing from the result, which makes the query cheaper.
     pub age_max: Duration,
     /// Whether downsampled data may be read.
-    pub detail: Detail,
+    pub resolution: ReadResolution,
     /// Restricts every selector of the query.
     pub filters: LabelFilters,
 }
 
 /// The choice between downsampled data and raw samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Detail {
+pub enum ReadResolution {
     /// Downsampled data where it gives the same result.
     #[default]
-    Enough,
+    Auto,
     /// Raw samples only.
-    Everything,
+    Raw,
 }
 
-impl Detail {
+impl ReadResolution {
     /// The evaluation windows that a selection passes to its source.
-    pub(crate) fn windows(self, hints: SelectorHints) -> Option<Windows> {
+    pub(crate) fn windows(self, hints: SelectorHints) -> Option<QueryWindows> {
         match self {
-            Self::Enough => hints.windows,
-            Self::Everything => {
-                hints.windows.map(|windows| Windows { figure: Some(Figure::Values), ..windows })
+            Self::Auto => hints.windows,
+            Self::Raw => {
+                hints.windows.map(|windows| QueryWindows { aggregate: Some(GapAggregate::Values), ..windows })
             }
         }
     }
@@ -204,11 +204,11 @@ impl Detail {
 /// Whether a query uses the results cache. The result is the same either way; only statistics and traces
 /// differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EarlierAnswers {
+pub enum CacheMode {
     /// Cached steps are used if their samples are unchanged.
-    Used,
+    Use,
     /// All steps are computed.
-    Ignored,
+    Bypass,
 }
 
 /// The times at which a query is evaluated.
@@ -229,7 +229,7 @@ pub enum QueryTime {
 
 /// The result of a query, with annotations and statistics.
 #[derive(Debug)]
-pub struct QueryAnswer {
+pub struct QueryResponse {
     /// The result.
     pub value: Value,
     /// Warnings that the user should act on, with their positions in the query.
@@ -244,7 +244,7 @@ pub struct QueryAnswer {
     /// Number of samples read.
     pub samples: SampleStats,
     /// The memory reservation of the result. Drop both together.
-    pub memory: TakenMemory,
+    pub memory: MemoryReservation,
 }
 
 /// Duration of each stage of a query.
@@ -263,12 +263,12 @@ pub struct QueryTimings {
 /// Executes PromQL queries over a [`SeriesSource`].
 pub struct Frontend<S: SeriesSource> {
     pub(crate) source: Arc<S>,
-    answers: Answers<S::Moment>,
-    pub(crate) memory: Memory,
+    results_cache: ResultsCache<S::Position>,
+    pub(crate) memory: MemoryPool,
     admission: Admission,
-    cores: Arc<Cores>,
+    executor: Arc<ParallelExecutor>,
     pub(crate) metrics: Metrics,
-    pub(crate) journal: Journal,
+    pub(crate) query_log: QueryLog,
 }
 
 /// Stops the evaluation when its result is not needed any more.
@@ -285,10 +285,10 @@ pub(crate) struct Prefetched {
     /// The memory reservation of the series.
     pub(crate) _budget: Arc<SampleBudget>,
     pub(crate) series: Vec<(SelectorRequest, Arc<[SeriesColumns]>)>,
-    pub(crate) aggregates: Vec<(SelectorAggregate, Arc<PartialGroups>)>,
+    pub(crate) aggregates: Vec<(SelectorAggregate, Arc<PartialAggregate>)>,
 }
 
-impl Source for Prefetched {
+impl Queryable for Prefetched {
     fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
         let found = self.series.iter().find(|(fetched, _)| fetched == request);
         found.map(|(_, series)| Arc::clone(series)).ok_or_else(|| {
@@ -296,7 +296,7 @@ impl Source for Prefetched {
         })
     }
 
-    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialGroups>>, SourceError> {
+    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialAggregate>>, SourceError> {
         let found = self.aggregates.iter().find(|(fetched, _)| fetched == aggregate);
         Ok(found.map(|(_, groups)| Arc::clone(groups)))
     }
@@ -313,18 +313,18 @@ impl Prefetched {
 }
 
 /// A parsed and validated query.
-struct Planned<'a> {
+struct ParsedQuery<'a> {
     request: &'a QueryRequest,
     expr: Expr,
     params: EvalParams,
     /// Set if the results cache may be used.
-    question: Option<Question>,
+    cache_key: Option<CacheKey>,
     begin: tokio::time::Instant,
     deadline: tokio::time::Instant,
 }
 
 /// The result of fetching and evaluating some steps.
-struct Computed {
+struct Evaluation {
     result: QueryResult,
     missing: Vec<String>,
     /// Whether windows were widened. Such steps depend on later samples, so they are not cached.
@@ -333,9 +333,9 @@ struct Computed {
     prepared: tokio::time::Instant,
 }
 
-impl Computed {
+impl Evaluation {
     /// The empty result for a query whose steps are all cached.
-    fn nothing(annotations: Annotations) -> Self {
+    fn empty(annotations: Annotations) -> Self {
         let result =
             QueryResult { value: Value::Matrix(Vec::new()), annotations, samples: SampleStats::default() };
         Self { result, missing: Vec::new(), is_approximate: false, prepared: tokio::time::Instant::now() }
@@ -343,24 +343,24 @@ impl Computed {
 }
 
 /// The key of a range query in the results cache. `None` if the value of a step depends on the query's range.
-fn cache_key(request: &QueryRequest, expr: &Expr, params: &EvalParams) -> Option<Question> {
+fn cache_key(request: &QueryRequest, expr: &Expr, params: &EvalParams) -> Option<CacheKey> {
     // Without `..`: a new field of the request must either join the key or be named here as having no effect on the result.
     let QueryRequest {
-        asker,
+        context,
         text,
-        detail,
+        resolution,
         filters,
         age_max,
         time: _,
         lookback_ms: _,
         timeout: _,
-        answers: _,
+        cache: _,
     } = request;
-    (params.step_ms > 0 && is_same_in_every_range(expr)).then(|| Question {
-        tenants: asker.tenants.clone(),
+    (params.step_ms > 0 && is_range_independent(expr)).then(|| CacheKey {
+        tenants: context.tenants.clone(),
         text: text.clone(),
         filters: filters.clone(),
-        reads_raw_samples: *detail == Detail::Everything,
+        reads_raw_samples: *resolution == ReadResolution::Raw,
         age_max: *age_max,
         step_ms: params.step_ms,
         phase_ms: params.start.0.rem_euclid(params.step_ms),
@@ -373,30 +373,30 @@ fn steps(params: &EvalParams) -> (i64, i64) {
     (params.start.0, params.end.0 - (params.end.0 - params.start.0) % params.step_ms)
 }
 
-fn count((first, last): (i64, i64), step_ms: i64) -> u64 {
+fn step_count((first, last): (i64, i64), step_ms: i64) -> u64 {
     u64::try_from((last - first) / step_ms + 1).unwrap_or_default()
 }
 
 impl<S: SeriesSource> Frontend<S> {
     /// Creates a frontend. Queries leave a part of `memory` to other requests.
-    pub fn new(source: Arc<S>, settings: Settings, memory: &Memory, registry: &mut Registry) -> Self {
-        let (memory, metrics) = (memory.where_others_come_first(), Metrics::new(registry));
-        let bounds = (settings.concurrency_max, settings.queue_max);
+    pub fn new(source: Arc<S>, config: FrontendConfig, memory: &MemoryPool, registry: &mut Registry) -> Self {
+        let (memory, metrics) = (memory.low_priority(), Metrics::new(registry));
+        let bounds = (config.concurrency_max, config.queue_max);
         Self {
             source,
-            answers: Answers::new(settings.answers_bytes_max),
+            results_cache: ResultsCache::new(config.results_cache_bytes_max),
             admission: Admission::new(bounds, metrics.running.clone(), memory.clone()),
-            cores: Arc::new(Cores::new(settings.evaluation_threads_max, memory.clone())),
+            executor: Arc::new(ParallelExecutor::new(config.evaluation_threads_max, memory.clone())),
             memory,
             metrics,
-            journal: Journal::default(),
+            query_log: QueryLog::default(),
         }
     }
 
     /// Admits a request that reads without PromQL.
-    pub async fn turn(&self, asker: &Asker) -> Result<Turn, QueryError> {
-        let turn = tokio::time::timeout(asker.limits.query_timeout, self.admission.turn(asker));
-        turn.await.map_err(|_| QueryError::Timeout { stage: "the queue" })?
+    pub async fn admit(&self, context: &QueryContext) -> Result<QueryPermit, QueryError> {
+        let permit = tokio::time::timeout(context.limits.query_timeout, self.admission.admit(context));
+        permit.await.map_err(|_| QueryError::Timeout { stage: "the queue" })?
     }
 
     /// Creates the sample and memory budget of a read request.
@@ -405,100 +405,101 @@ impl<S: SeriesSource> Frontend<S> {
     }
 
     /// Executes a query, and records it in the query log and the metrics.
-    pub async fn query(&self, request: QueryRequest) -> Result<QueryAnswer, QueryError> {
+    pub async fn query(&self, request: QueryRequest) -> Result<QueryResponse, QueryError> {
         let started = Instant::now();
         let range = match request.time {
             QueryTime::Instant(_) => 0,
             QueryTime::Range { start, end, .. } => end.0.abs_diff(start.0),
         };
-        let running = self.journal.begin(&request.asker, &request.text, Duration::from_millis(range));
-        let answer = tokio::select! {
-            answer = self.admit_and_run(request) => answer,
+        let running = self.query_log.begin(&request.context, &request.text, Duration::from_millis(range));
+        let response = tokio::select! {
+            response = self.admit_and_run(request) => response,
             () = running.killed() => Err(QueryError::Execution("an operator has ended the query".into())),
         };
-        let samples = answer.as_ref().map_or(0, |answer| answer.samples.read());
-        running.end(samples, answer.as_ref().err().map(ToString::to_string));
+        let samples = response.as_ref().map_or(0, |response| response.samples.read());
+        running.end(samples, response.as_ref().err().map(ToString::to_string));
         self.metrics.duration_seconds.observe(started.elapsed().as_secs_f64());
-        self.metrics.count(match &answer {
-            Ok(answer) if answer.missing.is_empty() => Outcome::Complete,
+        self.metrics.count(match &response {
+            Ok(response) if response.missing.is_empty() => Outcome::Complete,
             Ok(_) => Outcome::Incomplete,
             Err(QueryError::Overloaded { .. } | QueryError::Invalid { .. } | QueryError::InvalidRange(_)) => {
-                Outcome::Refused
+                Outcome::Rejected
             }
             Err(_) => Outcome::Failed,
         });
-        answer
+        response
     }
 
     /// Returns the running and the recent queries, newest first.
-    pub fn entries(&self) -> Vec<QueryEntry> {
-        self.journal.entries()
+    pub fn recent_queries(&self) -> Vec<QueryLogEntry> {
+        self.query_log.entries()
     }
 
     /// Cancels a query by its number. Returns whether it was running.
     pub fn kill(&self, number: u64) -> bool {
-        self.journal.kill(number)
+        self.query_log.kill(number)
     }
 
-    async fn admit_and_run(&self, request: QueryRequest) -> Result<QueryAnswer, QueryError> {
+    async fn admit_and_run(&self, request: QueryRequest) -> Result<QueryResponse, QueryError> {
         let params = params(&request)?;
         let expr = parse(&request)?;
-        let longest = request.asker.limits.query_timeout;
+        let longest = request.context.limits.query_timeout;
         let timeout = request.timeout.map_or(longest, |timeout| timeout.min(longest));
         let begin = tokio::time::Instant::now();
-        let question = match request.answers {
-            EarlierAnswers::Used => cache_key(&request, &expr, &params),
-            EarlierAnswers::Ignored => None,
+        let key = match request.cache {
+            CacheMode::Use => cache_key(&request, &expr, &params),
+            CacheMode::Bypass => None,
         };
-        let query = Planned { request: &request, expr, params, question, begin, deadline: begin + timeout };
+        let query =
+            ParsedQuery { request: &request, expr, params, cache_key: key, begin, deadline: begin + timeout };
 
-        let in_time = |_| QueryError::Timeout { stage: "the queue" };
-        let _first = match &query.question {
-            Some(question) => {
-                let first = self.answers.first(question, steps(&query.params));
+        let timed_out = |_| QueryError::Timeout { stage: "the queue" };
+        let _in_flight = match &query.cache_key {
+            Some(key) => {
+                let first = self.results_cache.deduplicate(key, steps(&query.params));
                 let first = first.instrument(info_span!("wait for an equal query"));
-                tokio::time::timeout_at(query.deadline, first).await.map_err(in_time)?
+                tokio::time::timeout_at(query.deadline, first).await.map_err(timed_out)?
             }
             None => None,
         };
-        let turn = self.admission.turn(&request.asker).instrument(info_span!("wait for a place"));
-        let turn = tokio::time::timeout_at(query.deadline, turn).await.map_err(in_time)??;
-        if self.is_too_much_now(&request, (&query.expr, &query.params)).await {
-            drop(turn);
+        let permit = self.admission.admit(&request.context).instrument(info_span!("wait for a place"));
+        let permit = tokio::time::timeout_at(query.deadline, permit).await.map_err(timed_out)??;
+        if self.exceeds_free_memory(&request, (&query.expr, &query.params)).await {
+            drop(permit);
         } else {
-            match self.run(&query, turn).await {
+            match self.run(&query, permit).await {
                 Err(QueryError::OutOfMemory(_)) => {}
-                answer => return answer,
+                response => return response,
             }
         }
-        self.metrics.repeated.inc();
-        let turn = tokio::time::timeout_at(query.deadline, self.admission.turn_of_heavy(&request.asker));
-        self.run(&query, turn.await.map_err(in_time)??).await
+        self.metrics.retried.inc();
+        let permit = tokio::time::timeout_at(query.deadline, self.admission.admit_heavy(&request.context));
+        self.run(&query, permit.await.map_err(timed_out)??).await
     }
 
-    async fn run(&self, query: &Planned<'_>, _turn: Turn) -> Result<QueryAnswer, QueryError> {
-        let Planned { request, begin, .. } = *query;
+    async fn run(&self, query: &ParsedQuery<'_>, _permit: QueryPermit) -> Result<QueryResponse, QueryError> {
+        let ParsedQuery { request, begin, .. } = *query;
         let admitted = tokio::time::Instant::now();
-        let (moment, known) = match &query.question {
-            Some(question) => {
-                let beginning = self.begin(question, &query.params);
-                let (moment, known) = beginning.instrument(info_span!("look at the earlier answer")).await;
-                (Some(moment), known)
+        let (position, cached) = match &query.cache_key {
+            Some(key) => {
+                let beginning = self.begin(key, &query.params);
+                let (position, cached) = beginning.instrument(info_span!("look at the earlier answer")).await;
+                (Some(position), cached)
             }
             None => (None, None),
         };
-        let Computed { result, missing, is_approximate, prepared } =
-            self.complete(query, known, moment.as_ref()).await?;
+        let Evaluation { result, missing, is_approximate, prepared } =
+            self.complete(query, cached, position.as_ref()).await?;
         let QueryResult { value, annotations, samples } = result;
         let bytes = bytes_of(&value);
         if let Value::Matrix(series) = &value
-            && let Some((question, moment)) = query.question.clone().zip(moment.filter(S::is_known))
+            && let Some((key, position)) = query.cache_key.clone().zip(position.filter(S::is_comparable))
             && missing.is_empty()
             && !is_approximate
         {
-            self.answers.remember(question, bytes, moment, || {
+            self.results_cache.insert(key, bytes, position, || {
                 let (steps, series) = (steps(&query.params), series.clone());
-                Steps { steps, series, annotations: annotations.clone() }
+                StepResults { steps, series, annotations: annotations.clone() }
             });
         }
         let RenderedAnnotations { warnings, infos } = annotations.render(&request.text, ANNOTATIONS_MAX);
@@ -508,19 +509,23 @@ impl<S: SeriesSource> Frontend<S> {
             evaluation: prepared.elapsed(),
             total: begin.elapsed(),
         };
-        let memory = self.memory.take(bytes)?;
-        Ok(QueryAnswer { value, warnings, infos, missing, timings, samples, memory })
+        let memory = self.memory.reserve(bytes)?;
+        Ok(QueryResponse { value, warnings, infos, missing, timings, samples, memory })
     }
 
     /// Begins the read. Also returns the first steps of the query that are cached and still valid.
-    async fn begin(&self, question: &Question, params: &EvalParams) -> (S::Moment, Option<Steps>) {
-        let asked = steps(params);
-        self.metrics.steps.inc_by(count(asked, params.step_ms));
-        let answer = self.answers.get(question);
-        let earlier = answer.as_ref().map(|answer| &answer.moment);
-        let (moment, unchanged) = self.source.begin(&question.tenants, earlier).await;
-        let known = answer.zip(unchanged);
-        (moment, known.and_then(|(answer, unchanged)| answer.steps.part(asked, params.step_ms, unchanged)))
+    async fn begin(&self, key: &CacheKey, params: &EvalParams) -> (S::Position, Option<StepResults>) {
+        let range = steps(params);
+        self.metrics.steps.inc_by(step_count(range, params.step_ms));
+        let response = self.results_cache.get(key);
+        let earlier = response.as_ref().map(|response| &response.position);
+        let (position, unchanged) = self.source.begin(&key.tenants, earlier).await;
+        let cached = response.zip(unchanged);
+        (
+            position,
+            cached
+                .and_then(|(response, unchanged)| response.steps.reusable(range, params.step_ms, unchanged)),
+        )
     }
 
     /// Computes the steps that follow the cached ones, and joins both.
@@ -529,39 +534,39 @@ impl<S: SeriesSource> Frontend<S> {
     /// cause them too. Otherwise all steps are computed.
     async fn complete(
         &self,
-        query: &Planned<'_>,
-        cached: Option<Steps>,
-        moment: Option<&S::Moment>,
-    ) -> Result<Computed, QueryError> {
+        query: &ParsedQuery<'_>,
+        cached: Option<StepResults>,
+        position: Option<&S::Position>,
+    ) -> Result<Evaluation, QueryError> {
         if let Some(cached) = cached {
             let start = TimestampMs(cached.steps.1 + query.params.step_ms);
             let mut computed = if start > query.params.end {
-                Computed::nothing(cached.annotations.clone())
+                Evaluation::empty(cached.annotations.clone())
             } else {
-                self.compute(query, EvalParams { start, ..query.params.clone() }, moment).await?
+                self.compute(query, EvalParams { start, ..query.params.clone() }, position).await?
             };
             if computed.result.annotations.contains(&cached.annotations)
                 && let Value::Matrix(series) = &mut computed.result.value
             {
-                self.metrics.known_steps.inc_by(count(cached.steps, query.params.step_ms));
+                self.metrics.cached_steps.inc_by(step_count(cached.steps, query.params.step_ms));
                 *series = answers::join(cached.series, std::mem::take(series));
                 return Ok(computed);
             }
         }
-        self.compute(query, query.params.clone(), moment).await
+        self.compute(query, query.params.clone(), position).await
     }
 
     /// Fetches and evaluates. If some steps fall between the periods of downsampled data, fetches again with
     /// the wider windows that these steps need.
     async fn compute(
         &self,
-        query: &Planned<'_>,
+        query: &ParsedQuery<'_>,
         mut params: EvalParams,
-        moment: Option<&S::Moment>,
-    ) -> Result<Computed, QueryError> {
-        let Planned { request, deadline, .. } = *query;
+        position: Option<&S::Position>,
+    ) -> Result<Evaluation, QueryError> {
+        let ParsedQuery { request, deadline, .. } = *query;
         let (source, missing) = loop {
-            let fetching = self.fetch(request, (&query.expr, &params), moment);
+            let fetching = self.fetch(request, (&query.expr, &params), position);
             let fetched = tokio::time::timeout_at(deadline, fetching).await;
             let (source, missing) =
                 fetched.map_err(|_| QueryError::Timeout { stage: "reading the series" })??;
@@ -576,7 +581,7 @@ impl<S: SeriesSource> Frontend<S> {
         let evaluating = tokio::time::timeout_at(deadline, evaluation);
         let result =
             evaluating.await.map_err(|_| QueryError::Timeout { stage: "expression evaluation" })??;
-        Ok(Computed { result, missing, is_approximate, prepared })
+        Ok(Evaluation { result, missing, is_approximate, prepared })
     }
 
     /// Evaluates the expression, off the async threads unless it is cheap. Dropping the future cancels the
@@ -589,10 +594,10 @@ impl<S: SeriesSource> Frontend<S> {
     ) -> Result<QueryResult, QueryError> {
         let cancelled = Arc::new(AtomicBool::new(false));
         let _cancel = CancelOnDrop(Arc::clone(&cancelled));
-        let cores = Arc::clone(&self.cores);
+        let executor = Arc::clone(&self.executor);
         let is_quick = cost_of(&expr, &params, &source) <= COST_QUICK;
         let evaluation =
-            move || evaluate_on(&*cores, &expr, &params, &source, &|| cancelled.load(Ordering::Relaxed));
+            move || evaluate_on(&*executor, &expr, &params, &source, &|| cancelled.load(Ordering::Relaxed));
         // Waking another thread takes longer than most evaluations.
         let result = if is_quick {
             catch_unwind(AssertUnwindSafe(evaluation)).map_err(|_| "it panicked".to_owned())
@@ -615,21 +620,21 @@ impl<S: SeriesSource> Frontend<S> {
 
 /// Approximate number of values that an evaluation processes.
 fn cost_of(expr: &Expr, params: &EvalParams, source: &Prefetched) -> u64 {
-    fn parts(expr: &Expr) -> u64 {
+    fn node_count(expr: &Expr) -> u64 {
         let own = match expr.kind {
             // A subquery has its own steps.
             ExprKind::Subquery(_) => u64::MAX,
             _ => 1,
         };
-        expr.children().into_iter().map(parts).fold(own, u64::saturating_add)
+        expr.children().into_iter().map(node_count).fold(own, u64::saturating_add)
     }
     let series = source.series.iter().map(|(_, series)| series.len()).sum::<usize>();
     let samples =
         source.series.iter().flat_map(|(_, series)| series.iter()).map(SeriesColumns::weight).sum::<usize>();
     let groups = source.aggregates.iter().map(|(_, groups)| groups.len()).sum::<usize>();
-    let steps = if params.step_ms > 0 { count(steps(params), params.step_ms) } else { 1 };
+    let steps = if params.step_ms > 0 { step_count(steps(params), params.step_ms) } else { 1 };
     let vectors = steps.saturating_mul((series + groups + 1) as u64);
-    parts(expr).saturating_mul(vectors.saturating_add(samples as u64))
+    node_count(expr).saturating_mul(vectors.saturating_add(samples as u64))
 }
 
 /// Adds the name and value of the limit to Prometheus's error message.
@@ -640,7 +645,7 @@ pub(crate) fn too_many_samples(error: &impl std::fmt::Display, max: usize) -> Qu
 }
 
 pub(crate) fn parse(request: &QueryRequest) -> Result<Expr, QueryError> {
-    let query_bytes_max = request.asker.limits.query_bytes_max;
+    let query_bytes_max = request.context.limits.query_bytes_max;
     parse_with_limits(&request.text, &ParseLimits { query_bytes_max, ..ParseLimits::default() })
         .map_err(|e| QueryError::Invalid { parameter: "query", reason: e.to_string() })
 }
@@ -666,7 +671,7 @@ pub(crate) fn params(request: &QueryRequest) -> Result<EvalParams, QueryError> {
                         .into(),
                 ));
             }
-            let range_max = request.asker.limits.query_range_max.get();
+            let range_max = request.context.limits.query_range_max.get();
             if end.0.abs_diff(start.0) > range_max {
                 return Err(QueryError::Execution(format!(
                     "the query spans {} ms from start to end, over the limit of {range_max} ms (tenant setting \
@@ -677,9 +682,9 @@ pub(crate) fn params(request: &QueryRequest) -> Result<EvalParams, QueryError> {
             EvalParams::range(start, end, step_ms)
         }
     };
-    params.samples_max = request.asker.limits.query_samples_max;
+    params.samples_max = request.context.limits.query_samples_max;
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    params.all_since = TimestampMs(i64::try_from(now_ms).unwrap_or(i64::MAX).saturating_sub(SURELY_WHOLE_MS));
+    params.raw_since = TimestampMs(i64::try_from(now_ms).unwrap_or(i64::MAX).saturating_sub(RAW_AGE_MIN_MS));
     if let Some(lookback_ms) = request.lookback_ms {
         params.lookback_ms = lookback_ms;
     }
@@ -708,14 +713,19 @@ mod tests {
     fn the_cache_key_has_everything_that_decides_what_is_read() {
         let tenants = vec![TenantId::new("a").expect("valid")];
         let request = QueryRequest {
-            asker: Asker { tenants, limits: Limits::default(), is_critical: false, by: String::new() },
+            context: QueryContext {
+                tenants,
+                limits: Limits::default(),
+                is_critical: false,
+                caller: String::new(),
+            },
             text: "up".into(),
             time: QueryTime::Range { start: TimestampMs(0), end: TimestampMs(100), step_ms: 10 },
             timeout: None,
             lookback_ms: None,
-            answers: EarlierAnswers::Used,
+            cache: CacheMode::Use,
             age_max: Duration::ZERO,
-            detail: Detail::Enough,
+            resolution: ReadResolution::Auto,
             filters: LabelFilters::default(),
         };
         let key = |request: &QueryRequest| {
@@ -725,7 +735,7 @@ mod tests {
         let team = Matcher::new("team", MatchOp::Equal, "a").expect("valid");
         let filters = LabelFilters::default().and_any(&[vec![team]]).expect("one alternative");
         for other in [
-            QueryRequest { detail: Detail::Everything, ..request.clone() },
+            QueryRequest { resolution: ReadResolution::Raw, ..request.clone() },
             QueryRequest { filters, ..request.clone() },
             QueryRequest { lookback_ms: Some(1), ..request.clone() },
             QueryRequest { age_max: Duration::from_secs(1), ..request.clone() },

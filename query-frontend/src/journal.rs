@@ -9,20 +9,20 @@ use parking_lot::Mutex;
 use saturn_model::TenantId;
 use tokio::sync::Notify;
 
-use crate::admission::Asker;
+use crate::admission::QueryContext;
 
 /// Number of finished queries that the log keeps.
-const ENDED_MAX: usize = 2000;
+const FINISHED_MAX: usize = 2000;
 /// Query strings are truncated to this many characters.
 const TEXT_CHARS_MAX: usize = 1000;
 
 /// A running or finished query.
 #[derive(Clone, Debug)]
-pub struct QueryEntry {
+pub struct QueryLogEntry {
     /// Sequence number on this node.
     pub number: u64,
     /// The caller's name.
-    pub by: String,
+    pub caller: String,
     /// The queried tenants.
     pub tenants: Vec<TenantId>,
     /// The PromQL expression.
@@ -32,14 +32,14 @@ pub struct QueryEntry {
     /// Arrival time.
     pub began: Instant,
     /// The outcome, or `None` while the query runs.
-    pub end: Option<QueryEnd>,
+    pub end: Option<QueryOutcome>,
 }
 
 /// The outcome of a finished query.
 #[derive(Clone, Debug)]
-pub struct QueryEnd {
+pub struct QueryOutcome {
     /// Duration, including the time in the queue.
-    pub took: Duration,
+    pub duration: Duration,
     /// Number of samples read.
     pub samples: u64,
     /// The error message, if the query failed.
@@ -48,32 +48,32 @@ pub struct QueryEnd {
 
 /// The running and recent queries. Clones share the same log.
 #[derive(Clone, Default)]
-pub(crate) struct Journal(Arc<Entries>);
+pub(crate) struct QueryLog(Arc<Entries>);
 
 #[derive(Default)]
 struct Entries {
     next: AtomicU64,
-    running: Mutex<BTreeMap<u64, (QueryEntry, Arc<Notify>)>>,
+    running: Mutex<BTreeMap<u64, (QueryLogEntry, Arc<Notify>)>>,
     /// Oldest first.
-    ended: Mutex<VecDeque<QueryEntry>>,
+    finished: Mutex<VecDeque<QueryLogEntry>>,
 }
 
 /// A running query. Dropping it moves the entry to the finished queries.
-pub(crate) struct Running {
-    journal: Journal,
+pub(crate) struct RunningQuery {
+    log: QueryLog,
     number: u64,
     killed: Arc<Notify>,
     /// Number of samples read, and the error message if the query failed.
     end: Option<(u64, Option<String>)>,
 }
 
-impl Journal {
-    pub(crate) fn begin(&self, asker: &Asker, text: &str, range: Duration) -> Running {
+impl QueryLog {
+    pub(crate) fn begin(&self, context: &QueryContext, text: &str, range: Duration) -> RunningQuery {
         let number = self.0.next.fetch_add(1, Ordering::Relaxed);
-        let entry = QueryEntry {
+        let entry = QueryLogEntry {
             number,
-            by: asker.by.clone(),
-            tenants: asker.tenants.clone(),
+            caller: context.caller.clone(),
+            tenants: context.tenants.clone(),
             text: text.chars().take(TEXT_CHARS_MAX).collect(),
             range,
             began: Instant::now(),
@@ -81,23 +81,24 @@ impl Journal {
         };
         let killed = Arc::new(Notify::new());
         self.0.running.lock().insert(number, (entry, Arc::clone(&killed)));
-        Running { journal: self.clone(), number, killed, end: None }
+        RunningQuery { log: self.clone(), number, killed, end: None }
     }
 
     /// Returns the running and then the finished queries, newest first.
-    pub(crate) fn entries(&self) -> Vec<QueryEntry> {
+    pub(crate) fn entries(&self) -> Vec<QueryLogEntry> {
         let running = self.0.running.lock();
-        let ended = self.0.ended.lock();
-        running.values().rev().map(|(entry, _)| entry).chain(ended.iter().rev()).cloned().collect()
+        let finished = self.0.finished.lock();
+        running.values().rev().map(|(entry, _)| entry).chain(finished.iter().rev()).cloned().collect()
     }
 
     /// Average time per sample of recent queries. `None` if they read no samples.
     pub(crate) fn seconds_per_sample(&self) -> Option<f64> {
-        let ended = self.0.ended.lock();
-        let ends = ended.iter().filter_map(|entry| entry.end.as_ref()).filter(|end| end.error.is_none());
-        let (took, samples) =
-            ends.fold((Duration::ZERO, 0), |(took, samples), end| (took + end.took, samples + end.samples));
-        (samples > 0).then(|| took.as_secs_f64() / samples as f64)
+        let finished = self.0.finished.lock();
+        let ends = finished.iter().filter_map(|entry| entry.end.as_ref()).filter(|end| end.error.is_none());
+        let (duration, samples) = ends.fold((Duration::ZERO, 0), |(duration, samples), end| {
+            (duration + end.duration, samples + end.samples)
+        });
+        (samples > 0).then(|| duration.as_secs_f64() / samples as f64)
     }
 
     /// Cancels a query. Returns whether it was running.
@@ -107,7 +108,7 @@ impl Journal {
     }
 }
 
-impl Running {
+impl RunningQuery {
     /// Completes when an operator cancels the query.
     pub(crate) async fn killed(&self) {
         self.killed.notified().await;
@@ -119,16 +120,16 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningQuery {
     fn drop(&mut self) {
-        let Some((mut entry, _)) = self.journal.0.running.lock().remove(&self.number) else { return };
+        let Some((mut entry, _)) = self.log.0.running.lock().remove(&self.number) else { return };
         let abandoned = || (0, Some("the client did not wait for the answer".into()));
         let (samples, error) = self.end.take().unwrap_or_else(abandoned);
-        entry.end = Some(QueryEnd { took: entry.began.elapsed(), samples, error });
-        let mut ended = self.journal.0.ended.lock();
-        if ended.len() >= ENDED_MAX {
-            ended.pop_front();
+        entry.end = Some(QueryOutcome { duration: entry.began.elapsed(), samples, error });
+        let mut finished = self.log.0.finished.lock();
+        if finished.len() >= FINISHED_MAX {
+            finished.pop_front();
         }
-        ended.push_back(entry);
+        finished.push_back(entry);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! [`Frontend::query`] does everything: parse, admit, plan, fetch, evaluate, answer. The crate does not know the
 //! network or the storage: data comes through [`SeriesSource`], which the node implements with quorum reads.
-//! Every answer says whether it is complete ([`QueryAnswer::missing`]).
+//! Every answer says whether it is complete ([`QueryResponse::missing`]).
 
 mod admission;
 mod answers;
@@ -17,13 +17,13 @@ mod line;
 mod metrics;
 pub mod tenants;
 
-pub use admission::{Asker, Turn};
+pub use admission::{QueryContext, QueryPermit};
 pub use error::QueryError;
-pub use estimate::{Plan, PlannedRead};
+pub use estimate::{PlannedRead, QueryPlan};
 pub use filters::LabelFilters;
 pub use frontend::{
-    Detail, EarlierAnswers, FetchError, Fetched, Frontend, QueryAnswer, QueryRequest, QueryTime,
-    QueryTimings, SeriesSource, Settings, Within,
+    CacheMode, FetchError, FetchedSeries, Frontend, FrontendConfig, QueryRequest, QueryResponse, QueryTime,
+    QueryTimings, ReadResolution, ReadScope, SeriesSource,
 };
-pub use journal::{QueryEnd, QueryEntry};
-pub use line::{Line, LineIsFull, Place, Standing};
+pub use journal::{QueryLogEntry, QueryOutcome};
+pub use line::{FairQueue, Permit, QueueFull, Requester};

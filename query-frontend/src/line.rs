@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 /// A fair queue for a fixed number of permits. Clones share the same queue.
 #[derive(Clone)]
-pub struct Line(Arc<Inner>);
+pub struct FairQueue(Arc<Inner>);
 
 struct Inner {
     gauge: Gauge,
@@ -26,32 +26,32 @@ struct State {
     queue_max: usize,
     running: usize,
     /// Usage of the tenants that received a permit since the queue was last empty.
-    shares: HashMap<TenantId, Share>,
+    usage: HashMap<TenantId, TenantUsage>,
     /// In order of arrival.
-    waiting: Vec<Waiting>,
+    waiting: Vec<Waiter>,
     /// Permits granted in total and at the last [`FairQueue::take_throughput`], and whether the queue was
     /// empty at any time since.
-    turns: u64,
-    turns_before: u64,
+    granted: u64,
+    granted_before: u64,
     was_empty: bool,
 }
 
 /// One tenant's use of the permits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Share {
+struct TenantUsage {
     running: usize,
     /// Sequence number of the tenant's latest permit.
-    turn: u64,
+    last_grant: u64,
 }
 
-struct Waiting {
-    standing: Standing,
-    go: oneshot::Sender<Place>,
+struct Waiter {
+    requester: Requester,
+    grant: oneshot::Sender<Permit>,
 }
 
 /// The tenant and priority of a request.
 #[derive(Clone, Debug)]
-pub struct Standing {
+pub struct Requester {
     /// The tenant that sent the request.
     pub tenant: TenantId,
     /// Whether the request goes ahead of others.
@@ -61,15 +61,15 @@ pub struct Standing {
 }
 
 /// Permission to run. Dropping it admits the next request.
-pub struct Place {
-    line: Line,
+pub struct Permit {
+    queue: FairQueue,
     tenant: TenantId,
 }
 
 /// The queue is full, or the request was evicted to make room for another tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{running_max} requests are running and {queue_max} are waiting")]
-pub struct LineIsFull {
+pub struct QueueFull {
     /// Maximum number of running requests.
     pub running_max: usize,
     /// Maximum number of queued requests.
@@ -79,48 +79,49 @@ pub struct LineIsFull {
 impl State {
     /// Whether there is no room for another request. Cancelled and timed-out requests take no room.
     fn is_full(&mut self) -> bool {
-        self.waiting.retain(|waiting| !waiting.go.is_closed());
+        self.waiting.retain(|waiting| !waiting.grant.is_closed());
         self.running >= self.running_max && self.waiting.len() >= self.queue_max
     }
 
-    fn full(&self) -> LineIsFull {
-        LineIsFull { running_max: self.running_max, queue_max: self.queue_max }
+    fn full_error(&self) -> QueueFull {
+        QueueFull { running_max: self.running_max, queue_max: self.queue_max }
     }
 
-    fn share_of(&self, tenant: &TenantId) -> Share {
-        self.shares.get(tenant).copied().unwrap_or_default()
+    fn usage_of(&self, tenant: &TenantId) -> TenantUsage {
+        self.usage.get(tenant).copied().unwrap_or_default()
     }
 
     /// The queued request to evict for a new one: the newest of the tenant with the most queued requests, if
     /// that tenant has more than the requester would have. Critical requests are never evicted, and always
     /// evict another.
-    fn surplus(&self, standing: &Standing) -> Option<usize> {
-        let yielding = || self.waiting.iter().map(|waiting| &waiting.standing).filter(|one| !one.is_critical);
-        let own = yielding().filter(|one| one.tenant == standing.tenant).count();
+    fn eviction_candidate(&self, requester: &Requester) -> Option<usize> {
+        let evictable =
+            || self.waiting.iter().map(|waiting| &waiting.requester).filter(|one| !one.is_critical);
+        let own = evictable().filter(|one| one.tenant == requester.tenant).count();
         // Fast path: most rejected requests find only their own tenant in the queue.
-        if !standing.is_critical && own == yielding().count() {
+        if !requester.is_critical && own == evictable().count() {
             return None;
         }
         let mut counts: HashMap<&TenantId, usize> = HashMap::new();
-        yielding().for_each(|one| *counts.entry(&one.tenant).or_default() += 1);
+        evictable().for_each(|one| *counts.entry(&one.tenant).or_default() += 1);
         let (most, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
-        let makes_room = |one: &Standing| !one.is_critical && one.tenant == *most;
-        let latest = || self.waiting.iter().rposition(|waiting| makes_room(&waiting.standing));
-        (standing.is_critical || count > own + 1).then(latest)?
+        let makes_room = |one: &Requester| !one.is_critical && one.tenant == *most;
+        let latest = || self.waiting.iter().rposition(|waiting| makes_room(&waiting.requester));
+        (requester.is_critical || count > own + 1).then(latest)?
     }
 }
 
-impl Line {
+impl FairQueue {
     /// Creates a queue. `gauge` counts the running requests.
     pub fn new((running_max, queue_max): (usize, usize), gauge: Gauge) -> Self {
         let state = State {
             running_max,
             queue_max,
             running: 0,
-            shares: HashMap::new(),
+            usage: HashMap::new(),
             waiting: Vec::new(),
-            turns: 0,
-            turns_before: 0,
+            granted: 0,
+            granted_before: 0,
             was_empty: true,
         };
         Self(Arc::new(Inner { gauge, state: Mutex::new(state) }))
@@ -133,11 +134,12 @@ impl Line {
 
     /// Returns the number of permits granted since the last call, if the queue was never empty in that time.
     /// That number is then the maximum throughput.
-    pub fn take_pace(&self) -> Option<usize> {
+    pub fn take_throughput(&self) -> Option<usize> {
         let mut state = self.0.state.lock();
-        let pace = usize::try_from(state.turns - state.turns_before).ok().filter(|_| !state.was_empty);
-        (state.turns_before, state.was_empty) = (state.turns, state.waiting.is_empty());
-        pace
+        let throughput =
+            usize::try_from(state.granted - state.granted_before).ok().filter(|_| !state.was_empty);
+        (state.granted_before, state.was_empty) = (state.granted, state.waiting.is_empty());
+        throughput
     }
 
     /// Checks whether a request that arrives now could be queued.
@@ -145,9 +147,13 @@ impl Line {
     /// # Errors
     ///
     /// If the queue is full.
-    pub fn check(&self, standing: &Standing) -> Result<(), LineIsFull> {
+    pub fn check(&self, requester: &Requester) -> Result<(), QueueFull> {
         let mut state = self.0.state.lock();
-        if state.is_full() && state.surplus(standing).is_none() { Err(state.full()) } else { Ok(()) }
+        if state.is_full() && state.eviction_candidate(requester).is_none() {
+            Err(state.full_error())
+        } else {
+            Ok(())
+        }
     }
 
     /// Queues the request immediately, and returns a future for its permit.
@@ -155,21 +161,21 @@ impl Line {
     /// # Errors
     ///
     /// If the queue is full.
-    pub fn place(
+    pub fn acquire(
         &self,
-        standing: Standing,
-    ) -> impl Future<Output = Result<Place, LineIsFull>> + Send + use<> {
-        let (line, (go, place)) = (self.clone(), oneshot::channel());
-        self.stand(Waiting { standing, go });
+        requester: Requester,
+    ) -> impl Future<Output = Result<Permit, QueueFull>> + Send + use<> {
+        let (queue, (grant, permit)) = (self.clone(), oneshot::channel());
+        self.enqueue(Waiter { requester, grant });
         // The sender is dropped if the queue is full or the request is evicted.
-        async move { place.await.map_err(|_| line.0.state.lock().full()) }
+        async move { permit.await.map_err(|_| queue.0.state.lock().full_error()) }
     }
 
-    fn stand(&self, waiting: Waiting) {
+    fn enqueue(&self, waiting: Waiter) {
         let mut state = self.0.state.lock();
         if state.is_full() {
-            let Some(surplus) = state.surplus(&waiting.standing) else { return };
-            state.waiting.remove(surplus);
+            let Some(evicted) = state.eviction_candidate(&waiting.requester) else { return };
+            state.waiting.remove(evicted);
         }
         state.waiting.push(waiting);
         drop(state);
@@ -185,39 +191,39 @@ impl Line {
                 return;
             }
             // Remove cancelled and timed-out requests.
-            state.waiting.retain(|waiting| !waiting.go.is_closed());
-            let all = state.waiting.iter().map(|waiting| &waiting.standing).enumerate();
-            let shares = all.map(|(at, standing)| (at, standing, state.share_of(&standing.tenant)));
-            let mays = shares.filter(|(_, standing, share)| share.running < standing.running_max);
-            let next = mays.min_by_key(|(at, standing, share)| (!standing.is_critical, *share, *at));
+            state.waiting.retain(|waiting| !waiting.grant.is_closed());
+            let all = state.waiting.iter().map(|waiting| &waiting.requester).enumerate();
+            let usages = all.map(|(at, requester)| (at, requester, state.usage_of(&requester.tenant)));
+            let eligible = usages.filter(|(_, requester, usage)| usage.running < requester.running_max);
+            let next = eligible.min_by_key(|(at, requester, usage)| (!requester.is_critical, *usage, *at));
             let Some((at, ..)) = next else { return };
-            let Waiting { standing: Standing { tenant, .. }, go } = state.waiting.remove(at);
+            let Waiter { requester: Requester { tenant, .. }, grant } = state.waiting.remove(at);
             state.running += 1;
-            state.turns += 1;
-            let turn = state.turns;
-            let share = state.shares.entry(tenant.clone()).or_default();
-            (share.running, share.turn) = (share.running + 1, turn);
+            state.granted += 1;
+            let sequence = state.granted;
+            let usage = state.usage.entry(tenant.clone()).or_default();
+            (usage.running, usage.last_grant) = (usage.running + 1, sequence);
             drop(state);
             self.0.gauge.inc();
             // If the receiver is gone, the permit is dropped, which admits the next request.
-            drop(go.send(Place { line: self.clone(), tenant }));
+            drop(grant.send(Permit { queue: self.clone(), tenant }));
         }
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
-        self.line.0.gauge.dec();
-        let mut state = self.line.0.state.lock();
+        self.queue.0.gauge.dec();
+        let mut state = self.queue.0.state.lock();
         state.running -= 1;
-        if let Some(share) = state.shares.get_mut(&self.tenant) {
-            share.running -= 1;
+        if let Some(usage) = state.usage.get_mut(&self.tenant) {
+            usage.running -= 1;
         }
         if state.waiting.is_empty() {
-            state.shares.retain(|_, share| share.running > 0);
+            state.usage.retain(|_, usage| usage.running > 0);
         }
         drop(state);
-        self.line.advance();
+        self.queue.advance();
     }
 }
 
@@ -227,43 +233,43 @@ mod tests {
 
     use super::*;
 
-    fn line(running: usize, queue: usize) -> Line {
-        Line::new((running, queue), Gauge::default())
+    fn queue(running: usize, queue: usize) -> FairQueue {
+        FairQueue::new((running, queue), Gauge::default())
     }
 
-    fn of(tenant: &str) -> Standing {
+    fn requester(tenant: &str) -> Requester {
         let tenant = TenantId::new(tenant).expect("valid");
-        Standing { tenant, is_critical: false, running_max: usize::MAX }
+        Requester { tenant, is_critical: false, running_max: usize::MAX }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_line_is_bounded() {
-        let line = line(1, 1);
-        let first = line.place(of("a")).await.expect("there is room");
-        let (second, third) = (line.place(of("a")), async {
+    async fn the_queue_is_bounded() {
+        let line = queue(1, 1);
+        let first = line.acquire(requester("a")).await.expect("there is room");
+        let (second, third) = (line.acquire(requester("a")), async {
             tokio::task::yield_now().await;
-            assert!(line.check(&of("a")).is_err());
-            let refused = line.place(of("a")).await.map(drop);
+            assert!(line.check(&requester("a")).is_err());
+            let refused = line.acquire(requester("a")).await.map(drop);
             drop(first);
             refused
         });
         let (second, third) = tokio::join!(second, third);
         assert_eq!(line.0.gauge.get(), 1);
-        assert_eq!((second.is_ok(), third), (true, Err(LineIsFull { running_max: 1, queue_max: 1 })));
-        assert!(line.check(&of("a")).is_ok());
+        assert_eq!((second.is_ok(), third), (true, Err(QueueFull { running_max: 1, queue_max: 1 })));
+        assert!(line.check(&requester("a")).is_ok());
     }
 
     /// Sends the requests in order, and returns the tenants in the order of their admission.
-    async fn order(line: &Line, standings: &[Standing]) -> Vec<String> {
-        let (order, running) = (Mutex::new(Vec::new()), line.place(of("first")).await);
-        let ask = |standing: Standing| {
+    async fn order(queue: &FairQueue, requesters: &[Requester]) -> Vec<String> {
+        let (order, running) = (Mutex::new(Vec::new()), queue.acquire(requester("first")).await);
+        let request = |standing: Requester| {
             let order = &order;
             async move {
                 let tenant = standing.tenant.to_string();
-                if let Ok(place) = line.place(standing).await {
+                if let Ok(permit) = queue.acquire(standing).await {
                     order.lock().push(tenant);
                     tokio::time::sleep(Duration::from_secs(1)).await;
-                    drop(place);
+                    drop(permit);
                 }
             }
         };
@@ -271,85 +277,86 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(1)).await;
             drop(running);
         };
-        tokio::join!(futures::future::join_all(standings.iter().cloned().map(ask)), end);
+        tokio::join!(futures::future::join_all(requesters.iter().cloned().map(request)), end);
         order.into_inner()
     }
 
     #[tokio::test(start_paused = true)]
     async fn tenants_take_turns_and_critical_requests_come_first() {
-        let line = line(2, 5);
-        let running = line.place(of("noisy")).await.expect("there is room");
-        let critical = Standing { is_critical: true, ..of("late") };
-        let standings = [of("noisy"), of("noisy"), of("quiet"), critical];
-        assert_eq!(order(&line, &standings).await, ["late", "quiet", "noisy", "noisy"]);
+        let line = queue(2, 5);
+        let running = line.acquire(requester("noisy")).await.expect("there is room");
+        let critical = Requester { is_critical: true, ..requester("late") };
+        let requesters = [requester("noisy"), requester("noisy"), requester("quiet"), critical];
+        assert_eq!(order(&line, &requesters).await, ["late", "quiet", "noisy", "noisy"]);
         drop(running);
         assert_eq!(line.0.state.lock().running, 0);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn tenants_take_turns_at_a_single_place() {
-        let line = line(1, 9);
-        let standings = ["noisy", "noisy", "noisy", "quiet", "third", "quiet"].map(of);
-        assert_eq!(order(&line, &standings).await, ["noisy", "quiet", "third", "noisy", "quiet", "noisy"]);
-        assert!(line.0.state.lock().shares.is_empty(), "nobody is remembered for ever");
+    async fn tenants_take_turns_with_a_single_permit() {
+        let line = queue(1, 9);
+        let requesters = ["noisy", "noisy", "noisy", "quiet", "third", "quiet"].map(requester);
+        assert_eq!(order(&line, &requesters).await, ["noisy", "quiet", "third", "noisy", "quiet", "noisy"]);
+        assert!(line.0.state.lock().usage.is_empty(), "nobody is remembered for ever");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_tenant_that_fills_the_line_loses_its_latest_requests() {
-        let standings = ["noisy", "noisy", "noisy", "noisy", "quiet", "quiet"].map(of);
-        assert_eq!(order(&line(1, 3), &standings).await, ["noisy", "quiet", "noisy"]);
+    async fn a_tenant_that_fills_the_queue_loses_its_newest_requests() {
+        let requesters = ["noisy", "noisy", "noisy", "noisy", "quiet", "quiet"].map(requester);
+        assert_eq!(order(&queue(1, 3), &requesters).await, ["noisy", "quiet", "noisy"]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_tenant_waits_for_its_own_requests() {
-        let line = line(5, 5);
-        let one = Standing { running_max: 1, ..of("a") };
-        let first = line.place(one.clone()).await.expect("there is room");
+        let line = queue(5, 5);
+        let one = Requester { running_max: 1, ..requester("a") };
+        let first = line.acquire(one.clone()).await.expect("there is room");
         let soon = Duration::from_secs(1);
-        assert!(tokio::time::timeout(soon, line.place(one.clone())).await.is_err(), "it has to wait");
-        assert!(tokio::time::timeout(soon, line.place(of("b"))).await.is_ok());
+        assert!(tokio::time::timeout(soon, line.acquire(one.clone())).await.is_err(), "it has to wait");
+        assert!(tokio::time::timeout(soon, line.acquire(requester("b"))).await.is_ok());
         drop(first);
-        assert!(tokio::time::timeout(soon, line.place(one)).await.is_ok());
+        assert!(tokio::time::timeout(soon, line.acquire(one)).await.is_ok());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_that_gave_up_takes_no_room() {
-        let line = line(1, 1);
-        let _running = line.place(of("a")).await.expect("there is room");
+    async fn a_cancelled_request_takes_no_room() {
+        let line = queue(1, 1);
+        let _running = line.acquire(requester("a")).await.expect("there is room");
         let soon = Duration::from_secs(1);
-        assert!(tokio::time::timeout(soon, line.place(of("a"))).await.is_err(), "it has to wait");
-        assert!(line.check(&of("a")).is_ok());
+        assert!(tokio::time::timeout(soon, line.acquire(requester("a"))).await.is_err(), "it has to wait");
+        assert!(line.check(&requester("a")).is_ok());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn critical_requests_are_refused_last() {
-        let critical = Standing { is_critical: true, ..of("a") };
-        let standings = [of("a"), critical.clone(), critical.clone(), critical.clone(), of("b")];
-        assert_eq!(order(&line(1, 2), &standings).await, ["a", "a"]);
+    async fn critical_requests_are_rejected_last() {
+        let critical = Requester { is_critical: true, ..requester("a") };
+        let requesters =
+            [requester("a"), critical.clone(), critical.clone(), critical.clone(), requester("b")];
+        assert_eq!(order(&queue(1, 2), &requesters).await, ["a", "a"]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_shorter_line_refuses_sooner() {
-        let line = line(1, 5);
-        let _running = line.place(of("a")).await.expect("there is room");
-        assert!(line.check(&of("a")).is_ok());
+    async fn a_shorter_queue_rejects_sooner() {
+        let line = queue(1, 5);
+        let _running = line.acquire(requester("a")).await.expect("there is room");
+        assert!(line.check(&requester("a")).is_ok());
         line.set_queue_max(0);
-        assert!(line.check(&of("a")).is_err());
+        assert!(line.check(&requester("a")).is_err());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_pace_is_known_while_somebody_waits() {
-        let line = line(1, 5);
+    async fn throughput_is_reported_while_requests_are_queued() {
+        let line = queue(1, 5);
         let serve = async || {
-            let _place = line.place(of("a")).await;
+            let _place = line.acquire(requester("a")).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
         };
         let look = async {
-            assert_eq!(line.take_pace(), None);
+            assert_eq!(line.take_throughput(), None);
             tokio::time::sleep(Duration::from_millis(2500)).await;
-            assert_eq!(line.take_pace(), Some(2));
+            assert_eq!(line.take_throughput(), Some(2));
             tokio::time::sleep(Duration::from_millis(2500)).await;
-            assert_eq!(line.take_pace(), None, "the last one left an empty line");
+            assert_eq!(line.take_throughput(), None, "the last one left an empty line");
         };
         tokio::join!(serve(), serve(), serve(), serve(), look);
     }

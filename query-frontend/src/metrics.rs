@@ -14,7 +14,7 @@ use prometheus_client::registry::Registry;
 pub(crate) enum Outcome {
     Complete,
     Incomplete,
-    Refused,
+    Rejected,
     Failed,
 }
 
@@ -23,7 +23,7 @@ impl EncodeLabelValue for Outcome {
         encoder.write_str(match self {
             Self::Complete => "complete",
             Self::Incomplete => "incomplete",
-            Self::Refused => "refused",
+            Self::Rejected => "refused",
             Self::Failed => "failed",
         })
     }
@@ -38,12 +38,12 @@ pub(crate) struct OutcomeLabel {
 pub(crate) struct Metrics {
     pub(crate) queries: Family<OutcomeLabel, Counter>,
     pub(crate) running: Gauge,
-    pub(crate) repeated: Counter,
+    pub(crate) retried: Counter,
     pub(crate) duration_seconds: Histogram,
     pub(crate) fetched_samples: Counter,
     pub(crate) aggregated_selectors: Counter,
     pub(crate) steps: Counter,
-    pub(crate) known_steps: Counter,
+    pub(crate) cached_steps: Counter,
 }
 
 impl Metrics {
@@ -51,12 +51,12 @@ impl Metrics {
         let metrics = Self {
             queries: Family::default(),
             running: Gauge::default(),
-            repeated: Counter::default(),
+            retried: Counter::default(),
             duration_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 16)),
             fetched_samples: Counter::default(),
             aggregated_selectors: Counter::default(),
             steps: Counter::default(),
-            known_steps: Counter::default(),
+            cached_steps: Counter::default(),
         };
         let registry = registry.sub_registry_with_prefix("saturn_query_frontend");
         registry.register("queries", "Queries by result", metrics.queries.clone());
@@ -64,7 +64,7 @@ impl Metrics {
         registry.register(
             "queries_repeated",
             "Queries repeated because other queries had left them too little memory",
-            metrics.repeated.clone(),
+            metrics.retried.clone(),
         );
         registry.register(
             "query_duration_seconds",
@@ -84,7 +84,7 @@ impl Metrics {
         let help = "Steps of range queries that earlier answers may have";
         registry.register("steps", help, metrics.steps.clone());
         let help = "Steps of range queries that were taken from earlier answers";
-        registry.register("known_steps", help, metrics.known_steps.clone());
+        registry.register("known_steps", help, metrics.cached_steps.clone());
         metrics
     }
 

@@ -10,7 +10,10 @@ pub const OWN_TENANT_LABEL: &str = "original___tenant_id__";
 
 /// Returns the tenants that the matchers on [`TENANT_LABEL`] select, and the remaining matchers. With a
 /// single tenant, the label has no special meaning.
-pub fn chosen<'a>(tenants: &'a [TenantId], matchers: &[Matcher]) -> (Vec<&'a TenantId>, Vec<Matcher>) {
+pub fn select_tenants<'a>(
+    tenants: &'a [TenantId],
+    matchers: &[Matcher],
+) -> (Vec<&'a TenantId>, Vec<Matcher>) {
     if tenants.len() == 1 {
         return (tenants.iter().collect(), matchers.to_vec());
     }
@@ -27,7 +30,7 @@ pub fn chosen<'a>(tenants: &'a [TenantId], matchers: &[Matcher]) -> (Vec<&'a Ten
 }
 
 /// Adds the tenant label to the labels of a series.
-pub fn marked(labels: &Labels, tenant: &TenantId) -> Labels {
+pub fn with_tenant_label(labels: &Labels, tenant: &TenantId) -> Labels {
     let mut marked = labels.to_builder();
     if let Some(own) = labels.get(TENANT_LABEL) {
         marked.set(OWN_TENANT_LABEL, own);
@@ -42,23 +45,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn matchers_choose_tenants_and_the_series_of_one_are_as_they_are() {
+    fn matchers_select_tenants_unless_there_is_only_one() {
         let tenants = ["a", "b"].map(|name| TenantId::new(name).expect("valid"));
         let matcher = |name, op, value| Matcher::new(name, op, value).expect("valid");
         let up = matcher("__name__", MatchOp::Equal, "up");
         let not_a = matcher(TENANT_LABEL, MatchOp::NotEqual, "a");
         let both = [up.clone(), not_a];
-        assert_eq!(chosen(&tenants, &both), (vec![&tenants[1]], vec![up.clone()]));
-        assert_eq!(chosen(&tenants[..1], &both), (vec![&tenants[0]], both.to_vec()));
+        assert_eq!(select_tenants(&tenants, &both), (vec![&tenants[1]], vec![up.clone()]));
+        assert_eq!(select_tenants(&tenants[..1], &both), (vec![&tenants[0]], both.to_vec()));
         let own = matcher(OWN_TENANT_LABEL, MatchOp::Equal, "x");
         let asked = matcher(TENANT_LABEL, MatchOp::Equal, "x");
-        assert_eq!(chosen(&tenants, &[own]).1, [asked]);
+        assert_eq!(select_tenants(&tenants, &[own]).1, [asked]);
     }
 
     #[test]
     fn a_label_of_the_same_name_is_kept() {
         let labels = Labels::from_pairs([(TENANT_LABEL, "x"), ("job", "j")]).expect("valid");
-        let marked = marked(&labels, &TenantId::new("a").expect("valid"));
+        let marked = with_tenant_label(&labels, &TenantId::new("a").expect("valid"));
         assert_eq!((marked.get(TENANT_LABEL), marked.get(OWN_TENANT_LABEL)), (Some("a"), Some("x")));
     }
 }

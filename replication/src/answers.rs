@@ -38,7 +38,7 @@ pub struct MissingShard {
 
 /// New series that the replicas rejected because of a limit. The rest of the write was stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RefusedNewSeries {
+pub struct RejectedNewSeries {
     /// Number of rejected series.
     pub series: usize,
     /// Number of their samples in the request.
@@ -51,7 +51,7 @@ pub struct RefusedNewSeries {
     pub reason: String,
 }
 
-impl RefusedNewSeries {
+impl RejectedNewSeries {
     /// The value of `limit` if the series are not new, but have samples in a gap of their downsampled data.
     pub const DOWNSAMPLED: &str = "downsampled";
 }
@@ -100,7 +100,7 @@ pub enum ReadError {
 
 /// The result of a read, and whether it is complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReadAnswer<T> {
+pub struct ReadResult<T> {
     /// The merged data.
     pub value: T,
     /// Whether all shards had a quorum.

@@ -6,18 +6,18 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use saturn_model::{Cardinality, CountedSeries, ShardId, TenantId};
+use saturn_model::{Cardinality, CardinalityFilter, ShardId, TenantId};
 use saturn_ring::{Epoch, NodeId};
 
-use crate::core::Core;
-use crate::reads::progress::preference;
-use crate::{CardinalityReply, CardinalityRequest, Completeness, MissingShard, PeerError, Peers, ReadAnswer};
+use crate::core::CoordinatorContext;
+use crate::reads::progress::preference_order;
+use crate::{CardinalityReply, CardinalityRequest, Completeness, MissingShard, PeerError, Peers, ReadResult};
 
 /// Maximum number of rounds. Each retries the remaining shards on other replicas.
 const ROUNDS_MAX: u32 = 3;
 
 /// A shard that was not counted yet.
-struct Uncounted {
+struct PendingShard {
     epoch: Epoch,
     /// The replicas to try, the next one last.
     candidates: Vec<NodeId>,
@@ -27,75 +27,75 @@ struct Uncounted {
 
 /// Implements [`crate::Coordinator::cardinality`].
 pub(crate) async fn count<P: Peers>(
-    core: &Core<P>,
+    core: &CoordinatorContext<P>,
     tenant: &TenantId,
-    counted: &CountedSeries,
+    counted: &CardinalityFilter,
     top: usize,
-) -> ReadAnswer<Cardinality> {
+) -> ReadResult<Cardinality> {
     let placement = core.placement.load();
-    let uncounted = |(shard, record)| {
-        let candidates = preference(shard, record, &core.me, |node| core.peers.is_alive(node));
+    let pending = |(shard, record)| {
+        let candidates = preference_order(shard, record, &core.me, |node| core.peers.is_alive(node));
         let candidates = candidates.into_iter().rev().map(|(node, _)| node).collect();
-        (shard, Uncounted { epoch: record.epoch, candidates, reason: "was not asked".into() })
+        (shard, PendingShard { epoch: record.epoch, candidates, reason: "was not asked".into() })
     };
-    let read = core.tenant(tenant).0.read.clone();
+    let read = core.tenant(tenant).0.read_shards.clone();
     let shards = (0..).map(ShardId).zip(&placement.shards).filter(|(shard, _)| read.contains(*shard));
-    let mut left: BTreeMap<ShardId, Uncounted> = shards.map(uncounted).collect();
+    let mut remaining: BTreeMap<ShardId, PendingShard> = shards.map(pending).collect();
     let mut total = Cardinality::default();
     for _ in 0..ROUNDS_MAX {
-        let mut orders: BTreeMap<NodeId, Vec<(ShardId, Epoch)>> = BTreeMap::new();
-        for (shard, uncounted) in &mut left {
-            if let Some(node) = uncounted.candidates.pop() {
-                orders.entry(node).or_default().push((*shard, uncounted.epoch));
+        let mut shards_by_node: BTreeMap<NodeId, Vec<(ShardId, Epoch)>> = BTreeMap::new();
+        for (shard, pending) in &mut remaining {
+            if let Some(node) = pending.candidates.pop() {
+                shards_by_node.entry(node).or_default().push((*shard, pending.epoch));
             }
         }
-        let answers = orders.into_iter().map(|(node, shards)| {
+        let responses = shards_by_node.into_iter().map(|(node, shards)| {
             let (tenant, counted) = (tenant.clone(), counted.clone());
-            ask(core, node, CardinalityRequest { tenant, shards, counted, top })
+            call_replica(core, node, CardinalityRequest { tenant, shards, counted, top })
         });
-        for (shards, answer) in futures::future::join_all(answers).await {
-            let refused: HashMap<ShardId, String> = match answer {
-                Ok(CardinalityReply { counted, refused }) => {
+        for (shards, response) in futures::future::join_all(responses).await {
+            let rejected: HashMap<ShardId, String> = match response {
+                Ok(CardinalityReply { counted, rejected }) => {
                     total.merge(counted, top);
-                    refused.into_iter().collect()
+                    rejected.into_iter().collect()
                 }
                 Err(reason) => shards.iter().map(|(shard, _)| (*shard, reason.clone())).collect(),
             };
             for (shard, _) in shards {
-                match refused.get(&shard) {
-                    None => _ = left.remove(&shard),
+                match rejected.get(&shard) {
+                    None => _ = remaining.remove(&shard),
                     Some(reason) => {
-                        left.get_mut(&shard).expect("it was asked for").reason.clone_from(reason);
+                        remaining.get_mut(&shard).expect("it was asked for").reason.clone_from(reason);
                     }
                 }
             }
         }
-        if left.is_empty() {
+        if remaining.is_empty() {
             break;
         }
     }
-    let missing = |(shard, uncounted): (ShardId, Uncounted)| MissingShard {
+    let missing = |(shard, pending): (ShardId, PendingShard)| MissingShard {
         shard,
-        reason: uncounted.reason,
+        reason: pending.reason,
         is_partly_read: false,
     };
-    let completeness = if left.is_empty() {
+    let completeness = if remaining.is_empty() {
         Completeness::Complete
     } else {
-        Completeness::Partial { missing: left.into_iter().map(missing).collect() }
+        Completeness::Partial { missing: remaining.into_iter().map(missing).collect() }
     };
-    ReadAnswer { value: total, completeness }
+    ReadResult { value: total, completeness }
 }
 
 /// Calls one replica. Returns the requested shards together with the response.
-async fn ask<P: Peers>(
-    core: &Core<P>,
+async fn call_replica<P: Peers>(
+    core: &CoordinatorContext<P>,
     node: NodeId,
     request: CardinalityRequest,
 ) -> (Vec<(ShardId, Epoch)>, Result<CardinalityReply, String>) {
     let shards = request.shards.clone();
     let timeout = core.settings.read_timeout / ROUNDS_MAX;
-    let answer = tokio::time::timeout(timeout, core.peers.cardinality(&node, request)).await;
-    let answer = answer.unwrap_or(Err(PeerError::Timeout));
-    (shards, answer.map_err(|error| format!("{node}: {error}")))
+    let response = tokio::time::timeout(timeout, core.peers.cardinality(&node, request)).await;
+    let response = response.unwrap_or(Err(PeerError::Timeout));
+    (shards, response.map_err(|error| format!("{node}: {error}")))
 }

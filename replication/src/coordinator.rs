@@ -9,27 +9,27 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_model::{
-    Cardinality, CountedSeries, Fingerprint, Labels, Listed, MetricMetadata, SampleBudget, Selection,
-    SeriesColumns, SeriesExemplars, ShardId, TenantId, TimestampMs,
+    Cardinality, CardinalityFilter, Fingerprint, Labels, LimitedList, MetricMetadata, SampleBudget,
+    Selection, SeriesColumns, SeriesExemplars, ShardId, TenantId, TimestampMs,
 };
-use saturn_ring::{NodeId, ShardRecord, Tenants};
+use saturn_ring::{NodeId, ShardRecord, TenantConfigs};
 
 use crate::answers::{
-    LabelSource, ListBounds, ReadAnswer, ReadError, RefusedNewSeries, ShardWrite, WriteError,
+    LabelSource, ListBounds, ReadError, ReadResult, RejectedNewSeries, ShardWrite, WriteError,
 };
-use crate::core::{Core, Settings};
+use crate::core::{CoordinatorContext, CoordinatorSettings};
 use crate::metrics::Metrics;
-use crate::reads::changes::Moment;
-use crate::reads::compare::{Differing, Freshness, Others, Readers};
-use crate::reads::confirmations::Confirmations;
-use crate::reads::pace::ReadPace;
+use crate::reads::changes::ReadPosition;
+use crate::reads::compare::{DifferingSeries, Freshness, PeerDigests, ShardAssignment};
+use crate::reads::confirmations::ConfirmationCache;
+use crate::reads::pace::ReadLatency;
 use crate::reads::{changes, compare, merge, read};
-use crate::tenants::{Handles, Tenant};
-use crate::{LabelsQuestion, Missing, Peers, PlacementHandle, cardinality, delete, write};
+use crate::tenants::{Tenant, TenantCache};
+use crate::{FailedNodes, LabelsQuery, Peers, PlacementHandle, cardinality, delete, write};
 
 /// Writes to and reads from the replicas of all shards. Clones share their state.
 pub struct Coordinator<P> {
-    core: Arc<Core<P>>,
+    core: Arc<CoordinatorContext<P>>,
 }
 
 impl<P> Clone for Coordinator<P> {
@@ -44,19 +44,19 @@ impl<P: Peers> Coordinator<P> {
         peers: Arc<P>,
         me: NodeId,
         placement: Arc<PlacementHandle>,
-        settings: Settings,
+        settings: CoordinatorSettings,
         registry: &mut Registry,
     ) -> Self {
         let metrics = Metrics::new(registry);
-        let tenants = Handles::new(Arc::clone(&settings.tenants));
-        let core = Core {
+        let tenants = TenantCache::new(Arc::clone(&settings.tenants));
+        let core = CoordinatorContext {
             peers,
             me,
             placement,
             settings,
             metrics,
-            pace: ReadPace::default(),
-            confirmations: Confirmations::default(),
+            read_latency: ReadLatency::default(),
+            confirmations: ConfirmationCache::default(),
             tenants,
             background: Mutex::default(),
             missed: Mutex::default(),
@@ -76,8 +76,8 @@ impl<P: Peers> Coordinator<P> {
     }
 
     /// Returns the current settings of all tenants.
-    pub fn tenants(&self) -> Arc<Tenants> {
-        Arc::clone(self.core.tenants.now(&self.core.placement.load()))
+    pub fn tenants(&self) -> Arc<TenantConfigs> {
+        Arc::clone(self.core.tenants.configs(&self.core.placement.load()))
     }
 
     /// Stores a request on the replicas of its shards (at most one [`ShardWrite`] per shard). Returns when a
@@ -90,7 +90,7 @@ impl<P: Peers> Coordinator<P> {
         &self,
         shards: Vec<ShardWrite>,
         labels: Arc<dyn LabelSource>,
-    ) -> Result<Vec<RefusedNewSeries>, WriteError> {
+    ) -> Result<Vec<RejectedNewSeries>, WriteError> {
         write::write(&self.core, shards, labels).await
     }
 
@@ -103,66 +103,66 @@ impl<P: Peers> Coordinator<P> {
         series_max: usize,
         budget: &Arc<SampleBudget>,
         freshness: Freshness<'_>,
-    ) -> Result<ReadAnswer<Vec<SeriesColumns>>, ReadError> {
-        let answer = compare::select(&self.core, (selection, series_max), budget, freshness).await?;
-        if answer.value.len() > series_max {
+    ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
+        let result = compare::select(&self.core, (selection, series_max), budget, freshness).await?;
+        if result.value.len() > series_max {
             let reason = format!(
                 "the selection matches {} series, over the limit of {series_max} (tenant setting query_series_max)",
-                answer.value.len()
+                result.value.len()
             );
             return Err(ReadError::TooManySeries { reason });
         }
-        Ok(answer)
+        Ok(result)
     }
 
     /// Chooses a node to aggregate each of a tenant's shards, preferring this node. Returns `None` if a shard
     /// has no reader.
-    pub fn readers(&self, tenant: &TenantId) -> Option<Readers> {
-        compare::readers(&self.core, tenant)
+    pub fn assign_shards(&self, tenant: &TenantId) -> Option<ShardAssignment> {
+        compare::assign_shards(&self.core, tenant)
     }
 
     /// Fetches other replicas' digests of the selected series, for a caller that reads these shards locally.
     /// Together with the local replica they form a quorum of each shard. Returns `None` if this node does not
     /// have all the shards, or if too few other replicas respond.
-    pub async fn others(
+    pub async fn peer_digests(
         &self,
         selection: &Selection,
         series_max: usize,
         shards: BTreeSet<ShardId>,
         freshness: Freshness<'_>,
-    ) -> Result<Option<Vec<Others>>, ReadError> {
-        compare::others(&self.core, (selection, series_max), shards, freshness).await
+    ) -> Result<Option<Vec<PeerDigests>>, ReadError> {
+        compare::peer_digests(&self.core, (selection, series_max), shards, freshness).await
     }
 
     /// Reads the series that differ between replicas from the other replicas, and merges them with the local
     /// series `own`. Returns `None` if a replica no longer responds.
-    pub async fn settle(
+    pub async fn merge_differing(
         &self,
         selection: &Selection,
         series_max: usize,
-        (own, differing): (Vec<SeriesColumns>, Differing),
+        (own, differing): (Vec<SeriesColumns>, DifferingSeries),
         budget: &Arc<SampleBudget>,
     ) -> Result<Option<Vec<SeriesColumns>>, ReadError> {
-        compare::settle(&self.core, (selection, series_max), (own, differing), budget).await
+        compare::merge_differing(&self.core, (selection, series_max), (own, differing), budget).await
     }
 
     /// Returns the node to which a tenant's query string is routed. All nodes that see the same live nodes
     /// choose the same one.
-    pub fn home(&self, tenant: &TenantId, text: &str) -> Option<NodeId> {
+    pub fn route_query(&self, tenant: &TenantId, text: &str) -> Option<NodeId> {
         let placement = self.core.placement.load();
-        let shard = self.core.tenant(tenant).0.read.shard_of(Fingerprint::of(tenant, text));
+        let shard = self.core.tenant(tenant).0.read_shards.shard_of(Fingerprint::of(tenant, text));
         let mut readers = placement.record(shard)?.readers();
         readers.find(|node| **node == self.core.me || self.core.peers.is_alive(node)).cloned()
     }
 
     /// Takes the read position for a new read. Also returns the timestamp before which the tenants' samples
     /// are unchanged since the `earlier` position, or `None` if that is unknown.
-    pub async fn begin(
+    pub async fn begin_read(
         &self,
         tenants: &[TenantId],
-        earlier: Option<&Moment>,
-    ) -> (Moment, Option<TimestampMs>) {
-        changes::begin(&self.core, tenants, earlier).await
+        earlier: Option<&ReadPosition>,
+    ) -> (ReadPosition, Option<TimestampMs>) {
+        changes::begin_read(&self.core, tenants, earlier).await
     }
 
     /// The names of all labels of the selected series, sorted.
@@ -170,8 +170,8 @@ impl<P: Peers> Coordinator<P> {
         &self,
         selection: &Selection,
         bounds: ListBounds<'_>,
-    ) -> Result<ReadAnswer<Listed<String>>, ReadError> {
-        read::texts(&self.core, selection, (LabelsQuestion::Names, bounds)).await
+    ) -> Result<ReadResult<LimitedList<String>>, ReadError> {
+        read::label_strings(&self.core, selection, (LabelsQuery::Names, bounds)).await
     }
 
     /// The values of label `name` of the selected series, sorted.
@@ -180,9 +180,9 @@ impl<P: Peers> Coordinator<P> {
         selection: &Selection,
         name: &str,
         bounds: ListBounds<'_>,
-    ) -> Result<ReadAnswer<Listed<String>>, ReadError> {
-        let question = LabelsQuestion::ValuesOf(name.to_owned());
-        read::texts(&self.core, selection, (question, bounds)).await
+    ) -> Result<ReadResult<LimitedList<String>>, ReadError> {
+        let query = LabelsQuery::ValuesOf(name.to_owned());
+        read::label_strings(&self.core, selection, (query, bounds)).await
     }
 
     /// The label sets of the selected series, sorted.
@@ -190,8 +190,8 @@ impl<P: Peers> Coordinator<P> {
         &self,
         selection: &Selection,
         bounds: ListBounds<'_>,
-    ) -> Result<ReadAnswer<Listed<Labels>>, ReadError> {
-        read::labels(&self.core, selection, (LabelsQuestion::Series, bounds), merge::merge_label_sets).await
+    ) -> Result<ReadResult<LimitedList<Labels>>, ReadError> {
+        read::labels(&self.core, selection, (LabelsQuery::Series, bounds), merge::merge_label_sets).await
     }
 
     /// The exemplars of the selected series in the selection's range, by series.
@@ -199,9 +199,9 @@ impl<P: Peers> Coordinator<P> {
         &self,
         selection: &Selection,
         budget: &Arc<SampleBudget>,
-    ) -> Result<ReadAnswer<Vec<SeriesExemplars>>, ReadError> {
-        let question = (LabelsQuestion::Exemplars, ListBounds { limit: usize::MAX, budget });
-        read::labels(&self.core, selection, question, merge::merge_exemplars).await
+    ) -> Result<ReadResult<Vec<SeriesExemplars>>, ReadError> {
+        let query = (LabelsQuery::Exemplars, ListBounds { limit: usize::MAX, budget });
+        read::labels(&self.core, selection, query, merge::merge_exemplars).await
     }
 
     /// Metadata of the tenant's metrics, or of one of them, by metric. The limit counts metrics.
@@ -210,12 +210,12 @@ impl<P: Peers> Coordinator<P> {
         tenant: &TenantId,
         metric: Option<&str>,
         bounds: ListBounds<'_>,
-    ) -> Result<ReadAnswer<Listed<MetricMetadata>>, ReadError> {
-        let question = metric.map_or(LabelsQuestion::Metadata, |m| LabelsQuestion::MetadataOf(m.to_owned()));
+    ) -> Result<ReadResult<LimitedList<MetricMetadata>>, ReadError> {
+        let query = metric.map_or(LabelsQuery::Metadata, |m| LabelsQuery::MetadataOf(m.to_owned()));
         let (start, end) = (TimestampMs(i64::MIN), TimestampMs(i64::MAX));
         let everything =
             Selection { tenant: tenant.clone(), matchers: Vec::new(), start, end, windows: None };
-        read::labels(&self.core, &everything, (question, bounds), merge::merge_metadata).await
+        read::labels(&self.core, &everything, (query, bounds), merge::merge_metadata).await
     }
 
     /// The number of series per label of the tenant, among the series in memory. One replica per shard counts.
@@ -223,20 +223,20 @@ impl<P: Peers> Coordinator<P> {
     pub async fn cardinality(
         &self,
         tenant: &TenantId,
-        counted: &CountedSeries,
+        counted: &CardinalityFilter,
         top: usize,
-    ) -> Result<ReadAnswer<Cardinality>, ReadError> {
+    ) -> Result<ReadResult<Cardinality>, ReadError> {
         Ok(cardinality::count(&self.core, tenant, counted, top).await)
     }
 
     /// Makes the nodes of shards adopt the shards' records, which contain the deletions. Returns the nodes that
     /// did not.
-    pub async fn push_records(&self, records: &[(ShardId, ShardRecord)]) -> Missing {
+    pub async fn push_records(&self, records: &[(ShardId, ShardRecord)]) -> FailedNodes {
         delete::push_records(&self.core, records).await
     }
 
     /// Makes all nodes free the space of deleted samples. Returns the nodes that did not.
-    pub async fn clean_tombstones(&self) -> Missing {
+    pub async fn clean_tombstones(&self) -> FailedNodes {
         delete::clean(&self.core).await
     }
 }

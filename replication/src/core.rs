@@ -6,23 +6,23 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use saturn_model::{ShardId, TenantId};
-use saturn_ring::{NodeId, ShardRecord, Tenants};
+use saturn_ring::{NodeId, ShardRecord, TenantConfigs};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::metrics::Metrics;
-use crate::reads::confirmations::Confirmations;
-use crate::reads::pace::ReadPace;
-use crate::tenants::{Handles, Tenant};
+use crate::reads::confirmations::ConfirmationCache;
+use crate::reads::pace::ReadLatency;
+use crate::tenants::{Tenant, TenantCache};
 use crate::{Adoption, Peers, PlacementHandle};
 
 /// Timeouts and limits of the coordinator.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct CoordinatorSettings {
     /// How long a write may wait for its quorum.
     pub write_timeout: Duration,
     /// How long a write waits, after its quorum, for replicas that are too busy to serve their own clients.
     /// This backpressure keeps the clients of faster nodes from writing more than these replicas can follow.
-    pub follow_timeout: Duration,
+    pub backpressure_timeout: Duration,
     /// How long replicas outside the quorum may take after the write was acknowledged.
     pub background_timeout: Duration,
     /// Maximum number of bytes in flight to one replica for writes that are already acknowledged.
@@ -35,14 +35,14 @@ pub struct Settings {
     /// How long a replica may take to delete.
     pub delete_timeout: Duration,
     /// The tenant settings to use until the cluster has initialised its own.
-    pub tenants: Arc<Tenants>,
+    pub tenants: Arc<TenantConfigs>,
 }
 
-impl Default for Settings {
+impl Default for CoordinatorSettings {
     fn default() -> Self {
         Self {
             write_timeout: Duration::from_secs(9),
-            follow_timeout: Duration::from_secs(1),
+            backpressure_timeout: Duration::from_secs(1),
             background_timeout: Duration::from_secs(2),
             background_bytes_max: 64 << 20,
             read_timeout: Duration::from_secs(30),
@@ -54,25 +54,25 @@ impl Default for Settings {
 }
 
 /// State shared by the write and read paths.
-pub(crate) struct Core<P> {
+pub(crate) struct CoordinatorContext<P> {
     pub(crate) peers: Arc<P>,
     pub(crate) me: NodeId,
     pub(crate) placement: Arc<PlacementHandle>,
-    pub(crate) settings: Settings,
+    pub(crate) settings: CoordinatorSettings,
     pub(crate) metrics: Metrics,
-    pub(crate) pace: ReadPace,
-    pub(crate) confirmations: Confirmations,
-    pub(crate) tenants: Handles,
+    pub(crate) read_latency: ReadLatency,
+    pub(crate) confirmations: ConfirmationCache,
+    pub(crate) tenants: TenantCache,
     pub(crate) background: Mutex<HashMap<NodeId, Arc<Semaphore>>>,
     /// Number of batches per node that were sent to it and not stored.
     pub(crate) missed: Mutex<HashMap<NodeId, u64>>,
 }
 
-impl<P: Peers> Core<P> {
+impl<P: Peers> CoordinatorContext<P> {
     /// A tenant's settings, and the version of the member list that they come from.
     pub(crate) fn tenant(&self, id: &TenantId) -> (Arc<Tenant>, u64) {
         let placement = self.placement.load();
-        (self.tenants.of(&placement, id), placement.version)
+        (self.tenants.get(&placement, id), placement.version)
     }
 
     /// Records that `node` did not store a batch.

@@ -14,17 +14,17 @@ use saturn_model::ShardId;
 use saturn_ring::{NodeId, Placement, ShardRecord};
 use tokio::task::JoinSet;
 
-use crate::core::Core;
+use crate::core::CoordinatorContext;
 use crate::{PeerError, Peers};
 
 /// The nodes that failed, each with its error.
-pub type Missing = Vec<(NodeId, String)>;
+pub type FailedNodes = Vec<(NodeId, String)>;
 
 /// Makes all nodes of some shards adopt the shards' records.
 pub(crate) async fn push_records<P: Peers>(
-    core: &Arc<Core<P>>,
+    core: &Arc<CoordinatorContext<P>>,
     records: &[(ShardId, ShardRecord)],
-) -> Missing {
+) -> FailedNodes {
     let nodes = records.iter().flat_map(|(_, record)| record.writers()).cloned().collect();
     let mut newer = Placement::clone(&core.placement.load());
     for (shard, record) in records {
@@ -33,7 +33,7 @@ pub(crate) async fn push_records<P: Peers>(
         }
     }
     let newer = Arc::new(newer);
-    on_all(core, nodes, |core, node| {
+    call_all(core, nodes, |core, node| {
         let newer = Arc::clone(&newer);
         async move {
             if node != core.me {
@@ -48,35 +48,35 @@ pub(crate) async fn push_records<P: Peers>(
 }
 
 /// Makes all nodes free the space of deleted samples.
-pub(crate) async fn clean<P: Peers>(core: &Arc<Core<P>>) -> Missing {
+pub(crate) async fn clean<P: Peers>(core: &Arc<CoordinatorContext<P>>) -> FailedNodes {
     let placement = core.placement.load();
     let nodes = placement.shards.iter().flat_map(ShardRecord::writers).cloned().collect();
-    on_all(core, nodes, |core, node| async move { core.peers.clean_tombstones(&node).await }).await
+    call_all(core, nodes, |core, node| async move { core.peers.clean_tombstones(&node).await }).await
 }
 
 /// Runs a call on all these nodes in parallel, each with the deletion timeout.
-async fn on_all<P: Peers, F>(
-    core: &Arc<Core<P>>,
+async fn call_all<P: Peers, F>(
+    core: &Arc<CoordinatorContext<P>>,
     nodes: BTreeSet<NodeId>,
-    order: impl Fn(Arc<Core<P>>, NodeId) -> F,
-) -> Missing
+    call: impl Fn(Arc<CoordinatorContext<P>>, NodeId) -> F,
+) -> FailedNodes
 where
     F: Future<Output = Result<(), PeerError>> + Send + 'static,
 {
     let limit: Duration = core.settings.delete_timeout;
-    let mut orders = JoinSet::new();
+    let mut calls = JoinSet::new();
     for node in nodes {
-        let order = order(Arc::clone(core), node.clone());
-        orders.spawn(async move {
-            let done = tokio::time::timeout(limit, order).await;
+        let call = call(Arc::clone(core), node.clone());
+        calls.spawn(async move {
+            let done = tokio::time::timeout(limit, call).await;
             (node, done.unwrap_or(Err(PeerError::Timeout)))
         });
     }
-    let mut missing = Missing::new();
-    while let Some(ended) = orders.join_next().await {
+    let mut failures = FailedNodes::new();
+    while let Some(ended) = calls.join_next().await {
         let (node, done) = ended.expect("an order neither panics nor is cancelled");
-        missing.extend(done.err().map(|error| (node, error.to_string())));
+        failures.extend(done.err().map(|error| (node, error.to_string())));
     }
-    missing.sort();
-    missing
+    failures.sort();
+    failures
 }

@@ -12,21 +12,21 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use saturn_model::ShardId;
-use saturn_ring::{Epoch, Keys, Placement, PlacementError, PlacementMember, ShardRecord, Tenants};
+use saturn_ring::{ApiKeys, Epoch, Placement, PlacementError, PlacementMember, ShardRecord, TenantConfigs};
 
 /// Error from storing a placement.
 pub type PersistError = Box<dyn Error + Send + Sync>;
 
-type Persist = Box<dyn Fn(&Placement) -> Result<Held, PersistError> + Send + Sync>;
+type PersistFn = Box<dyn Fn(&Placement) -> Result<PersistGuard, PersistError> + Send + Sync>;
 
 /// A guard to hold until a stored placement is in force.
-pub type Held = Option<Box<dyn Any + Send>>;
+pub type PersistGuard = Option<Box<dyn Any + Send>>;
 
 /// The current placement, shared by all parts of this node.
 pub struct PlacementHandle {
     current: RwLock<Arc<Placement>>,
     /// Held while changes are stored, so that they happen one after another.
-    persist: Mutex<Persist>,
+    persist: Mutex<PersistFn>,
     /// Valid records that wait for `persist`: the task that gets it next stores them all.
     waiting: Mutex<Vec<(ShardId, ShardRecord)>>,
 }
@@ -41,9 +41,9 @@ pub struct MemberList {
     /// The members, sorted by id.
     pub members: Vec<PlacementMember>,
     /// The tenant settings.
-    pub tenants: Arc<Tenants>,
+    pub tenants: Arc<TenantConfigs>,
     /// The API keys.
-    pub keys: Arc<Keys>,
+    pub keys: Arc<ApiKeys>,
 }
 
 /// The result of offering a record or placement.
@@ -52,7 +52,7 @@ pub enum Adoption {
     /// The newer version is now in force.
     Adopted,
     /// Nothing in it is newer than the current placement.
-    Known,
+    AlreadyKnown,
 }
 
 /// Error for a record or placement that was not adopted. The old one stays in force.
@@ -77,7 +77,7 @@ impl PlacementHandle {
     /// returns; it may block.
     pub fn new(
         placement: Placement,
-        persist: impl Fn(&Placement) -> Result<Held, PersistError> + Send + Sync + 'static,
+        persist: impl Fn(&Placement) -> Result<PersistGuard, PersistError> + Send + Sync + 'static,
     ) -> Self {
         Self {
             current: RwLock::new(Arc::new(placement)),
@@ -104,22 +104,22 @@ impl PlacementHandle {
         members: Option<&MemberList>,
     ) -> Result<Adoption, AdoptError> {
         if !is_newer(&self.load(), records, members)? {
-            return Ok(Adoption::Known);
+            return Ok(Adoption::AlreadyKnown);
         }
         self.waiting.lock().extend_from_slice(records);
         let persist = self.persist.lock();
         let mut placement = Placement::clone(&self.load());
-        let mine = take_over(&mut placement, records, members)?;
+        let mine = merge_newer(&mut placement, records, members)?;
         let others = std::mem::take(&mut *self.waiting.lock());
-        let others = take_over(&mut placement, &others, None)?;
-        if mine == Adoption::Known && others == Adoption::Known {
+        let others = merge_newer(&mut placement, &others, None)?;
+        if mine == Adoption::AlreadyKnown && others == Adoption::AlreadyKnown {
             // Another thread has stored the records in the meantime.
             return Ok(Adoption::Adopted);
         }
         placement.validate()?;
-        let held = persist(&placement).map_err(AdoptError::Persist)?;
+        let guard = persist(&placement).map_err(AdoptError::Persist)?;
         *self.current.write() = Arc::new(placement);
-        drop(held);
+        drop(guard);
         Ok(Adoption::Adopted)
     }
 
@@ -143,7 +143,11 @@ impl PlacementHandle {
 
     /// Runs `work` while no record can change. `work` gets the shards whose record still has the given epoch.
     /// Blocks.
-    pub fn while_at<R>(&self, shards: &[(ShardId, Epoch)], work: impl FnOnce(Vec<ShardId>) -> R) -> R {
+    pub fn with_epochs_locked<R>(
+        &self,
+        shards: &[(ShardId, Epoch)],
+        work: impl FnOnce(Vec<ShardId>) -> R,
+    ) -> R {
         let _unchanged = self.persist.lock();
         let placement = self.load();
         let is_at = |shard, epoch| placement.record(shard).is_some_and(|record| record.epoch == epoch);
@@ -169,12 +173,12 @@ fn is_newer(
 }
 
 /// Copies the newer records and the newer member list into `placement`.
-fn take_over(
+fn merge_newer(
     placement: &mut Placement,
     records: &[(ShardId, ShardRecord)],
     members: Option<&MemberList>,
 ) -> Result<Adoption, AdoptError> {
-    let mut adoption = Adoption::Known;
+    let mut adoption = Adoption::AlreadyKnown;
     for (shard, record) in records {
         let mine = placement.shards.get_mut(usize::from(shard.0));
         let mine = mine.ok_or(AdoptError::NoSuchShard(*shard))?;
@@ -235,13 +239,13 @@ mod tests {
         assert_eq!(handle.adopt(ShardId(1), record.clone()).expect("stored"), Adoption::Adopted);
         assert_eq!((stored.load(Ordering::SeqCst), handle.load().shards[1].epoch), (5, Epoch(5)));
         record.epoch = Epoch(4);
-        assert_eq!(handle.adopt(ShardId(1), record.clone()).expect("known"), Adoption::Known);
+        assert_eq!(handle.adopt(ShardId(1), record.clone()).expect("known"), Adoption::AlreadyKnown);
         assert_eq!(handle.load().shards[1].epoch, Epoch(5));
         assert!(matches!(handle.adopt(ShardId(4), record), Err(AdoptError::NoSuchShard(ShardId(4)))));
     }
 
     #[test]
-    fn what_cannot_be_stored_or_is_damaged_changes_nothing() {
+    fn unstorable_or_invalid_changes_are_not_adopted() {
         let broken = Arc::new(AtomicBool::new(true));
         let is_broken = Arc::clone(&broken);
         let handle = PlacementHandle::new(placement(), move |_| {
@@ -292,12 +296,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_right_under_one_epoch_is_done_under_no_other() {
+    fn work_under_locked_epochs_blocks_record_changes() {
         let handle = Arc::new(PlacementHandle::new(placement(), |_| Ok(None)));
         let mut record = handle.load().shards[0].clone();
         record.epoch = Epoch(2);
         let waiting = Arc::clone(&handle);
-        let adopting = handle.while_at(&[(ShardId(0), Epoch(1))], |_| {
+        let adopting = handle.with_epochs_locked(&[(ShardId(0), Epoch(1))], |_| {
             let (handle, record) = (Arc::clone(&handle), record.clone());
             let adopting = std::thread::spawn(move || handle.adopt(ShardId(0), record));
             // The record stays unchanged however long the work takes.
@@ -308,17 +312,17 @@ mod tests {
         adopting.join().expect("no panic").expect("stored");
         let shards =
             [(ShardId(0), Epoch(1)), (ShardId(0), Epoch(2)), (ShardId(1), Epoch(1)), (ShardId(9), Epoch(1))];
-        assert_eq!(handle.while_at(&shards, |still| still), [ShardId(0), ShardId(1)]);
+        assert_eq!(handle.with_epochs_locked(&shards, |still| still), [ShardId(0), ShardId(1)]);
     }
 
     #[test]
-    fn a_pushed_placement_brings_only_what_is_newer() {
+    fn pushed_placement_contributes_only_newer_parts() {
         let handle = PlacementHandle::new(placement(), |_| Ok(None));
         let mut record = handle.load().shards[0].clone();
         record.epoch = Epoch(9);
         handle.adopt(ShardId(0), record).expect("stored");
         let mut theirs = placement();
-        assert_eq!(handle.adopt_placement(&theirs).expect("valid"), Adoption::Known);
+        assert_eq!(handle.adopt_placement(&theirs).expect("valid"), Adoption::AlreadyKnown);
         theirs.shards[2].epoch = Epoch(3);
         assert_eq!(handle.adopt_placement(&theirs).expect("valid"), Adoption::Adopted);
         let epochs: Vec<u64> = handle.load().shards.iter().map(|record| record.epoch.0).collect();

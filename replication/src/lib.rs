@@ -32,22 +32,22 @@ mod tenants;
 mod write;
 
 pub use answers::{
-    Completeness, LabelSource, ListBounds, MissingShard, ReadAnswer, ReadError, RefusedNewSeries, ShardWrite,
-    WriteError,
+    Completeness, LabelSource, ListBounds, MissingShard, ReadError, ReadResult, RejectedNewSeries,
+    ShardWrite, WriteError,
 };
 pub use coordinator::Coordinator;
-pub use core::Settings;
-pub use delete::Missing;
-pub use handle::{AdoptError, Adoption, Held, MemberList, PersistError, PlacementHandle};
+pub use core::CoordinatorSettings;
+pub use delete::FailedNodes;
+pub use handle::{AdoptError, Adoption, MemberList, PersistError, PersistGuard, PlacementHandle};
 pub use peers::Peers;
 pub use quorum::{QuorumState, QuorumTracker};
-pub use reads::changes::Moment;
-pub use reads::compare::{Differing, Freshness, Others, Readers};
-pub use reads::progress::{Ask, RESTARTS_MAX, ReadProgress};
-pub use reads::taking::{SelectSink, Taking};
+pub use reads::changes::ReadPosition;
+pub use reads::compare::{DifferingSeries, Freshness, PeerDigests, ShardAssignment};
+pub use reads::progress::{RESTARTS_MAX, ReadProgress, ReplicaCall};
+pub use reads::taking::{BudgetTracker, SelectSink};
 pub use requests::{
-    AppendRequest, Batch, BatchReply, CardinalityReply, CardinalityRequest, Changes, FencedBatch, LabelItems,
-    LabelsAnswer, LabelsQuestion, LabelsRequest, PeerError, Position, Replies, SelectRequest, ShardRefusal,
-    ShardReply,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, FencedBatch, LabelItems, LabelsQuery,
+    LabelsRequest, LabelsResponse, PeerError, ReplicaChanges, ReplicaPosition, Replies, ReplyBatcher,
+    SelectRequest, ShardRejection, ShardReply,
 };
 pub use tenants::Tenant;

@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 
 /// A counter with one label that has a closed set of values. Each enum below is followed by its label values,
 /// in the same order.
-type Labelled = Family<[(&'static str, &'static str); 1], Counter>;
+type LabelledCounter = Family<[(&'static str, &'static str); 1], Counter>;
 
 /// How a write ended.
 #[derive(Clone, Copy, Debug)]
@@ -48,25 +48,25 @@ const BACKGROUND_DROPS: [&str; 2] = ["budget", "timeout"];
 /// The crate's metrics. The client library appends `_total` to the names of counters.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
-    writes: Labelled,
+    writes: LabelledCounter,
     pub(crate) resent_series: Counter,
-    append_errors: Labelled,
-    background_drops: Labelled,
+    append_errors: LabelledCounter,
+    background_drops: LabelledCounter,
     pub(crate) held_writes: Counter,
     pub(crate) reads: Counter,
     pub(crate) hedged_reads: Counter,
     pub(crate) incomplete_reads: Counter,
     pub(crate) differing_series: Counter,
     pub(crate) unread_shards: Counter,
-    pub(crate) write_duration: Durations,
-    pub(crate) read_duration: Durations,
+    pub(crate) write_duration: DurationHistogram,
+    pub(crate) read_duration: DurationHistogram,
 }
 
 /// A histogram of seconds, from a millisecond to half a minute.
 #[derive(Clone, Debug)]
-pub(crate) struct Durations(pub(crate) Histogram);
+pub(crate) struct DurationHistogram(pub(crate) Histogram);
 
-impl Default for Durations {
+impl Default for DurationHistogram {
     fn default() -> Self {
         Self(Histogram::new(exponential_buckets(0.001, 2.0, 16)))
     }

@@ -1,13 +1,13 @@
 //! The [`Peers`] trait, through which the coordinator calls replicas.
 
-use saturn_model::{Known, Selection, ShardId, TenantId};
+use saturn_model::{Selection, ShardHashes, ShardId, TenantId};
 use saturn_ring::{NodeId, Placement};
 use tokio::sync::mpsc;
 
 use crate::SelectSink;
 use crate::requests::{
-    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, Changes, LabelsAnswer, LabelsRequest,
-    PeerError, Position, Replies, SelectRequest,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, LabelsRequest, LabelsResponse,
+    PeerError, ReplicaChanges, ReplicaPosition, Replies, SelectRequest,
 };
 
 /// Calls to replicas, including this node's own. The caller handles timeouts: a call may take any time, and must
@@ -34,7 +34,7 @@ pub trait Peers: Send + Sync + 'static {
         &self,
         to: &NodeId,
         request: LabelsRequest,
-        replies: mpsc::Sender<Replies<LabelsAnswer>>,
+        replies: mpsc::Sender<Replies<LabelsResponse>>,
     ) -> impl Future<Output = Result<(), PeerError>> + Send;
 
     /// Counts the series of some shards.
@@ -50,8 +50,8 @@ pub trait Peers: Send + Sync + 'static {
         &self,
         to: &NodeId,
         tenants: &[TenantId],
-        since: Option<Position>,
-    ) -> impl Future<Output = Result<Changes, PeerError>> + Send;
+        since: Option<ReplicaPosition>,
+    ) -> impl Future<Output = Result<ReplicaChanges, PeerError>> + Send;
 
     /// Frees the space of deleted samples.
     fn clean_tombstones(&self, to: &NodeId) -> impl Future<Output = Result<(), PeerError>> + Send;
@@ -64,13 +64,13 @@ pub trait Peers: Send + Sync + 'static {
     ) -> impl Future<Output = Result<(), PeerError>> + Send;
 
     /// Returns the local replica's hashes for the selected time range, without reading samples.
-    fn known(&self, shard: ShardId, selection: &Selection) -> Known;
+    fn local_hashes(&self, shard: ShardId, selection: &Selection) -> ShardHashes;
 
     /// Returns whether the node seems to be alive. This only influences the order in which nodes are called.
     fn is_alive(&self, node: &NodeId) -> bool;
 
     /// Whether the node is too busy to serve its own clients in time.
-    fn is_held_up(&self, node: &NodeId) -> bool {
+    fn is_overloaded(&self, node: &NodeId) -> bool {
         let _ = node;
         false
     }

@@ -9,7 +9,7 @@
 
 use saturn_ring::{Epoch, NodeId, ShardRecord};
 
-use crate::RefusedNewSeries;
+use crate::RejectedNewSeries;
 
 /// Tracks the acknowledgements for the shards of one write, by their index in the request.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ enum NodeState {
     Waiting,
     Stored,
     /// The replica has permanently rejected some new series of the batch, and stored all others.
-    Refused(RefusedNewSeries),
+    Rejected(RejectedNewSeries),
     Failed(String),
 }
 
@@ -55,11 +55,11 @@ impl ShardProgress {
     }
 
     /// A slot has stored when all of its nodes have, and has failed when one of them has.
-    fn standing(&self) -> QuorumState {
+    fn state(&self) -> QuorumState {
         let slots = self.nodes.chunk_by(|a, b| a.1 == b.1);
         let (mut stored, mut open) = (0, 0);
         for slot in slots {
-            if slot.iter().all(|(_, _, state)| matches!(state, NodeState::Stored | NodeState::Refused(_))) {
+            if slot.iter().all(|(_, _, state)| matches!(state, NodeState::Stored | NodeState::Rejected(_))) {
                 stored += 1;
             } else if !slot.iter().any(|(_, _, state)| matches!(state, NodeState::Failed(_))) {
                 open += 1;
@@ -92,28 +92,28 @@ impl QuorumTracker {
     }
 
     /// Records that `node` has stored the shard's batch, except for new series that exceed a limit.
-    pub fn refused(&mut self, index: usize, node: &NodeId, series: RefusedNewSeries) {
-        self.set(index, node, NodeState::Refused(series));
+    pub fn rejected(&mut self, index: usize, node: &NodeId, series: RejectedNewSeries) {
+        self.set(index, node, NodeState::Rejected(series));
     }
 
     /// Returns whether a node that matches `predicate` has not responded yet.
-    pub fn waits_for(&self, such: impl Fn(&NodeId) -> bool) -> bool {
+    pub fn waits_for(&self, predicate: impl Fn(&NodeId) -> bool) -> bool {
         let mut nodes = self.shards.iter().flat_map(|shard| &shard.nodes);
-        nodes.any(|(node, _, state)| *state == NodeState::Waiting && such(node))
+        nodes.any(|(node, _, state)| *state == NodeState::Waiting && predicate(node))
     }
 
     /// Returns the series that have no quorum because replicas rejected them, by limit.
-    pub fn refused_series(&self) -> Vec<RefusedNewSeries> {
-        let mut all: Vec<RefusedNewSeries> = Vec::new();
+    pub fn rejected_series(&self) -> Vec<RejectedNewSeries> {
+        let mut all: Vec<RejectedNewSeries> = Vec::new();
         for shard in &self.shards {
             let is_stored = |state: &NodeState| *state == NodeState::Stored;
             let slots = shard.nodes.chunk_by(|a, b| a.1 == b.1);
             let stored = slots.filter(|slot| slot.iter().all(|(_, _, state)| is_stored(state))).count();
-            let refused = shard.nodes.iter().filter_map(|(_, _, state)| match state {
-                NodeState::Refused(series) => Some(series),
+            let rejected = shard.nodes.iter().filter_map(|(_, _, state)| match state {
+                NodeState::Rejected(series) => Some(series),
                 _ => None,
             });
-            let Some(most) = refused.max_by_key(|series| series.series).filter(|_| stored < shard.quorum)
+            let Some(most) = rejected.max_by_key(|series| series.series).filter(|_| stored < shard.quorum)
             else {
                 continue;
             };
@@ -146,10 +146,10 @@ impl QuorumTracker {
     }
 
     /// Returns the state of the whole write.
-    pub fn standing(&self) -> QuorumState {
+    pub fn state(&self) -> QuorumState {
         let mut all = QuorumState::Acked;
         for shard in &self.shards {
-            match shard.standing() {
+            match shard.state() {
                 QuorumState::Impossible => return QuorumState::Impossible,
                 QuorumState::Pending => all = QuorumState::Pending,
                 QuorumState::Acked => {}
@@ -160,15 +160,14 @@ impl QuorumTracker {
 
     /// Returns the shards without a quorum, by index, each with the errors of its replicas. `no_response`
     /// describes replicas that have not responded.
-    pub fn missing(&self, silence: &str) -> Vec<(usize, String)> {
-        let unacked =
-            self.shards.iter().enumerate().filter(|(_, shard)| shard.standing() != QuorumState::Acked);
+    pub fn missing(&self, no_response: &str) -> Vec<(usize, String)> {
+        let unacked = self.shards.iter().enumerate().filter(|(_, shard)| shard.state() != QuorumState::Acked);
         let describe = |shard: &ShardProgress| {
             let mut reasons = Vec::new();
             for (node, _, state) in &shard.nodes {
                 match state {
-                    NodeState::Stored | NodeState::Refused(_) => {}
-                    NodeState::Waiting => reasons.push(format!("{node}: {silence}")),
+                    NodeState::Stored | NodeState::Rejected(_) => {}
+                    NodeState::Waiting => reasons.push(format!("{node}: {no_response}")),
                     NodeState::Failed(reason) => reasons.push(format!("{node}: {reason}")),
                 }
             }
@@ -198,44 +197,44 @@ mod tests {
         tracker.stored(0, &node("a"));
         tracker.stored(0, &node("b"));
         tracker.stored(1, &node("b"));
-        assert_eq!(tracker.standing(), QuorumState::Pending);
+        assert_eq!(tracker.state(), QuorumState::Pending);
         tracker.failed(1, &node("c"), "down".into());
-        assert_eq!(tracker.standing(), QuorumState::Pending);
+        assert_eq!(tracker.state(), QuorumState::Pending);
         tracker.stored(1, &node("d"));
-        assert_eq!(tracker.standing(), QuorumState::Acked);
+        assert_eq!(tracker.state(), QuorumState::Acked);
         assert!(tracker.missing("silent").is_empty());
     }
 
     #[test]
-    fn one_node_counts_once_and_strangers_do_not_count() {
+    fn node_counts_once_and_non_replicas_are_ignored() {
         let mut tracker = QuorumTracker::new(&[record(1, &["a", "b", "c"])]);
         tracker.stored(0, &node("a"));
         tracker.stored(0, &node("a"));
         tracker.stored(0, &node("z"));
-        assert_eq!(tracker.standing(), QuorumState::Pending);
+        assert_eq!(tracker.state(), QuorumState::Pending);
     }
 
     #[test]
     fn two_failures_of_three_are_final() {
         let mut tracker = QuorumTracker::new(&[record(1, &["a", "b", "c"])]);
         tracker.failed(0, &node("a"), "down".into());
-        assert_eq!(tracker.standing(), QuorumState::Pending);
+        assert_eq!(tracker.state(), QuorumState::Pending);
         tracker.failed(0, &node("c"), "full".into());
-        assert_eq!(tracker.standing(), QuorumState::Impossible);
+        assert_eq!(tracker.state(), QuorumState::Impossible);
         assert_eq!(tracker.missing("silent"), [(0, "a: down; b: silent; c: full".to_owned())]);
     }
 
     #[test]
-    fn new_series_are_refused_where_no_quorum_has_memory_for_them() {
-        let refused =
-            |series| RefusedNewSeries { series, samples: 2 * series, ..RefusedNewSeries::default() };
+    fn new_series_are_rejected_unless_a_quorum_accepts_them() {
+        let rejected =
+            |series| RejectedNewSeries { series, samples: 2 * series, ..RejectedNewSeries::default() };
         let mut tracker = QuorumTracker::new(&[record(1, &["a", "b", "c"])]);
         tracker.stored(0, &node("a"));
-        tracker.refused(0, &node("b"), refused(3));
-        assert_eq!(tracker.standing(), QuorumState::Acked);
-        assert_eq!(tracker.refused_series(), [refused(3)]);
+        tracker.rejected(0, &node("b"), rejected(3));
+        assert_eq!(tracker.state(), QuorumState::Acked);
+        assert_eq!(tracker.rejected_series(), [rejected(3)]);
         tracker.stored(0, &node("c"));
-        assert_eq!(tracker.refused_series(), []);
+        assert_eq!(tracker.rejected_series(), []);
     }
 
     #[test]
@@ -244,9 +243,9 @@ mod tests {
         tracker.stored(0, &node("a"));
         tracker.restart(0, &record(2, &["a", "b", "d"]));
         tracker.stored(0, &node("b"));
-        assert_eq!((tracker.standing(), tracker.epoch(0)), (QuorumState::Pending, Epoch(2)));
+        assert_eq!((tracker.state(), tracker.epoch(0)), (QuorumState::Pending, Epoch(2)));
         tracker.stored(0, &node("d"));
-        assert_eq!(tracker.standing(), QuorumState::Acked);
+        assert_eq!(tracker.state(), QuorumState::Acked);
     }
 
     #[test]
@@ -255,33 +254,33 @@ mod tests {
         let mut tracker = QuorumTracker::new([&begun]);
         tracker.stored(0, &node("c"));
         tracker.stored(0, &node("a"));
-        assert_eq!(tracker.standing(), QuorumState::Pending, "any two of four are not enough");
+        assert_eq!(tracker.state(), QuorumState::Pending, "any two of four are not enough");
         tracker.stored(0, &node("d"));
-        assert_eq!(tracker.standing(), QuorumState::Acked);
+        assert_eq!(tracker.state(), QuorumState::Acked);
         let mut tracker = QuorumTracker::new(&[begun]);
         tracker.failed(0, &node("d"), "down".into());
         tracker.failed(0, &node("c"), "down".into());
-        assert_eq!(tracker.standing(), QuorumState::Pending, "one slot failed, not two");
+        assert_eq!(tracker.state(), QuorumState::Pending, "one slot failed, not two");
         tracker.failed(0, &node("b"), "down".into());
-        assert_eq!(tracker.standing(), QuorumState::Impossible);
+        assert_eq!(tracker.state(), QuorumState::Impossible);
     }
 
     #[test]
     fn a_node_counts_for_each_of_its_slots() {
         let mut tracker = QuorumTracker::new(&[record(1, &["a", "b", "a"])]);
         tracker.stored(0, &node("b"));
-        assert_eq!(tracker.standing(), QuorumState::Pending);
+        assert_eq!(tracker.state(), QuorumState::Pending);
         assert_eq!(tracker.missing("silent"), [(0, "a: silent".to_owned())]);
         tracker.stored(0, &node("a"));
-        assert_eq!(tracker.standing(), QuorumState::Acked);
+        assert_eq!(tracker.state(), QuorumState::Acked);
     }
 
     #[test]
     fn a_single_replica_is_its_own_quorum() {
         let mut tracker = QuorumTracker::new(&[record(1, &["a"])]);
-        assert_eq!(tracker.standing(), QuorumState::Pending);
+        assert_eq!(tracker.state(), QuorumState::Pending);
         tracker.stored(0, &node("a"));
-        assert_eq!(tracker.standing(), QuorumState::Acked);
-        assert_eq!(QuorumTracker::new(&[]).standing(), QuorumState::Acked);
+        assert_eq!(tracker.state(), QuorumState::Acked);
+        assert_eq!(QuorumTracker::new(&[]).state(), QuorumState::Acked);
     }
 }

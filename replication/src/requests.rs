@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use saturn_model::{
-    Cardinality, CountedSeries, Fingerprint, Footprint, Known, Labels, MetricMetadata, OverBudget, Selection,
-    SeriesExemplars, ShardBatch, ShardId, TenantId, TimestampMs,
+    Cardinality, CardinalityFilter, Fingerprint, Footprint, Labels, MetricMetadata, OverBudget, Selection,
+    SeriesExemplars, ShardBatch, ShardHashes, ShardId, TenantId, TimestampMs,
 };
 use saturn_ring::{Epoch, ShardRecord};
 
@@ -64,7 +64,7 @@ pub struct SelectRequest {
     /// The version of the member list that the coordinator used to choose the shards. If the replica knows a
     /// later version in which the tenant's series go to more shards, it rejects the request, because the
     /// result might be incomplete.
-    pub members: u64,
+    pub members_version: u64,
     /// Maximum number of series in the response for one shard.
     pub series_max: usize,
     /// Restricts the response to these series. With `None`, all matching series are returned.
@@ -73,7 +73,7 @@ pub struct SelectRequest {
 
 /// The kind of data that a [`LabelsRequest`] reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LabelsQuestion {
+pub enum LabelsQuery {
     /// The names of all labels.
     Names,
     /// The values of one label.
@@ -88,11 +88,11 @@ pub enum LabelsQuestion {
     MetadataOf(String),
     /// Digests of the series' samples, to compare with those of the coordinator. The map holds the
     /// coordinator's hashes for each shard. The limit counts series.
-    Digests(BTreeMap<ShardId, Known>),
+    Digests(BTreeMap<ShardId, ShardHashes>),
     /// The timestamp from which samples of any series may differ from the coordinator's, whose hashes for
     /// each shard are in the map. No samples are read: the response is [`LabelItems::Digests`] without
     /// series.
-    Same(BTreeMap<ShardId, Known>),
+    CompareHashes(BTreeMap<ShardId, ShardHashes>),
 }
 
 /// A request for label data of the selected series, for one replica.
@@ -101,18 +101,18 @@ pub struct LabelsRequest {
     /// The matchers and the time range.
     pub selection: Selection,
     /// The data to return.
-    pub question: LabelsQuestion,
+    pub query: LabelsQuery,
     /// Each shard with the epoch of its record, as the sender knows it.
     pub shards: Vec<(ShardId, Epoch)>,
     /// See [`SelectRequest::members_version`].
-    pub members: u64,
+    pub members_version: u64,
     /// Maximum number of items in the response for one shard.
     pub limit: usize,
 }
 
 /// The response to a [`LabelsQuery`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LabelsAnswer {
+pub struct LabelsResponse {
     /// At most as many items as allowed, in any order.
     pub items: LabelItems,
     /// Whether more items exist.
@@ -123,7 +123,7 @@ pub struct LabelsAnswer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LabelItems {
     /// Names or values.
-    Texts(Vec<String>),
+    Strings(Vec<String>),
     /// Label sets.
     Series(Vec<Labels>),
     /// Series with exemplars.
@@ -140,14 +140,14 @@ pub enum LabelItems {
     },
 }
 
-impl LabelsAnswer {
+impl LabelsResponse {
     /// Returns the response's size, as charged to a query's budget.
     pub fn footprint(&self) -> Footprint {
         fn sum<T>(items: &[T], text_bytes: impl Fn(&T) -> usize) -> usize {
             items.iter().map(|item| size_of::<T>() + text_bytes(item)).sum()
         }
         let bytes = match &self.items {
-            LabelItems::Texts(texts) => sum(texts, String::len),
+            LabelItems::Strings(strings) => sum(strings, String::len),
             LabelItems::Series(series) => sum(series, |labels| labels.as_encoded().len()),
             LabelItems::Exemplars(series) => sum(series, |series| {
                 let exemplars = sum(&series.exemplars, |exemplar| exemplar.labels.as_encoded().len());
@@ -170,7 +170,7 @@ pub struct CardinalityRequest {
     /// Each shard with the epoch of its record, as the sender knows it.
     pub shards: Vec<(ShardId, Epoch)>,
     /// The series to count.
-    pub counted: CountedSeries,
+    pub counted: CardinalityFilter,
     /// Maximum length of each list in the response.
     pub top: usize,
 }
@@ -181,7 +181,7 @@ pub struct CardinalityReply {
     /// The counts over all shards that were not rejected.
     pub counted: Cardinality,
     /// The shards that were not counted, each with the reason.
-    pub refused: Vec<(ShardId, String)>,
+    pub rejected: Vec<(ShardId, String)>,
 }
 
 /// A replica's reply for one shard.
@@ -190,7 +190,7 @@ pub struct ShardReply<T> {
     /// The shard.
     pub shard: ShardId,
     /// The response, or the reason for the rejection.
-    pub result: Result<T, ShardRefusal>,
+    pub result: Result<T, ShardRejection>,
 }
 
 /// A replica's replies for some of the requested shards. Small replies are batched, because forwarding one
@@ -198,25 +198,25 @@ pub struct ShardReply<T> {
 pub type Replies<T> = Vec<ShardReply<T>>;
 
 /// Maximum size of a batch of replies, unless it holds a single reply.
-const TOGETHER_BYTES_MAX: usize = 256 << 10;
+const REPLY_BATCH_BYTES_MAX: usize = 256 << 10;
 
 /// Groups small replies into batches.
 #[derive(Debug)]
-pub struct Batch<T> {
+pub struct ReplyBatcher<T> {
     replies: Replies<T>,
     bytes: usize,
 }
 
-impl<T> Default for Batch<T> {
+impl<T> Default for ReplyBatcher<T> {
     fn default() -> Self {
         Self { replies: Vec::new(), bytes: 0 }
     }
 }
 
-impl<T> Batch<T> {
+impl<T> ReplyBatcher<T> {
     /// Adds a reply of size `bytes`. Returns the previous batch if the reply does not fit into it.
     pub fn add(&mut self, reply: ShardReply<T>, bytes: usize) -> Option<Replies<T>> {
-        let is_full = !self.replies.is_empty() && self.bytes + bytes > TOGETHER_BYTES_MAX;
+        let is_full = !self.replies.is_empty() && self.bytes + bytes > REPLY_BATCH_BYTES_MAX;
         let full = is_full.then(|| std::mem::take(self).replies);
         self.replies.push(reply);
         self.bytes += bytes;
@@ -231,7 +231,7 @@ impl<T> Batch<T> {
 
 /// The reason why a replica rejects a read of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ShardRefusal {
+pub enum ShardRejection {
     /// The replica holds this newer record of the shard.
     Stale(ShardRecord),
     /// The replica has an older record of the shard, or none.
@@ -265,18 +265,18 @@ pub enum PeerError {
     OverBudget(OverBudget),
 }
 
-impl From<ShardRefusal> for BatchReply {
-    fn from(refusal: ShardRefusal) -> Self {
-        match refusal {
-            ShardRefusal::Stale(record) => Self::Stale(record),
-            ShardRefusal::Behind => Self::Behind,
-            ShardRefusal::NotOwner => Self::NotOwner,
-            ShardRefusal::TooManySeries(text) | ShardRefusal::Failed(text) => Self::Failed(text),
+impl From<ShardRejection> for BatchReply {
+    fn from(rejection: ShardRejection) -> Self {
+        match rejection {
+            ShardRejection::Stale(record) => Self::Stale(record),
+            ShardRejection::Behind => Self::Behind,
+            ShardRejection::NotOwner => Self::NotOwner,
+            ShardRejection::TooManySeries(text) | ShardRejection::Failed(text) => Self::Failed(text),
         }
     }
 }
 
-impl fmt::Display for ShardRefusal {
+impl fmt::Display for ShardRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Stale(record) => write!(f, "the shard's record has a newer epoch, {}", record.epoch),
@@ -289,7 +289,7 @@ impl fmt::Display for ShardRefusal {
 
 /// A point in a replica's history of changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Position {
+pub struct ReplicaPosition {
     /// Identifies the process. A process does not know the changes from before its start.
     pub process: u64,
     /// Microseconds since the process opened its storage.
@@ -300,9 +300,9 @@ pub struct Position {
 
 /// The changes on a replica since an earlier position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Changes {
+pub struct ReplicaChanges {
     /// The replica's current position. Later changes are not included.
-    pub now: Position,
+    pub now: ReplicaPosition,
     /// No sample before this timestamp was added or removed.
     pub from: TimestampMs,
 }
@@ -312,14 +312,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_answers_go_together_and_a_large_one_alone() {
-        let (mut batch, mut sent) = (Batch::default(), Vec::new());
-        for (shard, bytes) in [(0, 10), (1, 10), (2, TOGETHER_BYTES_MAX + 1), (3, 0)] {
+    fn small_replies_are_batched_and_large_ones_sent_alone() {
+        let (mut batch, mut sent) = (ReplyBatcher::default(), Vec::new());
+        for (shard, bytes) in [(0, 10), (1, 10), (2, REPLY_BATCH_BYTES_MAX + 1), (3, 0)] {
             sent.extend(batch.add(ShardReply { shard: ShardId(shard), result: Ok(()) }, bytes));
         }
         sent.extend(batch.finish());
         let shards = |replies: &Replies<()>| replies.iter().map(|reply| reply.shard.0).collect::<Vec<_>>();
         assert_eq!(sent.iter().map(shards).collect::<Vec<_>>(), [vec![0, 1], vec![2], vec![3]]);
-        assert!(Batch::<()>::default().finish().is_none());
+        assert!(ReplyBatcher::<()>::default().finish().is_none());
     }
 }

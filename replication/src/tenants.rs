@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use saturn_model::{Limits, TenantId};
-use saturn_ring::{DELAY_WRITES, Placement, SUSPENDED, Subset, Tenants};
+use saturn_ring::{DELAY_WRITES, Placement, SUSPENDED, ShuffleShard, TenantConfigs};
 
 /// Maximum number of cached handles.
-const KEPT_MAX: usize = 10_000;
+const CACHED_TENANTS_MAX: usize = 10_000;
 
 /// A tenant, and its settings when the handle was created.
 #[derive(Debug)]
@@ -23,55 +23,55 @@ pub struct Tenant {
     /// Whether clients over their rate limit are told to retry, instead of being rejected.
     pub delays_writes: bool,
     /// The shards that its series go to.
-    pub written: Subset,
+    pub write_shards: ShuffleShard,
     /// The shards that may have series of the tenant. Reads cover all of them.
-    pub read: Subset,
+    pub read_shards: ShuffleShard,
 }
 
 /// Creates and caches [`Tenant`] handles.
 #[derive(Debug)]
-pub(crate) struct Handles {
+pub(crate) struct TenantCache {
     /// The settings to use until the cluster has initialised its own.
-    own: Arc<Tenants>,
-    kept: Mutex<Kept>,
+    fallback: Arc<TenantConfigs>,
+    cached: Mutex<CachedHandles>,
 }
 
 /// Cached handles, and the settings from which they were built.
 #[derive(Debug, Default)]
-struct Kept {
-    of: Arc<Tenants>,
+struct CachedHandles {
+    configs: Arc<TenantConfigs>,
     handles: HashMap<TenantId, Arc<Tenant>>,
 }
 
-impl Handles {
-    pub(crate) fn new(own: Arc<Tenants>) -> Self {
-        Self { own, kept: Mutex::default() }
+impl TenantCache {
+    pub(crate) fn new(fallback: Arc<TenantConfigs>) -> Self {
+        Self { fallback, cached: Mutex::default() }
     }
 
     /// Returns the tenant settings that are in effect.
-    pub(crate) fn now<'a>(&'a self, placement: &'a Placement) -> &'a Arc<Tenants> {
-        if placement.tenants.is_decided() { &placement.tenants } else { &self.own }
+    pub(crate) fn configs<'a>(&'a self, placement: &'a Placement) -> &'a Arc<TenantConfigs> {
+        if placement.tenants.is_initialized() { &placement.tenants } else { &self.fallback }
     }
 
-    pub(crate) fn of(&self, placement: &Placement, id: &TenantId) -> Arc<Tenant> {
-        let now = self.now(placement);
-        let mut kept = self.kept.lock();
-        if !Arc::ptr_eq(&kept.of, now) || kept.handles.len() >= KEPT_MAX {
-            *kept = Kept { of: Arc::clone(now), handles: HashMap::new() };
+    pub(crate) fn get(&self, placement: &Placement, id: &TenantId) -> Arc<Tenant> {
+        let configs = self.configs(placement);
+        let mut cached = self.cached.lock();
+        if !Arc::ptr_eq(&cached.configs, configs) || cached.handles.len() >= CACHED_TENANTS_MAX {
+            *cached = CachedHandles { configs: Arc::clone(configs), handles: HashMap::new() };
         }
-        if let Some(tenant) = kept.handles.get(id) {
+        if let Some(tenant) = cached.handles.get(id) {
             return Arc::clone(tenant);
         }
-        let (spread, shards) = (now.spread(id), placement.shard_count());
+        let (shard_size, shards) = (configs.shard_size(id), placement.shard_count());
         let tenant = Arc::new(Tenant {
             id: id.clone(),
-            limits: now.limits(id),
-            is_suspended: now.is_on(id, SUSPENDED),
-            delays_writes: now.is_on(id, DELAY_WRITES),
-            written: Subset::of(id, spread.written, shards),
-            read: Subset::of(id, spread.read, shards),
+            limits: configs.limits(id),
+            is_suspended: configs.is_enabled(id, SUSPENDED),
+            delays_writes: configs.is_enabled(id, DELAY_WRITES),
+            write_shards: ShuffleShard::for_tenant(id, shard_size.written, shards),
+            read_shards: ShuffleShard::for_tenant(id, shard_size.read, shards),
         });
-        kept.handles.insert(id.clone(), Arc::clone(&tenant));
+        cached.handles.insert(id.clone(), Arc::clone(&tenant));
         tenant
     }
 }
@@ -87,25 +87,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_handle_is_given_again_until_something_changes() {
+    fn handle_is_reused_until_settings_change() {
         let (node, zone) = (NodeId::new("a").expect("valid"), Zone::new("a").expect("valid"));
         let members = [PlacementMember::new(node, Generation(Uuid::nil()), zone)];
         let mut placement = Placement::form(ClusterId(Uuid::nil()), &members, 16, 1).expect("formed");
         let tenant = TenantId::new("demo").expect("valid");
-        let own = Tenants { unnamed: Some(tenant.clone()), ..Tenants::default() };
-        let handles = Handles::new(Arc::new(own.clone()));
-        let first = handles.of(&placement, &tenant);
-        assert!(Arc::ptr_eq(&first, &handles.of(&placement.clone(), &tenant)));
-        assert_eq!((first.written.len(), first.read.len()), (16, 16));
+        let fallback = TenantConfigs { default_tenant: Some(tenant.clone()), ..TenantConfigs::default() };
+        let handles = TenantCache::new(Arc::new(fallback.clone()));
+        let first = handles.get(&placement, &tenant);
+        assert!(Arc::ptr_eq(&first, &handles.get(&placement.clone(), &tenant)));
+        assert_eq!((first.write_shards.len(), first.read_shards.len()), (16, 16));
 
         let mut meta = ClusterMeta::default();
         let changes = [(SHARDS.to_owned(), Some(4))].into();
         let change = MemberChange::SetTenant { tenant: Some(tenant.clone()), changes };
-        for change in [MemberChange::DecideTenants(own), change, MemberChange::UseSpreads(0)] {
+        for change in [MemberChange::InitTenants(fallback), change, MemberChange::ApplyShardSizes(0)] {
             meta.apply(ClusterCommand { at_ms: 0, change }).expect("applied");
         }
         placement.tenants = meta.tenants;
-        let second = handles.of(&placement, &tenant);
-        assert_eq!((second.written.len(), second.read.len()), (4, 16));
+        let second = handles.get(&placement, &tenant);
+        assert_eq!((second.write_shards.len(), second.read_shards.len()), (4, 16));
     }
 }

@@ -20,12 +20,12 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use crate::core::Core;
+use crate::core::CoordinatorContext;
 use crate::metrics::{AppendErrorKind, BackgroundDrop, WriteOutcome};
 use crate::quorum::{QuorumState, QuorumTracker};
 use crate::reads::progress::RESTARTS_MAX;
 use crate::{
-    AppendRequest, BatchReply, FencedBatch, LabelSource, MissingShard, PeerError, Peers, RefusedNewSeries,
+    AppendRequest, BatchReply, FencedBatch, LabelSource, MissingShard, PeerError, Peers, RejectedNewSeries,
     ShardWrite, WriteError,
 };
 
@@ -34,29 +34,29 @@ const REPORTS_QUEUED_MAX: usize = 64;
 
 /// The outcomes of several batches on one replica. They are reported together, because a request has a batch
 /// for each shard and each report wakes its task.
-struct Report {
+struct ReplicaReport {
     node: NodeId,
-    batches: Vec<Done>,
+    batches: Vec<BatchResult>,
 }
 
 /// The outcome of one shard's batch on one replica.
-struct Done {
+struct BatchResult {
     /// Index of the shard in the request.
     index: usize,
     epoch: Epoch,
-    outcome: Outcome,
+    outcome: BatchOutcome,
 }
 
-enum Outcome {
+enum BatchOutcome {
     Stored,
     /// Stored, except for new series that exceed a limit.
-    Refused(RefusedNewSeries),
+    Rejected(RejectedNewSeries),
     Stale(ShardRecord),
     Failed(String),
 }
 
 /// One batch on its way to one replica.
-struct Item {
+struct PendingBatch {
     /// Index of the shard in the request.
     index: usize,
     epoch: Epoch,
@@ -67,40 +67,40 @@ struct Item {
     pushed: bool,
 }
 
-impl Item {
-    fn done(&self, outcome: Outcome) -> Done {
-        Done { index: self.index, epoch: self.epoch, outcome }
+impl PendingBatch {
+    fn result(&self, outcome: BatchOutcome) -> BatchResult {
+        BatchResult { index: self.index, epoch: self.epoch, outcome }
     }
 }
 
 /// State shared by all tasks of one write.
-struct Shared<P> {
-    core: Arc<Core<P>>,
+struct WriteContext<P> {
+    core: Arc<CoordinatorContext<P>>,
     shards: Arc<[ShardWrite]>,
     labels: Arc<dyn LabelSource>,
-    reports: mpsc::Sender<Report>,
+    reports: mpsc::Sender<ReplicaReport>,
     /// Closes when the write has completed or was abandoned.
-    answered: watch::Receiver<()>,
+    completed: watch::Receiver<()>,
 }
 
-impl<P> Clone for Shared<P> {
+impl<P> Clone for WriteContext<P> {
     fn clone(&self) -> Self {
         Self {
             core: Arc::clone(&self.core),
             shards: Arc::clone(&self.shards),
             labels: Arc::clone(&self.labels),
             reports: self.reports.clone(),
-            answered: self.answered.clone(),
+            completed: self.completed.clone(),
         }
     }
 }
 
 /// Implements [`crate::Coordinator::write`].
 pub(crate) async fn write<P: Peers>(
-    core: &Arc<Core<P>>,
+    core: &Arc<CoordinatorContext<P>>,
     shards: Vec<ShardWrite>,
     labels: Arc<dyn LabelSource>,
-) -> Result<Vec<RefusedNewSeries>, WriteError> {
+) -> Result<Vec<RejectedNewSeries>, WriteError> {
     let started = Instant::now();
     let result = write_shards(core, shards.into(), labels).await;
     core.metrics.write_duration.0.observe(started.elapsed().as_secs_f64());
@@ -110,10 +110,10 @@ pub(crate) async fn write<P: Peers>(
 }
 
 async fn write_shards<P: Peers>(
-    core: &Arc<Core<P>>,
+    core: &Arc<CoordinatorContext<P>>,
     shards: Arc<[ShardWrite]>,
     labels: Arc<dyn LabelSource>,
-) -> Result<Vec<RefusedNewSeries>, WriteError> {
+) -> Result<Vec<RejectedNewSeries>, WriteError> {
     let deadline = Instant::now() + core.settings.write_timeout;
     let placement = core.placement.load();
     let mut records = Vec::with_capacity(shards.len());
@@ -128,55 +128,58 @@ async fn write_shards<P: Peers>(
     let mut tracker = QuorumTracker::new(records.iter().copied());
     let (reports, mut reported) = mpsc::channel(REPORTS_QUEUED_MAX);
     // The sender is dropped however this future ends, which signals completion to the tasks.
-    let (_unanswered, answered) = watch::channel(());
-    let shared = Shared { core: Arc::clone(core), shards, labels, reports, answered };
+    let (_completion_guard, completed) = watch::channel(());
+    let shared = WriteContext { core: Arc::clone(core), shards, labels, reports, completed };
     shared.send(records.into_iter().enumerate());
     let mut restarts = vec![0; shared.shards.len()];
-    let mut silence = "has not answered yet".to_owned();
-    let mut follow_until = None;
+    let mut no_response = "has not answered yet".to_owned();
+    let mut backpressure_until = None;
     loop {
-        let until = match tracker.standing() {
+        let until = match tracker.state() {
             QuorumState::Pending => deadline,
-            QuorumState::Acked if tracker.waits_for(|node| core.peers.is_held_up(node)) => *follow_until
-                .get_or_insert_with(|| {
+            QuorumState::Acked if tracker.waits_for(|node| core.peers.is_overloaded(node)) => {
+                *backpressure_until.get_or_insert_with(|| {
                     core.metrics.held_writes.inc();
-                    Instant::now() + core.settings.follow_timeout
-                }),
+                    Instant::now() + core.settings.backpressure_timeout
+                })
+            }
             _ => break,
         };
         let report = tokio::select! {
             report = reported.recv() => report,
             () = tokio::time::sleep_until(until) => None,
         };
-        let Some(Report { node, batches }) = report else {
-            silence = format!("no answer within {:?}", core.settings.write_timeout);
+        let Some(ReplicaReport { node, batches }) = report else {
+            no_response = format!("no answer within {:?}", core.settings.write_timeout);
             break;
         };
-        for Done { index, epoch, outcome } in batches {
+        for BatchResult { index, epoch, outcome } in batches {
             if epoch != tracker.epoch(index) {
                 continue; // The report is for an attempt under an older record.
             }
             match outcome {
-                Outcome::Stored => tracker.stored(index, &node),
-                Outcome::Refused(series) => tracker.refused(index, &node, series),
-                Outcome::Failed(reason) => tracker.failed(index, &node, reason),
-                Outcome::Stale(record)
-                    if follow_until.is_none() && restarts[index] < RESTARTS_MAX && record.epoch > epoch =>
+                BatchOutcome::Stored => tracker.stored(index, &node),
+                BatchOutcome::Rejected(series) => tracker.rejected(index, &node, series),
+                BatchOutcome::Failed(reason) => tracker.failed(index, &node, reason),
+                BatchOutcome::Stale(record)
+                    if backpressure_until.is_none()
+                        && restarts[index] < RESTARTS_MAX
+                        && record.epoch > epoch =>
                 {
                     restarts[index] += 1;
                     tracker.restart(index, &record);
                     shared.send([(index, &record)]);
                 }
-                Outcome::Stale(_) => {
+                BatchOutcome::Stale(_) => {
                     tracker.failed(index, &node, "the shard's record keeps changing".into());
                 }
             }
         }
     }
-    if tracker.standing() == QuorumState::Acked {
-        return Ok(tracker.refused_series());
+    if tracker.state() == QuorumState::Acked {
+        return Ok(tracker.rejected_series());
     }
-    let missing = tracker.missing(&silence).into_iter();
+    let missing = tracker.missing(&no_response).into_iter();
     let name = |(index, reason): (usize, String)| unstored(shared.shards[index].batch.shard, reason);
     Err(WriteError::NoQuorum { missing: missing.map(name).collect() })
 }
@@ -185,14 +188,14 @@ fn unstored(shard: ShardId, reason: String) -> MissingShard {
     MissingShard { shard, reason, is_partly_read: false }
 }
 
-impl<P: Peers> Shared<P> {
+impl<P: Peers> WriteContext<P> {
     /// Sends shards' batches to all nodes of their records, in one task per node.
     fn send<'a>(&self, records: impl IntoIterator<Item = (usize, &'a ShardRecord)>) {
-        let mut by_node: BTreeMap<&NodeId, Vec<Item>> = BTreeMap::new();
+        let mut by_node: BTreeMap<&NodeId, Vec<PendingBatch>> = BTreeMap::new();
         for (index, record) in records {
             for node in record.writers() {
                 let batch = Arc::clone(&self.shards[index].batch);
-                let item = Item { index, epoch: record.epoch, batch, labelled: false, pushed: false };
+                let item = PendingBatch { index, epoch: record.epoch, batch, labelled: false, pushed: false };
                 by_node.entry(node).or_default().push(item);
             }
         }
@@ -214,7 +217,7 @@ impl<P: Peers> Shared<P> {
     /// Returns when the replica's background time or byte budget is exhausted, after the write has completed.
     async fn limit_background(&self, node: &NodeId, bytes: usize) {
         // Nothing is ever sent: this waits for the channel to close.
-        while self.answered.clone().changed().await.is_ok() {}
+        while self.completed.clone().changed().await.is_ok() {}
         let Some(_permit) = self.core.background_permit(node, bytes) else {
             self.core.count_missed(node);
             return self.core.metrics.background_drop(BackgroundDrop::Budget);
@@ -226,9 +229,10 @@ impl<P: Peers> Shared<P> {
 
     /// Sends batches to one replica until it has stored or rejected each of them. The loop ends, because a
     /// batch is resent at most once with labels and once after the replica got the placement.
-    async fn deliver(&self, node: &NodeId, mut items: Vec<Item>) {
+    async fn deliver(&self, node: &NodeId, mut items: Vec<PendingBatch>) {
         while !items.is_empty() {
-            let fence = |item: &Item| FencedBatch { epoch: item.epoch, batch: Arc::clone(&item.batch) };
+            let fence =
+                |item: &PendingBatch| FencedBatch { epoch: item.epoch, batch: Arc::clone(&item.batch) };
             let request = AppendRequest { batches: items.iter().map(fence).collect() };
             let replies = match self.core.peers.append(node, request).await {
                 Ok(replies) if replies.len() == items.len() => replies,
@@ -238,22 +242,22 @@ impl<P: Peers> Shared<P> {
                 }
                 Err(error) => return self.fail(node, items, &error).await,
             };
-            let (mut behind, mut again, mut done) = (Vec::new(), Vec::new(), Vec::new());
+            let (mut behind, mut resend, mut done) = (Vec::new(), Vec::new(), Vec::new());
             for (item, reply) in items.into_iter().zip(replies) {
                 match reply {
                     BatchReply::Stored { unknown } if !unknown.is_empty() && !item.labelled => {
                         match self.with_labels(item, unknown).await {
-                            Ok(item) => again.push(item),
-                            Err((item, reason)) => done.push(item.done(Outcome::Failed(reason))),
+                            Ok(item) => resend.push(item),
+                            Err((item, reason)) => done.push(item.result(BatchOutcome::Failed(reason))),
                         }
                     }
                     BatchReply::Behind if !item.pushed => {
                         self.core.metrics.append_error(AppendErrorKind::Behind);
-                        behind.push(Item { pushed: true, ..item });
+                        behind.push(PendingBatch { pushed: true, ..item });
                     }
                     reply => {
-                        let outcome = self.judge(&item, reply).await;
-                        done.push(item.done(outcome));
+                        let outcome = self.outcome_of(&item, reply).await;
+                        done.push(item.result(outcome));
                     }
                 }
             }
@@ -261,47 +265,47 @@ impl<P: Peers> Shared<P> {
             if !behind.is_empty() {
                 let placement = self.core.placement.load();
                 match self.core.peers.push_placement(node, &placement).await {
-                    Ok(()) => again.append(&mut behind),
+                    Ok(()) => resend.append(&mut behind),
                     Err(error) => self.fail(node, behind, &error).await,
                 }
             }
-            items = again;
+            items = resend;
         }
     }
 
     /// Converts a final reply into an outcome, and adopts a newer record if the reply has one.
-    async fn judge(&self, item: &Item, reply: BatchReply) -> Outcome {
+    async fn outcome_of(&self, item: &PendingBatch, reply: BatchReply) -> BatchOutcome {
         let (kind, outcome) = match reply {
-            BatchReply::Stored { unknown } if unknown.is_empty() => return Outcome::Stored,
+            BatchReply::Stored { unknown } if unknown.is_empty() => return BatchOutcome::Stored,
             BatchReply::Stored { .. } => {
                 let reason = "asks again for labels that it was sent".to_owned();
-                (AppendErrorKind::Failed, Outcome::Failed(reason))
+                (AppendErrorKind::Failed, BatchOutcome::Failed(reason))
             }
             BatchReply::Stale(record) => {
                 let adopted = self.core.adopt(item.batch.shard, record.clone()).await;
-                let outcome = adopted.map_or_else(Outcome::Failed, |_| Outcome::Stale(record));
+                let outcome = adopted.map_or_else(BatchOutcome::Failed, |_| BatchOutcome::Stale(record));
                 (AppendErrorKind::Stale, outcome)
             }
             BatchReply::Behind => {
                 let reason = "still has an older record of the shard, although it was sent the newer one";
-                (AppendErrorKind::Behind, Outcome::Failed(reason.to_owned()))
+                (AppendErrorKind::Behind, BatchOutcome::Failed(reason.to_owned()))
             }
             BatchReply::NotOwner => {
-                (AppendErrorKind::NotOwner, Outcome::Failed("does not own the shard".to_owned()))
+                (AppendErrorKind::NotOwner, BatchOutcome::Failed("does not own the shard".to_owned()))
             }
             BatchReply::TooManySeries { series, limit, reason } => {
                 let labels = &item.batch.labels;
                 let example = labels.iter().find(|(index, _)| series.contains(index));
-                let refused = RefusedNewSeries {
+                let rejected = RejectedNewSeries {
                     series: series.len(),
                     samples: item.batch.samples_of(&series),
                     example: example.map(|(_, labels)| labels.clone()),
                     limit,
                     reason,
                 };
-                (AppendErrorKind::TooManySeries, Outcome::Refused(refused))
+                (AppendErrorKind::TooManySeries, BatchOutcome::Rejected(rejected))
             }
-            BatchReply::Failed(reason) => (AppendErrorKind::Failed, Outcome::Failed(reason)),
+            BatchReply::Failed(reason) => (AppendErrorKind::Failed, BatchOutcome::Failed(reason)),
         };
         self.core.metrics.append_error(kind);
         outcome
@@ -309,7 +313,11 @@ impl<P: Peers> Shared<P> {
 
     /// The part of the batch that the replica needs again, now with labels. It runs in a blocking thread, because
     /// walking the bytes of a large request takes a while.
-    async fn with_labels(&self, item: Item, unknown: Vec<u32>) -> Result<Item, (Item, String)> {
+    async fn with_labels(
+        &self,
+        item: PendingBatch,
+        unknown: Vec<u32>,
+    ) -> Result<PendingBatch, (PendingBatch, String)> {
         let series = item.batch.series_count();
         let ascending = unknown.windows(2).all(|pair| pair[0] < pair[1]);
         if !ascending || unknown.last().is_some_and(|last| *last as usize >= series) {
@@ -322,12 +330,12 @@ impl<P: Peers> Shared<P> {
             batch.subset_with_labels(&unknown, |i| labels.labels(shards[index].series[i as usize]))
         });
         match subset.await {
-            Ok(batch) => Ok(Item { batch: Arc::new(batch), labelled: true, ..item }),
+            Ok(batch) => Ok(PendingBatch { batch: Arc::new(batch), labelled: true, ..item }),
             Err(error) => Err((item, format!("cannot read the labels that it asks for: {error}"))),
         }
     }
 
-    async fn fail(&self, node: &NodeId, items: Vec<Item>, error: &PeerError) {
+    async fn fail(&self, node: &NodeId, items: Vec<PendingBatch>, error: &PeerError) {
         self.core.metrics.append_error(match error {
             PeerError::Unreachable(_) => AppendErrorKind::Unreachable,
             PeerError::Timeout => AppendErrorKind::Timeout,
@@ -335,23 +343,23 @@ impl<P: Peers> Shared<P> {
             PeerError::Failed(_) | PeerError::OverBudget(_) => AppendErrorKind::Failed,
         });
         tracing::debug!(%node, %error, batches = items.len(), "a replica did not store a batch");
-        let failed = items.iter().map(|item| item.done(Outcome::Failed(error.to_string())));
+        let failed = items.iter().map(|item| item.result(BatchOutcome::Failed(error.to_string())));
         self.report(node, failed.collect()).await;
     }
 
-    async fn report(&self, node: &NodeId, batches: Vec<Done>) {
+    async fn report(&self, node: &NodeId, batches: Vec<BatchResult>) {
         if batches.is_empty() {
             return;
         }
-        let failed = batches.iter().filter(|done| matches!(done.outcome, Outcome::Failed(_)));
+        let failed = batches.iter().filter(|done| matches!(done.outcome, BatchOutcome::Failed(_)));
         failed.for_each(|_| self.core.count_missed(node));
         // The receiver is dropped once the write has completed.
-        let _ = self.reports.send(Report { node: node.clone(), batches }).await;
+        let _ = self.reports.send(ReplicaReport { node: node.clone(), batches }).await;
     }
 }
 
 /// Estimates the memory that a batch takes.
 fn batch_bytes(batch: &ShardBatch) -> usize {
     let samples = batch.sample_count() * 16 + batch.histograms.size_bytes();
-    samples + batch.notes_bytes() + batch.series_count() * 20
+    samples + batch.auxiliary_bytes() + batch.series_count() * 20
 }

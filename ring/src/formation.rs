@@ -43,7 +43,7 @@ pub struct FormationView<'a> {
 impl FormationView<'_> {
     /// Returns the number of members that a new cluster needs. This includes a majority of the join list, so
     /// that a bootstrap node that lost its disk and sees no other node does not start a new cluster.
-    pub fn wanted(&self) -> usize {
+    pub fn required_members(&self) -> usize {
         usize::from(self.replication_factor).max(self.join.len() / 2 + 1).max(self.expected)
     }
 }
@@ -65,7 +65,7 @@ pub enum FormationDecision {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitReason {
     /// Another member is the bootstrap node, and has not formed the cluster yet.
-    ForFounder(NodeId),
+    ForBootstrapNode(NodeId),
     /// This node is the bootstrap node and needs more members.
     ForMembers {
         /// Number of live members.
@@ -76,26 +76,26 @@ pub enum WaitReason {
     /// This node is the bootstrap node and waits a few seconds for the rest of the join list.
     ForStragglers,
     /// This member has not reported yet whether it has a placement.
-    ForWord(Member),
+    ForGossip(Member),
 }
 
 impl fmt::Display for WaitReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ForFounder(id) => write!(f, "waiting for {id} to form the cluster"),
+            Self::ForBootstrapNode(id) => write!(f, "waiting for {id} to form the cluster"),
             Self::ForMembers { alive, wanted } => write!(
                 f,
                 "waiting for members: {alive} of {wanted} are alive (check --cluster.join, --cluster.expect, \
                  --cluster.secret-file and the network)"
             ),
             Self::ForStragglers => write!(f, "waiting a few seconds for the other nodes of --cluster.join"),
-            Self::ForWord(member) => write!(f, "waiting for gossip from {}", member.id),
+            Self::ForGossip(member) => write!(f, "waiting for gossip from {}", member.id),
         }
     }
 }
 
 /// Decides whether this node forms the cluster, fetches its placement, or waits.
-pub fn decide(view: &FormationView<'_>) -> FormationDecision {
+pub fn decide_formation(view: &FormationView<'_>) -> FormationDecision {
     if view.placement_version > 0 {
         return FormationDecision::Formed;
     }
@@ -109,19 +109,20 @@ pub fn decide(view: &FormationView<'_>) -> FormationDecision {
     }
     let silent = others().find(|state| state.liveness != Liveness::Down && state.placement_version.is_none());
     if let Some(silent) = silent {
-        return FormationDecision::Wait(WaitReason::ForWord(silent.member.clone()));
+        return FormationDecision::Wait(WaitReason::ForGossip(silent.member.clone()));
     }
     let alive: Vec<_> = view.members.iter().filter(|state| state.liveness == Liveness::Alive).collect();
-    let wanted = view.wanted();
+    let wanted = view.required_members();
     if alive.len() < wanted {
         return FormationDecision::Wait(WaitReason::ForMembers { alive: alive.len(), wanted });
     }
-    if let Some(founder) = founder(view).filter(|founder| **founder != view.me.id) {
-        return FormationDecision::Wait(WaitReason::ForFounder(founder.clone()));
+    if let Some(bootstrap) = bootstrap_node(view).filter(|bootstrap| **bootstrap != view.me.id) {
+        return FormationDecision::Wait(WaitReason::ForBootstrapNode(bootstrap.clone()));
     }
-    let everybody = view.join.iter().all(|seed| alive.iter().any(|state| state.member.gossip_addr == *seed));
+    let all_seeds_alive =
+        view.join.iter().all(|seed| alive.iter().any(|state| state.member.gossip_addr == *seed));
     let settled = alive.iter().filter(|state| view.now >= state.since + SETTLE).count();
-    if everybody || settled >= wanted {
+    if all_seeds_alive || settled >= wanted {
         let members = alive.iter().map(|state| PlacementMember::from(&state.member));
         return FormationDecision::Form(members.collect());
     }
@@ -129,13 +130,17 @@ pub fn decide(view: &FormationView<'_>) -> FormationDecision {
 }
 
 /// Returns the live member with the smallest id.
-fn founder<'a>(view: &FormationView<'a>) -> Option<&'a NodeId> {
+fn bootstrap_node<'a>(view: &FormationView<'a>) -> Option<&'a NodeId> {
     let alive = view.members.iter().filter(|state| state.liveness == Liveness::Alive);
     alive.map(|state| &state.member.id).min()
 }
 
 /// Checks whether this node agrees that `candidate` forms a cluster of `members`. The error gives the reason.
-pub fn agrees(view: &FormationView<'_>, candidate: &NodeId, members: &[NodeId]) -> Result<(), String> {
+pub fn check_formation_proposal(
+    view: &FormationView<'_>,
+    candidate: &NodeId,
+    members: &[NodeId],
+) -> Result<(), String> {
     let me = &view.me.id;
     if view.placement_version > 0 {
         return Err(format!("{me} already belongs to a cluster"));
@@ -147,8 +152,8 @@ pub fn agrees(view: &FormationView<'_>, candidate: &NodeId, members: &[NodeId]) 
     if let Some(unknown) = alive().find(|state| !members.contains(&state.member.id)) {
         return Err(format!("{me} also knows {}", unknown.member.id));
     }
-    match founder(view) {
-        Some(founder) if founder == candidate => Ok(()),
+    match bootstrap_node(view) {
+        Some(bootstrap) if bootstrap == candidate => Ok(()),
         _ => Err(format!("{me} does not know {candidate} as the first of the live members")),
     }
 }
@@ -186,7 +191,7 @@ mod tests {
     }
 
     fn decide_at(secs: u64, members: &[MemberState], join: &[SocketAddr], rf: u8) -> FormationDecision {
-        decide(&view(secs, members, join, rf))
+        decide_formation(&view(secs, members, join, rf))
     }
 
     fn view<'a>(secs: u64, members: &'a [MemberState], join: &'a [SocketAddr], rf: u8) -> FormationView<'a> {
@@ -213,12 +218,12 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_a_join_list_founds_alone() {
+    fn node_without_join_list_bootstraps_alone() {
         assert_eq!(formed_over(decide_for_first(&[fresh(1)], &[], 1)), ["n1"]);
     }
 
     #[test]
-    fn the_founder_forms_when_the_whole_join_list_is_there() {
+    fn bootstrap_node_forms_when_whole_join_list_is_alive() {
         let join = [addr(1), addr(2), addr(3)];
         let members = [fresh(1), fresh(2), fresh(3)];
         assert_eq!(formed_over(decide_for_first(&members, &join, 3)), ["n1", "n2", "n3"]);
@@ -227,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_founder_waits_a_little_for_stragglers() {
+    fn bootstrap_node_waits_briefly_for_stragglers() {
         let join = [addr(1), addr(2), addr(3), addr(4)];
         let members = [fresh(1), fresh(2), fresh(3)];
         let wait = FormationDecision::Wait(WaitReason::ForStragglers);
@@ -236,10 +241,10 @@ mod tests {
     }
 
     #[test]
-    fn others_wait_for_the_founder_and_then_pull() {
+    fn others_wait_for_bootstrap_node_and_then_pull() {
         let join = [addr(3), addr(1), addr(2)];
         let mut members = [fresh(2), fresh(1), fresh(3)];
-        let wait = FormationDecision::Wait(WaitReason::ForFounder(id(1)));
+        let wait = FormationDecision::Wait(WaitReason::ForBootstrapNode(id(1)));
         assert_eq!(decide_at(99, &members, &join, 3), wait);
         members[1].placement_version = Some(1);
         let pull = FormationDecision::Pull(vec![members[1].member.clone()]);
@@ -247,11 +252,11 @@ mod tests {
     }
 
     #[test]
-    fn a_founder_that_lost_its_disk_pulls() {
+    fn bootstrap_node_that_lost_its_disk_pulls() {
         let join = [addr(1), addr(2), addr(3)];
         let mut members = [fresh(1), fresh(2), fresh(3)];
         members[2].placement_version = None;
-        let wait = FormationDecision::Wait(WaitReason::ForWord(members[2].member.clone()));
+        let wait = FormationDecision::Wait(WaitReason::ForGossip(members[2].member.clone()));
         assert_eq!(decide_at(99, &members, &join, 3), wait);
         members[2].placement_version = Some(4);
         let pull = FormationDecision::Pull(vec![members[2].member.clone()]);
@@ -259,18 +264,18 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_expected_is_waited_for() {
+    fn formation_waits_for_expected_member_count() {
         let (join, members) = ([addr(1), addr(2), addr(3)], [fresh(1), fresh(2), fresh(3)]);
         let wait = FormationDecision::Wait(WaitReason::ForMembers { alive: 3, wanted: 5 });
-        assert_eq!(decide(&FormationView { expected: 5, ..view(99, &members, &join, 3) }), wait);
+        assert_eq!(decide_formation(&FormationView { expected: 5, ..view(99, &members, &join, 3) }), wait);
     }
 
     #[test]
-    fn a_member_agrees_with_a_founder_that_sees_what_it_sees() {
+    fn member_accepts_proposal_that_matches_its_view() {
         let (join, members) = ([addr(1), addr(2), addr(3)], [fresh(3), fresh(1), fresh(2)]);
-        let agrees = |members: &[MemberState], founder: u16, over: &[u16]| {
+        let agrees = |members: &[MemberState], bootstrap: u16, over: &[u16]| {
             let over: Vec<NodeId> = over.iter().copied().map(id).collect();
-            agrees(&view(9, members, &join, 3), &id(founder), &over).is_ok()
+            check_formation_proposal(&view(9, members, &join, 3), &id(bootstrap), &over).is_ok()
         };
         assert!(agrees(&members, 1, &[1, 2, 3]));
         assert!(agrees(&members, 1, &[1, 2, 3, 4]), "the founder may know more");
@@ -285,14 +290,14 @@ mod tests {
     }
 
     #[test]
-    fn a_founder_alone_does_not_start_over_even_with_one_replica() {
+    fn isolated_bootstrap_node_does_not_form_even_with_one_replica() {
         let join = [addr(1), addr(2), addr(3)];
         let wait = FormationDecision::Wait(WaitReason::ForMembers { alive: 1, wanted: 2 });
         assert_eq!(decide_at(99, &[fresh(1)], &join, 1), wait);
     }
 
     #[test]
-    fn a_holder_never_forms_and_the_dead_do_not_count() {
+    fn node_with_placement_never_forms_and_down_members_are_ignored() {
         let join = [addr(1), addr(2), addr(3)];
         let mut members = [fresh(1), fresh(2), fresh(3)];
         members[1].liveness = Liveness::Down;

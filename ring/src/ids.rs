@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_could_leave_its_line_or_path() {
+    fn rejects_names_unsafe_in_logs_or_paths() {
         for name in ["", ".", "..", ".a", "-a", "_a", "a/b", "a b", "é", "a\n", &"x".repeat(64)] {
             assert!(NodeId::new(name).is_err(), "{name:?}");
             assert!(Zone::new(name).is_err(), "{name:?}");

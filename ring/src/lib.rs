@@ -27,8 +27,12 @@ pub mod steps;
 #[cfg(test)]
 mod testing;
 
-pub use formation::{FormationDecision, FormationView, WaitReason, agrees, decide};
-pub use gossip::action::{Action, ConflictWinner, Dropped, MembershipConfig, MembershipEvent};
+pub use formation::{
+    FormationDecision, FormationView, WaitReason, check_formation_proposal, decide_formation,
+};
+pub use gossip::action::{
+    ConflictWinner, DroppedPackets, MembershipAction, MembershipConfig, MembershipEvent,
+};
 pub use gossip::encryption::{
     BOOT_NONCE_BYTES, DropReason, ENCRYPTION_BYTES, KeyRing, KeyRingError, PACKET_BYTES_MAX, REPLAY_WINDOW,
 };
@@ -37,24 +41,25 @@ pub use gossip::membership::Membership;
 pub use ids::{ClusterId, Epoch, Generation, InvalidName, NodeId, Zone};
 pub use owners::placement::{MemberStatus, Placement, PlacementError, PlacementMember};
 pub use owners::plan::PlannedMove;
-pub use owners::rebalance::Rebalance;
-pub use owners::recovery::{Recovery, Survivor};
-pub use owners::shuffle::{Spread, Subset};
+pub use owners::rebalance::RebalanceAction;
+pub use owners::recovery::{RecoveryPlan, Survivor};
+pub use owners::shuffle::{ShuffleShard, ShuffleShardSize};
 pub use records::archive::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject};
 pub use records::cluster_meta::{
     ClusterChange, ClusterCommand, ClusterMeta, MemberChange, MemberError, REPLICATION_FACTORS,
 };
-pub use records::comparing::{Compared, Comparing};
-pub use records::keys::{Grant, Key, KeyChange, KeyError, Keys, Scope, SecretDigest};
+pub use records::comparing::{ComparisonOutcome, RepairRound};
+pub use records::keys::{AccessScope, ApiKey, ApiKeys, Grant, KeyChange, KeyError, SecretDigest};
 pub use records::record::{
-    Access, DELETIONS_MAX, Deletion, Fence, MoveError, MoveStep, Overdue, ShardRecord, SlotMove, fence,
+    AccessKind, DELETIONS_MAX, Deletion, FenceDecision, MoveError, MoveStep, PendingDeletions, ShardRecord,
+    SlotMove, fence,
 };
 pub use records::record_step::RecordStep;
 pub use records::shard_meta::{RecordChange, SealedWindow, ShardCommand, ShardMeta};
-pub use records::taking::{Leaving, LeavingStep, Taking, TakingStep};
+pub use records::taking::{CleanupStep, IncomingMove, IncomingMoveStep, ReplicaCleanup};
 pub use records::tenant_settings::{
-    CRITICAL, DELAY_WRITES, DURABILITY, FOR_EVER, KEY_SETTINGS, OPEN_TABLE, RETENTION, RETENTION_HALF_HOURS,
-    RETENTION_QUARTER_DAYS, SHARDS, SUSPENDED, TENANT_SETTINGS, TenantSetting, UNLIMITED, Unit, selector_of,
+    CRITICAL, DELAY_WRITES, DURABILITY, FOREVER, KEY_SETTINGS, PARQUET_EXPORT, RETENTION, RETENTION_6H,
+    RETENTION_30M, SHARDS, SUSPENDED, SettingUnit, TENANT_SETTINGS, TenantSetting, UNLIMITED, split_selector,
 };
-pub use records::tenants::{TenantChanges, TenantRecord, TenantSpread, Tenants};
-pub use shepherd::{Care, Shepherd, Sight, founds};
+pub use records::tenants::{TenantChanges, TenantConfigs, TenantRecord, TenantShardSize};
+pub use shepherd::{GroupObservation, RaftReconciler, ReconcileAction, should_bootstrap_group};

@@ -14,21 +14,22 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 /// The delay between the campaigns of consecutive voters of a leaderless group.
-const TURN: Duration = Duration::from_millis(1000);
+const CAMPAIGN_STAGGER: Duration = Duration::from_millis(1000);
 /// How long a leader that no longer holds the shard may take to transfer leadership.
-const HAND_OVER: Duration = Duration::from_secs(5);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum backoff after a failed election. For this long, voters that have heard from a leader grant no
 /// other votes.
-const PAUSE_MIN: Duration = Duration::from_millis(2000);
+const BACKOFF_MIN: Duration = Duration::from_millis(2000);
 /// Maximum backoff after a failed election.
-const PAUSE_MAX: Duration = Duration::from_millis(6000);
+const BACKOFF_MAX: Duration = Duration::from_millis(6000);
 /// Backoff of a voter that has seen a longer log. The other voter needs two elections: one to learn the term,
 /// and one to win.
-const PAUSE_WITH_SHORT_LOG: Duration = PAUSE_MAX.saturating_mul(2).saturating_add(TURN).saturating_add(TURN);
+const BACKOFF_WITH_SHORT_LOG: Duration =
+    BACKOFF_MAX.saturating_mul(2).saturating_add(CAMPAIGN_STAGGER).saturating_add(CAMPAIGN_STAGGER);
 
 /// The state of a Raft group as observed by one of its nodes.
 #[derive(Clone, Copy, Debug)]
-pub struct Sight<'a, V> {
+pub struct GroupObservation<'a, V> {
     /// The group's number.
     pub group: u32,
     /// The group's voters.
@@ -36,116 +37,134 @@ pub struct Sight<'a, V> {
     /// The leader, as far as this node knows.
     pub leader: Option<V>,
     /// Whether this node considers itself the leader.
-    pub leads: bool,
+    pub is_leader: bool,
     /// On the leader: the nodes that have not acknowledged its whole log.
     pub lagging: &'a BTreeSet<V>,
     /// Whether the leader is another node that should have handed over by now.
-    pub hands_over: bool,
+    pub is_handover_due: bool,
 }
 
 /// The action that a node takes for a Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Care {
+pub enum ReconcileAction {
     /// The group is healthy, or another voter should campaign first.
     Nothing,
     /// This node leads: send the others the entries that they miss, and check that it still leads.
     Resend,
     /// Start an election.
-    AskForVotes,
+    Campaign,
 }
 
 /// Tracks leaderless groups and overdue leadership transfers between reconciliation passes.
 #[derive(Debug, Default)]
-pub struct Shepherd {
-    leaderless: HashMap<u32, Leaderless>,
+pub struct RaftReconciler {
+    leaderless: HashMap<u32, LeaderlessGroup>,
     /// Since when groups are led by a node that should have handed over.
     handing_over: HashMap<u32, Duration>,
 }
 
 /// Election state of a group without a leader.
 #[derive(Clone, Copy, Debug)]
-struct Leaderless {
+struct LeaderlessGroup {
     since: Duration,
     /// The earliest time of the next campaign.
-    rests_until: Duration,
+    backoff_until: Duration,
 }
 
-impl Leaderless {
+impl LeaderlessGroup {
     fn new(now: Duration) -> Self {
-        Self { since: now, rests_until: now }
+        Self { since: now, backoff_until: now }
     }
 
     /// Returns whether the voter with this rank should campaign now. `random` returns a random number.
-    fn should_ask(&mut self, now: Duration, place: u32, draw: impl FnOnce() -> u16) -> bool {
-        if now < self.since + TURN * place || now < self.rests_until {
+    fn should_campaign(&mut self, now: Duration, rank: u32, random: impl FnOnce() -> u16) -> bool {
+        if now < self.since + CAMPAIGN_STAGGER * rank || now < self.backoff_until {
             return false;
         }
-        self.rests_until =
-            now + PAUSE_MIN + (PAUSE_MAX - PAUSE_MIN) * u32::from(draw()) / u32::from(u16::MAX);
+        self.backoff_until =
+            now + BACKOFF_MIN + (BACKOFF_MAX - BACKOFF_MIN) * u32::from(random()) / u32::from(u16::MAX);
         true
     }
 }
 
-impl Shepherd {
+impl RaftReconciler {
     /// Returns the action of node `me` for a group at `now`. `is_alive` reports whether gossip sees a voter
     /// alive with its known disk. `random` returns a random number.
-    pub fn look_at<V: Copy + Ord>(
+    pub fn reconcile<V: Copy + Ord>(
         &mut self,
         now: Duration,
         me: V,
-        sight: &Sight<'_, V>,
-        answers: impl Fn(V) -> bool,
-        draw: impl FnOnce() -> u16,
-    ) -> Care {
-        let Sight { group, voters, .. } = *sight;
-        if sight.leads {
+        observation: &GroupObservation<'_, V>,
+        is_alive: impl Fn(V) -> bool,
+        random: impl FnOnce() -> u16,
+    ) -> ReconcileAction {
+        let GroupObservation { group, voters, .. } = *observation;
+        if observation.is_leader {
             self.leaderless.remove(&group);
             self.handing_over.remove(&group);
-            let can_follow = sight.lagging.iter().any(|voter| answers(*voter));
-            return if can_follow { Care::Resend } else { Care::Nothing };
+            let can_follow = observation.lagging.iter().any(|voter| is_alive(*voter));
+            return if can_follow { ReconcileAction::Resend } else { ReconcileAction::Nothing };
         }
-        let leader = sight.leader.filter(|leader| voters.contains(leader) && answers(*leader));
-        let is_led = leader.is_some() && self.is_in_time(now, sight);
+        let leader = observation.leader.filter(|leader| voters.contains(leader) && is_alive(*leader));
+        let is_led = leader.is_some() && self.is_within_handover_timeout(now, observation);
         if is_led || !voters.contains(&me) {
             self.leaderless.remove(&group);
-            return Care::Nothing;
+            return ReconcileAction::Nothing;
         }
-        let place = place(group, me, voters, &answers);
-        let leaderless = self.leaderless.entry(group).or_insert_with(|| Leaderless::new(now));
-        if leaderless.should_ask(now, place, draw) { Care::AskForVotes } else { Care::Nothing }
+        let rank = campaign_rank(group, me, voters, &is_alive);
+        let leaderless = self.leaderless.entry(group).or_insert_with(|| LeaderlessGroup::new(now));
+        if leaderless.should_campaign(now, rank, random) {
+            ReconcileAction::Campaign
+        } else {
+            ReconcileAction::Nothing
+        }
     }
 
     /// Records that another voter answered a vote request of this node with a longer log.
     pub fn saw_longer_log(&mut self, now: Duration, group: u32) {
         if let Some(leaderless) = self.leaderless.get_mut(&group) {
-            leaderless.rests_until = now + PAUSE_WITH_SHORT_LOG;
+            leaderless.backoff_until = now + BACKOFF_WITH_SHORT_LOG;
         }
     }
 
     /// Returns false if a leadership transfer has timed out. The old leader may have left the group without
     /// knowing that it was the leader.
-    fn is_in_time<V>(&mut self, now: Duration, sight: &Sight<'_, V>) -> bool {
-        if !sight.hands_over {
-            self.handing_over.remove(&sight.group);
+    fn is_within_handover_timeout<V>(
+        &mut self,
+        now: Duration,
+        observation: &GroupObservation<'_, V>,
+    ) -> bool {
+        if !observation.is_handover_due {
+            self.handing_over.remove(&observation.group);
             return true;
         }
-        now.saturating_sub(*self.handing_over.entry(sight.group).or_insert(now)) < HAND_OVER
+        now.saturating_sub(*self.handing_over.entry(observation.group).or_insert(now)) < HANDOVER_TIMEOUT
     }
 }
 
 /// Returns a voter's rank in the group's campaign order, where 0 is first. Voters that are down are skipped.
-fn place<V: Copy + Ord>(group: u32, me: V, voters: &BTreeSet<V>, answers: impl Fn(V) -> bool) -> u32 {
-    let alive: Vec<V> = voters.iter().copied().filter(|voter| *voter == me || answers(*voter)).collect();
+fn campaign_rank<V: Copy + Ord>(
+    group: u32,
+    me: V,
+    voters: &BTreeSet<V>,
+    is_alive: impl Fn(V) -> bool,
+) -> u32 {
+    let alive: Vec<V> = voters.iter().copied().filter(|voter| *voter == me || is_alive(*voter)).collect();
     let turn = usize::try_from(group).unwrap_or_default() % alive.len().max(1);
-    let place = alive.iter().position(|voter| *voter == me).unwrap_or_default();
-    u32::try_from((place + alive.len() - turn) % alive.len().max(1)).unwrap_or_default()
+    let rank = alive.iter().position(|voter| *voter == me).unwrap_or_default();
+    u32::try_from((rank + alive.len() - turn) % alive.len().max(1)).unwrap_or_default()
 }
 
 /// Returns whether `me` is the live voter that creates the group.
-pub fn founds<V: Copy + Ord>(group: u32, me: V, voters: &BTreeSet<V>, answers: impl Fn(V) -> bool) -> bool {
+pub fn should_bootstrap_group<V: Copy + Ord>(
+    group: u32,
+    me: V,
+    voters: &BTreeSet<V>,
+    is_alive: impl Fn(V) -> bool,
+) -> bool {
     let turn = usize::try_from(group).unwrap_or_default() % voters.len().max(1);
     let mut in_turn = voters.iter().cycle().skip(turn).take(voters.len());
-    in_turn.find(|voter| **voter == me || answers(**voter)) == Some(&me)
+    in_turn.find(|voter| **voter == me || is_alive(**voter)) == Some(&me)
 }
 
 #[cfg(test)]
@@ -153,24 +172,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn voters_ask_in_turn_and_then_not_in_step() {
-        let look_every = Duration::from_millis(500);
-        let (voters, nobody) = (BTreeSet::from([1, 2]), BTreeSet::new());
-        let sight = Sight {
+    fn voters_campaign_in_turn_and_back_off_randomly() {
+        let interval = Duration::from_millis(500);
+        let (voters, no_lagging) = (BTreeSet::from([1, 2]), BTreeSet::new());
+        let observation = GroupObservation {
             group: 0,
             voters: &voters,
             leader: None,
-            leads: false,
-            lagging: &nobody,
-            hands_over: false,
+            is_leader: false,
+            lagging: &no_lagging,
+            is_handover_due: false,
         };
-        let mut shepherds = [Shepherd::default(), Shepherd::default()];
+        let mut shepherds = [RaftReconciler::default(), RaftReconciler::default()];
         let mut asked: Vec<Vec<u32>> = vec![Vec::new(); 2];
-        let mut draw = 1_u16;
+        let mut random = 1_u16;
         for tick in 0..2000 {
-            for ((me, shepherd), asked) in (1..).zip(&mut shepherds).zip(&mut asked) {
-                draw = draw.wrapping_mul(25_173).wrapping_add(13_849);
-                if shepherd.look_at(look_every * tick, me, &sight, |_| true, || draw) == Care::AskForVotes {
+            for ((me, reconciler), asked) in (1..).zip(&mut shepherds).zip(&mut asked) {
+                random = random.wrapping_mul(25_173).wrapping_add(13_849);
+                if reconciler.reconcile(interval * tick, me, &observation, |_| true, || random)
+                    == ReconcileAction::Campaign
+                {
                     asked.push(tick);
                 }
             }
@@ -179,32 +200,33 @@ mod tests {
         // An electable voter needs one election during which the other does not campaign.
         let alone = asked[0].iter().filter(|tick| !asked[1].contains(tick)).count();
         assert!(alone > asked[0].len() / 2, "{alone} of {}", asked[0].len());
-        let pauses = asked[0].windows(2).map(|pair| look_every * (pair[1] - pair[0]));
-        let limits = PAUSE_MIN..=PAUSE_MAX + look_every;
+        let pauses = asked[0].windows(2).map(|pair| interval * (pair[1] - pair[0]));
+        let limits = BACKOFF_MIN..=BACKOFF_MAX + interval;
         assert!(pauses.clone().all(|pause| limits.contains(&pause)), "{:?}", pauses.collect::<Vec<_>>());
     }
 
     /// Voter 1 can win only with a term above that of voter 2, whose log is shorter.
     #[test]
     fn a_voter_with_a_short_log_does_not_prolong_the_election() {
-        let look_every = Duration::from_millis(500);
-        let (voters, nobody) = (BTreeSet::from([1, 2]), BTreeSet::new());
-        let mut draw = 1_u16;
+        let interval = Duration::from_millis(500);
+        let (voters, no_lagging) = (BTreeSet::from([1, 2]), BTreeSet::new());
+        let mut random = 1_u16;
         for group in 0..200 {
-            let sight = Sight {
+            let observation = GroupObservation {
                 group,
                 voters: &voters,
                 leader: None,
-                leads: false,
-                lagging: &nobody,
-                hands_over: false,
+                is_leader: false,
+                lagging: &no_lagging,
+                is_handover_due: false,
             };
-            let (mut long, mut short) = (Shepherd::default(), Shepherd::default());
+            let (mut long, mut short) = (RaftReconciler::default(), RaftReconciler::default());
             let (mut long_term, mut short_term) = (1, 5);
-            let is_elected = (0..=28).map(|tick| look_every * tick).any(|now| {
-                let mut asks = |shepherd: &mut Shepherd, me| {
-                    draw = draw.wrapping_mul(25_173).wrapping_add(13_849);
-                    shepherd.look_at(now, me, &sight, |_| true, || draw) == Care::AskForVotes
+            let is_elected = (0..=28).map(|tick| interval * tick).any(|now| {
+                let mut asks = |reconciler: &mut RaftReconciler, me| {
+                    random = random.wrapping_mul(25_173).wrapping_add(13_849);
+                    reconciler.reconcile(now, me, &observation, |_| true, || random)
+                        == ReconcileAction::Campaign
                 };
                 if asks(&mut short, 2) {
                     short_term += 1;
@@ -220,36 +242,45 @@ mod tests {
     }
 
     #[test]
-    fn who_leads_is_followed_until_it_is_gone_or_late() {
-        let (voters, behind) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([3]));
-        let mut shepherd = Shepherd::default();
-        let led = Sight {
+    fn leader_is_kept_until_it_is_down_or_handover_times_out() {
+        let (voters, lagging) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([3]));
+        let mut reconciler = RaftReconciler::default();
+        let led = GroupObservation {
             group: 2,
             voters: &voters,
             leader: Some(3),
-            leads: false,
-            lagging: &behind,
-            hands_over: false,
+            is_leader: false,
+            lagging: &lagging,
+            is_handover_due: false,
         };
         let at = Duration::from_secs;
-        assert_eq!(shepherd.look_at(at(1), 1, &led, |_| true, || 0), Care::Nothing);
-        assert_eq!(shepherd.look_at(at(2), 1, &led, |voter| voter != 3, || 0), Care::AskForVotes);
-        let late = Sight { hands_over: true, ..led };
-        assert_eq!(shepherd.look_at(at(10), 1, &late, |_| true, || 0), Care::Nothing);
-        assert_eq!(shepherd.look_at(at(16), 1, &late, |_| true, || 0), Care::Nothing, "another one's turn");
-        assert_eq!(shepherd.look_at(at(17), 1, &late, |_| true, || 0), Care::AskForVotes);
-        let leads = Sight { leads: true, leader: Some(1), ..led };
-        assert_eq!(shepherd.look_at(at(20), 1, &leads, |_| true, || 0), Care::Resend);
-        assert_eq!(shepherd.look_at(at(20), 1, &leads, |voter| voter != 3, || 0), Care::Nothing);
+        assert_eq!(reconciler.reconcile(at(1), 1, &led, |_| true, || 0), ReconcileAction::Nothing);
+        assert_eq!(reconciler.reconcile(at(2), 1, &led, |voter| voter != 3, || 0), ReconcileAction::Campaign);
+        let late = GroupObservation { is_handover_due: true, ..led };
+        assert_eq!(reconciler.reconcile(at(10), 1, &late, |_| true, || 0), ReconcileAction::Nothing);
+        assert_eq!(
+            reconciler.reconcile(at(16), 1, &late, |_| true, || 0),
+            ReconcileAction::Nothing,
+            "another one's turn"
+        );
+        assert_eq!(reconciler.reconcile(at(17), 1, &late, |_| true, || 0), ReconcileAction::Campaign);
+        let leads = GroupObservation { is_leader: true, leader: Some(1), ..led };
+        assert_eq!(reconciler.reconcile(at(20), 1, &leads, |_| true, || 0), ReconcileAction::Resend);
+        assert_eq!(
+            reconciler.reconcile(at(20), 1, &leads, |voter| voter != 3, || 0),
+            ReconcileAction::Nothing
+        );
     }
 
     #[test]
-    fn one_of_those_that_are_there_founds_a_group() {
+    fn exactly_one_live_voter_bootstraps_a_group() {
         let voters = BTreeSet::from([1, 2, 3]);
         for group in 0..9 {
             for gone in 0..4 {
                 let alive: Vec<i32> = voters.iter().copied().filter(|voter| *voter != gone).collect();
-                let founders = alive.iter().filter(|me| founds(group, **me, &voters, |voter| voter != gone));
+                let founders = alive
+                    .iter()
+                    .filter(|me| should_bootstrap_group(group, **me, &voters, |voter| voter != gone));
                 assert_eq!(founders.count(), 1, "group {group} without {gone}");
             }
         }

@@ -5,7 +5,7 @@
 
 /// The role of the node that reaches a failpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Participant {
+pub enum MoveParticipant {
     /// The leader of the member list, which begins moves.
     Rebalancer,
     /// The leader of the shard's Raft group, which commits the steps of its record and updates the voters to
@@ -22,40 +22,40 @@ pub enum Participant {
 /// A step of a record is `asked` and `decided` on the proposing node. It is `committed` on the group's leader
 /// and `adopted` on the proposing node, in both cases before other nodes are notified. `voters` refers to the
 /// shard's group, and `metadata voters` to the group of the member list.
-pub const STEPS: &[(&str, Participant)] = &[
-    ("metadata voters: learner added", Participant::Rebalancer),
-    ("metadata voters: joint", Participant::Rebalancer),
-    ("begin: asked", Participant::Rebalancer),
-    ("begin: committed", Participant::GroupLeader),
-    ("begin: decided", Participant::Rebalancer),
-    ("begin: adopted", Participant::Rebalancer),
-    ("voters: learner added", Participant::GroupLeader),
-    ("fetch: begin adopted", Participant::Target),
-    ("source: record adopted", Participant::Source),
-    ("fetch: fenced", Participant::Target),
-    ("source: frame sent", Participant::Source),
-    ("fetch: frame received", Participant::Target),
-    ("fetch: batch stored", Participant::Target),
-    ("fetch: fetched", Participant::Target),
-    ("activate: asked", Participant::Target),
-    ("activate: committed", Participant::GroupLeader),
-    ("activate: decided", Participant::Target),
-    ("activate: adopted", Participant::Target),
-    ("finish: asked", Participant::Target),
-    ("finish: committed", Participant::GroupLeader),
-    ("finish: decided", Participant::Target),
-    ("finish: adopted", Participant::Target),
-    ("voters: joint", Participant::GroupLeader),
-    ("clean: compared", Participant::Source),
-    ("clean: dropped", Participant::Source),
+pub const MOVE_FAILPOINTS: &[(&str, MoveParticipant)] = &[
+    ("metadata voters: learner added", MoveParticipant::Rebalancer),
+    ("metadata voters: joint", MoveParticipant::Rebalancer),
+    ("begin: asked", MoveParticipant::Rebalancer),
+    ("begin: committed", MoveParticipant::GroupLeader),
+    ("begin: decided", MoveParticipant::Rebalancer),
+    ("begin: adopted", MoveParticipant::Rebalancer),
+    ("voters: learner added", MoveParticipant::GroupLeader),
+    ("fetch: begin adopted", MoveParticipant::Target),
+    ("source: record adopted", MoveParticipant::Source),
+    ("fetch: fenced", MoveParticipant::Target),
+    ("source: frame sent", MoveParticipant::Source),
+    ("fetch: frame received", MoveParticipant::Target),
+    ("fetch: batch stored", MoveParticipant::Target),
+    ("fetch: fetched", MoveParticipant::Target),
+    ("activate: asked", MoveParticipant::Target),
+    ("activate: committed", MoveParticipant::GroupLeader),
+    ("activate: decided", MoveParticipant::Target),
+    ("activate: adopted", MoveParticipant::Target),
+    ("finish: asked", MoveParticipant::Target),
+    ("finish: committed", MoveParticipant::GroupLeader),
+    ("finish: decided", MoveParticipant::Target),
+    ("finish: adopted", MoveParticipant::Target),
+    ("voters: joint", MoveParticipant::GroupLeader),
+    ("clean: compared", MoveParticipant::Source),
+    ("clean: dropped", MoveParticipant::Source),
 ];
 
 /// The failpoints of an archive upload, all on the leader of the shard's Raft group.
-pub const ARCHIVE_STEPS: &[&str] =
+pub const ARCHIVE_FAILPOINTS: &[&str] =
     &["archive: uploaded", "archive: named", "archive: catalogue written", "archive: listed"];
 
 /// The failpoints from a rule's result to its notification. Each is reached only if something changed.
-pub const ALERTING_STEPS: &[&str] = &[
+pub const ALERTING_FAILPOINTS: &[&str] = &[
     "rules: evaluated",
     "rules: committed",
     "alerts: taken in",

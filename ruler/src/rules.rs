@@ -30,22 +30,22 @@ mod serial;
 mod state;
 mod testing;
 
-pub use alert::{Alert, AlertState, Alerts};
+pub use alert::{AlertState, RuleAlert, RuleAlerts};
 pub use api::{
-    AlertAnswer, AlertingAnswer, AlertsAnswer, GroupAnswer, GroupView, InvalidParameter, RuleAnswer,
-    RuleType, RulesAnswer, RulesFilter, Seconds, Timing, alerts_answer, rules_answer,
+    AlertsResponse, ApiAlert, ApiAlertingFields, ApiRule, ApiRuleGroup, EvaluationTiming, GroupView,
+    InvalidParameter, RuleType, RulesFilter, RulesResponse, Seconds, alerts_response, rules_response,
 };
-pub use evaluation::{Answer, Evaluation, Step, Surroundings};
-pub use explain::{Condition, Explanation};
-pub use group::{Alerting, Group, Rule, RuleKind, namespaces_to_yaml};
-pub use lint::{Surveyed, Warning};
+pub use evaluation::{EvaluationStep, GroupEvaluation, RuleQueryResult, ServerContext};
+pub use explain::{AlertCondition, Explanation};
+pub use group::{AlertingOptions, Rule, RuleGroup, RuleKind, namespaces_to_yaml};
+pub use lint::{LintWarning, RuleLinter};
 pub use load::{RuleFile, parse_group, parse_rule_file};
-pub use mistake::Mistake;
-pub use ranges::instants;
-pub use rows::StateRow;
-pub use schedule::{CATCH_UP_MS_MAX, Missed, Schedule};
-pub use sending::{ALERTS_PER_REQUEST_MAX, PostedAlert, Sending, alerts_to_send};
-pub use state::{AlertChange, Changes, GroupState, Health, RuleState, SeriesChange};
+pub use mistake::RuleFileError;
+pub use ranges::split_by_timestamp;
+pub use rows::GroupStateEntry;
+pub use schedule::{CATCH_UP_MS_MAX, MissedEvaluations, Schedule};
+pub use sending::{ALERTS_PER_REQUEST_MAX, OutgoingAlert, SendOptions, alerts_to_send};
+pub use state::{AlertChange, GroupChanges, GroupState, RuleHealth, RuleState, SeriesChange};
 pub use testing::{Explain, TestFailure, TestFile, TestReport, parse_test_file};
 
 pub use crate::yaml::Position;

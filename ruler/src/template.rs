@@ -26,7 +26,7 @@ mod syntax;
 mod time;
 mod value;
 
-pub use data::{Alert, AlertStatus, Data, Pairs, fingerprint, json_of};
+pub use data::{AlertStatus, LabelPairs, TemplateAlert, TemplateData, fingerprint, to_go_json};
 pub use error::TemplateError;
 pub use notification::NotificationTemplates;
 pub use rule::{QueriedSample, RuleTemplates, check_rule_template};

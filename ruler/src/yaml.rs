@@ -88,16 +88,16 @@ pub(crate) struct Document {
 
 /// A YAML syntax error or an exceeded limit.
 #[derive(Debug)]
-pub(crate) struct Malformed {
+pub(crate) struct YamlError {
     pub(crate) at: Position,
     pub(crate) text: String,
 }
 
 /// Parses the first document in `text`. Its nodes may total at most `bytes_max` bytes.
-pub(crate) fn read(text: &str, bytes_max: usize) -> Result<Document, Malformed> {
+pub(crate) fn read(text: &str, bytes_max: usize) -> Result<Document, YamlError> {
     let mut builder = Builder { bytes_max, ..Builder::default() };
     for next in Parser::new_from_str(text) {
-        let (event, span) = next.map_err(|error| Malformed {
+        let (event, span) = next.map_err(|error| YamlError {
             at: Position { line: error.marker().line(), column: error.marker().col() + 1 },
             text: error.info().to_string(),
         })?;
@@ -111,7 +111,7 @@ pub(crate) fn read(text: &str, bytes_max: usize) -> Result<Document, Malformed> 
 }
 
 /// A list or map that has not been closed yet.
-struct Open {
+struct OpenCollection {
     node: Node,
     /// The anchor id; 0 for none.
     anchor: usize,
@@ -121,7 +121,7 @@ struct Open {
 
 #[derive(Default)]
 struct Builder {
-    open: Vec<Open>,
+    open: Vec<OpenCollection>,
     root: Option<Node>,
     anchors: BTreeMap<usize, Node>,
     nodes: usize,
@@ -130,7 +130,7 @@ struct Builder {
 }
 
 impl Builder {
-    fn event(&mut self, event: &Event<'_>, at: Position) -> Result<(), Malformed> {
+    fn event(&mut self, event: &Event<'_>, at: Position) -> Result<(), YamlError> {
         let (value, anchor) = match event {
             Event::Scalar { value: text, style, anchor_id, .. } => {
                 let plain = matches!(style, ScalarStyle::Plain { .. });
@@ -139,7 +139,7 @@ impl Builder {
             Event::SequenceStart { anchor_id, .. } => (Value::List(Vec::new()), *anchor_id),
             Event::MappingStart { anchor_id, .. } => (Value::Map(Vec::new()), *anchor_id),
             Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
-                let Some(Open { mut node, anchor, .. }) = self.open.pop() else { return Ok(()) };
+                let Some(OpenCollection { mut node, anchor, .. }) = self.open.pop() else { return Ok(()) };
                 if let Value::Map(entries) = &mut node.value {
                     *entries = merged(std::mem::take(entries))?;
                 }
@@ -147,7 +147,7 @@ impl Builder {
             }
             Event::Alias { anchor_id, .. } => {
                 let unknown =
-                    || Malformed { at, text: "an alias cannot be inside of what it repeats".into() };
+                    || YamlError { at, text: "an alias cannot be inside of what it repeats".into() };
                 let node = self.anchors.get(anchor_id).cloned().ok_or_else(unknown)?;
                 self.count(&node, at)?;
                 return self.add(node, 0);
@@ -160,12 +160,12 @@ impl Builder {
         if matches!(node.value, Value::Scalar { .. }) {
             return self.add(node, anchor);
         }
-        self.open.push(Open { node, anchor, key: None });
+        self.open.push(OpenCollection { node, anchor, key: None });
         Ok(())
     }
 
     /// Checks the size and depth limits for a node that is about to be added to the open collections.
-    fn count(&mut self, node: &Node, at: Position) -> Result<(), Malformed> {
+    fn count(&mut self, node: &Node, at: Position) -> Result<(), YamlError> {
         let (bytes, depth) = node.size();
         self.bytes += bytes;
         let text = if self.bytes > self.bytes_max {
@@ -175,21 +175,23 @@ impl Builder {
         } else {
             return Ok(());
         };
-        Err(Malformed { at, text })
+        Err(YamlError { at, text })
     }
 
     /// Adds a finished node to its parent, or makes it the root.
-    fn add(&mut self, node: Node, anchor: usize) -> Result<(), Malformed> {
+    fn add(&mut self, node: Node, anchor: usize) -> Result<(), YamlError> {
         if anchor != 0 {
             self.count(&node, node.at)?;
             self.anchors.insert(anchor, node.clone());
         }
         match self.open.last_mut() {
-            Some(Open { node: Node { value: Value::List(items), .. }, .. }) => items.push(node),
-            Some(Open { node: Node { value: Value::Map(entries), .. }, key, .. }) => match key.take() {
-                Some(key) => entries.push((key, node)),
-                None => *key = Some(node),
-            },
+            Some(OpenCollection { node: Node { value: Value::List(items), .. }, .. }) => items.push(node),
+            Some(OpenCollection { node: Node { value: Value::Map(entries), .. }, key, .. }) => {
+                match key.take() {
+                    Some(key) => entries.push((key, node)),
+                    None => *key = Some(node),
+                }
+            }
             _ => self.root = Some(node),
         }
         Ok(())
@@ -197,7 +199,7 @@ impl Builder {
 }
 
 /// Resolves merge keys: returns the map's own entries, followed by the entries from `<<` whose keys it lacks.
-fn merged(entries: Vec<(Node, Node)>) -> Result<Vec<(Node, Node)>, Malformed> {
+fn merged(entries: Vec<(Node, Node)>) -> Result<Vec<(Node, Node)>, YamlError> {
     let (merges, mut own): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|(key, _)| key.plain() == Some("<<"));
     let mut seen: BTreeSet<String> = own.iter().map(|(key, _)| key.text().to_owned()).collect();
@@ -207,7 +209,7 @@ fn merged(entries: Vec<(Node, Node)>) -> Result<Vec<(Node, Node)>, Malformed> {
     });
     for source in sources {
         let Value::Map(inherited) = source.value else {
-            return Err(Malformed { at: source.at, text: "`<<` needs a mapping or a list of them".into() });
+            return Err(YamlError { at: source.at, text: "`<<` needs a mapping or a list of them".into() });
         };
         own.extend(inherited.into_iter().filter(|(key, _)| seen.insert(key.text().to_owned())));
     }
@@ -218,7 +220,7 @@ fn merged(entries: Vec<(Node, Node)>) -> Result<Vec<(Node, Node)>, Malformed> {
 mod tests {
     use super::*;
 
-    fn refusal(text: &str) -> String {
+    fn error_message(text: &str) -> String {
         read(text, 1 << 20).expect_err("refused").text
     }
 
@@ -228,19 +230,21 @@ mod tests {
         let Some(Node { value: Value::Map(entries), .. }) = root else { panic!("no map") };
         let pairs: Vec<_> = entries.iter().map(|(key, value)| (key.text(), value.text())).collect();
         assert_eq!(pairs, [("a", "3"), ("b", "1"), ("c", "2")]);
-        assert!(refusal("<<: 1").contains("needs a mapping"));
+        assert!(error_message("<<: 1").contains("needs a mapping"));
     }
 
     #[test]
-    fn a_long_text_counts_each_time_that_an_alias_repeats_it() {
+    fn aliases_count_against_the_size_limit() {
         let text = format!("- &a {}\n{}", "x".repeat(100_000), "- *a\n".repeat(20));
-        assert!(refusal(&text).contains("more than 1 MiB"));
+        assert!(error_message(&text).contains("more than 1 MiB"));
     }
 
     #[test]
     fn aliases_do_not_nest_deeper_than_the_limit() {
         let (open, close) = ("[".repeat(60), "]".repeat(60));
         assert!(read(&format!("- &a {open}{close}"), 1 << 20).is_ok());
-        assert!(refusal(&format!("- &a {open}{close}\n- {open}*a {close}")).contains("levels of nesting"));
+        assert!(
+            error_message(&format!("- &a {open}{close}\n- {open}*a {close}")).contains("levels of nesting")
+        );
     }
 }

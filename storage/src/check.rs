@@ -21,20 +21,20 @@ use roaring::RoaringBitmap;
 use saturn_model::{SeriesColumns, ShardId};
 
 use crate::error::StorageError;
-use crate::rocks::{Blocks, Meta, Rocks};
+use crate::rocks::{CacheHint, Meta, Rocks};
 use crate::segments::day_rows::{self, Day};
-use crate::segments::keys::{INDEX_SERIES, KeptSegment, Segment, SegmentKey, SeriesKey, SeriesRow};
-use crate::segments::mask::Mask;
+use crate::segments::keys::{INDEX_SERIES, Segment, SegmentKey, SeriesKey, SeriesRow, TierSegment};
+use crate::segments::mask::TombstoneMask;
 
 /// Maximum number of corruptions listed in a report; further ones are only counted.
-const DAMAGE_MAX: usize = 1000;
+const CORRUPTIONS_MAX: usize = 1000;
 /// After this many consecutive unreadable series, the rest of the segment counts as unreadable.
 const UNREADABLE_MAX: u64 = 1024;
-const EVERYTHING: RangeInclusive<i64> = i64::MIN..=i64::MAX;
+const ALL_TIME: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 
 /// One corrupt location in the data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Damage {
+pub struct Corruption {
     /// The file, relative to the data directory, or the directory if the file is unknown.
     pub file: String,
     /// The shard, if the corruption is in a segment.
@@ -48,7 +48,7 @@ pub struct Damage {
     /// The number of unreadable series at this location.
     pub series_count: u64,
     /// Description of the problem.
-    pub what: String,
+    pub description: String,
 }
 
 /// The result of a check: the amount of data read and the corruptions found.
@@ -63,28 +63,28 @@ pub struct CheckReport {
     /// Bytes of rows and pages read.
     pub bytes: u64,
     /// The corruptions found, at most 1,000.
-    pub damage: Vec<Damage>,
+    pub corruptions: Vec<Corruption>,
     /// The number of further corruptions that are not listed.
-    pub more_damage: u64,
+    pub unlisted_corruptions: u64,
 }
 
 impl CheckReport {
     /// Whether the check found no corruption.
     pub fn is_clean(&self) -> bool {
-        self.damage.is_empty()
+        self.corruptions.is_empty()
     }
 
     /// Adds a corruption to the report.
-    pub(crate) fn add(&mut self, damage: Damage) {
-        if self.damage.len() < DAMAGE_MAX {
-            self.damage.push(damage);
+    pub(crate) fn add(&mut self, corruption: Corruption) {
+        if self.corruptions.len() < CORRUPTIONS_MAX {
+            self.corruptions.push(corruption);
         } else {
-            self.more_damage += 1;
+            self.unlisted_corruptions += 1;
         }
     }
 }
 
-impl fmt::Display for Damage {
+impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.file)?;
         if let Some((first, last)) = self.range_ms {
@@ -99,14 +99,14 @@ impl fmt::Display for Damage {
             (None, 0) => {}
             (None, count) => write!(f, ", {count} series")?,
         }
-        write!(f, ": {}", self.what)
+        write!(f, ": {}", self.description)
     }
 }
 
 /// Callbacks through which the caller throttles or stops a check, and reports segment liveness.
-pub(crate) trait Watch {
+pub(crate) trait CheckObserver {
     /// Called after `bytes` bytes were read. Returns whether to continue, and may block.
-    fn read(&self, bytes: u64) -> ControlFlow<()>;
+    fn on_read(&self, bytes: u64) -> ControlFlow<()>;
 
     /// Whether the segment is still live. Files of dead segments may be removed while they are read.
     fn is_live(&self, segment: SegmentKey) -> bool;
@@ -118,52 +118,60 @@ pub(crate) trait Watch {
 /// `Closed` if `observer` stops the check. Corruption is reported, not returned as an error.
 pub(crate) fn check(
     rocks: &Rocks,
-    watch: &impl Watch,
+    observer: &impl CheckObserver,
     report: &mut CheckReport,
 ) -> Result<Option<Meta>, StorageError> {
-    let mut check =
-        Check { rocks, watch, report, files: HashMap::new(), seen: Seen::default(), found: Vec::new() };
-    check.index()?;
-    check.notes()?;
+    let mut check = Checker {
+        rocks,
+        observer,
+        report,
+        files: HashMap::new(),
+        indexed: IndexedSeries::default(),
+        segment_corruptions: Vec::new(),
+    };
+    check.check_index()?;
+    check.check_auxiliary()?;
     let meta = match rocks.load_meta() {
         Ok(meta) => meta,
         Err(error) => {
-            check.family("meta", error)?;
+            check.report_family("meta", error)?;
             return Ok(None);
         }
     };
     check.report.rows += (meta.segments.len() + meta.tombstones.len() + meta.resident.len()) as u64;
     match rocks.data_files() {
         Ok(files) => check.files = files.into_iter().map(|file| (file.segment, file.name)).collect(),
-        Err(error) => check.family("data", error)?,
+        Err(error) => check.report_family("data", error)?,
     }
     let mut shards: BTreeMap<ShardId, Vec<&Segment>> = BTreeMap::new();
-    for segment in meta.segments.iter().filter(|segment| !segment.is_thinned) {
+    for segment in meta.segments.iter().filter(|segment| !segment.is_downsampled) {
         shards.entry(segment.key.shard).or_default().push(segment);
     }
-    let mut kept: BTreeMap<ShardId, Vec<&Segment>> = BTreeMap::new();
-    for KeptSegment { segment, .. } in meta.kept.iter().filter(|kept| !kept.segment.ordinals.is_empty()) {
-        kept.entry(segment.key.shard).or_default().push(segment);
+    let mut downsampled: BTreeMap<ShardId, Vec<&Segment>> = BTreeMap::new();
+    for TierSegment { segment, .. } in
+        meta.tier_data.iter().filter(|downsampled| !downsampled.segment.ordinals.is_empty())
+    {
+        downsampled.entry(segment.key.shard).or_default().push(segment);
     }
     for (shard, segments) in shards {
-        check.shard(shard, &segments, Content::Samples)?;
+        check.check_shard(shard, &segments, SegmentContent::Raw)?;
     }
-    for (shard, segments) in kept {
-        check.shard(shard, &segments, Content::Kept)?;
+    for (shard, segments) in downsampled {
+        check.check_shard(shard, &segments, SegmentContent::Downsampled)?;
     }
     Ok(Some(meta))
 }
 
 /// The kind of data in a segment: raw or downsampled samples.
 #[derive(Clone, Copy)]
-enum Content {
-    Samples,
-    Kept,
+enum SegmentContent {
+    Raw,
+    Downsampled,
 }
 
 /// The series that the rows of `index` list.
 #[derive(Default)]
-struct Seen {
+struct IndexedSeries {
     /// Whether all rows could be read. Otherwise missing rows are not reported.
     complete: bool,
     /// Series with a label record.
@@ -172,160 +180,169 @@ struct Seen {
     days: HashMap<(Day, ShardId), RoaringBitmap>,
 }
 
-struct Check<'a, W> {
+struct Checker<'a, W> {
     rocks: &'a Rocks,
-    watch: &'a W,
+    observer: &'a W,
     report: &'a mut CheckReport,
     /// Names of the table files with samples, by segment window and number.
     files: HashMap<(crate::segments::keys::Window, u64), String>,
-    seen: Seen,
+    indexed: IndexedSeries,
     /// Corruptions found in the current segment.
-    found: Vec<Damage>,
+    segment_corruptions: Vec<Corruption>,
 }
 
-impl<W: Watch> Check<'_, W> {
-    fn count(&mut self, bytes: u64) -> Result<(), StorageError> {
+impl<W: CheckObserver> Checker<'_, W> {
+    fn count_bytes(&mut self, bytes: u64) -> Result<(), StorageError> {
         self.report.bytes += bytes;
-        if self.watch.read(bytes).is_break() { Err(StorageError::Closed) } else { Ok(()) }
+        if self.observer.on_read(bytes).is_break() { Err(StorageError::Closed) } else { Ok(()) }
     }
 
     /// Reports corruption of a whole column family, or of a location in it that only RocksDB knows.
-    fn family(&mut self, family: &str, error: StorageError) -> Result<(), StorageError> {
+    fn report_family(&mut self, family: &str, error: StorageError) -> Result<(), StorageError> {
         let StorageError::Corrupt { reason, .. } = error else {
             return Err(error);
         };
         let file = format!("rocks ({family})");
-        self.report.add(Damage { file, what: reason, ..Damage::default() });
+        self.report.add(Corruption { file, description: reason, ..Corruption::default() });
         Ok(())
     }
 
-    fn index(&mut self) -> Result<(), StorageError> {
-        let (rocks, mut seen, mut stopped) = (self.rocks, Seen::default(), false);
+    fn check_index(&mut self) -> Result<(), StorageError> {
+        let (rocks, mut indexed, mut stopped) = (self.rocks, IndexedSeries::default(), false);
         let read = rocks.each_index_row(|key, value| {
             self.report.rows += 1;
-            stopped = self.count((key.len() + value.len()) as u64).is_err();
+            stopped = self.count_bytes((key.len() + value.len()) as u64).is_err();
             if stopped {
                 return None;
             }
             if key.first() == Some(&INDEX_SERIES) {
                 let row = SeriesRow::from_row(key, value)?;
-                seen.series.entry(row.shard).or_default().insert(row.ordinal);
+                indexed.series.entry(row.shard).or_default().insert(row.ordinal);
                 return Some(());
             }
             let (day, shard) = Day::of_key(key)?;
             let ordinals = day_rows::decode(value)?;
-            *seen.days.entry((day, shard)).or_default() |= ordinals;
+            *indexed.days.entry((day, shard)).or_default() |= ordinals;
             Some(())
         });
         if stopped {
             return Err(StorageError::Closed);
         }
-        seen.complete = read.is_ok();
-        self.seen = seen;
-        read.or_else(|error| self.family("index", error))
+        indexed.complete = read.is_ok();
+        self.indexed = indexed;
+        read.or_else(|error| self.report_family("index", error))
     }
 
     /// Checks that every row of exemplars and metadata is readable.
-    fn notes(&mut self) -> Result<(), StorageError> {
+    fn check_auxiliary(&mut self) -> Result<(), StorageError> {
         let (mut rows, mut bytes) = (0, 0);
-        let read = self.rocks.each_note(|_, value| {
+        let read = self.rocks.each_auxiliary_row(|_, value| {
             rows += 1;
             bytes += value.len() as u64;
             Some(())
         });
         self.report.rows += rows;
-        self.count(bytes)?;
-        read.or_else(|error| self.family("notes", error))
+        self.count_bytes(bytes)?;
+        read.or_else(|error| self.report_family("notes", error))
     }
 
-    fn shard(&mut self, shard: ShardId, segments: &[&Segment], content: Content) -> Result<(), StorageError> {
+    fn check_shard(
+        &mut self,
+        shard: ShardId,
+        segments: &[&Segment],
+        content: SegmentContent,
+    ) -> Result<(), StorageError> {
         let mut ordinals = RoaringBitmap::new();
         segments.iter().for_each(|segment| ordinals |= &segment.ordinals);
         let mut keys: Vec<(u32, SeriesKey)> = Vec::new();
-        let read = self.rocks.series_rows(shard, &ordinals, Blocks::ReadOnce, |row| {
+        let read = self.rocks.series_rows(shard, &ordinals, CacheHint::ReadOnce, |row| {
             keys.push((row.ordinal, row.key_in_segments()));
         });
         if let Err(error) = read {
-            self.family("index", error)?;
+            self.report_family("index", error)?;
         }
         for segment in segments {
-            self.rows_of(segment);
-            self.segment(segment, &keys, content)?;
-            self.report.segments += u64::from(matches!(content, Content::Samples));
-            let found = std::mem::take(&mut self.found);
+            self.check_index_rows(segment);
+            self.check_segment(segment, &keys, content)?;
+            self.report.segments += u64::from(matches!(content, SegmentContent::Raw));
+            let found = std::mem::take(&mut self.segment_corruptions);
             // If the segment was removed while it was read, its rows and files are gone as well.
-            if !found.is_empty() && self.watch.is_live(segment.key) {
-                found.into_iter().for_each(|damage| self.report.add(damage));
+            if !found.is_empty() && self.observer.is_live(segment.key) {
+                found.into_iter().for_each(|corruption| self.report.add(corruption));
             }
         }
         Ok(())
     }
 
     /// Checks that the rows of `index` contain the segment's series.
-    fn rows_of(&mut self, segment: &Segment) {
-        if !self.seen.complete {
+    fn check_index_rows(&mut self, segment: &Segment) {
+        if !self.indexed.complete {
             return;
         }
         let shard = segment.key.shard;
         let none = RoaringBitmap::new();
-        let rows = self.seen.series.get(&shard).unwrap_or(&none);
-        let days = self.seen.days.get(&(Day::of(segment.key.window), shard)).unwrap_or(&none);
+        let rows = self.indexed.series.get(&shard).unwrap_or(&none);
+        let days = self.indexed.days.get(&(Day::of(segment.key.window), shard)).unwrap_or(&none);
         let missing = [
             (&segment.ordinals - rows, "series without a label record"),
             (&segment.ordinals - days, "series missing from the index rows of their day"),
         ];
-        for (ordinals, what) in missing {
+        for (ordinals, description) in missing {
             if let Some(first) = ordinals.min() {
                 let series = Some(format!("ordinal {first}"));
-                let damage = self.damage_of(segment, what.to_owned());
-                self.found.push(Damage { series, series_count: ordinals.len(), ..damage });
+                let corruption = self.corruption_in(segment, description.to_owned());
+                self.segment_corruptions.push(Corruption {
+                    series,
+                    series_count: ordinals.len(),
+                    ..corruption
+                });
             }
         }
     }
 
-    fn damage_of(&self, segment: &Segment, what: String) -> Damage {
+    fn corruption_in(&self, segment: &Segment, description: String) -> Corruption {
         let SegmentKey { window, segment: number, shard } = segment.key;
         let file = self.files.get(&(window, number));
-        Damage {
+        Corruption {
             file: file.map_or("rocks".to_owned(), |name| format!("rocks/{name}")),
             shard: Some(shard),
             segment: Some(number),
             range_ms: Some((segment.first_ms, segment.last_ms)),
-            what,
-            ..Damage::default()
+            description,
+            ..Corruption::default()
         }
     }
 
-    fn segment(
+    fn check_segment(
         &mut self,
         segment: &Segment,
         keys: &[(u32, SeriesKey)],
-        content: Content,
+        content: SegmentContent,
     ) -> Result<(), StorageError> {
         if !self.files.contains_key(&(segment.key.window, segment.key.segment)) {
-            let damage = self.damage_of(segment, "the table of the segment is missing".to_owned());
-            self.found.push(Damage { series_count: segment.ordinals.len(), ..damage });
+            let corruption = self.corruption_in(segment, "the table of the segment is missing".to_owned());
+            self.segment_corruptions.push(Corruption { series_count: segment.ordinals.len(), ..corruption });
             return Ok(());
         }
         let own = keys.iter().filter(|(ordinal, _)| segment.ordinals.contains(*ordinal));
         let mut series: Vec<(SeriesKey, u32)> = own.map(|(ordinal, key)| (*key, *ordinal)).collect();
         series.sort_unstable();
         series.dedup_by_key(|(key, _)| *key);
-        let mask = Mask::new(&[], segment);
-        let mut reader = self.rocks.segment_reader(segment, Blocks::ReadOnce);
+        let mask = TombstoneMask::new(&[], segment);
+        let mut reader = self.rocks.segment_reader(segment, CacheHint::ReadOnce);
         let mut columns = SeriesColumns::default();
         let (mut samples, mut bounds) = (0, (i64::MAX, i64::MIN));
-        let (mut unreadable, mut all_read): (Option<Damage>, bool) = (None, true);
+        let (mut unreadable, mut all_read): (Option<Corruption>, bool) = (None, true);
         for (at, (key, ordinal)) in series.iter().enumerate() {
             columns.clear_samples();
             let before = reader.bytes_read();
             let read = match content {
-                Content::Samples => reader.read(key, *ordinal, &EVERYTHING, &mask, &mut columns),
-                Content::Kept => reader.read_kept((key, &EVERYTHING), None, &mut columns),
+                SegmentContent::Raw => reader.read(key, *ordinal, &ALL_TIME, &mask, &mut columns),
+                SegmentContent::Downsampled => reader.read_downsampled((key, &ALL_TIME), None, &mut columns),
             };
-            self.count(reader.bytes_read() - before)?;
+            self.count_bytes(reader.bytes_read() - before)?;
             let Err(error) = read else {
-                self.found.extend(unreadable.take());
+                self.segment_corruptions.extend(unreadable.take());
                 for times in [&columns.timestamps, &columns.histograms.timestamps] {
                     samples += times.len() as u64;
                     bounds.0 = times.first().map_or(bounds.0, |first| bounds.0.min(*first));
@@ -334,43 +351,45 @@ impl<W: Watch> Check<'_, W> {
                 continue;
             };
             all_read = false;
-            reader = self.rocks.segment_reader(segment, Blocks::ReadOnce);
+            reader = self.rocks.segment_reader(segment, CacheHint::ReadOnce);
             match &mut unreadable {
-                Some(damage) => damage.series_count += 1,
+                Some(corruption) => corruption.series_count += 1,
                 None => {
-                    let series = self.name(segment.key.shard, *ordinal);
-                    let damage = self.damage_of(segment, text_of(&error));
-                    unreadable = Some(Damage { series, series_count: 1, ..damage });
+                    let series = self.describe_series(segment.key.shard, *ordinal);
+                    let corruption = self.corruption_in(segment, format_error(&error));
+                    unreadable = Some(Corruption { series, series_count: 1, ..corruption });
                 }
             }
-            if let Some(damage) = unreadable.as_mut().filter(|damage| damage.series_count >= UNREADABLE_MAX) {
-                damage.series_count += (series.len() - at - 1) as u64;
+            if let Some(corruption) =
+                unreadable.as_mut().filter(|corruption| corruption.series_count >= UNREADABLE_MAX)
+            {
+                corruption.series_count += (series.len() - at - 1) as u64;
                 break;
             }
         }
-        self.found.extend(unreadable);
-        if matches!(content, Content::Samples) {
+        self.segment_corruptions.extend(unreadable);
+        if matches!(content, SegmentContent::Raw) {
             self.report.samples += samples;
         }
         all_read &= series.len() as u64 == series_in(segment, keys);
-        let as_said = samples == segment.samples && bounds == (segment.first_ms, segment.last_ms);
-        if all_read && !as_said {
-            let what = format!(
+        let matches_row = samples == segment.samples && bounds == (segment.first_ms, segment.last_ms);
+        if all_read && !matches_row {
+            let description = format!(
                 "found {samples} samples from {} to {} ms, but the row of the segment says {} from {} to \
                  {} ms",
                 bounds.0, bounds.1, segment.samples, segment.first_ms, segment.last_ms
             );
-            let damage = self.damage_of(segment, what);
-            self.found.push(damage);
+            let corruption = self.corruption_in(segment, description);
+            self.segment_corruptions.push(corruption);
         }
         Ok(())
     }
 
     /// Returns the labels and tenant of a series, for the report.
-    fn name(&self, shard: ShardId, ordinal: u32) -> Option<String> {
+    fn describe_series(&self, shard: ShardId, ordinal: u32) -> Option<String> {
         let mut name = None;
         let ordinals = RoaringBitmap::from_iter([ordinal]);
-        let _ = self.rocks.series_rows(shard, &ordinals, Blocks::ReadOnce, |row| {
+        let _ = self.rocks.series_rows(shard, &ordinals, CacheHint::ReadOnce, |row| {
             name = Some(format!("{} of tenant {}", row.labels, row.tenant));
         });
         name
@@ -388,7 +407,7 @@ fn series_in(segment: &Segment, keys: &[(u32, SeriesKey)]) -> u64 {
 }
 
 /// Formats an error and its causes in one line.
-pub(crate) fn text_of(error: &StorageError) -> String {
+pub(crate) fn format_error(error: &StorageError) -> String {
     if let StorageError::Corrupt { reason, .. } = error {
         return reason.clone();
     }

@@ -24,7 +24,7 @@ use tempfile::TempDir;
 
 use crate::copy::copy_dir;
 use crate::segments::keys::WINDOW_MS;
-use crate::{Engine, EngineOptions, Offline, StorageError};
+use crate::{Engine, EngineOptions, OfflineInspector, StorageError};
 
 const RUNS: u64 = 420;
 const SHARDS: u16 = 3;
@@ -96,10 +96,10 @@ fn open(dir: &Path) -> Result<Engine, StorageError> {
 }
 
 /// Creates a temporary directory, in memory if possible, where syncs cost nothing.
-fn folder() -> TempDir {
+fn temp_dir() -> TempDir {
     let memory = Path::new("/dev/shm");
-    let folder = if memory.is_dir() { TempDir::new_in(memory) } else { TempDir::new() };
-    folder.expect("temporary directory")
+    let temp_dir = if memory.is_dir() { TempDir::new_in(memory) } else { TempDir::new() };
+    temp_dir.expect("temporary directory")
 }
 
 fn tenant(series: u32) -> TenantId {
@@ -141,12 +141,12 @@ fn append(engine: &Engine, random: &mut Random, series: std::ops::Range<u32>, wi
 }
 
 /// Labels, floats by time, histograms by time; all as bits.
-type Read = Vec<(String, Vec<(i64, u64)>, Vec<(i64, Vec<u8>)>)>;
+type ReadResult = Vec<(String, Vec<(i64, u64)>, Vec<(i64, Vec<u8>)>)>;
 
 /// Reads all data of one tenant in one shard.
-fn read(engine: &Engine, tenant: TenantId, shard: u16) -> Result<Read, StorageError> {
+fn read(engine: &Engine, tenant: TenantId, shard: u16) -> Result<ReadResult, StorageError> {
     let series = engine.select(ShardId(shard), &selection(tenant, Vec::new()), 1000)?;
-    let mut read: Read = Vec::new();
+    let mut read: ReadResult = Vec::new();
     for columns in series {
         let floats = columns.timestamps.iter().zip(&columns.values).map(|(t, v)| (*t, v.to_bits()));
         let histograms = columns.histograms.timestamps.iter().zip(&columns.histograms.values);
@@ -162,16 +162,16 @@ fn read(engine: &Engine, tenant: TenantId, shard: u16) -> Result<Read, StorageEr
 }
 
 /// A closed data directory with every kind of file, and its expected content.
-struct Base {
-    folder: TempDir,
+struct Fixture {
+    temp_dir: TempDir,
     dir: PathBuf,
     files: Vec<(&'static str, PathBuf)>,
-    want: Vec<(TenantId, u16, Read)>,
+    want: Vec<(TenantId, u16, ReadResult)>,
 }
 
-impl Base {
+impl Fixture {
     fn build() -> Self {
-        let folder = folder();
+        let folder = temp_dir();
         let dir = folder.path().join("base");
         let random = &mut Random(7);
         let engine = open(&dir).expect("opened");
@@ -212,11 +212,15 @@ impl Base {
         engine.close().expect("closed");
         drop(engine);
         let files = files(&dir).into_iter().map(|path| (kind_of(&path, &tables), path)).collect();
-        let base = Self { folder, dir, files, want };
+        let fixture = Self { temp_dir: folder, dir, files, want };
         for kind in KINDS {
-            assert!(base.files.iter().any(|(other, _)| *other == kind), "no {kind} in {:?}", base.files);
+            assert!(
+                fixture.files.iter().any(|(other, _)| *other == kind),
+                "no {kind} in {:?}",
+                fixture.files
+            );
         }
-        base
+        fixture
     }
 }
 
@@ -232,7 +236,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 }
 
 /// Corrupts the file, and returns a description of the corruption.
-fn damage(path: &Path, random: &mut Random) -> String {
+fn corrupt(path: &Path, random: &mut Random) -> String {
     let mut bytes = fs::read(path).expect("read");
     let at = random.below(bytes.len());
     let how = match random.below(if bytes.is_empty() { 1 } else { 10 }) {
@@ -263,14 +267,14 @@ fn damage(path: &Path, random: &mut Random) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Verdict {
     Exact,
-    Refused,
+    StartFailed,
     Unreadable,
 }
 
 /// Reads everything, and asserts that all readable data is correct.
-fn compare(base: &Base, engine: &Engine) -> Verdict {
+fn compare(fixture: &Fixture, engine: &Engine) -> Verdict {
     let mut verdict = Verdict::Exact;
-    for (tenant, shard, want) in &base.want {
+    for (tenant, shard, want) in &fixture.want {
         match read(engine, tenant.clone(), *shard) {
             Ok(read) => assert!(read == *want, "tenant {tenant}, shard {shard}: wrong or missing samples"),
             Err(StorageError::Corrupt { .. }) => verdict = Verdict::Unreadable,
@@ -280,32 +284,32 @@ fn compare(base: &Base, engine: &Engine) -> Verdict {
     verdict
 }
 
-fn judge(base: &Base, dir: &Path) -> Verdict {
-    let verified = Offline::verify(dir);
+fn evaluate(fixture: &Fixture, dir: &Path) -> Verdict {
+    let verified = OfflineInspector::verify(dir);
     let verdict = match open(dir) {
         Err(error @ (StorageError::Corrupt { .. } | StorageError::Unavailable { .. })) => {
             let mut text = error.to_string();
             text.extend(std::error::Error::source(&error).map(|source| format!(": {source}")));
             assert!(text.contains(&*dir.to_string_lossy()), "{text} names no file");
-            Verdict::Refused
+            Verdict::StartFailed
         }
         Err(error) => panic!("opening says {error:?}"),
         Ok(engine) => {
-            let verdict = compare(base, &engine);
+            let verdict = compare(fixture, &engine);
             // Corrupt data must not prevent the flush of intact data, nor appear intact afterwards.
             engine.flush().expect("flushed");
             engine.maintain(TimestampMs(100 * WINDOW_MS)).expect("merged");
-            let after = compare(base, &engine);
+            let after = compare(fixture, &engine);
             assert!(verdict != Verdict::Exact || after == Verdict::Exact, "merged: {after:?}");
             engine.close().expect("closed");
             drop(engine);
             match open(dir) {
                 Ok(engine) => {
-                    assert_eq!(compare(base, &engine), after, "opened again");
+                    assert_eq!(compare(fixture, &engine), after, "opened again");
                     verdict
                 }
                 // Series rows that were not needed before are needed now.
-                Err(StorageError::Corrupt { .. }) => Verdict::Refused,
+                Err(StorageError::Corrupt { .. }) => Verdict::StartFailed,
                 Err(error) => panic!("opening again says {error:?}"),
             }
         }
@@ -315,53 +319,53 @@ fn judge(base: &Base, dir: &Path) -> Verdict {
     verdict
 }
 
-fn run(base: &Base, seed: u64) -> (&'static str, Verdict) {
+fn run(fixture: &Fixture, seed: u64) -> (&'static str, Verdict) {
     let mut random = Random(seed.wrapping_mul(0x1234_5678_9abc_def1));
     let kind = KINDS[usize::try_from(seed).expect("small") % KINDS.len()];
     let files: Vec<&PathBuf> =
-        base.files.iter().filter(|(other, _)| *other == kind).map(|(_, p)| p).collect();
-    let file = files[random.below(files.len())].strip_prefix(&base.dir).expect("inside");
-    let dir = base.folder.path().join(seed.to_string());
-    copy_dir(&base.dir, &dir);
-    let how = damage(&dir.join(file), &mut random);
-    let judged = std::panic::catch_unwind(AssertUnwindSafe(|| judge(base, &dir)));
+        fixture.files.iter().filter(|(other, _)| *other == kind).map(|(_, p)| p).collect();
+    let file = files[random.below(files.len())].strip_prefix(&fixture.dir).expect("inside");
+    let dir = fixture.temp_dir.path().join(seed.to_string());
+    copy_dir(&fixture.dir, &dir);
+    let how = corrupt(&dir.join(file), &mut random);
+    let judged = std::panic::catch_unwind(AssertUnwindSafe(|| evaluate(fixture, &dir)));
     let verdict = judged.unwrap_or_else(|_| panic!("{}: {how}; SATURN_SEED={seed}", file.display()));
     fs::remove_dir_all(&dir).expect("removed");
     (kind, verdict)
 }
 
-fn setting(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
 fn run_seeds(seeds: impl Iterator<Item = u64>) {
-    let base = Base::build();
+    let fixture = Fixture::build();
     let mut tally: BTreeMap<(&str, Verdict), u32> = BTreeMap::new();
     for seed in seeds {
-        *tally.entry(run(&base, seed)).or_default() += 1;
+        *tally.entry(run(&fixture, seed)).or_default() += 1;
     }
     tracing::info!(?tally, "damage");
     println!("{tally:#?}");
 }
 
 #[test]
-fn damage_is_never_a_wrong_answer_even_seeds() {
-    match setting("SATURN_SEED") {
+fn corruption_never_gives_wrong_results_even_seeds() {
+    match env_number("SATURN_SEED") {
         Some(seed) => run_seeds(seed..=seed),
-        None => run_seeds((0..setting("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed / 12 % 2 == 0)),
+        None => run_seeds((0..env_number("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed / 12 % 2 == 0)),
     }
 }
 
 #[test]
-fn damage_is_never_a_wrong_answer_odd_seeds() {
-    if setting("SATURN_SEED").is_none() {
-        run_seeds((0..setting("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed / 12 % 2 == 1));
+fn corruption_never_gives_wrong_results_odd_seeds() {
+    if env_number("SATURN_SEED").is_none() {
+        run_seeds((0..env_number("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed / 12 % 2 == 1));
     }
 }
 
 #[test]
-fn damage_in_a_neighbour_stops_no_flush() {
-    let folder = folder();
+fn corrupt_neighbouring_table_does_not_stop_a_flush() {
+    let folder = temp_dir();
     let dir = folder.path().join("data");
     let random = &mut Random(3);
     let engine = open(&dir).expect("opened");
@@ -395,11 +399,11 @@ fn damage_in_a_neighbour_stops_no_flush() {
 }
 
 #[test]
-fn a_database_that_lost_its_end_or_all_is_refused_before_anything_is_removed() {
-    let base = Base::build();
-    let dir = base.folder.path().join("copy");
+fn truncated_or_lost_database_is_rejected_before_anything_is_removed() {
+    let fixture = Fixture::build();
+    let dir = fixture.temp_dir.path().join("copy");
     let copy = || {
-        copy_dir(&base.dir, &dir);
+        copy_dir(&fixture.dir, &dir);
         let rocks = dir.join("rocks");
         let files: Vec<PathBuf> = files(&rocks);
         let of = |extension: &str| {

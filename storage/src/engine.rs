@@ -29,13 +29,14 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use saturn_model::{
-    BUCKETS_MAX, Cardinality, CountedSeries, Estimate, Fingerprint, Known, Labels, Listed, MetricMetadata,
-    Selection, SeriesColumns, SeriesExemplars, ShardBatch, ShardId, TenantId, TimestampMs,
+    BUCKETS_MAX, Cardinality, CardinalityFilter, Fingerprint, Labels, LimitedList, MetricMetadata, Selection,
+    SelectionEstimate, SeriesColumns, SeriesExemplars, ShardBatch, ShardHashes, ShardId, TenantId,
+    TimestampMs,
 };
 
 use crate::check::CheckReport;
 use crate::check::scrub;
-use crate::engine::archive::{Archive, Replicas};
+use crate::engine::archive::{ArchiveBackend, ReplicaAgreement};
 use crate::engine::durability::Durability;
 use crate::engine::options::{EngineStats, PerTenant, ReadLimits};
 use crate::engine::store::{Store, temporary_dir};
@@ -46,18 +47,18 @@ use crate::exchange::drop_shard;
 use crate::exchange::import::{self, Importer};
 use crate::exchange::known_days::DayDigest;
 use crate::exchange::snapshot::{self, LogPosition, ShardSnapshot};
-use crate::head::late::{self, Screened};
+use crate::head::late::{self, ScreenedBatch};
 use crate::head::lately;
 use crate::head::room::{SeriesLimit, SeriesLimits};
 use crate::labels;
-use crate::notes::ExportedNotes;
+use crate::notes::ExportedAuxiliary;
 use crate::read::{self, SeriesStream};
 use crate::segments::days::{self, DayState};
 use crate::segments::flush;
 use crate::segments::keys::{Span, WINDOW_MS, Window};
 use crate::segments::retention::Retention;
 use crate::segments::tombstones::{self, AgreedDeletions};
-use crate::wal::Ack;
+use crate::wal::AckLevel;
 
 /// The storage engine of one node. Clones are handles to the same engine; dropping the last one closes it.
 #[derive(Clone, Debug)]
@@ -80,7 +81,7 @@ pub struct AppendOutcome {
     pub unknown: Vec<u32>,
     /// Indexes of new series that a limit rejected. Their samples are not stored, and an early retry will not
     /// help.
-    pub refused: Vec<(u32, SeriesLimit)>,
+    pub rejected: Vec<(u32, SeriesLimit)>,
 }
 
 impl Engine {
@@ -112,51 +113,51 @@ impl Engine {
         store.check_disk()?;
         let mut bytes = 0;
         for batch in &batches {
-            check(batch)?;
+            validate_batch(batch)?;
             bytes += record_bytes_estimate(batch);
         }
-        let room = store.wal().room(bytes).await?;
+        let room = store.wal().acquire_permit(bytes).await?;
         let mut outcomes = Vec::with_capacity(batches.len());
         let durability = Arc::clone(&store.durability.read());
         let series_limits = Arc::clone(&store.series_limits.read());
         let mut wait_for = None;
         for batch in &batches {
-            let (shard, mut screened) = (store.shard(batch.shard), None::<Screened>);
+            let (shard, mut screened) = (store.shard(batch.shard), None::<ScreenedBatch>);
             let appended = loop {
                 let room = (store.is_full_of_series(), series_limits.of(&batch.tenant));
                 let storable = screened
                     .as_ref()
                     .map_or((&**batch, None), |screened| (&*screened.batch, Some(screened.as_of)));
-                let appended = shard.append(storable, store.wal(), store.note_limits(), room);
+                let appended = shard.append(storable, store.wal(), store.auxiliary_limits(), room);
                 // Batches that were stored before an error stay stored, so their changes must be recorded.
-                if let Some(appended) = appended.inspect_err(|_| store.note_changes(&batches))? {
+                if let Some(appended) = appended.inspect_err(|_| store.record_changes(&batches))? {
                     break appended;
                 }
-                store.note_changes(&batches[..outcomes.len()]);
+                store.record_changes(&batches[..outcomes.len()]);
                 let (store, shard, batch) = (Arc::clone(store), Arc::clone(&shard), Arc::clone(batch));
                 let screening = tokio::task::spawn_blocking(move || late::screen(&store, &shard, batch));
                 screened = Some(screening.await.map_err(|_| StorageError::Closed)??);
             };
             if appended.logged {
                 wait_for = match durability.of(&batch.tenant) {
-                    Durability::Fsync => Some(Ack::Durable),
-                    Durability::Interval => wait_for.or(Some(Ack::Written)),
+                    Durability::Fsync => Some(AckLevel::Durable),
+                    Durability::Interval => wait_for.or(Some(AckLevel::Written)),
                 };
             }
             store.count_append(&appended);
-            if !appended.refused.is_empty() {
-                store.refused.add(&batch.tenant, labels_of(batch, &appended.refused));
+            if !appended.rejected.is_empty() {
+                store.rejected.add(&batch.tenant, labels_of(batch, &appended.rejected));
             }
-            let mut outcome = AppendOutcome { unknown: appended.unknown, refused: appended.refused };
-            if let Some(Screened { unknown, rejected, .. }) = screened {
+            let mut outcome = AppendOutcome { unknown: appended.unknown, rejected: appended.rejected };
+            if let Some(ScreenedBatch { unknown, rejected, .. }) = screened {
                 outcome.unknown.extend(unknown);
                 outcome.unknown.sort_unstable();
                 outcome.unknown.dedup();
-                outcome.refused.extend(rejected.into_iter().map(|index| (index, SeriesLimit::Downsampled)));
+                outcome.rejected.extend(rejected.into_iter().map(|index| (index, SeriesLimit::Downsampled)));
             }
             outcomes.push(outcome);
         }
-        store.note_changes(&batches);
+        store.record_changes(&batches);
         if let Some(ack) = wait_for {
             store.request_flush_if_due();
             store.wal().wait(ack, room).await?;
@@ -199,7 +200,7 @@ impl Engine {
     ///
     /// # Errors
     /// `Corrupt` if stored data is corrupt.
-    pub fn estimate(&self, shard: ShardId, selection: &Selection) -> Result<Estimate, StorageError> {
+    pub fn estimate(&self, shard: ShardId, selection: &Selection) -> Result<SelectionEstimate, StorageError> {
         read::estimate(&self.inner.store, shard, selection)
     }
 
@@ -207,14 +208,14 @@ impl Engine {
     ///
     /// # Errors
     /// As with [`Engine::select_stream`].
-    pub fn select_some(
+    pub fn select_fingerprints(
         &self,
         shard: ShardId,
         selection: &Selection,
-        some: &HashSet<Fingerprint>,
+        fingerprints: &HashSet<Fingerprint>,
         limits: ReadLimits,
     ) -> Result<SeriesStream<'_>, StorageError> {
-        read::stream(&self.inner.store, shard, selection, &limits, Some(some))
+        read::stream(&self.inner.store, shard, selection, &limits, Some(fingerprints))
     }
 
     /// Returns the fingerprint of each matching series in a shard, with the [`SeriesColumns::digest`] of its
@@ -242,7 +243,7 @@ impl Engine {
         shard: ShardId,
         selection: &Selection,
         limit: usize,
-    ) -> Result<Listed<Labels>, StorageError> {
+    ) -> Result<LimitedList<Labels>, StorageError> {
         labels::series(&self.inner.store, shard, selection, limit)
     }
 
@@ -252,7 +253,7 @@ impl Engine {
         shards: &[ShardId],
         selection: &Selection,
         limit: usize,
-    ) -> Result<Listed<String>, StorageError> {
+    ) -> Result<LimitedList<String>, StorageError> {
         labels::label_names(&self.inner.store, shards, selection, limit)
     }
 
@@ -263,7 +264,7 @@ impl Engine {
         selection: &Selection,
         name: &str,
         limit: usize,
-    ) -> Result<Listed<String>, StorageError> {
+    ) -> Result<LimitedList<String>, StorageError> {
         labels::label_values(&self.inner.store, shards, selection, name, limit)
     }
 
@@ -273,15 +274,15 @@ impl Engine {
         &self,
         tenant: &TenantId,
         shards: &[ShardId],
-        counted: &CountedSeries,
+        filter: &CardinalityFilter,
         top: usize,
     ) -> Cardinality {
-        labels::cardinality(&self.inner.store, tenant, shards, counted, top)
+        labels::cardinality(&self.inner.store, tenant, shards, filter, top)
     }
 
     /// The tenants that have series in a shard, each with its number of in-memory series.
     pub fn series_by_tenant(&self, shard: ShardId) -> Vec<(TenantId, u64)> {
-        let Some(shard) = self.inner.store.known_shard(shard) else { return Vec::new() };
+        let Some(shard) = self.inner.store.existing_shard(shard) else { return Vec::new() };
         let index = shard.index.read();
         index.tenants().map(|tenant| (tenant.tenant.clone(), tenant.all().len())).collect()
     }
@@ -293,10 +294,10 @@ impl Engine {
 
     /// The exemplars of one shard's matching series within the selection's range.
     pub fn exemplars(&self, shard: ShardId, selection: &Selection) -> Vec<SeriesExemplars> {
-        let Some(shard) = self.inner.store.known_shard(shard) else { return Vec::new() };
+        let Some(shard) = self.inner.store.existing_shard(shard) else { return Vec::new() };
         let Selection { tenant, matchers, start, end, windows: _ } = selection;
-        let notes = shard.notes.lock();
-        notes.exemplars(tenant, matchers, (*start, *end))
+        let auxiliary = shard.auxiliary.lock();
+        auxiliary.exemplars(tenant, matchers, (*start, *end))
     }
 
     /// The metadata that one shard has for the tenant's metrics, or for one metric. Covers at most `limit`
@@ -307,10 +308,10 @@ impl Engine {
         tenant: &TenantId,
         metric: Option<&str>,
         limit: usize,
-    ) -> Listed<MetricMetadata> {
-        let Some(shard) = self.inner.store.known_shard(shard) else { return Listed::nothing() };
-        let (items, truncated) = shard.notes.lock().metadata(tenant, metric, limit);
-        Listed { items, truncated }
+    ) -> LimitedList<MetricMetadata> {
+        let Some(shard) = self.inner.store.existing_shard(shard) else { return LimitedList::empty() };
+        let (items, truncated) = shard.auxiliary.lock().metadata(tenant, metric, limit);
+        LimitedList { items, truncated }
     }
 
     /// Writes the head to RocksDB and removes the WAL files that are no longer needed. Blocks.
@@ -341,20 +342,20 @@ impl Engine {
 
     /// The current read position: an ID for this run of the engine, and the time since it was opened. Reads
     /// that begin now see all earlier changes.
-    pub fn moment(&self) -> (u64, Duration) {
+    pub fn read_position(&self) -> (u64, Duration) {
         let changes = &self.inner.store.changes;
-        (changes.process(), changes.now())
+        (changes.run_id(), changes.now())
     }
 
     /// The earliest timestamp at which samples of the tenant were added or removed since a read position of
     /// this engine. Returns the minimum timestamp if that is unknown, and `None` if nothing changed.
-    pub fn changed_since(&self, tenant: &TenantId, moment: Duration) -> Option<TimestampMs> {
-        self.inner.store.changes.since(tenant, moment).map(TimestampMs)
+    pub fn changed_since(&self, tenant: &TenantId, position: Duration) -> Option<TimestampMs> {
+        self.inner.store.changes.since(tenant, position).map(TimestampMs)
     }
 
     /// The number of the last agreed deletion that this node has applied to a shard; 0 before the first.
     pub fn deleted_through(&self, shard: ShardId) -> u64 {
-        self.inner.store.known_shard(shard).map_or(0, |shard| shard.deleted_through())
+        self.inner.store.existing_shard(shard).map_or(0, |shard| shard.deleted_through())
     }
 
     /// Rewrites the windows with tombstones, which frees the space of deleted samples now instead of in a
@@ -378,7 +379,7 @@ impl Engine {
         *store.series_limits.write() = Arc::new(series);
         if *store.retention() != retention {
             *store.retention.write() = Arc::new(retention);
-            store.settled.lock().clear();
+            store.retention_checked.lock().clear();
         }
     }
 
@@ -397,7 +398,7 @@ impl Engine {
     /// As [`Engine::maintain`], and `Closed` if the engine closes before the round ends.
     pub fn compact(&self) -> Result<(), StorageError> {
         let store = &self.inner.store;
-        maintenance::counted_round(store)?;
+        maintenance::run_round(store)?;
         if store.maintenance_stop.is_stopping() { Err(StorageError::Closed) } else { Ok(()) }
     }
 
@@ -462,26 +463,26 @@ impl Engine {
     /// # Errors
     /// `Invalid` if no day begins there; `Corrupt` if stored data is corrupt.
     pub fn day_digest(&self, shard: ShardId, day: TimestampMs) -> Result<DayDigest, StorageError> {
-        day_digest::of(&self.inner.store, shard, day)
+        day_digest::compute(&self.inner.store, shard, day)
     }
 
     /// The state of each day for which the shard has data on disk, ascending. Reads no samples.
     pub fn days(&self, shard: ShardId) -> Vec<DayState> {
-        let Some(shard) = self.inner.store.known_shard(shard) else { return Vec::new() };
-        days::states(&shard.segments_and_tombstones().0, &shard.kept_segments())
+        let Some(shard) = self.inner.store.existing_shard(shard) else { return Vec::new() };
+        days::states(&shard.segments_and_tombstones().0, &shard.tier_segments())
     }
 
     /// Sets the replica check: from now on, a day is downsampled only after the replicas agree on it. Call
     /// this once.
-    pub fn use_replicas(&self, replicas: Arc<dyn Replicas>) {
+    pub fn set_replicas(&self, replicas: Arc<dyn ReplicaAgreement>) {
         let _ = self.inner.store.replicas.set(replicas);
     }
 
     /// Sets the archive: from now on, raw samples are dropped only after the archive has them, and are then
     /// read from it. Call this once.
-    pub fn use_archive(&self, archive: Arc<dyn Archive>) {
+    pub fn set_archive(&self, archive: Arc<dyn ArchiveBackend>) {
         let _ = self.inner.store.archive.set(archive);
-        self.look_at_retention();
+        self.recheck_retention();
     }
 
     /// Whether a read may wait for the archive.
@@ -490,9 +491,9 @@ impl Engine {
     }
 
     /// The first day from `from` on for which the shard has a compacted segment of raw samples on this disk.
-    pub fn first_whole_day(&self, shard: ShardId, from: TimestampMs) -> Option<TimestampMs> {
-        let (segments, _) = self.inner.store.known_shard(shard)?.segments_and_tombstones();
-        let days = segments.iter().filter(|day| day.span == Span::Day && !day.is_thinned);
+    pub fn first_raw_day(&self, shard: ShardId, from: TimestampMs) -> Option<TimestampMs> {
+        let (segments, _) = self.inner.store.existing_shard(shard)?.segments_and_tombstones();
+        let days = segments.iter().filter(|day| day.span == Span::Day && !day.is_downsampled);
         days.map(|day| TimestampMs(day.key.window.start())).filter(|day| *day >= from).min()
     }
 
@@ -503,17 +504,18 @@ impl Engine {
 
     /// Makes retention check all shards again. Call this when the archive's content or its early eviction
     /// boundary has changed.
-    pub fn look_at_retention(&self) {
-        self.inner.store.settled.lock().clear();
+    pub fn recheck_retention(&self) {
+        self.inner.store.retention_checked.lock().clear();
     }
 
     /// Returns the hashes that are available for a time range of the shard without reading samples: the sums
     /// of recent writes, and the hashes of 2 h windows that are unchanged since their last full digest, up to
     /// the first window without one.
-    pub fn known(&self, shard: ShardId, from: TimestampMs, to: TimestampMs) -> Known {
+    pub fn shard_hashes(&self, shard: ShardId, from: TimestampMs, to: TimestampMs) -> ShardHashes {
         let store = &self.inner.store;
-        let lately = store.known_shard(shard).map(|shard| shard.lately(from.0, to.0)).unwrap_or_default();
-        Known { windows: store.known_windows.hashes(shard, (from.0, to.0)), lately }
+        let recent_sums =
+            store.existing_shard(shard).map(|shard| shard.recent_sums(from.0, to.0)).unwrap_or_default();
+        ShardHashes { windows: store.window_hashes.hashes(shard, (from.0, to.0)), recent_sums }
     }
 
     /// Compares another replica's hashes with this node's. Returns the time before which both provably have
@@ -522,12 +524,12 @@ impl Engine {
         &self,
         shard: ShardId,
         (from, to): (TimestampMs, TimestampMs),
-        theirs: &Known,
+        remote: &ShardHashes,
     ) -> Option<TimestampMs> {
-        let own = self.known(shard, from, to);
-        let by_sums = lately::same_before((from.0, to.0), &own.lately, &theirs.lately);
+        let own = self.shard_hashes(shard, from, to);
+        let by_sums = lately::same_before((from.0, to.0), &own.recent_sums, &remote.recent_sums);
         let windows =
-            own.windows.iter().zip(&theirs.windows).take_while(|(own, theirs)| own == theirs).count();
+            own.windows.iter().zip(&remote.windows).take_while(|(own, remote)| own == remote).count();
         let windows = i64::try_from(windows).ok().filter(|same| *same > 0);
         let by_windows = windows.map(|same| (from.0.div_euclid(WINDOW_MS) + same) * WINDOW_MS);
         by_sums.max(by_windows).map(TimestampMs)
@@ -552,15 +554,15 @@ impl Engine {
 
     /// Exports the shard's current exemplars and metadata in chunks of about `chunk_bytes`, for another
     /// replica ([`Importer::ingest_auxiliary`]). The exemplars of one series may span several chunks.
-    pub fn export_notes(&self, shard: ShardId, chunk_bytes: usize) -> Vec<ExportedNotes> {
-        let Some(known) = self.inner.store.known_shard(shard) else { return Vec::new() };
-        known.notes.lock().export(shard, chunk_bytes)
+    pub fn export_auxiliary(&self, shard: ShardId, chunk_bytes: usize) -> Vec<ExportedAuxiliary> {
+        let Some(known) = self.inner.store.existing_shard(shard) else { return Vec::new() };
+        known.auxiliary.lock().export(shard, chunk_bytes)
     }
 
     /// The start times of the windows in which the shard may have samples on disk, ascending. Reads no
     /// samples.
     pub fn windows_on_disk(&self, shard: ShardId) -> Vec<TimestampMs> {
-        let Some(shard) = self.inner.store.known_shard(shard) else { return Vec::new() };
+        let Some(shard) = self.inner.store.existing_shard(shard) else { return Vec::new() };
         let (segments, _) = shard.segments_and_tombstones();
         let windows = snapshot::windows_on_disk(&segments).into_iter();
         windows.map(|window| TimestampMs(window.start())).collect()
@@ -580,7 +582,7 @@ impl Engine {
     /// Whether this node has any series or samples of the shard that [`Engine::drop_shards`] would remove.
     /// Reads no samples.
     pub fn holds_shard(&self, shard: ShardId) -> bool {
-        self.inner.store.known_shard(shard).is_some_and(|shard| shard.holds_anything())
+        self.inner.store.existing_shard(shard).is_some_and(|shard| shard.holds_anything())
     }
 
     /// Removes all data of these shards from this node: samples, series, exemplars, metadata and tombstones.
@@ -627,7 +629,7 @@ impl Engine {
     }
 
     /// The reason why appends are currently rejected, if any: `Failed`, `Closed`, `Overloaded` or `DiskFull`.
-    pub fn refusal(&self) -> Option<StorageError> {
+    pub fn rejection_reason(&self) -> Option<StorageError> {
         let store = &self.inner.store;
         store.wal().check().and_then(|()| store.check_load()).and_then(|()| store.check_disk()).err()
     }
@@ -674,7 +676,7 @@ impl Inner {
         for thread in threads.drain(..) {
             thread.join().expect("the threads catch their panics");
         }
-        self.store.rocks.sync_note();
+        self.store.rocks.sync_write_counter();
         self.store.wal().close()
     }
 }
@@ -709,7 +711,7 @@ fn spawn(store: &Arc<Store>, name: &str, run: fn(&Store)) -> Result<JoinHandle<(
 }
 
 /// Validates a batch on its own, without reference to stored data.
-fn check(batch: &ShardBatch) -> Result<(), StorageError> {
+fn validate_batch(batch: &ShardBatch) -> Result<(), StorageError> {
     let invalid = |reason: String| Err(StorageError::Invalid { reason });
     if !batch.is_consistent() {
         return invalid(format!("the columns of a batch for shard {} have different lengths", batch.shard));
@@ -739,10 +741,10 @@ fn check(batch: &ShardBatch) -> Result<(), StorageError> {
 /// The labels of the rejected series.
 fn labels_of<'a>(
     batch: &'a ShardBatch,
-    refused: &'a [(u32, SeriesLimit)],
+    rejected: &'a [(u32, SeriesLimit)],
 ) -> impl Iterator<Item = &'a Labels> {
     let mut labels = batch.labels.iter();
-    refused.iter().filter_map(move |(index, _)| {
+    rejected.iter().filter_map(move |(index, _)| {
         labels.by_ref().find(|(labelled, _)| labelled == index).map(|(_, labels)| labels)
     })
 }
@@ -753,6 +755,10 @@ const EXEMPLAR_SERIES_BYTES: usize = 200;
 /// Estimates the size of the batch's WAL record.
 fn record_bytes_estimate(batch: &ShardBatch) -> usize {
     let labels: usize = batch.labels.iter().map(|(_, labels)| labels.as_encoded().len() + 24).sum();
-    let notes = batch.notes_bytes() + batch.exemplars.len() * EXEMPLAR_SERIES_BYTES;
-    96 + notes + batch.histograms.size_bytes() + batch.sample_count() * 10 + batch.series_count() * 4 + labels
+    let auxiliary = batch.auxiliary_bytes() + batch.exemplars.len() * EXEMPLAR_SERIES_BYTES;
+    96 + auxiliary
+        + batch.histograms.size_bytes()
+        + batch.sample_count() * 10
+        + batch.series_count() * 4
+        + labels
 }

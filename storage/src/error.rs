@@ -101,7 +101,7 @@ pub enum StorageError {
 
 impl StorageError {
     /// Adds the labels of the affected series to a corruption error.
-    pub(crate) fn of_series(mut self, labels: &Labels) -> Self {
+    pub(crate) fn with_series(mut self, labels: &Labels) -> Self {
         if let Self::Corrupt { reason, .. } = &mut self {
             reason.push_str(&format!(", series {labels}"));
         }

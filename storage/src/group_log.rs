@@ -32,14 +32,14 @@ const MEMTABLE_BYTES: usize = 8 << 20;
 
 const VALUE: u8 = 0;
 const ENTRY: u8 = 1;
-const ROW: u8 = 2;
+const STORE_ENTRY: u8 = 2;
 
 /// A key and its value.
 pub type KeyValue = (Vec<u8>, Vec<u8>);
 
 /// Whether a write completes only after it is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Durable {
+pub enum SyncMode {
     /// The write is synced before it completes.
     Now,
     /// The write becomes durable with a later write, at the latest when the log is closed.
@@ -48,7 +48,7 @@ pub enum Durable {
 
 /// A part of a write. The parts of one write take effect together.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum GroupLogChange {
     /// Sets a named value of the group.
     Value(u8, Vec<u8>),
     /// Appends or replaces the log entry at an index.
@@ -56,15 +56,15 @@ pub enum Change {
     /// Removes the log entries from one index (inclusive) to another (exclusive).
     RemoveEntries(u64, u64),
     /// Sets or removes an entry of the group's key-value store.
-    Row(Vec<u8>, Option<Vec<u8>>),
+    StoreEntry(Vec<u8>, Option<Vec<u8>>),
     /// Removes all entries of the group's key-value store.
-    RemoveRows,
+    ClearStore,
 }
 
 struct Write {
     group: u32,
-    changes: Vec<Change>,
-    durable: Durable,
+    changes: Vec<GroupLogChange>,
+    sync_mode: SyncMode,
     done: oneshot::Sender<Result<(), Arc<rocksdb::Error>>>,
 }
 
@@ -135,13 +135,13 @@ impl GroupLog {
     pub async fn write(
         &self,
         group: u32,
-        changes: Vec<Change>,
-        durable: Durable,
+        changes: Vec<GroupLogChange>,
+        sync_mode: SyncMode,
     ) -> Result<(), StorageError> {
         let (done, written) = oneshot::channel();
         let writes = self.writes.as_ref().expect("there until the log is dropped");
         let ended = || error_at(&self.path, "write to", "the thread that writes the log has stopped");
-        writes.send(Write { group, changes, durable, done }).await.map_err(|_| ended())?;
+        writes.send(Write { group, changes, sync_mode, done }).await.map_err(|_| ended())?;
         written.await.map_err(|_| ended())?.map_err(|e| error_at(&self.path, "write to", e))
     }
 
@@ -187,8 +187,8 @@ impl GroupLog {
     ///
     /// # Errors
     /// `Unavailable` if they cannot be read.
-    pub fn rows(&self, group: u32, prefix: &[u8]) -> Result<Vec<KeyValue>, StorageError> {
-        let (first, all) = (key(group, ROW, prefix), key(group, ROW, &[]).len());
+    pub fn store_entries(&self, group: u32, prefix: &[u8]) -> Result<Vec<KeyValue>, StorageError> {
+        let (first, all) = (key(group, STORE_ENTRY, prefix), key(group, STORE_ENTRY, &[]).len());
         let mut rows = Vec::new();
         for row in self.db.iterator(IteratorMode::From(&first, Direction::Forward)) {
             let (key, value) = row.map_err(|e| error_at(&self.path, "read", e))?;
@@ -249,7 +249,7 @@ fn write_all(db: &DB, mut waiting: mpsc::Receiver<Write>, has_failed: &AtomicBoo
     while waiting.blocking_recv_many(&mut writes, BATCH_MAX) > 0 {
         let mut batch = WriteBatch::default();
         let mut options = WriteOptions::default();
-        options.set_sync(writes.iter().any(|write| write.durable == Durable::Now));
+        options.set_sync(writes.iter().any(|write| write.sync_mode == SyncMode::Now));
         for write in &writes {
             write.changes.iter().for_each(|change| put(&mut batch, write.group, change));
         }
@@ -265,17 +265,19 @@ fn write_all(db: &DB, mut waiting: mpsc::Receiver<Write>, has_failed: &AtomicBoo
     }
 }
 
-fn put(batch: &mut WriteBatch, group: u32, change: &Change) {
+fn put(batch: &mut WriteBatch, group: u32, change: &GroupLogChange) {
     match change {
-        Change::Value(name, bytes) => batch.put(key(group, VALUE, &[*name]), bytes),
-        Change::Entry(index, bytes) => batch.put(entry_key(group, *index), bytes),
-        Change::RemoveEntries(from, to) if from < to => {
+        GroupLogChange::Value(name, bytes) => batch.put(key(group, VALUE, &[*name]), bytes),
+        GroupLogChange::Entry(index, bytes) => batch.put(entry_key(group, *index), bytes),
+        GroupLogChange::RemoveEntries(from, to) if from < to => {
             batch.delete_range(entry_key(group, *from), entry_key(group, *to));
         }
-        Change::RemoveEntries(..) => {}
-        Change::Row(row, Some(bytes)) => batch.put(key(group, ROW, row), bytes),
-        Change::Row(row, None) => batch.delete(key(group, ROW, row)),
-        Change::RemoveRows => batch.delete_range(key(group, ROW, &[]), key(group, ROW + 1, &[])),
+        GroupLogChange::RemoveEntries(..) => {}
+        GroupLogChange::StoreEntry(row, Some(bytes)) => batch.put(key(group, STORE_ENTRY, row), bytes),
+        GroupLogChange::StoreEntry(row, None) => batch.delete(key(group, STORE_ENTRY, row)),
+        GroupLogChange::ClearStore => {
+            batch.delete_range(key(group, STORE_ENTRY, &[]), key(group, STORE_ENTRY + 1, &[]))
+        }
     }
 }
 
@@ -283,12 +285,12 @@ fn put(batch: &mut WriteBatch, group: u32, change: &Change) {
 mod tests {
     use super::*;
 
-    async fn write(log: &GroupLog, group: u32, changes: Vec<Change>) {
-        log.write(group, changes, Durable::Now).await.expect("writes");
+    async fn write(log: &GroupLog, group: u32, changes: Vec<GroupLogChange>) {
+        log.write(group, changes, SyncMode::Now).await.expect("writes");
     }
 
-    fn entry(index: u64) -> Change {
-        Change::Entry(index, format!("entry {index}").into_bytes())
+    fn entry(index: u64) -> GroupLogChange {
+        GroupLogChange::Entry(index, format!("entry {index}").into_bytes())
     }
 
     fn indexes(log: &GroupLog, group: u32) -> Vec<u64> {
@@ -296,12 +298,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn groups_do_not_see_each_other() {
+    async fn groups_are_isolated() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let log = GroupLog::open(dir.path()).expect("opens");
         write(&log, 1, (1..=9).map(entry).collect()).await;
-        write(&log, 2, vec![entry(5), Change::Value(7, b"seven".to_vec())]).await;
-        write(&log, 0, vec![Change::Value(7, b"zero".to_vec())]).await;
+        write(&log, 2, vec![entry(5), GroupLogChange::Value(7, b"seven".to_vec())]).await;
+        write(&log, 0, vec![GroupLogChange::Value(7, b"zero".to_vec())]).await;
         assert_eq!(
             (indexes(&log, 0), indexes(&log, 1), indexes(&log, 2)),
             (vec![], (1..=9).collect(), vec![5])
@@ -311,19 +313,21 @@ mod tests {
         assert_eq!(log.value(2, 7).expect("reads").as_deref(), Some(&b"seven"[..]));
         assert_eq!(log.value(1, 7).expect("reads"), None);
         assert_eq!(log.groups().expect("reads"), [0, 1, 2]);
-        write(&log, 1, vec![Change::RemoveEntries(8, u64::MAX), Change::RemoveEntries(0, 3)]).await;
+        write(&log, 1, vec![GroupLogChange::RemoveEntries(8, u64::MAX), GroupLogChange::RemoveEntries(0, 3)])
+            .await;
         assert_eq!(indexes(&log, 1), (3..=7).collect::<Vec<_>>());
         assert_eq!(log.entries(1, 4, 6).expect("reads").len(), 2);
         assert_eq!(indexes(&log, 2), [5]);
     }
 
     #[tokio::test]
-    async fn rows_are_found_by_the_beginning_of_their_keys() {
+    async fn store_entries_are_found_by_key_prefix() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let log = GroupLog::open(dir.path()).expect("opens");
-        let row = |key: &str, value: Option<&str>| Change::Row(key.into(), value.map(Into::into));
+        let row =
+            |key: &str, value: Option<&str>| GroupLogChange::StoreEntry(key.into(), value.map(Into::into));
         let keys = |group, prefix: &str| -> Vec<String> {
-            let rows = log.rows(group, prefix.as_bytes()).expect("reads").into_iter();
+            let rows = log.store_entries(group, prefix.as_bytes()).expect("reads").into_iter();
             rows.map(|(key, _)| String::from_utf8(key).expect("text")).collect()
         };
         write(&log, 1, vec![row("a/2", Some("2")), row("a/1", Some("1")), row("b/1", Some("3")), entry(1)])
@@ -334,8 +338,8 @@ mod tests {
             (vec!["a/1".into(), "a/2".into()], vec!["a/1".into(), "a/2".into(), "b/1".into()], vec![])
         );
         write(&log, 1, vec![row("a/2", None)]).await;
-        assert_eq!(log.rows(1, b"a/").expect("reads"), [(b"a/1".to_vec(), b"1".to_vec())]);
-        write(&log, 1, vec![Change::RemoveRows, row("c", Some("5"))]).await;
+        assert_eq!(log.store_entries(1, b"a/").expect("reads"), [(b"a/1".to_vec(), b"1".to_vec())]);
+        write(&log, 1, vec![GroupLogChange::ClearStore, row("c", Some("5"))]).await;
         assert_eq!(
             (keys(1, ""), keys(2, ""), indexes(&log, 1)),
             (vec!["c".into()], vec!["a/3".into()], vec![1])
@@ -343,14 +347,16 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_written_is_there_after_a_restart() {
+    async fn writes_survive_a_restart() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let log = GroupLog::open(dir.path()).expect("opens");
-        let writes = (0..200).map(|group| log.write(group, vec![entry(1), entry(2)], Durable::Now));
+        let writes = (0..200).map(|group| log.write(group, vec![entry(1), entry(2)], SyncMode::Now));
         for written in futures::future::join_all(writes).await {
             written.expect("writes");
         }
-        log.write(7, vec![Change::Value(1, b"late".to_vec())], Durable::Later).await.expect("writes");
+        log.write(7, vec![GroupLogChange::Value(1, b"late".to_vec())], SyncMode::Later)
+            .await
+            .expect("writes");
         drop(log);
         let log = GroupLog::open(dir.path()).expect("opens again");
         assert_eq!(log.groups().expect("reads").len(), 200);

@@ -6,29 +6,29 @@ use std::sync::Arc;
 
 use roaring::RoaringBitmap;
 use saturn_model::{
-    Cardinality, CountedSeries, LabelCardinality, Labels, Listed, METRIC_NAME, Selection, ShardId, TenantId,
-    largest,
+    Cardinality, CardinalityFilter, LabelCardinality, Labels, LimitedList, METRIC_NAME, Selection, ShardId,
+    TenantId, top_counts,
 };
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
-use crate::segments::past::{self, Absent};
+use crate::segments::past::{self, DiskSeries};
 
 /// A selection that ends at most this long ago reaches the present, and includes every series in memory.
 const PRESENT_MS: i64 = 5 * 60_000;
 
 /// The matching series of a shard that may have samples in the range. `days` groups those that are not in
 /// memory by day.
-struct Present {
+struct MatchedSeries {
     shard: Arc<Shard>,
     ordinals: RoaringBitmap,
-    days: Vec<Absent>,
+    days: Vec<DiskSeries>,
 }
 
-impl Present {
+impl MatchedSeries {
     fn find(store: &Store, shard: ShardId, selection: &Selection) -> Result<Option<Self>, StorageError> {
-        let Some(shard) = store.known_shard(shard) else {
+        let Some(shard) = store.existing_shard(shard) else {
             return Ok(None);
         };
         let (start, end) = (selection.start.0, selection.end.0);
@@ -42,7 +42,7 @@ impl Present {
                 head.present(&matched, start, end)
             }
         };
-        let days = past::absent_of(&shard, start, end);
+        let days = past::disk_series(&shard, start, end);
         Ok((!ordinals.is_empty()).then_some(Self { shard, ordinals, days }))
     }
 }
@@ -53,26 +53,26 @@ pub(crate) fn series(
     shard: ShardId,
     selection: &Selection,
     limit: usize,
-) -> Result<Listed<Labels>, StorageError> {
-    let Some(present) = Present::find(store, shard, selection)? else {
-        return Ok(Listed::nothing());
+) -> Result<LimitedList<Labels>, StorageError> {
+    let Some(matched_series) = MatchedSeries::find(store, shard, selection)? else {
+        return Ok(LimitedList::empty());
     };
     // A series that was evicted and came back has several ordinals, so a few more than the limit may be
     // needed.
     let mut seen = HashSet::new();
     let mut items = Vec::new();
-    let mut left = present.ordinals;
+    let mut left = matched_series.ordinals;
     while !left.is_empty() && items.len() <= limit {
         let count = (limit - items.len()).saturating_add(1).clamp(64, 1 << 16);
         let some: RoaringBitmap = left.iter().take(count).collect();
         left -= &some;
-        for series in past::describe(store, &present.shard, &some)? {
+        for series in past::labels_of(store, &matched_series.shard, &some)? {
             if seen.insert(series.key) {
                 items.push(series.labels);
             }
         }
     }
-    Ok(Listed::first_of(items, limit))
+    Ok(LimitedList::first_of(items, limit))
 }
 
 /// See `Engine::label_names`.
@@ -81,10 +81,11 @@ pub(crate) fn label_names(
     shards: &[ShardId],
     selection: &Selection,
     limit: usize,
-) -> Result<Listed<String>, StorageError> {
+) -> Result<LimitedList<String>, StorageError> {
     let mut names = BTreeSet::new();
     for shard in shards {
-        let Some(Present { shard, ordinals, days }) = Present::find(store, *shard, selection)? else {
+        let Some(MatchedSeries { shard, ordinals, days }) = MatchedSeries::find(store, *shard, selection)?
+        else {
             continue;
         };
         let index = shard.index.read();
@@ -96,15 +97,15 @@ pub(crate) fn label_names(
             _ => index.names_of(&selection.tenant, &ordinals, &mut names),
         }
         drop(index);
-        for absent in days {
-            let rows = absent.rows(shard.id, &selection.tenant);
-            absent.names_of(store, &rows, &ordinals, limit, &mut names)?;
+        for on_disk in days {
+            let rows = on_disk.rows(shard.id, &selection.tenant);
+            on_disk.names_of(store, &rows, &ordinals, limit, &mut names)?;
         }
         if names.len() > limit {
             break;
         }
     }
-    Ok(Listed::first_of(names, limit))
+    Ok(LimitedList::first_of(names, limit))
 }
 
 /// See `Engine::label_values`.
@@ -114,26 +115,27 @@ pub(crate) fn label_values(
     selection: &Selection,
     name: &str,
     limit: usize,
-) -> Result<Listed<String>, StorageError> {
+) -> Result<LimitedList<String>, StorageError> {
     // Most values occur in many shards, so each is only searched until one shard has it.
     let mut open = store.dictionary.tenant(&selection.tenant).values(name);
     let mut values = BTreeSet::new();
     for shard in shards {
-        let Some(Present { shard, ordinals, days }) = Present::find(store, *shard, selection)? else {
+        let Some(MatchedSeries { shard, ordinals, days }) = MatchedSeries::find(store, *shard, selection)?
+        else {
             continue;
         };
         if let Some(tenant) = shard.index.read().tenant(&selection.tenant) {
             tenant.move_values(&ordinals, &mut open, &mut values);
         }
-        for absent in days {
-            let rows = absent.rows(shard.id, &selection.tenant);
-            absent.values_of(store, (&rows, name), &ordinals, limit, &mut values)?;
+        for on_disk in days {
+            let rows = on_disk.rows(shard.id, &selection.tenant);
+            on_disk.values_of(store, (&rows, name), &ordinals, limit, &mut values)?;
         }
         if values.len() > limit {
             break;
         }
     }
-    Ok(Listed::first_of(values, limit))
+    Ok(LimitedList::first_of(values, limit))
 }
 
 /// See `Engine::cardinality`.
@@ -141,22 +143,23 @@ pub(crate) fn cardinality(
     store: &Store,
     tenant: &TenantId,
     shards: &[ShardId],
-    counted: &CountedSeries,
+    filter: &CardinalityFilter,
     top: usize,
 ) -> Cardinality {
-    store.dictionary.prepare(tenant, &counted.matchers);
-    let shards = shards.iter().filter_map(|shard| store.known_shard(*shard));
-    let shards: Vec<Counted> = shards.map(|shard| Counted::new(shard, tenant, counted)).collect();
-    let mut found = Cardinality { refused: store.refused.of(tenant, top), ..Cardinality::default() };
+    store.dictionary.prepare(tenant, &filter.matchers);
+    let shards = shards.iter().filter_map(|shard| store.existing_shard(*shard));
+    let shards: Vec<CountedShard> = shards.map(|shard| CountedShard::new(shard, tenant, filter)).collect();
+    let mut found =
+        Cardinality { rejected: store.rejected.for_tenant(tenant, top), ..Cardinality::default() };
     // Count by hash, because a tenant may have millions of pairs and most of their strings are not needed.
     let mut series_of: HashMap<u64, u64> = HashMap::new();
     let mut metrics: HashSet<u64> = HashSet::new();
     let mut labels: HashMap<String, LabelCardinality> = HashMap::new();
     for shard in &shards {
-        let (series, chunks, times) = shard.shard.figures(tenant, shard.series.as_ref());
+        let (series, chunks, times) = shard.shard.head_stats(tenant, shard.series.as_ref());
         let of_shard = Cardinality { series, chunks, times, ..Cardinality::default() };
         found.merge(of_shard, top);
-        shard.each_pair(tenant, &counted.labels, |name, value, series| {
+        shard.each_pair(tenant, &filter.labels, |name, value, series| {
             let hash = Cardinality::pair_hash(name, value);
             let count = series_of.entry(hash).or_default();
             if *count == 0 {
@@ -174,8 +177,8 @@ pub(crate) fn cardinality(
             *count += series;
         });
     }
-    found.label_pairs.settle();
-    labels.values_mut().for_each(|label| label.values.settle());
+    found.label_pairs.normalize();
+    labels.values_mut().for_each(|label| label.values.normalize());
     found.labels = labels.into_values().collect();
     found.labels.sort_by_cached_key(|label| (Reverse(label.values.count()), label.name.clone()));
     found.labels.truncate(top);
@@ -185,7 +188,7 @@ pub(crate) fn cardinality(
     let metrics_at_top = most_series(metrics.map(|(hash, count)| (*hash, *count)), top);
     let (mut by_pair, mut by_metric) = (HashMap::new(), HashMap::new());
     for shard in &shards {
-        shard.each_pair(tenant, &counted.labels, |name, value, _| {
+        shard.each_pair(tenant, &filter.labels, |name, value, _| {
             let hash = Cardinality::pair_hash(name, value);
             let count = series_of.get(&hash).copied().unwrap_or(0);
             if at_top.contains(&hash) {
@@ -196,24 +199,24 @@ pub(crate) fn cardinality(
             }
         });
     }
-    found.series_by_pair = largest(by_pair, top);
-    found.series_by_metric = largest(by_metric, top);
+    found.series_by_pair = top_counts(by_pair, top);
+    found.series_by_metric = top_counts(by_metric, top);
     found
 }
 
 /// The series of one shard that a cardinality request counts.
-struct Counted {
+struct CountedShard {
     shard: Arc<Shard>,
     /// `None` means all series of the tenant.
     series: Option<RoaringBitmap>,
 }
 
-impl Counted {
-    fn new(shard: Arc<Shard>, tenant: &TenantId, counted: &CountedSeries) -> Self {
-        let first = counted.since.map_or(0, |since| shard.first_after(since.0));
-        let is_all = first == 0 && counted.matchers.is_empty();
+impl CountedShard {
+    fn new(shard: Arc<Shard>, tenant: &TenantId, filter: &CardinalityFilter) -> Self {
+        let first = filter.since.map_or(0, |since| shard.first_after(since.0));
+        let is_all = first == 0 && filter.matchers.is_empty();
         let series = (!is_all).then(|| {
-            let mut series = shard.index.read().matching(tenant, &counted.matchers);
+            let mut series = shard.index.read().matching(tenant, &filter.matchers);
             series.remove_range(..first);
             series
         });

@@ -56,28 +56,28 @@ mod wire;
 #[cfg(test)]
 extern crate self as saturn_storage;
 
-pub use check::offline::{LogRecord, Offline, OfflineStats, SegmentInfo, SeriesInfo};
-pub use check::{CheckReport, Damage};
-pub use engine::archive::{Archive, ArchivedDay, Replicas, Rows, StoredObject};
+pub use check::offline::{OfflineInspector, OfflineStats, SegmentInfo, SeriesInfo, WalRecordInfo};
+pub use check::{CheckReport, Corruption};
+pub use engine::archive::{ArchiveBackend, ArchiveRows, ArchivedDay, ReplicaAgreement, StoredObject};
 pub use engine::clock::StorageClock;
 pub use engine::durability::Durability;
 pub use engine::options::{EngineOptions, EngineStats, PerTenant, ReadLimits};
-pub use engine::start::{OpenProgress, Opening};
-pub use engine::steps::{STEPS, StepHook};
+pub use engine::start::{EngineOpener, OpenProgress};
+pub use engine::steps::{FAILPOINTS, FailpointHook};
 pub use engine::{AppendOutcome, Engine};
 pub use error::StorageError;
-pub use exchange::archived::{ArchivedRow, ArchivedSpan, check_archived, has_selected_series};
+pub use exchange::archived::{ArchivedRow, ArchivedStats, check_archived, has_selected_series};
 pub use exchange::exported::{EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX};
-pub use exchange::import::{Imported, Importer};
+pub use exchange::import::{ImportStats, Importer};
 pub use exchange::known_days::DayDigest;
 pub use exchange::snapshot::{
-    Export, ExportChunk, ExportCursor, ExportScope, ExportedSeries, LogPosition, ShardSnapshot,
+    ExportChunk, ExportCursor, ExportScope, ExportedSeries, LogPosition, ShardExport, ShardSnapshot,
 };
-pub use group_log::{Change, Durable, GroupLog, KeyValue};
+pub use group_log::{GroupLog, GroupLogChange, KeyValue, SyncMode};
 pub use head::room::{SeriesLimit, SeriesLimits};
-pub use notes::ExportedNotes;
+pub use notes::ExportedAuxiliary;
 pub use read::SeriesStream;
 pub use rocks::ChunkInfo;
 pub use segments::days::DayState;
-pub use segments::retention::{Ladder, Retention, SeriesRetention};
+pub use segments::retention::{Retention, RetentionPolicy, SeriesRetention};
 pub use segments::tombstones::AgreedDeletions;

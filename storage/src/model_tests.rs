@@ -15,8 +15,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_model::{
-    Buckets, CounterResetHint, Fingerprint, Histogram, Known, Labels, MatchOp, STALE_NAN_BITS, Sample,
-    Selection, SeriesColumns, ShardBatch, ShardId, TenantId, TimestampMs, WINDOW_MS, float_beats_histogram,
+    Buckets, CounterResetHint, Fingerprint, Histogram, Labels, MatchOp, STALE_NAN_BITS, Sample, Selection,
+    SeriesColumns, ShardBatch, ShardHashes, ShardId, TenantId, TimestampMs, WINDOW_MS, float_beats_histogram,
     resolve, resolve_histograms,
 };
 use tempfile::TempDir;
@@ -26,14 +26,14 @@ use tempfile::TempDir;
 mod support;
 
 use crate::copy::copy_dir;
-use support::{Sending, append, labels, matcher, tenant};
+use support::{LabelMode, append, labels, matcher, tenant};
 
 use crate::exchange::{digest, hash};
 use crate::segments::keys::Window;
 use crate::segments::past;
 use crate::{
-    Engine, EngineOptions, ExportChunk, ExportCursor, ExportedSeries, Ladder, ReadLimits, Retention, STEPS,
-    StepHook, StorageError,
+    Engine, EngineOptions, ExportChunk, ExportCursor, ExportedSeries, FAILPOINTS, FailpointHook, ReadLimits,
+    Retention, RetentionPolicy, StorageError,
 };
 
 const SHARDS: u16 = 3;
@@ -50,20 +50,20 @@ type Armed = Arc<Mutex<Option<&'static str>>>;
 /// The failpoints at which an operation may fail: all except those that are final for the engine.
 fn steps() -> Vec<&'static str> {
     let survivable = |step: &&&str| !step.starts_with("open: ") && !step.starts_with("wal: ");
-    STEPS.iter().filter(survivable).copied().collect()
+    FAILPOINTS.iter().filter(survivable).copied().collect()
 }
 
 /// The retention of a run. Half of the runs expire by windows, so that compaction stops there, and half by
 /// days.
 #[derive(Clone, Copy)]
-struct Kept {
+struct TestRetention {
     step_ms: i64,
     ms: i64,
     /// How much shorter the retention of tenant beta is.
     beta_less_ms: i64,
 }
 
-impl Kept {
+impl TestRetention {
     fn of_run(seed: u64) -> Self {
         if seed % 4 < 2 {
             Self { step_ms: WINDOW_MS, ms: DAY_MS, beta_less_ms: 2 * WINDOW_MS }
@@ -73,22 +73,22 @@ impl Kept {
     }
 }
 
-fn open(dir: &Path, armed: &Armed, time: Kept) -> Engine {
+fn open(dir: &Path, armed: &Armed, time: TestRetention) -> Engine {
     let armed = Arc::clone(armed);
-    let kept = |ms: i64| Ladder::of_samples(Some(Duration::from_millis(ms.cast_unsigned())));
+    let retention = |ms: i64| RetentionPolicy::raw_only(Some(Duration::from_millis(ms.cast_unsigned())));
     let options = EngineOptions {
         wal_segment_bytes: 4096,
         // The model decides when maintenance runs.
         maintenance_interval: Duration::from_secs(86_400),
         retention: Retention {
-            default: kept(time.ms),
-            tenants: [(tenant("beta"), kept(time.ms - time.beta_less_ms))].into(),
+            default: retention(time.ms),
+            tenants: [(tenant("beta"), retention(time.ms - time.beta_less_ms))].into(),
             series: Vec::new(),
         },
         reserve_bytes: 0,
         // A series without new samples is evicted by the next flush.
         series_idle: Duration::ZERO,
-        steps: StepHook::new(move |step| match armed.lock().take_if(|armed| *armed == step) {
+        failpoints: FailpointHook::new(move |step| match armed.lock().take_if(|armed| *armed == step) {
             Some(_) => Err(std::io::Error::other("injected")),
             None => Ok(()),
         }),
@@ -98,10 +98,10 @@ fn open(dir: &Path, armed: &Armed, time: Kept) -> Engine {
 }
 
 /// Creates a temporary directory, in memory if possible, where syncs cost nothing.
-fn folder() -> TempDir {
+fn temp_dir() -> TempDir {
     let memory = Path::new("/dev/shm");
-    let folder = if memory.is_dir() { TempDir::new_in(memory) } else { TempDir::new() };
-    folder.expect("temporary directory")
+    let temp_dir = if memory.is_dir() { TempDir::new_in(memory) } else { TempDir::new() };
+    temp_dir.expect("temporary directory")
 }
 
 /// SplitMix64: a small generator whose sequence never changes.
@@ -219,17 +219,17 @@ impl Value {
 
 struct World {
     random: Random,
-    folder: TempDir,
+    temp_dir: TempDir,
     dir: PathBuf,
     copies: u32,
     armed: Armed,
-    kept: Kept,
+    retention: TestRetention,
     engine: Option<Engine>,
     universe: Vec<(TenantId, Labels)>,
     /// Per series: its samples by time.
     model: BTreeMap<Key, BTreeMap<i64, Value>>,
     /// Earlier shard hashes for some time ranges, with the samples that existed then.
-    known: Vec<(ShardId, Selection, Known, Contents)>,
+    recorded_hashes: Vec<(ShardId, Selection, ShardHashes, Contents)>,
 }
 
 /// The bits of samples, by time and series.
@@ -246,13 +246,24 @@ impl World {
             }
             universe.push((tenant(name), labels(&[("__name__", "alone")])));
         }
-        let folder = folder();
+        let folder = temp_dir();
         let dir = folder.path().join("0");
         let armed = Armed::default();
-        let kept = Kept::of_run(seed);
-        let engine = Some(open(&dir, &armed, kept));
+        let retention = TestRetention::of_run(seed);
+        let engine = Some(open(&dir, &armed, retention));
         let (random, model) = (Random(seed), BTreeMap::new());
-        Self { random, folder, dir, copies: 0, armed, kept, engine, universe, model, known: Vec::new() }
+        Self {
+            random,
+            temp_dir: folder,
+            dir,
+            copies: 0,
+            armed,
+            retention,
+            engine,
+            universe,
+            model,
+            recorded_hashes: Vec::new(),
+        }
     }
 
     fn engine(&self) -> &Engine {
@@ -271,17 +282,17 @@ impl World {
             let count = self.random.below(most);
             let samples: Vec<(i64, Value)> =
                 (0..count).map(|_| (self.random.time(), self.random.sample(&labels))).collect();
-            let known = self.model.entry((tenant.clone(), labels.as_encoded().into())).or_default();
+            let hashes = self.model.entry((tenant.clone(), labels.as_encoded().into())).or_default();
             for (timestamp, value) in &samples {
-                known
+                hashes
                     .entry(*timestamp)
-                    .and_modify(|known| *known = known.resolve(value))
+                    .and_modify(|hashes| *hashes = hashes.resolve(value))
                     .or_insert_with(|| value.clone());
             }
             let shard = Self::shard_of(&tenant, &labels);
             batches.entry((tenant, shard)).or_default().push((labels, samples));
         }
-        let send = if self.random.one_in(3) { Sending::WithLabels } else { Sending::FingerprintsOnly };
+        let send = if self.random.one_in(3) { LabelMode::WithLabels } else { LabelMode::FingerprintsOnly };
         let batches: Vec<_> = batches
             .iter()
             .map(|((tenant, shard), series)| {
@@ -322,7 +333,7 @@ impl World {
             shard,
             window_start: TimestampMs(window.start()),
             series: vec![ExportedSeries {
-                kept: Vec::new(),
+                tier_data: Vec::new(),
                 tenant: tenant.clone(),
                 columns: SeriesColumns { labels: labels.clone(), ..columns },
             }],
@@ -331,14 +342,14 @@ impl World {
         let chunks: Vec<ExportChunk> = windows.into_iter().map(chunk).collect();
         let armed = self.arm();
         let done = self.engine().importer(shard, 0).and_then(|mut importer| importer.ingest(&chunks));
-        if self.settle(done, armed) && armed != Some(IMPORTED) {
+        if self.handle_result(done, armed) && armed != Some(IMPORTED) {
             return;
         }
-        let known = self.model.entry((tenant, labels.as_encoded().into())).or_default();
+        let hashes = self.model.entry((tenant, labels.as_encoded().into())).or_default();
         for (timestamp, value) in samples {
-            known
+            hashes
                 .entry(timestamp)
-                .and_modify(|known| *known = known.resolve(&value))
+                .and_modify(|hashes| *hashes = hashes.resolve(&value))
                 .or_insert_with(|| value.clone());
         }
     }
@@ -353,7 +364,7 @@ impl World {
             18 => {
                 self.engine().close().expect("closed");
                 self.engine = None;
-                self.engine = Some(open(&self.dir, &self.armed, self.kept));
+                self.engine = Some(open(&self.dir, &self.armed, self.retention));
             }
             19 => self.kill(),
             20 => self.engine().clean_tombstones().expect("cleaned"),
@@ -365,12 +376,12 @@ impl World {
     /// Continues with the directory that a kill at this point would leave.
     fn kill(&mut self) {
         self.copies += 1;
-        let copy = self.folder.path().join(self.copies.to_string());
+        let copy = self.temp_dir.path().join(self.copies.to_string());
         copy_dir(&self.dir, &copy);
         self.engine = None;
         std::fs::remove_dir_all(&self.dir).expect("removed");
         self.dir = copy;
-        self.engine = Some(open(&self.dir, &self.armed, self.kept));
+        self.engine = Some(open(&self.dir, &self.armed, self.retention));
     }
 
     /// Sometimes arms a random failpoint, and returns it.
@@ -381,7 +392,7 @@ impl World {
     }
 
     /// Handles the result of an operation. Returns whether it failed at the armed failpoint.
-    fn settle<T>(&mut self, done: Result<T, StorageError>, armed: Option<&'static str>) -> bool {
+    fn handle_result<T>(&mut self, done: Result<T, StorageError>, armed: Option<&'static str>) -> bool {
         *self.armed.lock() = None;
         let Err(error) = done else {
             return false;
@@ -399,7 +410,7 @@ impl World {
     fn flush(&mut self) {
         let armed = self.arm();
         let done = self.engine().flush();
-        self.settle(done, armed);
+        self.handle_result(done, armed);
     }
 
     /// Runs retention, and compacts the remaining windows.
@@ -408,28 +419,29 @@ impl World {
             // Nothing has expired, so only windows with many segments are due, plus ended spans if retention
             // is by days.
             let by_day = [-30 * WINDOW_MS, 7 * WINDOW_MS, 13 * WINDOW_MS];
-            let now = if self.kept.step_ms == DAY_MS { *self.random.pick(&by_day) } else { by_day[0] };
+            let now = if self.retention.step_ms == DAY_MS { *self.random.pick(&by_day) } else { by_day[0] };
             let armed = self.arm();
             let done = self.engine().maintain(TimestampMs(now));
-            self.settle(done, armed);
+            self.handle_result(done, armed);
             return;
         }
         // Flush first, because samples in memory would outlive their window.
         self.engine().flush().expect("flushed");
-        let steps = if self.kept.step_ms == DAY_MS {
+        let steps = if self.retention.step_ms == DAY_MS {
             *self.random.pick(&[-1, 0, 0])
         } else {
             *self.random.pick(&[-4, -3, -2, -1, 0, 1])
         };
-        let cutoff = steps * self.kept.step_ms;
+        let cutoff = steps * self.retention.step_ms;
         let armed = self.arm();
-        let now = TimestampMs(cutoff + self.kept.ms);
+        let now = TimestampMs(cutoff + self.retention.ms);
         let done = self.engine().maintain(now);
         for ((tenant, _), samples) in &mut self.model {
-            let cutoff = if tenant.as_str() == "beta" { cutoff + self.kept.beta_less_ms } else { cutoff };
+            let cutoff =
+                if tenant.as_str() == "beta" { cutoff + self.retention.beta_less_ms } else { cutoff };
             *samples = samples.split_off(&cutoff);
         }
-        if self.settle(done, armed) {
+        if self.handle_result(done, armed) {
             // A round that failed leaves the rest to the next one.
             self.engine().maintain(now).expect("maintained");
         }
@@ -439,7 +451,7 @@ impl World {
         let selection = self.selection(&["alpha", "beta", "nobody"]);
         let armed = self.arm();
         let done = self.engine().delete_series(&selection);
-        let failed = self.settle(done, armed);
+        let failed = self.handle_result(done, armed);
         if failed && armed != Some(DELETED) {
             return;
         }
@@ -459,7 +471,7 @@ impl World {
         let armed = self.arm();
         let done = self.engine().drop_shards(&[shard]);
         assert!(done.is_err() || !self.engine().holds_shard(shard));
-        if self.settle(done, armed) && armed != Some(DROPPED) {
+        if self.handle_result(done, armed) && armed != Some(DROPPED) {
             return;
         }
         self.model.retain(|key, _| !in_shard(key));
@@ -487,14 +499,14 @@ impl World {
             self.compare(&selection);
         }
         self.compare_digests(self.random.0 % 8);
-        self.compare_known(&selection);
+        self.compare_hashes(&selection);
     }
 
     /// Asserts that equal shard hashes imply equal samples.
-    fn compare_known(&mut self, selection: &Selection) {
-        for (shard, earlier, known, before) in &self.known {
+    fn compare_hashes(&mut self, selection: &Selection) {
+        for (shard, earlier, hashes, before) in &self.recorded_hashes {
             let range = (earlier.start, earlier.end);
-            if let Some(same) = self.engine().same_before(*shard, range, known) {
+            if let Some(same) = self.engine().same_before(*shard, range, hashes) {
                 let now = self.contents(*shard, earlier);
                 let until = |contents: &Contents| -> Contents {
                     contents.clone().into_iter().take_while(|((t, _), _)| *t < same.0).collect()
@@ -503,9 +515,9 @@ impl World {
             }
         }
         for shard in (0..SHARDS).map(ShardId) {
-            let known = self.engine().known(shard, selection.start, selection.end);
+            let hashes = self.engine().shard_hashes(shard, selection.start, selection.end);
             let contents = self.contents(shard, selection);
-            self.known.push((shard, selection.clone(), known, contents));
+            self.recorded_hashes.push((shard, selection.clone(), hashes, contents));
         }
     }
 
@@ -544,17 +556,17 @@ impl World {
 
     /// Reads a shard through both read interfaces.
     fn read(&self, shard: ShardId, selection: &Selection) -> Vec<SeriesColumns> {
-        let handed_out = self.engine().select(shard, selection, 100).expect("selected");
-        let mut lent = Vec::new();
+        let selected = self.engine().select(shard, selection, 100).expect("selected");
+        let mut streamed = Vec::new();
         let limits = ReadLimits { series_max: 100, bytes_max: u64::MAX };
         let stream = self.engine().select_stream(shard, selection, limits).expect("selected");
         let read = stream.for_each(|_, series| {
-            lent.push(series.clone());
+            streamed.push(series.clone());
             ControlFlow::Continue(())
         });
         read.expect("read");
-        assert_eq!(format!("{lent:?}"), format!("{handed_out:?}"));
-        handed_out
+        assert_eq!(format!("{streamed:?}"), format!("{selected:?}"));
+        selected
     }
 
     fn compare(&self, selection: &Selection) {
@@ -600,7 +612,7 @@ fn matches(selection: &Selection, labels: &Labels) -> bool {
     selection.matchers.iter().all(|m| m.matches(labels.get(m.name()).unwrap_or("")))
 }
 
-fn batch(tenant: &TenantId, shard: ShardId, send: Sending, series: &[SeriesSamples]) -> Arc<ShardBatch> {
+fn batch(tenant: &TenantId, shard: ShardId, send: LabelMode, series: &[SeriesSamples]) -> Arc<ShardBatch> {
     let mut batch = ShardBatch::new(tenant.clone(), shard);
     for ((labels, samples), index) in series.iter().zip(0..) {
         batch.push_series(Fingerprint::of(tenant, labels.as_encoded()));
@@ -611,7 +623,7 @@ fn batch(tenant: &TenantId, shard: ShardId, send: Sending, series: &[SeriesSampl
                 Value::Histogram(histogram) => batch.push_histogram(timestamp, histogram.clone()),
             }
         }
-        if send == Sending::WithLabels {
+        if send == LabelMode::WithLabels {
             batch.labels.push((index, labels.clone()));
         }
     }
@@ -638,7 +650,7 @@ fn run(seed: u64) {
     world.compare(&support::everything(&tenant("alpha")));
 }
 
-fn setting(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
@@ -653,15 +665,15 @@ fn run_seeds(seeds: impl Iterator<Item = u64>) {
 
 #[test]
 fn the_engine_is_a_map_even_seeds() {
-    match setting("SATURN_SEED") {
+    match env_number("SATURN_SEED") {
         Some(seed) => run(seed),
-        None => run_seeds((0..setting("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed % 2 == 0)),
+        None => run_seeds((0..env_number("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed % 2 == 0)),
     }
 }
 
 #[test]
 fn the_engine_is_a_map_odd_seeds() {
-    if setting("SATURN_SEED").is_none() {
-        run_seeds((0..setting("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed % 2 == 1));
+    if env_number("SATURN_SEED").is_none() {
+        run_seeds((0..env_number("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed % 2 == 1));
     }
 }

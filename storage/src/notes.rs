@@ -34,37 +34,37 @@ const METADATA_ROW: u8 = b'm';
 
 /// Per-tenant limits on the exemplars and the metrics with metadata in one shard.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct NoteLimits {
+pub(crate) struct AuxiliaryLimits {
     pub(crate) exemplars: usize,
     pub(crate) metrics: usize,
 }
 
 /// The exemplars and metadata of one shard.
 #[derive(Debug, Default)]
-pub(crate) struct Notes {
-    tenants: HashMap<TenantId, TenantNotes>,
+pub(crate) struct AuxiliaryStore {
+    tenants: HashMap<TenantId, TenantAuxiliary>,
     /// The rows that changed since the last flush began.
-    changed: BTreeSet<NoteKey>,
+    changed: BTreeSet<AuxiliaryKey>,
 }
 
 /// Identifies a row: the exemplars of one series, or the metadata of one metric.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum NoteKey {
+pub(crate) enum AuxiliaryKey {
     Exemplars(TenantId, Fingerprint),
     Metadata(TenantId, String),
 }
 
 /// A row of the `notes` column family. A row without a value is a deletion.
 #[derive(Clone, Debug)]
-pub(crate) struct NoteRow {
-    pub(crate) note: NoteKey,
+pub(crate) struct AuxiliaryRow {
+    pub(crate) id: AuxiliaryKey,
     pub(crate) key: Vec<u8>,
     pub(crate) value: Option<Vec<u8>>,
 }
 
 /// Counts of exemplars and metadata entries that the limits dropped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Dropped {
+pub(crate) struct DropCounts {
     /// Exemplars that were evicted because there were too many.
     pub(crate) exemplars: u64,
     /// Metadata entries that were ignored because too many metrics already have metadata.
@@ -73,7 +73,7 @@ pub(crate) struct Dropped {
 
 /// Exported exemplars and metadata of one tenant in one shard. See `Engine::export_auxiliary`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ExportedNotes {
+pub struct ExportedAuxiliary {
     /// The shard.
     pub shard: ShardId,
     /// The tenant that owns the data.
@@ -85,7 +85,7 @@ pub struct ExportedNotes {
 }
 
 #[derive(Debug, Default)]
-struct TenantNotes {
+struct TenantAuxiliary {
     series: HashMap<Fingerprint, (Labels, BTreeSet<Exemplar>)>,
     /// Index of the exemplars by timestamp and series, for evicting the oldest first.
     by_time: BTreeSet<(TimestampMs, Fingerprint)>,
@@ -93,16 +93,16 @@ struct TenantNotes {
     metadata: BTreeMap<String, Vec<MetricMetadata>>,
 }
 
-impl Notes {
+impl AuxiliaryStore {
     /// Whether the exemplar is already stored.
     pub(crate) fn has_exemplar(&self, tenant: &TenantId, series: Fingerprint, exemplar: &Exemplar) -> bool {
-        let known = self.tenants.get(tenant).and_then(|notes| notes.series.get(&series));
+        let known = self.tenants.get(tenant).and_then(|auxiliary| auxiliary.series.get(&series));
         known.is_some_and(|(_, exemplars)| exemplars.contains(exemplar))
     }
 
     /// Whether the metadata is already stored.
     pub(crate) fn has_metadata(&self, tenant: &TenantId, metadata: &MetricMetadata) -> bool {
-        let known = self.tenants.get(tenant).and_then(|notes| notes.metadata.get(&metadata.metric));
+        let known = self.tenants.get(tenant).and_then(|auxiliary| auxiliary.metadata.get(&metadata.metric));
         known.is_some_and(|known| known.contains(metadata))
     }
 
@@ -112,27 +112,28 @@ impl Notes {
         tenant: &TenantId,
         (series, labels): (Fingerprint, &Labels),
         exemplar: Exemplar,
-        limits: NoteLimits,
-        dropped: &mut Dropped,
+        limits: AuxiliaryLimits,
+        dropped: &mut DropCounts,
     ) {
         let Self { tenants, changed } = self;
-        let notes = tenants.entry(tenant.clone()).or_default();
-        let (_, exemplars) = notes.series.entry(series).or_insert_with(|| (labels.clone(), BTreeSet::new()));
+        let auxiliary = tenants.entry(tenant.clone()).or_default();
+        let (_, exemplars) =
+            auxiliary.series.entry(series).or_insert_with(|| (labels.clone(), BTreeSet::new()));
         let time = exemplar.timestamp;
         if !exemplars.insert(exemplar) {
             return;
         }
-        notes.by_time.insert((time, series));
-        notes.exemplars += 1;
-        changed.insert(NoteKey::Exemplars(tenant.clone(), series));
+        auxiliary.by_time.insert((time, series));
+        auxiliary.exemplars += 1;
+        changed.insert(AuxiliaryKey::Exemplars(tenant.clone(), series));
         if exemplars.len() > EXEMPLARS_PER_SERIES_MAX {
-            notes.drop_oldest_of(series);
+            auxiliary.drop_oldest_of(series);
             dropped.exemplars += 1;
         }
-        while notes.exemplars > limits.exemplars {
-            let (_, oldest) = *notes.by_time.first().expect("there are exemplars");
-            notes.drop_oldest_of(oldest);
-            changed.insert(NoteKey::Exemplars(tenant.clone(), oldest));
+        while auxiliary.exemplars > limits.exemplars {
+            let (_, oldest) = *auxiliary.by_time.first().expect("there are exemplars");
+            auxiliary.drop_oldest_of(oldest);
+            changed.insert(AuxiliaryKey::Exemplars(tenant.clone(), oldest));
             dropped.exemplars += 1;
         }
     }
@@ -142,17 +143,17 @@ impl Notes {
         &mut self,
         tenant: &TenantId,
         metadata: MetricMetadata,
-        limits: NoteLimits,
-        dropped: &mut Dropped,
+        limits: AuxiliaryLimits,
+        dropped: &mut DropCounts,
     ) {
-        let notes = self.tenants.entry(tenant.clone()).or_default();
-        let is_new = !notes.metadata.contains_key(&metadata.metric);
-        if is_new && notes.metadata.len() >= limits.metrics {
+        let auxiliary = self.tenants.entry(tenant.clone()).or_default();
+        let is_new = !auxiliary.metadata.contains_key(&metadata.metric);
+        if is_new && auxiliary.metadata.len() >= limits.metrics {
             dropped.metadata += 1;
             return;
         }
-        self.changed.insert(NoteKey::Metadata(tenant.clone(), metadata.metric.clone()));
-        let known = notes.metadata.entry(metadata.metric.clone()).or_default();
+        self.changed.insert(AuxiliaryKey::Metadata(tenant.clone(), metadata.metric.clone()));
+        let known = auxiliary.metadata.entry(metadata.metric.clone()).or_default();
         known.retain(|other| *other != metadata);
         known.insert(0, metadata);
         known.truncate(METADATA_PER_METRIC_MAX);
@@ -163,33 +164,33 @@ impl Notes {
         &mut self,
         tenant: &TenantId,
         metadata: MetricMetadata,
-        limits: NoteLimits,
-        dropped: &mut Dropped,
+        limits: AuxiliaryLimits,
+        dropped: &mut DropCounts,
     ) {
-        let notes = self.tenants.entry(tenant.clone()).or_default();
-        let known = notes.metadata.get(&metadata.metric);
-        if known.is_none() && notes.metadata.len() >= limits.metrics {
+        let auxiliary = self.tenants.entry(tenant.clone()).or_default();
+        let known = auxiliary.metadata.get(&metadata.metric);
+        if known.is_none() && auxiliary.metadata.len() >= limits.metrics {
             dropped.metadata += 1;
             return;
         }
         if known.is_none_or(|known| known.len() < METADATA_PER_METRIC_MAX && !known.contains(&metadata)) {
-            self.changed.insert(NoteKey::Metadata(tenant.clone(), metadata.metric.clone()));
-            notes.metadata.entry(metadata.metric.clone()).or_default().push(metadata);
+            self.changed.insert(AuxiliaryKey::Metadata(tenant.clone(), metadata.metric.clone()));
+            auxiliary.metadata.entry(metadata.metric.clone()).or_default().push(metadata);
         }
     }
 
     /// Exports all exemplars and metadata, in chunks of about `chunk_bytes`.
-    pub(crate) fn export(&self, shard: ShardId, chunk_bytes: usize) -> Vec<ExportedNotes> {
-        let mut chunks: Vec<ExportedNotes> = Vec::new();
-        for (tenant, notes) in &self.tenants {
-            let empty = || ExportedNotes {
+    pub(crate) fn export(&self, shard: ShardId, chunk_bytes: usize) -> Vec<ExportedAuxiliary> {
+        let mut chunks: Vec<ExportedAuxiliary> = Vec::new();
+        for (tenant, auxiliary) in &self.tenants {
+            let empty = || ExportedAuxiliary {
                 shard,
                 tenant: tenant.clone(),
                 exemplars: Vec::new(),
                 metadata: Vec::new(),
             };
             let (mut chunk, mut bytes) = (empty(), 0);
-            for (labels, exemplars) in notes.series.values() {
+            for (labels, exemplars) in auxiliary.series.values() {
                 let mut begun = false;
                 for exemplar in exemplars {
                     if !begun {
@@ -207,7 +208,7 @@ impl Notes {
                     }
                 }
             }
-            for metadata in notes.metadata.values().flatten() {
+            for metadata in auxiliary.metadata.values().flatten() {
                 bytes += metadata.size_bytes();
                 chunk.metadata.push(metadata.clone());
                 if bytes >= chunk_bytes {
@@ -229,8 +230,8 @@ impl Notes {
         matchers: &[Matcher],
         (start, end): (TimestampMs, TimestampMs),
     ) -> Vec<SeriesExemplars> {
-        let Some(notes) = self.tenants.get(tenant) else { return Vec::new() };
-        let matching = notes.series.values().filter(|(labels, _)| satisfies(labels, matchers));
+        let Some(auxiliary) = self.tenants.get(tenant) else { return Vec::new() };
+        let matching = auxiliary.series.values().filter(|(labels, _)| satisfies(labels, matchers));
         let found = matching.map(|(labels, exemplars)| SeriesExemplars {
             labels: labels.clone(),
             exemplars: exemplars.iter().filter(|e| (start..=end).contains(&e.timestamp)).cloned().collect(),
@@ -246,12 +247,12 @@ impl Notes {
         metric: Option<&str>,
         limit: usize,
     ) -> (Vec<MetricMetadata>, bool) {
-        let Some(notes) = self.tenants.get(tenant) else { return (Vec::new(), false) };
+        let Some(auxiliary) = self.tenants.get(tenant) else { return (Vec::new(), false) };
         let Some(metric) = metric else {
-            let some = notes.metadata.values().take(limit).flatten().cloned();
-            return (some.collect(), notes.metadata.len() > limit);
+            let some = auxiliary.metadata.values().take(limit).flatten().cloned();
+            return (some.collect(), auxiliary.metadata.len() > limit);
         };
-        (notes.metadata.get(metric).cloned().unwrap_or_default(), false)
+        (auxiliary.metadata.get(metric).cloned().unwrap_or_default(), false)
     }
 
     /// Removes the exemplars from `start` to `end`, both inclusive, of the tenant's series that satisfy all
@@ -260,8 +261,8 @@ impl Notes {
         let Selection { tenant, matchers, start, end, windows: _ } = selection;
         let mut deleted = 0;
         let Self { tenants, changed } = self;
-        let Some(notes) = tenants.get_mut(tenant) else { return 0 };
-        let TenantNotes { series, by_time, exemplars: count, .. } = notes;
+        let Some(auxiliary) = tenants.get_mut(tenant) else { return 0 };
+        let TenantAuxiliary { series, by_time, exemplars: count, .. } = auxiliary;
         series.retain(|fingerprint, (labels, exemplars)| {
             if satisfies(labels, matchers) {
                 let before = exemplars.len();
@@ -269,7 +270,7 @@ impl Notes {
                 if exemplars.len() < before {
                     deleted += before - exemplars.len();
                     by_time.retain(|(time, other)| other != fingerprint || !(start..=end).contains(&time));
-                    changed.insert(NoteKey::Exemplars(tenant.clone(), *fingerprint));
+                    changed.insert(AuxiliaryKey::Exemplars(tenant.clone(), *fingerprint));
                 }
             }
             !exemplars.is_empty()
@@ -284,60 +285,60 @@ impl Notes {
     }
 
     /// Takes the rows that changed since the last call.
-    pub(crate) fn take_changed(&mut self, shard: ShardId) -> Vec<NoteRow> {
+    pub(crate) fn take_changed(&mut self, shard: ShardId) -> Vec<AuxiliaryRow> {
         let changed = std::mem::take(&mut self.changed);
-        changed.into_iter().map(|note| self.row(shard, note)).collect()
+        changed.into_iter().map(|id| self.row(shard, id)).collect()
     }
 
     /// Marks rows as changed again, after a failed write.
-    pub(crate) fn mark_changed(&mut self, rows: &[NoteRow]) {
-        self.changed.extend(rows.iter().map(|row| row.note.clone()));
+    pub(crate) fn mark_changed(&mut self, rows: &[AuxiliaryRow]) {
+        self.changed.extend(rows.iter().map(|row| row.id.clone()));
     }
 
-    fn row(&self, shard: ShardId, note: NoteKey) -> NoteRow {
-        let (kind, tenant, name): (u8, &TenantId, &[u8]) = match &note {
-            NoteKey::Exemplars(tenant, series) => (EXEMPLARS_ROW, tenant, &series.0.to_be_bytes()),
-            NoteKey::Metadata(tenant, metric) => (METADATA_ROW, tenant, metric.as_bytes()),
+    fn row(&self, shard: ShardId, id: AuxiliaryKey) -> AuxiliaryRow {
+        let (kind, tenant, name): (u8, &TenantId, &[u8]) = match &id {
+            AuxiliaryKey::Exemplars(tenant, series) => (EXEMPLARS_ROW, tenant, &series.0.to_be_bytes()),
+            AuxiliaryKey::Metadata(tenant, metric) => (METADATA_ROW, tenant, metric.as_bytes()),
         };
         let [high, low] = shard.0.to_be_bytes();
         let mut key = vec![kind, high, low];
         key.extend_from_slice(tenant.as_str().as_bytes());
         key.push(0);
         key.extend_from_slice(name);
-        let notes = self.tenants.get(tenant);
-        let value = match &note {
-            NoteKey::Exemplars(_, series) => notes.and_then(|notes| {
-                let (labels, exemplars) = notes.series.get(series)?;
+        let auxiliary = self.tenants.get(tenant);
+        let value = match &id {
+            AuxiliaryKey::Exemplars(_, series) => auxiliary.and_then(|auxiliary| {
+                let (labels, exemplars) = auxiliary.series.get(series)?;
                 let mut value = Vec::new();
-                put_text(&mut value, labels.as_encoded());
+                put_string(&mut value, labels.as_encoded());
                 exemplars.iter().for_each(|exemplar| put_exemplar(&mut value, exemplar));
                 Some(value)
             }),
-            NoteKey::Metadata(_, metric) => notes.and_then(|notes| {
+            AuxiliaryKey::Metadata(_, metric) => auxiliary.and_then(|auxiliary| {
                 let mut value = Vec::new();
-                notes.metadata.get(metric)?.iter().for_each(|known| put_metadata(&mut value, known));
+                auxiliary.metadata.get(metric)?.iter().for_each(|known| put_metadata(&mut value, known));
                 Some(value)
             }),
         };
-        NoteRow { note, key, value }
+        AuxiliaryRow { id, key, value }
     }
 
     /// Restores a row at startup. Returns `None` if it is corrupt.
     pub(crate) fn restore(&mut self, key: &RowKey<'_>, value: &[u8]) -> Option<()> {
-        let notes = self.tenants.entry(key.tenant.clone()).or_default();
+        let auxiliary = self.tenants.entry(key.tenant.clone()).or_default();
         let mut reader = Reader::new(value);
         match key.kind {
             EXEMPLARS_ROW => {
                 let series = Fingerprint(u128::from_be_bytes(key.name.try_into().ok()?));
-                let labels = Labels::from_encoded(reader.text()?).ok()?;
+                let labels = Labels::from_encoded(reader.string()?).ok()?;
                 let mut exemplars = BTreeSet::new();
                 while !reader.is_empty() {
                     let exemplar = take_exemplar(&mut reader)?;
-                    notes.by_time.insert((exemplar.timestamp, series));
+                    auxiliary.by_time.insert((exemplar.timestamp, series));
                     exemplars.insert(exemplar);
                 }
-                notes.exemplars += exemplars.len();
-                notes.series.insert(series, (labels, exemplars));
+                auxiliary.exemplars += exemplars.len();
+                auxiliary.series.insert(series, (labels, exemplars));
             }
             METADATA_ROW => {
                 let metric = std::str::from_utf8(key.name).ok()?;
@@ -345,7 +346,7 @@ impl Notes {
                 while !reader.is_empty() {
                     all.push(take_metadata(&mut reader, metric)?);
                 }
-                notes.metadata.insert(metric.to_owned(), all);
+                auxiliary.metadata.insert(metric.to_owned(), all);
             }
             _ => return None,
         }
@@ -353,7 +354,7 @@ impl Notes {
     }
 }
 
-impl TenantNotes {
+impl TenantAuxiliary {
     fn drop_oldest_of(&mut self, series: Fingerprint) {
         let (_, exemplars) = self.series.get_mut(&series).expect("a series with a time has exemplars");
         let gone = exemplars.pop_first().expect("a series that is there has exemplars").timestamp;
@@ -398,7 +399,7 @@ fn satisfies(labels: &Labels, matchers: &[Matcher]) -> bool {
     matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default()))
 }
 
-pub(crate) fn put_text(out: &mut Vec<u8>, text: &str) {
+pub(crate) fn put_string(out: &mut Vec<u8>, text: &str) {
     put_varint(out, text.len() as u64);
     out.extend_from_slice(text.as_bytes());
 }
@@ -406,25 +407,25 @@ pub(crate) fn put_text(out: &mut Vec<u8>, text: &str) {
 pub(crate) fn put_exemplar(out: &mut Vec<u8>, exemplar: &Exemplar) {
     out.extend_from_slice(&exemplar.timestamp.0.to_le_bytes());
     out.extend_from_slice(&exemplar.value.to_bits().to_le_bytes());
-    put_text(out, exemplar.labels.as_encoded());
+    put_string(out, exemplar.labels.as_encoded());
 }
 
 pub(crate) fn take_exemplar(reader: &mut Reader<'_>) -> Option<Exemplar> {
     let (timestamp, value) = (TimestampMs(reader.i64()?), f64::from_bits(reader.u64()?));
-    let labels = Labels::from_encoded(reader.text()?).ok()?;
+    let labels = Labels::from_encoded(reader.string()?).ok()?;
     Some(Exemplar { timestamp, value, labels })
 }
 
 /// Appends a metadata entry without the metric's name.
 pub(crate) fn put_metadata(out: &mut Vec<u8>, metadata: &MetricMetadata) {
     out.push(metadata.kind.number());
-    put_text(out, &metadata.help);
-    put_text(out, &metadata.unit);
+    put_string(out, &metadata.help);
+    put_string(out, &metadata.unit);
 }
 
 pub(crate) fn take_metadata(reader: &mut Reader<'_>, metric: &str) -> Option<MetricMetadata> {
     let kind = MetricType::from_number(u64::from(reader.u8()?));
-    let (help, unit) = (reader.text()?.to_owned(), reader.text()?.to_owned());
+    let (help, unit) = (reader.string()?.to_owned(), reader.string()?.to_owned());
     Some(MetricMetadata { metric: metric.to_owned(), kind, help, unit })
 }
 
@@ -435,7 +436,7 @@ mod tests {
     use proptest::sample::Index;
 
     const SHARD: ShardId = ShardId(7);
-    const LIMITS: NoteLimits = NoteLimits { exemplars: 10, metrics: 3 };
+    const LIMITS: AuxiliaryLimits = AuxiliaryLimits { exemplars: 10, metrics: 3 };
 
     fn tenant() -> TenantId {
         TenantId::new("demo").expect("valid")
@@ -451,16 +452,16 @@ mod tests {
         (Fingerprint::of(&tenant(), labels.as_encoded()), labels)
     }
 
-    fn add(notes: &mut Notes, number: u8, exemplar: Exemplar) -> u64 {
+    fn add(auxiliary: &mut AuxiliaryStore, number: u8, exemplar: Exemplar) -> u64 {
         let (fingerprint, labels) = series(number);
-        let mut dropped = Dropped::default();
-        notes.add_exemplar(&tenant(), (fingerprint, &labels), exemplar, LIMITS, &mut dropped);
+        let mut dropped = DropCounts::default();
+        auxiliary.add_exemplar(&tenant(), (fingerprint, &labels), exemplar, LIMITS, &mut dropped);
         dropped.exemplars
     }
 
-    fn all(notes: &Notes) -> Vec<SeriesExemplars> {
+    fn all(auxiliary: &AuxiliaryStore) -> Vec<SeriesExemplars> {
         let everything = (TimestampMs(i64::MIN), TimestampMs(i64::MAX));
-        let mut found = notes.exemplars(&tenant(), &[], everything);
+        let mut found = auxiliary.exemplars(&tenant(), &[], everything);
         found.sort_by(|a, b| a.labels.cmp(&b.labels));
         found
     }
@@ -470,14 +471,14 @@ mod tests {
         MetricMetadata { metric, kind: MetricType::Counter, help, unit }
     }
 
-    fn reopened(rows: &[NoteRow]) -> Notes {
-        let mut notes = Notes::default();
-        for NoteRow { key, value, .. } in rows {
+    fn reopened(rows: &[AuxiliaryRow]) -> AuxiliaryStore {
+        let mut auxiliary = AuxiliaryStore::default();
+        for AuxiliaryRow { key, value, .. } in rows {
             let key = RowKey::read(key).expect("own key");
             assert_eq!(key.shard, SHARD);
-            notes.restore(&key, value.as_ref().expect("a row that is there")).expect("own row");
+            auxiliary.restore(&key, value.as_ref().expect("a row that is there")).expect("own row");
         }
-        notes
+        auxiliary
     }
 
     proptest! {
@@ -488,9 +489,9 @@ mod tests {
             input in proptest::collection::vec((0_u8..4, 0_i64..12, 0_u8..3), 0..40),
             shuffled in proptest::collection::vec(any::<Index>(), 0..40),
         ) {
-            let (mut notes, mut again) = (Notes::default(), Notes::default());
+            let (mut auxiliary, mut again) = (AuxiliaryStore::default(), AuxiliaryStore::default());
             for (number, time, value) in &input {
-                add(&mut notes, *number, exemplar(*time, *value));
+                add(&mut auxiliary, *number, exemplar(*time, *value));
             }
             for index in shuffled.iter().filter(|_| !input.is_empty()) {
                 let (number, time, value) = input[index.index(input.len())];
@@ -499,32 +500,32 @@ mod tests {
             for (number, time, value) in input.iter().rev() {
                 add(&mut again, *number, exemplar(*time, *value));
             }
-            let kept: usize = all(&notes).iter().map(|series| series.exemplars.len()).sum();
+            let kept: usize = all(&auxiliary).iter().map(|series| series.exemplars.len()).sum();
             let different: BTreeSet<_> = input.iter().collect();
             prop_assert_eq!(kept, different.len().min(LIMITS.exemplars));
-            prop_assert_eq!(all(&notes), all(&again));
-            let times = all(&notes).into_iter().flat_map(|s| s.exemplars).map(|e| e.timestamp.0);
+            prop_assert_eq!(all(&auxiliary), all(&again));
+            let times = all(&auxiliary).into_iter().flat_map(|s| s.exemplars).map(|e| e.timestamp.0);
             let mut times: Vec<i64> = times.collect();
             times.sort_unstable();
             let mut newest: Vec<i64> = different.iter().map(|(_, time, _)| *time).collect();
             newest.sort_unstable();
             prop_assert_eq!(times, newest.split_off(newest.len() - kept));
 
-            let rows: Vec<NoteRow> =
-                notes.take_changed(SHARD).into_iter().filter(|row| row.value.is_some()).collect();
-            prop_assert!(!notes.is_changed());
-            prop_assert_eq!(all(&reopened(&rows)), all(&notes));
+            let rows: Vec<AuxiliaryRow> =
+                auxiliary.take_changed(SHARD).into_iter().filter(|row| row.value.is_some()).collect();
+            prop_assert!(!auxiliary.is_changed());
+            prop_assert_eq!(all(&reopened(&rows)), all(&auxiliary));
         }
 
         #[test]
-        fn damaged_rows_are_refused_or_read(
+        fn corrupt_rows_are_rejected_or_decoded(
             kind in prop_oneof![Just(b'e'), Just(b'm'), any::<u8>()],
             name in proptest::collection::vec(any::<u8>(), 0..20),
             value in proptest::collection::vec(any::<u8>(), 0..60),
         ) {
             let key = [&[kind, 0, 7], b"demo\0".as_slice(), &name].concat();
             if let Some(key) = RowKey::read(&key) {
-                let _ = Notes::default().restore(&key, &value);
+                let _ = AuxiliaryStore::default().restore(&key, &value);
             }
             let _ = RowKey::read(&name);
         }
@@ -532,25 +533,25 @@ mod tests {
 
     #[test]
     fn a_busy_series_drops_its_own_oldest() {
-        let limits = NoteLimits { exemplars: usize::MAX, metrics: 1 };
-        let (mut notes, mut dropped) = (Notes::default(), Dropped::default());
+        let limits = AuxiliaryLimits { exemplars: usize::MAX, metrics: 1 };
+        let (mut auxiliary, mut dropped) = (AuxiliaryStore::default(), DropCounts::default());
         let (fingerprint, labels) = series(1);
         for time in 0..600 {
             let exemplar = exemplar(time, 1);
-            notes.add_exemplar(&tenant(), (fingerprint, &labels), exemplar, limits, &mut dropped);
+            auxiliary.add_exemplar(&tenant(), (fingerprint, &labels), exemplar, limits, &mut dropped);
         }
-        let kept = &all(&notes)[0].exemplars;
+        let kept = &all(&auxiliary)[0].exemplars;
         assert_eq!((kept.len(), dropped.exemplars), (512, 88));
         assert_eq!(kept[0].timestamp, TimestampMs(88));
     }
 
     #[test]
-    fn deleted_exemplars_are_gone_with_their_rows() {
-        let mut notes = Notes::default();
+    fn deleted_exemplars_are_removed_with_their_rows() {
+        let mut auxiliary = AuxiliaryStore::default();
         for (number, time) in [(1, 1), (1, 5), (2, 5), (3, 2)] {
-            add(&mut notes, number, exemplar(time, 0));
+            add(&mut auxiliary, number, exemplar(time, 0));
         }
-        notes.take_changed(SHARD);
+        auxiliary.take_changed(SHARD);
         let not_3 = Matcher::new("n", saturn_model::MatchOp::NotEqual, "3").expect("valid");
         let selection = Selection {
             tenant: tenant(),
@@ -559,45 +560,45 @@ mod tests {
             end: TimestampMs(9),
             windows: None,
         };
-        notes.delete_exemplars(&selection);
-        let left = |notes: &Notes| -> Vec<(String, i64)> {
-            let left = all(notes);
+        auxiliary.delete_exemplars(&selection);
+        let left = |auxiliary: &AuxiliaryStore| -> Vec<(String, i64)> {
+            let left = all(auxiliary);
             left.iter()
                 .flat_map(|s| s.exemplars.iter().map(|e| (s.labels.to_string(), e.timestamp.0)))
                 .collect()
         };
-        assert_eq!(left(&notes), [("{n=\"1\"}".into(), 1), ("{n=\"3\"}".into(), 2)]);
-        let rows = notes.take_changed(SHARD);
+        assert_eq!(left(&auxiliary), [("{n=\"1\"}".into(), 1), ("{n=\"3\"}".into(), 2)]);
+        let rows = auxiliary.take_changed(SHARD);
         assert_eq!(rows.iter().filter(|row| row.value.is_none()).count(), 1);
         assert_eq!(rows.len(), 2);
-        notes.mark_changed(&rows);
-        assert!(notes.is_changed());
+        auxiliary.mark_changed(&rows);
+        assert!(auxiliary.is_changed());
         // The count is right: ten exemplars fit, minus the two that remain.
-        let dropped: u64 = (10..20).map(|time| add(&mut notes, 4, exemplar(time, 0))).sum();
+        let dropped: u64 = (10..20).map(|time| add(&mut auxiliary, 4, exemplar(time, 0))).sum();
         assert_eq!(dropped, 2);
     }
 
     #[test]
     fn metadata_is_bounded_by_metrics_and_the_newest_comes_first() {
-        let (mut notes, mut dropped) = (Notes::default(), Dropped::default());
+        let (mut auxiliary, mut dropped) = (AuxiliaryStore::default(), DropCounts::default());
         for (metric, help) in [("a", "1"), ("b", "1"), ("a", "2"), ("c", "1"), ("d", "1"), ("a", "1")] {
-            notes.add_metadata(&tenant(), metadata(metric, help), LIMITS, &mut dropped);
+            auxiliary.add_metadata(&tenant(), metadata(metric, help), LIMITS, &mut dropped);
         }
         assert_eq!(dropped.metadata, 1);
-        let helps = |notes: &Notes, metric| -> Vec<String> {
-            notes.metadata(&tenant(), Some(metric), 9).0.into_iter().map(|known| known.help).collect()
+        let helps = |auxiliary: &AuxiliaryStore, metric| -> Vec<String> {
+            auxiliary.metadata(&tenant(), Some(metric), 9).0.into_iter().map(|known| known.help).collect()
         };
-        assert_eq!(helps(&notes, "a"), ["1", "2"]);
+        assert_eq!(helps(&auxiliary, "a"), ["1", "2"]);
         for help in 0..20 {
-            notes.add_metadata(&tenant(), metadata("a", &help.to_string()), LIMITS, &mut dropped);
+            auxiliary.add_metadata(&tenant(), metadata("a", &help.to_string()), LIMITS, &mut dropped);
         }
-        assert_eq!(helps(&notes, "a")[..2], ["19", "18"]);
-        assert_eq!(helps(&notes, "a").len(), METADATA_PER_METRIC_MAX);
-        let (some, more) = notes.metadata(&tenant(), None, 2);
+        assert_eq!(helps(&auxiliary, "a")[..2], ["19", "18"]);
+        assert_eq!(helps(&auxiliary, "a").len(), METADATA_PER_METRIC_MAX);
+        let (some, more) = auxiliary.metadata(&tenant(), None, 2);
         assert_eq!((some.len(), more), (METADATA_PER_METRIC_MAX + 1, true));
-        assert!(notes.has_metadata(&tenant(), &metadata("b", "1")));
-        let rows = notes.take_changed(SHARD);
+        assert!(auxiliary.has_metadata(&tenant(), &metadata("b", "1")));
+        let rows = auxiliary.take_changed(SHARD);
         let reopened = reopened(&rows);
-        assert_eq!(reopened.metadata(&tenant(), None, 9), notes.metadata(&tenant(), None, 9));
+        assert_eq!(reopened.metadata(&tenant(), None, 9), auxiliary.metadata(&tenant(), None, 9));
     }
 }

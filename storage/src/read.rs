@@ -14,26 +14,28 @@ use std::ops::{ControlFlow, Range, RangeInclusive};
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
-use saturn_model::{Estimate, Fingerprint, Labels, Selection, SeriesColumns, ShardId, Unread, Windows};
+use saturn_model::{
+    Fingerprint, Labels, QueryWindows, Selection, SelectionEstimate, SeriesColumns, ShardId, UnreadRange,
+};
 
 use crate::engine::options::ReadLimits;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::{Head, Shard};
-use crate::rocks::{Blocks, SegmentReader};
-use crate::segments::kept::Kind;
-use crate::segments::keys::{KeptSegment, Scope, Segment, SeriesKey, Span, Tombstone};
-use crate::segments::mask::Mask;
+use crate::rocks::{CacheHint, SegmentReader};
+use crate::segments::kept::Tier;
+use crate::segments::keys::{CompactionScope, Segment, SeriesKey, Span, TierSegment, Tombstone};
+use crate::segments::mask::TombstoneMask;
 use crate::segments::past;
 use archive::ArchivedSource;
 pub(crate) use archive::needs_archive;
-use kept_source::{KeptSource, Look, OfDay};
+use kept_source::{DownsampledSource, ReadHints, SeriesDay};
 
 /// The number of series that are copied from memory per acquisition of the shard's lock.
 const SERIES_PER_LOCK: usize = 64;
 /// The number of series whose labels are looked up together. Neighbours in segments are not neighbours in the
 /// index.
-const SERIES_PER_LOOK_UP: usize = 1024;
+const SERIES_PER_LOOKUP: usize = 1024;
 /// A selection with more than this many ordinals per allowed series is rejected without an exact count.
 const ORDINALS_PER_SERIES: usize = 16;
 /// An estimate counts the in-memory samples of about this many series.
@@ -46,7 +48,7 @@ pub(crate) struct Scan<'a> {
     store: &'a Store,
     shard: Arc<Shard>,
     range: RangeInclusive<i64>,
-    blocks: Blocks,
+    blocks: CacheHint,
     /// The series in segment order. A series that was evicted and came back has one entry per ordinal.
     series: Vec<(SeriesKey, u32)>,
     /// The index of the next series.
@@ -59,29 +61,29 @@ pub(crate) struct Scan<'a> {
     /// Whether the caller needs the labels of the series.
     wants_labels: bool,
     /// The windows that the query evaluates, and the tier that serves them.
-    look: Look,
+    hints: ReadHints,
     /// Labels of the series from `labels_from` on. `None` for series that retention has removed.
     labels: Vec<Option<Labels>>,
     labels_from: usize,
     segments: Arc<Vec<Arc<Segment>>>,
     tombstones: Arc<Vec<Arc<Tombstone>>>,
-    sources: Vec<Source<'a>>,
+    sources: Vec<SegmentSource<'a>>,
     /// The index of the first series whose archived pages have not been fetched.
     fetched_to: usize,
     /// Cursors over the downsampled data of the days of `sources`.
-    kept: Vec<KeptSource<'a>>,
+    tiers: Vec<DownsampledSource<'a>>,
     /// The raw samples of a series on days on which it is downsampled.
     late: SeriesColumns,
 }
 
-struct Source<'a> {
+struct SegmentSource<'a> {
     segment: Arc<Segment>,
-    mask: Mask,
+    mask: TombstoneMask,
     /// The segment's reader, opened on first use.
     reader: Option<SegmentReader<'a>>,
     /// Indexes of the [`Scan::tiers`] that may replace the raw samples. The first one that has a series is
     /// used.
-    kept: Vec<usize>,
+    tiers: Vec<usize>,
     /// The other sources of the same day, if this one or they span the whole day.
     same_day: Vec<usize>,
     /// The raw samples that the archive has of a downsampled day.
@@ -97,7 +99,7 @@ impl<'a> Scan<'a> {
         shard: Arc<Shard>,
         series: Vec<(SeriesKey, u32)>,
         range: RangeInclusive<i64>,
-        blocks: Blocks,
+        blocks: CacheHint,
     ) -> Self {
         Self {
             store,
@@ -110,14 +112,14 @@ impl<'a> Scan<'a> {
             copied_from: 0,
             copied_to: 0,
             wants_labels: true,
-            look: Look::default(),
+            hints: ReadHints::default(),
             labels: Vec::new(),
             labels_from: 0,
             segments: Arc::default(),
             tombstones: Arc::default(),
             sources: Vec::new(),
             fetched_to: 0,
-            kept: Vec::new(),
+            tiers: Vec::new(),
             late: SeriesColumns::default(),
         }
     }
@@ -128,8 +130,8 @@ impl<'a> Scan<'a> {
     }
 
     /// Sets the windows that the query evaluates, which allows reading downsampled data.
-    fn looking_at(self, windows: Option<Windows>) -> Self {
-        Self { look: Look::of(windows), ..self }
+    fn with_windows(self, windows: Option<QueryWindows>) -> Self {
+        Self { hints: ReadHints::of(windows), ..self }
     }
 
     /// Supplies the labels of all series, for callers that already have them.
@@ -167,7 +169,7 @@ impl<'a> Scan<'a> {
             if columns.is_empty() {
                 continue;
             }
-            columns.extend_left_out();
+            columns.pad_omitted();
             // A series that retention has removed may still have samples. It has no labels and is skipped.
             let labels = &self.labels[same.start - self.labels_from..same.end - self.labels_from];
             if let Some(labels) = labels.iter().flatten().next() {
@@ -180,7 +182,7 @@ impl<'a> Scan<'a> {
 
     /// Looks up the labels of the next batch of series.
     fn look_up_labels(&mut self) -> Result<(), StorageError> {
-        let mut to = self.series.len().min(self.at + SERIES_PER_LOOK_UP);
+        let mut to = self.series.len().min(self.at + SERIES_PER_LOOKUP);
         to += same_series(&self.series[to - 1..]) - 1;
         let some = &self.series[self.at..to];
         let mut by_ordinal: Vec<(u32, usize)> =
@@ -192,12 +194,12 @@ impl<'a> Scan<'a> {
         let mut absent = RoaringBitmap::new();
         {
             let index = self.shard.index.read();
-            let mut look_ups = index.look_ups();
+            let mut lookups = index.lookups();
             for (ordinal, at) in &by_ordinal {
                 self.labels[*at] = if self.wants_labels {
-                    look_ups.labels(*ordinal)
+                    lookups.labels(*ordinal)
                 } else {
-                    index.known().contains(*ordinal).then(Labels::default)
+                    index.ordinals().contains(*ordinal).then(Labels::default)
                 };
                 if self.labels[*at].is_none() {
                     absent.insert(*ordinal);
@@ -207,10 +209,10 @@ impl<'a> Scan<'a> {
         if absent.is_empty() {
             return Ok(());
         }
-        for series in past::describe(self.store, &self.shard, &absent)? {
-            let place = by_ordinal.binary_search_by_key(&series.ordinal, |(ordinal, _)| *ordinal);
-            if let Ok(place) = place {
-                self.labels[by_ordinal[place].1] = Some(series.labels);
+        for series in past::labels_of(self.store, &self.shard, &absent)? {
+            let position = by_ordinal.binary_search_by_key(&series.ordinal, |(ordinal, _)| *ordinal);
+            if let Ok(position) = position {
+                self.labels[by_ordinal[position].1] = Some(series.labels);
             }
         }
         Ok(())
@@ -239,39 +241,39 @@ impl<'a> Scan<'a> {
         }
         self.segments = Arc::clone(&head.segments);
         self.tombstones = Arc::clone(&head.tombstones);
-        let kept = Arc::clone(&head.kept);
+        let tiers = Arc::clone(&head.tier_data);
         drop(head);
         self.sources.clear();
         self.fetched_to = self.at;
-        self.kept.clear();
+        self.tiers.clear();
         // Segments are in time order, so most merges of columns only append.
         let touched = self.segments.iter().enumerate().filter(|(_, segment)| segment.touches(start, end));
         for (at, segment) in touched {
-            let mut place = |kept: &KeptSegment| {
-                let known = self.kept.iter().rposition(|source| source.is_of(kept));
+            let mut position = |tiers: &TierSegment| {
+                let known = self.tiers.iter().rposition(|source| source.reads_segment(tiers));
                 known.unwrap_or_else(|| {
-                    self.kept.push(KeptSource::new(self.store, self.look, kept, self.blocks));
-                    self.kept.len() - 1
+                    self.tiers.push(DownsampledSource::new(self.store, self.hints, tiers, self.blocks));
+                    self.tiers.len() - 1
                 })
             };
-            let kept = self.look.kept_of((at, &self.segments), &kept);
-            let kept = kept.into_iter().map(&mut place).collect();
-            let (segment, mask) = (Arc::clone(segment), Mask::new(&self.tombstones, segment));
-            let (place, mut same_day) = (self.sources.len(), Vec::new());
+            let tiers = self.hints.tier_segments_for((at, &self.segments), &tiers);
+            let tiers = tiers.into_iter().map(&mut position).collect();
+            let (segment, mask) = (Arc::clone(segment), TombstoneMask::new(&self.tombstones, segment));
+            let (position, mut same_day) = (self.sources.len(), Vec::new());
             let earlier = self.sources.iter_mut().enumerate().rev();
             for (at, other) in earlier.take_while(|(_, other)| {
-                Scope::of(Span::Day, &other.segment) == Scope::of(Span::Day, &segment)
+                CompactionScope::of(Span::Day, &other.segment) == CompactionScope::of(Span::Day, &segment)
             }) {
                 if other.segment.span == Span::Day || segment.span == Span::Day {
-                    other.same_day.push(place);
+                    other.same_day.push(position);
                     same_day.push(at);
                 }
             }
-            self.sources.push(Source {
+            self.sources.push(SegmentSource {
                 segment,
                 mask,
                 reader: None,
-                kept,
+                tiers,
                 same_day,
                 archived: None,
                 is_unread: false,
@@ -281,7 +283,7 @@ impl<'a> Scan<'a> {
 
     /// Adds the samples that segments have of the series with these ordinals.
     fn read_segments(&mut self, same: Range<usize>, columns: &mut SeriesColumns) -> Result<(), StorageError> {
-        let place = same.start - self.labels_from..same.end - self.labels_from;
+        let position = same.start - self.labels_from..same.end - self.labels_from;
         let in_memory = self.in_memory[same.start - self.copied_from..same.end - self.copied_from].iter();
         let times = in_memory.flat_map(|columns| {
             columns.timestamps.first().into_iter().chain(columns.histograms.timestamps.first())
@@ -296,7 +298,7 @@ impl<'a> Scan<'a> {
         let (mut downsampled_until, mut is_mixed) = (i64::MIN, false);
         for at in 0..self.sources.len() {
             let series = &self.series[same.clone()];
-            let own = |source: &Source<'_>| {
+            let own = |source: &SegmentSource<'_>| {
                 series.iter().find(|(_, ordinal)| source.segment.ordinals.contains(*ordinal)).copied()
             };
             let Some((key, ordinal)) = own(&self.sources[at]) else { continue };
@@ -306,10 +308,10 @@ impl<'a> Scan<'a> {
                 .map(|other| &self.sources[*other])
                 .filter(|other| own(other).is_some());
             let (is_shared, is_late) = others
-                .fold((false, false), |(_, is_late), other| (true, is_late || other.segment.is_thinned));
+                .fold((false, false), |(_, is_late), other| (true, is_late || other.segment.is_downsampled));
             let source = &self.sources[at];
             let has_more = is_shared || first_in_memory < source.segment.end();
-            let read = if source.segment.is_thinned {
+            let read = if source.segment.is_downsampled {
                 let has_raw = has_more || source.archived.is_some();
                 (downsampled_until, is_mixed) = (source.segment.end(), is_mixed || has_raw);
                 self.read_downsampled(at, (&key, ordinal), has_raw, columns)
@@ -324,9 +326,9 @@ impl<'a> Scan<'a> {
                     self.store.metrics.corrupt_reads.inc();
                 }
                 let in_memory = self.shard.index.read().get(ordinal).map(|known| known.labels());
-                let labels = self.labels[place.clone()].iter().flatten().next();
+                let labels = self.labels[position.clone()].iter().flatten().next();
                 match in_memory.as_ref().or(labels) {
-                    Some(labels) => error.of_series(labels),
+                    Some(labels) => error.with_series(labels),
                     None => error,
                 }
             })?;
@@ -340,7 +342,7 @@ impl<'a> Scan<'a> {
         }
         if is_mixed {
             columns.merge_downsampled(&self.late);
-            columns.clip(*self.range.start(), *self.range.end(), self.look.has_windows());
+            columns.clip(*self.range.start(), *self.range.end(), self.hints.has_windows());
         }
         Ok(())
     }
@@ -354,15 +356,15 @@ impl<'a> Scan<'a> {
         has_more: bool,
         columns: &mut SeriesColumns,
     ) -> Result<(), StorageError> {
-        let Source { segment, mask, reader, kept, .. } = &mut self.sources[at];
+        let SegmentSource { segment, mask, reader, tiers, .. } = &mut self.sources[at];
         let mut read_all = |range: &RangeInclusive<i64>, columns: &mut SeriesColumns| {
             let reader = reader.get_or_insert_with(|| self.store.rocks.segment_reader(segment, self.blocks));
             reader.read(key, ordinal, range, mask, columns)
         };
-        let kept = kept.iter().copied().find(|at| self.kept[*at].has(ordinal));
-        if let Some(kept) = kept.filter(|_| !has_more && !mask.hides_some_of(ordinal))
-            && self.kept[kept].read(
-                OfDay { key, ordinal, day: segment, mask },
+        let tiers = tiers.iter().copied().find(|at| self.tiers[*at].has(ordinal));
+        if let Some(tiers) = tiers.filter(|_| !has_more && !mask.hides_some_of(ordinal))
+            && self.tiers[tiers].read(
+                SeriesDay { key, ordinal, day: segment, mask },
                 &self.range,
                 columns,
                 &mut read_all,
@@ -383,24 +385,28 @@ impl<'a> Scan<'a> {
         has_raw: bool,
         columns: &mut SeriesColumns,
     ) -> Result<(), StorageError> {
-        let Source { segment, mask, kept, archived, is_unread, .. } = &mut self.sources[at];
+        let SegmentSource { segment, mask, tiers, archived, is_unread, .. } = &mut self.sources[at];
         if *is_unread {
             let span = (segment.first_ms.max(*self.range.start()), segment.last_ms.min(*self.range.end()));
-            columns.left_out.unread = columns.left_out.unread.join(Unread(Some(span)));
+            columns.omitted.unread = columns.omitted.unread.join(UnreadRange(Some(span)));
         }
         let range = if has_raw { whole_periods(&self.range) } else { self.range.clone() };
         if let Some(archived) = archived {
             archived.read((key, ordinal), &range, &mut self.late)?;
         }
         let finest_first;
-        let kept = if has_raw || mask.hides_some_of(ordinal) {
-            finest_first = KeptSource::finest_first(&self.kept, kept);
+        let tiers = if has_raw || mask.hides_some_of(ordinal) {
+            finest_first = DownsampledSource::finest_first(&self.tiers, tiers);
             &finest_first
         } else {
-            &*kept
+            &*tiers
         };
-        for at in kept {
-            if self.kept[*at].read_thinned(OfDay { key, ordinal, day: segment, mask }, &range, columns)? {
+        for at in tiers {
+            if self.tiers[*at].read_downsampled_only(
+                SeriesDay { key, ordinal, day: segment, mask },
+                &range,
+                columns,
+            )? {
                 break;
             }
         }
@@ -408,10 +414,10 @@ impl<'a> Scan<'a> {
     }
 }
 
-impl<'a> Source<'a> {
+impl<'a> SegmentSource<'a> {
     fn read_all(
         &mut self,
-        (store, blocks): (&'a Store, Blocks),
+        (store, blocks): (&'a Store, CacheHint),
         (key, ordinal): (&SeriesKey, u32),
         range: &RangeInclusive<i64>,
         columns: &mut SeriesColumns,
@@ -423,7 +429,7 @@ impl<'a> Source<'a> {
 
 /// A time range, widened to the periods of the coarsest tier.
 fn whole_periods(range: &RangeInclusive<i64>) -> RangeInclusive<i64> {
-    let (first, last) = Kind::QuarterDays.shape().around(*range.start(), *range.end());
+    let (first, last) = Tier::SixHours.layout().around(*range.start(), *range.end());
     first.min(*range.start())..=last.max(*range.end())
 }
 
@@ -432,18 +438,18 @@ pub(crate) fn estimate(
     store: &Store,
     shard: ShardId,
     selection: &Selection,
-) -> Result<Estimate, StorageError> {
-    let Some(shard) = store.known_shard(shard) else { return Ok(Estimate::default()) };
+) -> Result<SelectionEstimate, StorageError> {
+    let Some(shard) = store.existing_shard(shard) else { return Ok(SelectionEstimate::default()) };
     let matching = past::matching(store, &shard, selection)?;
     let (start, end) = (selection.start.0, selection.end.0);
     let head = shard.head.lock();
     let series = head.present(&matching, start, end);
-    let look = Look::of(selection.windows);
+    let hints = ReadHints::of(selection.windows);
     let touched = head.segments.iter().enumerate().filter(|(_, segment)| segment.touches(start, end));
     let on_disk = touched.map(|(at, day)| {
-        let kept = look.kept_of((at, &head.segments), &head.kept);
-        let kept = kept.first().map(|kept| &kept.segment).filter(|kept| !kept.ordinals.is_empty());
-        let segment = kept.unwrap_or(day);
+        let tiers = hints.tier_segments_for((at, &head.segments), &head.tier_data);
+        let tiers = tiers.first().map(|tiers| &tiers.segment).filter(|tiers| !tiers.ordinals.is_empty());
+        let segment = tiers.unwrap_or(day);
         let ms = |first: i64, last: i64| u128::from(last.abs_diff(first)) + 1;
         let read = u128::from(segment.ordinals.intersection_len(&series))
             * ms(day.first_ms.max(start), day.last_ms.min(end));
@@ -455,9 +461,9 @@ pub(crate) fn estimate(
     let every = series.len() / SERIES_COUNTED + 1;
     let (mut times, mut values) = (Vec::new(), Vec::new());
     for ordinal in series.iter().step_by(usize::try_from(every).unwrap_or(usize::MAX)) {
-        head.runs(ordinal).for_each(|run| run.read(start, end, &mut times, &mut values));
+        head.buffers(ordinal).for_each(|buffer| buffer.read(start, end, &mut times, &mut values));
     }
-    Ok(Estimate { series: series.len(), samples: on_disk + times.len() as u64 * every })
+    Ok(SelectionEstimate { series: series.len(), samples: on_disk + times.len() as u64 * every })
 }
 
 /// The number of leading entries that belong to the first series.
@@ -473,7 +479,7 @@ pub struct SeriesStream<'a> {
     /// `None` if there are no series, or no more.
     scan: Option<Scan<'a>>,
     /// The sample count of the previous series, used as a capacity hint.
-    samples_likely: usize,
+    capacity_hint: usize,
     bytes: u64,
     bytes_max: u64,
 }
@@ -483,12 +489,12 @@ impl Iterator for SeriesStream<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let mut columns = SeriesColumns {
-            timestamps: Vec::with_capacity(self.samples_likely),
-            values: Vec::with_capacity(self.samples_likely),
+            timestamps: Vec::with_capacity(self.capacity_hint),
+            values: Vec::with_capacity(self.capacity_hint),
             ..SeriesColumns::default()
         };
         let more = self.next_into(&mut columns).transpose()?;
-        self.samples_likely = columns.timestamps.len();
+        self.capacity_hint = columns.timestamps.len();
         Some(more.map(|_| columns))
     }
 }
@@ -554,29 +560,29 @@ pub(crate) fn stream<'a>(
     some: Option<&HashSet<Fingerprint>>,
 ) -> Result<SeriesStream<'a>, StorageError> {
     let bytes_max = limits.bytes_max;
-    let Some(shard) = store.known_shard(shard) else {
-        return Ok(SeriesStream { scan: None, samples_likely: 0, bytes: 0, bytes_max });
+    let Some(shard) = store.existing_shard(shard) else {
+        return Ok(SeriesStream { scan: None, capacity_hint: 0, bytes: 0, bytes_max });
     };
     let (start, end) = (selection.start.0, selection.end.0);
     let matched = past::matching(store, &shard, selection)?;
     let present = shard.head.lock().present(&matched, start, end);
     let is_wanted = |key: &SeriesKey| some.is_none_or(|some| some.contains(&key.fingerprint()));
-    let scan = if present.len() <= SERIES_PER_LOOK_UP as u64 {
+    let scan = if present.len() <= SERIES_PER_LOOKUP as u64 {
         // With few series, one lookup gives both the key and the labels.
-        let mut described = past::describe(store, &shard, &present)?;
+        let mut described = past::labels_of(store, &shard, &present)?;
         described.sort_unstable_by_key(|series| (series.key, series.ordinal));
-        refuse_more_than(limits.series_max, described.iter().map(|series| series.key))?;
+        check_series_limit(limits.series_max, described.iter().map(|series| series.key))?;
         described.retain(|series| is_wanted(&series.key));
         let series = described.iter().map(|series| (series.key, series.ordinal)).collect();
         let labels = described.into_iter().map(|series| Some(series.labels)).collect();
-        Scan::new(store, shard, series, start..=end, Blocks::ReadAgain).with_labels(labels)
+        Scan::new(store, shard, series, start..=end, CacheHint::ReadAgain).with_labels(labels)
     } else {
         let mut series = in_key_order(store, &shard, &present, limits.series_max)?;
         series.retain(|(key, _)| is_wanted(key));
-        Scan::new(store, shard, series, start..=end, Blocks::ReadAgain)
+        Scan::new(store, shard, series, start..=end, CacheHint::ReadAgain)
     };
-    let scan = Some(scan.looking_at(selection.windows));
-    Ok(SeriesStream { scan, samples_likely: 0, bytes: 0, bytes_max })
+    let scan = Some(scan.with_windows(selection.windows));
+    Ok(SeriesStream { scan, capacity_hint: 0, bytes: 0, bytes_max })
 }
 
 /// See `Engine::digests`.
@@ -608,13 +614,13 @@ fn in_key_order(
     if present.len() > ordinals_max {
         return Err(StorageError::TooManySeries { matched: present.len(), max });
     }
-    let series = past::in_key_order(store, shard, present, Blocks::ReadAgain)?;
-    refuse_more_than(max, series.iter().map(|(key, _)| *key))?;
+    let series = past::in_key_order(store, shard, present, CacheHint::ReadAgain)?;
+    check_series_limit(max, series.iter().map(|(key, _)| *key))?;
     Ok(series)
 }
 
 /// Rejects more than `max` distinct keys. Equal keys must be adjacent.
-fn refuse_more_than(max: usize, keys: impl Iterator<Item = SeriesKey>) -> Result<(), StorageError> {
+fn check_series_limit(max: usize, keys: impl Iterator<Item = SeriesKey>) -> Result<(), StorageError> {
     let (mut matched, mut last) = (0, None);
     for key in keys {
         matched += usize::from(last.replace(key) != Some(key));
@@ -628,13 +634,13 @@ fn refuse_more_than(max: usize, keys: impl Iterator<Item = SeriesKey>) -> Result
 /// Replaces `columns` with the in-memory samples of a series.
 fn copy_from_memory(head: &Head, ordinal: u32, (start, end): (i64, i64), columns: &mut SeriesColumns) {
     columns.clear_samples();
-    let mut runs = head.runs(ordinal);
-    if let Some(run) = runs.next() {
-        run.read(start, end, &mut columns.timestamps, &mut columns.values);
+    let mut buffers = head.buffers(ordinal);
+    if let Some(buffer) = buffers.next() {
+        buffer.read(start, end, &mut columns.timestamps, &mut columns.values);
     }
-    for run in runs {
+    for buffer in buffers {
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
-        run.read(start, end, &mut timestamps, &mut values);
+        buffer.read(start, end, &mut timestamps, &mut values);
         columns.merge(&timestamps, &values);
     }
     head.histograms.add_range(ordinal, start, end, columns);

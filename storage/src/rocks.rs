@@ -21,12 +21,12 @@ use saturn_model::ShardId;
 
 use crate::engine::options::EngineOptions;
 use crate::error::StorageError;
-use crate::notes::{self, NoteRow, RowKey};
+use crate::notes::{self, AuxiliaryRow, RowKey};
 use crate::segments::day_rows;
 use crate::segments::keys::{
-    FORMAT_VERSION, FORMAT_VERSION_MIN, KeptSegment, META_DELETED, META_KEPT, META_NEXT_SEGMENT,
-    META_ORDINALS, META_REPLAY_FROM, META_RESIDENT, META_SEGMENT, META_TOMBSTONE, META_VERSION, META_WRITES,
-    Segment, SegmentKey, SeriesRow, Tombstone, Window,
+    FORMAT_VERSION, FORMAT_VERSION_MIN, META_DELETED, META_NEXT_SEGMENT, META_ORDINALS, META_REPLAY_FROM,
+    META_RESIDENT, META_SEGMENT, META_TIER_SEGMENT, META_TOMBSTONE, META_VERSION, META_WRITES, Segment,
+    SegmentKey, SeriesRow, TierSegment, Tombstone, Window,
 };
 
 mod durable;
@@ -34,22 +34,22 @@ mod index_rows;
 mod read_only;
 mod segment_reader;
 
-use durable::Writes;
-pub(crate) use index_rows::{IndexWrite, RowsThen};
+use durable::WriteCounter;
+pub(crate) use index_rows::{IndexWrite, RowSnapshot};
 pub(crate) use read_only::TableBytes;
 pub use segment_reader::ChunkInfo;
-pub(crate) use segment_reader::{Blocks, SegmentReader};
+pub(crate) use segment_reader::{CacheHint, SegmentReader};
 
 const DATA: &str = "data";
 const INDEX: &str = "index";
 const META: &str = "meta";
-const NOTES: &str = "notes";
+const AUXILIARY: &str = "notes";
 
 /// The database of one data directory.
 pub(crate) struct Rocks {
     db: DB,
     cache: Cache,
-    writes: Writes,
+    writes: WriteCounter,
     /// Options for new table files; the same as those of the column family.
     data_options: Options,
     path: PathBuf,
@@ -68,13 +68,13 @@ pub(crate) struct Meta {
     /// Number of the last synced write.
     writes: u64,
     pub(crate) segments: Vec<Segment>,
-    pub(crate) kept: Vec<KeptSegment>,
+    pub(crate) tier_data: Vec<TierSegment>,
     pub(crate) tombstones: Vec<Tombstone>,
     /// For each shard, the number of the last agreed deletion that this node has applied.
     pub(crate) deleted: HashMap<ShardId, u64>,
     /// For each shard, the bound below which ordinals are never assigned again.
     pub(crate) ordinals: HashMap<ShardId, u32>,
-    pub(crate) resident: Vec<Resident>,
+    pub(crate) resident: Vec<ResidentSeries>,
 }
 
 impl Meta {
@@ -86,14 +86,14 @@ impl Meta {
 
 /// The series that a shard had in memory when its last flush began.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Resident {
+pub(crate) struct ResidentSeries {
     pub(crate) shard: ShardId,
     /// The number of ordinals assigned until then.
     pub(crate) ordinals: u32,
     pub(crate) series: RoaringBitmap,
 }
 
-impl Resident {
+impl ResidentSeries {
     fn to_row(&self) -> (Vec<u8>, Vec<u8>) {
         let mut value = self.ordinals.to_le_bytes().to_vec();
         self.series.serialize_into(&mut value).expect("writing to memory does not fail");
@@ -117,7 +117,7 @@ pub(crate) struct DroppedRows<'a> {
     pub(crate) segments: Vec<Vec<u8>>,
     pub(crate) tombstones: &'a [Arc<Tombstone>],
     /// The row that remains, which records the assigned ordinals.
-    pub(crate) resident: Resident,
+    pub(crate) resident: ResidentSeries,
 }
 
 fn shard_key(kind: u8, shard: ShardId) -> Vec<u8> {
@@ -125,7 +125,7 @@ fn shard_key(kind: u8, shard: ShardId) -> Vec<u8> {
 }
 
 /// A table file that is being written.
-pub(crate) struct Table<'a> {
+pub(crate) struct TableWriter<'a> {
     writer: SstFileWriter<'a>,
     pub(crate) path: PathBuf,
 }
@@ -133,11 +133,11 @@ pub(crate) struct Table<'a> {
 impl Rocks {
     /// Opens or creates the database in `path`.
     pub(crate) fn open(path: &Path, options: &EngineOptions) -> Result<Self, StorageError> {
-        durable::refuse_a_new_database(path)?;
+        durable::reject_recreation(path)?;
         let cache = Cache::new_lru_cache(options.block_cache_bytes);
         let db = DB::open_cf_descriptors(&database_options(options.open_files_max), path, families(&cache))
             .map_err(|e| opening_error(path, options, e))?;
-        let writes = Writes::open(path)?;
+        let writes = WriteCounter::open(path)?;
         let (data_options, has_failed) = (data_options(&cache), AtomicBool::new(false));
         Ok(Self { db, cache, writes, data_options, path: path.into(), has_failed })
     }
@@ -171,7 +171,7 @@ impl Rocks {
     }
 
     /// Creates the error for a row that does not parse.
-    fn damaged(&self, family: &str, key: &[u8]) -> StorageError {
+    fn corrupt_row(&self, family: &str, key: &[u8]) -> StorageError {
         self.inconsistent(format!("the row {} of {family} is damaged", hex(key)))
     }
 
@@ -186,9 +186,9 @@ impl Rocks {
                 META_WRITES => meta.writes = u64::from_le_bytes(value.try_into().ok()?),
                 META_REPLAY_FROM => meta.replay_from = Some(u64::from_le_bytes(value.try_into().ok()?)),
                 [META_SEGMENT, ..] => meta.segments.push(Segment::from_row(key, value)?),
-                [META_KEPT, ..] => meta.kept.push(KeptSegment::from_row(key, value)?),
+                [META_TIER_SEGMENT, ..] => meta.tier_data.push(TierSegment::from_row(key, value)?),
                 [META_TOMBSTONE, ..] => meta.tombstones.push(Tombstone::from_row(key, value)?),
-                [META_RESIDENT, ..] => meta.resident.push(Resident::from_row(key, value)?),
+                [META_RESIDENT, ..] => meta.resident.push(ResidentSeries::from_row(key, value)?),
                 [META_DELETED, shard @ ..] => {
                     let shard = ShardId(u16::from_be_bytes(shard.try_into().ok()?));
                     meta.deleted.insert(shard, u64::from_le_bytes(value.try_into().ok()?));
@@ -224,7 +224,7 @@ impl Rocks {
         let rows = self.db.iterator_cf_opt(self.family(family), read_options(), IteratorMode::Start);
         for row in rows {
             let (key, value) = row.map_err(|e| self.error("read", e))?;
-            each(&key, &value).ok_or_else(|| self.damaged(family, &key))?;
+            each(&key, &value).ok_or_else(|| self.corrupt_row(family, &key))?;
         }
         Ok(())
     }
@@ -270,8 +270,8 @@ impl Rocks {
     pub(crate) fn commit<'a>(
         &self,
         segments: impl Iterator<Item = &'a Segment>,
-        resident: impl Iterator<Item = Resident>,
-        (index, notes): (Vec<IndexWrite>, impl Iterator<Item = &'a NoteRow>),
+        resident: impl Iterator<Item = ResidentSeries>,
+        (index, auxiliary): (Vec<IndexWrite>, impl Iterator<Item = &'a AuxiliaryRow>),
         replay_from: u64,
     ) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
@@ -283,16 +283,16 @@ impl Rocks {
         for row in index {
             self.add_index_write(&mut batch, row);
         }
-        notes.for_each(|row| self.add_note(&mut batch, row));
+        auxiliary.for_each(|row| self.add_auxiliary_row(&mut batch, row));
         self.write_durably(batch)
     }
 
     /// Calls `each` for every row of exemplars and metadata. `each` returns `None` for a corrupt row.
-    pub(crate) fn each_note(
+    pub(crate) fn each_auxiliary_row(
         &self,
         mut each: impl FnMut(&RowKey<'_>, &[u8]) -> Option<()>,
     ) -> Result<(), StorageError> {
-        self.for_each_row(NOTES, |key, value| each(&RowKey::read(key)?, value))
+        self.for_each_row(AUXILIARY, |key, value| each(&RowKey::read(key)?, value))
     }
 
     /// Permanently reserves a shard's ordinals and a segment number.
@@ -339,22 +339,22 @@ impl Rocks {
             self.add_index_write(&mut batch, row);
         }
         for prefix in notes::prefixes(shard) {
-            batch.delete_range_cf(self.family(NOTES), prefix.clone(), day_rows::behind(&prefix));
+            batch.delete_range_cf(self.family(AUXILIARY), prefix.clone(), day_rows::prefix_end(&prefix));
         }
         self.write_durably(batch)
     }
 
     /// Makes rows of exemplars and metadata durable.
-    pub(crate) fn commit_notes(&self, notes: &[NoteRow]) -> Result<(), StorageError> {
+    pub(crate) fn commit_auxiliary(&self, auxiliary: &[AuxiliaryRow]) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
-        notes.iter().for_each(|row| self.add_note(&mut batch, row));
+        auxiliary.iter().for_each(|row| self.add_auxiliary_row(&mut batch, row));
         self.write_durably(batch)
     }
 
-    fn add_note(&self, batch: &mut WriteBatch, NoteRow { key, value, .. }: &NoteRow) {
+    fn add_auxiliary_row(&self, batch: &mut WriteBatch, AuxiliaryRow { key, value, .. }: &AuxiliaryRow) {
         match value {
-            Some(value) => batch.put_cf(self.family(NOTES), key, value),
-            None => batch.delete_cf(self.family(NOTES), key),
+            Some(value) => batch.put_cf(self.family(AUXILIARY), key, value),
+            None => batch.delete_cf(self.family(AUXILIARY), key),
         }
     }
 
@@ -392,7 +392,7 @@ impl Rocks {
         &self,
         removed: impl Iterator<Item = Vec<u8>>,
         added: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
-        forgotten: impl Iterator<Item = &'a Tombstone>,
+        obsolete: impl Iterator<Item = &'a Tombstone>,
         index: Vec<IndexWrite>,
     ) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
@@ -405,7 +405,7 @@ impl Rocks {
         for (key, value) in added {
             batch.put_cf(self.family(META), key, value);
         }
-        for tombstone in forgotten {
+        for tombstone in obsolete {
             batch.delete_cf(self.family(META), tombstone.to_row().0);
         }
         self.write_durably(batch)
@@ -414,22 +414,22 @@ impl Rocks {
     fn write_durably(&self, mut batch: WriteBatch) -> Result<(), StorageError> {
         let mut options = WriteOptions::default();
         options.set_sync(true);
-        self.writes.number(|number| {
+        self.writes.with_next_number(|number| {
             batch.put_cf(self.family(META), META_WRITES, number.to_le_bytes());
             self.db.write_opt(batch, &options).map_err(|e| self.write_error("write rows to", e))
         })
     }
 
     /// Syncs the file that counts the synced writes.
-    pub(crate) fn sync_note(&self) {
+    pub(crate) fn sync_write_counter(&self) {
         self.writes.sync();
     }
 
     /// Starts a table file at `path`.
-    pub(crate) fn table(&self, path: PathBuf) -> Result<Table<'_>, StorageError> {
+    pub(crate) fn table(&self, path: PathBuf) -> Result<TableWriter<'_>, StorageError> {
         let writer = SstFileWriter::create(&self.data_options);
         writer.open(&path).map_err(|e| read_error(&path, "create", e))?;
-        Ok(Table { writer, path })
+        Ok(TableWriter { writer, path })
     }
 
     /// Moves finished table files into the database; durable when this returns, but not live.
@@ -458,7 +458,7 @@ impl Rocks {
             };
             // A file has rows of one span and one number only.
             let (first, _, _) =
-                SegmentKey::from_data_key(&start).ok_or_else(|| self.damaged(DATA, &start))?;
+                SegmentKey::from_data_key(&start).ok_or_else(|| self.corrupt_row(DATA, &start))?;
             if !is_live(first.window, first.segment) {
                 self.remove_table(first.window, first.segment)?;
                 removed += 1;
@@ -486,11 +486,11 @@ impl Rocks {
             let property = rocksdb::properties::TOTAL_SST_FILES_SIZE;
             self.db.property_int_value_cf(self.family(family), property).ok().flatten().unwrap_or(0)
         };
-        [DATA, INDEX, META, NOTES].into_iter().map(size).sum()
+        [DATA, INDEX, META, AUXILIARY].into_iter().map(size).sum()
     }
 }
 
-impl Table<'_> {
+impl TableWriter<'_> {
     /// Adds a row. Keys must come in ascending order.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StorageError> {
         self.writer.put(key, value).map_err(|e| read_error(&self.path, "write", e))
@@ -514,10 +514,10 @@ impl Rocks {
     }
 
     /// Converts a closed database to the layout from before exemplars existed.
-    pub(crate) fn drop_notes(path: &Path) {
+    pub(crate) fn drop_auxiliary_family(path: &Path) {
         let cache = Cache::new_lru_cache(1 << 20);
         let mut db = DB::open_cf_descriptors(&database_options(16), path, families(&cache)).expect("opened");
-        db.drop_cf(NOTES).expect("dropped");
+        db.drop_cf(AUXILIARY).expect("dropped");
     }
 
     /// A segment's rows, without the key prefix that differs between replicas.
@@ -542,14 +542,14 @@ impl Rocks {
 }
 
 /// The column families that hold anything.
-const FAMILIES: [&str; 4] = [DATA, INDEX, NOTES, META];
+const FAMILIES: [&str; 4] = [DATA, INDEX, AUXILIARY, META];
 
 fn families(cache: &Cache) -> Vec<ColumnFamilyDescriptor> {
     vec![
         ColumnFamilyDescriptor::new(rocksdb::DEFAULT_COLUMN_FAMILY_NAME, rows_options(cache)),
         ColumnFamilyDescriptor::new(DATA, data_options(cache)),
         ColumnFamilyDescriptor::new(INDEX, index_options(cache)),
-        ColumnFamilyDescriptor::new(NOTES, rows_options(cache)),
+        ColumnFamilyDescriptor::new(AUXILIARY, rows_options(cache)),
         ColumnFamilyDescriptor::new(META, rows_options(cache)),
     ]
 }

@@ -73,7 +73,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a length-prefixed string.
-    pub(crate) fn text(&mut self) -> Option<&'a str> {
+    pub(crate) fn string(&mut self) -> Option<&'a str> {
         let len = self.count()?;
         std::str::from_utf8(self.take(len)?).ok()
     }
@@ -87,7 +87,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_survive(unsigned in any::<u64>(), signed in any::<i64>(), shift in 0..64_u32) {
+        fn numbers_round_trip(unsigned in any::<u64>(), signed in any::<i64>(), shift in 0..64_u32) {
             let (unsigned, signed) = (unsigned >> shift, signed >> shift);
             let mut out = Vec::new();
             put_varint(&mut out, unsigned);
@@ -99,7 +99,7 @@ mod tests {
         }
 
         #[test]
-        fn damaged_bytes_are_refused_or_read(bytes in proptest::collection::vec(any::<u8>(), 0..24)) {
+        fn corrupt_bytes_are_rejected_or_decoded(bytes in proptest::collection::vec(any::<u8>(), 0..24)) {
             let mut reader = Reader::new(&bytes);
             while reader.varint().is_some() {}
             prop_assert!(Reader::new(&bytes).count().is_none_or(|n| n < bytes.len()));
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_varint_beyond_64_bits_is_refused() {
+    fn varint_beyond_64_bits_is_rejected() {
         let mut bytes = [0xff_u8; 10];
         bytes[9] = 0x02;
         assert_eq!(Reader::new(&bytes).varint(), None);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-const FOLDER: &str = "../../shared";
+const DIRECTORY: &str = "../../shared";
 const MARKER: &str = "conformance";
 
 /// The absolute path of a file or directory of cases, such as `promqltest/parse_cases.json`.
@@ -18,7 +18,7 @@ pub fn path(name: &str) -> PathBuf {
     if let Ok(test) = std::env::var("NEXTEST_TEST_NAME") {
         assert!(test.contains(MARKER), "{test} reads conformance cases, so its name must contain {MARKER:?}");
     }
-    let path = Path::new(FOLDER).join(name);
+    let path = Path::new(DIRECTORY).join(name);
     path.canonicalize().unwrap_or_else(|error| {
         panic!("{}: {error}; without the cases, skip this test with -E 'not test({MARKER})'", path.display())
     })

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-const FOLDER: &str = "../test-support/public-interface";
+const DIRECTORY: &str = "../test-support/public-interface";
 const HEADER: &str = "# `make reference` adds lines. Never remove one: released programs rely on it.\n";
 
 /// Compares a list with everything that exists today.
@@ -48,7 +48,7 @@ pub fn read(list: &str) -> BTreeSet<String> {
 }
 
 fn file(list: &str) -> PathBuf {
-    Path::new(FOLDER).join(format!("{list}.txt"))
+    Path::new(DIRECTORY).join(format!("{list}.txt"))
 }
 
 /// The entries of a command line: all commands, flags, fixed values and environment variables, including hidden ones and aliases.

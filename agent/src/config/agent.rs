@@ -7,40 +7,40 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-use super::http::Http;
-use super::units::{Address, Selector, Size, Time};
+use super::http::HttpConfig;
+use super::units::{ByteSize, ConfigDuration, HttpUrl, Selector};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
-    pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) endpoints: Vec<EndpointConfig>,
     pub(crate) endpoints_per_tenant: Option<std::num::NonZeroUsize>,
     pub(crate) tenant: Option<String>,
-    pub(crate) protocol: Wire,
-    pub(crate) send_every: Option<Time>,
+    pub(crate) protocol: WriteProtocol,
+    pub(crate) send_every: Option<ConfigDuration>,
     /// Defaults to the host name if empty.
     pub(crate) instance: String,
     pub(crate) labels: BTreeMap<String, String>,
-    pub(crate) interval: Option<Time>,
-    pub(crate) host: Host,
+    pub(crate) interval: Option<ConfigDuration>,
+    pub(crate) host: HostConfig,
     pub(crate) burst: Option<Burst>,
-    pub(crate) processes: Option<Processes>,
-    pub(crate) containers: Automatic,
-    pub(crate) pods: Automatic,
+    pub(crate) processes: Option<ProcessesConfig>,
+    pub(crate) containers: AutoMode,
+    pub(crate) pods: AutoMode,
     pub(crate) textfile: Option<Textfile>,
     pub(crate) exec: Vec<Script>,
     pub(crate) aggregate: Vec<Aggregation>,
     pub(crate) series_limit: Option<usize>,
-    pub(crate) spool: Spool,
+    pub(crate) spool: SpoolConfig,
     pub(crate) listen: Option<SocketAddr>,
-    pub(crate) group: Option<Group>,
-    pub(crate) statsd: Option<Statsd>,
+    pub(crate) group: Option<GroupConfig>,
+    pub(crate) statsd: Option<StatsdConfig>,
     #[serde(alias = "otlp")]
-    pub(crate) gateway: Option<Gateway>,
-    pub(crate) heartbeat_interval: Option<Time>,
-    pub(crate) remote: Remote,
+    pub(crate) gateway: Option<GatewayConfig>,
+    pub(crate) heartbeat_interval: Option<ConfigDuration>,
+    pub(crate) remote: RemoteSettings,
     #[serde(flatten)]
-    pub(crate) http: Http,
+    pub(crate) http: HttpConfig,
 }
 
 #[derive(Deserialize)]
@@ -49,16 +49,17 @@ pub(crate) struct Settings {
     deny_unknown_fields,
     expecting = "an endpoint is http://HOST:PORT, https://HOST:PORT or {url: ADDRESS, priority: NUMBER}"
 )]
-pub(crate) enum Endpoint {
-    Plain(Address),
-    Ranked { url: Address, priority: u8 },
+pub(crate) enum EndpointConfig {
+    Plain(HttpUrl),
+    Ranked { url: HttpUrl, priority: u8 },
 }
 
 /// The protocols for sending samples, from most to least preferred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize)]
-pub(crate) enum Wire {
+#[serde(rename = "Wire")]
+pub(crate) enum WriteProtocol {
     #[serde(rename = "rows")]
-    Rows,
+    Compact,
     #[default]
     #[serde(rename = "remote-write-2", alias = "io.prometheus.write.v2.Request")]
     RemoteWrite2,
@@ -68,7 +69,8 @@ pub(crate) enum Wire {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Host {
+#[serde(rename = "Host")]
+pub(crate) struct HostConfig {
     pub(crate) profile: Profile,
     pub(crate) job: Option<String>,
 }
@@ -87,8 +89,8 @@ pub(crate) enum Profile {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Burst {
     pub(crate) when: Trigger,
-    pub(crate) interval: Time,
-    pub(crate) r#for: Time,
+    pub(crate) interval: ConfigDuration,
+    pub(crate) r#for: ConfigDuration,
 }
 
 #[derive(Deserialize)]
@@ -99,12 +101,13 @@ pub(crate) enum Trigger {
 
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Processes {
+#[serde(rename = "Processes")]
+pub(crate) struct ProcessesConfig {
     pub(crate) top: usize,
     pub(crate) by: Vec<Resource>,
 }
 
-impl Default for Processes {
+impl Default for ProcessesConfig {
     fn default() -> Self {
         Self { top: 20, by: vec![Resource::Cpu, Resource::Memory, Resource::Io] }
     }
@@ -120,7 +123,8 @@ pub(crate) enum Resource {
 
 #[derive(Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Automatic {
+#[serde(rename = "Automatic")]
+pub(crate) enum AutoMode {
     #[default]
     Auto,
     Off,
@@ -137,8 +141,8 @@ pub(crate) struct Textfile {
 pub(crate) struct Script {
     pub(crate) name: String,
     pub(crate) command: Vec<String>,
-    pub(crate) interval: Option<Time>,
-    pub(crate) timeout: Option<Time>,
+    pub(crate) interval: Option<ConfigDuration>,
+    pub(crate) timeout: Option<ConfigDuration>,
     pub(crate) user: Option<String>,
     #[serde(default)]
     pub(crate) format: ScriptFormat,
@@ -157,12 +161,12 @@ pub(crate) enum ScriptFormat {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Aggregation {
     pub(crate) r#match: Selector,
-    pub(crate) interval: Time,
+    pub(crate) interval: ConfigDuration,
     #[serde(default)]
     pub(crate) by: Vec<String>,
     #[serde(default)]
     pub(crate) without: Vec<String>,
-    pub(crate) outputs: Vec<Output>,
+    pub(crate) outputs: Vec<AggregationOutput>,
     #[serde(default)]
     pub(crate) keep_input: bool,
 }
@@ -170,15 +174,17 @@ pub(crate) struct Aggregation {
 /// An output of an aggregation rule, named as in vmagent.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct Output {
+#[serde(rename = "Output")]
+pub(crate) struct AggregationOutput {
     pub(crate) name: String,
-    pub(crate) function: Function,
+    pub(crate) function: AggregationFunction,
     pub(crate) quantiles: Vec<f64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Function {
+#[serde(rename = "Function")]
+pub(crate) enum AggregationFunction {
     Total,
     Increase,
     RateSum,
@@ -196,7 +202,7 @@ pub(crate) enum Function {
     UniqueSamples,
 }
 
-impl TryFrom<String> for Output {
+impl TryFrom<String> for AggregationOutput {
     type Error = anyhow::Error;
 
     fn try_from(text: String) -> anyhow::Result<Self> {
@@ -206,7 +212,7 @@ impl TryFrom<String> for Output {
         let quantiles: Vec<f64> =
             list.split_terminator(',').map(|number| number.trim().parse().unwrap_or(f64::NAN)).collect();
         anyhow::ensure!(
-            quantiles.is_empty() != (function == Function::Quantiles)
+            quantiles.is_empty() != (function == AggregationFunction::Quantiles)
                 && quantiles.iter().all(|one| (0.0..=1.0).contains(one)),
             "invalid output {text:?}: only quantiles has numbers, as in \"quantiles(0.5, 0.99)\""
         );
@@ -216,27 +222,30 @@ impl TryFrom<String> for Output {
 
 #[derive(Clone, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Spool {
+#[serde(rename = "Spool")]
+pub(crate) struct SpoolConfig {
     pub(crate) path: PathBuf,
-    pub(crate) max_bytes: Size,
-    pub(crate) max_age: Time,
+    pub(crate) max_bytes: ByteSize,
+    pub(crate) max_age: ConfigDuration,
 }
 
-impl Default for Spool {
+impl Default for SpoolConfig {
     fn default() -> Self {
-        let usual = PathBuf::from("/var/lib/saturn-agent");
-        let home = std::env::home_dir().filter(|_| !usual.exists() && !rustix::process::geteuid().is_root());
+        let system_path = PathBuf::from("/var/lib/saturn-agent");
+        let home =
+            std::env::home_dir().filter(|_| !system_path.exists() && !rustix::process::geteuid().is_root());
         Self {
-            path: home.map_or(usual, |home| home.join(".local/state/saturn-agent")),
-            max_bytes: Size(256 << 20),
-            max_age: Time::seconds(86_400),
+            path: home.map_or(system_path, |home| home.join(".local/state/saturn-agent")),
+            max_bytes: ByteSize(256 << 20),
+            max_age: ConfigDuration::seconds(86_400),
         }
     }
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Group {
+#[serde(rename = "Group")]
+pub(crate) struct GroupConfig {
     pub(crate) name: String,
     /// The peers as `HOST:PORT`. A host may resolve to several addresses.
     pub(crate) peers: Vec<String>,
@@ -244,36 +253,40 @@ pub(crate) struct Group {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Statsd {
+#[serde(rename = "Statsd")]
+pub(crate) struct StatsdConfig {
     pub(crate) listen: Option<SocketAddr>,
     pub(crate) socket: Option<PathBuf>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Gateway {
+#[serde(rename = "Gateway")]
+pub(crate) struct GatewayConfig {
     pub(crate) listen: SocketAddr,
     pub(crate) bearer_token_file: Option<PathBuf>,
 }
 
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Remote {
+#[serde(rename = "Remote")]
+pub(crate) struct RemoteSettings {
     pub(crate) enabled: bool,
-    pub(crate) allow: Vec<Allowed>,
-    pub(crate) probation: Time,
+    pub(crate) allow: Vec<RemotePermission>,
+    pub(crate) probation: ConfigDuration,
 }
 
-impl Default for Remote {
+impl Default for RemoteSettings {
     fn default() -> Self {
-        Self { enabled: true, allow: Vec::new(), probation: Time::seconds(150) }
+        Self { enabled: true, allow: Vec::new(), probation: ConfigDuration::seconds(150) }
     }
 }
 
 /// Settings that a remote configuration may use only if they are explicitly allowed.
 #[derive(Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Allowed {
+#[serde(rename = "Allowed")]
+pub(crate) enum RemotePermission {
     Endpoints,
     Credentials,
     Paths,

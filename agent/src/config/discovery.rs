@@ -6,41 +6,45 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-use super::http::Http;
-use super::units::{Address, Time};
+use super::http::HttpConfig;
+use super::units::{ConfigDuration, HttpUrl};
 
 /// Targets with common labels, as used by static, file, HTTP and etcd discovery.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Group {
+#[serde(rename = "Group")]
+pub(crate) struct TargetGroup {
     pub(crate) targets: Option<Vec<String>>,
     pub(crate) labels: Option<BTreeMap<String, String>>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Files {
+#[serde(rename = "Files")]
+pub(crate) struct FileSdConfig {
     pub(crate) files: Vec<String>,
-    pub(crate) refresh_interval: Option<Time>,
+    pub(crate) refresh_interval: Option<ConfigDuration>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct List {
-    pub(crate) url: Address,
-    pub(crate) refresh_interval: Option<Time>,
+#[serde(rename = "List")]
+pub(crate) struct HttpSdConfig {
+    pub(crate) url: HttpUrl,
+    pub(crate) refresh_interval: Option<ConfigDuration>,
     #[serde(flatten)]
-    pub(crate) http: Http,
+    pub(crate) http: HttpConfig,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Dns {
+#[serde(rename = "Dns")]
+pub(crate) struct DnsSdConfig {
     pub(crate) names: Vec<String>,
     #[serde(default)]
-    pub(crate) r#type: Record,
+    pub(crate) r#type: DnsRecordType,
     pub(crate) port: Option<u16>,
-    pub(crate) refresh_interval: Option<Time>,
+    pub(crate) refresh_interval: Option<ConfigDuration>,
     /// Name servers that replace the system's. Prometheus does not have this key.
     #[serde(default)]
     pub(crate) nameservers: Vec<SocketAddr>,
@@ -48,7 +52,8 @@ pub(crate) struct Dns {
 
 #[derive(Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub(crate) enum Record {
+#[serde(rename = "Record")]
+pub(crate) enum DnsRecordType {
     #[default]
     Srv,
     A,
@@ -59,7 +64,8 @@ pub(crate) enum Record {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Consul {
+#[serde(rename = "Consul")]
+pub(crate) struct ConsulSdConfig {
     pub(crate) server: Option<String>,
     pub(crate) scheme: Option<String>,
     pub(crate) path_prefix: String,
@@ -75,30 +81,31 @@ pub(crate) struct Consul {
     pub(crate) health_filter: String,
     pub(crate) tag_separator: Option<String>,
     pub(crate) allow_stale: Option<bool>,
-    pub(crate) refresh_interval: Option<Time>,
+    pub(crate) refresh_interval: Option<ConfigDuration>,
     #[serde(flatten)]
-    pub(crate) http: Http,
+    pub(crate) http: HttpConfig,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Kubernetes {
+#[serde(rename = "Kubernetes")]
+pub(crate) struct KubernetesSdConfig {
     pub(crate) role: Role,
-    pub(crate) api_server: Option<Address>,
+    pub(crate) api_server: Option<HttpUrl>,
     #[serde(default)]
     pub(crate) namespaces: Namespaces,
     #[serde(default)]
     pub(crate) selectors: Vec<ObjectSelector>,
     #[serde(default)]
-    pub(crate) attach_metadata: Attached,
+    pub(crate) attach_metadata: AttachMetadata,
     /// Whether to discover targets beyond the agent's own node. Prometheus does not have this key.
     #[serde(default)]
     pub(crate) cluster: bool,
     #[serde(flatten)]
-    pub(crate) http: Http,
+    pub(crate) http: HttpConfig,
 }
 
-impl Kubernetes {
+impl KubernetesSdConfig {
     /// The node that discovery is restricted to, if any. With an agent on every node, each must not watch all
     /// pods of the cluster.
     pub(crate) fn own_node(&self) -> Option<String> {
@@ -137,24 +144,27 @@ pub(crate) struct ObjectSelector {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Attached {
+#[serde(rename = "Attached")]
+pub(crate) struct AttachMetadata {
     pub(crate) node: bool,
     pub(crate) namespace: bool,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ZooKeeper {
+#[serde(rename = "ZooKeeper")]
+pub(crate) struct ZooKeeperSdConfig {
     pub(crate) servers: Vec<String>,
     pub(crate) paths: Vec<String>,
-    pub(crate) timeout: Option<Time>,
+    pub(crate) timeout: Option<ConfigDuration>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Etcd {
-    pub(crate) endpoints: Vec<Address>,
+#[serde(rename = "Etcd")]
+pub(crate) struct EtcdSdConfig {
+    pub(crate) endpoints: Vec<HttpUrl>,
     pub(crate) prefix: String,
     #[serde(flatten)]
-    pub(crate) http: Http,
+    pub(crate) http: HttpConfig,
 }

@@ -5,18 +5,19 @@ use std::path::PathBuf;
 
 use serde::Deserialize;
 
-use super::units::Address;
+use super::units::HttpUrl;
 
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Http {
+#[serde(rename = "Http")]
+pub(crate) struct HttpConfig {
     pub(crate) basic_auth: Option<BasicAuth>,
     pub(crate) authorization: Option<Authorization>,
     pub(crate) bearer_token: Option<String>,
     pub(crate) bearer_token_file: Option<PathBuf>,
     pub(crate) oauth2: Option<Box<OAuth2>>,
-    pub(crate) tls_config: Tls,
-    pub(crate) proxy_url: Option<Address>,
+    pub(crate) tls_config: TlsConfig,
+    pub(crate) proxy_url: Option<HttpUrl>,
     pub(crate) no_proxy: String,
     pub(crate) proxy_from_environment: bool,
     pub(crate) follow_redirects: Option<bool>,
@@ -46,7 +47,7 @@ pub(crate) struct Authorization {
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct OAuth2 {
-    pub(crate) token_url: Address,
+    pub(crate) token_url: HttpUrl,
     pub(crate) client_id: String,
     pub(crate) client_secret: Option<String>,
     pub(crate) client_secret_file: Option<PathBuf>,
@@ -55,7 +56,7 @@ pub(crate) struct OAuth2 {
     #[serde(default)]
     pub(crate) endpoint_params: BTreeMap<String, String>,
     #[serde(default)]
-    pub(crate) tls_config: Tls,
+    pub(crate) tls_config: TlsConfig,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -68,7 +69,8 @@ pub(crate) struct Header {
 
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct Tls {
+#[serde(rename = "Tls")]
+pub(crate) struct TlsConfig {
     pub(crate) ca: Option<String>,
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) cert: Option<String>,
@@ -80,13 +82,13 @@ pub(crate) struct Tls {
     pub(crate) min_version: Option<String>,
 }
 
-impl Tls {
+impl TlsConfig {
     pub(crate) fn files(&self) -> [&Option<PathBuf>; 3] {
         [&self.ca_file, &self.cert_file, &self.key_file]
     }
 }
 
-impl Http {
+impl HttpConfig {
     pub(super) fn secret_files(&self) -> impl Iterator<Item = &PathBuf> {
         let mut files = vec![&self.bearer_token_file, &self.tls_config.key_file];
         files.extend(self.basic_auth.iter().flat_map(|basic| [&basic.username_file, &basic.password_file]));
@@ -95,9 +97,9 @@ impl Http {
         files.into_iter().flatten().chain(self.http_headers.values().flat_map(|header| &header.files))
     }
 
-    pub(super) fn names_files(&self) -> bool {
+    pub(super) fn references_files(&self) -> bool {
         let tls = self.oauth2.iter().map(|oauth2| &oauth2.tls_config).chain([&self.tls_config]);
-        self.secret_files().chain(tls.flat_map(Tls::files).flatten()).next().is_some()
+        self.secret_files().chain(tls.flat_map(TlsConfig::files).flatten()).next().is_some()
     }
 
     pub(super) fn has_credentials(&self) -> bool {

@@ -3,32 +3,35 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
-use saturn_proto::prometheus::relabel::Rule;
+use saturn_proto::prometheus::relabel::RelabelRule;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::discovery::{Consul, Dns, Etcd, Files, Group, Kubernetes, List, Record, Role, ZooKeeper};
-use super::http::Http;
-use super::units::{Size, Time};
+use super::discovery::{
+    ConsulSdConfig, DnsRecordType, DnsSdConfig, EtcdSdConfig, FileSdConfig, HttpSdConfig, KubernetesSdConfig,
+    Role, TargetGroup, ZooKeeperSdConfig,
+};
+use super::http::HttpConfig;
+use super::units::{ByteSize, ConfigDuration};
 
-const INTERVAL: Time = Time::seconds(60);
-const TIMEOUT: Time = Time::seconds(10);
+const DEFAULT_INTERVAL: ConfigDuration = ConfigDuration::seconds(60);
+const DEFAULT_TIMEOUT: ConfigDuration = ConfigDuration::seconds(10);
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Global {
     pub(crate) external_labels: BTreeMap<String, String>,
-    pub(super) scrape_interval: Option<Time>,
-    pub(super) scrape_timeout: Option<Time>,
-    pub(super) scrape_protocols: Option<Vec<Protocol>>,
-    pub(super) body_size_limit: Option<Size>,
+    pub(super) scrape_interval: Option<ConfigDuration>,
+    pub(super) scrape_timeout: Option<ConfigDuration>,
+    pub(super) scrape_protocols: Option<Vec<ScrapeProtocol>>,
+    pub(super) body_size_limit: Option<ByteSize>,
     pub(super) sample_limit: Option<usize>,
     pub(super) label_limit: Option<usize>,
     pub(super) label_name_length_limit: Option<usize>,
     pub(super) label_value_length_limit: Option<usize>,
     pub(super) target_limit: Option<usize>,
     pub(super) keep_dropped_targets: Option<usize>,
-    pub(super) metric_name_validation_scheme: Option<Names>,
+    pub(super) metric_name_validation_scheme: Option<NameValidation>,
     pub(super) metric_name_escaping_scheme: Option<String>,
     pub(super) scrape_native_histograms: Option<bool>,
     pub(super) always_scrape_classic_histograms: Option<bool>,
@@ -44,24 +47,24 @@ pub(crate) struct Global {
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Job {
     pub(crate) job_name: String,
-    pub(crate) scrape_interval: Option<Time>,
-    pub(crate) scrape_timeout: Option<Time>,
-    pub(crate) scrape_protocols: Option<Vec<Protocol>>,
-    pub(crate) body_size_limit: Option<Size>,
+    pub(crate) scrape_interval: Option<ConfigDuration>,
+    pub(crate) scrape_timeout: Option<ConfigDuration>,
+    pub(crate) scrape_protocols: Option<Vec<ScrapeProtocol>>,
+    pub(crate) body_size_limit: Option<ByteSize>,
     pub(crate) sample_limit: Option<usize>,
     pub(crate) label_limit: Option<usize>,
     pub(crate) label_name_length_limit: Option<usize>,
     pub(crate) label_value_length_limit: Option<usize>,
     pub(crate) target_limit: Option<usize>,
     pub(crate) keep_dropped_targets: Option<usize>,
-    pub(crate) metric_name_validation_scheme: Option<Names>,
+    pub(crate) metric_name_validation_scheme: Option<NameValidation>,
     pub(crate) metric_name_escaping_scheme: Option<String>,
     pub(crate) scrape_native_histograms: Option<bool>,
     #[serde(alias = "scrape_classic_histograms")]
     pub(crate) always_scrape_classic_histograms: Option<bool>,
     pub(crate) convert_classic_histograms_to_nhcb: Option<bool>,
     pub(crate) extra_scrape_metrics: Option<bool>,
-    pub(crate) fallback_scrape_protocol: Option<Protocol>,
+    pub(crate) fallback_scrape_protocol: Option<ScrapeProtocol>,
     pub(crate) native_histogram_bucket_limit: usize,
     pub(crate) native_histogram_min_bucket_factor: f64,
     pub(crate) metrics_path: Option<String>,
@@ -71,19 +74,19 @@ pub(crate) struct Job {
     pub(crate) honor_timestamps: Option<bool>,
     pub(crate) track_timestamps_staleness: bool,
     pub(crate) enable_compression: Option<bool>,
-    pub(crate) relabel_configs: Vec<Rule>,
-    pub(crate) metric_relabel_configs: Vec<Rule>,
-    pub(crate) static_configs: Vec<Group>,
-    pub(crate) file_sd_configs: Vec<Files>,
-    pub(crate) http_sd_configs: Vec<List>,
-    pub(crate) dns_sd_configs: Vec<Dns>,
-    pub(crate) consul_sd_configs: Vec<Consul>,
-    pub(crate) kubernetes_sd_configs: Vec<Kubernetes>,
-    pub(crate) serverset_sd_configs: Vec<ZooKeeper>,
-    pub(crate) nerve_sd_configs: Vec<ZooKeeper>,
-    pub(crate) etcd_sd_configs: Vec<Etcd>,
+    pub(crate) relabel_configs: Vec<RelabelRule>,
+    pub(crate) metric_relabel_configs: Vec<RelabelRule>,
+    pub(crate) static_configs: Vec<TargetGroup>,
+    pub(crate) file_sd_configs: Vec<FileSdConfig>,
+    pub(crate) http_sd_configs: Vec<HttpSdConfig>,
+    pub(crate) dns_sd_configs: Vec<DnsSdConfig>,
+    pub(crate) consul_sd_configs: Vec<ConsulSdConfig>,
+    pub(crate) kubernetes_sd_configs: Vec<KubernetesSdConfig>,
+    pub(crate) serverset_sd_configs: Vec<ZooKeeperSdConfig>,
+    pub(crate) nerve_sd_configs: Vec<ZooKeeperSdConfig>,
+    pub(crate) etcd_sd_configs: Vec<EtcdSdConfig>,
     #[serde(flatten)]
-    pub(crate) http: Http,
+    pub(crate) http: HttpConfig,
     #[serde(skip)]
     pub(crate) remote: Option<RemoteJob>,
 }
@@ -97,7 +100,8 @@ pub(crate) struct RemoteJob {
 }
 
 #[derive(Clone, Copy, PartialEq, Deserialize)]
-pub(crate) enum Protocol {
+#[serde(rename = "Protocol")]
+pub(crate) enum ScrapeProtocol {
     #[serde(rename = "PrometheusProto")]
     Protobuf,
     #[serde(rename = "OpenMetricsText1.0.0")]
@@ -113,22 +117,23 @@ pub(crate) enum Protocol {
 /// The validation scheme for metric and label names.
 #[derive(Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Names {
+#[serde(rename = "Names")]
+pub(crate) enum NameValidation {
     Utf8,
     Legacy,
 }
 
 impl Job {
-    pub(crate) fn interval(&self) -> Time {
-        self.scrape_interval.unwrap_or(INTERVAL)
+    pub(crate) fn interval(&self) -> ConfigDuration {
+        self.scrape_interval.unwrap_or(DEFAULT_INTERVAL)
     }
 
-    pub(crate) fn timeout(&self) -> Time {
-        self.scrape_timeout.unwrap_or(TIMEOUT)
+    pub(crate) fn timeout(&self) -> ConfigDuration {
+        self.scrape_timeout.unwrap_or(DEFAULT_TIMEOUT)
     }
 
     /// The HTTP settings for the job's targets and for each of its service discoveries.
-    pub(super) fn clients(&self) -> impl Iterator<Item = &Http> {
+    pub(super) fn http_configs(&self) -> impl Iterator<Item = &HttpConfig> {
         std::iter::once(&self.http)
             .chain(self.http_sd_configs.iter().map(|one| &one.http))
             .chain(self.consul_sd_configs.iter().map(|one| &one.http))
@@ -137,13 +142,13 @@ impl Job {
     }
 
     /// Fills in unset values from `global`, and validates the job.
-    pub(super) fn complete(&mut self, global: &Global) -> anyhow::Result<()> {
+    pub(super) fn apply_defaults(&mut self, global: &Global) -> anyhow::Result<()> {
         fn inherit<T: Clone>(own: &mut Option<T>, global: &Option<T>) {
             *own = own.take().or_else(|| global.clone());
         }
         inherit(&mut self.scrape_interval, &global.scrape_interval);
         let interval = self.interval();
-        self.scrape_timeout.get_or_insert(global.scrape_timeout.unwrap_or(TIMEOUT).min(interval));
+        self.scrape_timeout.get_or_insert(global.scrape_timeout.unwrap_or(DEFAULT_TIMEOUT).min(interval));
         inherit(&mut self.scrape_protocols, &global.scrape_protocols);
         inherit(&mut self.body_size_limit, &global.body_size_limit);
         inherit(&mut self.sample_limit, &global.sample_limit);
@@ -167,7 +172,7 @@ impl Job {
         );
         for dns in &self.dns_sd_configs {
             ensure!(
-                dns.r#type == Record::Srv || dns.port.is_some(),
+                dns.r#type == DnsRecordType::Srv || dns.port.is_some(),
                 "dns_sd_configs needs a port unless its type is SRV"
             );
         }

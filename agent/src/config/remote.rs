@@ -8,8 +8,8 @@ use std::mem::swap;
 use anyhow::{bail, ensure};
 use serde_json::Value;
 
-use super::agent::Allowed;
-use super::http::Http;
+use super::agent::RemotePermission;
+use super::http::HttpConfig;
 use super::job::{Job, RemoteJob};
 use super::{Config, parse};
 
@@ -17,20 +17,20 @@ fn keys(value: &Value) -> impl Iterator<Item = &str> {
     value.as_object().into_iter().flatten().map(|(key, _)| key.as_str())
 }
 
-fn check_permissions(remote: &Config, allowed: &[Allowed]) -> anyhow::Result<()> {
+fn check_permissions(remote: &Config, allowed: &[RemotePermission]) -> anyhow::Result<()> {
     let jobs = || remote.scrape_configs.iter();
     let (clients, consuls) =
-        (|| jobs().flat_map(Job::clients), || jobs().flat_map(|job| &job.consul_sd_configs));
+        (|| jobs().flat_map(Job::http_configs), || jobs().flat_map(|job| &job.consul_sd_configs));
     let has_credentials =
-        clients().any(Http::has_credentials) || consuls().any(|consul| consul.token.is_some());
+        clients().any(HttpConfig::has_credentials) || consuls().any(|consul| consul.token.is_some());
     let has_paths = remote.agent.textfile.is_some()
         || jobs().any(|job| !job.file_sd_configs.is_empty())
-        || clients().any(Http::names_files)
+        || clients().any(HttpConfig::references_files)
         || consuls().any(|consul| consul.token_file.is_some());
     for (is_needed, permission, word) in [
-        (!remote.agent.endpoints.is_empty(), Allowed::Endpoints, "endpoints"),
-        (has_paths, Allowed::Paths, "paths"),
-        (has_credentials, Allowed::Credentials, "credentials"),
+        (!remote.agent.endpoints.is_empty(), RemotePermission::Endpoints, "endpoints"),
+        (has_paths, RemotePermission::Paths, "paths"),
+        (has_credentials, RemotePermission::Credentials, "credentials"),
     ] {
         ensure!(
             !is_needed || allowed.contains(&permission),
@@ -44,45 +44,45 @@ fn check_permissions(remote: &Config, allowed: &[Allowed]) -> anyhow::Result<()>
 /// the same name.
 pub(super) fn overlay(local: &mut Config, text: &str) -> anyhow::Result<()> {
     ensure!(local.agent.remote.enabled, "agent.remote.enabled is false");
-    let (mut remote, written): (Config, Value) = (parse(text)?, parse(text)?);
+    let (mut remote, raw): (Config, Value) = (parse(text)?, parse(text)?);
     check_permissions(&remote, &local.agent.remote.allow)?;
-    let (ours, theirs) = (&mut local.agent, &mut remote.agent);
-    for key in keys(&written["agent"]) {
+    let (local_agent, remote_agent) = (&mut local.agent, &mut remote.agent);
+    for key in keys(&raw["agent"]) {
         match key {
-            "interval" => swap(&mut ours.interval, &mut theirs.interval),
-            "labels" => swap(&mut ours.labels, &mut theirs.labels),
-            "host" => swap(&mut ours.host, &mut theirs.host),
-            "burst" => swap(&mut ours.burst, &mut theirs.burst),
-            "processes" => swap(&mut ours.processes, &mut theirs.processes),
-            "containers" => swap(&mut ours.containers, &mut theirs.containers),
-            "pods" => swap(&mut ours.pods, &mut theirs.pods),
-            "aggregate" => swap(&mut ours.aggregate, &mut theirs.aggregate),
-            "send_every" => swap(&mut ours.send_every, &mut theirs.send_every),
-            "protocol" => swap(&mut ours.protocol, &mut theirs.protocol),
-            "endpoints" => swap(&mut ours.endpoints, &mut theirs.endpoints),
-            "textfile" => swap(&mut ours.textfile, &mut theirs.textfile),
+            "interval" => swap(&mut local_agent.interval, &mut remote_agent.interval),
+            "labels" => swap(&mut local_agent.labels, &mut remote_agent.labels),
+            "host" => swap(&mut local_agent.host, &mut remote_agent.host),
+            "burst" => swap(&mut local_agent.burst, &mut remote_agent.burst),
+            "processes" => swap(&mut local_agent.processes, &mut remote_agent.processes),
+            "containers" => swap(&mut local_agent.containers, &mut remote_agent.containers),
+            "pods" => swap(&mut local_agent.pods, &mut remote_agent.pods),
+            "aggregate" => swap(&mut local_agent.aggregate, &mut remote_agent.aggregate),
+            "send_every" => swap(&mut local_agent.send_every, &mut remote_agent.send_every),
+            "protocol" => swap(&mut local_agent.protocol, &mut remote_agent.protocol),
+            "endpoints" => swap(&mut local_agent.endpoints, &mut remote_agent.endpoints),
+            "textfile" => swap(&mut local_agent.textfile, &mut remote_agent.textfile),
             _ => bail!("a remote configuration may not set agent.{key}"),
         }
     }
     ensure!(
-        !ours.endpoints.is_empty() || theirs.endpoints.is_empty(),
+        !local_agent.endpoints.is_empty() || remote_agent.endpoints.is_empty(),
         "a remote configuration may not remove all endpoints"
     );
-    for key in keys(&written["global"]) {
+    for key in keys(&raw["global"]) {
         match key {
             "scrape_interval" => local.global.scrape_interval = remote.global.scrape_interval,
             "scrape_timeout" => local.global.scrape_timeout = remote.global.scrape_timeout,
             _ => bail!("a remote configuration may not set global.{key}"),
         }
     }
-    if let Some(key) = keys(&written).find(|key| !["agent", "global", "scrape_configs"].contains(key)) {
+    if let Some(key) = keys(&raw).find(|key| !["agent", "global", "scrape_configs"].contains(key)) {
         bail!("a remote configuration may not set {key}");
     }
     local.scrape_configs.retain(|job| remote.scrape_configs.iter().all(|new| new.job_name != job.job_name));
     for job in &mut remote.scrape_configs {
         job.remote = Some(RemoteJob {
-            host: ours.instance.clone(),
-            may_open_sockets: ours.remote.allow.contains(&Allowed::Paths),
+            host: local_agent.instance.clone(),
+            may_open_sockets: local_agent.remote.allow.contains(&RemotePermission::Paths),
         });
     }
     local.scrape_configs.append(&mut remote.scrape_configs);
@@ -93,13 +93,13 @@ pub(super) fn overlay(local: &mut Config, text: &str) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    fn laid(local: &str, remote: &str) -> anyhow::Result<Config> {
+    fn overlaid(local: &str, remote: &str) -> anyhow::Result<Config> {
         let mut config = parse(local)?;
         overlay(&mut config, remote).map(|()| config)
     }
 
     #[test]
-    fn the_cluster_cannot_get_at_the_host() {
+    fn remote_config_cannot_access_the_host() {
         for (text, named) in [
             ("agent: {exec: [{name: a, command: [id]}]}", "agent.exec"),
             ("agent: {listen: '0.0.0.0:1'}", "agent.listen"),
@@ -118,16 +118,17 @@ mod tests {
             ),
             ("scrape_configs: [{job_name: a, file_sd_configs: [{files: [/etc/shadow]}]}]", "has paths"),
         ] {
-            let error = laid("agent: {remote: {allow: [credentials]}}", text).err().expect(text).to_string();
+            let error =
+                overlaid("agent: {remote: {allow: [credentials]}}", text).err().expect(text).to_string();
             assert!(error.contains(named), "{error}");
         }
     }
 
     #[test]
-    fn what_it_does_not_name_stays() {
+    fn unset_keys_keep_their_local_values() {
         let local = "agent: {tenant: t, interval: 1s}\nscrape_configs: [{job_name: a}, {job_name: b}]";
         let config =
-            laid(local, "agent: {interval: 2s, host: {profile: small}}\nscrape_configs: [{job_name: a}]")
+            overlaid(local, "agent: {interval: 2s, host: {profile: small}}\nscrape_configs: [{job_name: a}]")
                 .expect("allowed");
         assert_eq!((config.agent.tenant.as_deref(), config.interval().as_secs()), (Some("t"), 2));
         let jobs: Vec<_> =

@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use saturn_model::{Labels, METRIC_NAME, MatchOp, Matcher};
-use saturn_proto::prometheus::exposition::parse_text;
+use saturn_proto::prometheus::exposition::parse_quoted;
 use serde::Deserialize;
 
 /// A duration, such as `15s` or `1h30m`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct Time(pub(crate) Duration);
+pub(crate) struct ConfigDuration(pub(crate) Duration);
 
-impl Time {
+impl ConfigDuration {
     pub(crate) const fn seconds(seconds: u64) -> Self {
         Self(Duration::from_secs(seconds))
     }
 }
 
-impl TryFrom<String> for Time {
+impl TryFrom<String> for ConfigDuration {
     type Error = anyhow::Error;
 
     fn try_from(text: String) -> anyhow::Result<Self> {
@@ -30,7 +30,7 @@ impl TryFrom<String> for Time {
     }
 }
 
-impl std::fmt::Display for Time {
+impl std::fmt::Display for ConfigDuration {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&humantime::format_duration(self.0).to_string().replace(' ', ""))
     }
@@ -39,9 +39,9 @@ impl std::fmt::Display for Time {
 /// A size in bytes, such as `256MiB`. As in Prometheus, `MB` means the same as `MiB`.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct Size(pub(crate) usize);
+pub(crate) struct ByteSize(pub(crate) usize);
 
-impl TryFrom<String> for Size {
+impl TryFrom<String> for ByteSize {
     type Error = anyhow::Error;
 
     fn try_from(text: String) -> anyhow::Result<Self> {
@@ -63,18 +63,18 @@ impl TryFrom<String> for Size {
 /// An HTTP or HTTPS URL. `Display` omits the parts that may be secret.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct Address(pub(crate) url::Url);
+pub(crate) struct HttpUrl(pub(crate) url::Url);
 
-impl Address {
+impl HttpUrl {
     /// Returns the URL with `path` appended to its path.
-    pub(crate) fn below(&self, path: &str) -> Self {
+    pub(crate) fn join_path(&self, path: &str) -> Self {
         let mut url = self.0.clone();
         url.set_path(&format!("{}{path}", self.0.path().trim_end_matches('/')));
         Self(url)
     }
 
     /// Appends the query parameters that have a non-empty value.
-    pub(crate) fn with(mut self, parameters: &[(&str, &str)]) -> Self {
+    pub(crate) fn with_query(mut self, parameters: &[(&str, &str)]) -> Self {
         for (name, value) in parameters.iter().filter(|(_, value)| !value.is_empty()) {
             self.0.query_pairs_mut().append_pair(name, value);
         }
@@ -82,7 +82,7 @@ impl Address {
     }
 }
 
-impl TryFrom<String> for Address {
+impl TryFrom<String> for HttpUrl {
     type Error = anyhow::Error;
 
     fn try_from(text: String) -> anyhow::Result<Self> {
@@ -91,7 +91,7 @@ impl TryFrom<String> for Address {
     }
 }
 
-impl std::fmt::Display for Address {
+impl std::fmt::Display for HttpUrl {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}{}", self.0.origin().ascii_serialization(), self.0.path().trim_end_matches('/'))
     }
@@ -118,23 +118,23 @@ impl TryFrom<String> for Selector {
             ("!=", MatchOp::NotEqual),
             ("=", MatchOp::Equal),
         ];
-        let wrong = || format!("invalid selector {text:?}: expected name{{label=\"value\"}}");
+        let invalid = || format!("invalid selector {text:?}: expected name{{label=\"value\"}}");
         let (metric, mut rest) = text.trim().split_once('{').unwrap_or((&text, "}"));
         let mut matchers = Vec::new();
         if !metric.is_empty() {
             matchers.push(Matcher::new(METRIC_NAME, MatchOp::Equal, metric.trim())?);
         }
         while rest != "}" {
-            let (head, quoted) = rest.split_once('"').with_context(wrong)?;
+            let (head, quoted) = rest.split_once('"').with_context(invalid)?;
             let (name, op) = OPS
                 .iter()
                 .find_map(|(sign, op)| Some((head.trim().strip_suffix(sign)?, *op)))
-                .with_context(wrong)?;
-            let (value, behind) = parse_text(quoted).ok().with_context(wrong)?;
+                .with_context(invalid)?;
+            let (value, tail) = parse_quoted(quoted).ok().with_context(invalid)?;
             matchers.push(Matcher::new(name.trim(), op, &value)?);
-            rest = behind.trim_start_matches([',', ' ']);
+            rest = tail.trim_start_matches([',', ' ']);
         }
-        ensure!(!matchers.is_empty(), wrong());
+        ensure!(!matchers.is_empty(), invalid());
         Ok(Self(matchers))
     }
 }
@@ -144,18 +144,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_prints_without_secrets() {
+    fn url_prints_without_secrets() {
         let address =
-            Address::try_from("https://me:secret@host:1/t/a/?key=secret".to_owned()).expect("valid");
-        assert_eq!(address.below("/x").to_string(), "https://host:1/t/a/x");
+            HttpUrl::try_from("https://me:secret@host:1/t/a/?key=secret".to_owned()).expect("valid");
+        assert_eq!(address.join_path("/x").to_string(), "https://host:1/t/a/x");
     }
 
     #[test]
-    fn selectors_choose_as_in_promql() {
+    fn selectors_match_as_in_promql() {
         let labels = Labels::from_pairs([("__name__", "m"), ("a", "x}")]).expect("valid");
-        let judge =
+        let matches =
             |text: &str| Selector::try_from(text.to_owned()).ok().map(|selector| selector.matches(&labels));
-        assert_eq!(["m", r#"{a=~"x.", b = ""}"#, r#"m{a!="x}"}"#].map(judge), [true, true, false].map(Some));
-        assert_eq!(["{}", "m{a}", r#"m{a="x""#].map(judge), [None; 3]);
+        assert_eq!(
+            ["m", r#"{a=~"x.", b = ""}"#, r#"m{a!="x}"}"#].map(matches),
+            [true, true, false].map(Some)
+        );
+        assert_eq!(["{}", "m{a}", r#"m{a="x""#].map(matches), [None; 3]);
     }
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use saturn_proto::fleet::{Offer, RefusedConfig};
+use saturn_proto::fleet::{ConfigOffer, RejectedConfig};
 use serde::{Deserialize, Serialize};
 
-use crate::outlet::Outlet;
+use crate::outlet::Output;
 use crate::{saved, status};
 
 const STARTS_MAX: u8 = 3;
@@ -19,7 +19,7 @@ const BYTES_ALLOWED: f64 = (48 << 20) as f64;
 
 /// Health indicators of the agent under one configuration.
 #[derive(Default, Serialize, Deserialize)]
-struct Vitals {
+struct HealthSnapshot {
     /// The number of targets that are up, for each job that is scraped often enough to be judged within the
     /// trial period.
     up: BTreeMap<String, usize>,
@@ -27,9 +27,9 @@ struct Vitals {
     resident_bytes: f64,
 }
 
-impl Vitals {
-    fn of(outlet: &Outlet) -> Self {
-        let (targets, config) = (outlet.health.targets.borrow(), &outlet.config);
+impl HealthSnapshot {
+    fn of(output: &Output) -> Self {
+        let (targets, config) = (output.health.targets.borrow(), &output.config);
         let jobs = config
             .scrape_configs
             .iter()
@@ -38,12 +38,12 @@ impl Vitals {
         let up = jobs.map(|(at, job)| {
             (job.job_name.clone(), targets.values().filter(|target| **target == (at, true)).count())
         });
-        Self { up: up.collect(), series: outlet.series(), resident_bytes: status::resident_bytes() }
+        Self { up: up.collect(), series: output.series(), resident_bytes: status::resident_bytes() }
     }
 
     /// Fails if the agent is doing worse than `before`. Jobs that no longer exist are ignored, because they
     /// were removed on purpose.
-    fn compare(&self, before: &Self) -> anyhow::Result<()> {
+    fn check_against(&self, before: &Self) -> anyhow::Result<()> {
         for (job, up) in &self.up {
             let were_up = before.up.get(job).copied().unwrap_or_default();
             ensure!(10 * up >= 9 * were_up, "job {job} has {up} targets up, and had {were_up}");
@@ -65,8 +65,8 @@ impl Vitals {
 
 #[derive(Serialize, Deserialize)]
 struct Trial {
-    offer: Offer,
-    before: Vitals,
+    offer: ConfigOffer,
+    before: HealthSnapshot,
     starts: u8,
     /// If this is set at startup, the agent has crashed during the trial.
     is_running: bool,
@@ -75,23 +75,24 @@ struct Trial {
 /// The persistent state of remote configuration: the last good, the trial and the last rejected
 /// configuration.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteConfigState {
     #[serde(skip)]
     path: PathBuf,
-    good: Option<Offer>,
+    good: Option<ConfigOffer>,
     trial: Option<Trial>,
-    pub(super) refused: Option<RefusedConfig>,
+    #[serde(rename = "refused")]
+    pub(super) rejected: Option<RejectedConfig>,
 }
 
-impl Remote {
-    pub(crate) fn open(folder: &Path) -> Self {
-        let path = folder.join("remote-configuration");
-        let known = saved::read(&path).and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let mut this = Self { path, ..known.unwrap_or_default() };
+impl RemoteConfigState {
+    pub(crate) fn open(directory: &Path) -> Self {
+        let path = directory.join("remote-configuration");
+        let stored = saved::read_state(&path).and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let mut this = Self { path, ..stored.unwrap_or_default() };
         match &mut this.trial {
-            Some(trial) if trial.is_running => this.go_back("the agent crashed or was killed with it"),
+            Some(trial) if trial.is_running => this.roll_back("the agent crashed or was killed with it"),
             Some(trial) if trial.starts + 1 >= STARTS_MAX => {
-                this.go_back("the agent was started three times with it")
+                this.roll_back("the agent was started three times with it")
             }
             Some(trial) => {
                 (trial.starts, trial.is_running) = (trial.starts + 1, true);
@@ -110,55 +111,57 @@ impl Remote {
     }
 
     fn save(&self) {
-        let written = saved::write(&self.path, &serde_json::to_vec(self).expect("plain data can be written"));
+        let written =
+            saved::write_state(&self.path, &serde_json::to_vec(self).expect("plain data can be written"));
         if let Err(error) = written.and_then(|()| std::fs::File::open(&self.path)?.sync_all()) {
             tracing::warn!(%error, "cannot save the remote configuration; a restart forgets it");
         }
     }
 
-    pub(crate) fn current(&self) -> Option<&Offer> {
+    pub(crate) fn current(&self) -> Option<&ConfigOffer> {
         self.trial.as_ref().map(|trial| &trial.offer).or(self.good.as_ref())
     }
 
-    pub(super) fn is_on_probation(&self) -> bool {
+    pub(super) fn is_on_trial(&self) -> bool {
         self.trial.is_some()
     }
 
     /// Abandons the current remote configuration and marks it as rejected, so that it is not applied again.
-    pub(crate) fn go_back(&mut self, reason: &str) {
-        if let Some(Offer { id, .. }) =
+    pub(crate) fn roll_back(&mut self, reason: &str) {
+        if let Some(ConfigOffer { id, .. }) =
             self.trial.take().map(|trial| trial.offer).or_else(|| self.good.take())
         {
-            self.refuse(id, reason);
+            self.reject(id, reason);
         }
     }
 
-    fn refuse(&mut self, id: String, reason: &str) {
+    fn reject(&mut self, id: String, reason: &str) {
         tracing::warn!(configuration = id, reason, "refusing a remote configuration");
-        self.refused = Some(RefusedConfig { id, reason: format!("{reason:.600}") });
+        self.rejected = Some(RejectedConfig { id, reason: format!("{reason:.600}") });
         self.save();
     }
 
     /// Handles the configuration that the cluster offers. Returns whether the current configuration changed.
-    pub(super) fn consider(
+    pub(super) fn handle_offer(
         &mut self,
-        offer: Option<Offer>,
-        outlet: &Outlet,
+        offer: Option<ConfigOffer>,
+        output: &Output,
         check: impl Fn(&str) -> anyhow::Result<()>,
     ) -> bool {
         let before = self.current().map(|current| current.id.clone());
         match offer {
             _ if offer.as_ref().map(|offer| &offer.id) == before.as_ref() => return false,
-            Some(offer) if self.refused.as_ref().is_some_and(|refused| refused.id == offer.id) => {
+            Some(offer) if self.rejected.as_ref().is_some_and(|rejected| rejected.id == offer.id) => {
                 return false;
             }
             Some(offer) if self.good.as_ref() == Some(&offer) => self.trial = None,
             Some(offer) => {
                 if let Err(error) = check(&offer.text) {
-                    self.refuse(offer.id, &format!("{error:#}"));
+                    self.reject(offer.id, &format!("{error:#}"));
                     return false;
                 }
-                let before = self.trial.take().map_or_else(|| Vitals::of(outlet), |trial| trial.before);
+                let before =
+                    self.trial.take().map_or_else(|| HealthSnapshot::of(output), |trial| trial.before);
                 self.trial = Some(Trial { offer, before, starts: 0, is_running: true });
             }
             None => (self.good, self.trial) = (None, None),
@@ -169,20 +172,20 @@ impl Remote {
 
     /// Ends the trial period by keeping or rolling back the configuration. Returns whether the current
     /// configuration changed.
-    pub(super) fn judge(&mut self, outlet: &Outlet) -> bool {
+    pub(super) fn finish_trial(&mut self, output: &Output) -> bool {
         let Some(trial) = &self.trial else { return false };
-        let delivered = outlet.cluster().and_then(|cluster| cluster.delivered_at.get());
-        let delivered = delivered.filter(|at| at.elapsed() < outlet.config.agent.remote.probation.0 / 2);
+        let delivered = output.cluster().and_then(|cluster| cluster.delivered_at.get());
+        let delivered = delivered.filter(|at| at.elapsed() < output.config.agent.remote.probation.0 / 2);
         if let Err(error) = delivered
             .context("the cluster stores no fresh samples")
-            .and_then(|_| Vitals::of(outlet).compare(&trial.before))
+            .and_then(|_| HealthSnapshot::of(output).check_against(&trial.before))
         {
-            let hint = outlet.health.problems().pop().map(|problem| format!("; {problem}"));
-            self.go_back(&format!("{error}{}", hint.unwrap_or_default()));
+            let hint = output.health.problems().pop().map(|problem| format!("; {problem}"));
+            self.roll_back(&format!("{error}{}", hint.unwrap_or_default()));
             return true;
         }
         tracing::info!(configuration = trial.offer.id, "keeping a remote configuration");
-        (self.good, self.refused) = (self.trial.take().map(|trial| trial.offer), None);
+        (self.good, self.rejected) = (self.trial.take().map(|trial| trial.offer), None);
         self.save();
         false
     }
@@ -192,35 +195,44 @@ impl Remote {
 mod tests {
     use super::*;
 
-    fn on_trial(folder: &Path) -> Remote {
-        let offer = |id: &str| Offer { id: id.into(), text: String::new() };
-        let trial = Trial { offer: offer("new"), before: Vitals::default(), starts: 0, is_running: true };
-        let remote = Remote { good: Some(offer("good")), trial: Some(trial), ..Remote::open(folder) };
+    fn on_trial(directory: &Path) -> RemoteConfigState {
+        let offer = |id: &str| ConfigOffer { id: id.into(), text: String::new() };
+        let trial =
+            Trial { offer: offer("new"), before: HealthSnapshot::default(), starts: 0, is_running: true };
+        let remote = RemoteConfigState {
+            good: Some(offer("good")),
+            trial: Some(trial),
+            ..RemoteConfigState::open(directory)
+        };
         remote.save();
         remote
     }
 
     #[test]
     fn a_crash_or_three_starts_end_a_trial() {
-        let folder = tempfile::tempdir().expect("folder");
+        let directory = tempfile::tempdir().expect("folder");
         let restart = || {
-            let mut remote = Remote::open(folder.path());
+            let mut remote = RemoteConfigState::open(directory.path());
             remote.close();
             remote.current().expect("there is a good one").id.clone()
         };
-        on_trial(folder.path());
+        on_trial(directory.path());
         assert_eq!(restart(), "good");
-        on_trial(folder.path()).close();
+        on_trial(directory.path()).close();
         assert_eq!([restart(), restart(), restart()], ["new", "new", "good"]);
     }
 
     #[test]
-    fn targets_must_stay_up_and_series_must_not_explode() {
-        let vitals =
-            |job: &str, up, series| Vitals { up: [(job.to_owned(), up)].into(), series, resident_bytes: 0.0 };
-        let passes = [vitals("a", 9, 40_000), vitals("b", 0, 1), vitals("a", 8, 1), vitals("a", 10, 40_001)];
+    fn trial_fails_if_targets_go_down_or_series_grow_too_much() {
+        let snapshot = |job: &str, up, series| HealthSnapshot {
+            up: [(job.to_owned(), up)].into(),
+            series,
+            resident_bytes: 0.0,
+        };
+        let passes =
+            [snapshot("a", 9, 40_000), snapshot("b", 0, 1), snapshot("a", 8, 1), snapshot("a", 10, 40_001)];
         assert_eq!(
-            passes.map(|now| now.compare(&vitals("a", 10, 20_000)).is_ok()),
+            passes.map(|now| now.check_against(&snapshot("a", 10, 20_000)).is_ok()),
             [true, true, false, false]
         );
     }

@@ -10,7 +10,7 @@ use saturn_model::{Labels, METRIC_NAME};
 use serde::{Deserialize, Serialize};
 
 use crate::clock::ms;
-use crate::config::agent::{Aggregation, Function};
+use crate::config::agent::{Aggregation, AggregationFunction};
 
 /// Maximum number of values per window that are kept for quantiles. Beyond that, a random sample is kept.
 const VALUES_MAX: usize = 10_000;
@@ -18,7 +18,8 @@ const VALUES_MAX: usize = 10_000;
 const BUCKETS_PER_DECADE: f64 = 18.0;
 
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct State {
+#[serde(rename = "State")]
+pub(super) struct AggregationState {
     /// The groups by their encoded labels, which include the input's metric name.
     groups: BTreeMap<String, Group>,
     /// The end of the last closed window.
@@ -95,7 +96,7 @@ pub(super) fn infix(rule: &Aggregation) -> String {
     format!(":{}_", words.join("_"))
 }
 
-impl State {
+impl AggregationState {
     /// Adds a sample. Returns whether it is late because its window is already closed. In that case, only its
     /// increase counts, in the next window.
     pub(super) fn add(&mut self, rule: &Aggregation, group: &Labels, sample: &Sample) -> bool {
@@ -144,7 +145,7 @@ impl State {
                     outputs.push((named.set("quantile", &quantile.to_string()).build(), value));
                 }
                 for (bucket, count) in
-                    group.buckets.iter().filter(|_| output.function == Function::HistogramBucket)
+                    group.buckets.iter().filter(|_| output.function == AggregationFunction::HistogramBucket)
                 {
                     outputs.push((named.set("vmrange", &range_text(*bucket)).build(), *count));
                 }
@@ -197,14 +198,14 @@ impl Window {
         self.last = self.last.filter(|(last_ms, _)| *last_ms > time_ms).or(Some((time_ms, value)));
         for output in &rule.outputs {
             match output.function {
-                Function::Quantiles if self.values.len() < VALUES_MAX => self.values.push(value),
-                Function::Quantiles => self
+                AggregationFunction::Quantiles if self.values.len() < VALUES_MAX => self.values.push(value),
+                AggregationFunction::Quantiles => self
                     .values
                     .get_mut(fastrand::usize(..self.count))
                     .into_iter()
                     .for_each(|kept| *kept = value),
-                Function::UniqueSamples => _ = self.distinct.insert(value.to_bits()),
-                Function::HistogramBucket if value >= 0.0 => {
+                AggregationFunction::UniqueSamples => _ = self.distinct.insert(value.to_bits()),
+                AggregationFunction::HistogramBucket if value >= 0.0 => {
                     *self
                         .buckets
                         .entry(((value.log10() * BUCKETS_PER_DECADE).ceil() as i32).clamp(-162, 325))
@@ -220,7 +221,7 @@ impl Window {
     }
 
     /// The value of an output that is a single number.
-    fn value(&self, function: Function, total: f64) -> Option<f64> {
+    fn value(&self, function: AggregationFunction, total: f64) -> Option<f64> {
         let rates = || {
             self.increases
                 .values()
@@ -228,21 +229,21 @@ impl Window {
                 .map(|(increase, seconds)| increase / seconds)
         };
         Some(match function {
-            Function::Total => total,
-            Function::Increase => self.increase(),
-            Function::RateSum => rates().reduce(|a, b| a + b)?,
-            Function::RateAvg => rates().reduce(|a, b| a + b)? / rates().count() as f64,
+            AggregationFunction::Total => total,
+            AggregationFunction::Increase => self.increase(),
+            AggregationFunction::RateSum => rates().reduce(|a, b| a + b)?,
+            AggregationFunction::RateAvg => rates().reduce(|a, b| a + b)? / rates().count() as f64,
             _ if self.count == 0 => return None,
-            Function::SumSamples => self.sum,
-            Function::CountSamples => self.count as f64,
-            Function::CountSeries => self.increases.len() as f64,
-            Function::Last => self.last?.1,
-            Function::Min => self.min?,
-            Function::Max => self.max?,
-            Function::Avg => self.sum / self.count as f64,
-            Function::Stddev => (self.squares / self.count as f64).sqrt(),
-            Function::UniqueSamples => self.distinct.len() as f64,
-            Function::Quantiles | Function::HistogramBucket => return None,
+            AggregationFunction::SumSamples => self.sum,
+            AggregationFunction::CountSamples => self.count as f64,
+            AggregationFunction::CountSeries => self.increases.len() as f64,
+            AggregationFunction::Last => self.last?.1,
+            AggregationFunction::Min => self.min?,
+            AggregationFunction::Max => self.max?,
+            AggregationFunction::Avg => self.sum / self.count as f64,
+            AggregationFunction::Stddev => (self.squares / self.count as f64).sqrt(),
+            AggregationFunction::UniqueSamples => self.distinct.len() as f64,
+            AggregationFunction::Quantiles | AggregationFunction::HistogramBucket => return None,
         })
     }
 }
@@ -259,7 +260,11 @@ mod tests {
     }
 
     /// Adds samples, each given as input, second and value, and closes a window. Input 9 is marked as new.
-    fn window(state: &mut State, rule: &Aggregation, samples: &[(u64, i64, f64)]) -> Vec<(Labels, f64)> {
+    fn window(
+        state: &mut AggregationState,
+        rule: &Aggregation,
+        samples: &[(u64, i64, f64)],
+    ) -> Vec<(Labels, f64)> {
         let group = group_of(
             rule,
             &Labels::from_pairs([("__name__", "m"), ("pod", "p"), ("instance", "i")]).expect("valid"),
@@ -272,8 +277,8 @@ mod tests {
     }
 
     #[test]
-    fn totals_survive_resets_late_samples_and_inputs_that_come_and_go() {
-        let (rule, mut state) = (rule("total"), State::default());
+    fn totals_survive_resets_late_samples_and_input_churn() {
+        let (rule, mut state) = (rule("total"), AggregationState::default());
         let mut total = |samples| window(&mut state, &rule, samples).first().map(|(_, total)| *total);
         assert_eq!(total(&[(1, 0, 100.0), (1, 30, 110.0), (2, 1, 50.0), (1, 61, 111.0)]), Some(10.0));
         assert_eq!(total(&[(2, 59, 52.0), (1, 90, 4.0), (1, 90, 4.0), (9, 91, 8.0)]), Some(25.0));
@@ -281,13 +286,16 @@ mod tests {
     }
 
     #[test]
-    fn each_output_has_its_value_and_the_name_that_vmagent_gives_it() {
+    fn outputs_match_vmagent_names_and_values() {
         let rule = rule(
             "increase, rate_sum, rate_avg, sum_samples, count_samples, count_series, last, min, max, avg, stddev, \
              unique_samples, 'quantiles(0, 1)', histogram_bucket",
         );
-        let outputs =
-            window(&mut State::default(), &rule, &[(1, 0, 1.0), (1, 2, 5.0), (2, 0, 1.0), (2, 1, 5.0)]);
+        let outputs = window(
+            &mut AggregationState::default(),
+            &rule,
+            &[(1, 0, 1.0), (1, 2, 5.0), (2, 0, 1.0), (2, 1, 5.0)],
+        );
         let values: Vec<_> = outputs.iter().map(|(_, value)| *value).collect();
         assert_eq!(values, [8, 6, 3, 12, 4, 2, 5, 1, 5, 3, 2, 2, 1, 5, 2, 2].map(f64::from));
         let bucket = r#"m:1m_without_instance_pod_histogram_bucket{saturn_agent="h", vmrange="8.799e-01...1.000e+00"}"#;

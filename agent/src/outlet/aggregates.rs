@@ -6,19 +6,19 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use saturn_model::Labels;
-use saturn_proto::rounds::{Round, Series};
-use saturn_proto::senders::{Point, Value};
+use saturn_proto::rounds::{Collection, DictionaryEntry};
+use saturn_proto::senders::{Point, PointValue};
 
-use super::aggregate::{Sample, State, group_of, infix};
-use super::rewrite::{BySource, Rewrite};
+use super::aggregate::{AggregationState, Sample, group_of, infix};
+use super::rewrite::{Rewrite, SourceCache};
 use crate::clock::{hash, ms};
 use crate::config::Config;
 use crate::health::Health;
-use crate::page::layout::Pool;
+use crate::page::layout::DictionaryPool;
 use crate::saved;
 
 /// A series that is an input of a rule.
-struct Feed {
+struct RuleInput {
     at: usize,
     rule: usize,
     input: u64,
@@ -26,45 +26,50 @@ struct Feed {
     has_appeared: bool,
 }
 
-pub(super) struct Aggregates {
+pub(super) struct Aggregator {
     config: Rc<Config>,
     /// For each rule, the source id of its outputs, its state file and its state.
-    rules: Vec<(u64, PathBuf, State)>,
+    rules: Vec<(u64, PathBuf, AggregationState)>,
     /// For each source, its rule inputs, the rewrite that removes the consumed series, and the hashes of the
     /// inputs and their metric names.
-    plans: BySource<(Vec<Feed>, Rewrite, HashSet<u64>)>,
+    plans: SourceCache<(Vec<RuleInput>, Rewrite, HashSet<u64>)>,
 }
 
-impl Aggregates {
+impl Aggregator {
     pub(super) fn open(config: &Rc<Config>) -> Self {
         let rules = config.agent.aggregate.iter().map(|rule| {
             let outputs: String = rule.outputs.iter().map(|output| &output.name[..]).collect();
             let source = hash(&[&format!("{:?}", rule.r#match.0), &infix(rule), &outputs]);
             let path = config.agent.spool.path.join(format!("aggregate-{source:016x}"));
-            let state = saved::read(&path).and_then(|bytes| postcard::from_bytes(&bytes).ok());
+            let state = saved::read_state(&path).and_then(|bytes| postcard::from_bytes(&bytes).ok());
             (source, path, state.unwrap_or_default())
         });
-        Self { config: Rc::clone(config), rules: rules.collect(), plans: BySource::default() }
+        Self { config: Rc::clone(config), rules: rules.collect(), plans: SourceCache::default() }
     }
 
     /// Adds a collection to the rules, and returns it without the consumed series. Native histograms are not
     /// aggregated.
-    pub(super) fn take(&mut self, round: Round, pool: &Pool, health: &Health) -> Round {
+    pub(super) fn process(
+        &mut self,
+        collection: Collection,
+        pool: &DictionaryPool,
+        health: &Health,
+    ) -> Collection {
         let settings = &self.config.agent;
         if settings.aggregate.is_empty() {
-            return round;
+            return collection;
         }
         let changed = self
             .plans
             .0
-            .get_mut(&round.source)
-            .filter(|(id, _)| round.is_regular && *id != round.dictionary.id());
+            .get_mut(&collection.source)
+            .filter(|(id, _)| collection.is_regular && *id != collection.dictionary.id());
         let known = changed.map(|(_, (_, _, known))| std::mem::take(known)).unwrap_or_default();
-        let (feeds, rest, _) = self.plans.get(&round, || {
-            let (mut feeds, mut consumed, mut seen) = (Vec::new(), HashSet::new(), HashSet::new());
-            let series = round.dictionary.iter().enumerate();
-            for (at, Series { labels, .. }) in
-                series.filter(|(at, _)| !matches!(round.point(*at).value, Some(Value::Histogram(_))))
+        let (inputs, rest, _) = self.plans.get(&collection, || {
+            let (mut inputs, mut consumed, mut seen) = (Vec::new(), HashSet::new(), HashSet::new());
+            let series = collection.dictionary.iter().enumerate();
+            for (at, DictionaryEntry { labels, .. }) in series
+                .filter(|(at, _)| !matches!(collection.point(*at).value, Some(PointValue::Histogram(_))))
             {
                 for (number, rule) in
                     settings.aggregate.iter().enumerate().filter(|(_, rule)| rule.r#match.matches(&labels))
@@ -74,7 +79,7 @@ impl Aggregates {
                     // A series counts as new only if its metric was already known. A whole metric that
                     // appears was probably missed, because all or part of a scrape failed.
                     let metric = hash(&[labels.metric_name()]);
-                    feeds.push(Feed {
+                    inputs.push(RuleInput {
                         at,
                         rule: number,
                         input,
@@ -86,53 +91,54 @@ impl Aggregates {
                 }
             }
             (
-                feeds,
-                Rewrite::new(&round, pool, |series| {
+                inputs,
+                Rewrite::new(&collection, pool, |series| {
                     Some(series).filter(|series| !consumed.contains(&series.labels))
                 }),
                 seen,
             )
         });
-        for feed in feeds {
-            let Point { time_ms, start_ms, value: Some(Value::Float(value)), .. } = round.point(feed.at)
+        for rule_input in inputs {
+            let Point { time_ms, start_ms, value: Some(PointValue::Float(value)), .. } =
+                collection.point(rule_input.at)
             else {
                 continue;
             };
-            let rule = &settings.aggregate[feed.rule];
-            let is_new = std::mem::take(&mut feed.has_appeared)
+            let rule = &settings.aggregate[rule_input.rule];
+            let is_new = std::mem::take(&mut rule_input.has_appeared)
                 || time_ms.saturating_sub(start_ms) <= ms(rule.interval.0);
             if value.is_finite()
-                && self.rules[feed.rule].2.add(
+                && self.rules[rule_input.rule].2.add(
                     rule,
-                    &feed.group,
-                    &Sample { input: feed.input, time_ms, value, is_new },
+                    &rule_input.group,
+                    &Sample { input: rule_input.input, time_ms, value, is_new },
                 )
             {
                 health.count("aggregate_late_total", 1);
             }
         }
-        rest.apply(&round)
+        rest.apply(&collection)
     }
 
     /// Closes a rule's window and returns its outputs. The state is saved before they are sent, so that no
     /// total decreases after a crash.
-    pub(super) fn close(&mut self, rule: usize, end_ms: i64, health: &Health) -> Round {
+    pub(super) fn close(&mut self, rule: usize, end_ms: i64, health: &Health) -> Collection {
         let (source, _, state) = &mut self.rules[rule];
         let outputs = state.close(&self.config.agent.aggregate[rule], end_ms).into_iter();
-        let round = Round::of_points(
+        let collection = Collection::from_points(
             *source,
             end_ms,
-            outputs.map(|(labels, value)| (Series::new(labels), Point::float(end_ms, value))),
+            outputs.map(|(labels, value)| (DictionaryEntry::new(labels), Point::float(end_ms, value))),
         );
         self.save(rule, health);
-        round
+        collection
     }
 
     pub(super) fn save(&self, rule: usize, health: &Health) {
         let (_, path, state) = &self.rules[rule];
-        health.note(
+        health.record(
             "state of aggregates",
-            saved::write(path, &postcard::to_allocvec(state).expect("plain data can be written")),
+            saved::write_state(path, &postcard::to_allocvec(state).expect("plain data can be written")),
         );
     }
 

@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use reqwest::Response;
-use saturn_proto::fleet::{LANE_HEADER, REPLAY_RATE_HEADER};
+use saturn_proto::fleet::{QUEUE_HEADER, REPLAY_RATE_HEADER};
 use saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS;
-use saturn_proto::rounds::{self, ROWS_PATH, ROWS_TYPE, Round};
+use saturn_proto::rounds::{self, COMPACT_CONTENT_TYPE, COMPACT_PATH, Collection};
 use saturn_proto::snappy;
 
-use crate::client::{self, Client};
+use crate::client::{self, HttpClient};
 use crate::clock::hash;
-use crate::config::agent::{self, Settings, Wire};
-use crate::config::units::Address;
+use crate::config::agent::{self, Settings, WriteProtocol};
+use crate::config::units::HttpUrl;
 
 /// The number of consecutive failures that opens the circuit.
 const FAILURES_MAX: u32 = 3;
@@ -24,7 +24,7 @@ const OPEN_MAX: Duration = Duration::from_mins(5);
 const FALLBACK_FOR: Duration = Duration::from_hours(1);
 
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Lane {
+pub(crate) enum QueueKind {
     /// The live queue, which sends fresh collections immediately.
     Live,
     /// The replay queue, which sends the backlog, oldest first.
@@ -32,33 +32,33 @@ pub(crate) enum Lane {
 }
 
 /// The client and request settings that all endpoints of a receiver share.
-pub(super) struct Link {
-    pub(super) client: Client,
+pub(super) struct Transport {
+    pub(super) client: HttpClient,
     pub(super) headers: BTreeMap<String, String>,
     pub(super) timeout: Duration,
-    pub(super) wire: Wire,
+    pub(super) protocol: WriteProtocol,
 }
 
 /// The result of a send that must not be repeated.
 #[derive(Default)]
-pub(super) struct Delivered {
+pub(super) struct SendOutcome {
     /// The number of samples that the receiver rejected permanently.
-    pub(super) refused: u64,
+    pub(super) rejected: u64,
     /// The receiver's error message for the rejected samples.
-    pub(super) complaint: Option<String>,
+    pub(super) error_message: Option<String>,
     /// The replay rate that the receiver requests. Only a receiver that accepts out-of-order samples sets it.
     pub(super) replay_rate: Option<u64>,
 }
 
 /// A failed send. The collections must be sent again.
-pub(super) struct Failed {
+pub(super) struct SendError {
     pub(super) error: anyhow::Error,
     /// The HTTP status; `None` if there was no response.
     pub(super) status: Option<u16>,
     pub(super) retry_after: Duration,
 }
 
-impl From<anyhow::Error> for Failed {
+impl From<anyhow::Error> for SendError {
     fn from(error: anyhow::Error) -> Self {
         Self { error, status: None, retry_after: Duration::ZERO }
     }
@@ -66,13 +66,13 @@ impl From<anyhow::Error> for Failed {
 
 pub(super) struct Endpoint {
     /// The URL as configured.
-    pub(super) address: Address,
-    write: Address,
+    pub(super) address: HttpUrl,
+    write: HttpUrl,
     pub(super) subject: String,
     failures: Cell<u32>,
     pub(super) failed_at: Cell<Option<Instant>>,
     open_for: Cell<Duration>,
-    fallback: Cell<Option<(Wire, Instant)>>,
+    fallback: Cell<Option<(WriteProtocol, Instant)>>,
     /// Maximum number of samples per request. Each 413 response halves it.
     samples_max: Cell<usize>,
 }
@@ -82,12 +82,12 @@ pub(super) struct Endpoint {
 /// Within a priority, all agents of a tenant select the same few endpoints (shuffle sharding), so that one
 /// tenant's overload does not affect others. Hosts are spread evenly over those, and each host sticks to its
 /// first choice, whose caches know its series. Both steps use rendezvous hashing.
-pub(super) fn chosen(settings: &Settings) -> Vec<Address> {
-    let mut by_priority: BTreeMap<u8, Vec<Address>> = BTreeMap::new();
+pub(super) fn select_endpoints(settings: &Settings) -> Vec<HttpUrl> {
+    let mut by_priority: BTreeMap<u8, Vec<HttpUrl>> = BTreeMap::new();
     for endpoint in &settings.endpoints {
         let (address, priority) = match endpoint {
-            agent::Endpoint::Plain(address) => (address, 0),
-            agent::Endpoint::Ranked { url, priority } => (url, *priority),
+            agent::EndpointConfig::Plain(address) => (address, 0),
+            agent::EndpointConfig::Ranked { url, priority } => (url, *priority),
         };
         by_priority.entry(priority).or_default().push(address.clone());
     }
@@ -106,22 +106,22 @@ fn number(response: &Response, header: &str) -> Option<u64> {
 }
 
 /// The number of samples that the receiver reports as written.
-fn written(response: &Response) -> Option<u64> {
+fn samples_written(response: &Response) -> Option<u64> {
     WRITTEN_HEADERS[..2].iter().filter_map(|header| number(response, header)).reduce(u64::saturating_add)
 }
 
-fn halves(rounds: &[Round]) -> [Vec<Round>; 2] {
-    match rounds {
+fn halves(collections: &[Collection]) -> [Vec<Collection>; 2] {
+    match collections {
         [only] => [0..only.values.len() / 2, only.values.len() / 2..only.values.len()]
-            .map(|places| vec![only.only(places)]),
-        _ => <[_; 2]>::from(rounds.split_at(rounds.len() / 2)).map(<[_]>::to_vec),
+            .map(|indexes| vec![only.subset(indexes)]),
+        _ => <[_; 2]>::from(collections.split_at(collections.len() / 2)).map(<[_]>::to_vec),
     }
 }
 
-impl Link {
+impl Transport {
     pub(super) async fn post(
         &self,
-        address: &Address,
+        address: &HttpUrl,
         headers: &[(&str, &str)],
         body: Vec<u8>,
     ) -> anyhow::Result<Response> {
@@ -129,12 +129,12 @@ impl Link {
             self.headers.iter().map(|(name, value)| (&name[..], &value[..])).chain(headers.iter().copied());
         let request = headers
             .fold(self.client.post(address).await?, |request, (name, value)| request.header(name, value));
-        request.timeout(self.timeout).body(body).send().await.map_err(client::cause)
+        request.timeout(self.timeout).body(body).send().await.map_err(client::root_cause)
     }
 }
 
 impl Endpoint {
-    pub(super) fn new(address: Address, write: Address) -> Self {
+    pub(super) fn new(address: HttpUrl, write: HttpUrl) -> Self {
         let (failures, failed_at, open_for, fallback) = Default::default();
         Self {
             subject: format!("endpoint {address}"),
@@ -152,7 +152,7 @@ impl Endpoint {
         self.failed_at.get().is_some_and(|failed_at| failed_at.elapsed() < self.open_for.get())
     }
 
-    pub(super) fn note_failure(&self) {
+    pub(super) fn record_failure(&self) {
         self.failures.update(|failures| failures.saturating_add(1));
         self.failed_at.set(Some(Instant::now()));
         let open_for = self
@@ -163,27 +163,32 @@ impl Endpoint {
         self.open_for.set(open_for.unwrap_or_default().mul_f64(0.5 + fastrand::f64()));
     }
 
-    pub(super) fn note_success(&self) {
+    pub(super) fn record_success(&self) {
         self.failures.set(0);
         self.failed_at.set(None);
     }
 
     /// Sends collections, split into as many requests as the endpoint needs.
-    pub(super) async fn send(&self, link: &Link, rounds: &[Round], lane: Lane) -> Result<Delivered, Failed> {
-        let size: usize = rounds.iter().map(|round| round.values.len()).sum();
+    pub(super) async fn send(
+        &self,
+        transport: &Transport,
+        collections: &[Collection],
+        queue: QueueKind,
+    ) -> Result<SendOutcome, SendError> {
+        let size: usize = collections.iter().map(|collection| collection.values.len()).sum();
         if size <= self.samples_max.get() {
-            let response = self.negotiate(link, rounds, lane).await?;
+            let response = self.negotiate(transport, collections, queue).await?;
             if response.status() != 413 || size <= 1 {
-                return judge(response, rounds).await;
+                return classify_response(response, collections).await;
             }
             self.samples_max.set((size / 2).max(100));
         }
-        let mut all = Delivered::default();
-        for half in halves(rounds) {
-            let one = Box::pin(self.send(link, &half, lane)).await?;
-            all = Delivered {
-                refused: all.refused + one.refused,
-                complaint: all.complaint.or(one.complaint),
+        let mut all = SendOutcome::default();
+        for half in halves(collections) {
+            let one = Box::pin(self.send(transport, &half, queue)).await?;
+            all = SendOutcome {
+                rejected: all.rejected + one.refused,
+                error_message: all.error_message.or(one.complaint),
                 ..one
             };
         }
@@ -191,67 +196,83 @@ impl Endpoint {
     }
 
     /// Sends one request with the best protocol that the endpoint supports, and returns the response.
-    async fn negotiate(&self, link: &Link, rounds: &[Round], lane: Lane) -> anyhow::Result<Response> {
+    async fn negotiate(
+        &self,
+        transport: &Transport,
+        collections: &[Collection],
+        queue: QueueKind,
+    ) -> anyhow::Result<Response> {
         let fallback = self.fallback.get().filter(|(_, since)| since.elapsed() < FALLBACK_FOR);
-        let (mut wire, mut lacks_dictionaries) = (fallback.map_or(link.wire, |(wire, _)| wire), false);
+        let (mut protocol, mut lacks_dictionaries) =
+            (fallback.map_or(transport.protocol, |(protocol, _)| protocol), false);
         loop {
-            let (content_type, version, body) = match wire {
-                Wire::Rows => (ROWS_TYPE, "2.0.0", rounds::rows(rounds, |_| lacks_dictionaries)),
-                Wire::RemoteWrite2 => (
+            let (content_type, version, body) = match protocol {
+                WriteProtocol::Compact => (
+                    COMPACT_CONTENT_TYPE,
+                    "2.0.0",
+                    rounds::encode_compact(collections, |_| lacks_dictionaries),
+                ),
+                WriteProtocol::RemoteWrite2 => (
                     "application/x-protobuf;proto=io.prometheus.write.v2.Request",
                     "2.0.0",
-                    rounds::remote_write_2(rounds),
+                    rounds::remote_write_2(collections),
                 ),
-                Wire::RemoteWrite1 => ("application/x-protobuf", "0.1.0", rounds::remote_write_1(rounds)),
+                WriteProtocol::RemoteWrite1 => {
+                    ("application/x-protobuf", "0.1.0", rounds::remote_write_1(collections))
+                }
             };
-            let address = if wire == Wire::Rows { &self.address.below(ROWS_PATH) } else { &self.write };
+            let address = if protocol == WriteProtocol::Compact {
+                &self.address.join_path(COMPACT_PATH)
+            } else {
+                &self.write
+            };
             let mut headers = vec![
                 ("content-type", content_type),
                 ("content-encoding", "snappy"),
                 ("x-prometheus-remote-write-version", version),
             ];
-            headers.extend((lane == Lane::Replay).then_some((LANE_HEADER, "replay")));
+            headers.extend((queue == QueueKind::Replay).then_some((QUEUE_HEADER, "replay")));
             let packed = snappy::compress(&body);
             drop(body);
-            let response = link.post(address, &headers, packed).await?;
-            wire = match (wire, response.status().as_u16(), written(&response)) {
+            let response = transport.post(address, &headers, packed).await?;
+            protocol = match (protocol, response.status().as_u16(), samples_written(&response)) {
                 // Resend with all dictionaries, because behind a load balancer the next request may reach
                 // another node.
-                (Wire::Rows, 409, _) if !std::mem::replace(&mut lacks_dictionaries, true) => continue,
-                (Wire::Rows, 404 | 405 | 409 | 415, _) | (Wire::Rows, 200..300 | 400, None) => {
-                    Wire::RemoteWrite2
+                (WriteProtocol::Compact, 409, _) if !std::mem::replace(&mut lacks_dictionaries, true) => {
+                    continue;
                 }
+                (WriteProtocol::Compact, 404 | 405 | 409 | 415, _)
+                | (WriteProtocol::Compact, 200..300 | 400, None) => WriteProtocol::RemoteWrite2,
                 // An old receiver treats a 2.0 request as an empty 1.0 request.
-                (Wire::RemoteWrite2, 415, _) | (Wire::RemoteWrite2, 200..300 | 400, None) => {
-                    Wire::RemoteWrite1
-                }
+                (WriteProtocol::RemoteWrite2, 415, _)
+                | (WriteProtocol::RemoteWrite2, 200..300 | 400, None) => WriteProtocol::RemoteWrite1,
                 _ => return Ok(response),
             };
-            tracing::info!(endpoint = %self.address, protocol = ?wire, "using an older protocol for an hour");
-            self.fallback.set(Some((wire, Instant::now())));
+            tracing::info!(endpoint = %self.address, protocol = ?protocol, "using an older protocol for an hour");
+            self.fallback.set(Some((protocol, Instant::now())));
         }
     }
 }
 
-async fn judge(response: Response, rounds: &[Round]) -> Result<Delivered, Failed> {
-    let samples = rounds.iter().map(|round| round.samples() as u64).sum::<u64>();
+async fn classify_response(response: Response, collections: &[Collection]) -> Result<SendOutcome, SendError> {
+    let samples = collections.iter().map(|collection| collection.samples() as u64).sum::<u64>();
     let (status, replay_rate) = (response.status().as_u16(), number(&response, REPLAY_RATE_HEADER));
-    let refused = match status {
-        200..300 => samples.saturating_sub(written(&response).unwrap_or(samples)),
-        400 | 409 | 413 | 422 => samples.saturating_sub(written(&response).unwrap_or_default()),
+    let rejected = match status {
+        200..300 => samples.saturating_sub(samples_written(&response).unwrap_or(samples)),
+        400 | 409 | 413 | 422 => samples.saturating_sub(samples_written(&response).unwrap_or_default()),
         // Retry all other statuses. A 401 or 404 indicates a problem with the endpoint, not with the samples.
         _ => {
             let retry_after =
                 Duration::from_secs(number(&response, "retry-after").unwrap_or(1)).min(OPEN_MAX);
-            return Err(Failed {
-                error: anyhow!(client::complaint(response).await),
+            return Err(SendError {
+                error: anyhow!(client::error_message(response).await),
                 status: Some(status),
                 retry_after,
             });
         }
     };
-    let complaint = if refused > 0 { Some(client::complaint(response).await) } else { None };
-    Ok(Delivered { refused, complaint, replay_rate })
+    let error_message = if rejected > 0 { Some(client::error_message(response).await) } else { None };
+    Ok(SendOutcome { rejected, error_message, replay_rate })
 }
 
 #[cfg(test)]
@@ -265,11 +286,14 @@ mod tests {
         let text = format!(
             "{{tenant: {tenant}, instance: h{host}, endpoints: [{{url: 'http://far', priority: 1}}{near}]}}"
         );
-        chosen(&crate::config::parse(&text).expect("valid")).iter().map(Address::to_string).collect()
+        select_endpoints(&crate::config::parse(&text).expect("valid"))
+            .iter()
+            .map(HttpUrl::to_string)
+            .collect()
     }
 
     #[test]
-    fn the_hosts_of_a_tenant_spread_over_its_own_few_nodes() {
+    fn tenant_hosts_spread_over_the_tenants_endpoints() {
         let firsts = |tenant| (0..40).map(|host| order(tenant, host).swap_remove(0)).collect::<BTreeSet<_>>();
         assert_eq!(firsts("a"), order("a", 0)[..3].iter().cloned().collect());
         assert_ne!(firsts("a"), firsts("b"));

@@ -11,14 +11,14 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use saturn_proto::rounds::Round;
+use saturn_proto::rounds::Collection;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::endpoint::{Delivered, Endpoint, Lane, Link};
+use super::endpoint::{Endpoint, QueueKind, SendOutcome, Transport};
 use crate::clock;
 use crate::health::Health;
-use crate::spool::{Spool, Ticket};
+use crate::spool::{Lease, Spool};
 
 /// Maximum number of samples per request, unless a single collection has more.
 const SAMPLES_MAX: usize = 10_000;
@@ -32,22 +32,22 @@ const PAUSE_MAX: Duration = Duration::from_mins(1);
 const PROBE_EVERY: Duration = Duration::from_secs(4);
 
 /// The intervals that determine how often the live queue sends.
-pub(super) struct Pace {
+pub(super) struct SendIntervals {
     pub(super) interval: Duration,
     pub(super) send_every: Option<Duration>,
 }
 
 /// The live and replay queues of one receiver, with their spool and endpoints.
-pub(crate) struct Lanes {
+pub(crate) struct SendQueues {
     pub(crate) spool: RefCell<Spool>,
-    link: Link,
+    transport: Transport,
     endpoints: Vec<Endpoint>,
     health: Rc<Health>,
     pub(super) is_in_order: Cell<bool>,
     /// The fresh collections and their total number of values.
-    fresh: RefCell<(VecDeque<(Ticket, Round)>, usize)>,
+    fresh: RefCell<(VecDeque<(Lease, Collection)>, usize)>,
     /// The index of the endpoint that accepted the last fresh collections, if any did.
-    working: Cell<Option<usize>>,
+    active_endpoint: Cell<Option<usize>>,
     /// The time at which fresh samples were last delivered.
     pub(crate) delivered_at: Cell<Option<Instant>>,
     is_stopping: Cell<bool>,
@@ -55,18 +55,23 @@ pub(crate) struct Lanes {
     wake_replay: Notify,
 }
 
-impl Lanes {
-    pub(super) fn new(spool: Spool, link: Link, endpoints: Vec<Endpoint>, health: Rc<Health>) -> Self {
-        let (is_in_order, fresh, working, delivered_at, is_stopping, wake_live, wake_replay) =
+impl SendQueues {
+    pub(super) fn new(
+        spool: Spool,
+        transport: Transport,
+        endpoints: Vec<Endpoint>,
+        health: Rc<Health>,
+    ) -> Self {
+        let (is_in_order, fresh, active_endpoint, delivered_at, is_stopping, wake_live, wake_replay) =
             Default::default();
         Self {
             spool: spool.into(),
-            link,
+            transport,
             endpoints,
             health,
             is_in_order,
             fresh,
-            working,
+            active_endpoint,
             delivered_at,
             is_stopping,
             wake_live,
@@ -78,61 +83,63 @@ impl Lanes {
         self.endpoints.iter().filter(|endpoint| endpoint.is_open()).count()
     }
 
-    pub(super) fn take(&self, round: Round, lane: Lane) {
+    pub(super) fn enqueue(&self, collection: Collection, queue: QueueKind) {
         let (mut spool, (fresh, values)) = (self.spool.borrow_mut(), &mut *self.fresh.borrow_mut());
-        let Some(ticket) = spool.append(&round) else { return };
+        let Some(lease) = spool.append(&collection) else { return };
         self.wake_live.notify_one();
-        if lane == Lane::Replay {
-            return spool.give_back(&[ticket]);
+        if queue == QueueKind::Replay {
+            return spool.requeue(&[lease]);
         }
         while *values > FRESH_SAMPLES_MAX
-            && let Some((ticket, round)) = fresh.pop_front()
+            && let Some((lease, collection)) = fresh.pop_front()
         {
-            *values -= round.values.len();
-            spool.give_back(&[ticket]);
+            *values -= collection.values.len();
+            spool.requeue(&[lease]);
         }
-        *values += round.values.len();
-        fresh.push_back((ticket, round));
+        *values += collection.values.len();
+        fresh.push_back((lease, collection));
     }
 
-    fn take_fresh(&self, samples_max: usize) -> (Vec<Ticket>, Vec<Round>) {
+    fn take_fresh(&self, samples_max: usize) -> (Vec<Lease>, Vec<Collection>) {
         let (fresh, values) = &mut *self.fresh.borrow_mut();
         let left = values.saturating_sub(samples_max);
         std::iter::from_fn(|| {
-            fresh.pop_front_if(|_| *values > left).inspect(|(_, round)| *values -= round.values.len())
+            fresh
+                .pop_front_if(|_| *values > left)
+                .inspect(|(_, collection)| *values -= collection.values.len())
         })
         .unzip()
     }
 
     /// Takes the collections for the live queue's next request.
-    fn next_batch(&self) -> (Vec<Ticket>, Vec<Round>) {
+    fn next_batch(&self) -> (Vec<Lease>, Vec<Collection>) {
         let mut spool = self.spool.borrow_mut();
         if self.is_in_order.get() && spool.has_backlog() {
-            spool.give_back(&self.take_fresh(usize::MAX).0);
+            spool.requeue(&self.take_fresh(usize::MAX).0);
             // Without a working endpoint, the request is only a probe and can be small.
-            return spool.take_oldest(if self.working.get().is_some() { SAMPLES_MAX } else { 1 });
+            return spool.lease_oldest(if self.active_endpoint.get().is_some() { SAMPLES_MAX } else { 1 });
         }
         self.take_fresh(SAMPLES_MAX)
     }
 
     /// Runs the live queue forever. Collections that arrive shortly after a request are batched into the next
     /// one.
-    pub(super) async fn live(&self, pace: Pace) {
+    pub(super) async fn run_live(&self, intervals: SendIntervals) {
         let mut due = Instant::now();
         loop {
             self.wake_live.notified().await;
             while Instant::now() < due && self.fresh.borrow().1 < SAMPLES_MAX && !self.is_stopping.get() {
                 let _ = tokio::time::timeout_at(due.into(), self.wake_live.notified()).await;
             }
-            due = Instant::now() + pace.send_every.unwrap_or(PAUSE_MIN.min(pace.interval / 2));
-            let (tickets, rounds) = self.next_batch();
-            if !tickets.is_empty() {
-                self.send_fresh(&tickets, &rounds, PROBE_EVERY.min(pace.interval / 2)).await;
+            due = Instant::now() + intervals.send_every.unwrap_or(PAUSE_MIN.min(intervals.interval / 2));
+            let (leases, collections) = self.next_batch();
+            if !leases.is_empty() {
+                self.send_fresh(&leases, &collections, PROBE_EVERY.min(intervals.interval / 2)).await;
             }
-            let can_replay = self.working.get().is_some() && self.spool.borrow().has_backlog();
+            let can_replay = self.active_endpoint.get().is_some() && self.spool.borrow().has_backlog();
             if can_replay && !self.is_in_order.get() {
                 self.wake_replay.notify_one();
-            } else if can_replay && !tickets.is_empty() {
+            } else if can_replay && !leases.is_empty() {
                 due = Instant::now();
                 self.wake_live.notify_one();
             }
@@ -142,57 +149,58 @@ impl Lanes {
         }
     }
 
-    async fn send_fresh(&self, tickets: &[Ticket], rounds: &[Round], probe_every: Duration) {
+    async fn send_fresh(&self, leases: &[Lease], collections: &[Collection], probe_every: Duration) {
         let (began, mut pause) = (Instant::now(), Duration::ZERO);
         let (mut open, closed): (Vec<_>, Vec<_>) =
             self.endpoints.iter().enumerate().partition(|(_, one)| one.is_open());
         open.sort_by_key(|(_, endpoint)| endpoint.failed_at.get());
         open.retain(|(_, endpoint)| endpoint.failed_at.get().is_none_or(|at| at.elapsed() >= probe_every));
         for (at, endpoint) in closed.into_iter().chain(open) {
-            if endpoint.is_open() && began.elapsed() >= self.link.timeout {
+            if endpoint.is_open() && began.elapsed() >= self.transport.timeout {
                 break;
             }
-            match endpoint.send(&self.link, rounds, Lane::Live).await {
-                Ok(delivered) => {
-                    endpoint.note_success();
-                    self.working.set(Some(at));
-                    if delivered.refused == 0
-                        || delivered.refused
-                            < rounds.iter().map(|round| round.samples() as u64).sum::<u64>() / 2
+            match endpoint.send(&self.transport, collections, QueueKind::Live).await {
+                Ok(sent) => {
+                    endpoint.record_success();
+                    self.active_endpoint.set(Some(at));
+                    if sent.rejected == 0
+                        || sent.rejected
+                            < collections.iter().map(|collection| collection.samples() as u64).sum::<u64>()
+                                / 2
                     {
                         self.delivered_at.set(Some(Instant::now()));
                     }
                     self.health.set("send_duration_seconds", began.elapsed().as_secs_f64());
-                    return self.settle(endpoint, tickets, delivered);
+                    return self.acknowledge(endpoint, leases, sent);
                 }
-                Err(failed) => {
-                    self.health.complain(&endpoint.subject, failed.error);
+                Err(failure) => {
+                    self.health.report_problem(&endpoint.subject, failure.error);
                     // Do not try other endpoints, because the tenant's quota is the same on all of them.
-                    if failed.status == Some(429) {
-                        pause = failed.retry_after;
+                    if failure.status == Some(429) {
+                        pause = failure.retry_after;
                         break;
                     }
-                    endpoint.note_failure();
+                    endpoint.record_failure();
                 }
             }
         }
-        self.working.set(None);
-        self.spool.borrow_mut().give_back(tickets);
+        self.active_endpoint.set(None);
+        self.spool.borrow_mut().requeue(leases);
         sleep(pause).await;
     }
 
-    fn settle(&self, endpoint: &Endpoint, tickets: &[Ticket], delivered: Delivered) {
-        self.is_in_order.update(|is_in_order| is_in_order && delivered.replay_rate.is_none());
-        self.spool.borrow_mut().acknowledge(tickets, delivered.refused);
-        self.health.note(
+    fn acknowledge(&self, endpoint: &Endpoint, leases: &[Lease], sent: SendOutcome) {
+        self.is_in_order.update(|is_in_order| is_in_order && sent.replay_rate.is_none());
+        self.spool.borrow_mut().acknowledge(leases, sent.rejected);
+        self.health.record(
             &endpoint.subject,
-            delivered.complaint.map_or(Ok(()), |text| Err(format!("it refuses samples: {text}"))),
+            sent.error_message.map_or(Ok(()), |text| Err(format!("it refuses samples: {text}"))),
         );
     }
 
     /// Runs the replay queue forever. It sends the backlog to the endpoint that currently accepts fresh
     /// collections.
-    pub(super) async fn replay(&self) {
+    pub(super) async fn run_replay(&self) {
         let between = |from_ms: i64, to_ms: i64| Duration::from_millis(from_ms.abs_diff(to_ms));
         loop {
             self.wake_replay.notified().await;
@@ -200,32 +208,32 @@ impl Lanes {
             // Add jitter, because all hosts see the end of an outage at the same time.
             sleep(PAUSE_MAX.min(between(oldest_ms, clock::now_ms()) / 4).mul_f64(fastrand::f64())).await;
             let (mut backoff, mut reached_ms) = (PAUSE_MIN, oldest_ms);
-            while let Some(endpoint) = self.working.get().map(|at| &self.endpoints[at]) {
-                let ((tickets, rounds), began) =
-                    (self.spool.borrow_mut().take_oldest(SAMPLES_MAX), Instant::now());
-                let Some(last) = rounds.last() else { break };
-                let pause = match endpoint.send(&self.link, &rounds, Lane::Replay).await {
-                    Ok(delivered) => {
-                        let rate = delivered.replay_rate.unwrap_or(REPLAY_RATE).max(1);
-                        self.settle(endpoint, &tickets, delivered);
+            while let Some(endpoint) = self.active_endpoint.get().map(|at| &self.endpoints[at]) {
+                let ((leases, collections), began) =
+                    (self.spool.borrow_mut().lease_oldest(SAMPLES_MAX), Instant::now());
+                let Some(last) = collections.last() else { break };
+                let pause = match endpoint.send(&self.transport, &collections, QueueKind::Replay).await {
+                    Ok(sent) => {
+                        let rate = sent.replay_rate.unwrap_or(REPLAY_RATE).max(1);
+                        self.acknowledge(endpoint, &leases, sent);
                         let span = between(reached_ms, last.time_ms);
                         (backoff, reached_ms) = (PAUSE_MIN, last.time_ms);
                         span.div_f64(rate as f64).min(3 * PAUSE_MAX).saturating_sub(began.elapsed())
                     }
-                    Err(failed) => {
-                        self.spool.borrow_mut().give_back(&tickets);
-                        self.health.complain("replay", failed.error);
+                    Err(failure) => {
+                        self.spool.borrow_mut().requeue(&leases);
+                        self.health.report_problem("replay", failure.error);
                         backoff = PAUSE_MAX.min(2 * backoff);
-                        backoff.mul_f64(0.5 + fastrand::f64() / 2.0).max(failed.retry_after)
+                        backoff.mul_f64(0.5 + fastrand::f64() / 2.0).max(failure.retry_after)
                     }
                 };
                 if !self.spool.borrow().has_backlog() {
                     break;
                 }
-                drop(rounds);
+                drop(collections);
                 sleep(pause).await;
             }
-            self.health.forget("replay");
+            self.health.clear_problem("replay");
         }
     }
 
@@ -244,38 +252,38 @@ impl Lanes {
     pub(crate) async fn drain(&self) -> bool {
         loop {
             self.flush().await;
-            let (tickets, rounds) = self.spool.borrow_mut().take_oldest(SAMPLES_MAX);
-            if tickets.is_empty() {
+            let (leases, collections) = self.spool.borrow_mut().lease_oldest(SAMPLES_MAX);
+            if leases.is_empty() {
                 return true;
             }
-            self.send_fresh(&tickets, &rounds, Duration::ZERO).await;
-            if self.working.get().is_none() {
+            self.send_fresh(&leases, &collections, Duration::ZERO).await;
+            if self.active_endpoint.get().is_none() {
                 return false;
             }
         }
     }
 
     /// Posts JSON to `path` on the first endpoint that responds with status 200, and returns the response.
-    pub(crate) async fn ask(&self, path: &str, question: &[u8]) -> anyhow::Result<serde_json::Value> {
+    pub(crate) async fn post_json(&self, path: &str, body: &[u8]) -> anyhow::Result<serde_json::Value> {
         let mut outcome = Err(anyhow!("there is no endpoint"));
         for endpoint in self
             .endpoints
             .iter()
             .cycle()
-            .skip(self.working.get().unwrap_or_default())
+            .skip(self.active_endpoint.get().unwrap_or_default())
             .take(self.endpoints.len())
         {
             outcome = match self
-                .link
+                .transport
                 .post(
-                    &endpoint.address.below(path),
+                    &endpoint.address.join_path(path),
                     &[("content-type", "application/json")],
-                    question.to_vec(),
+                    body.to_vec(),
                 )
                 .await
             {
                 Ok(response) if response.status() == 200 => return crate::client::json(response).await,
-                Ok(response) => Err(anyhow!(crate::client::complaint(response).await)),
+                Ok(response) => Err(anyhow!(crate::client::error_message(response).await)),
                 Err(error) => Err(error),
             };
         }

@@ -5,13 +5,13 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use saturn_model::{MetricMetadata, MetricType};
-use saturn_proto::rounds::Round;
+use saturn_proto::rounds::Collection;
 
-use super::layout::{Kept, Layout, Pool, labels_of};
-use super::{Page, Reading};
+use super::layout::{DictionaryPool, Layout, SelectedSeries, labels_of};
+use super::{Exposition, ParseOptions};
 use crate::clock::hash;
 
-pub(crate) struct Feed {
+pub(crate) struct LocalSource {
     source: u64,
     labels: [(&'static str, String); 2],
     layout: Option<Layout>,
@@ -28,7 +28,7 @@ fn metadata_of(name: &str) -> Option<Arc<MetricMetadata>> {
     })
 }
 
-impl Feed {
+impl LocalSource {
     pub(crate) fn new(name: &str, job: &str, instance: &str) -> Self {
         Self {
             source: hash(&[name]),
@@ -37,23 +37,28 @@ impl Feed {
         }
     }
 
-    pub(crate) fn round(&mut self, page: &Page, time_ms: i64, pool: &Pool) -> Round {
-        self.round_of_some(page, time_ms, pool, |_, _| true)
+    pub(crate) fn collection(
+        &mut self,
+        exposition: &Exposition,
+        time_ms: i64,
+        pool: &DictionaryPool,
+    ) -> Collection {
+        self.filtered_collection(exposition, time_ms, pool, |_, _| true)
     }
 
     /// Builds a collection from the series that `is_wanted` selects by name and line. The selection must be
     /// the same each time, and the exposition must be valid.
-    pub(crate) fn round_of_some(
+    pub(crate) fn filtered_collection(
         &mut self,
-        page: &Page,
+        exposition: &Exposition,
         time_ms: i64,
-        pool: &Pool,
+        pool: &DictionaryPool,
         is_wanted: impl Fn(&str, usize) -> bool,
-    ) -> Round {
-        self.layout.take_if(|layout| !layout.fits(page));
+    ) -> Collection {
+        self.layout.take_if(|layout| !layout.matches(exposition));
         let layout = self.layout.get_or_insert_with(|| {
-            let (mut kept, mut seen) = (Kept::default(), HashSet::new());
-            for mut one in page.series(Reading::default()).0 {
+            let (mut kept, mut seen) = (SelectedSeries::default(), HashSet::new());
+            for mut one in exposition.series(ParseOptions::default()).0 {
                 let defaults = self.labels.iter().map(|(name, value)| ((*name).into(), value.into()));
                 let labels = labels_of(&defaults.chain(one.labels()).collect());
                 one.metadata = one.metadata.or_else(|| metadata_of(labels.metric_name()));
@@ -61,8 +66,8 @@ impl Feed {
                     kept.push(labels, one);
                 }
             }
-            Layout::new(page, kept, Vec::new(), pool)
+            Layout::new(exposition, kept, Vec::new(), pool)
         });
-        layout.round(page, self.source, time_ms)
+        layout.collection(exposition, self.source, time_ms)
     }
 }

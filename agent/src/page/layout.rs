@@ -9,24 +9,24 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use saturn_model::{Buckets, CUSTOM_BUCKETS_SCHEMA, CountKind, Histogram, Labels};
 use saturn_proto::prometheus::relabel::LabelMap;
-use saturn_proto::rounds::{ABSENT, Detail, Dictionary, Round, Series};
+use saturn_proto::rounds::{ABSENT, Collection, Dictionary, DictionaryEntry, SampleDetail};
 
-use super::series::{Exposed, MoreLines};
-use super::{NO_TIME, Page};
+use super::series::{ExposedSeries, RelatedLines};
+use super::{Exposition, NO_TIME};
 
 /// Interns the entries of all long-lived dictionaries, because many targets of one kind have nearly the same
 /// entries. The second field is the pool's size after the last sweep.
 #[derive(Default)]
-pub(crate) struct Pool(RefCell<(HashSet<Arc<Series>>, usize)>);
+pub(crate) struct DictionaryPool(RefCell<(HashSet<Arc<DictionaryEntry>>, usize)>);
 
-impl Pool {
-    pub(crate) fn dictionary(&self, series: Vec<Series>) -> Arc<Dictionary> {
+impl DictionaryPool {
+    pub(crate) fn dictionary(&self, series: Vec<DictionaryEntry>) -> Arc<Dictionary> {
         let (entries, swept) = &mut *self.0.borrow_mut();
         if entries.len() > *swept + *swept / 2 {
             entries.retain(|entry| Arc::strong_count(entry) > 1);
             *swept = entries.len();
         }
-        Arc::new(Dictionary::sharing(series, entries))
+        Arc::new(Dictionary::with_pool(series, entries))
     }
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Layout {
     pub(crate) dictionary: Arc<Dictionary>,
     lines: Box<[u32]>,
     /// The additional lines of a series, by ascending series index.
-    more: Box<[(usize, MoreLines)]>,
+    related: Box<[(usize, RelatedLines)]>,
     /// Hashes of the exemplars in the previous collection. Targets repeat an exemplar until they have a new
     /// one.
     exemplars: HashSet<u64>,
@@ -50,66 +50,75 @@ pub(crate) struct Layout {
 
 /// The series of an exposition that survive relabelling, with their final labels.
 #[derive(Default)]
-pub(crate) struct Kept {
-    series: Vec<Series>,
+pub(crate) struct SelectedSeries {
+    series: Vec<DictionaryEntry>,
     lines: Vec<u32>,
-    more: Vec<(usize, MoreLines)>,
+    related: Vec<(usize, RelatedLines)>,
 }
 
-impl Kept {
-    pub(crate) fn push(&mut self, labels: Labels, exposed: Exposed) {
-        if exposed.more != MoreLines::default() {
-            self.more.push((self.lines.len(), exposed.more));
+impl SelectedSeries {
+    pub(crate) fn push(&mut self, labels: Labels, exposed: ExposedSeries) {
+        if exposed.related != RelatedLines::default() {
+            self.related.push((self.lines.len(), exposed.related));
         }
         self.lines.push(exposed.line as u32);
-        self.series.push(Series { labels, metadata: exposed.metadata, is_tracked: !exposed.has_time });
+        self.series.push(DictionaryEntry {
+            labels,
+            metadata: exposed.metadata,
+            is_tracked: !exposed.has_time,
+        });
     }
 }
 
 impl Layout {
     /// Creates a layout. The caller must append the values of `added` to each collection.
     pub(crate) fn new(
-        page: &Page,
-        Kept { mut series, lines, more }: Kept,
-        added: Vec<Series>,
-        pool: &Pool,
+        exposition: &Exposition,
+        SelectedSeries { mut series, lines, related }: SelectedSeries,
+        added: Vec<DictionaryEntry>,
+        pool: &DictionaryPool,
     ) -> Self {
         series.extend(added);
         Self {
-            shape_hash: page.shape_hash(),
+            shape_hash: exposition.shape_hash(),
             dictionary: pool.dictionary(series),
             lines: lines.into(),
-            more: more.into(),
+            related: related.into(),
             exemplars: HashSet::new(),
         }
     }
 
-    pub(crate) fn fits(&self, page: &Page) -> bool {
-        self.shape_hash == page.shape_hash()
+    pub(crate) fn matches(&self, exposition: &Exposition) -> bool {
+        self.shape_hash == exposition.shape_hash()
     }
 
     /// Builds the collection for an exposition that matches this layout.
-    pub(crate) fn round(&mut self, page: &Page, source: u64, time_ms: i64) -> Round {
+    pub(crate) fn collection(&mut self, exposition: &Exposition, source: u64, time_ms: i64) -> Collection {
         let mut values = Vec::with_capacity(self.dictionary.iter().len());
-        values.extend(self.lines.iter().map(|line| page.values[*line as usize]));
-        let mut round = Round::new(source, Arc::clone(&self.dictionary), time_ms, values);
-        if page.details.is_empty() && self.more.is_empty() {
-            return round;
+        values.extend(self.lines.iter().map(|line| exposition.values[*line as usize]));
+        let mut collection = Collection::new(source, Arc::clone(&self.dictionary), time_ms, values);
+        if exposition.details.is_empty() && self.related.is_empty() {
+            return collection;
         }
         let detail_of = |line: usize| {
-            page.details.binary_search_by_key(&line, |(line, _)| *line).ok().map(|at| &page.details[at].1)
+            exposition
+                .details
+                .binary_search_by_key(&line, |(line, _)| *line)
+                .ok()
+                .map(|at| &exposition.details[at].1)
         };
-        let (mut more, before) = (self.more.iter().peekable(), std::mem::take(&mut self.exemplars));
+        let (mut related, before) = (self.related.iter().peekable(), std::mem::take(&mut self.exemplars));
         for (at, line) in self.lines.iter().enumerate() {
             let mut detail = detail_of(*line as usize).cloned().unwrap_or_default();
-            if let Some((_, more)) = more.next_if(|(place, _)| *place == at) {
+            if let Some((_, related)) = related.next_if(|(index, _)| *index == at) {
                 detail.start_ms =
-                    more.start.map_or(detail.start_ms, |line| (page.values[line] * 1000.0) as i64);
-                if detail.histogram.is_none() && !more.buckets.is_empty() {
-                    detail.histogram = custom_buckets(page, more).map(Arc::new);
-                    let of_buckets = more.buckets.iter().filter_map(|(_, line)| detail_of(*line));
+                    related.start.map_or(detail.start_ms, |line| (exposition.values[line] * 1000.0) as i64);
+                if detail.histogram.is_none() && !related.buckets.is_empty() {
+                    detail.histogram = custom_buckets(exposition, related).map(Arc::new);
+                    let of_buckets = related.buckets.iter().filter_map(|(_, line)| detail_of(*line));
                     detail.exemplars = of_buckets.flat_map(|bucket| bucket.exemplars.clone()).collect();
-                    round.values[at] = detail.histogram.as_ref().map_or(ABSENT, |histogram| histogram.sum);
+                    collection.values[at] =
+                        detail.histogram.as_ref().map_or(ABSENT, |histogram| histogram.sum);
                 }
             }
             detail.exemplars.retain_mut(|exemplar| {
@@ -124,26 +133,26 @@ impl Layout {
                 }
                 self.exemplars.insert(hash) && !before.contains(&hash)
             });
-            if detail != Detail::default() {
-                round.details.push((at, detail));
+            if detail != SampleDetail::default() {
+                collection.details.push((at, detail));
             }
         }
-        round
+        collection
     }
 }
 
 /// Converts a classic histogram to a native one with custom buckets. Returns `None` if its counts are
 /// inconsistent.
-fn custom_buckets(page: &Page, lines: &MoreLines) -> Option<Histogram> {
+fn custom_buckets(exposition: &Exposition, lines: &RelatedLines) -> Option<Histogram> {
     let mut buckets: Vec<_> =
-        lines.buckets.iter().map(|(bound, line)| (*bound, page.values[*line])).collect();
+        lines.buckets.iter().map(|(bound, line)| (*bound, exposition.values[*line])).collect();
     buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
     buckets.dedup_by_key(|(bound, _)| *bound);
     let counts = buckets.iter().scan(0.0, |below, (_, count)| Some(count - std::mem::replace(below, *count)));
     let histogram = Histogram {
         schema: CUSTOM_BUCKETS_SCHEMA,
         count: buckets.last()?.1,
-        sum: lines.sum.map_or(0.0, |line| page.values[line]),
+        sum: lines.sum.map_or(0.0, |line| exposition.values[line]),
         positive: Buckets::from_indexed((0..).zip(counts)),
         custom_values: buckets
             .iter()
@@ -152,5 +161,5 @@ fn custom_buckets(page: &Page, lines: &MoreLines) -> Option<Histogram> {
             .collect(),
         ..Histogram::default()
     };
-    histogram.admit(CountKind::Float).ok()
+    histogram.validate(CountKind::Float).ok()
 }

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use prost::Message;
 use saturn_model::{Labels, TimestampMs};
-use saturn_proto::prometheus::exposition::bound_text;
+use saturn_proto::prometheus::exposition::format_bound;
 use saturn_proto::prometheus::histogram::{BucketSpan, PbHistogram};
 use saturn_proto::prometheus::notes::PbLabel;
-use saturn_proto::rounds::Detail;
+use saturn_proto::rounds::SampleDetail;
 
-use super::{NO_TIME, Page, Reading};
+use super::{Exposition, NO_TIME, ParseOptions};
 
 /// The metric types, indexed by their protobuf enum value.
 const TYPES: [&str; 6] = ["counter", "gauge", "summary", "untyped", "histogram", "gaugehistogram"];
@@ -155,8 +155,12 @@ fn pairs(labels: &[PbLabel]) -> impl Iterator<Item = (&str, &str)> {
     labels.iter().map(|label| (&label.name[..], &label.value[..]))
 }
 
-pub(super) fn read(page: &mut Page, mut body: &[u8], reading: Reading) -> anyhow::Result<()> {
-    while !body.is_empty() && page.has_room(reading) {
+pub(super) fn read(
+    exposition: &mut Exposition,
+    mut body: &[u8],
+    options: ParseOptions,
+) -> anyhow::Result<()> {
+    while !body.is_empty() && exposition.is_within_limit(options) {
         let family = Family::decode_length_delimited(&mut body)?;
         let kind = *TYPES
             .get(family.kind as usize)
@@ -166,15 +170,18 @@ pub(super) fn read(page: &mut Page, mut body: &[u8], reading: Reading) -> anyhow
             ("# TYPE ", kind),
             ("# UNIT ", &family.unit),
         ] {
-            page.shape.extend_from_slice(word.as_bytes());
-            page.put_quoted(&[&family.name]);
-            page.put_line(&format!(" {text}"));
+            exposition.shape.extend_from_slice(word.as_bytes());
+            exposition.put_quoted(&[&family.name]);
+            exposition.put_line(&format!(" {text}"));
         }
         for metric in &family.metrics {
-            Writer { page, name: &family.name, metric, reading }
+            Writer { exposition, name: &family.name, metric, options }
                 .write(kind)
                 .with_context(|| format!("metric {:?}", family.name))?;
-            anyhow::ensure!(page.shape.len() <= crate::client::BODY_BYTES_MAX, "body size limit exceeded");
+            anyhow::ensure!(
+                exposition.shape.len() <= crate::client::BODY_BYTES_MAX,
+                "body size limit exceeded"
+            );
         }
     }
     Ok(())
@@ -182,14 +189,14 @@ pub(super) fn read(page: &mut Page, mut body: &[u8], reading: Reading) -> anyhow
 
 /// Writes one protobuf metric as exposition lines.
 struct Writer<'a> {
-    page: &'a mut Page,
+    exposition: &'a mut Exposition,
     name: &'a str,
     metric: &'a Metric,
-    reading: Reading,
+    options: ParseOptions,
 }
 
 impl Writer<'_> {
-    fn detail(&self, start: &Option<Timestamp>, exemplars: &[Exemplar]) -> Detail {
+    fn detail(&self, start: &Option<Timestamp>, exemplars: &[Exemplar]) -> SampleDetail {
         let exemplars = exemplars.iter().filter_map(|Exemplar { labels, value, time }| {
             let timestamp = TimestampMs(time.as_ref().map_or(NO_TIME, Timestamp::ms));
             Some(saturn_model::Exemplar {
@@ -198,18 +205,18 @@ impl Writer<'_> {
                 labels: Labels::from_pairs(pairs(labels)).ok()?,
             })
         });
-        Detail {
+        SampleDetail {
             time_ms: Some(self.metric.time_ms).filter(|time_ms| *time_ms != 0),
-            start_ms: start.as_ref().filter(|_| self.reading.takes_start_times).map_or(0, Timestamp::ms),
+            start_ms: start.as_ref().filter(|_| self.options.start_timestamps).map_or(0, Timestamp::ms),
             histogram: None,
             exemplars: exemplars.collect(),
         }
     }
 
-    fn put(&mut self, suffix: &str, bound: &[(&str, &str)], value: f64, detail: Detail) {
+    fn put(&mut self, suffix: &str, bound: &[(&str, &str)], value: f64, detail: SampleDetail) {
         let labels: Vec<_> = pairs(&self.metric.labels).chain(bound.iter().copied()).collect();
-        self.page.put_detail(detail);
-        self.page.put(&[self.name, suffix], &labels, value);
+        self.exposition.put_detail(detail);
+        self.exposition.put(&[self.name, suffix], &labels, value);
     }
 
     fn write(&mut self, kind: &str) -> anyhow::Result<()> {
@@ -222,10 +229,15 @@ impl Writer<'_> {
             self.put("_count", &[], *count as f64, self.detail(start, &[]));
             self.put("_sum", &[], *sum, self.detail(start, &[]));
             for one in quantiles {
-                self.put("", &[("quantile", &bound_text(one.quantile))], one.value, self.detail(start, &[]));
+                self.put(
+                    "",
+                    &[("quantile", &format_bound(one.quantile))],
+                    one.value,
+                    self.detail(start, &[]),
+                );
             }
         } else if let Some(histogram) = histogram {
-            let is_native = self.reading.takes_native && histogram.is_native();
+            let is_native = self.options.native_histograms && histogram.is_native();
             if is_native {
                 let native =
                     Some(Arc::new(histogram.native(if kind == "histogram" { 0 } else { GAUGE_HINT })?));
@@ -233,10 +245,10 @@ impl Writer<'_> {
                     "",
                     &[],
                     histogram.sum,
-                    Detail { histogram: native, ..self.detail(&histogram.start, &histogram.exemplars) },
+                    SampleDetail { histogram: native, ..self.detail(&histogram.start, &histogram.exemplars) },
                 );
             }
-            if !is_native || self.reading.keeps_classic && !histogram.buckets.is_empty() {
+            if !is_native || self.options.keep_classic_histograms && !histogram.buckets.is_empty() {
                 self.classic(histogram);
             }
         }
@@ -250,7 +262,7 @@ impl Writer<'_> {
         for Bucket { count, count_float, bound, exemplar } in buckets {
             self.put(
                 "_bucket",
-                &[("le", &bound_text(*bound))],
+                &[("le", &format_bound(*bound))],
                 count_float.max(*count as f64),
                 self.detail(start, exemplar.as_slice()),
             );

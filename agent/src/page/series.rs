@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use saturn_model::{METRIC_NAME, MetricMetadata, MetricType, append_label_pair, decode_label_pairs};
-use saturn_proto::prometheus::exposition::{bound_text, is_plain, parse_text};
+use saturn_proto::prometheus::exposition::{format_bound, is_legacy_name, parse_quoted};
 use saturn_proto::prometheus::relabel::LabelMap;
 
-use super::{END, Page, Reading, TIMED};
+use super::{END, Exposition, ParseOptions, TIMED};
 
 pub(super) const BLANKS: [char; 2] = [' ', '\t'];
 /// The suffixes that the series of a metric family can have.
@@ -18,17 +18,17 @@ const SUFFIXES: [&str; 9] =
 
 /// A series as it appears in an exposition, before relabelling.
 #[derive(Clone)]
-pub(crate) struct Exposed {
+pub(crate) struct ExposedSeries {
     /// The encoded labels. A map per series would take most of the memory of a large scrape.
     labels: Box<str>,
     pub(crate) metadata: Option<Arc<MetricMetadata>>,
     pub(crate) has_time: bool,
     /// The index of the series' value in the exposition.
     pub(crate) line: usize,
-    pub(super) more: MoreLines,
+    pub(super) related: RelatedLines,
 }
 
-impl Exposed {
+impl ExposedSeries {
     /// The labels, including those with empty values, which remove target labels.
     pub(crate) fn labels(&self) -> LabelMap<'_> {
         decode_label_pairs(&self.labels).map(|(name, value)| (name.into(), value.into())).collect()
@@ -43,7 +43,7 @@ fn encoded(labels: &LabelMap<'_>) -> Box<str> {
 
 /// The other lines of an exposition that contribute to a sample.
 #[derive(Clone, Default, PartialEq)]
-pub(super) struct MoreLines {
+pub(super) struct RelatedLines {
     pub(super) start: Option<usize>,
     /// For a classic histogram that is converted to a native one, each upper bound with the line of its
     /// count.
@@ -52,7 +52,7 @@ pub(super) struct MoreLines {
 }
 
 pub(super) fn name_len(text: &str) -> usize {
-    const IS_OF_NAMES: [bool; 256] = {
+    const IS_NAME_BYTE: [bool; 256] = {
         let (mut table, mut byte) = ([false; 256], 0_u8);
         while byte < 128 {
             table[byte as usize] = byte.is_ascii_alphanumeric() || byte == b'_' || byte == b':';
@@ -60,22 +60,22 @@ pub(super) fn name_len(text: &str) -> usize {
         }
         table
     };
-    text.bytes().position(|byte| !IS_OF_NAMES[usize::from(byte)]).unwrap_or(text.len())
+    text.bytes().position(|byte| !IS_NAME_BYTE[usize::from(byte)]).unwrap_or(text.len())
 }
 
 /// Parses a quoted or unquoted name, and returns it with the rest of the input.
 fn parse_name(text: &str, allowed: char) -> Result<(String, &str), &'static str> {
     if let Some(quoted) = text.strip_prefix('"') {
-        return parse_text(quoted);
+        return parse_quoted(quoted);
     }
     let (name, rest) = text.split_at(name_len(text));
-    if is_plain(name, allowed) { Ok((name.to_owned(), rest)) } else { Err("expected a name") }
+    if is_legacy_name(name, allowed) { Ok((name.to_owned(), rest)) } else { Err("expected a name") }
 }
 
 type NameAndLabels = (Option<String>, Vec<(String, String)>);
 
-pub(super) fn parse_labels(page: &Page, text: &str) -> Result<NameAndLabels, &'static str> {
-    let blanks: &[char] = if page.is_open_metrics { &[] } else { &BLANKS };
+pub(super) fn parse_labels(exposition: &Exposition, text: &str) -> Result<NameAndLabels, &'static str> {
+    let blanks: &[char] = if exposition.is_open_metrics { &[] } else { &BLANKS };
     let (mut metric, mut rest) = if text.starts_with('{') {
         (None, text)
     } else {
@@ -91,20 +91,20 @@ pub(super) fn parse_labels(page: &Page, text: &str) -> Result<NameAndLabels, &'s
         .ok_or("expected a value")?
         .trim_start_matches(blanks);
     while rest != "}" {
-        let (name, behind) = parse_name(rest, '_')?;
-        rest = match behind.trim_start_matches(blanks).strip_prefix('=') {
+        let (name, tail) = parse_name(rest, '_')?;
+        rest = match tail.trim_start_matches(blanks).strip_prefix('=') {
             Some(value) => {
                 let quoted =
                     value.trim_start_matches(blanks).strip_prefix('"').ok_or("expected a label value")?;
-                let (value, behind) = parse_text(quoted)?;
+                let (value, tail) = parse_quoted(quoted)?;
                 labels.push((name, value));
-                behind
+                tail
             }
             None if !rest.starts_with('"') => return Err("expected an equals sign"),
             None if metric.replace(name).is_some() => return Err("metric name already set"),
-            None => behind,
+            None => tail,
         };
-        if page.is_open_metrics && !rest.starts_with([',', '}']) {
+        if exposition.is_open_metrics && !rest.starts_with([',', '}']) {
             return Err("expected a comma");
         }
         rest = rest.trim_start_matches(blanks);
@@ -113,37 +113,42 @@ pub(super) fn parse_labels(page: &Page, text: &str) -> Result<NameAndLabels, &'s
     Ok((metric, labels))
 }
 
-struct Reader<'a> {
-    page: &'a Page,
-    reading: Reading,
-    found: Vec<Exposed>,
+struct SeriesParser<'a> {
+    exposition: &'a Exposition,
+    options: ParseOptions,
+    series: Vec<ExposedSeries>,
     family: Option<Arc<MetricMetadata>>,
     /// The current family's series that belong together, keyed by their labels without name suffix and bound.
     groups: HashMap<Box<str>, Vec<usize>>,
 }
 
-impl Page {
+impl Exposition {
     /// Returns the series up to the first invalid line, and the error for that line.
-    pub(crate) fn series(&self, reading: Reading) -> (Vec<Exposed>, anyhow::Result<()>) {
-        let mut reader =
-            Reader { page: self, reading, found: Vec::new(), family: None, groups: HashMap::new() };
+    pub(crate) fn series(&self, options: ParseOptions) -> (Vec<ExposedSeries>, anyhow::Result<()>) {
+        let mut parser = SeriesParser {
+            exposition: self,
+            options,
+            series: Vec::new(),
+            family: None,
+            groups: HashMap::new(),
+        };
         let mut lines = 0..;
         let outcome =
             self.shape.split(|byte| *byte == END).filter(|text| !text.is_empty()).try_for_each(|text| {
                 let text = str::from_utf8(text)?;
                 let outcome = match text.strip_prefix('#') {
-                    Some(comment) => reader.metadata(comment),
-                    None => reader.sample(text, lines.next().expect("it has no end")),
+                    Some(comment) => parser.metadata(comment),
+                    None => parser.sample(text, lines.next().expect("it has no end")),
                 };
                 outcome.map_err(|problem| anyhow!("{problem} while parsing: {:?}", format!("{text:.200}")))
             });
-        (reader.found, outcome)
+        (parser.series, outcome)
     }
 }
 
-impl Reader<'_> {
+impl SeriesParser<'_> {
     fn metadata(&mut self, comment: &str) -> anyhow::Result<()> {
-        let is_open_metrics = self.page.is_open_metrics;
+        let is_open_metrics = self.exposition.is_open_metrics;
         let (word, rest) =
             comment.trim_start_matches(BLANKS).split_at_checked(4).context("expected HELP or TYPE")?;
         let (metric, text) = parse_name(rest.trim_start_matches(BLANKS), ':').map_err(anyhow::Error::msg)?;
@@ -188,7 +193,8 @@ impl Reader<'_> {
 
     fn sample(&mut self, text: &str, line: usize) -> anyhow::Result<()> {
         let timed = text.strip_prefix(char::from(TIMED));
-        let (name, pairs) = parse_labels(self.page, timed.unwrap_or(text)).map_err(anyhow::Error::msg)?;
+        let (name, pairs) =
+            parse_labels(self.exposition, timed.unwrap_or(text)).map_err(anyhow::Error::msg)?;
         let name = name.context("metric name not set")?;
         let mut labels = LabelMap::new();
         for (name, value) in pairs {
@@ -208,28 +214,28 @@ impl Reader<'_> {
         if let Some(text) = bound_name.and_then(|name| labels.get_mut(name))
             && let Ok(bound) = text.parse()
         {
-            *text = bound_text(bound).into();
+            *text = format_bound(bound).into();
         }
-        let exposed = Exposed {
+        let exposed = ExposedSeries {
             labels: encoded(&labels),
             metadata,
             has_time: timed.is_some(),
             line,
-            more: MoreLines::default(),
+            related: RelatedLines::default(),
         };
         match suffix.zip(bound_name) {
             Some((suffix, bound_name)) => self.join(exposed, suffix, bound_name),
-            None => self.found.push(exposed),
+            None => self.series.push(exposed),
         }
         Ok(())
     }
 
     /// Adds a series of a family whose lines are related. Those lines differ in the label `bound_name`.
-    fn join(&mut self, exposed: Exposed, suffix: &str, bound_name: &str) {
-        let has_start_times = self.page.is_open_metrics && self.reading.takes_start_times;
-        let converts = bound_name == "le" && self.reading.converts_classic;
+    fn join(&mut self, exposed: ExposedSeries, suffix: &str, bound_name: &str) {
+        let has_start_times = self.exposition.is_open_metrics && self.options.start_timestamps;
+        let converts = bound_name == "le" && self.options.convert_classic_histograms;
         let Some(family) = self.family.as_ref().filter(|_| has_start_times || converts) else {
-            return self.found.push(exposed);
+            return self.series.push(exposed);
         };
         let mut labels = exposed.labels();
         let bound = labels.remove(bound_name).and_then(|text| text.parse().ok());
@@ -237,24 +243,24 @@ impl Reader<'_> {
         let labels = encoded(&labels);
         let group = self.groups.entry(labels.clone()).or_default();
         if has_start_times && suffix == "_created" {
-            return group.iter().for_each(|at| self.found[*at].more.start = Some(exposed.line));
+            return group.iter().for_each(|at| self.series[*at].related.start = Some(exposed.line));
         }
         if converts && ["_bucket", "_sum", "_count"].contains(&suffix) {
             if group.is_empty() {
-                group.push(self.found.len());
-                self.found.push(Exposed { labels, ..exposed.clone() });
+                group.push(self.series.len());
+                self.series.push(ExposedSeries { labels, ..exposed.clone() });
             }
-            let whole = &mut self.found[group[0]].more;
+            let whole = &mut self.series[group[0]].related;
             if suffix == "_sum" {
                 whole.sum = Some(exposed.line);
             } else {
                 whole.buckets.push((bound.unwrap_or(f64::INFINITY), exposed.line));
             }
-            if !self.reading.keeps_classic {
+            if !self.options.keep_classic_histograms {
                 return;
             }
         }
-        group.push(self.found.len());
-        self.found.push(exposed);
+        group.push(self.series.len());
+        self.series.push(exposed);
     }
 }

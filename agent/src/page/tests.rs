@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use proptest::prelude::*;
 use saturn_model::{Histogram, Labels};
-use saturn_proto::rounds::Round;
-use saturn_proto::senders::Value as Sample;
+use saturn_proto::rounds::Collection;
+use saturn_proto::senders::PointValue as Sample;
 use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
-use super::layout::{Kept, Layout, Pool, labels_of};
+use super::layout::{DictionaryPool, Layout, SelectedSeries, labels_of};
 use super::*;
 
 fn items(list: &Value) -> &[Value] {
@@ -21,32 +21,38 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn layout_of(page: &Page, reading: Reading) -> (Layout, anyhow::Result<()>) {
-    let ((series, parsed), mut kept) = (page.series(reading), Kept::default());
+fn layout_of(exposition: &Exposition, options: ParseOptions) -> (Layout, anyhow::Result<()>) {
+    let ((series, parsed), mut kept) = (exposition.series(options), SelectedSeries::default());
     series.iter().for_each(|one| kept.push(labels_of(&one.labels()), one.clone()));
-    (Layout::new(page, kept, Vec::new(), &Pool::default()), parsed)
+    (Layout::new(exposition, kept, Vec::new(), &DictionaryPool::default()), parsed)
 }
 
-fn round_of(page: &Page, reading: Reading) -> (Round, anyhow::Result<()>) {
-    let (mut layout, parsed) = layout_of(page, reading);
-    (layout.round(page, 0, 0), parsed)
+fn collection_of(exposition: &Exposition, options: ParseOptions) -> (Collection, anyhow::Result<()>) {
+    let (mut layout, parsed) = layout_of(exposition, options);
+    (layout.collection(exposition, 0, 0), parsed)
 }
 
-fn parse(case: &Value) -> (Round, anyhow::Result<()>) {
+fn parse(case: &Value) -> (Collection, anyhow::Result<()>) {
     let [takes_native, keeps_classic, converts_classic, takes_start_times] =
         ["native_histograms", "keep_classic", "convert_classic_to_custom_buckets", "read_start_times"]
             .map(|key| case[key] == true);
-    let (reading, mut page) = (
-        Reading { takes_native, keeps_classic, converts_classic, takes_start_times, series_max: None },
-        Page::default(),
+    let (options, mut exposition) = (
+        ParseOptions {
+            native_histograms: takes_native,
+            keep_classic_histograms: keeps_classic,
+            convert_classic_histograms: converts_classic,
+            start_timestamps: takes_start_times,
+            series_max: None,
+        },
+        Exposition::default(),
     );
     let body =
         [text(&case["body"]).into(), BASE64_STANDARD.decode(text(&case["body_base64"])).expect("base64")]
             .concat();
     let syntax = syntax_of(text(&case["content_type"]), syntax_of(text(&case["fallback_type"]), None).ok());
-    let read = syntax.and_then(|syntax| page.read(&body, syntax, reading));
-    let (round, parsed) = round_of(&page, reading);
-    (round, parsed.and(read))
+    let read = syntax.and_then(|syntax| exposition.parse(&body, syntax, options));
+    let (collection, parsed) = collection_of(&exposition, options);
+    (collection, parsed.and(read))
 }
 
 /// Flattens a histogram to its count and sum, followed by the lower bound, upper bound and count of each
@@ -94,27 +100,33 @@ fn expected(sample: &Value, default_ms: i64) -> Value {
     ])
 }
 
-fn described(round: &Round, at: usize) -> Value {
-    let point = round.point(at);
+fn described(collection: &Collection, at: usize) -> Value {
+    let point = collection.point(at);
     let value = if let Some(Sample::Histogram(histogram)) = &point.value {
         format!("{:.12?}", numbers_of(histogram))
     } else {
-        round.values[at].to_string()
+        collection.values[at].to_string()
     };
     let exemplars: Vec<_> = point
         .exemplars
         .iter()
         .map(|one| json!([one.labels.to_string(), one.value.to_string(), one.timestamp.0, 0, []]))
         .collect();
-    json!([round.dictionary.series(at).labels.to_string(), value, point.time_ms, point.start_ms, exemplars])
+    json!([
+        collection.dictionary.series(at).labels.to_string(),
+        value,
+        point.time_ms,
+        point.start_ms,
+        exemplars
+    ])
 }
 
 #[test]
-fn conformance_bodies_are_read_as_prometheus_reads_them() {
+fn conformance_bodies_are_parsed_like_prometheus() {
     let cases = conformance::json("agent/exposition_cases.json");
     conformance::assert_compared(items(&cases).len(), 117);
     for case in items(&cases) {
-        let ((round, outcome), name) = (parse(case), &case["name"]);
+        let ((collection, outcome), name) = (parse(case), &case["name"]);
         if let Some(ours) = text(&case["saturn"]).strip_prefix("refuse the scrape: ") {
             assert!(outcome.is_err_and(|error| error.to_string().contains(ours)), "{name}");
             continue;
@@ -122,7 +134,7 @@ fn conformance_bodies_are_read_as_prometheus_reads_them() {
         assert_eq!(outcome.is_err(), case["error"].is_string(), "{name}: {outcome:?}");
         let samples: Vec<_> = items(&case["samples"]).iter().map(|sample| expected(sample, 0)).collect();
         assert_eq!(
-            (0..round.values.len()).map(|at| described(&round, at)).collect::<Vec<_>>(),
+            (0..collection.values.len()).map(|at| described(&collection, at)).collect::<Vec<_>>(),
             samples,
             "{name}"
         );
@@ -134,7 +146,7 @@ fn conformance_bodies_are_read_as_prometheus_reads_them() {
             entry.as_object().into_iter().flatten().for_each(|(key, value)| family[key] = value.clone());
         }
         for (metric, family) in families {
-            let ours = round
+            let ours = collection
                 .dictionary
                 .iter()
                 .find_map(|series| series.metadata.filter(|ours| ours.metric == metric));
@@ -145,17 +157,26 @@ fn conformance_bodies_are_read_as_prometheus_reads_them() {
 }
 
 #[test]
-fn a_layout_holds_while_only_values_change_and_sends_an_exemplar_once() {
-    let page = |line: &str| {
-        let mut page = Page::default();
-        page.read(format!("{line}\n# EOF").as_bytes(), Syntax::OpenMetrics, Reading::default())
-            .map(|()| page)
+fn layout_is_reused_for_new_values_and_exemplars_are_sent_once() {
+    let exposition = |line: &str| {
+        let mut exposition = Exposition::default();
+        exposition
+            .parse(
+                format!("{line}\n# EOF").as_bytes(),
+                ExpositionFormat::OpenMetrics,
+                ParseOptions::default(),
+            )
+            .map(|()| exposition)
             .expect("valid")
     };
-    let mut layout = layout_of(&page("a 1"), Reading::default()).0;
-    assert_eq!(["a 2 # {} 5", "b 1", "a 1 7"].map(|line| layout.fits(&page(line))), [true, false, false]);
+    let mut layout = layout_of(&exposition("a 1"), ParseOptions::default()).0;
     assert_eq!(
-        ["a 2 # {} 5", "a 2 # {} 5", "a 3 # {} 6"].map(|line| layout.round(&page(line), 0, 0).details.len()),
+        ["a 2 # {} 5", "b 1", "a 1 7"].map(|line| layout.matches(&exposition(line))),
+        [true, false, false]
+    );
+    assert_eq!(
+        ["a 2 # {} 5", "a 2 # {} 5", "a 3 # {} 6"]
+            .map(|line| layout.collection(&exposition(line), 0, 0).details.len()),
         [1, 0, 1]
     );
 }
@@ -163,20 +184,20 @@ fn a_layout_holds_while_only_values_change_and_sends_an_exemplar_once() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(3000))]
     #[test]
-    fn any_body_is_read_or_refused(body in r#"(# TYPE a histogram\n|# HELP |# EOF|a_bucket\{le="1"\} 1\n|a_created|a_sum|NaN| # |[a1 {}",=\\\n\r@#ä]){0,14}"#) {
-        let reading = Reading { converts_classic: true, takes_start_times: true, ..Reading::default() };
-        for syntax in [Syntax::Classic, Syntax::OpenMetrics, Syntax::Protobuf] {
-            let mut page = Page::default();
-            let _ = page.read(body.as_bytes(), syntax, reading);
-            let _ = round_of(&page, reading);
+    fn arbitrary_bodies_are_parsed_or_rejected(body in r#"(# TYPE a histogram\n|# HELP |# EOF|a_bucket\{le="1"\} 1\n|a_created|a_sum|NaN| # |[a1 {}",=\\\n\r@#ä]){0,14}"#) {
+        let options = ParseOptions { convert_classic_histograms: true, start_timestamps: true, ..ParseOptions::default() };
+        for syntax in [ExpositionFormat::Classic, ExpositionFormat::OpenMetrics, ExpositionFormat::Protobuf] {
+            let mut exposition = Exposition::default();
+            let _ = exposition.parse(body.as_bytes(), syntax, options);
+            let _ = collection_of(&exposition, options);
         }
     }
 
     #[test]
-    fn collectors_can_write_any_text(name in "(?s).{1,4}", value in "(?s)(.|\\\\n|\n){1,6}") {
-        let mut page = Page::default();
-        page.put(&[&name], &[("a", &value)], 1.0);
+    fn collectors_can_write_any_string(name in "(?s).{1,4}", value in "(?s)(.|\\\\n|\n){1,6}") {
+        let mut exposition = Exposition::default();
+        exposition.put(&[&name], &[("a", &value)], 1.0);
         let labels = Labels::from_pairs([("__name__", &name[..]), ("a", &value)])?;
-        prop_assert_eq!(round_of(&page, Reading::default()).0.dictionary.series(0).labels, labels);
+        prop_assert_eq!(collection_of(&exposition, ParseOptions::default()).0.dictionary.series(0).labels, labels);
     }
 }

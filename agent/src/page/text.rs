@@ -3,10 +3,10 @@
 
 use anyhow::{anyhow, ensure};
 use saturn_model::{Exemplar, Labels, TimestampMs};
-use saturn_proto::rounds::Detail;
+use saturn_proto::rounds::SampleDetail;
 
 use super::series::{BLANKS, name_len, parse_labels};
-use super::{NO_TIME, Page, Reading};
+use super::{Exposition, NO_TIME, ParseOptions};
 
 fn first_line(text: &str) -> (&str, &str) {
     memchr::memchr(b'\n', text.as_bytes()).map_or((text, ""), |end| (&text[..end], &text[end + 1..]))
@@ -16,40 +16,40 @@ fn without_blanks(text: &str) -> &str {
     &text[text.bytes().take_while(|byte| matches!(byte, b' ' | b'\t')).count()..]
 }
 
-pub(super) fn read(page: &mut Page, mut rest: &str, reading: Reading) -> anyhow::Result<()> {
-    while !rest.is_empty() && page.has_room(reading) {
-        if !page.is_open_metrics {
+pub(super) fn read(exposition: &mut Exposition, mut rest: &str, options: ParseOptions) -> anyhow::Result<()> {
+    while !rest.is_empty() && exposition.is_within_limit(options) {
+        if !exposition.is_open_metrics {
             rest = without_blanks(rest);
         }
-        let (line, behind) = first_line(rest);
-        if page.is_open_metrics && line == "# EOF" {
-            ensure!(behind.is_empty(), "unexpected data after # EOF");
+        let (line, tail) = first_line(rest);
+        if exposition.is_open_metrics && line == "# EOF" {
+            ensure!(tail.is_empty(), "unexpected data after # EOF");
             return Ok(());
         }
         let outcome = if line.is_empty() || line.starts_with('#') {
-            comment(page, line).map(|()| behind)
+            comment(exposition, line).map(|()| tail)
         } else {
-            sample(page, rest)
+            sample(exposition, rest)
         };
         rest = outcome.map_err(|problem| anyhow!("{problem} while parsing: {:?}", format!("{line:.200}")))?;
     }
-    ensure!(!page.is_open_metrics, "data does not end with # EOF");
+    ensure!(!exposition.is_open_metrics, "data does not end with # EOF");
     Ok(())
 }
 
 /// Handles a comment line. Free-form comments are excluded from the shape, because some contain the current
 /// time.
-fn comment(page: &mut Page, line: &str) -> Result<(), &'static str> {
+fn comment(exposition: &mut Exposition, line: &str) -> Result<(), &'static str> {
     let is_metadata = match line.as_bytes().first_chunk() {
         Some(b"# HELP " | b"# TYPE ") => true,
-        Some(b"# UNIT ") => page.is_open_metrics,
-        _ if page.is_open_metrics => return Err("expected a sample, HELP, TYPE, UNIT or EOF"),
+        Some(b"# UNIT ") => exposition.is_open_metrics,
+        _ if exposition.is_open_metrics => return Err("expected a sample, HELP, TYPE, UNIT or EOF"),
         _ => {
             matches!(line.split_ascii_whitespace().take(3).collect::<Vec<_>>()[..], ["#", "HELP" | "TYPE", _])
         }
     };
     if is_metadata {
-        page.put_line(line);
+        exposition.put_line(line);
     }
     Ok(())
 }
@@ -92,10 +92,10 @@ fn value_and_time(text: &str) -> Result<(f64, Option<i64>), &'static str> {
     Ok((number(value)?, Some((seconds * 1000.0) as i64)))
 }
 
-fn exemplar(page: &Page, text: &str) -> Result<Exemplar, &'static str> {
+fn exemplar(exposition: &Exposition, text: &str) -> Result<Exemplar, &'static str> {
     let (labels, numbers) =
         split_series(text).ok().filter(|_| text.starts_with('{')).ok_or("expected an exemplar")?;
-    let (pairs, (value, time_ms)) = (parse_labels(page, labels)?.1, value_and_time(numbers)?);
+    let (pairs, (value, time_ms)) = (parse_labels(exposition, labels)?.1, value_and_time(numbers)?);
     let labels = Labels::from_pairs(pairs.iter().map(|(name, value)| (&name[..], &value[..])));
     Ok(Exemplar {
         timestamp: TimestampMs(time_ms.unwrap_or(NO_TIME)),
@@ -105,18 +105,18 @@ fn exemplar(page: &Page, text: &str) -> Result<Exemplar, &'static str> {
 }
 
 /// Parses a sample, and returns the rest of the input.
-fn sample<'a>(page: &mut Page, text: &'a str) -> Result<&'a str, &'static str> {
+fn sample<'a>(exposition: &mut Exposition, text: &'a str) -> Result<&'a str, &'static str> {
     let (series, rest) = split_series(text)?;
-    let (numbers, behind) = first_line(rest);
+    let (numbers, tail) = first_line(rest);
     let value = match numbers.strip_prefix(' ').map(number) {
         Some(Ok(value)) => value,
-        _ if page.is_open_metrics => {
+        _ if exposition.is_open_metrics => {
             let (numbers, exemplars) = match numbers.split_once(" # ") {
-                Some((numbers, text)) => (numbers, vec![exemplar(page, text)?]),
+                Some((numbers, text)) => (numbers, vec![exemplar(exposition, text)?]),
                 None => (numbers, Vec::new()),
             };
             let (value, time_ms) = value_and_time(numbers)?;
-            page.put_detail(Detail { time_ms, exemplars, ..Detail::default() });
+            exposition.put_detail(SampleDetail { time_ms, exemplars, ..SampleDetail::default() });
             value
         }
         _ => {
@@ -129,11 +129,11 @@ fn sample<'a>(page: &mut Page, text: &'a str) -> Result<&'a str, &'static str> {
             if words.next().is_some() {
                 return Err("expected nothing after the timestamp");
             }
-            page.put_detail(Detail { time_ms, ..Detail::default() });
+            exposition.put_detail(SampleDetail { time_ms, ..SampleDetail::default() });
             value
         }
     };
-    page.put_line(series);
-    page.values.push(value);
-    Ok(behind)
+    exposition.put_line(series);
+    exposition.values.push(value);
+    Ok(tail)
 }

@@ -20,9 +20,9 @@ use saturn_proto::prometheus::relabel::LabelMap;
 use serde_json::Value;
 use tokio::sync::Notify;
 
-use crate::client::{self, text_of};
+use crate::client::{self, scalar_string};
 use crate::clock;
-use crate::config::discovery::Group;
+use crate::config::discovery::TargetGroup;
 use crate::config::job::Job;
 use crate::health::Health;
 use crate::page::layout::labels_of;
@@ -32,17 +32,17 @@ pub(crate) const ADDRESS: &str = "__address__";
 /// The pause between the end of a watch and the next one.
 const WATCH_PAUSE: Duration = Duration::from_secs(2);
 /// The interval at which a watch is renewed, because a dead connection looks like an idle one.
-const WATCH_FOR: Duration = Duration::from_mins(5);
+const WATCH_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The discovered targets of a job, before relabelling.
 #[derive(Default)]
-pub(crate) struct Found {
+pub(crate) struct DiscoveredTargets {
     /// The targets of each discovery; `None` until its first attempt has finished.
     lists: RefCell<BTreeMap<String, Option<Vec<Labels>>>>,
     pub(crate) changed: Notify,
 }
 
-impl Found {
+impl DiscoveredTargets {
     pub(crate) fn targets(&self) -> Vec<Labels> {
         self.lists.borrow().values().flatten().flatten().cloned().collect()
     }
@@ -52,20 +52,20 @@ impl Found {
     }
 
     /// Runs all discoveries of the job forever, and keeps the lists up to date.
-    pub(crate) async fn follow(&self, job: &Job, health: &Health) {
-        let mut all = Mechanisms { found: self, job, health, running: Vec::new() };
-        all.sink("static_configs").set(of_groups(&job.static_configs, &[]));
+    pub(crate) async fn run(&self, job: &Job, health: &Health) {
+        let mut all = Mechanisms { discovered: self, job, health, running: Vec::new() };
+        all.sink("static_configs").set(targets_of_groups(&job.static_configs, &[]));
         all.add("file_sd_configs", &job.file_sd_configs, lists::files);
         all.add("http_sd_configs", &job.http_sd_configs, lists::http);
         all.add("etcd_sd_configs", &job.etcd_sd_configs, lists::etcd);
-        all.add("dns_sd_configs", &job.dns_sd_configs, dns::follow);
-        all.add("consul_sd_configs", &job.consul_sd_configs, consul::follow);
-        all.add("kubernetes_sd_configs", &job.kubernetes_sd_configs, kubernetes::follow);
+        all.add("dns_sd_configs", &job.dns_sd_configs, dns::run);
+        all.add("consul_sd_configs", &job.consul_sd_configs, consul::run);
+        all.add("kubernetes_sd_configs", &job.kubernetes_sd_configs, kubernetes::run);
         all.add("serverset_sd_configs", &job.serverset_sd_configs, |settings, sink| {
-            zookeeper::follow(settings, sink, zookeeper::serverset)
+            zookeeper::run(settings, sink, zookeeper::serverset)
         });
         all.add("nerve_sd_configs", &job.nerve_sd_configs, |settings, sink| {
-            zookeeper::follow(settings, sink, zookeeper::nerve)
+            zookeeper::run(settings, sink, zookeeper::nerve)
         });
         join_all(all.running).await;
         std::future::pending().await
@@ -73,7 +73,7 @@ impl Found {
 }
 
 struct Mechanisms<'a> {
-    found: &'a Found,
+    discovered: &'a DiscoveredTargets,
     job: &'a Job,
     health: &'a Health,
     running: Vec<LocalBoxFuture<'a, ()>>,
@@ -82,8 +82,8 @@ struct Mechanisms<'a> {
 impl<'a> Mechanisms<'a> {
     fn sink(&self, name: &str) -> Sink<'a> {
         let subject = format!("{name} of job {}", self.job.job_name);
-        self.found.lists.borrow_mut().insert(subject.clone(), None);
-        Sink { found: self.found, health: self.health, subject }
+        self.discovered.lists.borrow_mut().insert(subject.clone(), None);
+        Sink { discovered: self.discovered, health: self.health, subject }
     }
 
     fn add<S, F: Future<Output = ()> + 'a>(
@@ -100,25 +100,25 @@ impl<'a> Mechanisms<'a> {
 
 /// The handle through which one discovery publishes its targets.
 struct Sink<'a> {
-    found: &'a Found,
+    discovered: &'a DiscoveredTargets,
     health: &'a Health,
     subject: String,
 }
 
 impl Sink<'_> {
     fn set(&self, targets: Vec<Labels>) {
-        self.set_despite(targets, Ok(()));
+        self.set_with_outcome(targets, Ok(()));
     }
 
     /// Publishes targets together with an outcome. After an error, some of them may be the last known ones.
-    fn set_despite(&self, targets: Vec<Labels>, outcome: anyhow::Result<()>) {
-        if self.health.note(&self.subject, outcome).is_some() {
+    fn set_with_outcome(&self, targets: Vec<Labels>, outcome: anyhow::Result<()>) {
+        if self.health.record(&self.subject, outcome).is_some() {
             self.health.set("sd_last_success_timestamp_seconds", (clock::now_ms() / 1000) as f64);
         }
-        let (mut lists, targets) = (self.found.lists.borrow_mut(), Some(targets));
+        let (mut lists, targets) = (self.discovered.lists.borrow_mut(), Some(targets));
         if lists[&self.subject] != targets {
             lists.insert(self.subject.clone(), targets);
-            self.found.changed.notify_one();
+            self.discovered.changed.notify_one();
         }
     }
 
@@ -135,20 +135,20 @@ impl Sink<'_> {
                 Duration::ZERO
             };
             if outcome.is_err() {
-                let known = self.found.lists.borrow()[&self.subject].clone();
-                self.set_despite(known.unwrap_or_default(), outcome);
+                let known = self.discovered.lists.borrow()[&self.subject].clone();
+                self.set_with_outcome(known.unwrap_or_default(), outcome);
             }
             tokio::time::sleep(pause.max(backoff.mul_f64(fastrand::f64()))).await;
         }
     }
 }
 
-fn of_groups(groups: &[Group], more: &[(&str, &str)]) -> Vec<Labels> {
+fn targets_of_groups(groups: &[TargetGroup], extra: &[(&str, &str)]) -> Vec<Labels> {
     let each =
         groups.iter().flat_map(|group| group.targets.iter().flatten().map(move |address| (group, address)));
     let targets = each.map(|(group, address)| {
         let pairs = group.labels.iter().flatten().map(|(name, value)| (&name[..], &value[..]));
-        let pairs = pairs.chain(more.iter().copied()).chain([(ADDRESS, &address[..])]);
+        let pairs = pairs.chain(extra.iter().copied()).chain([(ADDRESS, &address[..])]);
         labels_of(&pairs.map(|(name, value)| (name.into(), value.into())).collect())
     });
     targets.collect()
@@ -156,12 +156,12 @@ fn of_groups(groups: &[Group], more: &[(&str, &str)]) -> Vec<Labels> {
 
 /// Builds the `__meta_` labels of a target.
 #[derive(Clone)]
-struct Meta {
+struct MetaLabels {
     mechanism: &'static str,
     labels: LabelMap<'static>,
 }
 
-impl Meta {
+impl MetaLabels {
     fn new(mechanism: &'static str) -> Self {
         Self { mechanism, labels: LabelMap::new() }
     }
@@ -174,19 +174,21 @@ impl Meta {
     }
 
     /// Sets labels with a common prefix, each from a JSON pointer into `object`.
-    fn copy(&mut self, start: &str, object: &Value, places: &[(&str, &str)]) {
-        for (name, value) in places.iter().filter_map(|(name, place)| Some((name, object.pointer(place)?))) {
-            self.set(&format!("{start}{name}"), text_of(value));
+    fn copy(&mut self, prefix: &str, object: &Value, pointers: &[(&str, &str)]) {
+        for (name, value) in
+            pointers.iter().filter_map(|(name, pointer)| Some((name, object.pointer(pointer)?)))
+        {
+            self.set(&format!("{prefix}{name}"), scalar_string(value));
         }
     }
 
     /// Sets one label for each key of `object`.
-    fn copy_all(&mut self, start: &str, object: &Value) {
-        entries(object).for_each(|(key, value)| self.set(&format!("{start}{key}"), text_of(value)));
+    fn copy_all(&mut self, prefix: &str, object: &Value) {
+        entries(object).for_each(|(key, value)| self.set(&format!("{prefix}{key}"), scalar_string(value)));
     }
 
     /// Finishes the target with its address. The port may be empty.
-    fn at(mut self, host: &str, port: &str) -> Labels {
+    fn into_target(mut self, host: &str, port: &str) -> Labels {
         self.labels.insert(ADDRESS.into(), host_and_port(host, port).into());
         labels_of(&self.labels)
     }
@@ -206,9 +208,9 @@ fn entries(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
 }
 
 /// The response stream of a watch, with one line of JSON per event.
-struct Events(Response, Vec<u8>);
+struct WatchEvents(Response, Vec<u8>);
 
-impl Events {
+impl WatchEvents {
     async fn next(&mut self) -> anyhow::Result<Option<Value>> {
         loop {
             if let Some(end) = memchr::memchr(b'\n', &self.1) {
@@ -217,7 +219,7 @@ impl Events {
             ensure!(self.1.len() < client::BODY_BYTES_MAX, "an event of the watch has no end");
             match self.0.chunk().await {
                 Ok(Some(chunk)) => self.1.extend(chunk),
-                Err(error) if !error.is_timeout() => return Err(client::cause(error)),
+                Err(error) if !error.is_timeout() => return Err(client::root_cause(error)),
                 _ => return Ok(None),
             }
         }

@@ -20,108 +20,112 @@ mod textfile;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use saturn_proto::rounds::Round;
+use saturn_proto::rounds::Collection;
 
 use crate::config::Config;
-use crate::config::agent::{Automatic, Profile};
+use crate::config::agent::{AutoMode, Profile};
 use crate::health::Health;
-use crate::page::Page;
-use crate::page::feed::Feed;
-use crate::page::layout::Pool;
-use files::{Files, Roots};
+use crate::page::Exposition;
+use crate::page::feed::LocalSource;
+use crate::page::layout::DictionaryPool;
+use files::{FileCache, Roots};
 
 /// Slightly less than a minute, so that the refresh happens at every fourth collection instead of every
 /// fifth.
-const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(58);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(58);
 
 /// A collector. It returns `None` if a file is missing or malformed.
-type Collect = fn(&Files, &mut Page) -> Option<()>;
+type Collector = fn(&FileCache, &mut Exposition) -> Option<()>;
 
-fn nothing(_: &Files, _: &mut Page) -> Option<()> {
+fn noop(_: &FileCache, _: &mut Exposition) -> Option<()> {
     Some(())
 }
 
 /// The stateless collectors: the name, the function for every collection, and the function for each refresh.
-const COLLECTORS: [(&str, Collect, Collect); 30] = [
-    ("arp", network::arp, nothing),
-    ("bonding", network::bonding, nothing),
-    ("conntrack", network::conntrack, nothing),
-    ("cpufreq", hardware::cpufreq, nothing),
+const COLLECTORS: [(&str, Collector, Collector); 30] = [
+    ("arp", network::arp, noop),
+    ("bonding", network::bonding, noop),
+    ("conntrack", network::conntrack, noop),
+    ("cpufreq", hardware::cpufreq, noop),
     ("diskstats", disks::diskstats, disks::disk_info),
-    ("dmi", nothing, hardware::dmi),
-    ("edac", hardware::edac, nothing),
-    ("entropy", kernel::entropy, nothing),
-    ("filefd", kernel::filefd, nothing),
-    ("hwmon", hardware::hwmon, nothing),
-    ("loadavg", kernel::loadavg, nothing),
-    ("mdadm", disks::mdadm, nothing),
-    ("meminfo", kernel::meminfo, nothing),
+    ("dmi", noop, hardware::dmi),
+    ("edac", hardware::edac, noop),
+    ("entropy", kernel::entropy, noop),
+    ("filefd", kernel::filefd, noop),
+    ("hwmon", hardware::hwmon, noop),
+    ("loadavg", kernel::loadavg, noop),
+    ("mdadm", disks::mdadm, noop),
+    ("meminfo", kernel::meminfo, noop),
     ("netclass", network::links, network::link_settings),
-    ("netdev", network::netdev, nothing),
-    ("netstat", network::netstat, nothing),
-    ("os", nothing, system::os),
-    ("pressure", kernel::pressure, nothing),
-    ("schedstat", kernel::schedstat, nothing),
-    ("selinux", nothing, system::selinux),
-    ("sockstat", network::sockstat, nothing),
-    ("softnet", network::softnet, nothing),
-    ("thermal_throttle", hardware::throttles, nothing),
-    ("thermal_zone", hardware::thermal_zone, nothing),
+    ("netdev", network::netdev, noop),
+    ("netstat", network::netstat, noop),
+    ("os", noop, system::os),
+    ("pressure", kernel::pressure, noop),
+    ("schedstat", kernel::schedstat, noop),
+    ("selinux", noop, system::selinux),
+    ("sockstat", network::sockstat, noop),
+    ("softnet", network::softnet, noop),
+    ("thermal_throttle", hardware::throttles, noop),
+    ("thermal_zone", hardware::thermal_zone, noop),
     ("time", system::time, system::time_settings),
-    ("timex", system::timex, nothing),
-    ("udp_queues", network::udp_queues, nothing),
-    ("uname", nothing, system::uname),
-    ("vmstat", kernel::vmstat, nothing),
-    ("zfs", disks::zfs, nothing),
+    ("timex", system::timex, noop),
+    ("udp_queues", network::udp_queues, noop),
+    ("uname", noop, system::uname),
+    ("vmstat", kernel::vmstat, noop),
+    ("zfs", disks::zfs, noop),
 ];
 
 /// Collects the metrics of the host, its processes and its containers.
-pub(crate) struct Host {
+pub(crate) struct HostCollector {
     config: Rc<Config>,
-    pub(crate) files: Files,
-    looked_at: Option<Instant>,
+    pub(crate) files: FileCache,
+    refreshed_at: Option<Instant>,
     /// For each collector, the metrics from its last refresh. `None` if it has never found anything on this
     /// host.
-    slow: [Option<Page>; COLLECTORS.len()],
+    cached: [Option<Exposition>; COLLECTORS.len()],
     cpus: kernel::Cpus,
     filesystems: filesystems::Filesystems,
     textfiles: textfile::Textfiles,
     processes: processes::Processes,
     containers: containers::Containers,
-    page: Page,
+    metrics: Exposition,
     /// The sources for the host, its processes and its containers. They are separate because the latter two
     /// change their series far more often.
-    feeds: [Feed; 3],
+    sources: [LocalSource; 3],
 }
 
-fn put_outcome(page: &mut Page, collector: &str, began: Instant, outcome: Option<()>) {
+fn put_outcome(metrics: &mut Exposition, collector: &str, began: Instant, outcome: Option<()>) {
     let seconds = began.elapsed().as_micros() as f64 / 1e6;
-    page.put(&["node_scrape_collector_success"], &[("collector", collector)], f64::from(outcome.is_some()));
-    page.put(&["node_scrape_collector_duration_seconds"], &[("collector", collector)], seconds);
+    metrics.put(
+        &["node_scrape_collector_success"],
+        &[("collector", collector)],
+        f64::from(outcome.is_some()),
+    );
+    metrics.put(&["node_scrape_collector_duration_seconds"], &[("collector", collector)], seconds);
 }
 
-impl Host {
+impl HostCollector {
     pub(crate) fn new(config: &Rc<Config>, roots: &Roots) -> Self {
         let settings = &config.agent;
-        let feeds = ["host", "processes", "containers"]
-            .map(|name| Feed::new(name, config.host_job(), &settings.instance));
+        let sources = ["host", "processes", "containers"]
+            .map(|name| LocalSource::new(name, config.host_job(), &settings.instance));
         let textfiles = textfile::Textfiles::new(
             settings.textfile.as_ref().map(|textfile| &textfile.directory[..]),
             roots,
         );
-        let (looked_at, slow, cpus, filesystems, processes, containers, page) = Default::default();
+        let (refreshed_at, cached, cpus, filesystems, processes, containers, metrics) = Default::default();
         Self {
             config: Rc::clone(config),
-            files: Files::new(roots),
-            looked_at,
-            slow,
+            files: FileCache::new(roots),
+            refreshed_at,
+            cached,
             cpus,
             filesystems,
             textfiles,
             processes,
             containers,
-            page,
-            feeds,
+            metrics,
+            sources,
         }
     }
 
@@ -129,65 +133,72 @@ impl Host {
         kernel::is_under_pressure(&self.files)
     }
 
-    fn look_again(&mut self) {
-        self.looked_at = Some(Instant::now());
-        self.files.look_again();
-        if self.config.agent.containers == Automatic::Auto {
-            self.containers.find(&self.files.roots);
+    fn refresh(&mut self) {
+        self.refreshed_at = Some(Instant::now());
+        self.files.refresh();
+        if self.config.agent.containers == AutoMode::Auto {
+            self.containers.discover(&self.files.roots);
         }
         let is_on = self.config.agent.host.profile != Profile::Off;
-        for ((_, each_round, each_minute), slow) in COLLECTORS.iter().zip(&mut self.slow).filter(|_| is_on) {
-            let (mut page, mut trial) = <(Page, Page)>::default();
-            if slow.is_none() {
-                each_round(&self.files, &mut trial);
+        for ((_, each_collection, each_refresh), cached) in
+            COLLECTORS.iter().zip(&mut self.cached).filter(|_| is_on)
+        {
+            let (mut metrics, mut trial) = <(Exposition, Exposition)>::default();
+            if cached.is_none() {
+                each_collection(&self.files, &mut trial);
             }
-            each_minute(&self.files, &mut page);
-            if slow.is_some() || page.values.len() + trial.values.len() > 0 {
-                *slow = Some(page);
+            each_refresh(&self.files, &mut metrics);
+            if cached.is_some() || metrics.values.len() + trial.values.len() > 0 {
+                *cached = Some(metrics);
             }
         }
     }
 
     fn collect(&mut self, health: &Health) {
-        let Self { files, page, .. } = self;
-        let (began, outcome) = (Instant::now(), self.cpus.collect(files, page));
-        put_outcome(page, "cpu", began, outcome);
-        let (began, outcome) = (Instant::now(), self.filesystems.collect(files, page));
-        put_outcome(page, "filesystem", began, outcome);
-        for ((name, each_round, _), slow) in COLLECTORS.iter().zip(&self.slow) {
-            let Some(slow) = slow else { continue };
-            let (began, outcome) = (Instant::now(), each_round(files, page));
-            page.append(slow);
-            put_outcome(page, name, began, outcome);
+        let Self { files, metrics, .. } = self;
+        let (began, outcome) = (Instant::now(), self.cpus.collect(files, metrics));
+        put_outcome(metrics, "cpu", began, outcome);
+        let (began, outcome) = (Instant::now(), self.filesystems.collect(files, metrics));
+        put_outcome(metrics, "filesystem", began, outcome);
+        for ((name, each_collection, _), cached) in COLLECTORS.iter().zip(&self.cached) {
+            let Some(cached) = cached else { continue };
+            let (began, outcome) = (Instant::now(), each_collection(files, metrics));
+            metrics.append(cached);
+            put_outcome(metrics, name, began, outcome);
         }
-        page.put(&["up"], &[], 1.0);
+        metrics.put(&["up"], &[], 1.0);
         self.textfiles.collect(health);
     }
 
     /// Collects the host, process and container metrics. A disabled part gives an empty collection, which
     /// ends its series.
-    pub(crate) fn rounds(&mut self, time_ms: i64, pool: &Pool, health: &Health) -> [Round; 3] {
-        if self.looked_at.is_none_or(|looked_at| looked_at.elapsed() > LOOK_AGAIN_AFTER) {
-            self.look_again();
+    pub(crate) fn collections(
+        &mut self,
+        time_ms: i64,
+        pool: &DictionaryPool,
+        health: &Health,
+    ) -> [Collection; 3] {
+        if self.refreshed_at.is_none_or(|refreshed_at| refreshed_at.elapsed() > REFRESH_INTERVAL) {
+            self.refresh();
         }
         let wanted = self.config.agent.host.profile;
-        self.page.clear();
+        self.metrics.clear();
         if wanted != Profile::Off {
             self.collect(health);
         }
-        let Self { files, page, feeds: [host, processes, containers], .. } = self;
-        let own_lines = page.values.len();
-        page.append(&self.textfiles.page);
-        let host = host.round_of_some(page, time_ms, pool, |name, line| {
+        let Self { files, metrics, sources: [host, processes, containers], .. } = self;
+        let own_lines = metrics.values.len();
+        metrics.append(&self.textfiles.metrics);
+        let host = host.filtered_collection(metrics, time_ms, pool, |name, line| {
             line >= own_lines || profile::of(name) <= wanted
         });
-        page.clear();
+        metrics.clear();
         if let Some(settings) = &self.config.agent.processes {
-            self.processes.collect(&files.roots, settings, page);
+            self.processes.collect(&files.roots, settings, metrics);
         }
-        let processes = processes.round(page, time_ms, pool);
-        page.clear();
-        self.containers.collect(files, page);
-        [host, processes, containers.round(page, time_ms, pool)]
+        let processes = processes.collection(metrics, time_ms, pool);
+        metrics.clear();
+        self.containers.collect(files, metrics);
+        [host, processes, containers.collection(metrics, time_ms, pool)]
     }
 }

@@ -12,39 +12,39 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use saturn_model::{METRIC_NAME, MetricType};
-use saturn_proto::rounds::{self, Round, Series};
-use saturn_proto::senders::{Dialect, Kind, Point, Points, Statsd};
+use saturn_proto::rounds::{self, Collection, DictionaryEntry};
+use saturn_proto::senders::{Point, Points, Statsd, StatsdDialect, Temporality};
 use tokio::net::{UdpSocket, UnixDatagram};
 use tokio::task::spawn_local;
 
 use super::host::files::{number, words};
 use crate::clock::{self, Schedule, hash};
-use crate::outlet::{Lane, Outlet};
-use totals::{Totals, room};
+use crate::outlet::{Output, QueueKind};
+use totals::{Totals, unlimited_points};
 
 const STATSD_BYTES_MAX: usize = 8 << 20;
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 
-struct Pushed {
-    outlet: Rc<Outlet>,
+struct PushSource {
+    output: Rc<Output>,
     statsd: RefCell<Statsd>,
     totals: RefCell<Totals>,
 }
 
-pub(crate) async fn start(outlet: &Rc<Outlet>) -> anyhow::Result<()> {
-    let (statsd, gateway) = (outlet.config.agent.statsd.as_ref(), &outlet.config.agent.gateway);
+pub(crate) async fn start(output: &Rc<Output>) -> anyhow::Result<()> {
+    let (statsd, gateway) = (output.config.agent.statsd.as_ref(), &output.config.agent.gateway);
     if statsd.is_none() && gateway.is_none() {
         return Ok(());
     }
     let (lines, totals) =
-        (Statsd::new(Dialect::Statsd, STATSD_BYTES_MAX).into(), Totals::open(outlet).into());
-    let pushed = Rc::new(Pushed { outlet: Rc::clone(outlet), statsd: lines, totals });
+        (Statsd::new(StatsdDialect::Statsd, STATSD_BYTES_MAX).into(), Totals::open(output).into());
+    let source = Rc::new(PushSource { output: Rc::clone(output), statsd: lines, totals });
     if let Some(address) = statsd.and_then(|statsd| statsd.listen) {
         let socket = UdpSocket::bind(address)
             .await
             .with_context(|| format!("cannot listen on {address} (agent.statsd.listen)"))?;
         rustix::net::sockopt::set_socket_recv_buffer_size(&socket, RECEIVE_BUFFER_BYTES)?;
-        spawn_local(Rc::clone(&pushed).receive(async move |buffer| socket.recv(buffer).await));
+        spawn_local(Rc::clone(&source).receive(async move |buffer| socket.recv(buffer).await));
     }
     if let Some(path) = statsd.and_then(|statsd| statsd.socket.as_ref()) {
         if path.metadata().is_ok_and(|old| old.file_type().is_socket()) {
@@ -53,12 +53,12 @@ pub(crate) async fn start(outlet: &Rc<Outlet>) -> anyhow::Result<()> {
         let socket = UnixDatagram::bind(path)
             .with_context(|| format!("cannot listen on {} (agent.statsd.socket)", path.display()))?;
         std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o622))?;
-        spawn_local(Rc::clone(&pushed).receive(async move |buffer| socket.recv(buffer).await));
+        spawn_local(Rc::clone(&source).receive(async move |buffer| socket.recv(buffer).await));
     }
     if let Some(settings) = gateway {
-        gateway::start(&pushed, settings).await?;
+        gateway::start(&source, settings).await?;
     }
-    spawn_local(pushed.repeat());
+    spawn_local(source.run());
     Ok(())
 }
 
@@ -76,32 +76,34 @@ fn dropped_packets(address: SocketAddr) -> Option<f64> {
     )
 }
 
-impl Pushed {
+impl PushSource {
     async fn receive(self: Rc<Self>, next: impl AsyncFn(&mut [u8]) -> std::io::Result<usize>) {
         let mut buffer = vec![0; 1 << 16];
         loop {
             let Ok(len) = next(&mut buffer).await else { continue };
-            let mut points = room();
+            let mut points = unlimited_points();
             self.statsd.borrow_mut().decode(&buffer[..len], &mut points).expect("the room has no limit");
-            if let Some(text) = points.refusals.texts.first() {
-                self.outlet.health.count("statsd_refused_total", points.refusals.count);
-                self.outlet.health.complain("last refused line of StatsD", text);
+            if let Some(text) = points.skipped.messages.first() {
+                self.output.health.count("statsd_refused_total", points.skipped.count);
+                self.output.health.report_problem("last refused line of StatsD", text);
             }
-            self.take(self.of_statsd(&points).collect(), Lane::Live);
+            self.submit(self.statsd_series(&points).collect(), QueueKind::Live);
         }
     }
 
     /// Submits samples that have their own timestamps.
-    fn take(&self, points: Vec<(Series, Point)>, lane: Lane) {
+    fn submit(&self, points: Vec<(DictionaryEntry, Point)>, queue: QueueKind) {
         if !points.is_empty() {
-            self.outlet
-                .take_into(Round { is_regular: false, ..Round::of_points(0, clock::now_ms(), points) }, lane);
+            self.output.submit_to(
+                Collection { is_regular: false, ..Collection::from_points(0, clock::now_ms(), points) },
+                queue,
+            );
         }
     }
 
     /// Converts StatsD points to series. Counters get the suffix `_total`, and every series gets an
     /// `instance` label, because other hosts receive the same lines.
-    fn of_statsd(&self, points: &Points) -> impl Iterator<Item = (Series, Point)> {
+    fn statsd_series(&self, points: &Points) -> impl Iterator<Item = (DictionaryEntry, Point)> {
         rounds::series_of(points).map(|(mut series, point)| {
             let mut labels = series.labels.to_builder();
             if let Some(counter) = series
@@ -112,40 +114,40 @@ impl Pushed {
                 Arc::make_mut(counter).metric.push_str("_total");
                 labels.set(METRIC_NAME, &counter.metric);
             }
-            for (name, value) in [("job", "statsd"), ("instance", &self.outlet.config.agent.instance)] {
+            for (name, value) in [("job", "statsd"), ("instance", &self.output.config.agent.instance)] {
                 labels.set(name, series.labels.get(name).unwrap_or(value));
             }
-            let start_ms = if point.kind == Kind::Plain {
+            let start_ms = if point.temporality == Temporality::Unspecified {
                 0
             } else {
-                point.start_ms - clock::ms(self.outlet.config.interval())
+                point.start_ms - clock::ms(self.output.config.interval())
             };
-            (Series { labels: labels.build(), ..series }, Point { start_ms, ..point })
+            (DictionaryEntry { labels: labels.build(), ..series }, Point { start_ms, ..point })
         })
     }
 
     /// Adds the aggregated StatsD values to the totals. The StatsD decoder itself repeats each series until
     /// it has been idle for five minutes.
     fn flush(&self) {
-        let mut points = room();
+        let mut points = unlimited_points();
         self.statsd.borrow_mut().flush(&mut points).expect("the room has no limit");
-        for (series, point) in self.of_statsd(&points) {
+        for (series, point) in self.statsd_series(&points) {
             self.totals.borrow_mut().add(
                 series,
                 point,
-                clock::ms(self.outlet.config.interval()) / 2,
-                &self.outlet,
+                clock::ms(self.output.config.interval()) / 2,
+                &self.output,
             );
         }
     }
 
-    async fn repeat(self: Rc<Self>) {
-        let Outlet { config, health, .. } = &*self.outlet;
+    async fn run(self: Rc<Self>) {
+        let Output { config, health, .. } = &*self.output;
         let mut schedule = Schedule::new(config.interval(), hash(&[&config.agent.instance]));
         loop {
             let time_ms = schedule.tick().await;
             self.flush();
-            self.outlet.take(self.totals.borrow_mut().round(time_ms, &self.outlet));
+            self.output.submit(self.totals.borrow_mut().collection(time_ms, &self.output));
             if let Some(packets) =
                 config.agent.statsd.as_ref().and_then(|statsd| dropped_packets(statsd.listen?))
             {
@@ -155,9 +157,9 @@ impl Pushed {
     }
 }
 
-impl Drop for Pushed {
+impl Drop for PushSource {
     fn drop(&mut self) {
         self.flush();
-        self.totals.borrow().save(&self.outlet);
+        self.totals.borrow().save(&self.output);
     }
 }

@@ -9,35 +9,35 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Resource, Rlimit, Signal};
-use saturn_model::{METRIC_NAME, Memory, decode_label_pairs};
-use saturn_proto::senders::{Format, Points, Syntax, Value};
+use saturn_model::{METRIC_NAME, MemoryPool, decode_label_pairs};
+use saturn_proto::senders::{ExpositionFormat, IngestFormat, PointValue, Points};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
 use crate::clock::{Schedule, hash};
 use crate::config::agent::{Profile, Script, ScriptFormat};
 use crate::config::ensure_trusted;
-use crate::outlet::Outlet;
-use crate::page::feed::Feed;
-use crate::page::{Page, Reading};
+use crate::outlet::Output;
+use crate::page::feed::LocalSource;
+use crate::page::{Exposition, ParseOptions};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
 const MEMORY_BYTES_MAX: Option<u64> = Some(256 << 20);
 const NICE: i32 = 10;
 
-pub(crate) fn start(outlet: &Rc<Outlet>) {
-    for at in 0..outlet.config.agent.exec.len() {
-        outlet.spawn(async move |outlet| repeat(&outlet, &outlet.config.agent.exec[at]).await);
+pub(crate) fn start(output: &Rc<Output>) {
+    for at in 0..output.config.agent.exec.len() {
+        output.spawn(async move |output| run_periodically(&output, &output.config.agent.exec[at]).await);
     }
-    if outlet.config.agent.host.profile != Profile::Off && Path::new("/run/systemd/system").exists() {
-        outlet.spawn(failed_units);
+    if output.config.agent.host.profile != Profile::Off && Path::new("/run/systemd/system").exists() {
+        output.spawn(failed_units);
     }
 }
 
-struct Group(Pid);
+struct ProcessGroup(Pid);
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         let _ = rustix::process::kill_process_group(self.0, Signal::KILL);
     }
@@ -52,7 +52,8 @@ async fn output_of(command: &mut Command, timeout: Duration) -> anyhow::Result<(
         .process_group(0)
         .spawn()
         .context("cannot start it")?;
-    let group = Group(child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("it has no pid")?);
+    let group =
+        ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("it has no pid")?);
     // Errors are ignored, because the process may have exited already.
     let _ = rustix::process::setpriority_pgrp(Some(group.0), NICE);
     let _ = rustix::process::prlimit(
@@ -78,7 +79,7 @@ async fn output_of(command: &mut Command, timeout: Duration) -> anyhow::Result<(
         .with_context(|| format!("it took longer than its timeout of {timeout:?}, and was killed"))?
 }
 
-async fn run(script: &Script) -> anyhow::Result<Page> {
+async fn run(script: &Script) -> anyhow::Result<Exposition> {
     ensure_trusted(Path::new(&script.command[0]))?;
     let mut command = Command::new(&script.command[0]);
     if let Some(user) = &script.user {
@@ -90,84 +91,89 @@ async fn run(script: &Script) -> anyhow::Result<Page> {
     }
     let (status, output) =
         output_of(command.args(&script.command[1..]), script.timeout.map_or(TIMEOUT, |time| time.0)).await?;
-    let mut page = Page::default();
+    let mut metrics = Exposition::default();
     match (script.format, status.code()) {
         (ScriptFormat::Nagios, Some(state @ 0..=3)) => {
-            nagios(&mut page, &script.name, state, &String::from_utf8_lossy(&output))
+            nagios(&mut metrics, &script.name, state, &String::from_utf8_lossy(&output))
         }
-        (ScriptFormat::Prometheus, Some(0)) => page.read(&output, Syntax::Classic, Reading::default())?,
-        (ScriptFormat::Influx, Some(0)) => influx(&mut page, &output)?,
+        (ScriptFormat::Prometheus, Some(0)) => {
+            metrics.parse(&output, ExpositionFormat::Classic, ParseOptions::default())?
+        }
+        (ScriptFormat::Influx, Some(0)) => influx(&mut metrics, &output)?,
         _ => bail!("it ended with {status}"),
     }
-    page.series(Reading::default()).1.map(|()| page)
+    metrics.series(ParseOptions::default()).1.map(|()| metrics)
 }
 
 /// Parses the state of a Nagios check and its performance data: `TEXT | 'label'=VALUE[UNIT];...`.
-fn nagios(page: &mut Page, name: &str, state: i32, output: &str) {
-    page.put(&["nagios_state"], &[("name", name)], f64::from(state));
+fn nagios(metrics: &mut Exposition, name: &str, state: i32, output: &str) {
+    metrics.put(&["nagios_state"], &[("name", name)], f64::from(state));
     for (_, mut rest) in output.lines().filter_map(|line| line.split_once('|')) {
-        while let Some((label, behind)) = rest.split_once('=') {
-            let value = behind.split([';', ' ']).next().unwrap_or_default();
+        while let Some((label, tail)) = rest.split_once('=') {
+            let value = tail.split([';', ' ']).next().unwrap_or_default();
             let number = value.trim_end_matches(|last: char| !last.is_ascii_digit());
             let labels = [
                 ("name", name),
                 ("label", label.trim().trim_matches('\'')),
                 ("unit", &value[number.len()..]),
             ];
-            page.put(&["nagios_value"], &labels, number.parse().ok());
-            rest = behind.split_once(' ').unwrap_or_default().1;
+            metrics.put(&["nagios_value"], &labels, number.parse().ok());
+            rest = tail.split_once(' ').unwrap_or_default().1;
         }
     }
 }
 
-fn influx(page: &mut Page, output: &[u8]) -> anyhow::Result<()> {
-    let mut points =
-        Points::new(Default::default(), 0, (8 * OUTPUT_BYTES_MAX, Memory::unlimited().take_nothing()));
-    Format::Influx { precision_ns: None, database: String::new() }.decode(output, &mut points)?;
-    ensure!(points.refusals.count == 0, "{}", points.refusals.texts.join("; "));
+fn influx(metrics: &mut Exposition, output: &[u8]) -> anyhow::Result<()> {
+    let mut points = Points::new(
+        Default::default(),
+        0,
+        (8 * OUTPUT_BYTES_MAX, MemoryPool::unlimited().empty_reservation()),
+    );
+    IngestFormat::Influx { precision_ns: None, database: String::new() }.decode(output, &mut points)?;
+    ensure!(points.skipped.count == 0, "{}", points.skipped.messages.join("; "));
     for (labels, point) in points.iter() {
         let (name, labels): (Vec<_>, Vec<_>) =
             decode_label_pairs(labels).partition(|(name, _)| *name == METRIC_NAME);
-        page.put(
+        metrics.put(
             &[name.first().context("a line has no name")?.1],
             &labels,
-            point.value.as_ref().map(Value::sum),
+            point.value.as_ref().map(PointValue::sum),
         );
     }
     Ok(())
 }
 
-async fn repeat(outlet: &Outlet, script: &Script) {
-    let (config, subject) = (&outlet.config, format!("script {}", script.name));
+async fn run_periodically(output: &Output, script: &Script) {
+    let (config, subject) = (&output.config, format!("script {}", script.name));
     let mut schedule = Schedule::new(
         script.interval.map_or(config.interval(), |time| time.0),
         hash(&[&config.agent.instance, &subject]),
     );
-    let mut feed = Feed::new(&subject, config.host_job(), &config.agent.instance);
+    let mut source = LocalSource::new(&subject, config.host_job(), &config.agent.instance);
     loop {
         let (time_ms, began) = (schedule.tick().await, Instant::now());
-        let page = outlet.health.note(&subject, run(script).await);
-        let (success, mut page) = (f64::from(page.is_some()), page.unwrap_or_default());
-        page.put(&["saturn_agent_exec_success"], &[("name", &script.name)], success);
-        page.put(
+        let metrics = output.health.record(&subject, run(script).await);
+        let (success, mut metrics) = (f64::from(metrics.is_some()), metrics.unwrap_or_default());
+        metrics.put(&["saturn_agent_exec_success"], &[("name", &script.name)], success);
+        metrics.put(
             &["saturn_agent_exec_duration_seconds"],
             &[("name", &script.name)],
             began.elapsed().as_secs_f64(),
         );
-        outlet.take(feed.round(&page, time_ms, &outlet.pool));
+        output.submit(source.collection(&metrics, time_ms, &output.pool));
     }
 }
 
 /// Reports only the failed systemd units, once a minute. Listing the states of all units takes systemd
 /// seconds on a large host.
-async fn failed_units(outlet: Rc<Outlet>) {
+async fn failed_units(outlet: Rc<Output>) {
     let instance = &outlet.config.agent.instance;
-    let (mut schedule, mut feed) = (
+    let (mut schedule, mut source) = (
         Schedule::new(Duration::from_mins(1), hash(&[instance])),
-        Feed::new("systemd", outlet.config.host_job(), instance),
+        LocalSource::new("systemd", outlet.config.host_job(), instance),
     );
     loop {
-        let (time_ms, mut page) = (schedule.tick().await, Page::default());
+        let (time_ms, mut metrics) = (schedule.tick().await, Exposition::default());
         let listed = output_of(
             Command::new("systemctl")
                 .args(["list-units", "--failed", "--plain", "--no-legend"])
@@ -176,7 +182,7 @@ async fn failed_units(outlet: Rc<Outlet>) {
         )
         .await;
         let listed = listed.ok().filter(|(status, _)| status.success()).map(|(_, output)| output);
-        page.put(
+        metrics.put(
             &["node_scrape_collector_success"],
             &[("collector", "systemd")],
             f64::from(listed.is_some()),
@@ -185,8 +191,8 @@ async fn failed_units(outlet: Rc<Outlet>) {
             .lines()
             .filter_map(|line| line.split_whitespace().next())
         {
-            page.put(&["node_systemd_unit_state"], &[("name", unit), ("state", "failed")], 1.0);
+            metrics.put(&["node_systemd_unit_state"], &[("name", unit), ("state", "failed")], 1.0);
         }
-        outlet.take(feed.round(&page, time_ms, &outlet.pool));
+        outlet.submit(source.collection(&metrics, time_ms, &outlet.pool));
     }
 }

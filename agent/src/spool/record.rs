@@ -5,10 +5,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The magic bytes at the start of each record, which let a reader resynchronise after corruption. The second
 /// byte is the version.
-const MARK: [u8; 2] = [0xa7, 1];
+const MAGIC: [u8; 2] = [0xa7, 1];
 /// The offset of the state byte, the only byte that changes after a record is written. It is excluded from
 /// the checksum.
-pub(super) const STATE_AT: u64 = 2;
+pub(super) const STATE_OFFSET: u64 = 2;
 /// The state of a delivered record. Any other value means that the record is pending.
 pub(super) const DELIVERED: u8 = 0xd1;
 const HEADER_BYTES: usize = 11;
@@ -26,7 +26,7 @@ pub(super) struct Record<'a> {
 }
 
 /// A decoded record with its position in the segment.
-pub(super) struct Found<'a> {
+pub(super) struct DecodedRecord<'a> {
     pub(super) record: Record<'a>,
     pub(super) range: std::ops::Range<usize>,
     pub(super) is_delivered: bool,
@@ -45,12 +45,12 @@ impl<'a> Record<'a> {
         }
         body.extend_from_slice(self.dictionary);
         body.extend_from_slice(self.row);
-        [&MARK[..], &[0], &(body.len() as u32).to_le_bytes(), &checksum(&body), &body].concat()
+        [&MAGIC[..], &[0], &(body.len() as u32).to_le_bytes(), &checksum(&body), &body].concat()
     }
 
     /// Decodes the record at `start`, if it is intact.
-    pub(super) fn at(bytes: &'a [u8], start: usize) -> Option<Found<'a>> {
-        let ([state, len @ ..], rest) = bytes[start..].strip_prefix(&MARK)?.split_first_chunk::<5>()?;
+    pub(super) fn decode_at(bytes: &'a [u8], start: usize) -> Option<DecodedRecord<'a>> {
+        let ([state, len @ ..], rest) = bytes[start..].strip_prefix(&MAGIC)?.split_first_chunk::<5>()?;
         let (sum, rest) = rest.split_first_chunk()?;
         let body = rest.get(..u32::from_le_bytes(*len) as usize).filter(|body| checksum(body) == *sum)?;
         let (dictionary_id, mut at) = (u128::from_le_bytes(*body.first_chunk()?), size_of::<u128>());
@@ -59,7 +59,7 @@ impl<'a> Record<'a> {
         let number = number?.checked_sub(1).map(|number| number as u8);
         let record =
             Self { source: source?, number, samples: samples? as u32, dictionary_id, dictionary, row };
-        Some(Found {
+        Some(DecodedRecord {
             record,
             range: start..start + HEADER_BYTES + body.len(),
             is_delivered: *state == DELIVERED,
@@ -67,8 +67,8 @@ impl<'a> Record<'a> {
     }
 
     /// Iterates over all intact records.
-    pub(super) fn all(bytes: &'a [u8]) -> impl Iterator<Item = Found<'a>> {
-        let first_from = |from: usize| (from..bytes.len()).find_map(|start| Self::at(bytes, start));
+    pub(super) fn all(bytes: &'a [u8]) -> impl Iterator<Item = DecodedRecord<'a>> {
+        let first_from = |from: usize| (from..bytes.len()).find_map(|start| Self::decode_at(bytes, start));
         std::iter::successors(first_from(0), move |before| first_from(before.range.end))
     }
 }
@@ -78,14 +78,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damage_to_any_byte_costs_one_record_at_most() {
+    fn corrupting_any_byte_loses_at_most_one_record() {
         let record = |source| Record {
             source,
             number: Some(255),
             samples: 3,
             dictionary_id: 7,
             dictionary: b"d",
-            row: &MARK,
+            row: &MAGIC,
         };
         let whole = [0, 1, 2].map(|source| record(source).to_bytes()).concat();
         for at in 0..whole.len() {

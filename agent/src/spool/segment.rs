@@ -8,26 +8,26 @@ use std::path::PathBuf;
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::record::{DELIVERED, Record, STATE_AT};
+use super::record::{DELIVERED, Record, STATE_OFFSET};
 use crate::clock;
 
 /// The minimum size that is counted for a record. This bounds the memory of the record index.
 const RECORD_BYTES_MIN: usize = 256;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum State {
+pub(super) enum RecordState {
     /// Waiting for the replay queue.
-    Waiting,
+    Pending,
     /// Leased to a queue.
-    Taken,
+    InFlight,
     Done,
 }
 
-pub(super) struct Slot {
+pub(super) struct IndexEntry {
     start: u32,
     len: u32,
     pub(super) samples: u32,
-    pub(super) state: State,
+    pub(super) state: RecordState,
 }
 
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub(super) struct Segment {
     /// does.
     file: Option<File>,
     len: usize,
-    pub(super) slots: Vec<Slot>,
+    pub(super) entries: Vec<IndexEntry>,
     /// The ids of the dictionary files that the records refer to.
     pub(super) dictionaries: HashSet<u128>,
     /// The number of times that the segment was thinned. It keeps the collections whose sequence number is a
@@ -63,17 +63,17 @@ impl Segment {
         let mut segment =
             Self { path: Some(path), len: bytes.len(), began_ms: written_ms, written_ms, ..Self::default() };
         let mut damaged = bytes.len();
-        for found in Record::all(&bytes) {
-            damaged -= found.range.len();
-            if !found.is_delivered {
-                segment.list(&found.record, found.range, State::Waiting);
+        for decoded in Record::all(&bytes) {
+            damaged -= decoded.range.len();
+            if !decoded.is_delivered {
+                segment.add_entry(&decoded.record, decoded.range, RecordState::Pending);
             }
         }
         Ok((segment, damaged))
     }
 
-    fn list(&mut self, record: &Record<'_>, range: std::ops::Range<usize>, state: State) {
-        self.slots.push(Slot {
+    fn add_entry(&mut self, record: &Record<'_>, range: std::ops::Range<usize>, state: RecordState) {
+        self.entries.push(IndexEntry {
             start: range.start as u32,
             len: range.len() as u32,
             samples: record.samples,
@@ -85,19 +85,23 @@ impl Segment {
     /// Closes the segment for appends.
     pub(super) fn close(&mut self) {
         self.file.take_if(|_| self.path.is_some());
-        self.slots.shrink_to_fit();
+        self.entries.shrink_to_fit();
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.len.max(self.slots.len() * RECORD_BYTES_MIN)
+        self.len.max(self.entries.len() * RECORD_BYTES_MIN)
     }
 
-    pub(super) fn has(&self, state: State) -> bool {
-        self.slots.iter().rev().any(|slot| slot.state == state)
+    pub(super) fn has(&self, state: RecordState) -> bool {
+        self.entries.iter().rev().any(|index| index.state == state)
     }
 
     pub(super) fn undelivered_samples(&self) -> u64 {
-        self.slots.iter().filter(|slot| slot.state != State::Done).map(|slot| u64::from(slot.samples)).sum()
+        self.entries
+            .iter()
+            .filter(|index| index.state != RecordState::Done)
+            .map(|index| u64::from(index.samples))
+            .sum()
     }
 
     fn with_file(&self, work: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
@@ -111,36 +115,39 @@ impl Segment {
     }
 
     /// Appends a record and returns its index.
-    pub(super) fn append(&mut self, record: &Record<'_>, state: State) -> io::Result<usize> {
+    pub(super) fn append(&mut self, record: &Record<'_>, state: RecordState) -> io::Result<usize> {
         let bytes = record.to_bytes();
         self.with_file(|file| file.write_all_at(&bytes, self.len as u64))?;
-        self.list(record, self.len..self.len + bytes.len(), state);
+        self.add_entry(record, self.len..self.len + bytes.len(), state);
         (self.len, self.written_ms) = (self.len + bytes.len(), clock::now_ms());
-        Ok(self.slots.len() - 1)
+        Ok(self.entries.len() - 1)
     }
 
-    pub(super) fn read(&self, slot: usize) -> io::Result<Vec<u8>> {
-        let Slot { start, len, .. } = self.slots[slot];
+    pub(super) fn read(&self, index: usize) -> io::Result<Vec<u8>> {
+        let IndexEntry { start, len, .. } = self.entries[index];
         let mut bytes = vec![0; len as usize];
         self.with_file(|file| file.read_exact_at(&mut bytes, start.into())).map(|()| bytes)
     }
 
-    pub(super) fn finish(&mut self, slot: usize) {
-        self.slots[slot].state = State::Done;
+    pub(super) fn mark_done(&mut self, index: usize) {
+        self.entries[index].state = RecordState::Done;
         // If this write fails, the collection is sent again after a restart.
-        let _ = self
-            .with_file(|file| file.write_all_at(&[DELIVERED], u64::from(self.slots[slot].start) + STATE_AT));
+        let _ = self.with_file(|file| {
+            file.write_all_at(&[DELIVERED], u64::from(self.entries[index].start) + STATE_OFFSET)
+        });
     }
 
     /// Keeps every second regular collection of each source. No record may be leased to a queue.
     pub(super) fn thin(&mut self) -> io::Result<()> {
         self.thinned += 1;
         let mut new = Self::create(self.path.as_ref().map(|path| path.with_file_name("thinned")))?;
-        for slot in (0..self.slots.len()).filter(|slot| self.slots[*slot].state == State::Waiting) {
-            if let Some(found) = Record::at(&self.read(slot)?, 0)
-                && found.record.number.is_none_or(|number| number.trailing_zeros() >= self.thinned)
+        for index in
+            (0..self.entries.len()).filter(|index| self.entries[*index].state == RecordState::Pending)
+        {
+            if let Some(decoded) = Record::decode_at(&self.read(index)?, 0)
+                && decoded.record.number.is_none_or(|number| number.trailing_zeros() >= self.thinned)
             {
-                new.append(&found.record, State::Waiting)?;
+                new.append(&decoded.record, RecordState::Pending)?;
             }
         }
         if let Some((from, to)) = new.path.as_ref().zip(self.path.as_ref()) {
@@ -149,8 +156,8 @@ impl Segment {
             })?;
             std::fs::rename(from, to)?;
         }
-        (self.file, self.len, self.slots, self.dictionaries) =
-            (new.file, new.len, new.slots, new.dictionaries);
+        (self.file, self.len, self.entries, self.dictionaries) =
+            (new.file, new.len, new.entries, new.dictionaries);
         self.close();
         Ok(())
     }

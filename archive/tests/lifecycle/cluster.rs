@@ -12,12 +12,13 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_archive::restore::{self, Catalogue};
 use saturn_archive::{
-    ArchiveView, Bucket, Cipher, Deletions, LeaderState, Pending, Reader, Round, ShardGroup, Span, StateRow,
+    ArchiveLeaderState, ArchiveRound, ArchiveSpan, ArchiveView, Bucket, Cipher, ObjectReader, PendingObject,
+    ShardDeletions, ShardGroup, StoreWrite,
 };
 use saturn_model::{Selection, ShardId, TimestampMs, WINDOW_MS};
 use saturn_ring::{ArchiveDeletion, ArchiveIndex, ClusterId};
 use saturn_storage::{
-    AgreedDeletions, Engine, EngineOptions, ExportChunk, ExportScope, KeyValue, PerTenant, Replicas,
+    AgreedDeletions, Engine, EngineOptions, ExportChunk, ExportScope, KeyValue, PerTenant, ReplicaAgreement,
     Retention, StorageClock,
 };
 use tokio::runtime::Runtime;
@@ -73,7 +74,7 @@ impl Peers {
     }
 }
 
-impl Replicas for Peers {
+impl ReplicaAgreement for Peers {
     fn agree(&self, shard: ShardId, day: TimestampMs, _: &dyn Fn() -> bool) -> bool {
         let Some((own, others)) = self.own_and_others() else { return false };
         let digest = |engine: &Engine| engine.day_digest(shard, day).expect("digested");
@@ -84,7 +85,7 @@ impl Replicas for Peers {
 /// The state of the shard's Raft group.
 #[derive(Debug, Default)]
 struct State {
-    rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    entries: BTreeMap<Vec<u8>, Vec<u8>>,
     deleted_through: u64,
 }
 
@@ -94,27 +95,27 @@ struct Group<'a> {
 }
 
 impl ShardGroup for Group<'_> {
-    fn rows(&self, prefix: &str) -> Result<Vec<KeyValue>> {
-        let rows = self.state.lock().rows.clone();
-        Ok(rows.into_iter().filter(|(key, _)| key.starts_with(prefix.as_bytes())).collect())
+    fn entries(&self, prefix: &str) -> Result<Vec<KeyValue>> {
+        let entries = self.state.lock().entries.clone();
+        Ok(entries.into_iter().filter(|(key, _)| key.starts_with(prefix.as_bytes())).collect())
     }
 
-    fn deletions(&self) -> Result<Deletions> {
-        Ok(Deletions { through: self.state.lock().deleted_through, unsettled: Vec::new() })
+    fn deletions(&self) -> Result<ShardDeletions> {
+        Ok(ShardDeletions { through: self.state.lock().deleted_through, unsettled: Vec::new() })
     }
 
-    async fn write_rows(&self, rows: Vec<StateRow>) -> Result<()> {
+    async fn write_entries(&self, entries: Vec<StoreWrite>) -> Result<()> {
         let mut state = self.state.lock();
-        for StateRow { key, value } in rows {
+        for StoreWrite { key, value } in entries {
             match value {
-                Some(value) => state.rows.insert(key, value),
-                None => state.rows.remove(&key),
+                Some(value) => state.entries.insert(key, value),
+                None => state.entries.remove(&key),
             };
         }
         Ok(())
     }
 
-    async fn gather(&self, span: Span) -> Result<()> {
+    async fn fetch_missing_samples(&self, span: ArchiveSpan) -> Result<()> {
         ensure!(
             span.start.0 % WINDOW_MS == 0
                 && self.peers.own_and_others().is_some_and(|(_, others)| !others.is_empty()),
@@ -125,12 +126,12 @@ impl ShardGroup for Group<'_> {
 }
 
 pub(crate) struct Cluster {
-    folder: PathBuf,
+    dir: PathBuf,
     engines: Engines,
     pub(crate) views: Vec<Arc<ArchiveView>>,
     state: Mutex<State>,
     /// The leader, its term, and its state.
-    leader: (usize, u64, LeaderState),
+    leader: (usize, u64, ArchiveLeaderState),
     id: ClusterId,
     pub(crate) now_ms: Arc<AtomicI64>,
     pub(crate) has_archive: bool,
@@ -139,13 +140,13 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(folder: &Path, now_ms: i64, has_archive: bool) -> Result<Self> {
+    pub(crate) fn new(dir: &Path, now_ms: i64, has_archive: bool) -> Result<Self> {
         let mut cluster = Self {
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             engines: Engines::default(),
             views: Vec::new(),
             state: Mutex::default(),
-            leader: (0, 1, LeaderState::default()),
+            leader: (0, 1, ArchiveLeaderState::default()),
             id: ClusterId(uuid::Uuid::new_v4()),
             now_ms: Arc::new(AtomicI64::new(now_ms)),
             has_archive,
@@ -158,12 +159,12 @@ impl Cluster {
     }
 
     pub(crate) fn bucket(&self) -> PathBuf {
-        self.folder.join("bucket")
+        self.dir.join("bucket")
     }
 
     fn new_view(&self, replica: usize) -> Result<Arc<ArchiveView>> {
         let bucket = Bucket::open(&self.bucket().to_string_lossy(), Cipher::new(&[]))?;
-        let reader = Reader::open(bucket, self.folder.join(format!("cache-{replica}")), 0)?;
+        let reader = ObjectReader::open(bucket, self.dir.join(format!("cache-{replica}")), 0)?;
         Ok(Arc::new(ArchiveView::new(reader, self.runtime.handle().clone(), Some(ARCHIVE_RETENTION))))
     }
 
@@ -184,13 +185,13 @@ impl Cluster {
         let engine = self.engines.lock()[replica].take();
         drop(engine);
         if self.leader.0 == replica {
-            self.leader = ((replica + 1) % REPLICAS, self.leader.1 + 1, LeaderState::default());
+            self.leader = ((replica + 1) % REPLICAS, self.leader.1 + 1, ArchiveLeaderState::default());
         }
     }
 
     pub(crate) fn wipe(&mut self, replica: usize) -> Result<()> {
         self.stop(replica);
-        std::fs::remove_dir_all(self.folder.join(format!("node-{replica}")))?;
+        std::fs::remove_dir_all(self.dir.join(format!("node-{replica}")))?;
         self.start(replica)?;
         let through = self.state.lock().deleted_through;
         self.engine(replica).context("started")?.delete_agreed(vec![AgreedDeletions {
@@ -210,12 +211,12 @@ impl Cluster {
             scrub_interval: None,
             reserve_bytes: 0,
             wal_segment_bytes: 1 << 18,
-            ..EngineOptions::new(self.folder.join(format!("node-{replica}")))
+            ..EngineOptions::new(self.dir.join(format!("node-{replica}")))
         };
         let engine = Engine::open(options, &mut Registry::default())?;
-        engine.use_replicas(Arc::new(Peers { own: replica, engines: Arc::clone(&self.engines) }));
+        engine.set_replicas(Arc::new(Peers { own: replica, engines: Arc::clone(&self.engines) }));
         if self.has_archive {
-            engine.use_archive(Arc::clone(&self.views[replica]) as _);
+            engine.set_archive(Arc::clone(&self.views[replica]) as _);
         }
         self.engines.lock()[replica] = Some(engine);
         self.refresh()
@@ -225,9 +226,9 @@ impl Cluster {
     pub(crate) fn refresh(&self) -> Result<()> {
         for (replica, engine) in self.up() {
             let group = self.group(replica);
-            self.views[replica].refresh(SHARD, &group.deletions()?, |prefix| group.rows(prefix))?;
+            self.views[replica].refresh(SHARD, &group.deletions()?, |prefix| group.entries(prefix))?;
             self.views[replica].resume();
-            engine.look_at_retention();
+            engine.recheck_retention();
         }
         Ok(())
     }
@@ -240,7 +241,7 @@ impl Cluster {
     }
 
     pub(crate) fn evict(&self, before: i64) {
-        self.views.iter().for_each(|view| view.release(SHARD, TimestampMs(before)));
+        self.views.iter().for_each(|view| view.evict(SHARD, TimestampMs(before)));
     }
 
     /// Deletes on all replicas, which must be up.
@@ -249,9 +250,9 @@ impl Cluster {
         state.deleted_through += 1;
         let deletion =
             ArchiveDeletion { number: state.deleted_through, selections: selections.clone(), objects: None };
-        if !state.rows.is_empty() {
-            state.rows.insert(
-                format!("{}{}", ArchiveDeletion::ROWS, deletion.key()).into_bytes(),
+        if !state.entries.is_empty() {
+            state.entries.insert(
+                format!("{}{}", ArchiveDeletion::KEY_PREFIX, deletion.key()).into_bytes(),
                 serde_json::to_vec(&deletion)?,
             );
         }
@@ -270,19 +271,19 @@ impl Cluster {
     }
 
     /// Runs an archiving round on the leader, whose wall clock is ahead by `jump_ms`.
-    pub(crate) fn upload(&mut self, jump_ms: i64, accepts_loss: bool) -> Result<Vec<Pending>> {
+    pub(crate) fn upload(&mut self, jump_ms: i64, accepts_loss: bool) -> Result<Vec<PendingObject>> {
         let (leader, retention_ms) = (self.leader.0, self.now_ms.load(Ordering::Relaxed));
         let (engine, mut state) =
             (self.engine(leader).context("the leader is down")?, std::mem::take(&mut self.leader.2));
-        state.list_again();
-        let round = Round {
+        state.request_listing();
+        let round = ArchiveRound {
             view: &self.views[leader],
             engine: &engine,
             shard: SHARD,
             writer: (self.id, self.leader.1),
             now_ms: retention_ms + jump_ms,
             retention_ms,
-            table_tenants: [].into(),
+            parquet_tenants: [].into(),
             settings: None,
             accepts_loss,
         };
@@ -303,7 +304,7 @@ impl Cluster {
         for (replica, engine) in self.up() {
             let (view, index) = (&self.views[replica], self.views[replica].index(SHARD));
             for span in restore::spans(&index) {
-                self.runtime.block_on(restore::samples(
+                self.runtime.block_on(restore::restore_samples(
                     view,
                     &engine,
                     (SHARD, &index),
@@ -316,13 +317,14 @@ impl Cluster {
     }
 
     /// Loses all nodes, and forms a new cluster that takes the archive over.
-    pub(crate) fn form_anew(&mut self) -> Result<()> {
+    pub(crate) fn recreate(&mut self) -> Result<()> {
         (self.state, self.id) = (Mutex::default(), ClusterId(uuid::Uuid::new_v4()));
         self.views = (0..REPLICAS).map(|replica| self.new_view(replica)).collect::<Result<_>>()?;
         (0..REPLICAS).try_for_each(|replica| self.wipe(replica))?;
         self.runtime.block_on(async {
-            let rows = Catalogue::read(&self.views[0], SHARD, None).await?.rows(&self.views[0]).await?;
-            self.group(0).write_rows(rows).await
+            let entries =
+                Catalogue::read(&self.views[0], SHARD, None).await?.store_writes(&self.views[0]).await?;
+            self.group(0).write_entries(entries).await
         })
     }
 }

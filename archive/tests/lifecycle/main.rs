@@ -19,12 +19,12 @@ use steps::Sequence;
 const SEQUENCES: u64 = 12;
 const STEPS: usize = 40;
 
-fn setting(name: &str, default: u64) -> Result<u64> {
+fn env_number(name: &str, default: u64) -> Result<u64> {
     std::env::var(name).map_or(Ok(default), |text| text.parse().context(name.to_owned()))
 }
 
 fn run_every_other(parity: u64) -> Result<()> {
-    let (first, count) = (setting("SATURN_SEED", 0)?, setting("SATURN_SEQUENCES", SEQUENCES)?);
+    let (first, count) = (env_number("SATURN_SEED", 0)?, env_number("SATURN_SEQUENCES", SEQUENCES)?);
     run((first..first + count).filter(|seed| seed % 2 == parity))
 }
 

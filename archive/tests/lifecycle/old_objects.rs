@@ -4,20 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_archive::{Cipher, Deletions, ObjectWriter, Span, restore};
-use saturn_model::{Figure, Selection, TimestampMs, WINDOW_MS, Windows};
+use saturn_archive::{ArchiveSpan, Cipher, ObjectWriter, ShardDeletions, restore};
+use saturn_model::{GapAggregate, QueryWindows, Selection, TimestampMs, WINDOW_MS};
 use saturn_ring::{ArchiveIndex, ArchivedObject};
-use saturn_storage::{ArchivedRow, Ladder, Retention};
+use saturn_storage::{ArchivedRow, Retention, RetentionPolicy};
 
 use crate::cluster::{Cluster, SHARD};
-use crate::reference::{DAY, MINUTE, Reference, batch, selection};
+use crate::reference::{DAY, MINUTE, ReferenceModel, batch, selection};
 
 /// Writes the raw samples that replica 0 has before `end` into an object, without downsampled data.
 fn write_object(cluster: &Cluster, end: i64) -> Result<ArchivedObject> {
     let (engine, name) = (cluster.engine(0).context("up")?, "old-object");
     let (mut writer, mut bytes) = (ObjectWriter::new(name, &Cipher::new(&[])), Vec::new());
     let archived = engine.snapshot(SHARD).archive((TimestampMs(0), TimestampMs(end)), &[], |key, row| {
-        if ArchivedRow::of(key) != Some(ArchivedRow::Kept) {
+        if ArchivedRow::of(key) != Some(ArchivedRow::Downsampled) {
             bytes.extend(writer.put(key, row).expect("written").unwrap_or_default());
         }
         Ok(())
@@ -36,16 +36,16 @@ fn write_object(cluster: &Cluster, end: i64) -> Result<ArchivedObject> {
 
 #[test]
 fn a_day_without_downsampled_data_can_be_attached() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let cluster = Cluster::new(folder.path(), 5 * DAY, true)?;
+    let dir = tempfile::tempdir()?;
+    let cluster = Cluster::new(dir.path(), 5 * DAY, true)?;
     let (old, new) = (cluster.engine(0).context("up")?, cluster.engine(1).context("up")?);
     let times: Vec<i64> = (1..1440).map(|minute| minute * MINUTE).collect();
     cluster.runtime.block_on(old.append(vec![Arc::new(batch(0, &times))]))?;
 
-    let day = Span::day(0);
+    let day = ArchiveSpan::day(0);
     let objects = [(day.key(), write_object(&cluster, DAY)?)].into();
     let index = ArchiveIndex { objects, ..ArchiveIndex::default() };
-    cluster.runtime.block_on(restore::samples(
+    cluster.runtime.block_on(restore::restore_samples(
         &cluster.views[1],
         &new,
         (SHARD, &index),
@@ -54,18 +54,23 @@ fn a_day_without_downsampled_data_can_be_attached() -> Result<()> {
     ))?;
 
     let samples = || times.iter().map(|time| (0, *time)).collect();
-    let windows =
-        Windows { first_ms: DAY, last_ms: DAY, step_ms: DAY, range_ms: DAY, figure: Some(Figure::Sum) };
+    let windows = QueryWindows {
+        first_ms: DAY,
+        last_ms: DAY,
+        step_ms: DAY,
+        range_ms: DAY,
+        aggregate: Some(GapAggregate::Sum),
+    };
     let read = new.select(SHARD, &selection(0, &(1..=DAY), Some(windows)), 10)?.pop().unwrap_or_default();
-    Reference { must: samples(), may: samples() }.check(0, &(1..=DAY), &read)
+    ReferenceModel { must: samples(), may: samples() }.check(0, &(1..=DAY), &read)
 }
 
 /// The object has the series of the first tenant. Those of the second were downsampled before the cluster had an archive.
 fn read_beside_unarchived_series(has_shortened_keys: bool) -> Result<()> {
     // Enough for several rows of names.
     const SERIES_PER_TENANT: usize = 2100;
-    let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::new(folder.path(), 5 * DAY, false)?;
+    let dir = tempfile::tempdir()?;
+    let mut cluster = Cluster::new(dir.path(), 5 * DAY, false)?;
     cluster.stop(2);
     let times: [Vec<i64>; 2] = [(1..20).map(|minute| minute * MINUTE).collect(), vec![25 * MINUTE]];
     let append = |tenant: usize| {
@@ -83,18 +88,20 @@ fn read_beside_unarchived_series(has_shortened_keys: bool) -> Result<()> {
         ArchivedObject { downsampled_series: Some(0), ..write_object(&cluster, DAY)? }
     };
     append(1)?;
-    let default = Ladder { samples: Some(Duration::from_secs(86_400)), ..Ladder::default() };
+    let default =
+        RetentionPolicy { samples: Some(Duration::from_secs(86_400)), ..RetentionPolicy::default() };
     cluster.set_retention(Retention { default, ..Retention::default() });
     let engine = cluster.engine(0).context("up")?;
     engine.flush()?;
     engine.maintain(TimestampMs(5 * DAY))?;
     ensure!(engine.days(SHARD)[0].raw_windows.is_empty(), "the day is not downsampled");
 
-    let row = (format!("archive/objects/{}", Span::day(0).key()).into_bytes(), serde_json::to_vec(&object)?);
-    cluster.views[0].refresh(SHARD, &Deletions::default(), |_| anyhow::Ok(vec![row.clone()]))?;
-    engine.use_archive(Arc::clone(&cluster.views[0]) as _);
+    let row =
+        (format!("archive/objects/{}", ArchiveSpan::day(0).key()).into_bytes(), serde_json::to_vec(&object)?);
+    cluster.views[0].refresh(SHARD, &ShardDeletions::default(), |_| anyhow::Ok(vec![row.clone()]))?;
+    engine.set_archive(Arc::clone(&cluster.views[0]) as _);
     for (tenant, times) in times.iter().enumerate() {
-        let one = selection(tenant, &(1..=DAY), Some(Windows::of_each_sample(1, DAY)));
+        let one = selection(tenant, &(1..=DAY), Some(QueryWindows::for_raw_samples(1, DAY)));
         let all = Selection { matchers: Vec::new(), ..one.clone() };
         for (selection, count) in [(one, 1), (all, SERIES_PER_TENANT)] {
             let read = engine.select(SHARD, &selection, usize::MAX)?;

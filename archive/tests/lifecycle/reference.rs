@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 
 use anyhow::{Result, ensure};
 use saturn_model::{
-    Fingerprint, Labels, MatchOp, Matcher, Selection, SeriesColumns, ShardBatch, TenantId, TimestampMs,
-    Windows,
+    Fingerprint, Labels, MatchOp, Matcher, QueryWindows, Selection, SeriesColumns, ShardBatch, TenantId,
+    TimestampMs,
 };
 
 use crate::cluster::SHARD;
@@ -34,7 +34,11 @@ pub(crate) fn batch(series: usize, times: &[i64]) -> ShardBatch {
     batch
 }
 
-pub(crate) fn selection(series: usize, range: &RangeInclusive<i64>, windows: Option<Windows>) -> Selection {
+pub(crate) fn selection(
+    series: usize,
+    range: &RangeInclusive<i64>,
+    windows: Option<QueryWindows>,
+) -> Selection {
     let matchers = vec![Matcher::new("number", MatchOp::Equal, &series.to_string()).expect("valid")];
     Selection {
         tenant: tenant(series),
@@ -56,7 +60,7 @@ pub(crate) fn period_end(time: i64, period: i64) -> i64 {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reference {
+pub(crate) struct ReferenceModel {
     /// Samples that were acknowledged, and neither deleted nor expired.
     pub(crate) must: BTreeSet<Sample>,
     /// The samples of `must`, plus those that were rejected, have expired, or share a period with a deleted
@@ -64,7 +68,7 @@ pub(crate) struct Reference {
     pub(crate) may: BTreeSet<Sample>,
 }
 
-impl Reference {
+impl ReferenceModel {
     pub(crate) fn delete(&mut self, series: usize, range: &RangeInclusive<i64>) {
         let widened =
             period_end(*range.start(), HOUR / 2) - HOUR / 2 + 1..=period_end(*range.end(), HOUR / 2);
@@ -88,17 +92,21 @@ impl Reference {
             *total = (total.0 + count, total.1 + sum);
         };
         ensure!(read.timestamps.is_sorted_by(|a, b| a < b), "series {series}: times are not ascending");
-        let has_sums = read.left_out.figures.iter().all(|sum| !sum.is_nan())
-            && read.left_out.figures.len() == read.left_out.counts.len();
+        let has_sums = read.omitted.aggregates.iter().all(|sum| !sum.is_nan())
+            && read.omitted.aggregates.len() == read.omitted.counts.len();
         for (at, (time, read_value)) in read.timestamps.iter().zip(&read.values).enumerate() {
             ensure!(
                 self.may.contains(&(series, *time)),
                 "series {series}: a deleted sample at {} is back",
-                clock(*time)
+                format_time(*time)
             );
-            ensure!(*read_value == value(*time), "series {series}: wrong value at {}", clock(*time));
-            let left_out = read.left_out.counts.get(at).copied().unwrap_or(0);
-            add(*time, 0, (1 + left_out, read_value + read.left_out.figures.get(at).copied().unwrap_or(0.0)));
+            ensure!(*read_value == value(*time), "series {series}: wrong value at {}", format_time(*time));
+            let left_out = read.omitted.counts.get(at).copied().unwrap_or(0);
+            add(
+                *time,
+                0,
+                (1 + left_out, read_value + read.omitted.aggregates.get(at).copied().unwrap_or(0.0)),
+            );
         }
         for (column, samples) in [(1, &self.must), (2, &self.may)] {
             for (_, time) in samples.range((series, *range.start())..=(series, *range.end())) {
@@ -106,7 +114,7 @@ impl Reference {
             }
         }
         for (end, [read, must, may]) in quarters {
-            let until = clock(end);
+            let until = format_time(end);
             ensure!(
                 must.0 <= read.0,
                 "series {series}: lost samples, {} of {} until {until}",
@@ -131,6 +139,6 @@ impl Reference {
 }
 
 /// Formats a timestamp as day and time of day.
-pub(crate) fn clock(time: i64) -> String {
+pub(crate) fn format_time(time: i64) -> String {
     format!("{}/{:02}:{:02}", time / DAY, time % DAY / HOUR, time % HOUR / MINUTE)
 }

@@ -7,13 +7,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_archive::Span;
-use saturn_model::{Figure, SeriesColumns, TimestampMs, Windows};
-use saturn_storage::{Engine, Ladder, Retention};
+use saturn_archive::ArchiveSpan;
+use saturn_model::{GapAggregate, QueryWindows, SeriesColumns, TimestampMs};
+use saturn_storage::{Engine, Retention, RetentionPolicy};
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, REPLICAS, SHARD, repair};
-use crate::reference::{DAY, HOUR, MINUTE, Reference, SERIES, Sample, batch, clock, selection, tenant};
+use crate::reference::{
+    DAY, HOUR, MINUTE, ReferenceModel, SERIES, Sample, batch, format_time, selection, tenant,
+};
 
 /// Samples are written into the days before this one.
 const DAYS: i64 = 3;
@@ -22,22 +24,22 @@ const ALL: RangeInclusive<i64> = 1..=DAYS * DAY;
 
 /// The retention of a tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Keeps {
-    Everything,
-    Downsampled,
-    NothingOld,
+enum TenantRetention {
+    Unlimited,
+    DownsampledOnly,
+    Short,
 }
 
 pub(crate) struct Sequence {
     cluster: Cluster,
     random: u64,
-    reference: Reference,
+    reference: ReferenceModel,
     /// The samples that a restore must and may bring back.
-    archived: Reference,
+    archived: ReferenceModel,
     /// The replicas that may have missed writes.
-    behind: BTreeSet<usize>,
-    keeps: [Keeps; 2],
-    is_archive_away: bool,
+    lagging: BTreeSet<usize>,
+    retention: [TenantRetention; 2],
+    is_archive_unavailable: bool,
     /// Days of which the store has lost an object that is not replaced yet.
     lost_days: BTreeSet<i64>,
     /// The number of raw samples of each day in the latest catalogue.
@@ -46,27 +48,27 @@ pub(crate) struct Sequence {
     deleted: BTreeMap<i64, u64>,
     writes: Vec<(usize, Vec<i64>)>,
     pub(crate) history: Vec<String>,
-    _folder: TempDir,
+    _dir: TempDir,
 }
 
 impl Sequence {
     pub(crate) fn new(seed: u64) -> Result<Self> {
         // The engines sync often, and no step depends on a real disk.
-        let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
+        let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
         Ok(Self {
-            cluster: Cluster::new(folder.path(), (DAYS + 3) * DAY, seed % 4 != 3)?,
+            cluster: Cluster::new(dir.path(), (DAYS + 3) * DAY, seed % 4 != 3)?,
             random: seed,
-            reference: Reference::default(),
-            archived: Reference::default(),
-            behind: BTreeSet::new(),
-            keeps: [Keeps::Everything; 2],
-            is_archive_away: false,
+            reference: ReferenceModel::default(),
+            archived: ReferenceModel::default(),
+            lagging: BTreeSet::new(),
+            retention: [TenantRetention::Unlimited; 2],
+            is_archive_unavailable: false,
             lost_days: BTreeSet::new(),
             archive_floor: BTreeMap::new(),
             deleted: BTreeMap::new(),
             writes: Vec::new(),
             history: Vec::new(),
-            _folder: folder,
+            _dir: dir,
         })
     }
 
@@ -81,7 +83,7 @@ impl Sequence {
         usize::try_from(self.below(i64::try_from(count).expect("small"))).expect("not negative")
     }
 
-    fn say(&mut self, step: String) {
+    fn log(&mut self, step: String) {
         self.history.push(step);
     }
 
@@ -114,10 +116,10 @@ impl Sequence {
 
     /// Once all faults are over, all expired samples must be dropped, and a restore must bring back all archived ones.
     fn finish(&mut self) -> Result<()> {
-        if self.is_archive_away {
+        if self.is_archive_unavailable {
             self.toggle_archive()?;
         }
-        self.keeps = [Keeps::Downsampled; 2];
+        self.retention = [TenantRetention::DownsampledOnly; 2];
         self.apply_retention();
         (0..3).try_for_each(|_| self.settle())?;
         for (replica, engine) in self.cluster.up() {
@@ -158,14 +160,15 @@ impl Sequence {
         }
         let mut stored = BTreeSet::new();
         for (replica, engine) in &up {
-            if self.cluster.runtime.block_on(engine.append(vec![Arc::clone(&batch)]))?[0].refused.is_empty() {
+            if self.cluster.runtime.block_on(engine.append(vec![Arc::clone(&batch)]))?[0].rejected.is_empty()
+            {
                 stored.insert(*replica);
             }
         }
-        self.say(format!(
+        self.log(format!(
             "write series {series} from {} to {}: stored by {stored:?}",
-            clock(times[0]),
-            clock(times[times.len() - 1])
+            format_time(times[0]),
+            format_time(times[times.len() - 1])
         ));
         let samples = || times.iter().map(|time| (series, *time));
         self.reference.may.extend(samples());
@@ -173,7 +176,7 @@ impl Sequence {
         if stored.len() >= 2 {
             self.reference.must.extend(samples());
         }
-        self.behind.extend((0..REPLICAS).filter(|replica| !stored.contains(replica)));
+        self.lagging.extend((0..REPLICAS).filter(|replica| !stored.contains(replica)));
         self.writes.push((series, times));
         Ok(())
     }
@@ -183,7 +186,11 @@ impl Sequence {
         let (series, start) = (self.one_of(SERIES), self.below(DAYS * DAY / MINUTE) * MINUTE);
         let range =
             [start..=start + 12 * MINUTE, start..=start + 9 * HOUR, 0..=DAYS * DAY][self.one_of(3)].clone();
-        self.say(format!("delete series {series} from {} to {}", clock(*range.start()), clock(*range.end())));
+        self.log(format!(
+            "delete series {series} from {} to {}",
+            format_time(*range.start()),
+            format_time(*range.end())
+        ));
         self.cluster.delete(&selection(series, &range, None))?;
         for (_, time) in self.archived.may.range((series, *range.start())..=(series, *range.end())) {
             *self.deleted.entry(time / DAY).or_default() += 1;
@@ -201,32 +208,34 @@ impl Sequence {
 
     fn change_retention(&mut self) -> Result<()> {
         let of_tenant = self.one_of(2);
-        self.keeps[of_tenant] = [
-            Keeps::Downsampled,
-            Keeps::Downsampled,
-            Keeps::Downsampled,
-            Keeps::Everything,
-            Keeps::NothingOld,
+        self.retention[of_tenant] = [
+            TenantRetention::DownsampledOnly,
+            TenantRetention::DownsampledOnly,
+            TenantRetention::DownsampledOnly,
+            TenantRetention::Unlimited,
+            TenantRetention::Short,
         ][self.one_of(5)];
         self.apply_retention();
         Ok(())
     }
 
     fn apply_retention(&mut self) {
-        self.say(format!("retention {:?}", self.keeps));
+        self.log(format!("retention {:?}", self.retention));
         let short = Some(Duration::from_secs(2 * 86_400));
         let ladder = |keeps| match keeps {
-            Keeps::Everything => Ladder::default(),
-            Keeps::Downsampled => Ladder { samples: short, ..Ladder::default() },
-            Keeps::NothingOld => Ladder::of_samples(short),
+            TenantRetention::Unlimited => RetentionPolicy::default(),
+            TenantRetention::DownsampledOnly => {
+                RetentionPolicy { samples: short, ..RetentionPolicy::default() }
+            }
+            TenantRetention::Short => RetentionPolicy::raw_only(short),
         };
-        let tenants = (0..2).map(|series| (tenant(series), ladder(self.keeps[series]))).collect();
+        let tenants = (0..2).map(|series| (tenant(series), ladder(self.retention[series]))).collect();
         self.cluster.set_retention(Retention { tenants, ..Retention::default() });
     }
 
     fn flush(&mut self) -> Result<()> {
         let replica = self.one_of(REPLICAS);
-        self.say(format!("flush {replica}"));
+        self.log(format!("flush {replica}"));
         Ok(self.cluster.engine(replica).map_or(Ok(()), |engine| engine.flush())?)
     }
 
@@ -235,15 +244,15 @@ impl Sequence {
         // Spans of 32 days get a tier compaction once they have ended.
         if self.below(8) == 0 {
             self.cluster.now_ms.store(40 * DAY, Ordering::Relaxed);
-            self.say("a month passes".into());
+            self.log("a month passes".into());
         }
         let flushes = self.below(4) > 0;
-        self.say(format!("compact {replica}, flush: {flushes}"));
+        self.log(format!("compact {replica}, flush: {flushes}"));
         self.cluster.engine(replica).map_or(Ok(()), |engine| self.maintain(&engine, flushes))
     }
 
     fn maintain(&mut self, engine: &Engine, flushes: bool) -> Result<()> {
-        self.reference.must.retain(|(series, _)| self.keeps[series % 2] != Keeps::NothingOld);
+        self.reference.must.retain(|(series, _)| self.retention[series % 2] != TenantRetention::Short);
         self.cluster.refresh()?;
         if flushes {
             engine.flush()?;
@@ -255,7 +264,7 @@ impl Sequence {
     fn settle(&mut self) -> Result<()> {
         self.repair_all()?;
         for _ in 0..2 {
-            self.say("compact all".into());
+            self.log("compact all".into());
             self.cluster.up().iter().try_for_each(|(_, engine)| self.maintain(engine, true))?;
             self.upload(0)?;
         }
@@ -271,18 +280,18 @@ impl Sequence {
         self.repair(self.cluster.leader())?;
         engine.flush()?;
         let uploaded = self.cluster.upload(jump_ms, false);
-        self.say(format!(
+        self.log(format!(
             "upload by {} with its clock {} days ahead: {uploaded:?}",
             self.cluster.leader(),
             jump_ms / DAY
         ));
-        if self.is_archive_away {
+        if self.is_archive_unavailable {
             ensure!(uploaded.is_err(), "an unavailable archive is reported as up to date");
             return Ok(());
         }
         let pending = uploaded?;
         for pending in &pending {
-            let day = Span::of_key(&pending.key).context("a key of samples")?.start.0 / DAY;
+            let day = ArchiveSpan::of_key(&pending.key).context("a key of samples")?.start.0 / DAY;
             ensure!(pending.is_loss && self.lost_days.contains(&day), "{pending:?} without a lost object");
             // The operator accepts the loss.
             self.archive_floor.remove(&day);
@@ -308,7 +317,7 @@ impl Sequence {
 
     fn evict(&mut self) -> Result<()> {
         let before = (1 + self.below(DAYS)) * DAY;
-        self.say(format!("evict before {}", clock(before)));
+        self.log(format!("evict before {}", format_time(before)));
         self.cluster.evict(before);
         Ok(())
     }
@@ -317,7 +326,7 @@ impl Sequence {
     fn toggle_archive(&mut self) -> Result<()> {
         let (bucket, away) = (self.cluster.bucket(), self.cluster.bucket().with_extension("away"));
         if !self.cluster.has_archive {
-            self.say("add an archive".into());
+            self.log("add an archive".into());
             self.start_all()?;
             self.cluster.has_archive = true;
             return (0..REPLICAS).try_for_each(|replica| {
@@ -325,9 +334,9 @@ impl Sequence {
                 self.cluster.start(replica)
             });
         }
-        self.is_archive_away = !self.is_archive_away;
-        self.say(format!("archive away: {}", self.is_archive_away));
-        if self.is_archive_away {
+        self.is_archive_unavailable = !self.is_archive_unavailable;
+        self.log(format!("archive away: {}", self.is_archive_unavailable));
+        if self.is_archive_unavailable {
             std::fs::rename(&bucket, away)?;
             std::fs::write(bucket, "")?;
         } else {
@@ -338,14 +347,14 @@ impl Sequence {
     }
 
     fn lose_object(&mut self) -> Result<()> {
-        if self.is_archive_away {
+        if self.is_archive_unavailable {
             return Ok(());
         }
         let objects: Vec<_> = self.cluster.catalogue()?.objects.into_iter().collect();
         let chosen = self.one_of(objects.len().max(1));
         let Some((key, object)) = objects.get(chosen) else { return Ok(()) };
-        self.say(format!("lose {key}"));
-        let day = Span::of_key(key).context("a key of samples")?.start.0 / DAY;
+        self.log(format!("lose {key}"));
+        let day = ArchiveSpan::of_key(key).context("a key of samples")?.start.0 / DAY;
         self.lost_days.insert(day);
         self.archived.must.retain(|(_, time)| time / DAY != day);
         let _ = std::fs::remove_file(self.cluster.bucket().join(&object.name));
@@ -357,7 +366,7 @@ impl Sequence {
     fn replace_disk(&mut self) -> Result<()> {
         self.start_all()?;
         let (replica, is_move) = (self.one_of(REPLICAS), self.below(2) == 0);
-        self.say(format!("{} {replica}", if is_move { "move" } else { "wipe" }));
+        self.log(format!("{} {replica}", if is_move { "move" } else { "wipe" }));
         if is_move {
             (0..REPLICAS).filter(|other| *other != replica).try_for_each(|other| self.repair(other))?;
         }
@@ -366,23 +375,23 @@ impl Sequence {
     }
 
     fn restore(&mut self) -> Result<()> {
-        if !self.cluster.has_archive || self.is_archive_away || !self.lost_days.is_empty() {
+        if !self.cluster.has_archive || self.is_archive_unavailable || !self.lost_days.is_empty() {
             return Ok(());
         }
         self.start_all()?;
         let raw_from = self.below(DAYS + 1) * DAY;
-        self.say(format!("restore on the running cluster, raw from {}", clock(raw_from)));
+        self.log(format!("restore on the running cluster, raw from {}", format_time(raw_from)));
         self.cluster.restore(raw_from)
     }
 
     fn lose_cluster(&mut self) -> Result<()> {
-        if !self.cluster.has_archive || self.is_archive_away || !self.lost_days.is_empty() {
+        if !self.cluster.has_archive || self.is_archive_unavailable || !self.lost_days.is_empty() {
             return Ok(());
         }
         let raw_from = self.below(DAYS + 1) * DAY;
-        self.say(format!("restore into a new cluster, raw from {}", clock(raw_from)));
-        self.cluster.form_anew()?;
-        self.behind.clear();
+        self.log(format!("restore into a new cluster, raw from {}", format_time(raw_from)));
+        self.cluster.recreate()?;
+        self.lagging.clear();
         self.reference = self.archived.clone();
         // The new cluster accepts a write before the restore reaches its day.
         if self.below(3) == 0 {
@@ -398,7 +407,7 @@ impl Sequence {
     fn kill(&mut self) -> Result<()> {
         self.start_all()?;
         let replica = self.one_of(REPLICAS);
-        self.say(format!("kill {replica}"));
+        self.log(format!("kill {replica}"));
         self.cluster.stop(replica);
         Ok(())
     }
@@ -409,7 +418,7 @@ impl Sequence {
             .collect::<Vec<_>>()
             .into_iter()
             .try_for_each(|replica| {
-                self.say(format!("start {replica}"));
+                self.log(format!("start {replica}"));
                 self.cluster.start(replica)
             })
     }
@@ -421,13 +430,13 @@ impl Sequence {
             .iter()
             .filter(|(other, _)| *other != replica)
             .try_for_each(|(_, other)| repair(&own, other))?;
-        self.behind.remove(&replica);
+        self.lagging.remove(&replica);
         Ok(())
     }
 
     fn repair_all(&mut self) -> Result<()> {
         self.start_all()?;
-        self.say("repair".into());
+        self.log("repair".into());
         (0..REPLICAS).try_for_each(|replica| self.repair(replica))
     }
 
@@ -435,17 +444,17 @@ impl Sequence {
     fn check(&mut self) -> Result<()> {
         self.cluster.refresh()?;
         let up = self.cluster.up();
-        let windows = |step_ms, figure| Windows {
+        let windows = |step_ms, figure| QueryWindows {
             first_ms: step_ms,
             last_ms: *ALL.end(),
             step_ms,
             range_ms: step_ms,
-            figure: Some(figure),
+            aggregate: Some(figure),
         };
         let looks = [
-            windows(6 * HOUR, Figure::Sum),
-            windows(HOUR / 2, Figure::Sum),
-            Windows::of_each_sample(*ALL.start(), *ALL.end()),
+            windows(6 * HOUR, GapAggregate::Sum),
+            windows(HOUR / 2, GapAggregate::Sum),
+            QueryWindows::for_raw_samples(*ALL.start(), *ALL.end()),
         ];
         for (series, look) in (0..SERIES).flat_map(|series| looks.map(|look| (series, look))) {
             let read = |engine: &Engine| {
@@ -453,14 +462,14 @@ impl Sequence {
             };
             let copies = up.iter().map(|(_, engine)| read(engine)).collect::<Result<Vec<SeriesColumns>>>()?;
             for (at, ((replica, _), copy)) in up.iter().zip(&copies).enumerate() {
-                let context = || format!("replica {replica}, step {}, {:?}", look.step_ms, look.figure);
-                if !self.behind.contains(replica) {
+                let context = || format!("replica {replica}, step {}, {:?}", look.step_ms, look.aggregate);
+                if !self.lagging.contains(replica) {
                     self.reference.check(series, &ALL, copy).with_context(context)?;
                 }
                 let mut merged = copy.clone();
                 merged.merge_copy(&copies[(at + 1) % copies.len()]);
                 // Where replicas differ in a gap, the coordinator reads the raw samples instead.
-                if look.figure == Some(Figure::Values) || !merged.differs_in_part() {
+                if look.aggregate == Some(GapAggregate::Values) || !merged.has_downsampled_conflict() {
                     self.reference
                         .check(series, &ALL, &merged)
                         .with_context(|| format!("{} and the next", context()))?;
@@ -471,12 +480,12 @@ impl Sequence {
     }
 
     fn check_archive(&mut self) -> Result<()> {
-        if self.is_archive_away {
+        if self.is_archive_unavailable {
             return Ok(());
         }
         let mut days: BTreeMap<i64, u64> = BTreeMap::new();
         for (key, object) in self.cluster.catalogue()?.objects {
-            *days.entry(Span::of_key(&key).context("a key of samples")?.start.0 / DAY).or_default() +=
+            *days.entry(ArchiveSpan::of_key(&key).context("a key of samples")?.start.0 / DAY).or_default() +=
                 object.samples;
         }
         for (day, before) in &self.archive_floor {

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use prometheus_client::registry::Registry;
-use saturn_chaos_tests::crash::{BATCH, CrashSample, Said, WRITERS, clock, crash_options, deletion};
+use saturn_chaos_tests::crash::{BATCH, CrashSample, WRITERS, WriterEvent, clock, crash_options, deletion};
 use saturn_model::{Sample, ShardBatch, ShardId, TimestampMs};
-use saturn_storage::{Engine, ExportScope, StepHook};
+use saturn_storage::{Engine, ExportScope, FailpointHook};
 
 /// Samples that a writer may send during one round of maintenance. Without a limit, its deletions could keep the round's compactions busy
 /// for ever, and retention would not run again.
@@ -32,14 +32,14 @@ fn main() -> Result<()> {
         args.get(2).map(|step| Ok::<_, anyhow::Error>((step.clone(), args[3].parse()?))).transpose()?;
     let outcome = run(Path::new(dir), &from, stop);
     if let Err(error) = &outcome {
-        say(&Said::Failed(format!("{error:#}")));
+        emit(&WriterEvent::Failed(format!("{error:#}")));
     }
     outcome
 }
 
 /// Prints and flushes an event, so that the test has it even if the process is killed now.
-fn say(said: &Said) {
-    let line = format!("{said}\n");
+fn emit(event: &WriterEvent) {
+    let line = format!("{event}\n");
     // If the test has stopped reading, it has cut the power and is about to kill this process.
     let _ = std::io::stdout().lock().write_all(line.as_bytes());
     let _ = std::io::stdout().flush();
@@ -47,10 +47,10 @@ fn say(said: &Said) {
 
 fn run(dir: &Path, from: &[u64], stop: Option<(String, u32)>) -> Result<()> {
     let left = AtomicU32::new(stop.as_ref().map_or(0, |(_, times)| *times));
-    let hook = StepHook::new(move |step| {
+    let hook = FailpointHook::new(move |step| {
         if stop.as_ref().is_some_and(|(wanted, _)| wanted == step) && left.fetch_sub(1, Ordering::AcqRel) == 1
         {
-            say(&Said::Reached(step.to_owned()));
+            emit(&WriterEvent::Reached(step.to_owned()));
             loop {
                 std::thread::park();
             }
@@ -58,7 +58,7 @@ fn run(dir: &Path, from: &[u64], stop: Option<(String, u32)>) -> Result<()> {
         Ok(())
     });
     let engine = Engine::open(crash_options(dir, hook), &mut Registry::default())?;
-    say(&Said::Open);
+    emit(&WriterEvent::Open);
     let sent: Arc<Vec<AtomicU64>> = Arc::new(from.iter().map(|number| AtomicU64::new(*number)).collect());
     let mut threads = Vec::new();
     for (writer, number) in (0..).zip(from) {
@@ -87,19 +87,19 @@ fn write(engine: &Engine, writer: u32, from: u64, sent: &AtomicU64) -> Result<()
             continue;
         }
         let next = number + BATCH;
-        say(&Said::Sending(writer, next));
+        emit(&WriterEvent::Sending(writer, next));
         if (number / BATCH) % 16 == 7 {
             import(engine, writer, number..next)?;
         } else {
             runtime.block_on(engine.append(batches(writer, number..next)))?;
         }
-        say(&Said::Acked(writer, next));
+        emit(&WriterEvent::Acked(writer, next));
         number = next;
         sent.store(number, Ordering::Release);
         if (number / BATCH).is_multiple_of(40) {
-            say(&Said::Deleting(writer, number));
+            emit(&WriterEvent::Deleting(writer, number));
             engine.delete_series(&deletion(writer, number))?;
-            say(&Said::Deleted(writer, number));
+            emit(&WriterEvent::Deleted(writer, number));
         }
     }
 }
@@ -108,7 +108,8 @@ fn write(engine: &Engine, writer: u32, from: u64, sent: &AtomicU64) -> Result<()
 fn import(engine: &Engine, writer: u32, numbers: std::ops::Range<u64>) -> Result<()> {
     let temporary = tempfile::tempdir()?;
     // Export the samples from a second engine, and import them into this one.
-    let other = Engine::open(crash_options(temporary.path(), StepHook::default()), &mut Registry::default())?;
+    let other =
+        Engine::open(crash_options(temporary.path(), FailpointHook::default()), &mut Registry::default())?;
     let batches = batches(writer, numbers);
     let shards: Vec<ShardId> = batches.iter().map(|batch| batch.shard).collect();
     tokio::runtime::Builder::new_current_thread().build()?.block_on(other.append(batches))?;
@@ -117,14 +118,14 @@ fn import(engine: &Engine, writer: u32, numbers: std::ops::Range<u64>) -> Result
         let chunks = snapshot.export(ExportScope::Shard, None, usize::MAX)?;
         let mut importer = engine.importer(shard, 0)?;
         importer.ingest(&chunks.collect::<Result<Vec<_>, _>>()?)?;
-        importer.ingest_notes(&other.export_notes(shard, usize::MAX))?;
+        importer.ingest_auxiliary(&other.export_auxiliary(shard, usize::MAX))?;
     }
     Ok(())
 }
 
 /// Creates a shard that the check does not read, and drops it again.
-fn come_and_go(engine: &Engine, time: i64) -> Result<()> {
-    let sample = CrashSample::of(0, 0);
+fn create_and_drop_shard(engine: &Engine, time: i64) -> Result<()> {
+    let sample = CrashSample::new(0, 0);
     let mut batch = ShardBatch::new(sample.tenant.clone(), ShardId(u16::MAX));
     batch.push_series(sample.fingerprint());
     batch.push_sample(Sample { timestamp: TimestampMs(time), value: sample.value });
@@ -136,7 +137,7 @@ fn come_and_go(engine: &Engine, time: i64) -> Result<()> {
 /// The samples with these numbers, with labels, by shard.
 fn batches(writer: u32, numbers: std::ops::Range<u64>) -> Vec<Arc<ShardBatch>> {
     let mut batches: std::collections::BTreeMap<ShardId, ShardBatch> = Default::default();
-    for sample in numbers.map(|number| CrashSample::of(writer, number)) {
+    for sample in numbers.map(|number| CrashSample::new(writer, number)) {
         let shard = sample.shard();
         let batch = batches.entry(shard).or_insert_with(|| ShardBatch::new(sample.tenant.clone(), shard));
         let at = u32::try_from(batch.series_count()).expect("few series");
@@ -153,8 +154,8 @@ fn maintain(engine: &Engine, sent: &[AtomicU64]) -> Result<()> {
         std::thread::sleep(Duration::from_millis(60));
         engine.flush()?;
         let slowest = sent.iter().map(|sent| sent.load(Ordering::Acquire)).min().unwrap_or(0);
-        say(&Said::Maintaining(clock(slowest)));
+        emit(&WriterEvent::Maintaining(clock(slowest)));
         engine.maintain(TimestampMs(clock(slowest)))?;
-        come_and_go(engine, clock(slowest))?;
+        create_and_drop_shard(engine, clock(slowest))?;
     }
 }

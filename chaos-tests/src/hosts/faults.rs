@@ -68,8 +68,8 @@ impl FaultSwitch {
 }
 
 /// Compiles the library into a directory.
-pub(crate) fn compile(folder: &Path) -> Result<PathBuf> {
-    let (source, library) = (folder.join("faults.c"), folder.join("libfaults.so"));
+pub(crate) fn compile(dir: &Path) -> Result<PathBuf> {
+    let (source, library) = (dir.join("faults.c"), dir.join("libfaults.so"));
     std::fs::write(&source, include_str!("faults.c"))?;
     let mut compiler = Command::new("cc");
     compiler.args(["-O1", "-shared", "-fPIC", "-o"]).arg(&library).arg(&source).arg("-ldl");

@@ -72,7 +72,7 @@ impl PrivateNetwork {
     }
 
     /// Drops `percent` percent of all packets between nodes.
-    pub fn lose(&self, percent: u32) -> Result<()> {
+    pub fn drop_percent(&self, percent: u32) -> Result<()> {
         let between = "ip saddr 127.0.1.0/24 ip daddr 127.0.1.0/24";
         self.nft(&format!("add rule inet faults lossy {between} numgen random mod 100 < {percent} drop"))
     }
@@ -83,8 +83,8 @@ impl PrivateNetwork {
     }
 
     /// Starts a DNS server, and makes it the resolver of this namespace.
-    pub fn serve_names(&self, folder: &Path) -> Result<NameServer> {
-        let file = folder.join("resolv.conf");
+    pub fn serve_names(&self, dir: &Path) -> Result<NameServer> {
+        let file = dir.join("resolv.conf");
         std::fs::write(&file, format!("nameserver {NAME_SERVER}\noptions timeout:2 attempts:1\n"))?;
         let real = std::fs::canonicalize("/etc/resolv.conf").context("/etc/resolv.conf")?;
         run("mount", &["--bind", &file.to_string_lossy(), &real.to_string_lossy()])?;
@@ -114,14 +114,14 @@ impl NameServer {
     fn start(address: Ipv4Addr) -> Result<Self> {
         let socket = UdpSocket::bind(SocketAddr::from((address, 53))).context("the name server")?;
         let server = Self(Arc::default());
-        let answers = Arc::clone(&server.0);
+        let records = Arc::clone(&server.0);
         std::thread::spawn(move || {
-            let mut question = [0; 512];
-            while let Ok((length, from)) = socket.recv_from(&mut question) {
-                let addresses = answers.lock().expect("nobody panics with it").clone();
+            let mut query = [0; 512];
+            while let Ok((length, from)) = socket.recv_from(&mut query) {
+                let addresses = records.lock().expect("nobody panics with it").clone();
                 // With an empty list, the server does not respond.
                 if !addresses.is_empty() {
-                    let _ = socket.send_to(&answer(&question[..length], &addresses), from);
+                    let _ = socket.send_to(&dns_response(&query[..length], &addresses), from);
                 }
             }
         });
@@ -135,24 +135,24 @@ impl NameServer {
 }
 
 /// Builds the DNS response (RFC 1035) to a query with one name.
-fn answer(question: &[u8], addresses: &[Ipv4Addr]) -> Vec<u8> {
-    let name_end = question.iter().skip(12).position(|byte| *byte == 0).map_or(question.len(), |at| 13 + at);
-    let question_end = (name_end + 4).min(question.len());
-    let is_for_ipv4 = question.get(name_end..name_end + 2) == Some(&[0, 1]);
+fn dns_response(query: &[u8], addresses: &[Ipv4Addr]) -> Vec<u8> {
+    let name_end = query.iter().skip(12).position(|byte| *byte == 0).map_or(query.len(), |at| 13 + at);
+    let query_end = (name_end + 4).min(query.len());
+    let is_for_ipv4 = query.get(name_end..name_end + 2) == Some(&[0, 1]);
     let addresses = if is_for_ipv4 { addresses } else { &[] };
     let count = u16::try_from(addresses.len()).expect("a short list");
-    let mut answer = question[..2].to_vec();
+    let mut response = query[..2].to_vec();
     // Header of a response without an error, with one question.
-    answer.extend_from_slice(&[0x81, 0x80, 0, 1]);
-    answer.extend_from_slice(&count.to_be_bytes());
-    answer.extend_from_slice(&[0; 4]);
-    answer.extend_from_slice(&question[12..question_end]);
+    response.extend_from_slice(&[0x81, 0x80, 0, 1]);
+    response.extend_from_slice(&count.to_be_bytes());
+    response.extend_from_slice(&[0; 4]);
+    response.extend_from_slice(&query[12..query_end]);
     for address in addresses {
         // The name of the question, type A, class IN, no time to live, four bytes.
-        answer.extend_from_slice(&[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]);
-        answer.extend_from_slice(&address.octets());
+        response.extend_from_slice(&[0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]);
+        response.extend_from_slice(&address.octets());
     }
-    answer
+    response
 }
 
 fn with_sbin(program: &str) -> Command {

@@ -39,12 +39,12 @@ pub struct PowerCutDisk {
 impl PowerCutDisk {
     /// Creates and mounts a disk. Its image and mount point are in `dir` and are named after `name`. The
     /// mount is visible only to the calling thread and to the threads and processes that it starts later.
-    pub fn create(folder: &Path, name: &str) -> Result<Self> {
+    pub fn create(dir: &Path, name: &str) -> Result<Self> {
         let hint =
             "power-cut tests mount a loop device: run them as root on a host with loop devices and e2fsprogs";
         enter_private_mounts()?;
-        let image = folder.join(format!("{name}.ext4"));
-        let mount_point = folder.join(name);
+        let image = dir.join(format!("{name}.ext4"));
+        let mount_point = dir.join(name);
         std::fs::create_dir(&mount_point)?;
         File::create_new(&image)?.set_len(DISK_BYTES)?;
         run(Command::new("/sbin/mkfs.ext4").args(["-q", "-F"]).arg(&image)).context(hint)?;
@@ -60,11 +60,11 @@ impl PowerCutDisk {
 
     /// Loses everything unsynced. Until [`Self::remount`] every write fails.
     pub fn cut(&self) -> Result<()> {
-        let folder = File::open(&self.mount_point)?;
+        let dir = File::open(&self.mount_point)?;
         let flags = EXT4_GOING_FLAGS_NOLOGFLUSH;
         #[expect(unsafe_code, reason = "the ioctl has no safe form")]
         // SAFETY: the descriptor is open, and the ioctl reads one u32 through the pointer.
-        let result = unsafe { libc::ioctl(folder.as_raw_fd(), EXT4_IOC_SHUTDOWN, &raw const flags) };
+        let result = unsafe { libc::ioctl(dir.as_raw_fd(), EXT4_IOC_SHUTDOWN, &raw const flags) };
         ensure!(result == 0, "EXT4_IOC_SHUTDOWN: {}", io::Error::last_os_error());
         Ok(())
     }

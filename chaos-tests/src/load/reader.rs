@@ -17,7 +17,7 @@ pub struct Reader {
     stop: Arc<AtomicBool>,
     complete: Arc<AtomicUsize>,
     /// The times of all results, complete or not.
-    answered: Arc<Mutex<Vec<i64>>>,
+    response_times: Arc<Mutex<Vec<i64>>>,
     task: JoinHandle<Result<()>>,
 }
 
@@ -38,24 +38,25 @@ impl Reader {
     ) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let complete = Arc::new(AtomicUsize::new(0));
-        let answered: Arc<Mutex<Vec<i64>>> = Arc::default();
-        let (stopped, counted, moments) = (Arc::clone(&stop), Arc::clone(&complete), Arc::clone(&answered));
+        let response_times: Arc<Mutex<Vec<i64>>> = Arc::default();
+        let (stopped, counted, times) =
+            (Arc::clone(&stop), Arc::clone(&complete), Arc::clone(&response_times));
         let task = tokio::spawn(async move {
-            let question = format!("sum(count_over_time({WRITER_METRIC}[1h]))");
+            let query = format!("sum(count_over_time({WRITER_METRIC}[1h]))");
             for target in targets.iter().cycle() {
                 if stopped.load(Ordering::Acquire) {
                     break;
                 }
                 let before = acked();
                 // Neither a node that is down nor a result with warnings is a failure.
-                let answer = target.query(&question, now_ms() + 1000).await;
-                if answer.is_ok() {
-                    moments.lock().expect("nobody panics with it").push(now_ms());
+                let result = target.query(&query, now_ms() + 1000).await;
+                if result.is_ok() {
+                    times.lock().expect("nobody panics with it").push(now_ms());
                 }
-                if let Ok(answer) = answer
-                    && let Ok(answer) = answer.complete()
+                if let Ok(result) = result
+                    && let Ok(result) = result.complete()
                 {
-                    let found: f64 = if answer.is_empty() { 0.0 } else { answer.single()?.parse()? };
+                    let found: f64 = if result.is_empty() { 0.0 } else { result.single()?.parse()? };
                     ensure!(found >= before as f64, "{} has {found} of {before} acked samples", target.url());
                     counted.fetch_add(1, Ordering::AcqRel);
                 }
@@ -63,13 +64,13 @@ impl Reader {
             }
             Ok(())
         });
-        Self { stop, complete, answered, task }
+        Self { stop, complete, response_times, task }
     }
 
     /// Returns the longest time without a result within a time range.
     pub fn longest_gap(&self, from_ms: i64, until_ms: i64) -> Duration {
-        let answered = self.answered.lock().expect("nobody panics with it");
-        longest_gap(answered.iter().copied(), from_ms, until_ms)
+        let response_times = self.response_times.lock().expect("nobody panics with it");
+        longest_gap(response_times.iter().copied(), from_ms, until_ms)
     }
 
     /// Stops the reader, and returns how many results were complete.

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use tokio::task::JoinHandle;
 
 use crate::Endpoint;
-use crate::load::history::{History, Outcome, Sent, WRITER_METRIC, traceable_value};
+use crate::load::history::{History, SentSample, WRITER_METRIC, WriteOutcome, traceable_value};
 use crate::remote_write::{Series, compress, encode};
 use crate::wait::{eventually, now_ms};
 
@@ -38,9 +38,9 @@ pub struct WriterOptions {
 pub struct Writer {
     number: u32,
     stop: Arc<AtomicBool>,
-    doubt: Arc<AtomicBool>,
+    distrust_acks: Arc<AtomicBool>,
     acked: Arc<AtomicUsize>,
-    task: JoinHandle<Vec<Sent>>,
+    task: JoinHandle<Vec<SentSample>>,
 }
 
 impl Writer {
@@ -49,11 +49,12 @@ impl Writer {
 
     /// Starts to write.
     pub fn start(options: WriterOptions) -> Self {
-        let (stop, doubt) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+        let (stop, distrust_acks) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
         let acked = Arc::new(AtomicUsize::new(0));
         let number = options.number;
-        let task = tokio::spawn(run(options, Arc::clone(&stop), Arc::clone(&doubt), Arc::clone(&acked)));
-        Self { number, stop, doubt, acked, task }
+        let task =
+            tokio::spawn(run(options, Arc::clone(&stop), Arc::clone(&distrust_acks), Arc::clone(&acked)));
+        Self { number, stop, distrust_acks, acked, task }
     }
 
     /// How many samples were acked so far.
@@ -82,13 +83,13 @@ impl Writer {
 
     /// Counts acknowledged samples as unknown from now on. On Linux, an fdatasync that races with the
     /// power-cut ioctl can succeed without having written.
-    pub fn doubt(&self) {
-        self.doubt.store(true, Ordering::SeqCst);
+    pub fn distrust_acks(&self) {
+        self.distrust_acks.store(true, Ordering::SeqCst);
     }
 
     /// Trusts acknowledgements again, once the disks have their power back.
-    pub fn trust(&self) {
-        self.doubt.store(false, Ordering::SeqCst);
+    pub fn trust_acks(&self) {
+        self.distrust_acks.store(false, Ordering::SeqCst);
     }
 
     /// Stops the writer, and returns its history.
@@ -102,9 +103,9 @@ impl Writer {
 async fn run(
     options: WriterOptions,
     stop: Arc<AtomicBool>,
-    doubt: Arc<AtomicBool>,
+    distrust_acks: Arc<AtomicBool>,
     acked: Arc<AtomicUsize>,
-) -> Vec<Sent> {
+) -> Vec<SentSample> {
     let WriterOptions { number, lanes, targets, retries, pause } = options;
     let lane_labels: Vec<String> = (0..lanes).map(|lane| lane.to_string()).collect();
     let writer_label = number.to_string();
@@ -124,23 +125,23 @@ async fn run(
             let labels = [("__name__", WRITER_METRIC), ("lane", lane_label), ("writer", &writer_label)];
             series.push(Series::new(&labels, &[(timestamp_ms, traceable_value(number, sequence))]));
             // The outcome is unknown until there is a response.
-            sent.push(Sent { lane, timestamp_ms, sequence, outcome: Outcome::Unknown });
+            sent.push(SentSample { lane, timestamp_ms, sequence, outcome: WriteOutcome::Unknown });
         }
         let mut outcome = send(targets.next(), &series).await;
         for _ in 0..retries {
-            if outcome == Outcome::Acked {
+            if outcome == WriteOutcome::Acked {
                 break;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
             let again = send(targets.next(), &series).await;
             // A retry that was not sent does not undo what an earlier attempt may have stored.
-            outcome = if again == Outcome::NotSent { outcome } else { again };
+            outcome = if again == WriteOutcome::NotSent { outcome } else { again };
         }
-        if outcome == Outcome::Acked && doubt.load(Ordering::SeqCst) {
-            outcome = Outcome::Unknown;
+        if outcome == WriteOutcome::Acked && distrust_acks.load(Ordering::SeqCst) {
+            outcome = WriteOutcome::Unknown;
         }
         sent[first..].iter_mut().for_each(|sample| sample.outcome = outcome);
-        if outcome == Outcome::Acked {
+        if outcome == WriteOutcome::Acked {
             acked.fetch_add(lane_labels.len(), Ordering::AcqRel);
         }
         assert_eq!(sent.len(), (request as usize + 1) * lane_labels.len());
@@ -149,16 +150,16 @@ async fn run(
     sent
 }
 
-async fn send(target: Option<&Endpoint>, series: &[Series]) -> Outcome {
-    let Some(target) = target else { return Outcome::NotSent };
+async fn send(target: Option<&Endpoint>, series: &[Series]) -> WriteOutcome {
+    let Some(target) = target else { return WriteOutcome::NotSent };
     let body = compress(&encode(series));
     match target.write_body(body).await {
-        Ok(reply) if (200..300).contains(&reply.status) => Outcome::Acked,
-        Ok(_) => Outcome::Unknown,
+        Ok(reply) if (200..300).contains(&reply.status) => WriteOutcome::Acked,
+        Ok(_) => WriteOutcome::Unknown,
         Err(error) => {
             // No connection: no byte was sent. Anything else may have got through.
             let refused = error.downcast_ref::<reqwest::Error>().is_some_and(reqwest::Error::is_connect);
-            if refused { Outcome::NotSent } else { Outcome::Unknown }
+            if refused { WriteOutcome::NotSent } else { WriteOutcome::Unknown }
         }
     }
 }

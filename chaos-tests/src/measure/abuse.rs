@@ -18,8 +18,8 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
 use crate::remote_write::{compress, encode_labels, put_series};
-use crate::servers::process::{forget_peak, peak_bytes};
-use crate::{Cluster, ClusterOptions, Endpoint, Tolerance, eventually, now_ms, resident_bytes};
+use crate::servers::process::{peak_bytes, reset_peak};
+use crate::{Cluster, ClusterOptions, Endpoint, LogTolerance, eventually, now_ms, resident_bytes};
 
 /// Number of the bystander's series. Each request has one sample of each.
 const BYSTANDER_SERIES: usize = 1000;
@@ -42,7 +42,7 @@ pub enum Abuse {
     /// This many concurrent queries read all series.
     HeavyQueries(usize),
     /// One query reads all samples of the last hour.
-    Everything,
+    AllSamples,
     /// Each of ten requests creates this many new series.
     NewSeries(usize),
     /// Queries with a regular expression that matches slowly, over many values.
@@ -62,7 +62,7 @@ impl fmt::Display for Abuse {
             }
             Self::HeavyQueries(1) => f.write_str("a query over all series"),
             Self::HeavyQueries(count) => write!(f, "{count} queries at once over all series"),
-            Self::Everything => f.write_str("a query for all samples of an hour"),
+            Self::AllSamples => f.write_str("a query for all samples of an hour"),
             Self::NewSeries(count) => write!(f, "{} new series in ten requests", 10 * count),
             Self::SlowExpression => f.write_str("200 queries with a slow regular expression"),
         }
@@ -71,7 +71,7 @@ impl fmt::Display for Abuse {
 
 /// The measurements of one scenario.
 #[derive(Clone, Debug)]
-pub struct Bill {
+pub struct AbuseResult {
     /// The scenario.
     pub abuse: Abuse,
     /// The number of the bystander's writes, and how many of them were accepted.
@@ -81,10 +81,10 @@ pub struct Bill {
     /// The node's peak memory during the scenario, and its memory before.
     pub resident_bytes: [u64; 2],
     /// A summary of the responses that the misbehaving clients received.
-    pub answers: String,
+    pub responses: String,
 }
 
-impl Bill {
+impl AbuseResult {
     /// Returns the share of the bystander's writes that was accepted.
     pub fn accepted(&self) -> f64 {
         self.writes.1 as f64 / self.writes.0.max(1) as f64
@@ -92,15 +92,15 @@ impl Bill {
 }
 
 /// The node under test, with series to query.
-pub struct Victim {
+pub struct AbuseRunner {
     cluster: Cluster,
     pid: u32,
 }
 
-impl Victim {
+impl AbuseRunner {
     /// Starts a node with this memory limit, and writes `series` series with samples of the last 15 minutes.
     pub async fn start(memory_bytes_max: u64, series: usize) -> Result<Self> {
-        allow_files()?;
+        raise_file_limit()?;
         let options = ClusterOptions {
             nodes: 1,
             memory_bytes_max: Some(memory_bytes_max),
@@ -109,7 +109,7 @@ impl Victim {
         };
         let mut cluster = Cluster::start_with(options).await?;
         // The node may log that it rejects requests.
-        cluster.tolerate(Tolerance::Warnings);
+        cluster.tolerate(LogTolerance::Warnings);
         let endpoint = cluster.endpoint(0, "heavy");
         let end_ms = now_ms();
         let times: Vec<i64> = (0..60).rev().map(|step| end_ms - 15_000 * step).collect();
@@ -129,21 +129,21 @@ impl Victim {
     }
 
     /// Runs a scenario for `duration`.
-    pub async fn suffer(&mut self, abuse: Abuse, lasting: Duration) -> Result<Bill> {
+    pub async fn run(&mut self, abuse: Abuse, duration: Duration) -> Result<AbuseResult> {
         let before = resident_bytes(self.pid)?;
-        forget_peak(self.pid)?;
+        reset_peak(self.pid)?;
         let stop = Arc::new(AtomicBool::new(false));
         let bystander = tokio::spawn(bystander(self.cluster.endpoint(0, "bystander"), Arc::clone(&stop)));
-        let answers = self.begin(abuse, lasting).await;
+        let responses = self.begin(abuse, duration).await;
         stop.store(true, Ordering::Release);
         let (writes, latency) = bystander.await.context("the bystander panicked")?;
         self.cluster.process(0)?.check_running().with_context(|| abuse.to_string())?;
-        Ok(Bill {
+        Ok(AbuseResult {
             abuse,
             writes,
             latency,
             resident_bytes: [peak_bytes(self.pid)?, before],
-            answers: answers?,
+            responses: responses?,
         })
     }
 
@@ -169,15 +169,15 @@ impl Victim {
         self.cluster.finish().await
     }
 
-    async fn begin(&self, abuse: Abuse, lasting: Duration) -> Result<String> {
+    async fn begin(&self, abuse: Abuse, duration: Duration) -> Result<String> {
         let address: SocketAddr = self.cluster.http_address(0).parse()?;
         let endpoint = self.cluster.endpoint(0, "heavy");
-        let end = Instant::now() + lasting;
+        let end = Instant::now() + duration;
         match abuse {
             Abuse::Flood(count) => flood(&self.cluster.endpoint(0, "flood"), count, end).await,
             Abuse::Idle(count) => {
                 let connections = open(address, count).await?;
-                tokio::time::sleep(lasting).await;
+                tokio::time::sleep(duration).await;
                 Ok(format!("{} connections were accepted", connections.len()))
             }
             Abuse::SlowHeaders(count) => {
@@ -204,35 +204,36 @@ impl Victim {
                 for connection in &mut connections {
                     connection.write_all(start).await?;
                 }
-                tokio::time::sleep(lasting).await;
+                tokio::time::sleep(duration).await;
                 Ok("-".to_owned())
             }
             Abuse::HeavyQueries(count) => {
                 let expression = "sum by (instance) (rate({__name__=~\".+\"}[5m]))";
-                ask(&endpoint, count, move |number| vary(expression, number)).await
+                run_queries(&endpoint, count, move |number| vary(expression, number)).await
             }
-            Abuse::Everything => {
-                ask(&endpoint, 1, |_| ("{__name__=~\".+\"}[1h]".to_owned(), Range::Instant)).await
+            Abuse::AllSamples => {
+                run_queries(&endpoint, 1, |_| ("{__name__=~\".+\"}[1h]".to_owned(), QueryRange::Instant))
+                    .await
             }
             Abuse::NewSeries(count) => {
-                let mut answers = Answers::default();
+                let mut responses = StatusCounts::default();
                 for request in 0..10 {
                     let numbers = request * count..(request + 1) * count;
                     let reply = endpoint.write_body(one_sample("new", numbers)).await;
-                    answers.add(reply.map(|reply| reply.status));
+                    responses.add(reply.map(|reply| reply.status));
                 }
-                Ok(answers.to_string())
+                Ok(responses.to_string())
             }
             Abuse::SlowExpression => {
                 let expression = |number: usize| format!("count({{series=~\"(.*[0-9])?(.*x)?.*{number}\"}})");
-                ask(&endpoint, 200, move |number| (expression(number), Range::Instant)).await
+                run_queries(&endpoint, 200, move |number| (expression(number), QueryRange::Instant)).await
             }
         }
     }
 }
 
 /// Lets this process, and those that it starts, have as many connections as the system allows.
-fn allow_files() -> Result<()> {
+fn raise_file_limit() -> Result<()> {
     let limit = getrlimit(Resource::Nofile);
     Ok(setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?)
 }
@@ -302,45 +303,45 @@ async fn flood(endpoint: &Endpoint, connections: usize, end: Instant) -> Result<
     for writer in 0..connections {
         let endpoint = endpoint.clone();
         writers.spawn(async move {
-            let mut answers = Answers::default();
+            let mut responses = StatusCounts::default();
             while Instant::now() < end {
                 let body = one_sample("flood", writer * 1000..(writer + 1) * 1000);
-                answers.add(endpoint.write_body(body).await.map(|reply| reply.status));
+                responses.add(endpoint.write_body(body).await.map(|reply| reply.status));
             }
-            answers
+            responses
         });
     }
-    let mut answers = Answers::default();
-    writers.join_all().await.into_iter().for_each(|own| answers.merge(own));
-    Ok(answers.to_string())
+    let mut responses = StatusCounts::default();
+    writers.join_all().await.into_iter().for_each(|own| responses.merge(own));
+    Ok(responses.to_string())
 }
 
 /// The time range of a query.
 #[derive(Clone, Copy, Debug)]
-enum Range {
+enum QueryRange {
     Instant,
     /// The last ten minutes, in steps of 10 s.
     TenMinutes,
 }
 
 /// Makes each query different, as those of dashboards are.
-fn vary(expression: &str, number: usize) -> (String, Range) {
-    (format!("{expression} + {number}"), Range::TenMinutes)
+fn vary(expression: &str, number: usize) -> (String, QueryRange) {
+    (format!("{expression} + {number}"), QueryRange::TenMinutes)
 }
 
-async fn ask(
+async fn run_queries(
     endpoint: &Endpoint,
     count: usize,
-    question: impl Fn(usize) -> (String, Range),
+    build_query: impl Fn(usize) -> (String, QueryRange),
 ) -> Result<String> {
-    let mut questions = JoinSet::new();
+    let mut queries = JoinSet::new();
     for number in 0..count {
-        let (endpoint, (query, range)) = (endpoint.clone(), question(number));
+        let (endpoint, (query, range)) = (endpoint.clone(), build_query(number));
         let now = now_ms() / 1000;
-        questions.spawn(async move {
+        queries.spawn(async move {
             let (path, times) = match range {
-                Range::Instant => ("/api/v1/query", vec![("time", now)]),
-                Range::TenMinutes => {
+                QueryRange::Instant => ("/api/v1/query", vec![("time", now)]),
+                QueryRange::TenMinutes => {
                     ("/api/v1/query_range", vec![("start", now - 600), ("end", now), ("step", 10)])
                 }
             };
@@ -352,29 +353,30 @@ async fn ask(
             anyhow::Ok(status)
         });
     }
-    let mut answers = Answers::default();
-    questions.join_all().await.into_iter().for_each(|status| answers.add(status));
-    Ok(answers.to_string())
+    let mut responses = StatusCounts::default();
+    queries.join_all().await.into_iter().for_each(|status| responses.add(status));
+    Ok(responses.to_string())
 }
 
 /// Counts of responses by status.
 #[derive(Clone, Debug, Default)]
-struct Answers(std::collections::BTreeMap<String, usize>);
+struct StatusCounts(std::collections::BTreeMap<String, usize>);
 
-impl Answers {
+impl StatusCounts {
     fn add(&mut self, status: Result<u16>) {
         let text = status.map_or_else(|_| "no answer".to_owned(), |status| status.to_string());
         *self.0.entry(text).or_default() += 1;
     }
 
     fn merge(&mut self, other: Self) {
-        other.0.into_iter().for_each(|(answer, count)| *self.0.entry(answer).or_default() += count);
+        other.0.into_iter().for_each(|(status_text, count)| *self.0.entry(status_text).or_default() += count);
     }
 }
 
-impl fmt::Display for Answers {
+impl fmt::Display for StatusCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let texts: Vec<String> = self.0.iter().map(|(answer, count)| format!("{count} × {answer}")).collect();
+        let texts: Vec<String> =
+            self.0.iter().map(|(status_text, count)| format!("{count} × {status_text}")).collect();
         f.write_str(&texts.join(", "))
     }
 }

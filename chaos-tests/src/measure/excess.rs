@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::remote_write::{compress, encode_labels, put_series, put_varint};
-use crate::servers::process::{forget_peak, peak_bytes};
-use crate::{Cluster, ClusterOptions, Endpoint, Tolerance, eventually, now_ms};
+use crate::servers::process::{peak_bytes, reset_peak};
+use crate::{Cluster, ClusterOptions, Endpoint, LogTolerance, eventually, now_ms};
 
 /// Series in a request, one sample of each.
 pub const SAMPLES: usize = 2000;
@@ -26,7 +26,7 @@ pub const SAMPLES: usize = 2000;
 const CLOSED_LOOPS: usize = 16;
 /// Maximum number of requests in flight. More are not sent, because a client would have no connection for
 /// them.
-const UNDER_WAY_MAX: usize = 2000;
+const IN_FLIGHT_MAX: usize = 2000;
 /// Hosts of a tenant that has few series. A request has the samples of one host.
 pub const FEW_HOSTS: usize = 128;
 /// Metrics of a host.
@@ -36,11 +36,11 @@ pub const NEW_LABEL: &str = "request_id";
 
 /// How clients retry after a rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Senders {
+pub enum RetryPolicy {
     /// They wait as long as `Retry-After` says, as Prometheus does.
-    Wait,
+    AfterDelay,
     /// They repeat the request at once.
-    GoOn,
+    Immediately,
 }
 
 /// The kind of write load.
@@ -125,7 +125,7 @@ fn metric(series: usize) -> String {
 
 /// The measurements of one phase.
 #[derive(Clone, Debug, Default)]
-pub struct Phase {
+pub struct PhaseResult {
     /// Samples per second that were sent.
     pub sent: f64,
     /// Samples per second that were acknowledged.
@@ -133,7 +133,7 @@ pub struct Phase {
     /// For each acknowledged request, its start relative to the phase, and its latency.
     pub accepted_times: Vec<(Duration, Duration)>,
     /// The latency of each rejected request.
-    pub refused_times: Vec<Duration>,
+    pub rejected_times: Vec<Duration>,
     /// Number of requests without a response.
     pub lost: usize,
     /// The node's peak memory.
@@ -142,10 +142,10 @@ pub struct Phase {
     limit: Option<String>,
 }
 
-impl Phase {
+impl PhaseResult {
     /// Returns the number of requests that were not stored.
-    pub fn refusals(&self) -> usize {
-        self.refused_times.len() + self.lost
+    pub fn failures(&self) -> usize {
+        self.rejected_times.len() + self.lost
     }
 
     /// Returns the 99th percentile of the latency of acknowledged requests.
@@ -175,7 +175,7 @@ pub fn p99(times: impl Iterator<Item = Duration>) -> Duration {
 }
 
 /// A node with a core and a memory limit of its own.
-pub struct Host {
+pub struct PinnedNode {
     cluster: Cluster,
     pid: u32,
 }
@@ -189,7 +189,7 @@ fn pin(pid: u32, core: usize) -> Result<()> {
 
 /// Limits a process to `percent` percent of a core. The control group is left behind empty, which costs
 /// nothing.
-fn slow_down(pid: u32, percent: u32) -> Result<()> {
+fn limit_cpu(pid: u32, percent: u32) -> Result<()> {
     let (name, (quota, period)) = (format!("saturn-excess-{pid}"), (percent * 100, 10_000));
     let (one, two) = (Path::new("/sys/fs/cgroup/cpu"), Path::new("/sys/fs/cgroup"));
     let group = if one.join("cpu.cfs_quota_us").exists() { one.join(name) } else { two.join(name) };
@@ -203,7 +203,7 @@ fn slow_down(pid: u32, percent: u32) -> Result<()> {
     Ok(std::fs::write(group.join("cgroup.procs"), pid.to_string())?)
 }
 
-impl Host {
+impl PinnedNode {
     /// Starts the node with `core_percent` percent of a core. This process, and its threads so far, get the
     /// other core.
     pub async fn start(memory_bytes_max: u64, core_percent: u32) -> Result<Self> {
@@ -216,11 +216,11 @@ impl Host {
         // The node inherits the core, and starts as many threads as it has cores.
         pin(std::process::id(), 0)?;
         let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(Tolerance::Warnings);
+        cluster.tolerate(LogTolerance::Warnings);
         // The node's peak throughput exceeds the default rate limit.
         cluster.saturnctl(0, &["tenant", "set", "--all", "write_rate_max=unlimited"])?;
         let pid = cluster.pid(0)?;
-        slow_down(pid, core_percent)?;
+        limit_cpu(pid, core_percent)?;
         pin(std::process::id(), 1)?;
         Ok(Self { cluster, pid })
     }
@@ -230,14 +230,14 @@ impl Host {
     }
 
     /// Measures the samples per second that the node stores if clients wait for each response.
-    pub async fn peak(&self, load: Load, lasting: Duration) -> Result<f64> {
+    pub async fn peak(&self, load: Load, duration: Duration) -> Result<f64> {
         let (begun, accepted) = (Instant::now(), Arc::new(AtomicUsize::new(0)));
-        let mut senders = JoinSet::new();
-        for sender in 0..CLOSED_LOOPS {
+        let mut clients = JoinSet::new();
+        for client in 0..CLOSED_LOOPS {
             let (endpoint, accepted) = (self.endpoint(load.tenant()), Arc::clone(&accepted));
-            senders.spawn(async move {
-                for number in (sender..).step_by(CLOSED_LOOPS) {
-                    if begun.elapsed() > lasting {
+            clients.spawn(async move {
+                for number in (client..).step_by(CLOSED_LOOPS) {
+                    if begun.elapsed() > duration {
                         break;
                     }
                     let reply = endpoint.write_body(load.request(number)).await;
@@ -247,7 +247,7 @@ impl Host {
                 }
             });
         }
-        senders.join_all().await;
+        clients.join_all().await;
         Ok(accepted.load(Ordering::Relaxed) as f64 / begun.elapsed().as_secs_f64())
     }
 
@@ -261,27 +261,33 @@ impl Host {
     }
 
     /// Offers `rate` samples per second for `duration`.
-    pub async fn offer(&self, load: Load, senders: Senders, rate: f64, lasting: Duration) -> Result<Phase> {
-        forget_peak(self.pid)?;
+    pub async fn offer(
+        &self,
+        load: Load,
+        clients: RetryPolicy,
+        rate: f64,
+        duration: Duration,
+    ) -> Result<PhaseResult> {
+        reset_peak(self.pid)?;
         let begun = Instant::now();
-        let (endpoint, phase) = (self.endpoint(load.tenant()), Arc::new(Mutex::new(Phase::default())));
+        let (endpoint, phase) = (self.endpoint(load.tenant()), Arc::new(Mutex::new(PhaseResult::default())));
         // The hosts that have no request in flight, each with its rejected request if it has one.
         let free = match load {
             Load::Hosts(_, hosts) => hosts,
-            Load::NewSeries(_) => UNDER_WAY_MAX,
+            Load::NewSeries(_) => IN_FLIGHT_MAX,
         };
         let free: VecDeque<(usize, Option<Bytes>)> = (0..free).map(|number| (number, None)).collect();
         let free = Arc::new(Mutex::new(free));
         let (mut requests, mut due, mut sent) = (JoinSet::new(), 0_usize, 0_usize);
-        while begun.elapsed() < lasting {
+        while begun.elapsed() < duration {
             let due_now = (begun.elapsed().as_secs_f64() * rate / SAMPLES as f64) as usize;
             while due < due_now {
                 due += 1;
-                let Some((number, refused)) = free.lock().pop_front() else { continue };
+                let Some((number, rejected)) = free.lock().pop_front() else { continue };
                 sent += 1;
                 let (endpoint, phase, free) = (endpoint.clone(), Arc::clone(&phase), Arc::clone(&free));
                 requests.spawn(async move {
-                    let request = refused.unwrap_or_else(|| load.request(number).into());
+                    let request = rejected.unwrap_or_else(|| load.request(number).into());
                     let (at, started) = (begun.elapsed(), Instant::now());
                     let reply = endpoint.write_body(request.clone()).await;
                     let took = started.elapsed();
@@ -289,10 +295,10 @@ impl Host {
                     let next = match load {
                         Load::Hosts(..) => (number, Some(request).filter(|_| !is_stored)),
                         // A rejected request of new series is not retried.
-                        Load::NewSeries(_) => (number + UNDER_WAY_MAX, None),
+                        Load::NewSeries(_) => (number + IN_FLIGHT_MAX, None),
                     };
                     let wait = reply.as_ref().ok().and_then(|reply| reply.retry_after);
-                    match wait.filter(|_| senders == Senders::Wait) {
+                    match wait.filter(|_| clients == RetryPolicy::AfterDelay) {
                         Some(wait) => drop(tokio::spawn(async move {
                             tokio::time::sleep(wait).await;
                             free.lock().push_back(next);
@@ -303,7 +309,7 @@ impl Host {
                     match reply {
                         Ok(reply) if reply.status == 429 => phase.limit = Some(reply.text),
                         Ok(_) if is_stored => phase.accepted_times.push((at, took)),
-                        Ok(_) => phase.refused_times.push(took),
+                        Ok(_) => phase.rejected_times.push(took),
                         Err(_) => phase.lost += 1,
                     }
                 });
@@ -332,8 +338,8 @@ impl Host {
     pub async fn wait_cardinality(&self, tenant: &'static str, text: &str) -> Result<Duration> {
         let begun = Instant::now();
         eventually("the label is named", Duration::from_secs(120), async || {
-            let asked = self.cluster.spawn_saturnctl(0, &["metrics", "cardinality", "--tenant", tenant]);
-            Ok(asked.await??.contains(text).then(|| begun.elapsed()))
+            let output = self.cluster.spawn_saturnctl(0, &["metrics", "cardinality", "--tenant", tenant]);
+            Ok(output.await??.contains(text).then(|| begun.elapsed()))
         })
         .await
     }

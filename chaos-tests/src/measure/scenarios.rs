@@ -12,18 +12,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 
 use crate::{
-    Cluster, ClusterOptions, Faults, PowerCutDisk, PrivateNetwork, Reader, Signal, Tolerance, Writer,
+    Cluster, ClusterOptions, Faults, LogTolerance, PowerCutDisk, PrivateNetwork, Reader, Signal, Writer,
     WriterOptions, eventually, now_ms,
 };
 
 const NODES: usize = 3;
 const TENANT: &str = "faults";
 /// How long a cluster may take to recover.
-const WHOLE_WITHIN: Duration = Duration::from_secs(240);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
 /// How long `doctor` must report no finding, because nodes exchange heartbeats only every few seconds.
-const CONTENT_FOR: Duration = Duration::from_secs(4);
+const HEALTHY_FOR: Duration = Duration::from_secs(4);
 /// Duration of the load before a fault.
-const BEFORE: Duration = Duration::from_secs(3);
+const WARM_UP: Duration = Duration::from_secs(3);
 const HOUR: Duration = Duration::from_secs(3600);
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
@@ -94,7 +94,7 @@ impl Fault {
     }
 
     /// Returns whether some node can be queried while the fault lasts.
-    fn is_lasting(self) -> bool {
+    fn is_observable(self) -> bool {
         !matches!(self, Self::RollingRestart | Self::KillAll | Self::PowerCut)
     }
 }
@@ -124,7 +124,7 @@ impl fmt::Display for Fault {
 
 /// The measurements for one fault.
 #[derive(Clone, Debug)]
-pub struct Row {
+pub struct FaultResult {
     /// The fault.
     pub fault: Fault,
     /// The longest time without an acknowledged write, among the clients of unaffected nodes.
@@ -132,7 +132,7 @@ pub struct Row {
     /// The longest time without a query result, among the same clients.
     pub query_gap: Duration,
     /// The time from the end of the fault until `doctor` reported no finding.
-    pub whole_after: Duration,
+    pub recovered_after: Duration,
     /// Acknowledged samples that were checked.
     pub acked: usize,
     /// Number of those samples that were missing in the end.
@@ -140,17 +140,17 @@ pub struct Row {
     /// Other errors in query results.
     pub wrong: Vec<String>,
     /// The findings of `doctor` during the fault, or else right after it.
-    pub seen: Vec<String>,
+    pub findings: Vec<String>,
 }
 
-impl Row {
+impl FaultResult {
     /// Fails if something was lost or wrong, or if the operator saw nothing.
     pub fn check(&self) -> Result<()> {
         if self.lost > 0 || !self.wrong.is_empty() {
             bail!("{}: {} samples lost; {}", self.fault, self.lost, self.wrong.join("; "));
         }
         // `doctor` runs well after the last restart, when a fast cluster has caught up.
-        if self.seen.is_empty() && self.fault != Fault::RollingRestart {
+        if self.findings.is_empty() && self.fault != Fault::RollingRestart {
             bail!("{}: the operator saw nothing", self.fault);
         }
         Ok(())
@@ -158,7 +158,7 @@ impl Row {
 }
 
 /// A cluster whose disks and network can fail.
-pub struct Stage {
+pub struct FaultRunner {
     cluster: Cluster,
     network: PrivateNetwork,
     disks: Vec<PowerCutDisk>,
@@ -166,12 +166,12 @@ pub struct Stage {
     write_pause: Duration,
 }
 
-impl Stage {
+impl FaultRunner {
     /// Starts the cluster, with its disks in `dir`. Each writer waits for `write_pause` between two requests,
     /// and each reader five times as long.
-    pub async fn start(network: PrivateNetwork, folder: &Path, write_pause: Duration) -> Result<Self> {
+    pub async fn start(network: PrivateNetwork, dir: &Path, write_pause: Duration) -> Result<Self> {
         let disks: Vec<PowerCutDisk> = (0..NODES)
-            .map(|index| PowerCutDisk::create(folder, &format!("disk-{index}")))
+            .map(|index| PowerCutDisk::create(dir, &format!("disk-{index}")))
             .collect::<Result<_>>()?;
         let options = ClusterOptions {
             nodes: NODES,
@@ -181,7 +181,7 @@ impl Stage {
             ..ClusterOptions::default()
         };
         let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(Tolerance::Errors);
+        cluster.tolerate(LogTolerance::Errors);
         Ok(Self { cluster, network, disks, writers: 0, write_pause })
     }
 
@@ -191,7 +191,7 @@ impl Stage {
     }
 
     /// Injects a fault for `duration`, and measures its impact. `victim` is the affected node.
-    pub async fn suffer(&mut self, fault: Fault, victim: usize, lasting: Duration) -> Result<Row> {
+    pub async fn run(&mut self, fault: Fault, victim: usize, duration: Duration) -> Result<FaultResult> {
         let witness = (victim + 1) % NODES;
         let writers: Vec<Writer> = (0..=NODES).map(|index| self.start_writer(index)).collect();
         let readers: Vec<Reader> = (0..NODES)
@@ -203,66 +203,66 @@ impl Stage {
                 )
             })
             .collect();
-        tokio::time::sleep(BEFORE).await;
+        tokio::time::sleep(WARM_UP).await;
         let began = now_ms();
         if fault == Fault::PowerCut {
-            writers.iter().for_each(Writer::doubt);
+            writers.iter().for_each(Writer::distrust_acks);
         }
         self.begin(fault, victim).await.with_context(|| fault.to_string())?;
-        tokio::time::sleep(lasting).await;
-        let mut seen = if fault.is_lasting() { self.findings(witness).await? } else { Vec::new() };
-        writers.iter().for_each(Writer::trust);
+        tokio::time::sleep(duration).await;
+        let mut reported = if fault.is_observable() { self.findings(witness).await? } else { Vec::new() };
+        writers.iter().for_each(Writer::trust_acks);
         self.end(fault, victim).await.with_context(|| fault.to_string())?;
         let ended = Instant::now();
-        let mut content_since = None;
-        let whole = eventually("doctor is content", WHOLE_WITHIN, async || {
+        let mut healthy_since = None;
+        let recovered = eventually("doctor is content", RECOVERY_TIMEOUT, async || {
             let findings = self.findings(witness).await?;
             if !findings.is_empty() {
-                content_since = None;
+                healthy_since = None;
                 let text = findings.join("; ");
-                if seen.is_empty() {
-                    seen = findings;
+                if reported.is_empty() {
+                    reported = findings;
                 }
                 bail!("{text}");
             }
-            let since = *content_since.get_or_insert_with(Instant::now);
-            Ok((since.elapsed() >= CONTENT_FOR).then_some(since))
+            let since = *healthy_since.get_or_insert_with(Instant::now);
+            Ok((since.elapsed() >= HEALTHY_FOR).then_some(since))
         });
-        let whole_after = whole.await.with_context(|| fault.to_string())? - ended;
+        let recovered_after = recovered.await.with_context(|| fault.to_string())? - ended;
         let until = now_ms();
-        let mut row = Row {
+        let mut result = FaultResult {
             fault,
             write_gap: Duration::ZERO,
             query_gap: Duration::ZERO,
-            whole_after,
+            recovered_after,
             acked: 0,
             lost: 0,
             wrong: Vec::new(),
-            seen,
+            findings: reported,
         };
         let is_spared = |index: usize| fault.hits_all() || index != victim;
         for (index, reader) in readers.into_iter().enumerate() {
             let gap = reader.longest_gap(began, until);
             if is_spared(index) {
-                row.query_gap = row.query_gap.max(gap);
+                result.query_gap = result.query_gap.max(gap);
             }
-            row.wrong.extend(reader.stop().await.err().map(|error| format!("{error:#}")));
+            result.wrong.extend(reader.stop().await.err().map(|error| format!("{error:#}")));
         }
         for (index, writer) in writers.into_iter().enumerate() {
             let history = writer.stop().await?;
             // The rotating writer is excluded, because it waits for an unresponsive node until its request
             // times out.
             if index < NODES && is_spared(index) {
-                row.write_gap = row.write_gap.max(history.longest_gap(began, until));
+                result.write_gap = result.write_gap.max(history.longest_gap(began, until));
             }
-            row.acked += history.count(crate::Outcome::Acked);
+            result.acked += history.count(crate::WriteOutcome::Acked);
             for node in 0..NODES {
-                let verdict = history.compare(&self.cluster.endpoint(node, TENANT)).await?;
-                row.lost = row.lost.max(verdict.missing.len());
-                row.wrong.extend(verdict.changed.into_iter().chain(verdict.phantom).take(3));
+                let discrepancies = history.compare(&self.cluster.endpoint(node, TENANT)).await?;
+                result.lost = result.lost.max(discrepancies.missing.len());
+                result.wrong.extend(discrepancies.changed.into_iter().chain(discrepancies.phantom).take(3));
             }
         }
-        Ok(row)
+        Ok(result)
     }
 
     /// Starts the writer of node `index`. With index `NODES`, the writer rotates over all nodes.
@@ -286,7 +286,7 @@ impl Stage {
                 self.network.cut(victim, other)?;
                 self.network.cut(other, victim)
             }
-            Fault::Loss => self.network.lose(10),
+            Fault::Loss => self.network.drop_percent(10),
             Fault::SlowDisk => faults(Faults { sync_ms: 500, ..Faults::default() }),
             Fault::BrokenDisk => faults(Faults { sync_errno: EIO.into(), ..Faults::no_writes(EIO) }),
             Fault::BrokenDisks => {
@@ -300,7 +300,7 @@ impl Stage {
                 for node in 0..NODES {
                     self.cluster.terminate(node).await?;
                     self.cluster.restart(node).await?;
-                    tokio::time::sleep(BEFORE).await;
+                    tokio::time::sleep(WARM_UP).await;
                 }
                 Ok(())
             }
@@ -340,16 +340,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_orderly_restart_may_go_unseen() {
-        let unseen = |fault| Row {
+    fn only_a_rolling_restart_may_go_unreported() {
+        let unseen = |fault| FaultResult {
             fault,
             write_gap: Duration::ZERO,
             query_gap: Duration::ZERO,
-            whole_after: Duration::ZERO,
+            recovered_after: Duration::ZERO,
             acked: 1,
             lost: 0,
             wrong: Vec::new(),
-            seen: Vec::new(),
+            findings: Vec::new(),
         };
         let allowed: Vec<Fault> =
             Fault::ALL.into_iter().filter(|fault| unseen(*fault).check().is_ok()).collect();

@@ -14,13 +14,13 @@ use crate::servers::process::Process;
 #[derive(Debug)]
 pub struct Agent {
     process: Option<Process>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Agent {
     /// Creates an agent without starting it.
     pub fn new(config: Value) -> Result<Self> {
-        let agent = Self { process: None, folder: tempfile::tempdir()? };
+        let agent = Self { process: None, dir: tempfile::tempdir()? };
         agent.configure(config).map(|()| agent)
     }
 
@@ -38,12 +38,12 @@ impl Agent {
     }
 
     /// Returns the agent's directory, which is the base of relative paths in its configuration.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     fn file(&self) -> PathBuf {
-        self.folder().join("agent.yml")
+        self.dir().join("agent.yml")
     }
 
     /// Returns the command that runs the agent with its configuration file.
@@ -61,7 +61,7 @@ impl Agent {
     /// Restarts the agent with a custom command, such as one with more flags or variables.
     pub fn restart_as(&mut self, command: &mut Command) -> Result<()> {
         self.process = None;
-        self.process = Some(Process::spawn("saturn-agent", command, &self.folder().join("log"))?);
+        self.process = Some(Process::spawn("saturn-agent", command, &self.dir().join("log"))?);
         Ok(())
     }
 
@@ -71,7 +71,7 @@ impl Agent {
     }
 
     /// Runs one of the agent's subcommands and returns its output. Fails if the output is empty.
-    pub async fn says(&self, args: &[&str]) -> Result<String> {
+    pub async fn output(&self, args: &[&str]) -> Result<String> {
         let output =
             tokio::process::Command::from(self.command()).args(args).kill_on_drop(true).output().await?;
         ensure!(

@@ -22,24 +22,23 @@ impl SaturnBinaries {
     /// # Panics
     /// When they are missing, with the command that builds them.
     pub fn locate() -> Self {
-        let folders = match std::env::var_os("SATURN_BIN_DIR") {
-            Some(folder) => vec![PathBuf::from(folder)],
-            None => folders_of_the_build(),
+        let dirs = match std::env::var_os("SATURN_BIN_DIR") {
+            Some(dir) => vec![PathBuf::from(dir)],
+            None => build_dirs(),
         };
-        let in_folder =
-            |folder: &Path| Self { saturn: folder.join("saturn"), saturnctl: folder.join("saturnctl") };
+        let in_dir = |dir: &Path| Self { saturn: dir.join("saturn"), saturnctl: dir.join("saturnctl") };
         let complete = |found: &Self| found.saturn.is_file() && found.saturnctl.is_file();
-        match folders.iter().map(|folder| in_folder(folder)).find(complete) {
+        match dirs.iter().map(|dir| in_dir(dir)).find(complete) {
             Some(found) => found,
             None => panic!(
-                "no saturn and saturnctl in {folders:?}: run `make test-binaries` first, or set SATURN_BIN_DIR"
+                "no saturn and saturnctl in {dirs:?}: run `make test-binaries` first, or set SATURN_BIN_DIR"
             ),
         }
     }
 }
 
 /// Returns the directory of this executable and its parent, because tests are in `deps/` below the binaries.
-fn folders_of_the_build() -> Vec<PathBuf> {
+fn build_dirs() -> Vec<PathBuf> {
     let executable = std::env::current_exe().expect("a running process has an executable");
     executable.ancestors().skip(1).take(2).map(Path::to_owned).collect()
 }

@@ -18,10 +18,10 @@ use crate::hosts::ports::free_ports;
 use crate::servers::logs::unexpected;
 use crate::servers::process::{MemoryLimit, Process};
 use crate::wait::eventually;
-use crate::{Endpoint, Faults, PrivateNetwork, SaturnBinaries, Signal, Tolerance};
+use crate::{Endpoint, Faults, LogTolerance, PrivateNetwork, SaturnBinaries, Signal};
 
 /// How long a node may take from its start until it can serve.
-const READY_LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The environment variable that names the failpoint at which a node dies.
 const DIE_AT: &str = "SATURN_DIE_AT";
@@ -85,7 +85,7 @@ pub struct Cluster {
     /// The join list for nodes that are added later. They also get `extra_args`.
     join: String,
     extra_args: Vec<String>,
-    tolerance: Tolerance,
+    tolerance: LogTolerance,
     /// The library that is preloaded for fault injection.
     fault_library: Option<PathBuf>,
     memory_limit: Option<MemoryLimit>,
@@ -93,11 +93,11 @@ pub struct Cluster {
     /// The file with the cluster's secret, if it has one.
     secret: Option<PathBuf>,
     // Declared after the nodes, so that their processes are killed before the directory is dropped.
-    folder: Option<TempDir>,
+    dir: Option<TempDir>,
 }
 
-fn write_secret(folder: &Path) -> Result<PathBuf> {
-    let file = folder.join("cluster-secret");
+fn write_secret(dir: &Path) -> Result<PathBuf> {
+    let file = dir.join("cluster-secret");
     std::fs::write(&file, "the secret of a cluster under test")?;
     std::fs::set_permissions(&file, Permissions::from_mode(0o600))?;
     Ok(file)
@@ -170,8 +170,8 @@ impl Cluster {
         environment.extend(short_intervals(&options.intervals));
         let memory_limit = options.memory_bytes_max.map(MemoryLimit::create).transpose()?;
         ensure!(data_dirs.is_empty() || data_dirs.len() == count, "want one data folder a node");
-        let folder = tempfile::Builder::new().prefix("saturn-test-").tempdir()?;
-        let secret = with_secret.then(|| write_secret(folder.path())).transpose()?;
+        let dir = tempfile::Builder::new().prefix("saturn-test-").tempdir()?;
+        let secret = with_secret.then(|| write_secret(dir.path())).transpose()?;
         extra_args.extend(secret.iter().map(|file| format!("--cluster.secret-file={}", file.display())));
         let addresses: Vec<SocketAddr> = if own_addresses {
             let of_node =
@@ -185,7 +185,7 @@ impl Cluster {
         let nodes = addresses.chunks(3).enumerate().map(|(index, node_addresses)| {
             let number = index + 1;
             let id = format!("node-{number}");
-            let data_dir = data_dirs.get(index).cloned().unwrap_or_else(|| folder.path().join(&id));
+            let data_dir = data_dirs.get(index).cloned().unwrap_or_else(|| dir.path().join(&id));
             let zone = format!("zone-{}", if zones == 0 { number } else { index % zones + 1 });
             let mut args = Vec::new();
             if count > 1 {
@@ -197,11 +197,11 @@ impl Cluster {
         });
         let mut nodes: Vec<Node> = nodes.collect();
         let needs_library = with_faults || own_addresses;
-        let fault_library = needs_library.then(|| faults::compile(folder.path())).transpose()?;
+        let fault_library = needs_library.then(|| faults::compile(dir.path())).transpose()?;
         for node in nodes.iter_mut().filter(|_| needs_library) {
-            node.faults = Some(FaultSwitch::create(folder.path().join(format!("{}.faults", node.id)))?);
+            node.faults = Some(FaultSwitch::create(dir.path().join(format!("{}.faults", node.id)))?);
         }
-        let (binaries, tolerance, folder) = (SaturnBinaries::locate(), Tolerance::Quiet, Some(folder));
+        let (binaries, tolerance, dir) = (SaturnBinaries::locate(), LogTolerance::Quiet, Some(dir));
         Ok(Self {
             binaries,
             nodes,
@@ -212,7 +212,7 @@ impl Cluster {
             memory_limit,
             environment,
             secret,
-            folder,
+            dir,
         })
     }
 
@@ -225,7 +225,7 @@ impl Cluster {
     /// Adds a node that does not run yet and that joins the others; returns its index.
     pub fn add(&mut self, zone: &str) -> usize {
         let id = format!("node-{}", self.nodes.len() + 1);
-        let data_dir = self.folder().join(&id);
+        let data_dir = self.dir().join(&id);
         let mut args = vec![format!("--cluster.join={}", self.join)];
         args.extend(self.extra_args.iter().cloned());
         let addresses: Vec<SocketAddr> = free_ports(3).into_iter().map(address).collect();
@@ -261,7 +261,7 @@ impl Cluster {
     }
 
     /// Sets which log levels are allowed from now on. The tolerance only grows.
-    pub fn tolerate(&mut self, tolerance: Tolerance) {
+    pub fn tolerate(&mut self, tolerance: LogTolerance) {
         self.tolerance = self.tolerance.max(tolerance);
     }
 
@@ -271,8 +271,8 @@ impl Cluster {
     }
 
     /// Returns the cluster's directory, for files of the test.
-    pub fn folder(&self) -> &Path {
-        self.folder.as_ref().expect("only `finish` takes the folder").path()
+    pub fn dir(&self) -> &Path {
+        self.dir.as_ref().expect("only `finish` takes the folder").path()
     }
 
     /// All nodes.
@@ -287,7 +287,7 @@ impl Cluster {
 
     /// The node's HTTP API as `tenant`.
     pub fn endpoint(&self, index: usize, tenant: &str) -> Endpoint {
-        Endpoint::of_tenant(&self.url(index), tenant)
+        Endpoint::for_tenant(&self.url(index), tenant)
     }
 
     /// The URL of a node's HTTP API.
@@ -387,10 +387,10 @@ impl Cluster {
     }
 
     fn start_process(&mut self, index: usize, dies_at: Option<&str>) -> Result<()> {
-        let folder = self.folder().to_owned();
+        let dir = self.dir().to_owned();
         let node = &mut self.nodes[index];
         ensure!(node.process.is_none(), "{} runs already", node.id);
-        let log = folder.join(format!("{}.{}.log", node.id, node.logs.len() + 1));
+        let log = dir.join(format!("{}.{}.log", node.id, node.logs.len() + 1));
         let mut command = saturn_command(node.binary.as_ref().unwrap_or(&self.binaries.saturn));
         command.arg("--data-dir").arg(&node.data_dir).args(&node.args);
         command.envs(self.environment.iter().cloned());
@@ -422,7 +422,7 @@ impl Cluster {
         let node = &mut self.nodes[index];
         let process = node.process.as_mut().context("the node does not run")?;
         let what = format!("{} is ready", node.id);
-        let ready = eventually(&what, READY_LIMIT, async || {
+        let ready = eventually(&what, READY_TIMEOUT, async || {
             if process.ended()?.is_some() {
                 return Ok(Some(false));
             }
@@ -472,10 +472,10 @@ impl Cluster {
     }
 
     /// Starts a node that must exit by itself with an error. Returns its log.
-    pub async fn refused(&mut self, index: usize) -> Result<String> {
+    pub async fn expect_start_failure(&mut self, index: usize) -> Result<String> {
         self.spawn(index)?;
         let process = self.process(index)?;
-        let status = process.wait_end(READY_LIMIT).await?;
+        let status = process.wait_end(READY_TIMEOUT).await?;
         let text = process.log_text();
         self.nodes[index].process = None;
         ensure!(status.code().is_some_and(|code| code != 0), "it ended with {status}:\n{text}");
@@ -484,7 +484,7 @@ impl Cluster {
 
     /// Starts a node that dies when it first reaches the failpoint `step`, and waits until it can serve or
     /// has died there.
-    pub async fn start_to_die(&mut self, index: usize, step: &str) -> Result<()> {
+    pub async fn start_with_failpoint(&mut self, index: usize, step: &str) -> Result<()> {
         self.start_process(index, Some(step))?;
         let ready = self.wait_node_ready(index).await;
         if ready.is_err() && self.nodes[index].process.as_ref().is_some_and(|process| process.died_at(step)) {
@@ -520,7 +520,7 @@ impl Cluster {
     pub async fn finish(mut self) -> Result<()> {
         self.check_logs()?;
         // Nodes that stop one after the other may log warnings about those that stopped before.
-        self.tolerate(Tolerance::Warnings);
+        self.tolerate(LogTolerance::Warnings);
         for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
             process.signal(Signal::Terminate)?;
         }
@@ -528,8 +528,8 @@ impl Cluster {
             process.wait_clean_end().await?;
         }
         self.check_logs()?;
-        if let Some(folder) = self.folder.take() {
-            folder.close()?;
+        if let Some(dir) = self.dir.take() {
+            dir.close()?;
         }
         Ok(())
     }
@@ -549,8 +549,8 @@ impl Cluster {
 impl Drop for Cluster {
     #[expect(clippy::print_stderr, reason = "the runner shows it with the failed test")]
     fn drop(&mut self) {
-        if let Some(folder) = self.folder.take() {
-            eprintln!("logs and data are kept in {}", folder.keep().display());
+        if let Some(dir) = self.dir.take() {
+            eprintln!("logs and data are kept in {}", dir.keep().display());
         }
     }
 }

@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 
 use crate::hosts::ports::free_ports;
-use crate::servers::peers::{peer_binary, wait_ready};
+use crate::servers::peers::{external_binary, wait_ready};
 use crate::servers::process::{Process, Signal};
 
 /// The access key, and its secret.
@@ -30,36 +30,36 @@ impl ObjectStore {
     }
 
     /// Starts the server and creates the bucket. Its log goes to `dir`.
-    pub async fn start(folder: &Path) -> Result<Self> {
+    pub async fn start(dir: &Path) -> Result<Self> {
         if Self::wants_seaweedfs() {
-            return Self::start_seaweedfs(folder).await;
+            return Self::start_seaweedfs(dir).await;
         }
-        let binary = peer_binary("moto_server", "moto[server], from PyPI")?;
+        let binary = external_binary("moto_server", "moto[server], from PyPI")?;
         let port = free_ports(1)[0];
         let address = format!("127.0.0.1:{port}");
         let mut command = Command::new(binary);
         command.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
-        Self::with_bucket(Process::spawn("moto", &mut command, &folder.join("moto.log"))?, address).await
+        Self::with_bucket(Process::spawn("moto", &mut command, &dir.join("moto.log"))?, address).await
     }
 
     /// Starts SeaweedFS, which is fast enough for measurements. Its objects and its log go to `dir`.
-    pub async fn start_seaweedfs(folder: &Path) -> Result<Self> {
-        let mut command = Command::new(peer_binary("weed", "seaweedfs, from conda-forge")?);
+    pub async fn start_seaweedfs(dir: &Path) -> Result<Self> {
+        let mut command = Command::new(external_binary("weed", "seaweedfs, from conda-forge")?);
         command.args(["server", "-s3", "-ip=127.0.0.1", "-s3.port.iceberg=0", "-master.telemetry=false"]);
-        command.args(["-master.volumeSizeLimitMB=256", "-volume.max=32", "-dir"]).arg(folder);
+        command.args(["-master.volumeSizeLimitMB=256", "-volume.max=32", "-dir"]).arg(dir);
         let (actions, key) =
             (["Admin", "Read", "Write", "List"], json!({"accessKey": KEY, "secretKey": KEY}));
         let users = json!({"identities": [
             {"name": "anonymous", "actions": actions},
             {"name": "saturn", "actions": actions, "credentials": [key]},
         ]});
-        std::fs::write(folder.join("users.json"), users.to_string())?;
+        std::fs::write(dir.join("users.json"), users.to_string())?;
         command.arg("-s3.config=users.json");
         let ports = free_ports(8);
         for (part, ports) in ["s3", "master", "volume", "filer"].into_iter().zip(ports.chunks(2)) {
             command.args([format!("-{part}.port={}", ports[0]), format!("-{part}.port.grpc={}", ports[1])]);
         }
-        let process = Process::spawn("weed", command.current_dir(folder), &folder.join("weed.log"))?;
+        let process = Process::spawn("weed", command.current_dir(dir), &dir.join("weed.log"))?;
         Self::with_bucket(process, format!("127.0.0.1:{}", ports[0])).await
     }
 

@@ -28,9 +28,9 @@ pub struct PrometheusOptions {
     pub remote_write_settings: String,
     /// If set, exemplars are sent, and metadata at this interval. With `None`, no exemplars are sent, and
     /// metadata each minute.
-    pub send_notes_every: Option<Duration>,
+    pub send_auxiliary_every: Option<Duration>,
     /// Extra sections of its configuration.
-    pub further: String,
+    pub extra_config: String,
     /// Flags beside those for its files and address.
     pub extra_args: Vec<String>,
 }
@@ -42,8 +42,8 @@ impl Default for PrometheusOptions {
             scrape: Vec::new(),
             remote_write: Vec::new(),
             remote_write_settings: String::new(),
-            send_notes_every: None,
-            further: String::new(),
+            send_auxiliary_every: None,
+            extra_config: String::new(),
             extra_args: Vec::new(),
         }
     }
@@ -58,18 +58,18 @@ pub struct Prometheus {
 
 impl Prometheus {
     /// Starts Prometheus and waits until it is ready. Its files go to `dir`.
-    pub async fn start(folder: &Path, options: &PrometheusOptions) -> Result<Self> {
-        let binary = peer_binary("prometheus", "prometheus")?;
+    pub async fn start(dir: &Path, options: &PrometheusOptions) -> Result<Self> {
+        let binary = external_binary("prometheus", "prometheus")?;
         let address = format!("127.0.0.1:{}", free_ports(1)[0]);
-        let config = folder.join("prometheus.yml");
+        let config = dir.join("prometheus.yml");
         std::fs::write(&config, config_text(options, &address))?;
         let mut command = Command::new(binary);
         command
             .arg(format!("--config.file={}", config.display()))
-            .arg(format!("--storage.tsdb.path={}", folder.join("prometheus").display()))
+            .arg(format!("--storage.tsdb.path={}", dir.join("prometheus").display()))
             .arg(format!("--web.listen-address={address}"))
             .args(&options.extra_args);
-        let mut process = Process::spawn("prometheus", &mut command, &folder.join("prometheus.log"))?;
+        let mut process = Process::spawn("prometheus", &mut command, &dir.join("prometheus.log"))?;
         wait_ready(&mut process, &address, "/-/ready").await?;
         Ok(Self { process, address })
     }
@@ -85,13 +85,13 @@ impl Prometheus {
     }
 
     /// Returns the lines of its log that report remote-write errors.
-    pub fn remote_write_complaints(&self) -> Vec<String> {
+    pub fn remote_write_errors(&self) -> Vec<String> {
         let log = self.process.log_text();
-        let is_complaint = |line: &&str| {
+        let is_error = |line: &&str| {
             line.contains("component=remote")
                 && (line.contains("level=error") || line.contains("non-recoverable"))
         };
-        log.lines().filter(is_complaint).map(str::to_owned).collect()
+        log.lines().filter(is_error).map(str::to_owned).collect()
     }
 }
 
@@ -104,12 +104,12 @@ pub struct NodeExporter {
 
 impl NodeExporter {
     /// Starts node_exporter and waits until it responds. Its log goes to `dir`.
-    pub async fn start(folder: &Path) -> Result<Self> {
-        let binary = peer_binary("prometheus-node-exporter", "prometheus-node-exporter")?;
+    pub async fn start(dir: &Path) -> Result<Self> {
+        let binary = external_binary("prometheus-node-exporter", "prometheus-node-exporter")?;
         let address = format!("127.0.0.1:{}", free_ports(1)[0]);
         let mut command = Command::new(binary);
         command.arg(format!("--web.listen-address={address}"));
-        let mut process = Process::spawn("node_exporter", &mut command, &folder.join("node_exporter.log"))?;
+        let mut process = Process::spawn("node_exporter", &mut command, &dir.join("node_exporter.log"))?;
         wait_ready(&mut process, &address, "/").await?;
         Ok(Self { process, address })
     }
@@ -142,13 +142,10 @@ pub(crate) async fn wait_ready(process: &mut Process, address: &str, path: &str)
 }
 
 /// Finds an external program in `PATH` or in the directory for Python programs.
-pub fn peer_binary(name: &str, package: &str) -> Result<PathBuf> {
+pub fn external_binary(name: &str, package: &str) -> Result<PathBuf> {
     let paths = std::env::var_os("PATH").context("no PATH")?;
     let python = std::env::home_dir().context("no home")?.join(".cache/saturn/python/bin");
-    match std::env::split_paths(&paths)
-        .chain([python])
-        .map(|folder| folder.join(name))
-        .find(|path| path.is_file())
+    match std::env::split_paths(&paths).chain([python]).map(|dir| dir.join(name)).find(|path| path.is_file())
     {
         Some(path) => Ok(path),
         None => {
@@ -177,14 +174,14 @@ fn config_text(options: &PrometheusOptions, own_address: &str) -> String {
             "- url: {url}\n  queue_config:\n    batch_send_deadline: 500ms\n    max_shards: 1\n"
         ));
         text.extend(options.remote_write_settings.lines().map(|line| format!("  {line}\n")));
-        if let Some(every) = options.send_notes_every {
+        if let Some(every) = options.send_auxiliary_every {
             text.push_str(&format!(
                 "  send_exemplars: true\n  metadata_config:\n    send_interval: {}ms\n",
                 every.as_millis()
             ));
         }
     }
-    text + &options.further
+    text + &options.extra_config
 }
 
 #[cfg(test)]
@@ -206,8 +203,8 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_peer_comes_with_a_hint() {
-        let error = peer_binary("no-such-peer", "a-package").expect_err("missing").to_string();
+    fn missing_binary_error_has_an_install_hint() {
+        let error = external_binary("no-such-peer", "a-package").expect_err("missing").to_string();
         assert!(error.contains("install the package a-package"), "{error}");
     }
 }

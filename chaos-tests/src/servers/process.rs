@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::wait::eventually;
 
 /// How long a process may take to exit after SIGTERM.
-const END_LIMIT: Duration = Duration::from_secs(30);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Lines of a log that an error shows.
 const LOG_TAIL_LINES: usize = 30;
@@ -124,7 +124,7 @@ impl Process {
 
     /// Waits for the end of a process that was asked to end; fails if it ends with an error.
     pub async fn wait_clean_end(&mut self) -> Result<()> {
-        let status = self.wait_end(END_LIMIT).await?;
+        let status = self.wait_end(EXIT_TIMEOUT).await?;
         ensure!(
             status.success(),
             "{} ended with {status} after it was asked to end:\n{}",
@@ -161,7 +161,7 @@ pub(crate) fn peak_bytes(pid: u32) -> Result<u64> {
 }
 
 /// Resets the kernel's measurement of the peak memory.
-pub(crate) fn forget_peak(pid: u32) -> Result<()> {
+pub(crate) fn reset_peak(pid: u32) -> Result<()> {
     let path = format!("/proc/{pid}/clear_refs");
     std::fs::write(&path, "5").context(path)
 }
@@ -223,11 +223,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_process_ends_when_asked_and_its_log_is_kept() -> Result<()> {
-        let folder = tempfile::tempdir()?;
+        let dir = tempfile::tempdir()?;
         let script = "trap 'echo bye; exit 0' TERM; echo up; while true; do sleep 0.01; done";
         let mut command = Command::new("bash");
-        let mut process = Process::spawn("script", command.args(["-c", script]), &folder.path().join("log"))?;
-        eventually("up", END_LIMIT, async || Ok(process.log_text().contains("up").then_some(()))).await?;
+        let mut process = Process::spawn("script", command.args(["-c", script]), &dir.path().join("log"))?;
+        eventually("up", EXIT_TIMEOUT, async || Ok(process.log_text().contains("up").then_some(()))).await?;
         process.terminate().await?;
         assert_eq!(process.log_text(), "up\nbye\n");
         assert!(process.check_running().is_err());
@@ -236,8 +236,8 @@ mod tests {
 
     #[test]
     fn a_dropped_process_is_gone() -> Result<()> {
-        let folder = tempfile::tempdir()?;
-        let process = Process::spawn("sleep", Command::new("sleep").arg("600"), &folder.path().join("log"))?;
+        let dir = tempfile::tempdir()?;
+        let process = Process::spawn("sleep", Command::new("sleep").arg("600"), &dir.path().join("log"))?;
         let pid = process.pid();
         assert!(resident_bytes(pid)? > 0);
         drop(process);

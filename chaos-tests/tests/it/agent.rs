@@ -16,10 +16,10 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use saturn_chaos_tests::{Agent, Cluster, ClusterOptions, Tolerance, eventually, free_ports};
-use saturn_model::{Labels, Memory};
+use saturn_chaos_tests::{Agent, Cluster, ClusterOptions, LogTolerance, eventually, free_ports};
+use saturn_model::{Labels, MemoryPool};
 use saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS;
-use saturn_proto::senders::{Format, Point, Points};
+use saturn_proto::senders::{IngestFormat, Point, Points};
 use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -32,8 +32,8 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn pairs(object: &Value) -> impl Iterator<Item = (&str, &str)> {
-    object.as_object().into_iter().flatten().map(|(name, value)| (&name[..], text(value)))
+fn pairs(intercept: &Value) -> impl Iterator<Item = (&str, &str)> {
+    intercept.as_object().into_iter().flatten().map(|(name, value)| (&name[..], text(value)))
 }
 
 fn free_address() -> String {
@@ -60,7 +60,7 @@ async fn small_cluster(nodes: usize) -> Result<Cluster> {
         ..ClusterOptions::default()
     })
     .await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     Ok(cluster)
 }
 
@@ -71,7 +71,7 @@ async fn until(what: &str, mut check: impl AsyncFnMut() -> Result<()>) -> Result
 
 async fn status_has(agent: &Agent, words: &str) -> Result<()> {
     until(words, async || {
-        let status = agent.says(&["status"]).await?;
+        let status = agent.output(&["status"]).await?;
         ensure!(status.contains(words), "{status}");
         Ok(())
     })
@@ -86,23 +86,24 @@ struct Receiver {
 
 impl Receiver {
     async fn start() -> Result<Self> {
-        Self::objecting(|_| None).await
+        Self::with_interceptor(|_| None).await
     }
 
     /// Starts a receiver with a hook. `intercept` gets the number of samples in each request, and may return
     /// a response in place of storing them.
-    async fn objecting(
-        object: impl Fn(usize) -> Option<Response> + Clone + Send + Sync + 'static,
+    async fn with_interceptor(
+        intercept: impl Fn(usize) -> Option<Response> + Clone + Send + Sync + 'static,
     ) -> Result<Self> {
         let samples = Arc::<Mutex<Vec<_>>>::default();
         let kept = Arc::clone(&samples);
         let write = async move |headers: HeaderMap, body: Bytes| {
             assert_eq!(headers["x-prometheus-remote-write-version"], "2.0.0");
-            let mut points = Points::new(Arc::default(), 0, (usize::MAX, Memory::unlimited().take_nothing()));
-            Format::RemoteWrite2
+            let mut points =
+                Points::new(Arc::default(), 0, (usize::MAX, MemoryPool::unlimited().empty_reservation()));
+            IngestFormat::RemoteWrite2
                 .decode(&saturn_proto::snappy::decompress(&body, usize::MAX).expect("snappy"), &mut points)
                 .expect("valid");
-            object(points.iter().len()).unwrap_or_else(|| {
+            intercept(points.iter().len()).unwrap_or_else(|| {
                 kept.lock().extend(
                     points
                         .iter()
@@ -127,7 +128,7 @@ impl Receiver {
     }
 
     /// Returns the timestamps and values of the series whose string form begins with `start`.
-    fn of(&self, start: &str) -> Vec<(i64, f64)> {
+    fn samples_of(&self, start: &str) -> Vec<(i64, f64)> {
         let samples = self.samples.lock();
         let found = samples.iter().filter(|(labels, _)| {
             start.starts_with(labels.metric_name()) && labels.to_string().starts_with(start)
@@ -138,7 +139,7 @@ impl Receiver {
     /// Waits until the last sample of the series that begins with `start` is bitwise equal to `value`.
     async fn ends_with(&self, start: &str, value: f64) -> Result<()> {
         until(start, async || {
-            let samples = self.of(start);
+            let samples = self.samples_of(start);
             ensure!(
                 samples.last().is_some_and(|(_, last)| last.to_bits() == value.to_bits()),
                 "expected {value}: {samples:?}"
@@ -157,7 +158,7 @@ async fn the_examples_of_the_documentation_are_valid() -> Result<()> {
         for block in std::fs::read_to_string(format!("../docs/agent/{page}.md"))?.split("```yaml\n").skip(1) {
             let example = block.split("```").next().unwrap_or_default();
             Agent::new(serde_saphyr::from_str(example)?)?
-                .says(&["check"])
+                .output(&["check"])
                 .await
                 .context(example.to_owned())?;
         }

@@ -22,7 +22,7 @@ use serde_json::Value;
 
 /// One alert of a received notification.
 #[derive(Clone, Debug)]
-pub(crate) struct Told {
+pub(crate) struct ReceivedAlert {
     /// Arrival time of the notification.
     pub(crate) at_ms: i64,
     /// The header `Idempotency-Key`.
@@ -35,52 +35,53 @@ pub(crate) struct Told {
 
 /// Webhook receiver that records all notifications.
 #[derive(Clone)]
-pub(crate) struct Inbox {
+pub(crate) struct WebhookReceiver {
     pub(crate) url: String,
-    told: Arc<Mutex<Vec<Told>>>,
+    received: Arc<Mutex<Vec<ReceivedAlert>>>,
 }
 
-impl Inbox {
-    pub(crate) async fn open() -> Result<Self> {
+impl WebhookReceiver {
+    pub(crate) async fn start() -> Result<Self> {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let inbox = Self { url: format!("http://{}/hook", listener.local_addr()?), told: Arc::default() };
-        let routes = Router::new().route("/hook", post(Self::take)).with_state(inbox.clone());
+        let webhook =
+            Self { url: format!("http://{}/hook", listener.local_addr()?), received: Arc::default() };
+        let routes = Router::new().route("/hook", post(Self::handle)).with_state(webhook.clone());
         tokio::spawn(async move { axum::serve(listener, routes).await });
-        Ok(inbox)
+        Ok(webhook)
     }
 
-    async fn take(State(inbox): State<Self>, headers: HeaderMap, body: String) {
+    async fn handle(State(webhook): State<Self>, headers: HeaderMap, body: String) {
         let body: Value = serde_json::from_str(&body).unwrap_or_default();
         let key = headers.get("Idempotency-Key").and_then(|key| key.to_str().ok()).unwrap_or_default();
-        let told = body["alerts"].as_array().into_iter().flatten().map(|alert| Told {
+        let received = body["alerts"].as_array().into_iter().flatten().map(|alert| ReceivedAlert {
             at_ms: now_ms(),
             key: key.to_owned(),
             labels: serde_json::from_value(alert["labels"].clone()).unwrap_or_default(),
             is_firing: alert["status"] == "firing",
             acknowledge_url: body["acknowledgeURL"].as_str().unwrap_or_default().to_owned(),
         });
-        inbox.told.lock().extend(told);
+        webhook.received.lock().extend(received);
     }
 
     /// Returns all alerts received so far, in order of arrival.
-    pub(crate) fn told(&self) -> Vec<Told> {
-        self.told.lock().clone()
+    pub(crate) fn received(&self) -> Vec<ReceivedAlert> {
+        self.received.lock().clone()
     }
 }
 
 /// Sets a tenant's Alertmanager configuration.
 pub(crate) async fn configure(endpoint: &Endpoint, config: &str) -> Result<()> {
     let body = serde_json::json!({ "alertmanager_config": config }).to_string();
-    let reply = endpoint.send(endpoint.request("POST", "/am/api/v1/alerts")?.body(body)).await?;
-    ensure!(reply.status == 201, "status {}: {}", reply.status, reply.text);
+    let response = endpoint.send(endpoint.request("POST", "/am/api/v1/alerts")?.body(body)).await?;
+    ensure!(response.status == 201, "status {}: {}", response.status, response.text);
     Ok(())
 }
 
 /// Stores a rule group for a tenant.
 pub(crate) async fn set_rules(endpoint: &Endpoint, namespace: &str, group: &str) -> Result<()> {
     let path = format!("/config/v1/rules/{namespace}");
-    let reply = endpoint.send(endpoint.request("POST", &path)?.body(group.to_owned())).await?;
-    ensure!(reply.status == 202, "status {}: {}", reply.status, reply.text);
+    let response = endpoint.send(endpoint.request("POST", &path)?.body(group.to_owned())).await?;
+    ensure!(response.status == 202, "status {}: {}", response.status, response.text);
     Ok(())
 }
 
@@ -94,7 +95,7 @@ pub(crate) async fn signal(
     let series = ids
         .into_iter()
         .map(|id| Series::new(&[("__name__", "signal"), ("id", &id.to_string())], &[(now, value)]));
-    let reply = endpoint.write(&series.collect::<Vec<_>>()).await?;
-    ensure!(reply.status == 204, "status {}: {}", reply.status, reply.text);
+    let response = endpoint.write(&series.collect::<Vec<_>>()).await?;
+    ensure!(response.status == 204, "status {}: {}", response.status, response.text);
     Ok(())
 }

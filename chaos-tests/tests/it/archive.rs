@@ -22,9 +22,9 @@ const INTERVALS: [(&str, Duration); 2] =
     [("maintenance", Duration::from_secs(1)), ("archive", Duration::from_secs(2))];
 
 /// Writes an archive key file, and returns its path.
-fn key_file(folder: &Path) -> Result<String> {
+fn key_file(dir: &Path) -> Result<String> {
     use std::os::unix::fs::PermissionsExt as _;
-    let file = folder.join("archive.key");
+    let file = dir.join("archive.key");
     std::fs::write(&file, "the secret of an archive under test")?;
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600))?;
     Ok(file.display().to_string())
@@ -46,17 +46,17 @@ async fn fill(endpoint: &Endpoint) -> Result<u64> {
             let value = |minute: i64| (minute * i64::from(pace) % 1013) as f64;
             let samples: Vec<(i64, f64)> =
                 minutes.iter().map(|minute| (first_day() + minute * MINUTE, value(*minute))).collect();
-            let reply =
+            let response =
                 endpoint.write(&[Series::new(&[("__name__", "load"), ("job", job)], &samples)]).await?;
-            ensure!(reply.status == 204, "{reply:?}");
+            ensure!(response.status == 204, "{response:?}");
         }
     }
     // A deletion that matches a series flushes the samples to disk.
     let gone = [Series::new(&[("__name__", "gone")], &[(first_day(), 1.0)])];
     ensure!(endpoint.write(&gone).await?.status == 204, "written");
     let form = [("match[]", "gone".to_owned())];
-    let reply = endpoint.post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = endpoint.post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
+    ensure!(response.status == 204, "{response:?}");
     Ok((JOBS.len() * minutes.len()) as u64)
 }
 
@@ -66,7 +66,7 @@ fn status(cluster: &Cluster, index: usize) -> Result<ArchiveReport> {
 }
 
 /// Waits until the archive holds `samples` samples, all of them in complete days.
-async fn archived(cluster: &Cluster, index: usize, samples: u64) -> Result<()> {
+async fn wait_archived(cluster: &Cluster, index: usize, samples: u64) -> Result<()> {
     eventually("the samples are archived", ARCHIVED_WITHIN, async || {
         // A compaction must run first.
         cluster.saturnctl(index, &["archive", "save"])?;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, Reply, Tolerance, eventually, now_ms, peer_binary,
+    Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, eventually, external_binary, now_ms,
 };
 use serde_json::Value;
 
@@ -25,9 +25,9 @@ async fn cluster_with(sources: &[Value]) -> Result<Cluster> {
         ["--storage.tsdb.retention.time=forever", "--cluster.shards=8"].map(str::to_owned).to_vec();
     let mut cluster =
         Cluster::new(ClusterOptions { nodes: sources.len(), extra_args, ..ClusterOptions::default() })?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     for (index, sources) in sources.iter().enumerate() {
-        let file = cluster.folder().join(format!("sources-{index}.yml"));
+        let file = cluster.dir().join(format!("sources-{index}.yml"));
         std::fs::write(&file, sources.to_string())?;
         cluster.add_arg(index, format!("--sources.file={}", file.display()));
         cluster.spawn(index)?;
@@ -37,7 +37,7 @@ async fn cluster_with(sources: &[Value]) -> Result<Cluster> {
 }
 
 fn set_ingest(cluster: &Cluster, tenant: &str, settings: &str) -> Result<String> {
-    let file = cluster.folder().join("ingest.yml");
+    let file = cluster.dir().join("ingest.yml");
     std::fs::write(&file, settings)?;
     cluster.saturnctl(0, &["tenant", "ingest", "--tenant", tenant, "--file", &file.display().to_string()])
 }
@@ -47,7 +47,7 @@ async fn post(
     path: &str,
     headers: &[(&str, &str)],
     body: impl Into<Vec<u8>>,
-) -> Result<Reply> {
+) -> Result<HttpResponse> {
     let request = headers
         .iter()
         .fold(endpoint.request("POST", path)?, |request, (name, value)| request.header(*name, *value));
@@ -57,10 +57,10 @@ async fn post(
 const JSON: &[(&str, &str)] = &[("content-type", "application/json")];
 
 /// Waits until a query returns this single value.
-pub(crate) async fn shows(endpoint: &Endpoint, query: &str, value: &str) -> Result<()> {
+pub(crate) async fn wait_for_value(endpoint: &Endpoint, query: &str, value: &str) -> Result<()> {
     eventually(query, LIMIT, async || {
-        let answer = endpoint.query(query, now_ms()).await?.complete()?;
-        ensure!(answer.single()? == value, "{answer:?} instead of {value}");
+        let result = endpoint.query(query, now_ms()).await?.complete()?;
+        ensure!(result.single()? == value, "{result:?} instead of {value}");
         Ok(Some(()))
     })
     .await
@@ -68,7 +68,7 @@ pub(crate) async fn shows(endpoint: &Endpoint, query: &str, value: &str) -> Resu
 
 /// Runs a function of `clients.py`, and returns its output.
 pub(crate) fn python(args: &[&str]) -> Result<String> {
-    let python = peer_binary("dogshell", "datadog, from PyPI")?.with_file_name("python");
+    let python = external_binary("dogshell", "datadog, from PyPI")?.with_file_name("python");
     let output = Command::new(python)
         .arg("tests/it/senders/clients.py")
         .args(args)

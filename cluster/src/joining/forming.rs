@@ -7,62 +7,62 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use saturn_proto::peer::{FounderRequest, PullPlacementRequest};
-use saturn_replication::{Held, PlacementHandle};
+use saturn_replication::{PersistGuard, PlacementHandle};
 use saturn_ring::{
     ClusterId, FormationDecision, FormationView, Member, NodeId, Placement, PlacementMember, WaitReason,
-    agrees, decide,
+    check_formation_proposal, decide_formation,
 };
 use saturn_storage::Engine;
 use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::joining::seeds::Seeds;
-use crate::joining::{Joining, PULL_TIMEOUT, StartAgain};
+use crate::joining::{JoinContext, PULL_TIMEOUT, RestartRequired};
 use crate::membership::durability::LostShards;
-use crate::membership::gossip::{GossipRequest, View};
-use crate::membership::identity::{DataDir, Role};
-use crate::peers::replica::Admission;
+use crate::membership::gossip::{GossipRequest, GossipView};
+use crate::membership::identity::{DataDir, NodeRole};
+use crate::peers::replica::AppendLocks;
 use crate::peers::wire;
 use crate::shards::deletions;
 
 /// How long a member may take to respond to a formation proposal.
-const AGREE_WITHIN: Duration = Duration::from_secs(2);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// If a node finds itself among nodes of another cluster within this time after its start, it leaves.
-const STRANGERS_WITHIN: Duration = Duration::from_secs(60);
+const FOREIGN_CLUSTER_WITHIN: Duration = Duration::from_secs(60);
 
 /// Returns the placement to serve under and the locks that guard appends. A changed placement is in force
 /// once this node has applied the deletions of its shards; appends are blocked meanwhile.
 pub(crate) async fn establish(
-    joining: &Joining,
+    context: &JoinContext,
     engine: &Engine,
     lost_shards: &Arc<LostShards>,
-) -> anyhow::Result<(Arc<PlacementHandle>, Admission)> {
-    let placement = match joining.data.load_placement()? {
+) -> anyhow::Result<(Arc<PlacementHandle>, AppendLocks)> {
+    let placement = match context.data.load_placement()? {
         Some(placement) => placement,
-        None => form_or_pull(joining).await?,
+        None => form_or_pull(context).await?,
     };
-    check_shape(&placement, joining)?;
+    check_shard_count(&placement, context)?;
     let announce = GossipRequest::SetPlacement(placement.cluster, placement.version);
-    joining.gossip.send(announce).await.context("the gossip task stopped unexpectedly")?;
-    let (data, engine, me) = (joining.data.clone(), engine.clone(), joining.me.id.clone());
+    context.gossip.send(announce).await.context("the gossip task stopped unexpectedly")?;
+    let (data, engine, me) = (context.data.clone(), engine.clone(), context.me.id.clone());
     let lost_shards = Arc::clone(lost_shards);
-    let admission = Admission::new(placement.shard_count());
-    let door = admission.clone();
+    let append_locks = AppendLocks::new(placement.shard_count());
+    let locks = append_locks.clone();
     let persist = move |placement: &Placement| {
-        let mut held: Held = None;
+        let mut guard: PersistGuard = None;
         if deletions::prepare(&engine, &me, placement)? {
-            held = Some(Box::new(door.close()));
-            deletions::carry_out(&engine, &me, &lost_shards, placement)?;
+            guard = Some(Box::new(locks.lock_all()));
+            deletions::apply(&engine, &me, &lost_shards, placement)?;
         }
         data.save_placement(placement)?;
-        Ok(held)
+        Ok(guard)
     };
-    Ok((Arc::new(PlacementHandle::new(placement, persist)), admission))
+    Ok((Arc::new(PlacementHandle::new(placement, persist)), append_locks))
 }
 
 /// A flag cannot change what was fixed when the cluster formed. An error is better than a silently ignored flag.
-fn check_shape(placement: &Placement, joining: &Joining) -> anyhow::Result<()> {
-    let (wanted, formed) = (joining.shards, placement.shard_count());
+fn check_shard_count(placement: &Placement, context: &JoinContext) -> anyhow::Result<()> {
+    let (wanted, formed) = (context.shards, placement.shard_count());
     ensure!(
         wanted == formed,
         "--cluster.shards is {wanted}, but cluster {} was formed with {formed}, which cannot be changed: set it to \
@@ -72,64 +72,64 @@ fn check_shape(placement: &Placement, joining: &Joining) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn form_or_pull(joining: &Joining) -> anyhow::Result<Placement> {
-    let mut view = joining.view.clone();
+async fn form_or_pull(context: &JoinContext) -> anyhow::Result<Placement> {
+    let mut view = context.view.clone();
     loop {
-        let seen = view.borrow_and_update().clone();
-        let seeds = joining.seeds.borrow().clone();
-        if let Some(placement) = step(joining, &seeds, &seen).await? {
+        let snapshot = view.borrow_and_update().clone();
+        let seeds = context.seeds.borrow().clone();
+        if let Some(placement) = step(context, &seeds, &snapshot).await? {
             return Ok(placement);
         }
         let changed = tokio::time::timeout(Duration::from_millis(500), view.changed()).await;
         if let Ok(Err(_)) = changed {
             // The gossip task closes its channels one after the other.
-            joining.gossip.closed().await;
+            context.gossip.closed().await;
             bail!("the gossip task stopped unexpectedly");
         }
     }
 }
 
 /// Runs one round of the formation rules. Returns a placement, or `None` if another round is needed.
-async fn step(joining: &Joining, seeds: &Seeds, view: &View) -> anyhow::Result<Option<Placement>> {
-    let seen = FormationView {
-        now: joining.started.elapsed(),
-        me: &joining.me,
+async fn step(context: &JoinContext, seeds: &Seeds, view: &GossipView) -> anyhow::Result<Option<Placement>> {
+    let snapshot = FormationView {
+        now: context.started.elapsed(),
+        me: &context.me,
         placement_version: 0,
         join: &seeds.addresses,
-        expected: joining.expected,
-        replication_factor: joining.replication_factor,
+        expected: context.expected,
+        replication_factor: context.replication_factor,
         members: view.members.iter().collect(),
     };
     let wait = |new: String| {
-        joining.waiting_for.send_if_modified(|text| {
+        context.waiting_for.send_if_modified(|text| {
             let changed = *text != new;
             *text = new;
             changed
         });
         Ok(None)
     };
-    match decide(&seen) {
-        FormationDecision::Pull(holders) => Ok(pull(joining, &holders).await),
+    match decide_formation(&snapshot) {
+        FormationDecision::Pull(holders) => Ok(pull(context, &holders).await),
         FormationDecision::Form(_) if !seeds.unresolved.is_empty() => {
             wait(format!("waiting for names in --cluster.join to resolve: {}", seeds.unresolved.join(", ")))
         }
         FormationDecision::Form(alive) => {
-            let members = match ask_to_found(joining, &alive, view).await {
+            let members = match propose_formation(context, &alive, view).await {
                 Ok(members) => members,
                 Err(objection) => {
                     let why = "waiting for all members to agree on the node that forms the cluster";
                     return wait(format!("{why}: {objection}"));
                 }
             };
-            let (alive, wanted) = (members.len(), seen.wanted());
+            let (alive, wanted) = (members.len(), snapshot.required_members());
             if alive < wanted {
                 return wait(WaitReason::ForMembers { alive, wanted }.to_string());
             }
-            joining.is_founder.store(true, Ordering::Release);
+            context.is_initial_member.store(true, Ordering::Release);
             let cluster = ClusterId(Uuid::new_v4());
-            let placement = Placement::form(cluster, &members, joining.shards, joining.replication_factor)?;
-            joining.data.save_placement(&placement)?;
-            tracing::info!(%cluster, members = members.len(), shards = joining.shards, "cluster formed");
+            let placement = Placement::form(cluster, &members, context.shards, context.replication_factor)?;
+            context.data.save_placement(&placement)?;
+            tracing::info!(%cluster, members = members.len(), shards = context.shards, "cluster formed");
             Ok(Some(placement))
         }
         FormationDecision::Formed => Ok(None),
@@ -139,23 +139,23 @@ async fn step(joining: &Joining, seeds: &Seeds, view: &View) -> anyhow::Result<O
 
 /// Proposes to all other live nodes that this node forms the cluster. Returns the nodes that will store
 /// samples, or the first objection.
-async fn ask_to_found(
-    joining: &Joining,
+async fn propose_formation(
+    context: &JoinContext,
     alive: &[PlacementMember],
-    view: &View,
+    view: &GossipView,
 ) -> Result<Vec<PlacementMember>, String> {
     let request = &FounderRequest {
-        founder: joining.me.id.to_string(),
+        founder: context.me.id.to_string(),
         members: alive.iter().map(|member| member.id.to_string()).collect(),
     };
-    let ask = alive.iter().map(|member| async move {
+    let calls = alive.iter().map(|member| async move {
         let id = &member.id;
-        if *id == joining.me.id {
-            return Ok((joining.role == Role::Member).then_some(member));
+        if *id == context.me.id {
+            return Ok((context.role == NodeRole::Member).then_some(member));
         }
         let address = view.member(id).ok_or_else(|| format!("{id} is not known any more"))?.member.grpc_addr;
-        let mut client = joining.connections.control(address);
-        let reply = tokio::time::timeout(AGREE_WITHIN, client.agree_on_founder(request.clone())).await;
+        let mut client = context.connections.control(address);
+        let reply = tokio::time::timeout(PROPOSAL_TIMEOUT, client.agree_on_founder(request.clone())).await;
         let reply = reply.map_err(|_| format!("{id} does not answer at {address}"))?;
         let reply = reply.map_err(|status| format!("{id}: {}", status.message()))?.into_inner();
         if reply.objection.is_empty() {
@@ -164,19 +164,19 @@ async fn ask_to_found(
             Err(reply.objection)
         }
     });
-    let members = futures::future::try_join_all(ask).await?;
+    let members = futures::future::try_join_all(calls).await?;
     Ok(members.into_iter().flatten().cloned().collect())
 }
 
 /// Handles another node's proposal to form the cluster. The error is this node's objection.
-pub(crate) fn answer_founder(
+pub(crate) fn handle_formation_proposal(
     me: &Member,
-    view: &View,
+    view: &GossipView,
     version: u64,
     request: &FounderRequest,
 ) -> Result<(), String> {
     let members: Result<Vec<NodeId>, _> = request.members.iter().map(|id| NodeId::new(id)).collect();
-    let seen = FormationView {
+    let snapshot = FormationView {
         now: Duration::ZERO,
         me,
         placement_version: version,
@@ -186,15 +186,15 @@ pub(crate) fn answer_founder(
         members: view.members.iter().collect(),
     };
     match (NodeId::new(&request.founder), members) {
-        (Ok(founder), Ok(members)) => agrees(&seen, &founder, &members),
+        (Ok(bootstrap_node), Ok(members)) => check_formation_proposal(&snapshot, &bootstrap_node, &members),
         _ => Err("the request has an invalid node name".to_owned()),
     }
 }
 
 /// Fetches the placement from the first of `holders` that responds.
-async fn pull(joining: &Joining, holders: &[Member]) -> Option<Placement> {
+async fn pull(context: &JoinContext, holders: &[Member]) -> Option<Placement> {
     for holder in holders {
-        let mut client = joining.connections.reader(holder.grpc_addr);
+        let mut client = context.connections.reader(holder.grpc_addr);
         let call = client.pull_placement(PullPlacementRequest::default());
         let reply = match tokio::time::timeout(PULL_TIMEOUT, call).await {
             Ok(Ok(reply)) => reply.into_inner(),
@@ -208,7 +208,7 @@ async fn pull(joining: &Joining, holders: &[Member]) -> Option<Placement> {
             }
         };
         let stored = wire::placement_from_bytes(&reply.placement).map_err(anyhow::Error::from);
-        match stored.and_then(|placement| joining.data.save_placement(&placement).map(|()| placement)) {
+        match stored.and_then(|placement| context.data.save_placement(&placement).map(|()| placement)) {
             Ok(placement) => {
                 tracing::info!(cluster = %placement.cluster, from = %holder.id, "joined the cluster");
                 return Some(placement);
@@ -227,19 +227,19 @@ async fn pull(joining: &Joining, holders: &[Member]) -> Option<Placement> {
 /// Returns an error if the members in the join list belong to another cluster. If this node's cluster was
 /// never confirmed, because its bootstrap node stopped too early, the node discards that cluster and joins
 /// the others.
-pub(crate) async fn watch_for_strangers(
+pub(crate) async fn watch_for_foreign_cluster(
     placement: Arc<PlacementHandle>,
     (me, data): (Member, DataDir),
     started: Instant,
-    mut view: watch::Receiver<View>,
+    mut view: watch::Receiver<GossipView>,
 ) -> anyhow::Result<()> {
-    while started.elapsed() < STRANGERS_WITHIN {
+    while started.elapsed() < FOREIGN_CLUSTER_WITHIN {
         let placement = placement.load();
         {
             let view = view.borrow_and_update();
             let others = placement.members.iter().filter(|member| member.id != me.id);
-            let among_friends = others.clone().any(|member| view.is_alive(&member.id));
-            if among_friends {
+            let has_live_member = others.clone().any(|member| view.is_alive(&member.id));
+            if has_live_member {
                 return Ok(());
             }
             if let Some(foreign) = &view.foreign {
@@ -249,8 +249,8 @@ pub(crate) async fn watch_for_strangers(
                         "no other member joined the cluster that this node formed; joining the cluster of \
                          the others"
                     );
-                    data.forget_placement()?;
-                    return Err(StartAgain.into());
+                    data.remove_placement()?;
+                    return Err(RestartRequired.into());
                 }
                 bail!(
                     "the data directory belongs to cluster {}, but the node at {} belongs to cluster {}: \

@@ -7,7 +7,7 @@ use std::time::Duration;
 use saturn_ring::{Liveness, Member, MemberState};
 use tokio::sync::{mpsc, watch};
 
-use crate::membership::gossip::{GossipRequest, View};
+use crate::membership::gossip::{GossipRequest, GossipView};
 
 /// How often names of the join list are looked up while members are missing.
 const RESOLVE_SOON: Duration = Duration::from_secs(5);
@@ -27,30 +27,30 @@ pub(crate) struct Seeds {
 
 /// Resolves the names of the join list periodically. Their addresses change, and one name may resolve to many
 /// members.
-pub(crate) struct Names {
+pub(crate) struct SeedResolver {
     join: Vec<String>,
     me: Member,
     /// The last addresses of each entry.
-    found: Vec<Vec<SocketAddr>>,
+    resolved: Vec<Vec<SocketAddr>>,
 }
 
-impl Names {
+impl SeedResolver {
     pub(crate) fn new(join: Vec<String>, me: Member) -> Self {
-        Self { found: vec![Vec::new(); join.len()], join, me }
+        Self { resolved: vec![Vec::new(); join.len()], join, me }
     }
 
     /// Resolves all entries in parallel. An entry that cannot be resolved keeps its previous addresses.
-    pub(crate) async fn look_up(&mut self) -> Seeds {
+    pub(crate) async fn resolve(&mut self) -> Seeds {
         let look_up = |entry| tokio::time::timeout(RESOLVE_WITHIN, tokio::net::lookup_host(entry));
-        let answers = futures::future::join_all(self.join.iter().map(look_up)).await;
+        let results = futures::future::join_all(self.join.iter().map(look_up)).await;
         let is_ipv6 = self.me.gossip_addr.is_ipv6();
-        for ((entry, found), answer) in self.join.iter().zip(&mut self.found).zip(answers) {
-            let error = match answer {
+        for ((entry, resolved), result) in self.join.iter().zip(&mut self.resolved).zip(results) {
+            let error = match result {
                 Ok(Ok(addresses)) => {
                     // A host may also have addresses of the other IP family, on which no node listens.
-                    let (alike, others): (Vec<_>, Vec<_>) =
+                    let (same_family, others): (Vec<_>, Vec<_>) =
                         addresses.partition(|address| address.is_ipv6() == is_ipv6);
-                    *found = if alike.is_empty() { others } else { alike };
+                    *resolved = if same_family.is_empty() { others } else { same_family };
                     continue;
                 }
                 Ok(Err(error)) => error.to_string(),
@@ -58,25 +58,25 @@ impl Names {
             };
             tracing::info!(entry, error, "cannot resolve an entry of --cluster.join");
         }
-        let mut addresses: Vec<SocketAddr> = self.found.iter().flatten().copied().collect();
+        let mut addresses: Vec<SocketAddr> = self.resolved.iter().flatten().copied().collect();
         addresses.sort_unstable();
         addresses.dedup();
-        let never = self.join.iter().zip(&self.found).filter(|(_, found)| found.is_empty());
+        let never = self.join.iter().zip(&self.resolved).filter(|(_, resolved)| resolved.is_empty());
         Seeds { addresses, unresolved: never.map(|(entry, _)| entry.clone()).collect() }
     }
 
     /// Resolves the names forever, more often while members are missing.
-    pub(crate) async fn follow(
+    pub(crate) async fn run(
         mut self,
         seeds: watch::Sender<Seeds>,
-        view: watch::Receiver<View>,
+        view: watch::Receiver<GossipView>,
         gossip: mpsc::Sender<GossipRequest>,
     ) {
         if self.join.is_empty() {
             return std::future::pending().await;
         }
         loop {
-            let now = self.look_up().await;
+            let now = self.resolve().await;
             let are_all_there = {
                 let view = view.borrow();
                 let is_alive = |state: &&MemberState| state.liveness != Liveness::Down;

@@ -10,27 +10,27 @@ use tokio::time::Instant;
 
 /// The time within which a write ends, including its background part. Younger samples may not have reached
 /// all nodes yet.
-pub(crate) const SETTLED: Duration = Duration::from_secs(12);
+pub(crate) const WRITE_SETTLE_TIME: Duration = Duration::from_secs(12);
 
 /// Records that this node has missed writes, and wakes the repairer.
 #[derive(Debug, Default)]
-pub(crate) struct Behind {
+pub(crate) struct CatchUpState {
     /// The time since which the node may lack writes, and when it last learned of missed ones.
     missed: Mutex<Option<(i64, Instant)>>,
     pub(crate) wake: Notify,
     gauge: Gauge,
 }
 
-impl Behind {
+impl CatchUpState {
     pub(crate) fn new(registry: &mut Registry) -> Self {
-        let behind = Self::default();
+        let catch_up = Self::default();
         let help = "1 while this node may miss writes that the other replicas have";
-        registry.register("saturn_node_behind", help, behind.gauge.clone());
-        behind
+        registry.register("saturn_node_behind", help, catch_up.gauge.clone());
+        catch_up
     }
 
     /// Records that this node may have missed writes until now.
-    pub(crate) fn missed(&self, now_ms: i64) {
+    pub(crate) fn record_missed(&self, now_ms: i64) {
         let mut missed = self.missed.lock();
         let since_ms = missed.map_or(now_ms, |(since_ms, _)| since_ms);
         *missed = Some((since_ms, Instant::now()));
@@ -45,14 +45,14 @@ impl Behind {
 
     /// Waits until the missed writes have settled. If this node misses writes all the time, they never do; so the
     /// wait is limited to twice that time.
-    pub(crate) async fn settled(&self) {
+    pub(crate) async fn wait_until_settled(&self) {
         let last = || self.missed.lock().map(|(_, last)| last);
         let settled = async {
-            while let Some(last) = last().filter(|last| last.elapsed() < SETTLED) {
-                tokio::time::sleep_until(last + SETTLED).await;
+            while let Some(last) = last().filter(|last| last.elapsed() < WRITE_SETTLE_TIME) {
+                tokio::time::sleep_until(last + WRITE_SETTLE_TIME).await;
             }
         };
-        _ = tokio::time::timeout(2 * SETTLED, settled).await;
+        _ = tokio::time::timeout(2 * WRITE_SETTLE_TIME, settled).await;
     }
 
     /// Records that all writes missed before `until` have been repaired.
@@ -72,27 +72,27 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_comparison_waits_for_what_was_missed_last() {
-        let (behind, began) = (Arc::new(Behind::default()), Instant::now());
+    async fn repair_waits_for_the_last_missed_write() {
+        let (catch_up, began) = (Arc::new(CatchUpState::default()), Instant::now());
         let missed_until = |seconds: u64| {
-            let behind = Arc::clone(&behind);
+            let catch_up = Arc::clone(&catch_up);
             async move {
                 for _ in 0..seconds {
-                    behind.missed(0);
+                    catch_up.record_missed(0);
                     tokio::time::sleep(Duration::from_secs(1)).await;
                 }
             }
         };
-        tokio::join!(missed_until(4), behind.settled());
-        assert_eq!(began.elapsed(), Duration::from_secs(3) + SETTLED);
-        behind.caught_up(Instant::now() - SETTLED);
-        assert_eq!(behind.since_ms(), None, "one comparison is enough");
+        tokio::join!(missed_until(4), catch_up.wait_until_settled());
+        assert_eq!(began.elapsed(), Duration::from_secs(3) + WRITE_SETTLE_TIME);
+        catch_up.caught_up(Instant::now() - WRITE_SETTLE_TIME);
+        assert_eq!(catch_up.since_ms(), None, "one comparison is enough");
 
         let began = Instant::now();
         tokio::select! {
             biased;
             () = missed_until(60) => panic!("it waits for ever"),
-            () = behind.settled() => assert_eq!(began.elapsed(), 2 * SETTLED),
+            () = catch_up.wait_until_settled() => assert_eq!(began.elapsed(), 2 * WRITE_SETTLE_TIME),
         }
     }
 }

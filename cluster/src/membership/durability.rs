@@ -35,33 +35,33 @@ use saturn_storage::{Engine, LogPosition};
 use uuid::Uuid;
 
 use crate::files::replace_file;
-use crate::membership::identity::Losses;
+use crate::membership::identity::DiskLosses;
 
 /// Maximum number of data directories whose positions are remembered. It is more than a cluster has members.
-const HEARD_MAX: usize = 10_000;
+const POSITIONS_MAX: usize = 10_000;
 
 /// A position in `positions.json`: node, generation, segment and offset.
-type Saved = (NodeId, Uuid, u64, u64);
+type SavedPosition = (NodeId, Uuid, u64, u64);
 
 /// The durable WAL positions of this node and of its peers.
-pub(crate) struct Positions {
+pub(crate) struct DurablePositions {
     engine: Engine,
     generation: Generation,
     /// Whether the startup check has passed, so that the own position may be reported.
-    is_judged: AtomicBool,
-    heard: Mutex<HashMap<(NodeId, Generation), DurablePosition>>,
+    is_verified: AtomicBool,
+    peers: Mutex<HashMap<(NodeId, Generation), DurablePosition>>,
 }
 
-impl Positions {
+impl DurablePositions {
     pub(crate) fn new(engine: Engine, generation: Generation) -> Self {
-        Self { engine, generation, is_judged: AtomicBool::new(false), heard: Mutex::default() }
+        Self { engine, generation, is_verified: AtomicBool::new(false), peers: Mutex::default() }
     }
 
     /// Returns the durable position of this node's WAL. It is the lowest possible one until
     /// [`DurablePositions::mark_verified`] is called. Otherwise the peers would return a position of this run
     /// when the startup check requests those of earlier runs.
     pub(crate) fn own(&self) -> DurablePosition {
-        if !self.is_judged.load(Ordering::Acquire) {
+        if !self.is_verified.load(Ordering::Acquire) {
             return DurablePosition::default();
         }
         position(self.engine.durable_position())
@@ -73,16 +73,16 @@ impl Positions {
     }
 
     /// Call this once the peers have reported their positions and nothing was lost.
-    pub(crate) fn judged(&self) {
-        self.is_judged.store(true, Ordering::Release);
+    pub(crate) fn mark_verified(&self) {
+        self.is_verified.store(true, Ordering::Release);
     }
 
     /// Stores a position that a node reported for itself, or that another one reported for it.
-    pub(crate) fn hear(&self, node: &NodeId, generation: Generation, position: DurablePosition) {
-        let mut heard = self.heard.lock();
+    pub(crate) fn observe(&self, node: &NodeId, generation: Generation, position: DurablePosition) {
+        let mut peers = self.peers.lock();
         let key = (node.clone(), generation);
-        if heard.len() < HEARD_MAX || heard.contains_key(&key) {
-            let known = heard.entry(key).or_default();
+        if peers.len() < POSITIONS_MAX || peers.contains_key(&key) {
+            let known = peers.entry(key).or_default();
             *known = position.max(*known);
         }
     }
@@ -91,8 +91,8 @@ impl Positions {
     /// running cluster are never simultaneous, and if all of them were restored, the later ones would report
     /// the earlier ones as having lost data.
     pub(crate) fn save(&self, file: &Path) {
-        let heard = self.heard.lock().clone();
-        let saved: Vec<Saved> = heard
+        let peers = self.peers.lock().clone();
+        let saved: Vec<SavedPosition> = peers
             .into_iter()
             .map(|((node, generation), at)| (node, generation.0, at.segment, at.offset))
             .collect();
@@ -105,18 +105,18 @@ impl Positions {
 
     /// Loads the positions that the last clean stop saved.
     pub(crate) fn load(&self, file: &Path) {
-        let saved: Vec<Saved> = std::fs::read(file)
+        let saved: Vec<SavedPosition> = std::fs::read(file)
             .ok()
             .and_then(|bytes| serde_json::from_slice(&bytes).ok())
             .unwrap_or_default();
         for (node, generation, segment, offset) in saved {
-            self.hear(&node, Generation(generation), DurablePosition { segment, offset });
+            self.observe(&node, Generation(generation), DurablePosition { segment, offset });
         }
     }
 
     /// The highest known position of a data directory.
     pub(crate) fn remembered(&self, node: &NodeId, generation: Generation) -> Option<DurablePosition> {
-        self.heard.lock().get(&(node.clone(), generation)).copied()
+        self.peers.lock().get(&(node.clone(), generation)).copied()
     }
 
     /// Returns the position to attach to a write response.
@@ -125,9 +125,9 @@ impl Positions {
     }
 
     /// Records the position from a peer's write response.
-    pub(crate) fn hear_message(&self, node: &NodeId, message: &peer::DurablePosition) {
+    pub(crate) fn observe_message(&self, node: &NodeId, message: &peer::DurablePosition) {
         if let Ok(generation) = Uuid::from_slice(&message.generation) {
-            self.hear(node, Generation(generation), position_from(message));
+            self.observe(node, Generation(generation), position_from(message));
         }
     }
 
@@ -161,7 +161,7 @@ pub(crate) fn position_from(message: &peer::DurablePosition) -> DurablePosition 
 #[derive(Debug, Default)]
 pub(crate) struct LostShards {
     /// Number of shards in the cluster.
-    all: u16,
+    shard_count: u16,
     shards: RwLock<BTreeSet<ShardId>>,
     left: Gauge,
     losses: Counter,
@@ -170,10 +170,10 @@ pub(crate) struct LostShards {
 
 impl LostShards {
     /// Creates the set for a node with these disk losses, in a cluster of `shards` shards.
-    pub(crate) fn new(losses: Losses, shards: u16, registry: &mut Registry) -> Self {
-        let lost_shards = Self { all: shards, ..Self::default() };
+    pub(crate) fn new(losses: DiskLosses, shards: u16, registry: &mut Registry) -> Self {
+        let lost_shards = Self { shard_count: shards, ..Self::default() };
         lost_shards.losses.inc_by(u64::from(losses.noticed));
-        if losses.is_lacking {
+        if losses.needs_repair {
             lost_shards.add_all();
         }
         let registry = registry.sub_registry_with_prefix("saturn_node");
@@ -193,7 +193,7 @@ impl LostShards {
     }
 
     /// Marks all shards as lost, because this directory has replaced a lost one.
-    pub(crate) fn stand_in(&self) {
+    pub(crate) fn mark_replacement(&self) {
         self.losses.inc();
         self.add_all();
     }
@@ -204,7 +204,7 @@ impl LostShards {
     }
 
     fn add_all(&self) {
-        self.add((0..self.all).map(ShardId));
+        self.add((0..self.shard_count).map(ShardId));
     }
 
     /// Stops reads of these shards from this node.
@@ -244,20 +244,20 @@ mod tests {
         let (mine, disk, other_disk) =
             (Generation(Uuid::from_u128(1)), Generation(Uuid::from_u128(2)), Generation(Uuid::from_u128(3)));
         let node = NodeId::new("b").expect("valid");
-        let positions = Positions::new(engine, mine);
+        let positions = DurablePositions::new(engine, mine);
         let at = |segment, offset| DurablePosition { segment, offset };
         assert_eq!(positions.remembered(&node, disk), None);
         for position in [at(3, 40), at(2, 900), at(3, 41)] {
-            positions.hear(&node, disk, position);
+            positions.observe(&node, disk, position);
         }
-        positions.hear_message(&node, &message(other_disk, at(9, 9)));
+        positions.observe_message(&node, &message(other_disk, at(9, 9)));
         assert_eq!(positions.remembered(&node, disk), Some(at(3, 41)));
         assert_eq!(positions.remembered(&node, other_disk), Some(at(9, 9)));
         let told = positions.remembered_message(&node, disk).expect("it is remembered");
         assert_eq!(position_from(&told), at(3, 41));
 
         assert_eq!(positions.own(), DurablePosition::default());
-        positions.judged();
+        positions.mark_verified();
         assert!(positions.recovered() < positions.own());
     }
 }

@@ -8,27 +8,27 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use saturn_ring::{
-    Action, ClusterId, ConflictWinner, DropReason, Dropped, KeyRing, Liveness, Member, MemberState,
-    Membership, MembershipEvent, NodeId,
+    ClusterId, ConflictWinner, DropReason, DroppedPackets, KeyRing, Liveness, Member, MemberState,
+    Membership, MembershipAction, MembershipEvent, NodeId,
 };
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 
-use crate::membership::durability::Positions;
+use crate::membership::durability::DurablePositions;
 
 /// Largest datagram that is read; gossip packets are at most 1,400 bytes.
 const DATAGRAM_BYTES_MAX: usize = 2048;
 
 /// If another process turns out to use this node's id within this time after the start, the node ends.
-const GIVE_WAY_WITHIN: Duration = Duration::from_secs(60);
+const YIELD_ID_WITHIN: Duration = Duration::from_secs(60);
 
 /// A snapshot of the gossip state, as of the last change.
 #[derive(Clone, Default)]
-pub(crate) struct View {
+pub(crate) struct GossipView {
     /// All members seen so far, including this node.
     pub(crate) members: Arc<[MemberState]>,
     /// Counts of dropped packets, by reason.
-    pub(crate) dropped: Dropped,
+    pub(crate) dropped: DroppedPackets,
     /// A node with the same secret that belongs to another cluster, if one was seen.
     pub(crate) foreign: Option<ForeignNode>,
 }
@@ -40,7 +40,7 @@ pub(crate) struct ForeignNode {
     pub(crate) cluster: ClusterId,
 }
 
-impl View {
+impl GossipView {
     /// Returns the member `id`, if gossip has seen it.
     pub(crate) fn member(&self, id: &NodeId) -> Option<&MemberState> {
         self.members.iter().find(|state| state.member.id == *id)
@@ -76,7 +76,7 @@ pub(crate) async fn run(
     socket: UdpSocket,
     started: Instant,
     mut commands: mpsc::Receiver<GossipRequest>,
-    (view, positions): (watch::Sender<View>, Arc<Positions>),
+    (view, positions): (watch::Sender<GossipView>, Arc<DurablePositions>),
 ) -> anyhow::Result<()> {
     let mut buffer = vec![0; DATAGRAM_BYTES_MAX];
     let mut actions = Vec::new();
@@ -85,12 +85,12 @@ pub(crate) async fn run(
     membership.set_durable_position(positions.own());
     membership.handle_tick(started.elapsed(), &mut actions);
     loop {
-        let namesake = perform(&mut actions, &membership, &socket, &view, &positions).await;
+        let duplicate = perform(&mut actions, &membership, &socket, &view, &positions).await;
         if leaving {
             return Ok(());
         }
-        if let Some(namesake) = namesake.filter(|_| started.elapsed() < GIVE_WAY_WITHIN) {
-            bail!(why_give_way(&me, &namesake));
+        if let Some(duplicate) = duplicate.filter(|_| started.elapsed() < YIELD_ID_WITHIN) {
+            bail!(duplicate_id_error(&me, &duplicate));
         }
         let wait = membership.next_tick().saturating_sub(started.elapsed()).max(Duration::from_millis(1));
         tokio::select! {
@@ -123,9 +123,9 @@ pub(crate) async fn run(
 }
 
 /// Returns the error message for a newly started node that stops because another process keeps its id.
-fn why_give_way(me: &Member, namesake: &Member) -> String {
-    let Member { id, gossip_addr, .. } = namesake;
-    if me.generation == namesake.generation {
+fn duplicate_id_error(me: &Member, duplicate: &Member) -> String {
+    let Member { id, gossip_addr, .. } = duplicate;
+    if me.generation == duplicate.generation {
         return format!(
             "node {id} already runs at {gossip_addr}, and this data directory is a copy of its data \
              directory. A copy misses all later writes and must not replace the original: start this node \
@@ -135,39 +135,39 @@ fn why_give_way(me: &Member, namesake: &Member) -> String {
     format!(
         "node {id} already runs at {gossip_addr}, with another data directory (generation {}, this one is \
          {}): start this node with another --node.id, or stop that process first",
-        namesake.generation, me.generation
+        duplicate.generation, me.generation
     )
 }
 
 /// Carries out the state machine's actions: sends packets, logs events, and publishes the view. Returns the
 /// process that has taken this node's id, if any.
 async fn perform(
-    actions: &mut Vec<Action>,
+    actions: &mut Vec<MembershipAction>,
     membership: &Membership,
     socket: &UdpSocket,
-    view: &watch::Sender<View>,
-    positions: &Positions,
+    view: &watch::Sender<GossipView>,
+    positions: &DurablePositions,
 ) -> Option<Member> {
-    let (mut foreign, mut namesake) = (None, None);
+    let (mut foreign, mut duplicate) = (None, None);
     for action in actions.drain(..) {
         match action {
-            Action::Send { to, packet } => {
+            MembershipAction::Send { to, packet } => {
                 // Gossip is best effort: the protocol repeats lost packets.
                 if let Err(e) = socket.send_to(&packet, to).await {
                     tracing::debug!(%to, error = %e, "cannot send a gossip packet");
                 }
             }
-            Action::Event(event) => {
+            MembershipAction::Event(event) => {
                 log_event(&event);
                 if let MembershipEvent::NameConflict { other, winner: ConflictWinner::Other } = &event {
-                    namesake = Some(other.clone());
+                    duplicate = Some(other.clone());
                 }
                 match event {
                     MembershipEvent::ForeignCluster { from, cluster } => {
                         foreign = Some(ForeignNode { address: from, cluster });
                     }
                     MembershipEvent::DurablePosition { member, position } => {
-                        positions.hear(&member.id, member.generation, position);
+                        positions.observe(&member.id, member.generation, position);
                     }
                     _ => {}
                 }
@@ -185,7 +185,7 @@ async fn perform(
         view.foreign = foreign.or(view.foreign.take());
         true
     });
-    namesake
+    duplicate
 }
 
 fn log_event(event: &MembershipEvent) {

@@ -32,18 +32,19 @@ struct NodeFile {
 
 /// The contents of `losses.json`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Losses {
+pub(crate) struct DiskLosses {
     /// Number of detected losses.
     pub(crate) noticed: u32,
     /// Whether the last loss is still to be repaired.
-    pub(crate) is_lacking: bool,
+    #[serde(rename = "is_lacking")]
+    pub(crate) needs_repair: bool,
     /// The directory's generation before the last loss.
     pub(crate) former: Option<Uuid>,
 }
 
 /// The role of a node in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Role {
+pub enum NodeRole {
     /// A member stores its share of the shards, accepts writes and serves queries.
     Member,
     /// A frontend accepts writes and serves queries, but stores nothing. It is not in the member list, so it
@@ -93,14 +94,14 @@ impl DataDir {
     }
 
     /// Records that the disk lost acknowledged data. The next [`DataDir::open`] does the rest.
-    pub(crate) fn note_loss(&self) -> anyhow::Result<()> {
+    pub(crate) fn record_loss(&self) -> anyhow::Result<()> {
         let noticed = self.load_losses()?.noticed.saturating_add(1);
-        self.save_losses(Losses { noticed, is_lacking: true, former: Some(self.generation.0) })
+        self.save_losses(DiskLosses { noticed, needs_repair: true, former: Some(self.generation.0) })
     }
 
     /// Records that this directory replaces a lost one and still has to copy its data.
-    pub(crate) fn note_stand_in(&self) -> anyhow::Result<()> {
-        self.save_losses(Losses { noticed: 1, is_lacking: true, former: None })
+    pub(crate) fn record_replacement(&self) -> anyhow::Result<()> {
+        self.save_losses(DiskLosses { noticed: 1, needs_repair: true, former: None })
     }
 
     /// Removes the Raft log of this node, and then gives the directory a new generation.
@@ -166,19 +167,19 @@ impl DataDir {
     }
 
     /// Loads the record of the disk's data losses.
-    pub(crate) fn load_losses(&self) -> anyhow::Result<Losses> {
+    pub(crate) fn load_losses(&self) -> anyhow::Result<DiskLosses> {
         let file = self.path.join("losses.json");
         match fs::read(&file) {
             Ok(bytes) => {
                 serde_json::from_slice(&bytes).with_context(|| format!("{} is damaged", file.display()))
             }
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Losses::default()),
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(DiskLosses::default()),
             Err(e) => Err(e).with_context(|| format!("cannot read {}", file.display())),
         }
     }
 
     /// Stores the record of the disk's data losses durably.
-    pub(crate) fn save_losses(&self, losses: Losses) -> anyhow::Result<()> {
+    pub(crate) fn save_losses(&self, losses: DiskLosses) -> anyhow::Result<()> {
         replace_file(&self.path.join("losses.json"), &serde_json::to_vec_pretty(&losses)?)
     }
 
@@ -197,7 +198,7 @@ impl DataDir {
     }
 
     /// Removes the placement and the Raft log, so that the node belongs to no cluster.
-    pub(crate) fn forget_placement(&self) -> anyhow::Result<()> {
+    pub(crate) fn remove_placement(&self) -> anyhow::Result<()> {
         for path in [self.path.join("placement.json"), self.raft_path()] {
             let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
             match removed {
@@ -231,7 +232,7 @@ fn read_node_file(file: &Path) -> anyhow::Result<NodeFile> {
 }
 
 /// Returns the error message for a node that was removed from the cluster.
-pub(crate) fn forgotten(me: &NodeId) -> String {
+pub(crate) fn removed_error(me: &NodeId) -> String {
     format!(
         "node {me} was removed from the cluster: to join it again, start the node with an empty --data-dir"
     )
@@ -263,32 +264,32 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_named() {
+    fn damaged_files_are_named_in_errors() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let id = NodeId::new("n1").expect("valid");
         let data = DataDir::open(dir.path(), &id).expect("opens");
         assert!(data.load_placement().expect("nothing there").is_none());
-        assert_eq!(data.load_losses().expect("nothing there"), Losses::default());
-        let losses = Losses { noticed: 2, is_lacking: true, former: None };
+        assert_eq!(data.load_losses().expect("nothing there"), DiskLosses::default());
+        let losses = DiskLosses { noticed: 2, needs_repair: true, former: None };
         data.save_losses(losses).expect("writes");
         assert_eq!(data.load_losses().expect("reads"), losses);
         fs::write(dir.path().join("losses.json"), br#"{"noticed": 3, "is_lacking": false}"#).expect("writes");
-        let losses = Losses { noticed: 3, is_lacking: false, former: None };
+        let losses = DiskLosses { noticed: 3, needs_repair: false, former: None };
         assert_eq!(data.load_losses().expect("reads"), losses);
     }
 
     #[test]
-    fn a_directory_that_lost_something_is_another_one_once() {
+    fn data_loss_renews_the_generation_once() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let open = || DataDir::open(dir.path(), &NodeId::new("n1").expect("valid")).expect("opens");
         let data = open();
         fs::create_dir(data.raft_path()).expect("made");
         fs::write(data.raft_path().join("log"), b"votes").expect("writes");
-        data.note_loss().expect("writes");
+        data.record_loss().expect("writes");
         let renewed = open();
         assert_ne!(renewed.generation, data.generation);
         assert!(!data.raft_path().exists());
-        let losses = Losses { noticed: 1, is_lacking: true, former: Some(data.generation.0) };
+        let losses = DiskLosses { noticed: 1, needs_repair: true, former: Some(data.generation.0) };
         assert_eq!(renewed.load_losses().expect("reads"), losses);
         assert_eq!(open().generation, renewed.generation);
         fs::write(dir.path().join("placement.json"), b"{").expect("writes");

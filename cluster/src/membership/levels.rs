@@ -10,29 +10,29 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The highest metadata version that this release supports.
-pub(crate) const LEVEL: u32 = 7;
+pub(crate) const SUPPORTED_VERSION: u32 = 7;
 /// The first version with API keys.
-pub(crate) const LEVEL_OF_KEYS: u32 = 3;
+pub(crate) const API_KEYS_VERSION: u32 = 3;
 /// The first version in which the replication factor can change.
-pub(crate) const LEVEL_OF_REPLICATION: u32 = 4;
+pub(crate) const REPLICATION_CHANGE_VERSION: u32 = 4;
 /// The first version with shard stores.
-pub(crate) const LEVEL_OF_ROWS: u32 = 5;
+pub(crate) const SHARD_STORE_VERSION: u32 = 5;
 /// The first version in which API keys have settings.
-pub(crate) const LEVEL_OF_KEY_SETTINGS: u32 = 6;
+pub(crate) const KEY_SETTINGS_VERSION: u32 = 6;
 /// The first version in which tenants have ingest settings.
-pub(crate) const LEVEL_OF_INGEST: u32 = 7;
+pub(crate) const INGEST_SETTINGS_VERSION: u32 = 7;
 
 /// The metadata version that all members support, as far as this node knows. It only grows. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Spoken(Arc<AtomicU32>);
+pub(crate) struct MetadataVersion(Arc<AtomicU32>);
 
-impl Spoken {
-    pub(crate) fn level(&self) -> u32 {
+impl MetadataVersion {
+    pub(crate) fn get(&self) -> u32 {
         self.0.load(Ordering::Acquire)
     }
 
     /// Records that all members are known to support this version.
-    pub(crate) fn raise(&self, level: u32) {
-        self.0.fetch_max(level, Ordering::AcqRel);
+    pub(crate) fn raise(&self, version: u32) {
+        self.0.fetch_max(version, Ordering::AcqRel);
     }
 }

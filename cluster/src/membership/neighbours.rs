@@ -20,123 +20,123 @@ use saturn_proto::peer;
 use saturn_ring::{ClusterId, NodeId, PlacementMember};
 use saturn_storage::Engine;
 
-use crate::clock::{self, Clock, OtherClock};
-use crate::membership::behind::Behind;
-use crate::membership::identity::Role;
-use crate::membership::levels::{LEVEL, Spoken};
-use crate::membership::packets::Packets;
-use crate::membership::pressure::Pressure;
+use crate::clock::{self, Clock, PeerClock};
+use crate::membership::behind::CatchUpState;
+use crate::membership::identity::NodeRole;
+use crate::membership::levels::{MetadataVersion, SUPPORTED_VERSION};
+use crate::membership::packets::PacketLoss;
+use crate::membership::pressure::Backpressure;
 
 /// A frontend without a heartbeat for this long is considered gone.
-const FRONTEND_GONE: Duration = Duration::from_secs(15);
+const FRONTEND_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A setting as its flag name and its formatted value.
 pub type SettingText = (String, String);
 
 /// The last reported state of another node.
 #[derive(Clone, Debug, Default)]
-struct Neighbour {
+struct PeerState {
     started: u64,
-    clock: Option<OtherClock>,
+    clock: Option<PeerClock>,
     storage_problem: Option<String>,
-    silence: Option<Silence>,
+    unreachable: Option<HeartbeatFailures>,
     /// Batches that this node missed, as reported by the member since its start.
     missed: u64,
     /// The highest metadata version that it supports.
-    speaks: u32,
+    supported_version: u32,
     /// Its release of Saturn.
     version: String,
     /// When it last reported that it is a frontend.
     frontend: Option<Instant>,
     /// When it last sent or answered a heartbeat.
-    heard: Option<Instant>,
+    last_contact: Option<Instant>,
     /// Its samples before this time are still to be restored from the archive.
     restoring_before_ms: Option<i64>,
 }
 
-impl Neighbour {
+impl PeerState {
     fn is_frontend(&self) -> bool {
-        self.frontend.is_some_and(|heard| heard.elapsed() < FRONTEND_GONE)
+        self.frontend.is_some_and(|last_contact| last_contact.elapsed() < FRONTEND_TIMEOUT)
     }
 }
 
 /// The failed heartbeats of a member that gossip reports alive.
 #[derive(Clone, Debug)]
-struct Silence {
+struct HeartbeatFailures {
     since_ms: i64,
-    why: String,
+    reason: String,
     /// Number of consecutive failures. A single one may mean that the node has stopped, which gossip reports
     /// shortly after.
-    greetings: u32,
+    count: u32,
 }
 
 /// The health of all peers, and the state that this node reports in its own heartbeats.
-pub(crate) struct Neighbours {
+pub(crate) struct PeerHealth {
     me: NodeId,
-    role: Role,
+    role: NodeRole,
     started: u64,
     /// Members from before metadata version 2 reject a node whose settings differ from theirs.
     settings: Vec<SettingText>,
     clock: Arc<Clock>,
     engine: Engine,
-    behind: Arc<Behind>,
-    packets: Packets,
-    pressure: Pressure,
-    spoken: Spoken,
+    catch_up: Arc<CatchUpState>,
+    packet_loss: PacketLoss,
+    backpressure: Backpressure,
+    metadata_version: MetadataVersion,
     restoring_before_ms: RwLock<Option<i64>>,
-    known: RwLock<BTreeMap<NodeId, Neighbour>>,
+    peers: RwLock<BTreeMap<NodeId, PeerState>>,
     unreachable: Gauge,
 }
 
-impl Neighbours {
+impl PeerHealth {
     pub(crate) fn new(
-        (me, role): (NodeId, Role),
+        (me, role): (NodeId, NodeRole),
         settings: Vec<SettingText>,
         clock: Arc<Clock>,
         engine: Engine,
         registry: &mut Registry,
     ) -> Self {
-        let behind = Arc::new(Behind::new(registry));
-        let neighbours = Self {
+        let catch_up = Arc::new(CatchUpState::new(registry));
+        let health = Self {
             me,
             role,
             started: u64::try_from(clock::unix_ms()).unwrap_or_default(),
             settings,
             clock,
             engine,
-            behind,
-            packets: Packets::new(registry),
-            pressure: Pressure::default(),
-            spoken: Spoken::default(),
+            catch_up,
+            packet_loss: PacketLoss::new(registry),
+            backpressure: Backpressure::default(),
+            metadata_version: MetadataVersion::default(),
             restoring_before_ms: RwLock::default(),
-            known: RwLock::default(),
+            peers: RwLock::default(),
             unreachable: Gauge::default(),
         };
         let registry = registry.sub_registry_with_prefix("saturn_node");
         let help = "Members that are alive according to gossip but do not answer this node";
-        registry.register("unreachable_members", help, neighbours.unreachable.clone());
-        neighbours
+        registry.register("unreachable_members", help, health.unreachable.clone());
+        health
     }
 
-    pub(crate) fn role(&self) -> Role {
+    pub(crate) fn role(&self) -> NodeRole {
         self.role
     }
 
-    pub(crate) fn behind(&self) -> &Arc<Behind> {
-        &self.behind
+    pub(crate) fn catch_up(&self) -> &Arc<CatchUpState> {
+        &self.catch_up
     }
 
-    pub(crate) fn packets(&self) -> &Packets {
-        &self.packets
+    pub(crate) fn packet_loss(&self) -> &PacketLoss {
+        &self.packet_loss
     }
 
-    pub(crate) fn pressure(&self) -> &Pressure {
-        &self.pressure
+    pub(crate) fn backpressure(&self) -> &Backpressure {
+        &self.backpressure
     }
 
     /// Returns why this node's storage rejects writes, if it does.
     pub(crate) fn storage_problem(&self) -> Option<String> {
-        let refusal = self.engine.refusal()?;
+        let refusal = self.engine.rejection_reason()?;
         let cause = std::error::Error::source(&refusal).map(|cause| format!(": {cause}"));
         Some(format!("{refusal}{}", cause.unwrap_or_default()))
     }
@@ -149,73 +149,78 @@ impl Neighbours {
     /// Returns the members that gossip reports alive but that do not respond, each with the start time and
     /// the reason.
     pub(crate) fn unreachable(&self) -> BTreeMap<String, String> {
-        let known = self.known.read();
-        let silent = |(id, neighbour): (&NodeId, &Neighbour)| {
-            let Silence { since_ms, why, .. } = neighbour.silence.as_ref().filter(|s| s.greetings >= 2)?;
+        let peers = self.peers.read();
+        let silent = |(id, peer_state): (&NodeId, &PeerState)| {
+            let HeartbeatFailures { since_ms, reason: why, .. } =
+                peer_state.unreachable.as_ref().filter(|s| s.count >= 2)?;
             Some((id.to_string(), format!("since {}: {why}", clock::rfc3339(*since_ms))))
         };
-        known.iter().filter_map(silent).collect()
+        peers.iter().filter_map(silent).collect()
     }
 
     /// Returns whether the member answered the last heartbeat, or was not sent one yet.
-    pub(crate) fn answers(&self, node: &NodeId) -> bool {
-        self.known.read().get(node).is_none_or(|neighbour| neighbour.silence.is_none())
+    pub(crate) fn is_responsive(&self, node: &NodeId) -> bool {
+        self.peers.read().get(node).is_none_or(|peer_state| peer_state.unreachable.is_none())
     }
 
     /// Returns the metadata version that all members support.
-    pub(crate) fn spoken(&self) -> &Spoken {
-        &self.spoken
+    pub(crate) fn metadata_version(&self) -> &MetadataVersion {
+        &self.metadata_version
     }
 
     /// Returns whether all of these members, and the frontends, support this release's metadata version.
-    pub(crate) fn all_speak(&self, members: &[PlacementMember]) -> bool {
-        let known = self.known.read();
-        let speaks = |id| known.get(id).is_some_and(|other| other.silence.is_none() && other.speaks >= LEVEL);
-        let frontends = known.iter().filter(|(_, other)| other.is_frontend()).map(|(id, _)| id);
+    pub(crate) fn all_support_latest_version(&self, members: &[PlacementMember]) -> bool {
+        let peers = self.peers.read();
+        let speaks = |id| {
+            peers.get(id).is_some_and(|other| {
+                other.unreachable.is_none() && other.supported_version >= SUPPORTED_VERSION
+            })
+        };
+        let frontends = peers.iter().filter(|(_, other)| other.is_frontend()).map(|(id, _)| id);
         members.iter().map(|member| &member.id).chain(frontends).all(|id| *id == self.me || speaks(id))
     }
 
-    pub(crate) fn note_restoring(&self, before_ms: Option<i64>) {
+    pub(crate) fn set_restoring(&self, before_ms: Option<i64>) {
         *self.restoring_before_ms.write() = before_ms;
     }
 
     /// The time before which this node or another one is still restoring samples.
     pub(crate) fn restoring_before_ms(&self) -> Option<i64> {
-        let others = self.known.read().values().filter_map(|other| other.restoring_before_ms).max();
+        let others = self.peers.read().values().filter_map(|other| other.restoring_before_ms).max();
         others.max(*self.restoring_before_ms.read())
     }
 
     /// Whether another member can take writes.
     pub(crate) fn has_healthy(&self) -> bool {
-        let is_healthy = |other: &Neighbour| {
-            other.silence.is_none() && other.storage_problem.is_none() && !other.is_frontend()
+        let is_healthy = |other: &PeerState| {
+            other.unreachable.is_none() && other.storage_problem.is_none() && !other.is_frontend()
         };
-        self.known.read().values().any(is_healthy)
+        self.peers.read().values().any(is_healthy)
     }
 
     /// Whether a node is a frontend.
     pub(crate) fn is_frontend(&self, node: &NodeId) -> bool {
         if *node == self.me {
-            return self.role == Role::Frontend;
+            return self.role == NodeRole::Frontend;
         }
-        self.known.read().get(node).is_some_and(Neighbour::is_frontend)
+        self.peers.read().get(node).is_some_and(PeerState::is_frontend)
     }
 
     /// All other frontends.
     pub(crate) fn frontends(&self) -> Vec<NodeId> {
-        let known = self.known.read();
-        known.iter().filter(|(_, other)| other.is_frontend()).map(|(id, _)| id.clone()).collect()
+        let peers = self.peers.read();
+        peers.iter().filter(|(_, other)| other.is_frontend()).map(|(id, _)| id.clone()).collect()
     }
 
     /// Returns whether this node has had no contact with a majority of the voters for `timeout`. It may then
     /// lack their latest decisions.
-    pub(crate) fn is_cut_off(&self, voters: &[NodeId], for_long: Duration) -> bool {
-        let known = self.known.read();
-        let is_heard = |id: &NodeId| {
-            let heard = known.get(id).and_then(|other| other.heard);
-            *id == self.me || heard.is_some_and(|heard| heard.elapsed() < for_long)
+    pub(crate) fn is_cut_off(&self, voters: &[NodeId], timeout: Duration) -> bool {
+        let peers = self.peers.read();
+        let has_contact = |id: &NodeId| {
+            let last_contact = peers.get(id).and_then(|other| other.last_contact);
+            *id == self.me || last_contact.is_some_and(|last_contact| last_contact.elapsed() < timeout)
         };
-        2 * voters.iter().filter(|id| is_heard(id)).count() <= voters.len()
+        2 * voters.iter().filter(|id| has_contact(id)).count() <= voters.len()
     }
 
     /// Returns a member's release of Saturn, if it is known.
@@ -223,22 +228,22 @@ impl Neighbours {
         if *node == self.me {
             return Some(env!("CARGO_PKG_VERSION").into());
         }
-        Some(self.known.read().get(node)?.version.clone()).filter(|version| !version.is_empty())
+        Some(self.peers.read().get(node)?.version.clone()).filter(|version| !version.is_empty())
     }
 
     /// The problems of a member that this node knows of.
     pub(crate) fn problems(&self, node: &NodeId) -> Vec<String> {
-        let known = self.known.read();
-        let Some(neighbour) = known.get(node) else { return Vec::new() };
+        let peers = self.peers.read();
+        let Some(peer_state) = peers.get(node) else { return Vec::new() };
         let mut problems = Vec::new();
-        if let Some(Silence { since_ms, why, greetings: 2.. }) = &neighbour.silence {
+        if let Some(HeartbeatFailures { since_ms, reason: why, count: 2.. }) = &peer_state.unreachable {
             let since = clock::rfc3339(*since_ms);
             problems.push(format!("{} cannot reach it since {since}: {why}", self.me));
         }
-        if let Some(problem) = &neighbour.storage_problem {
+        if let Some(problem) = &peer_state.storage_problem {
             problems.push(format!("its storage takes no writes: {problem}"));
         }
-        if let Some(clock) = neighbour.clock.filter(|clock| clock.ahead_ms.abs() > clock::AGREE_MS) {
+        if let Some(clock) = peer_state.clock.filter(|clock| clock.ahead_ms.abs() > clock::SKEW_MAX_MS) {
             let ahead = clock::describe_ms(clock.ahead_ms);
             problems.push(format!("its clock differs from that of {} by {ahead}", self.me));
         }
@@ -246,7 +251,7 @@ impl Neighbours {
     }
 
     /// Builds this node's heartbeat message.
-    pub(crate) fn greeting(&self, cluster: ClusterId, missed: u64) -> peer::Greeting {
+    pub(crate) fn heartbeat(&self, cluster: ClusterId, missed: u64) -> peer::Greeting {
         let setting = |(flag, text): &SettingText| peer::Setting { flag: flag.clone(), text: text.clone() };
         peer::Greeting {
             cluster: bytes::Bytes::copy_from_slice(cluster.0.as_bytes()),
@@ -257,23 +262,23 @@ impl Neighbours {
             settings: self.settings.iter().map(setting).collect(),
             missed,
             storage_problem: self.storage_problem().unwrap_or_default(),
-            speaks: LEVEL,
-            spoken: self.spoken.level(),
-            stores_nothing: self.role == Role::Frontend,
+            speaks: SUPPORTED_VERSION,
+            spoken: self.metadata_version.get(),
+            stores_nothing: self.role == NodeRole::Frontend,
             version: env!("CARGO_PKG_VERSION").into(),
             restoring_before_ms: *self.restoring_before_ms.read(),
         }
     }
 
     /// Records a peer's heartbeat, and returns this node's own.
-    pub(crate) fn answer(&self, greeting: peer::Greeting, cluster: ClusterId) -> peer::Greeting {
-        if let Ok(node) = NodeId::new(&greeting.node) {
-            self.hear(&node, greeting, None);
+    pub(crate) fn handle_heartbeat(&self, heartbeat: peer::Greeting, cluster: ClusterId) -> peer::Greeting {
+        if let Ok(node) = NodeId::new(&heartbeat.node) {
+            self.observe(&node, heartbeat, None);
         }
-        self.greeting(cluster, 0)
+        self.heartbeat(cluster, 0)
     }
 
-    pub(crate) fn hear(&self, node: &NodeId, greeting: peer::Greeting, clock: Option<OtherClock>) {
+    pub(crate) fn observe(&self, node: &NodeId, heartbeat: peer::Greeting, clock: Option<PeerClock>) {
         let peer::Greeting {
             started,
             missed,
@@ -284,74 +289,75 @@ impl Neighbours {
             version,
             restoring_before_ms,
             ..
-        } = greeting;
-        self.spoken.raise(spoken.min(LEVEL));
-        let mut known = self.known.write();
-        let neighbour = known.entry(node.clone()).or_default();
-        if neighbour.started != started {
-            *neighbour = Neighbour { started, silence: neighbour.silence.take(), ..Neighbour::default() };
+        } = heartbeat;
+        self.metadata_version.raise(spoken.min(SUPPORTED_VERSION));
+        let mut peers = self.peers.write();
+        let peer_state = peers.entry(node.clone()).or_default();
+        if peer_state.started != started {
+            *peer_state =
+                PeerState { started, unreachable: peer_state.unreachable.take(), ..PeerState::default() };
         }
-        neighbour.heard = Some(Instant::now());
-        neighbour.speaks = speaks;
-        neighbour.version = version;
-        neighbour.restoring_before_ms = restoring_before_ms;
-        neighbour.frontend = stores_nothing.then(Instant::now);
-        neighbour.storage_problem = Some(storage_problem).filter(|problem| !problem.is_empty());
-        neighbour.clock = clock.or(neighbour.clock);
-        if missed > neighbour.missed {
-            neighbour.missed = missed;
-            self.behind.missed(self.clock.now_ms());
+        peer_state.last_contact = Some(Instant::now());
+        peer_state.supported_version = speaks;
+        peer_state.version = version;
+        peer_state.restoring_before_ms = restoring_before_ms;
+        peer_state.frontend = stores_nothing.then(Instant::now);
+        peer_state.storage_problem = Some(storage_problem).filter(|problem| !problem.is_empty());
+        peer_state.clock = clock.or(peer_state.clock);
+        if missed > peer_state.missed {
+            peer_state.missed = missed;
+            self.catch_up.record_missed(self.clock.now_ms());
         }
     }
 
     /// Forgets all peers except `members` and frontends.
-    pub(crate) fn keep_only(&self, members: &[NodeId]) {
-        self.known.write().retain(|id, other| members.contains(id) || other.is_frontend());
+    pub(crate) fn retain_members(&self, members: &[NodeId]) {
+        self.peers.write().retain(|id, other| members.contains(id) || other.is_frontend());
     }
 
     /// Records that gossip reports a node down. Such a node does not count as unreachable.
-    pub(crate) fn note_down(&self, node: &NodeId) {
-        if let Some(neighbour) = self.known.write().get_mut(node) {
-            (neighbour.silence, neighbour.clock) = (None, None);
+    pub(crate) fn record_down(&self, node: &NodeId) {
+        if let Some(peer_state) = self.peers.write().get_mut(node) {
+            (peer_state.unreachable, peer_state.clock) = (None, None);
         }
     }
 
     /// Records that this node may have missed writes until now.
-    pub(crate) fn note_missed(&self) {
-        self.behind.missed(self.clock.now_ms());
+    pub(crate) fn record_missed_writes(&self) {
+        self.catch_up.record_missed(self.clock.now_ms());
     }
 
     /// Updates the metric and compares clocks, after a heartbeat round to all `count` members.
-    pub(crate) fn sum_up(&self, count: usize) {
-        let known = self.known.read();
-        let clocks: Vec<OtherClock> = known.values().filter_map(|neighbour| neighbour.clock).collect();
-        let silent = known.values().filter(|neighbour| neighbour.silence.is_some()).count();
-        drop(known);
+    pub(crate) fn finish_round(&self, count: usize) {
+        let peers = self.peers.read();
+        let clocks: Vec<PeerClock> = peers.values().filter_map(|peer_state| peer_state.clock).collect();
+        let silent = peers.values().filter(|peer_state| peer_state.unreachable.is_some()).count();
+        drop(peers);
         self.unreachable.set(i64::try_from(silent).unwrap_or(i64::MAX));
         self.clock.compare(count, &clocks);
     }
 
-    pub(crate) fn note_silence(&self, node: &NodeId, why: String) {
-        let mut known = self.known.write();
-        let neighbour = known.entry(node.clone()).or_default();
-        neighbour.clock = None;
-        let new = || Silence { since_ms: clock::unix_ms(), why: String::new(), greetings: 0 };
-        let silence = neighbour.silence.get_or_insert_with(new);
-        silence.greetings += 1;
-        if silence.greetings == 2 {
+    pub(crate) fn record_failure(&self, node: &NodeId, why: String) {
+        let mut peers = self.peers.write();
+        let peer_state = peers.entry(node.clone()).or_default();
+        peer_state.clock = None;
+        let new = || HeartbeatFailures { since_ms: clock::unix_ms(), reason: String::new(), count: 0 };
+        let failures = peer_state.unreachable.get_or_insert_with(new);
+        failures.count += 1;
+        if failures.count == 2 {
             tracing::warn!(
                 %node, why,
                 "a member is alive according to gossip but does not answer this node; check the network \
                  between them"
             );
         }
-        silence.why = why;
+        failures.reason = why;
     }
 
-    pub(crate) fn note_answer(&self, node: &NodeId) {
-        let mut known = self.known.write();
-        let silence = known.get_mut(node).and_then(|neighbour| neighbour.silence.take());
-        if silence.is_some_and(|silence| silence.greetings >= 2) {
+    pub(crate) fn record_success(&self, node: &NodeId) {
+        let mut peers = self.peers.write();
+        let failures = peers.get_mut(node).and_then(|peer_state| peer_state.unreachable.take());
+        if failures.is_some_and(|failures| failures.count >= 2) {
             tracing::info!(%node, "the member answers this node again");
         }
     }
@@ -363,35 +369,35 @@ mod tests {
 
     use super::*;
 
-    fn neighbours(folder: &std::path::Path) -> Neighbours {
+    fn peer_health(dir: &std::path::Path) -> PeerHealth {
         let registry = &mut Registry::default();
-        let clock = Arc::new(Clock::open(folder.join("clock.json"), registry));
-        let engine = Engine::open(EngineOptions::new(folder), registry).expect("opens");
+        let clock = Arc::new(Clock::open(dir.join("clock.json"), registry));
+        let engine = Engine::open(EngineOptions::new(dir), registry).expect("opens");
         let me = NodeId::new("me").expect("valid");
-        Neighbours::new((me, Role::Member), Vec::new(), clock, engine, registry)
+        PeerHealth::new((me, NodeRole::Member), Vec::new(), clock, engine, registry)
     }
 
     #[test]
     fn a_node_is_cut_off_without_a_majority() {
-        let folder = tempfile::tempdir().expect("temporary directory");
-        let node = neighbours(folder.path());
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let node = peer_health(dir.path());
         let voters = ["me", "b", "c"].map(|name| NodeId::new(name).expect("valid"));
-        let is_cut_off = |for_long| node.is_cut_off(&voters, for_long);
+        let is_cut_off = |timeout| node.is_cut_off(&voters, timeout);
         assert!(is_cut_off(Duration::from_secs(60)) && !node.is_cut_off(&voters[..1], Duration::ZERO));
-        node.hear(&voters[1], peer::Greeting::default(), None);
+        node.observe(&voters[1], peer::Greeting::default(), None);
         assert!(!is_cut_off(Duration::from_secs(60)) && is_cut_off(Duration::ZERO));
     }
 
     #[test]
-    fn missed_writes_are_heard_of_once() {
-        let folder = tempfile::tempdir().expect("temporary directory");
-        let node = neighbours(folder.path());
+    fn missed_writes_are_recorded_once() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let node = peer_health(dir.path());
         let other = NodeId::new("other").expect("valid");
         let greet = |started, missed| {
-            node.hear(&other, peer::Greeting { started, missed, ..peer::Greeting::default() }, None);
-            let heard = node.behind.since_ms().is_some();
-            node.behind.caught_up(tokio::time::Instant::now());
-            heard
+            node.observe(&other, peer::Greeting { started, missed, ..peer::Greeting::default() }, None);
+            let last_contact = node.catch_up.since_ms().is_some();
+            node.catch_up.caught_up(tokio::time::Instant::now());
+            last_contact
         };
         assert_eq!([greet(1, 0), greet(1, 3), greet(1, 3), greet(1, 4)], [false, true, false, true]);
         assert_eq!([greet(2, 0), greet(2, 1)], [false, true], "it has started again");

@@ -11,20 +11,20 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 /// Number of counter samples that are kept. One is taken with every heartbeat, so they cover 15 seconds.
-const COUNTS: usize = 6;
+const SAMPLES_MAX: usize = 6;
 /// The retransmission ratio from which packet loss is reported. Smaller ratios are common.
-const LARGE: f64 = 0.01;
+const RATIO_THRESHOLD: f64 = 0.01;
 /// Minimum number of segments for a meaningful ratio.
-const ENOUGH: u64 = 200;
+const SEGMENTS_MIN: u64 = 200;
 
 /// TCP segments since the host started.
 #[derive(Clone, Copy, Debug)]
-struct Segments {
+struct TcpCounters {
     sent: u64,
-    sent_again: u64,
+    retransmitted: u64,
 }
 
-impl Segments {
+impl TcpCounters {
     /// Parses `/proc/net/snmp` directly, because the `procfs` crate rejects the whole file on kernels without
     /// UDP-Lite.
     fn read() -> Option<Self> {
@@ -32,48 +32,48 @@ impl Segments {
         let mut rows = text.lines().filter(|line| line.starts_with("Tcp:"));
         let counts = rows.next()?.split(' ').zip(rows.next()?.split(' '));
         let count = |wanted| counts.clone().find(|(name, _)| *name == wanted)?.1.parse().ok();
-        Some(Self { sent: count("OutSegs")?, sent_again: count("RetransSegs")? })
+        Some(Self { sent: count("OutSegs")?, retransmitted: count("RetransSegs")? })
     }
 }
 
 /// The recent TCP retransmission ratio of this host.
 #[derive(Debug, Default)]
-pub(crate) struct Packets {
+pub(crate) struct PacketLoss {
     /// Recent samples, oldest first.
-    counts: Mutex<VecDeque<Segments>>,
-    share: Gauge<f64, AtomicU64>,
+    counts: Mutex<VecDeque<TcpCounters>>,
+    ratio: Gauge<f64, AtomicU64>,
 }
 
-impl Packets {
+impl PacketLoss {
     pub(crate) fn new(registry: &mut Registry) -> Self {
         let packets = Self::default();
         let help = "Share of recent TCP segments that this host had to send again because packets were lost";
-        registry.register("saturn_node_resent_segments_ratio", help, packets.share.clone());
+        registry.register("saturn_node_resent_segments_ratio", help, packets.ratio.clone());
         packets
     }
 
     /// Samples the system's counters.
-    pub(crate) fn count(&self) {
-        if let Some(segments) = Segments::read() {
+    pub(crate) fn sample(&self) {
+        if let Some(segments) = TcpCounters::read() {
             self.add(segments);
         }
     }
 
-    fn add(&self, now: Segments) {
+    fn add(&self, now: TcpCounters) {
         let mut counts = self.counts.lock();
         counts.push_back(now);
-        if counts.len() > COUNTS {
+        if counts.len() > SAMPLES_MAX {
             counts.pop_front();
         }
         let before = counts.front().copied().unwrap_or(now);
         let sent = now.sent.saturating_sub(before.sent);
-        let sent_again = now.sent_again.saturating_sub(before.sent_again);
-        self.share.set(if sent < ENOUGH { 0.0 } else { sent_again as f64 / sent as f64 });
+        let retransmitted = now.retransmitted.saturating_sub(before.retransmitted);
+        self.ratio.set(if sent < SEGMENTS_MIN { 0.0 } else { retransmitted as f64 / sent as f64 });
     }
 
     /// Returns the recent retransmission ratio, if it reaches the threshold.
-    pub(crate) fn lost(&self) -> Option<f64> {
-        Some(self.share.get()).filter(|share| *share >= LARGE)
+    pub(crate) fn high_ratio(&self) -> Option<f64> {
+        Some(self.ratio.get()).filter(|share| *share >= RATIO_THRESHOLD)
     }
 }
 
@@ -82,13 +82,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_lost_packets_are_noticed_and_forgotten() {
-        let packets = Packets::default();
-        let mut now = Segments { sent: 1_000_000, sent_again: 500_000 };
-        let mut pass = |sent, sent_again| {
-            now = Segments { sent: now.sent + sent, sent_again: now.sent_again + sent_again };
+    fn packet_loss_is_reported_and_expires() {
+        let packets = PacketLoss::default();
+        let mut now = TcpCounters { sent: 1_000_000, retransmitted: 500_000 };
+        let mut pass = |sent, retransmitted| {
+            now = TcpCounters { sent: now.sent + sent, retransmitted: now.retransmitted + retransmitted };
             packets.add(now);
-            packets.lost()
+            packets.high_ratio()
         };
         assert_eq!(pass(0, 0), None, "what was before does not count");
         assert_eq!(pass(100, 50), None, "too few");
@@ -98,9 +98,9 @@ mod tests {
     }
 
     #[test]
-    fn the_system_counts() {
-        let packets = Packets::default();
-        packets.count();
+    fn system_counters_are_read() {
+        let packets = PacketLoss::default();
+        packets.sample();
         assert_eq!(packets.counts.lock().len(), 1);
     }
 }

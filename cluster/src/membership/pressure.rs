@@ -14,13 +14,13 @@ use parking_lot::Mutex;
 use saturn_ring::NodeId;
 
 /// A node is overloaded when a client's write has been in progress for this long.
-const HELD_UP_AFTER: Duration = Duration::from_millis(200);
+const OVERLOADED_AFTER: Duration = Duration::from_millis(200);
 /// How long a peer's report of overload stays valid.
-const HEARD_FOR: Duration = Duration::from_secs(10);
+const REPORT_TTL: Duration = Duration::from_secs(10);
 
 /// This node's client writes in progress, and the peers' reports of overload.
 #[derive(Debug, Default)]
-pub(crate) struct Pressure {
+pub(crate) struct Backpressure {
     next: AtomicU64,
     /// The start times of the writes in progress, oldest first.
     writes: Mutex<BTreeMap<u64, Instant>>,
@@ -30,40 +30,40 @@ pub(crate) struct Pressure {
 
 /// Marks a client's write as in progress until it is dropped.
 #[derive(Debug)]
-pub struct ClientWrite<'a> {
-    pressure: &'a Pressure,
+pub struct ClientWriteGuard<'a> {
+    backpressure: &'a Backpressure,
     number: u64,
 }
 
-impl Drop for ClientWrite<'_> {
+impl Drop for ClientWriteGuard<'_> {
     fn drop(&mut self) {
-        self.pressure.writes.lock().remove(&self.number);
+        self.backpressure.writes.lock().remove(&self.number);
     }
 }
 
-impl Pressure {
+impl Backpressure {
     /// Registers the start of a client's write.
-    pub(crate) fn begin(&self) -> ClientWrite<'_> {
+    pub(crate) fn begin(&self) -> ClientWriteGuard<'_> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         self.writes.lock().insert(number, Instant::now());
-        ClientWrite { pressure: self, number }
+        ClientWriteGuard { backpressure: self, number }
     }
 
     /// Whether clients of this node wait too long.
-    pub(crate) fn is_held_up(&self) -> bool {
-        self.writes.lock().first_key_value().is_some_and(|(_, began)| began.elapsed() >= HELD_UP_AFTER)
+    pub(crate) fn is_overloaded(&self) -> bool {
+        self.writes.lock().first_key_value().is_some_and(|(_, began)| began.elapsed() >= OVERLOADED_AFTER)
     }
 
     /// Records a peer's report of whether it is overloaded.
-    pub(crate) fn hear(&self, node: &NodeId, is_held_up: bool) {
-        if is_held_up {
+    pub(crate) fn observe(&self, node: &NodeId, is_overloaded: bool) {
+        if is_overloaded {
             self.others.lock().insert(node.clone(), Instant::now());
         }
     }
 
     /// Returns whether a peer has recently reported overload.
-    pub(crate) fn is_other_held_up(&self, node: &NodeId) -> bool {
-        self.others.lock().get(node).is_some_and(|heard| heard.elapsed() < HEARD_FOR)
+    pub(crate) fn is_peer_overloaded(&self, node: &NodeId) -> bool {
+        self.others.lock().get(node).is_some_and(|reported| reported.elapsed() < REPORT_TTL)
     }
 }
 
@@ -73,26 +73,26 @@ mod tests {
 
     #[test]
     fn the_oldest_write_counts() {
-        let pressure = Pressure::default();
-        let (old, new) = (pressure.begin(), pressure.begin());
-        assert!(!pressure.is_held_up());
-        pressure.writes.lock().insert(old.number, Instant::now() - HELD_UP_AFTER);
-        assert!(pressure.is_held_up());
+        let backpressure = Backpressure::default();
+        let (old, new) = (backpressure.begin(), backpressure.begin());
+        assert!(!backpressure.is_overloaded());
+        backpressure.writes.lock().insert(old.number, Instant::now() - OVERLOADED_AFTER);
+        assert!(backpressure.is_overloaded());
         drop(old);
-        assert!(!pressure.is_held_up());
+        assert!(!backpressure.is_overloaded());
         drop(new);
-        assert!(pressure.writes.lock().is_empty());
+        assert!(backpressure.writes.lock().is_empty());
     }
 
     #[test]
-    fn what_others_said_counts_for_a_while() {
-        let (pressure, node) = (Pressure::default(), NodeId::new("other").expect("valid"));
-        pressure.hear(&node, false);
-        assert!(!pressure.is_other_held_up(&node));
-        pressure.hear(&node, true);
-        pressure.hear(&node, false);
-        assert!(pressure.is_other_held_up(&node));
-        pressure.others.lock().insert(node.clone(), Instant::now() - HEARD_FOR);
-        assert!(!pressure.is_other_held_up(&node));
+    fn peer_reports_expire() {
+        let (backpressure, node) = (Backpressure::default(), NodeId::new("other").expect("valid"));
+        backpressure.observe(&node, false);
+        assert!(!backpressure.is_peer_overloaded(&node));
+        backpressure.observe(&node, true);
+        backpressure.observe(&node, false);
+        assert!(backpressure.is_peer_overloaded(&node));
+        backpressure.others.lock().insert(node.clone(), Instant::now() - REPORT_TTL);
+        assert!(!backpressure.is_peer_overloaded(&node));
     }
 }

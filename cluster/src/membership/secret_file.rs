@@ -54,15 +54,15 @@ pub struct SecretFile {
 
 impl SecretFile {
     /// Reads the file.
-    pub fn read(path: PathBuf) -> Result<Self, SecretProblem> {
+    pub fn read(path: PathBuf) -> Result<Self, SecretFileError> {
         let secrets = read(&path)?;
         Ok(Self { path, secrets })
     }
 
     /// Reads the file. If there is none, this writes one with a new secret, and creates its directory.
-    pub fn read_or_create(path: PathBuf) -> Result<Self, SecretProblem> {
-        if let Some(folder) = path.parent() {
-            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    pub fn read_or_create(path: PathBuf) -> Result<Self, SecretFileError> {
+        if let Some(dir) = path.parent() {
+            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         }
         match OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path) {
             Ok(mut file) => {
@@ -79,7 +79,7 @@ impl SecretFile {
 
 /// Error for an unusable secret file.
 #[derive(Debug, thiserror::Error)]
-pub enum SecretProblem {
+pub enum SecretFileError {
     /// The file cannot be read.
     #[error("cannot be read: {0}")]
     Unreadable(#[from] io::Error),
@@ -108,15 +108,15 @@ pub enum SecretProblem {
     },
 }
 
-fn read(path: &Path) -> Result<Secrets, SecretProblem> {
+fn read(path: &Path) -> Result<Secrets, SecretFileError> {
     // The mode is checked on the opened file, because the path may lead to another file a moment later.
     let file = File::open(path)?;
     let metadata = file.metadata()?;
     if !metadata.is_file() {
-        return Err(SecretProblem::NotAFile);
+        return Err(SecretFileError::NotAFile);
     }
     if is_open_to_others(metadata.mode(), metadata.uid(), rustix::process::geteuid().as_raw()) {
-        return Err(SecretProblem::OpenToOthers { mode: metadata.mode() & 0o7777 });
+        return Err(SecretFileError::OpenToOthers { mode: metadata.mode() & 0o7777 });
     }
     let mut content = Vec::new();
     file.take(SECRET_FILE_BYTES_MAX).read_to_end(&mut content)?;
@@ -124,10 +124,10 @@ fn read(path: &Path) -> Result<Secrets, SecretProblem> {
     let secrets: Vec<(usize, &[u8])> = (1..).zip(lines).filter(|(_, secret)| !secret.is_empty()).collect();
     let wrong = secrets.iter().find(|(_, secret)| !SECRET_BYTES.contains(&secret.len()));
     if let Some((line, secret)) = wrong {
-        return Err(SecretProblem::Length { line: *line, length: secret.len() });
+        return Err(SecretFileError::Length { line: *line, length: secret.len() });
     }
     if !(1..=SECRETS_MAX).contains(&secrets.len()) {
-        return Err(SecretProblem::Count { count: secrets.len() });
+        return Err(SecretFileError::Count { count: secrets.len() });
     }
     Ok(Secrets(secrets.into_iter().map(|(_, secret)| secret.into()).collect()))
 }
@@ -144,7 +144,7 @@ mod tests {
 
     use super::*;
 
-    fn read_with(content: &[u8], mode: u32) -> Result<Secrets, SecretProblem> {
+    fn read_with(content: &[u8], mode: u32) -> Result<Secrets, SecretFileError> {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         std::fs::write(file.path(), content).expect("written");
         std::fs::set_permissions(file.path(), std::fs::Permissions::from_mode(mode)).expect("mode set");
@@ -163,7 +163,7 @@ mod tests {
         let secrets = read_with(b"\nthe first secret\n\n  the second secret  \r\n", 0o600).expect("accepted");
         assert_eq!(secrets.expose(), [&b"the first secret"[..], b"the second secret"]);
         let three = b"0123456789abcdef\n".repeat(3);
-        assert!(matches!(read_with(&three, 0o600), Err(SecretProblem::Count { count: 3 })));
+        assert!(matches!(read_with(&three, 0o600), Err(SecretFileError::Count { count: 3 })));
         let short = read_with(b"0123456789abcdef\nshort\n", 0o600).expect_err("refused");
         assert_eq!(short.to_string(), "has 5 bytes in line 2: expected 16 to 4096");
     }
@@ -171,10 +171,10 @@ mod tests {
     #[test]
     fn length_is_bounded() {
         assert!(read_with(&[b'x'; 4096], 0o400).is_ok());
-        assert!(matches!(read_with(b" \n", 0o600), Err(SecretProblem::Count { count: 0 })));
+        assert!(matches!(read_with(b" \n", 0o600), Err(SecretFileError::Count { count: 0 })));
         for wrong in [15, 4097, 100_000] {
             assert!(
-                matches!(read_with(&vec![b'x'; wrong], 0o600), Err(SecretProblem::Length { .. })),
+                matches!(read_with(&vec![b'x'; wrong], 0o600), Err(SecretFileError::Length { .. })),
                 "{wrong}"
             );
         }
@@ -201,19 +201,19 @@ mod tests {
 
     #[test]
     fn a_new_secret_is_made_once() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let path = folder.path().join("data/cluster-secret");
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        let path = dir.path().join("data/cluster-secret");
         let made = SecretFile::read_or_create(path.clone()).expect("made");
         assert_eq!(made.secrets.expose()[0].len(), 64);
         assert_eq!(SecretFile::read_or_create(path).expect("read"), made);
-        let other = SecretFile::read_or_create(folder.path().join("other")).expect("made");
+        let other = SecretFile::read_or_create(dir.path().join("other")).expect("made");
         assert_ne!(other.secrets, made.secrets);
     }
 
     #[test]
-    fn a_missing_file_and_a_folder_are_refused() {
-        assert!(matches!(read(Path::new("/nonexistent/secret")), Err(SecretProblem::Unreadable(_))));
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        assert!(matches!(read(folder.path()), Err(SecretProblem::NotAFile)));
+    fn missing_file_and_directory_are_rejected() {
+        assert!(matches!(read(Path::new("/nonexistent/secret")), Err(SecretFileError::Unreadable(_))));
+        let dir = tempfile::tempdir().expect("a temporary folder");
+        assert!(matches!(read(dir.path()), Err(SecretFileError::NotAFile)));
     }
 }

@@ -12,25 +12,25 @@ use saturn_ring::{
 use uuid::Uuid;
 
 use crate::clock;
-use crate::metadata::raft::{GroupId, Groups, MetaCommand, ProposeError, Voter};
+use crate::metadata::raft::{GroupId, MetaCommand, ProposeError, RaftGroups, Voter};
 use crate::steps;
 
 /// How long a request searches for the leader.
-const LOOK_FOR_LEADER: Duration = Duration::from_secs(15);
+const LEADER_SEARCH_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause after all candidates have failed.
-const LOOK_AGAIN: Duration = Duration::from_millis(250);
+const LEADER_SEARCH_PAUSE: Duration = Duration::from_millis(250);
 
 /// Finds the leader of a Raft group and has commands committed there. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct Authority {
+pub(crate) struct LeaderClient {
     pub(crate) me: NodeId,
     /// This node's id in the Raft groups.
     pub(crate) voter: Voter,
-    pub(crate) groups: Arc<Groups>,
+    pub(crate) groups: Arc<RaftGroups>,
     pub(crate) placement: Arc<PlacementHandle>,
 }
 
-impl Authority {
+impl LeaderClient {
     /// Adopts the newer parts of another node's placement.
     pub(crate) async fn adopt(&self, theirs: Placement) -> anyhow::Result<Adoption> {
         let handle = Arc::clone(&self.placement);
@@ -55,21 +55,21 @@ impl Authority {
 
     /// Commits the next step of a shard's move after `record`, and applies it here at once. Returns the new
     /// record.
-    pub(crate) async fn decide(
+    pub(crate) async fn commit_step(
         &self,
         shard: ShardId,
         record: &ShardRecord,
         step: RecordStep,
     ) -> anyhow::Result<ShardRecord> {
-        let next = record.after(&step)?;
-        steps::reach_in(&step, "asked");
+        let next = record.apply_step(&step)?;
+        steps::hit_record_step(&step, "asked");
         let at_ms = clock::unix_ms();
         let command = ShardCommand::Step { at_ms, epoch: record.epoch, step: step.clone() };
         self.propose(shard.into(), MetaCommand::Shard(command)).await?;
-        steps::reach_in(&step, "decided");
+        steps::hit_record_step(&step, "decided");
         let (placement, adopted) = (Arc::clone(&self.placement), next.clone());
         tokio::task::spawn_blocking(move || placement.adopt(shard, adopted)).await??;
-        steps::reach_in(&step, "adopted");
+        steps::hit_record_step(&step, "adopted");
         Ok(next)
     }
 
@@ -97,7 +97,7 @@ impl Authority {
         let first =
             self.placement.load().record(shard).filter(|record| record.epoch == Epoch::FIRST).cloned();
         if let Some(record) = first {
-            self.propose(shard.into(), MetaCommand::Shard(ShardCommand::Found(record))).await?;
+            self.propose(shard.into(), MetaCommand::Shard(ShardCommand::Bootstrap(record))).await?;
         }
         let command = ShardCommand::Delete { id, selections };
         let record = self.propose(shard.into(), MetaCommand::Shard(command)).await?;
@@ -113,7 +113,7 @@ impl Authority {
         group: GroupId,
         command: MetaCommand,
     ) -> Result<Option<ShardRecord>, ProposeError> {
-        self.at_leader(group, |node| {
+        self.call_leader(group, |node| {
             let command = command.clone();
             async move {
                 if node == self.me {
@@ -128,23 +128,23 @@ impl Authority {
 
     /// Calls one node after the other until the group's leader responds. A node that does not respond may be
     /// called again.
-    pub(crate) async fn at_leader<T, F>(
+    pub(crate) async fn call_leader<T, F>(
         &self,
         group: GroupId,
-        ask: impl Fn(NodeId) -> F,
+        call: impl Fn(NodeId) -> F,
     ) -> Result<T, ProposeError>
     where
         F: Future<Output = Result<T, ProposeError>>,
     {
         let started = Instant::now();
         let mut last = ProposeError::Unavailable(format!("the Raft group of {group} has no leader"));
-        while started.elapsed() < LOOK_FOR_LEADER {
+        while started.elapsed() < LEADER_SEARCH_TIMEOUT {
             let mut candidates = self.candidates(group);
             let mut hints = 0;
             while let Some(node) = candidates.pop_front() {
-                match ask(node.clone()).await {
-                    Ok(answer) => return Ok(answer),
-                    Err(ProposeError::Refused(text)) => return Err(ProposeError::Refused(text)),
+                match call(node.clone()).await {
+                    Ok(response) => return Ok(response),
+                    Err(ProposeError::Rejected(text)) => return Err(ProposeError::Rejected(text)),
                     Err(ProposeError::NotLeader(Some(leader))) if leader != node && hints < 3 => {
                         hints += 1;
                         candidates.push_front(leader);
@@ -153,7 +153,7 @@ impl Authority {
                     Err(error) => last = error,
                 }
             }
-            tokio::time::sleep(LOOK_AGAIN).await;
+            tokio::time::sleep(LEADER_SEARCH_PAUSE).await;
         }
         Err(last)
     }
@@ -167,7 +167,7 @@ impl Authority {
             }
             None => Placement::metadata_voters(&placement.members),
         };
-        let leader = self.groups.status(group).and_then(|standing| standing.leader);
+        let leader = self.groups.status(group).and_then(|status| status.leader);
         let mut candidates = VecDeque::new();
         let others = placement.members.iter().map(|member| member.id.clone());
         for id in self.groups.name_of(leader).into_iter().chain(likely).chain(others) {

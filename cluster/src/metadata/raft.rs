@@ -35,11 +35,11 @@ use saturn_storage::{GroupLog, KeyValue, StorageError};
 
 use crate::steps;
 
-pub(crate) use network::{Control, Founding};
-use state::{Saved, StateMachine};
-pub use types::Row;
-use types::{Changes, Types};
-pub(crate) use types::{GroupId, MetaCommand, ProposeError, RowsCommand, Voter};
+pub(crate) use network::{BootstrapPhase, ControlClient};
+use state::{StateMachine, StoredState};
+pub use types::StoreEntry;
+use types::{ChangedGroups, Types};
+pub(crate) use types::{GroupId, MetaCommand, ProposeError, StoreCommand, Voter};
 
 /// How long a proposal may take on the node that leads the group.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,7 +51,7 @@ const STARTING_MAX: usize = 64;
 #[derive(Clone)]
 struct Group {
     raft: Raft<Types>,
-    saved: Arc<RwLock<Saved>>,
+    stored: Arc<RwLock<StoredState>>,
 }
 
 /// The status of a group, as this node sees it.
@@ -60,11 +60,11 @@ pub(crate) struct GroupStatus {
     /// Whether its task has failed, because of a defect or a disk error.
     pub(crate) has_failed: bool,
     /// Whether it has members at all.
-    pub(crate) is_founded: bool,
+    pub(crate) is_initialized: bool,
     /// The leader, as far as this node knows.
     pub(crate) leader: Option<Voter>,
     /// Whether this node is the leader.
-    pub(crate) leads: bool,
+    pub(crate) is_leader: bool,
     /// The voters. During a change these are more than the final ones.
     pub(crate) voters: BTreeSet<Voter>,
     /// The non-voting members.
@@ -76,20 +76,20 @@ pub(crate) struct GroupStatus {
 }
 
 /// The groups that this node takes part in.
-pub(crate) struct Groups {
+pub(crate) struct RaftGroups {
     me: Voter,
     log: Arc<GroupLog>,
     config: Arc<openraft::Config>,
-    control: Control,
+    control: ControlClient,
     groups: RwLock<BTreeMap<GroupId, Group>>,
     /// Held while a group is opened, so that it is opened only once.
     starting: tokio::sync::Mutex<()>,
-    changes: Arc<Changes>,
+    changes: Arc<ChangedGroups>,
 }
 
-impl Groups {
+impl RaftGroups {
     /// Opens all groups that the log contains.
-    pub(crate) async fn open(me: Voter, log: GroupLog, control: Control) -> anyhow::Result<Arc<Self>> {
+    pub(crate) async fn open(me: Voter, log: GroupLog, control: ControlClient) -> anyhow::Result<Arc<Self>> {
         let config = openraft::Config {
             cluster_name: "saturn".into(),
             // With ticks off, these values only set the timeouts of calls, and how long a vote is denied
@@ -129,12 +129,12 @@ impl Groups {
     }
 
     /// Returns the queue of groups whose state has changed.
-    pub(crate) fn changes(&self) -> &Changes {
+    pub(crate) fn changes(&self) -> &ChangedGroups {
         &self.changes
     }
 
     /// Returns the client for metadata calls to other nodes.
-    pub(crate) fn control(&self) -> &Control {
+    pub(crate) fn control(&self) -> &ControlClient {
         &self.control
     }
 
@@ -148,18 +148,18 @@ impl Groups {
             return Ok(());
         }
         let (log, changes) = (Arc::clone(&self.log), Arc::clone(&self.changes));
-        let spoken = self.control.spoken();
-        let (machine, saved) = StateMachine::open((id, self.me), log, changes, spoken.clone())
+        let metadata_version = self.control.metadata_version();
+        let (machine, stored) = StateMachine::open((id, self.me), log, changes, metadata_version.clone())
             .with_context(|| format!("cannot read the Raft state of {id}"))?;
         let raft = Raft::new(
             self.me,
             Arc::clone(&self.config),
-            network::Factory::new(id, self.control.clone()),
-            log::Log::new(id, Arc::clone(&self.log), spoken.clone()),
+            network::NetworkFactory::new(id, self.control.clone()),
+            log::LogStore::new(id, Arc::clone(&self.log), metadata_version.clone()),
             machine,
         );
         let raft = raft.await.with_context(|| format!("cannot start the Raft group of {id}"))?;
-        self.groups.write().insert(id, Group { raft, saved });
+        self.groups.write().insert(id, Group { raft, stored });
         Ok(())
     }
 
@@ -175,7 +175,7 @@ impl Groups {
     }
 
     /// Reopens a group whose task has failed, from what is on the disk.
-    pub(crate) async fn revive(&self, id: GroupId) -> anyhow::Result<()> {
+    pub(crate) async fn reopen(&self, id: GroupId) -> anyhow::Result<()> {
         self.leave(id).await;
         self.join(id).await
     }
@@ -207,9 +207,9 @@ impl Groups {
         let voters: BTreeSet<Voter> = membership.voter_ids().collect();
         Some(GroupStatus {
             has_failed: metrics.running_state.is_err(),
-            is_founded: metrics.last_log_index.is_some(),
+            is_initialized: metrics.last_log_index.is_some(),
             leader: metrics.current_leader,
-            leads: metrics.state == ServerState::Leader,
+            is_leader: metrics.state == ServerState::Leader,
             learners: membership.learner_ids().filter(|id| !voters.contains(id)).collect(),
             voters,
             is_joint: membership.get_joint_config().len() > 1,
@@ -227,17 +227,17 @@ impl Groups {
 
     /// The member list as this node has applied it.
     pub(crate) fn cluster_meta(&self) -> Option<ClusterMeta> {
-        self.group(GroupId::CLUSTER)?.saved.read().state.cluster().cloned()
+        self.group(GroupId::CLUSTER)?.stored.read().state.cluster().cloned()
     }
 
     /// The shards whose groups this node leads, as far as it knows, with their terms.
-    pub(crate) fn led(&self) -> Vec<(ShardId, u64)> {
+    pub(crate) fn led_shards(&self) -> Vec<(ShardId, u64)> {
         let groups = self.groups.read();
         let led = groups.iter().filter_map(|(id, group)| {
             let metrics = group.raft.metrics();
             let metrics = metrics.borrow();
-            let leads = metrics.state == ServerState::Leader && metrics.running_state.is_ok();
-            Some((id.shard()?, metrics.current_term)).filter(|_| leads)
+            let is_leader = metrics.state == ServerState::Leader && metrics.running_state.is_ok();
+            Some((id.shard()?, metrics.current_term)).filter(|_| is_leader)
         });
         led.collect()
     }
@@ -246,27 +246,27 @@ impl Groups {
     pub(crate) fn applied(&self) -> BTreeMap<u16, (u64, u64)> {
         let groups = self.groups.read();
         let applied = groups.iter().filter_map(|(id, group)| {
-            let applied = group.saved.read().applied?;
+            let applied = group.stored.read().applied?;
             Some((id.shard()?.0, (applied.leader_id.term, applied.index)))
         });
         applied.collect()
     }
 
     /// Returns the shard store entries with this key prefix, as this node has applied them.
-    pub(crate) fn rows(&self, shard: ShardId, prefix: &[u8]) -> Result<Vec<KeyValue>, StorageError> {
-        self.log.rows(GroupId::from(shard).0, prefix)
+    pub(crate) fn store_entries(&self, shard: ShardId, prefix: &[u8]) -> Result<Vec<KeyValue>, StorageError> {
+        self.log.store_entries(GroupId::from(shard).0, prefix)
     }
 
     /// A shard's metadata as this node has applied it.
     pub(crate) fn shard_meta(&self, shard: ShardId) -> Option<ShardMeta> {
-        self.group(shard.into())?.saved.read().state.shard().cloned()
+        self.group(shard.into())?.stored.read().state.shard().cloned()
     }
 
     /// Creates new groups, each with its first voters. One of the voters does this.
-    pub(crate) async fn found(&self, groups: Vec<(GroupId, BTreeSet<Voter>)>) {
+    pub(crate) async fn bootstrap(&self, groups: Vec<(GroupId, BTreeSet<Voter>)>) {
         for some in groups.chunks(STARTING_MAX) {
-            let founding = some.iter().map(|(id, voters)| self.found_one(*id, voters.clone()));
-            for result in futures::future::join_all(founding).await {
+            let bootstrapping = some.iter().map(|(id, voters)| self.bootstrap_group(*id, voters.clone()));
+            for result in futures::future::join_all(bootstrapping).await {
                 if let Err(error) = result {
                     tracing::info!(
                         error = format!("{error:#}"),
@@ -277,7 +277,7 @@ impl Groups {
         }
     }
 
-    async fn found_one(&self, id: GroupId, voters: BTreeSet<Voter>) -> anyhow::Result<()> {
+    async fn bootstrap_group(&self, id: GroupId, voters: BTreeSet<Voter>) -> anyhow::Result<()> {
         self.join(id).await?;
         let Some(group) = self.group(id) else { return Ok(()) };
         let voters: BTreeMap<Voter, EmptyNode> =
@@ -325,7 +325,7 @@ impl Groups {
             {
                 let added = group.raft.add_learner(*new, EmptyNode::new(), false).await;
                 added.map_err(|e| self.write_error(e))?;
-                steps::reach_in_voters(id.shard(), "learner added");
+                steps::hit_voter_change(id.shard(), "learner added");
             }
             if known.voters != voters || known.is_joint {
                 let change = ChangeMembers::ReplaceAllVoters(voters.clone());
@@ -356,9 +356,9 @@ impl Groups {
     ) -> Result<Option<ShardRecord>, ProposeError> {
         let group = self.group(id).ok_or(ProposeError::NotLeader(None))?;
         // If the first command registered a new node, the member list would lack the initial members.
-        let is_founding = |change: &MemberChange| matches!(change, MemberChange::Found { .. });
+        let is_bootstrap = |change: &MemberChange| matches!(change, MemberChange::Bootstrap { .. });
         if let MetaCommand::Cluster(ClusterCommand { change, .. }) = &command
-            && !is_founding(change)
+            && !is_bootstrap(change)
             && self.cluster_meta().is_none_or(|meta| meta.version == 0)
         {
             return Err(ProposeError::Unavailable(
@@ -367,9 +367,9 @@ impl Groups {
         }
         let write = async { group.raft.client_write(command).await.map_err(|e| self.write_error(e)) };
         let applied = timeout(write).await?.data;
-        match applied.refusal {
+        match applied.rejection {
             None => Ok(applied.record),
-            Some(refusal) => Err(ProposeError::Refused(refusal)),
+            Some(rejection) => Err(ProposeError::Rejected(rejection)),
         }
     }
 
@@ -387,7 +387,7 @@ impl Groups {
     }
 }
 
-impl Groups {
+impl RaftGroups {
     fn write_error(&self, error: RaftError<Voter, ClientWriteError<Voter, EmptyNode>>) -> ProposeError {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
@@ -409,7 +409,7 @@ async fn timeout<T>(work: impl Future<Output = Result<T, ProposeError>>) -> Resu
     tokio::time::timeout(PROPOSE_TIMEOUT, work).await.unwrap_or_else(|_| Err(unavailable()))
 }
 
-impl fmt::Debug for Groups {
+impl fmt::Debug for RaftGroups {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Groups").field("me", &self.me).finish_non_exhaustive()
     }
@@ -428,29 +428,30 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::membership::gossip::View;
-    use crate::membership::levels::Spoken;
+    use crate::membership::gossip::GossipView;
+    use crate::membership::levels::MetadataVersion;
     use crate::peers::clients::Connections;
-    use crate::peers::rpc_auth::Token;
+    use crate::peers::rpc_auth::ClusterToken;
 
-    async fn groups(dir: &std::path::Path, me: Voter) -> Arc<Groups> {
+    async fn groups(dir: &std::path::Path, me: Voter) -> Arc<RaftGroups> {
         let connections = Arc::new(Connections::new(
-            Token::derive(&[b"a secret of sixteen bytes"]),
+            ClusterToken::derive(&[b"a secret of sixteen bytes"]),
             None,
             Handle::current(),
         ));
-        let view = watch::channel(View::default()).1;
-        let control = Control::new(ClusterId(Uuid::nil()), view, connections, Spoken::default());
-        Groups::open(me, GroupLog::open(dir).expect("opens"), control).await.expect("opens")
+        let view = watch::channel(GossipView::default()).1;
+        let control =
+            ControlClient::new(ClusterId(Uuid::nil()), view, connections, MetadataVersion::default());
+        RaftGroups::open(me, GroupLog::open(dir).expect("opens"), control).await.expect("opens")
     }
 
-    fn ask(me: Voter, candidate: Voter, term: u64) -> peer::RaftRequest {
+    fn vote_request(me: Voter, candidate: Voter, term: u64) -> peer::RaftRequest {
         let request: VoteRequest<Voter> = VoteRequest::new(Vote::new(term, candidate), None);
         peer::RaftRequest {
             group: 5,
             generation: bytes::Bytes::copy_from_slice(me.0.as_bytes()),
             kind: peer::RaftKind::Vote.into(),
-            payload: format::encode(&request, &Spoken::default()).into(),
+            payload: format::encode(&request, &MetadataVersion::default()).into(),
             ..peer::RaftRequest::default()
         }
     }
@@ -460,20 +461,25 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_left_a_group_votes_no_more_and_forgets_no_vote() {
+    async fn node_that_left_a_group_stops_voting_but_remembers_its_vote() {
         let dir = tempfile::tempdir().expect("temporary directory");
         // If two votes have the same term, openraft treats the one with the higher id as newer.
         let (me, a, b) = (Voter(Uuid::from_u128(1)), Voter(Uuid::from_u128(3)), Voter(Uuid::from_u128(2)));
         let groups = groups(dir.path(), me).await;
-        let stranger = groups.answer(&ask(me, a, 1), Founding::Over).await.expect_err("no vote");
+        let stranger =
+            groups.handle_message(&vote_request(me, a, 1), BootstrapPhase::Over).await.expect_err("no vote");
         assert!(stranger.to_string().contains("not in the Raft group of shard 4"), "{stranger}");
-        assert!(granted(&groups.answer(&ask(me, a, 7), Founding::Possible).await.expect("answers")));
+        assert!(granted(
+            &groups.handle_message(&vote_request(me, a, 7), BootstrapPhase::Possible).await.expect("answers")
+        ));
         groups.leave(GroupId(5)).await;
-        groups.answer(&ask(me, b, 9), Founding::Over).await.expect_err("it has left");
+        groups.handle_message(&vote_request(me, b, 9), BootstrapPhase::Over).await.expect_err("it has left");
         // The group is back, for example because the shard moved here again: the vote that this node gave still
         // counts.
         groups.join(GroupId(5)).await.expect("joins");
-        assert!(!granted(&groups.answer(&ask(me, b, 7), Founding::Over).await.expect("answers")));
+        assert!(!granted(
+            &groups.handle_message(&vote_request(me, b, 7), BootstrapPhase::Over).await.expect("answers")
+        ));
         groups.close().await;
     }
 }

@@ -12,26 +12,28 @@ use std::time::{Duration, Instant};
 use saturn_model::{Limits, Matcher, TenantId};
 use saturn_replication::PlacementHandle;
 use saturn_ring::{
-    DURABILITY, FOR_EVER, Keys, MemberChange, NodeId, Placement, TenantSetting, Tenants, UNLIMITED,
+    ApiKeys, DURABILITY, FOREVER, MemberChange, NodeId, Placement, TenantConfigs, TenantSetting, UNLIMITED,
 };
-use saturn_storage::{Durability, Engine, Ladder, PerTenant, Retention, SeriesLimits, SeriesRetention};
+use saturn_storage::{
+    Durability, Engine, PerTenant, Retention, RetentionPolicy, SeriesLimits, SeriesRetention,
+};
 
 use crate::clock::{self, Clock};
-use crate::membership::levels::LEVEL;
-use crate::membership::neighbours::Neighbours;
-use crate::metadata::authority::Authority;
+use crate::membership::levels::SUPPORTED_VERSION;
+use crate::membership::neighbours::PeerHealth;
+use crate::metadata::authority::LeaderClient;
 use crate::metadata::raft::GroupId;
 
 /// Interval between checks for changed settings.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(crate) const POLL_EVERY: Duration = Duration::from_millis(250);
 /// The shorter interval before the settings are initialised, because a new cluster waits for that.
-pub(crate) const LOOK_SOON: Duration = Duration::from_millis(50);
+pub(crate) const POLL_FAST: Duration = Duration::from_millis(50);
 /// Maximum time that a new cluster waits for the settings to be initialised.
-const DECIDED_WITHIN: Duration = Duration::from_secs(5);
+const INIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after a change could not be committed.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How long to wait for live nodes that cannot be reached.
-const TELL_WITHIN: Duration = Duration::from_secs(10);
+const PUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between checks whether queries can read fewer shards.
 const NARROW_EVERY: Duration = Duration::from_secs(60);
 
@@ -49,15 +51,17 @@ pub struct TenantFlag {
 }
 
 /// Logs the flags of this node that are ignored, because the cluster has other values.
-pub(crate) fn name_ignored(flags: &[TenantFlag], tenants: &Tenants) {
-    if !tenants.is_decided() {
+pub(crate) fn log_ignored_flags(flags: &[TenantFlag], tenants: &TenantConfigs) {
+    if !tenants.is_initialized() {
         return;
     }
     for TenantFlag { flag, tenant, setting, value } in flags {
         let name = |tenant: &Option<TenantId>| tenant.as_ref().map_or("", TenantId::as_str).to_owned();
-        let (here, cluster) = match setting.and_then(TenantSetting::named) {
-            Some(setting) => (setting.text(*value), setting.text(tenants.value(tenant.as_ref(), setting))),
-            None => (name(tenant), name(&tenants.unnamed)),
+        let (here, cluster) = match setting.and_then(TenantSetting::by_name) {
+            Some(setting) => {
+                (setting.format_value(*value), setting.format_value(tenants.value(tenant.as_ref(), setting)))
+            }
+            None => (name(tenant), name(&tenants.default_tenant)),
         };
         if here != cluster {
             tracing::warn!(
@@ -74,16 +78,16 @@ pub(crate) fn name_ignored(flags: &[TenantFlag], tenants: &Tenants) {
 
 /// Waits until the cluster has initialised its tenant settings. The wait is limited, because members of older
 /// releases cannot initialise them.
-pub(crate) async fn decided(placement: &PlacementHandle) {
+pub(crate) async fn wait_until_initialized(placement: &PlacementHandle) {
     let began = Instant::now();
-    while !placement.load().tenants.is_decided() && began.elapsed() < DECIDED_WITHIN {
-        tokio::time::sleep(LOOK_SOON).await;
+    while !placement.load().tenants.is_initialized() && began.elapsed() < INIT_TIMEOUT {
+        tokio::time::sleep(POLL_FAST).await;
     }
 }
 
 /// Returns one shard's share of a series limit, with a margin because hashing gives some shards more series
 /// than others.
-fn part_of_shard(series: u64, shards: u64) -> u64 {
+fn per_shard_limit(series: u64, shards: u64) -> u64 {
     if shards <= 1 || series == UNLIMITED {
         return series;
     }
@@ -92,14 +96,14 @@ fn part_of_shard(series: u64, shards: u64) -> u64 {
 }
 
 /// Passes retention, durability and series limits to the storage engine.
-fn apply(
+fn apply_to_storage(
     engine: &Engine,
-    tenants: &Tenants,
+    tenants: &TenantConfigs,
     shards: u16,
     selector: fn(&str) -> Result<Vec<Matcher>, String>,
 ) {
     let value = |tenant, name| {
-        let setting = TenantSetting::named(name).expect("the table has both");
+        let setting = TenantSetting::by_name(name).expect("the table has both");
         tenants.value(tenant, setting)
     };
     let synced = |tenant| {
@@ -114,13 +118,14 @@ fn apply(
     let limits = |limits: Limits, written: u16| {
         let shards = if written == 0 { shards } else { written.min(shards) };
         SeriesLimits {
-            series: part_of_shard(limits.series_max, shards.into()),
-            per_metric: part_of_shard(limits.series_per_metric_max, shards.into()),
+            series: per_shard_limit(limits.series_max, shards.into()),
+            per_metric: per_shard_limit(limits.series_per_metric_max, shards.into()),
             hosts: limits.hosts_max,
         }
     };
-    let of = |tenant: &TenantId| limits(tenants.limits(tenant), tenants.spread(tenant).written);
-    let default = limits(tenants.default_limits(), tenants.default.spread.unwrap_or_default().now.written);
+    let of = |tenant: &TenantId| limits(tenants.limits(tenant), tenants.shard_size(tenant).written);
+    let default =
+        limits(tenants.default_limits(), tenants.default.shard_size.unwrap_or_default().current.written);
     engine.set_tenants(
         retention_of(tenants, selector),
         PerTenant { default: synced(None), tenants: durability },
@@ -132,39 +137,50 @@ fn apply(
 }
 
 /// Builds the retention of all tenants and of their per-series overrides.
-fn retention_of(tenants: &Tenants, read_selector: fn(&str) -> Result<Vec<Matcher>, String>) -> Retention {
-    let kept = |ms: u64| (ms != FOR_EVER).then(|| Duration::from_millis(ms));
-    let ladder = |[samples, half_hours, quarter_days, five_minutes]: [u64; 4]| Ladder {
-        samples: kept(samples),
-        half_hours: kept(half_hours),
-        quarter_days: kept(quarter_days),
+fn retention_of(
+    tenants: &TenantConfigs,
+    read_selector: fn(&str) -> Result<Vec<Matcher>, String>,
+) -> Retention {
+    let retention = |ms: u64| (ms != FOREVER).then(|| Duration::from_millis(ms));
+    let tiers = |[samples, half_hours, quarter_days, five_minutes]: [u64; 4]| RetentionPolicy {
+        samples: retention(samples),
+        thirty_minutes: retention(half_hours),
+        six_hours: retention(quarter_days),
         five_minutes: Duration::from_millis(five_minutes),
     };
-    let default = ladder(tenants.kept(None));
-    let own = tenants.records.keys().map(|tenant| (tenant.clone(), ladder(tenants.kept(Some(tenant)))));
-    let series = tenants.kept_of_series().into_iter().filter_map(|(tenant, selector, kept)| {
+    let default = tiers(tenants.retentions(None));
+    let own = tenants.records.keys().map(|tenant| (tenant.clone(), tiers(tenants.retentions(Some(tenant)))));
+    let series = tenants.series_retentions().into_iter().filter_map(|(tenant, selector, retention)| {
         // The selector was validated when it was set.
         let matchers = read_selector(selector).ok()?;
-        Some(SeriesRetention { tenant: tenant.clone(), matchers, ladder: ladder(kept) })
+        Some(SeriesRetention { tenant: tenant.clone(), matchers, policy: tiers(retention) })
     });
     Retention {
         default,
-        tenants: own.filter(|(_, ladder)| *ladder != default).collect(),
+        tenants: own.filter(|(_, tiers)| *tiers != default).collect(),
         series: series.collect(),
     }
 }
 
 /// Returns the other live nodes: members and frontends.
-pub(crate) fn present(authority: &Authority, neighbours: &Neighbours, placement: &Placement) -> Vec<NodeId> {
-    let view = authority.groups.control().view();
+pub(crate) fn live_peers(
+    leader_client: &LeaderClient,
+    peer_health: &PeerHealth,
+    placement: &Placement,
+) -> Vec<NodeId> {
+    let view = leader_client.groups.control().view();
     let view = view.borrow();
-    let nodes = placement.members.iter().map(|member| member.id.clone()).chain(neighbours.frontends());
-    nodes.filter(|id| *id != authority.me && view.is_alive(id)).collect()
+    let nodes = placement.members.iter().map(|member| member.id.clone()).chain(peer_health.frontends());
+    nodes.filter(|id| *id != leader_client.me && view.is_alive(id)).collect()
 }
 
 /// Sends the current placement to nodes, and returns those that have stored it.
-pub(crate) async fn tell(authority: &Authority, placement: &Placement, nodes: Vec<NodeId>) -> Vec<NodeId> {
-    let control = authority.groups.control();
+pub(crate) async fn push_placement(
+    leader_client: &LeaderClient,
+    placement: &Placement,
+    nodes: Vec<NodeId>,
+) -> Vec<NodeId> {
+    let control = leader_client.groups.control();
     let pushes = nodes
         .into_iter()
         .map(|node| async move { control.push_placement(&node, placement).await.map(|()| node) });
@@ -172,137 +188,154 @@ pub(crate) async fn tell(authority: &Authority, placement: &Placement, nodes: Ve
     futures::future::join_all(pushes)
         .await
         .into_iter()
-        .filter_map(|told| told.inspect_err(missed).ok())
+        .filter_map(|pushed| pushed.inspect_err(missed).ok())
         .collect()
 }
 
 /// The progress of pushing one version of the settings and keys to the other nodes.
-struct Told {
-    tenants: Arc<Tenants>,
-    keys: Arc<Keys>,
+struct PushProgress {
+    tenants: Arc<TenantConfigs>,
+    keys: Arc<ApiKeys>,
     since: Instant,
     nodes: BTreeSet<NodeId>,
 }
 
-impl Told {
+impl PushProgress {
     /// Starts with only this node having these settings.
-    fn nobody(tenants: &Arc<Tenants>, keys: &Arc<Keys>, me: &NodeId) -> Self {
+    fn new(tenants: &Arc<TenantConfigs>, keys: &Arc<ApiKeys>, me: &NodeId) -> Self {
         let (tenants, keys) = (Arc::clone(tenants), Arc::clone(keys));
         Self { tenants, keys, since: Instant::now(), nodes: BTreeSet::from([me.clone()]) }
     }
 
-    fn is_about(&self, placement: &Placement) -> bool {
+    fn is_current(&self, placement: &Placement) -> bool {
         Arc::ptr_eq(&self.tenants, &placement.tenants) && Arc::ptr_eq(&self.keys, &placement.keys)
     }
 }
 
 /// The background task that applies tenant settings locally and, on the leader of the member list,
 /// distributes them.
-pub(crate) struct Keeper {
-    authority: Authority,
-    neighbours: Arc<Neighbours>,
+pub(crate) struct TenantSync {
+    leader_client: LeaderClient,
+    peer_health: Arc<PeerHealth>,
     clock: Arc<Clock>,
     engine: Engine,
     /// The settings from this node's flags.
-    own: Arc<Tenants>,
+    from_flags: Arc<TenantConfigs>,
     selector: fn(&str) -> Result<Vec<Matcher>, String>,
     /// The settings that were last passed to the storage engine.
-    applied: Option<Arc<Tenants>>,
-    told: Told,
+    applied: Option<Arc<TenantConfigs>>,
+    pushed: PushProgress,
     narrowed: Instant,
 }
 
-impl Keeper {
+impl TenantSync {
     pub(crate) fn new(
-        authority: Authority,
-        neighbours: Arc<Neighbours>,
+        leader_client: LeaderClient,
+        peer_health: Arc<PeerHealth>,
         clock: Arc<Clock>,
         engine: Engine,
-        own: Arc<Tenants>,
+        own: Arc<TenantConfigs>,
         selector: fn(&str) -> Result<Vec<Matcher>, String>,
     ) -> Self {
-        let (told, now) = (Told::nobody(&Arc::default(), &Arc::default(), &authority.me), Instant::now());
-        Self { authority, neighbours, clock, engine, own, selector, applied: None, told, narrowed: now }
+        let (pushed, now) =
+            (PushProgress::new(&Arc::default(), &Arc::default(), &leader_client.me), Instant::now());
+        Self {
+            leader_client,
+            peer_health,
+            clock,
+            engine,
+            from_flags: own,
+            selector,
+            applied: None,
+            pushed,
+            narrowed: now,
+        }
     }
 
     /// Runs forever.
     pub(crate) async fn run(mut self) {
         loop {
-            let placement = self.authority.placement.load();
-            let is_decided = placement.tenants.is_decided();
-            let now = if is_decided { &placement.tenants } else { &self.own };
+            let placement = self.leader_client.placement.load();
+            let is_decided = placement.tenants.is_initialized();
+            let now = if is_decided { &placement.tenants } else { &self.from_flags };
             if self.applied.as_ref().is_none_or(|applied| !Arc::ptr_eq(applied, now)) {
-                apply(&self.engine, now, placement.shard_count(), self.selector);
+                apply_to_storage(&self.engine, now, placement.shard_count(), self.selector);
                 self.applied = Some(Arc::clone(now));
             }
-            let leads = self.authority.groups.status(GroupId::CLUSTER).is_some_and(|standing| standing.leads);
-            if leads && let Err(error) = self.lead(&placement).await {
+            let is_leader =
+                self.leader_client.groups.status(GroupId::CLUSTER).is_some_and(|status| status.is_leader);
+            if is_leader && let Err(error) = self.lead(&placement).await {
                 tracing::info!(error, "cannot apply the tenant settings everywhere yet; trying again");
-                tokio::time::sleep(TRY_AGAIN).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
-            tokio::time::sleep(if is_decided { LOOK_EVERY } else { LOOK_SOON }).await;
+            tokio::time::sleep(if is_decided { POLL_EVERY } else { POLL_FAST }).await;
         }
     }
 
     /// Runs the duties of the member list's leader.
     async fn lead(&mut self, placement: &Placement) -> Result<(), String> {
         let tenants = &placement.tenants;
-        if self.neighbours.spoken().level() < LEVEL {
+        if self.peer_health.metadata_version().get() < SUPPORTED_VERSION {
             // Until all members support this release's metadata version, this node writes the version that
             // the oldest of them can read.
-            if !self.neighbours.all_speak(&placement.members) {
+            if !self.peer_health.all_support_latest_version(&placement.members) {
                 return Ok(());
             }
-            self.decide(clock::unix_ms(), MemberChange::Speak(LEVEL)).await?;
-            tracing::info!(level = LEVEL, "all members now use this level of metadata");
+            self.commit(clock::unix_ms(), MemberChange::SetMetadataVersion(SUPPORTED_VERSION)).await?;
+            tracing::info!(level = SUPPORTED_VERSION, "all members now use this level of metadata");
             return Ok(());
         }
-        if !tenants.is_decided() {
-            return self.decide(clock::unix_ms(), MemberChange::DecideTenants((*self.own).clone())).await;
+        if !tenants.is_initialized() {
+            return self
+                .commit(clock::unix_ms(), MemberChange::InitTenants((*self.from_flags).clone()))
+                .await;
         }
-        self.tell(placement).await;
-        if tenants.is_spreading() && self.is_known(placement) {
-            return self.decide(self.clock.latest_ms(), MemberChange::UseSpreads(tenants.widened)).await;
+        self.push(placement).await;
+        if tenants.has_pending_shard_sizes() && self.is_widely_known(placement) {
+            return self
+                .commit(self.clock.latest_ms(), MemberChange::ApplyShardSizes(tenants.widened_version))
+                .await;
         }
         if self.narrowed.elapsed() > NARROW_EVERY {
             self.narrowed = Instant::now();
             let now_ms = self.clock.retention_ms();
             if !tenants.narrowable(now_ms).is_empty() {
-                return self.decide(now_ms, MemberChange::NarrowReads).await;
+                return self.commit(now_ms, MemberChange::NarrowReads).await;
             }
         }
         Ok(())
     }
 
-    async fn decide(&self, at_ms: i64, change: MemberChange) -> Result<(), String> {
-        self.authority.change_members_at(at_ms, change).await.map_err(|error| error.to_string())
+    async fn commit(&self, at_ms: i64, change: MemberChange) -> Result<(), String> {
+        self.leader_client.change_members_at(at_ms, change).await.map_err(|error| error.to_string())
     }
 
     /// Sends the current settings and keys to all live nodes.
-    async fn tell(&mut self, placement: &Placement) {
-        if !self.told.is_about(placement) {
-            self.told = Told::nobody(&placement.tenants, &placement.keys, &self.authority.me);
+    async fn push(&mut self, placement: &Placement) {
+        if !self.pushed.is_current(placement) {
+            self.pushed = PushProgress::new(&placement.tenants, &placement.keys, &self.leader_client.me);
         }
-        let told = tell(&self.authority, placement, self.missing(placement)).await;
-        self.told.nodes.extend(told);
+        let pushed = push_placement(&self.leader_client, placement, self.missing(placement)).await;
+        self.pushed.nodes.extend(pushed);
     }
 
     /// Returns the live nodes that have not received the settings yet.
     fn missing(&self, placement: &Placement) -> Vec<NodeId> {
-        let mut missing = present(&self.authority, &self.neighbours, placement);
-        missing.retain(|node| !self.told.nodes.contains(node));
+        let mut missing = live_peers(&self.leader_client, &self.peer_health, placement);
+        missing.retain(|node| !self.pushed.nodes.contains(node));
         missing
     }
 
     /// Returns whether enough nodes have the new settings. Every quorum of a shard then includes one of them,
     /// which rejects queries from nodes that do not.
-    fn is_known(&self, placement: &Placement) -> bool {
-        let Told { since, nodes: knowing, .. } = &self.told;
+    fn is_widely_known(&self, placement: &Placement) -> bool {
+        let PushProgress { since, nodes: informed, .. } = &self.pushed;
         let is_fenced = placement.shards.iter().all(|record| {
-            let known = record.slots.iter().filter(|node| knowing.contains(*node)).count();
-            let is_known_to_target = record.moving.as_ref().is_none_or(|moving| knowing.contains(&moving.to));
+            let known = record.slots.iter().filter(|node| informed.contains(*node)).count();
+            let is_known_to_target =
+                record.moving.as_ref().is_none_or(|moving| informed.contains(&moving.to));
             known + record.quorum() > record.slots.len() && is_known_to_target
         });
-        is_fenced && (since.elapsed() > TELL_WITHIN || self.missing(placement).is_empty())
+        is_fenced && (since.elapsed() > PUSH_TIMEOUT || self.missing(placement).is_empty())
     }
 }

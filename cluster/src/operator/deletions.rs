@@ -4,27 +4,27 @@ use prost::Message as _;
 use saturn_model::Selection;
 use saturn_proto::convert;
 
-use crate::core::{Cluster, Refusal};
-use crate::shards::deletions::{agree, late_shards, selectors_bytes_max};
-use crate::stage::Serving;
+use crate::core::{Cluster, ClusterError};
+use crate::shards::deletions::{commit, late_shards, selectors_bytes_max};
+use crate::stage::ServingState;
 
 impl Cluster {
     /// Deletes the selected samples on all replicas of all shards. Repeating a deletion is safe.
     ///
     /// # Errors
     /// If some of it is not deleted everywhere yet, or if the selectors are too long.
-    pub async fn delete_series(&self, selections: &[Selection]) -> Result<(), Refusal> {
-        let Serving { authority, doors, .. } = &*self.serving()?;
+    pub async fn delete_series(&self, selections: &[Selection]) -> Result<(), ClusterError> {
+        let ServingState { leader_client, handles, .. } = &*self.serving()?;
         let length: usize = selections.iter().map(|s| convert::selection_to_message(s).encoded_len()).sum();
-        let length_max = selectors_bytes_max(authority.placement.load().shard_count());
+        let length_max = selectors_bytes_max(leader_client.placement.load().shard_count());
         if length > length_max {
-            return Err(Refusal::Invalid(format!(
+            return Err(ClusterError::Invalid(format!(
                 "the selectors take {length} bytes, over the limit of {length_max}: split them into \
                  several requests"
             )));
         }
-        let (records, undecided) = agree(authority, selections).await;
-        let missing = doors.coordinator.push_records(&records).await;
+        let (records, undecided) = commit(leader_client, selections).await;
+        let missing = handles.coordinator.push_records(&records).await;
         let late = late_shards(&records, &missing);
         tracing::info!(
             shards = records.len(),
@@ -51,6 +51,6 @@ impl Cluster {
                 named.join(", ")
             );
         }
-        Err(Refusal::Unavailable(text))
+        Err(ClusterError::Unavailable(text))
     }
 }

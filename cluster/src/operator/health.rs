@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 use saturn_proto::report::RingReport;
 
 use crate::clock;
-use crate::core::{Cluster, Refusal};
-use crate::membership::pressure::ClientWrite;
+use crate::core::{Cluster, ClusterError};
+use crate::membership::pressure::ClientWriteGuard;
 use crate::peers::tls::NodeTls;
 
 /// The health of a node, as far as it concerns the cluster.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Health {
+pub struct ClusterHealth {
     /// Why the node's storage rejects writes, if it does.
     pub storage_problem: Option<String>,
     /// The time since which the node may lack writes that the others have, in RFC 3339.
-    pub behind_since: Option<String>,
+    pub lagging_since: Option<String>,
     /// Shards that are not read from this node until its disk is repaired from the others.
     pub lost_shards: usize,
     /// Members that gossip reports alive but that do not respond to this node, with the start time and the
@@ -34,14 +34,14 @@ impl Cluster {
     }
 
     /// Returns this node's health.
-    pub fn health(&self) -> Health {
-        let neighbours = &self.0.neighbours;
-        Health {
-            storage_problem: neighbours.storage_problem(),
-            behind_since: neighbours.behind().since_ms().map(clock::rfc3339),
+    pub fn health(&self) -> ClusterHealth {
+        let peer_health = &self.0.peer_health;
+        ClusterHealth {
+            storage_problem: peer_health.storage_problem(),
+            lagging_since: peer_health.catch_up().since_ms().map(clock::rfc3339),
             lost_shards: self.0.lost_shards.shards().len(),
-            unreachable: neighbours.unreachable(),
-            resent_segments_ratio: neighbours.packets().lost(),
+            unreachable: peer_health.unreachable(),
+            resent_segments_ratio: peer_health.packet_loss().high_ratio(),
             certificate_expires: self.0.options.tls.as_ref().map(NodeTls::expires),
         }
     }
@@ -51,35 +51,35 @@ impl Cluster {
     /// # Errors
     ///
     /// If the node is not ready, with the reason.
-    pub fn check_ready(&self) -> Result<Vec<String>, Refusal> {
+    pub fn check_ready(&self) -> Result<Vec<String>, ClusterError> {
         self.serving()?;
         if !self.0.ring.reaches_a_quorum() {
-            return Err(Refusal::Unavailable(
+            return Err(ClusterError::Unavailable(
                 "too few members are reachable: this node refuses writes and gives incomplete answers to \
                  queries"
                     .into(),
             ));
         }
-        let (neighbours, health) = (&self.0.neighbours, self.health());
-        let mut remarks = Vec::new();
+        let (peer_health, health) = (&self.0.peer_health, self.health());
+        let mut warnings = Vec::new();
         if let Some(problem) = health.storage_problem {
             let problem = format!("this node's storage takes no writes: {problem}");
             // If the others have the same problem, this node should still get queries.
-            if neighbours.has_healthy() && neighbours.has_storage_stopped() {
-                return Err(Refusal::Unavailable(problem));
+            if peer_health.has_healthy() && peer_health.has_storage_stopped() {
+                return Err(ClusterError::Unavailable(problem));
             }
-            remarks.push(problem);
+            warnings.push(problem);
         }
-        let behind = |since| {
+        let lagging = |since| {
             format!("This node may miss writes since {since}; it copies them from the other replicas.")
         };
-        remarks.extend(health.behind_since.map(behind));
-        Ok(remarks)
+        warnings.extend(health.lagging_since.map(lagging));
+        Ok(warnings)
     }
 
     /// Marks a client's write as in progress until the returned value is dropped: if this node's clients have to
     /// wait, the other nodes slow down for it.
-    pub fn client_write(&self) -> ClientWrite<'_> {
-        self.0.neighbours.pressure().begin()
+    pub fn client_write(&self) -> ClientWriteGuard<'_> {
+        self.0.peer_health.backpressure().begin()
     }
 }

@@ -7,26 +7,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use saturn_ring::{
-    Grant, KEY_SETTINGS, Key, KeyChange, Keys, MemberChange, NodeId, Placement, SecretDigest, TenantChanges,
+    ApiKey, ApiKeys, Grant, KEY_SETTINGS, KeyChange, MemberChange, NodeId, Placement, SecretDigest,
+    TenantChanges,
 };
 use sha2::{Digest as _, Sha256};
 
 use crate::clock;
-use crate::core::{Cluster, Refusal};
+use crate::core::{Cluster, ClusterError};
 use crate::intervals::Intervals;
-use crate::membership::levels::{LEVEL_OF_KEY_SETTINGS, LEVEL_OF_KEYS};
-use crate::metadata::tenants::{LOOK_SOON, present, tell};
-use crate::operator::tenants::check;
-use crate::peers::rpc_auth::is_same;
+use crate::membership::levels::{API_KEYS_VERSION, KEY_SETTINGS_VERSION};
+use crate::metadata::tenants::{POLL_FAST, live_peers, push_placement};
+use crate::operator::tenants::validate_settings;
+use crate::peers::rpc_auth::constant_time_eq;
 
 /// The prefix of every key, so that scanners for leaked secrets find it.
 const PREFIX: &str = "saturn_";
 /// How long this node may take to apply a committed change.
-const HEARD_WITHIN: Duration = Duration::from_secs(5);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A key that was created or got a new secret. This is the only time that the secret is known.
 #[derive(Clone, PartialEq, Eq)]
-pub struct NewKey {
+pub struct IssuedKey {
     /// The key's id.
     pub id: String,
     /// The full token that clients send.
@@ -34,7 +35,7 @@ pub struct NewKey {
 }
 
 /// Returns whether a string has the form of an API key.
-pub fn is_key(token: &str) -> bool {
+pub fn is_api_key(token: &str) -> bool {
     token.starts_with(PREFIX)
 }
 
@@ -43,30 +44,32 @@ impl Cluster {
     ///
     /// # Errors
     /// If this node has not joined a cluster yet.
-    pub fn keys(&self) -> Result<Arc<Keys>, Refusal> {
-        Ok(Arc::clone(&self.authority()?.placement.load().keys))
+    pub fn keys(&self) -> Result<Arc<ApiKeys>, ClusterError> {
+        Ok(Arc::clone(&self.leader_client()?.placement.load().keys))
     }
 
     /// The key and its id, if `token` is a key that is accepted now.
     ///
     /// # Errors
     /// If this node has not joined a cluster yet.
-    pub fn holder(&self, token: &str) -> Result<Option<(String, Key)>, Refusal> {
+    pub fn authenticate_key(&self, token: &str) -> Result<Option<(String, ApiKey)>, ClusterError> {
         let Some((id, secret)) = token.strip_prefix(PREFIX).and_then(|rest| rest.split_once('_')) else {
             return Ok(None);
         };
         let (keys, given) = (self.keys()?, digest(secret));
         let Some(key) = keys.get(id) else { return Ok(None) };
-        let is_right = key.accepted(clock::unix_ms()).filter(|wanted| is_same(&given, *wanted)).count() > 0;
-        Ok(is_right.then(|| (id.to_owned(), key.clone())))
+        let is_valid =
+            key.valid_digests(clock::unix_ms()).filter(|wanted| constant_time_eq(&given, *wanted)).count()
+                > 0;
+        Ok(is_valid.then(|| (id.to_owned(), key.clone())))
     }
 
     /// Returns whether this node has lost contact with a majority of the metadata voters for a while. It may
     /// then not know which keys are revoked.
     pub fn is_cut_off(&self) -> bool {
-        let Ok(authority) = self.authority() else { return true };
-        let voters = Placement::metadata_voters(&authority.placement.load().members);
-        self.0.neighbours.is_cut_off(&voters, Intervals::get().key_cut_off)
+        let Ok(leader_client) = self.leader_client() else { return true };
+        let voters = Placement::metadata_voters(&leader_client.placement.load().members);
+        self.0.peer_health.is_cut_off(&voters, Intervals::get().key_cut_off)
     }
 
     /// Creates a key that expires after `lifetime`, if that is given.
@@ -78,8 +81,8 @@ impl Cluster {
         &self,
         name: String,
         grant: Grant,
-        lives: Option<Duration>,
-    ) -> Result<NewKey, Refusal> {
+        lifetime: Option<Duration>,
+    ) -> Result<IssuedKey, ClusterError> {
         let keys = self.keys()?;
         let mut id = random_hex::<4>()?;
         while keys.contains_key(&id) {
@@ -87,9 +90,9 @@ impl Cluster {
         }
         let (new, digest) = new_secret(&id)?;
         let created_ms = clock::unix_ms();
-        let expires_ms = lives.map(|lives| created_ms.saturating_add(whole_ms(lives)));
+        let expires_ms = lifetime.map(|lifetime| created_ms.saturating_add(whole_ms(lifetime)));
         let (former, settings) = (None, BTreeMap::new());
-        let key = Key { name, grant, created_ms, expires_ms, digest, former, settings };
+        let key = ApiKey { name, grant, created_ms, expires_ms, digest, former, settings };
         // The client may use the key at once, and with any node.
         self.change_key(&id, KeyChange::Create(key)).await?;
         Ok(new)
@@ -100,8 +103,8 @@ impl Cluster {
     /// # Errors
     ///
     /// If there is no such key, or if the cluster cannot commit the change now.
-    pub async fn rotate_key(&self, id: &str, overlap: Duration) -> Result<NewKey, Refusal> {
-        self.known(id)?;
+    pub async fn rotate_key(&self, id: &str, overlap: Duration) -> Result<IssuedKey, ClusterError> {
+        self.ensure_key_exists(id)?;
         let (new, digest) = new_secret(id)?;
         let former_until_ms = clock::unix_ms().saturating_add(whole_ms(overlap));
         self.change_key(id, KeyChange::Rotate { digest, former_until_ms }).await?;
@@ -114,8 +117,8 @@ impl Cluster {
     /// # Errors
     ///
     /// If there is no such key, or if the cluster cannot commit the change now.
-    pub async fn revoke_key(&self, id: &str) -> Result<Vec<NodeId>, Refusal> {
-        self.known(id)?;
+    pub async fn revoke_key(&self, id: &str) -> Result<Vec<NodeId>, ClusterError> {
+        self.ensure_key_exists(id)?;
         self.change_key(id, KeyChange::Revoke).await
     }
 
@@ -124,9 +127,9 @@ impl Cluster {
     /// # Errors
     ///
     /// If there is no such key, if a value is invalid, or if the cluster cannot commit the change now.
-    pub async fn set_key(&self, id: &str, changes: TenantChanges) -> Result<(), Refusal> {
-        self.known(id)?;
-        check(&changes, KEY_SETTINGS)?;
+    pub async fn set_key(&self, id: &str, changes: TenantChanges) -> Result<(), ClusterError> {
+        self.ensure_key_exists(id)?;
+        validate_settings(&changes, KEY_SETTINGS)?;
         let keys = self.keys()?;
         let is_set = |(name, value): (&String, &Option<u64>)| {
             keys.get(id).is_some_and(|key| key.settings.get(name) == value.as_ref())
@@ -134,62 +137,62 @@ impl Cluster {
         if changes.iter().all(is_set) {
             return Ok(());
         }
-        if self.0.neighbours.spoken().level() < LEVEL_OF_KEY_SETTINGS {
+        if self.0.peer_health.metadata_version().get() < KEY_SETTINGS_VERSION {
             let text = "keys can have no settings until all members run this version of saturn";
-            return Err(Refusal::Unavailable(text.into()));
+            return Err(ClusterError::Unavailable(text.into()));
         }
         self.change_key(id, KeyChange::Set(changes)).await.map(drop)
     }
 
-    fn known(&self, id: &str) -> Result<(), Refusal> {
+    fn ensure_key_exists(&self, id: &str) -> Result<(), ClusterError> {
         let is_known = self.keys()?.contains_key(id);
-        let unknown = || Refusal::NotFound(format!("there is no key {id}: see `saturnctl key ls`"));
+        let unknown = || ClusterError::NotFound(format!("there is no key {id}: see `saturnctl key ls`"));
         is_known.then_some(()).ok_or_else(unknown)
     }
 
     /// Commits a change of a key and pushes it to all live nodes. Returns the nodes that could not be
     /// reached.
-    async fn change_key(&self, id: &str, change: KeyChange) -> Result<Vec<NodeId>, Refusal> {
-        let authority = self.authority()?;
-        if self.0.neighbours.spoken().level() < LEVEL_OF_KEYS {
+    async fn change_key(&self, id: &str, change: KeyChange) -> Result<Vec<NodeId>, ClusterError> {
+        let leader_client = self.leader_client()?;
+        if self.0.peer_health.metadata_version().get() < API_KEYS_VERSION {
             let text = "there can be no API keys until all members run this version of saturn";
-            return Err(Refusal::Unavailable(text.into()));
+            return Err(ClusterError::Unavailable(text.into()));
         }
-        let before = authority.placement.load();
-        authority.change_members(MemberChange::ChangeKey(id.to_owned(), change)).await?;
-        let heard = async {
-            while Arc::ptr_eq(&authority.placement.load().keys, &before.keys) {
-                tokio::time::sleep(LOOK_SOON).await;
+        let before = leader_client.placement.load();
+        leader_client.change_members(MemberChange::ChangeKey(id.to_owned(), change)).await?;
+        let applied = async {
+            while Arc::ptr_eq(&leader_client.placement.load().keys, &before.keys) {
+                tokio::time::sleep(POLL_FAST).await;
             }
         };
-        let placement = match tokio::time::timeout(HEARD_WITHIN, heard).await {
-            Ok(()) => authority.placement.load(),
+        let placement = match tokio::time::timeout(APPLY_TIMEOUT, applied).await {
+            Ok(()) => leader_client.placement.load(),
             Err(_) => {
                 let text =
                     "the change is committed, but has not come back to this node yet: see `saturnctl key ls`";
-                return Err(Refusal::Unavailable(text.into()));
+                return Err(ClusterError::Unavailable(text.into()));
             }
         };
-        let others = present(&authority, &self.0.neighbours, &placement);
-        let told = tell(&authority, &placement, others.clone()).await;
-        Ok(others.into_iter().filter(|node| !told.contains(node)).collect())
+        let others = live_peers(&leader_client, &self.0.peer_health, &placement);
+        let pushed = push_placement(&leader_client, &placement, others.clone()).await;
+        Ok(others.into_iter().filter(|node| !pushed.contains(node)).collect())
     }
 }
 
-fn new_secret(id: &str) -> Result<(NewKey, SecretDigest), Refusal> {
+fn new_secret(id: &str) -> Result<(IssuedKey, SecretDigest), ClusterError> {
     let secret = random_hex::<32>()?;
     let digest = digest(&secret);
-    Ok((NewKey { id: id.to_owned(), token: format!("{PREFIX}{id}_{secret}") }, digest))
+    Ok((IssuedKey { id: id.to_owned(), token: format!("{PREFIX}{id}_{secret}") }, digest))
 }
 
 fn digest(secret: &str) -> SecretDigest {
     Sha256::digest(secret).into()
 }
 
-fn random_hex<const BYTES: usize>() -> Result<String, Refusal> {
+fn random_hex<const BYTES: usize>() -> Result<String, ClusterError> {
     let mut bytes = [0; BYTES];
     getrandom::fill(&mut bytes)
-        .map_err(|error| Refusal::Unavailable(format!("cannot draw random bytes: {error}")))?;
+        .map_err(|error| ClusterError::Unavailable(format!("cannot draw random bytes: {error}")))?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 

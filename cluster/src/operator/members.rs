@@ -8,9 +8,9 @@ use saturn_ring::{
 };
 
 use crate::clock;
-use crate::core::{Cluster, Force, Refusal};
-use crate::membership::levels::LEVEL_OF_REPLICATION;
-use crate::metadata::authority::Authority;
+use crate::core::{Cluster, ClusterError, Force};
+use crate::membership::levels::REPLICATION_CHANGE_VERSION;
+use crate::metadata::authority::LeaderClient;
 
 impl Cluster {
     /// Returns whether an `Authorization` header proves that the client knows a secret of the cluster.
@@ -28,27 +28,31 @@ impl Cluster {
     ///
     /// # Errors
     /// If the change would do harm and is not forced, or if it is invalid.
-    pub async fn change_members(&self, change: MemberChange, force: Force) -> Result<PlanReport, Refusal> {
-        let authority = &self.authority()?;
-        let change = resolved(authority, change)?;
-        let changes_replication = matches!(change, MemberChange::Replicate(_));
-        if changes_replication && self.0.neighbours.spoken().level() < LEVEL_OF_REPLICATION {
+    pub async fn change_members(
+        &self,
+        change: MemberChange,
+        force: Force,
+    ) -> Result<PlanReport, ClusterError> {
+        let leader_client = &self.leader_client()?;
+        let change = resolve_change(leader_client, change)?;
+        let changes_replication = matches!(change, MemberChange::SetReplicationFactor(_));
+        if changes_replication && self.0.peer_health.metadata_version().get() < REPLICATION_CHANGE_VERSION {
             let text = "the replication factor cannot change until all members run this version of saturn";
-            return Err(Refusal::Unavailable(text.into()));
+            return Err(ClusterError::Unavailable(text.into()));
         }
-        let report = self.plan_of(authority, Some(&change)).await?;
+        let report = self.plan_of(leader_client, Some(&change)).await?;
         if !report.losses.is_empty() && force == Force::No {
             let losses = report.losses.join("; ");
-            return Err(Refusal::Harmful(format!(
+            return Err(ClusterError::Unsafe(format!(
                 "refused, because data would be lost: {losses}; add force=true (saturnctl: --force) to do it anyway"
             )));
         }
-        if let MemberChange::Forget(id) = &change
+        if let MemberChange::Remove(id) = &change
             && force == Force::Yes
         {
-            authority.change_members(MemberChange::Stand(id.clone(), MemberStatus::Draining)).await?;
+            leader_client.change_members(MemberChange::SetStatus(id.clone(), MemberStatus::Draining)).await?;
         }
-        authority.change_members(change).await?;
+        leader_client.change_members(change).await?;
         Ok(report)
     }
 
@@ -57,21 +61,21 @@ impl Cluster {
     /// # Errors
     ///
     /// If the change is invalid.
-    pub async fn plan(&self, change: Option<MemberChange>) -> Result<PlanReport, Refusal> {
-        let authority = &self.authority()?;
-        let change = change.map(|change| resolved(authority, change)).transpose()?;
-        self.plan_of(authority, change.as_ref()).await
+    pub async fn plan(&self, change: Option<MemberChange>) -> Result<PlanReport, ClusterError> {
+        let leader_client = &self.leader_client()?;
+        let change = change.map(|change| resolve_change(leader_client, change)).transpose()?;
+        self.plan_of(leader_client, change.as_ref()).await
     }
 
     async fn plan_of(
         &self,
-        authority: &Authority,
+        leader_client: &LeaderClient,
         change: Option<&MemberChange>,
-    ) -> Result<PlanReport, Refusal> {
-        let placement = authority.placement.load();
-        let (then, losses) = after(authority, &placement, change)?;
-        let moves = then.plan().map_err(|e| Refusal::Invalid(e.to_string()))?;
-        let owned = placement.slots_of(&authority.me).max(1) as u64;
+    ) -> Result<PlanReport, ClusterError> {
+        let placement = leader_client.placement.load();
+        let (planned_placement, losses) = simulate_change(leader_client, &placement, change)?;
+        let moves = planned_placement.plan().map_err(|e| ClusterError::Invalid(e.to_string()))?;
+        let owned = placement.slots_of(&leader_client.me).max(1) as u64;
         let engine = self.0.node.engine.clone();
         let disk_bytes = tokio::task::spawn_blocking(move || engine.stats().disk_bytes).await;
         let bytes = disk_bytes.unwrap_or_default() / owned * moves.len() as u64;
@@ -83,7 +87,7 @@ impl Cluster {
         Ok(PlanReport {
             bytes,
             seconds: rate.map(|rate| bytes as f64 / rate),
-            risks: risks_of(authority, &placement, &then, &moves),
+            risks: risks_of(leader_client, &placement, &planned_placement, &moves),
             losses,
             moves: moves.into_iter().map(move_report).collect(),
         })
@@ -94,40 +98,40 @@ impl Cluster {
     /// # Errors
     ///
     /// If this node is not in the member list's Raft group.
-    pub fn history(&self) -> Result<Vec<HistoryEntry>, Refusal> {
-        let Some(meta) = self.authority()?.groups.cluster_meta() else {
+    pub fn history(&self) -> Result<Vec<HistoryEntry>, ClusterError> {
+        let Some(meta) = self.leader_client()?.groups.cluster_meta() else {
             let text = "this node does not store the history of the member list: ask another member";
-            return Err(Refusal::Unavailable(text.into()));
+            return Err(ClusterError::Unavailable(text.into()));
         };
         let entry = |change: &saturn_ring::ClusterChange| HistoryEntry {
             at: clock::rfc3339(change.at_ms),
             version: change.version,
-            what: change.what.clone(),
+            what: change.description.clone(),
         };
         Ok(meta.history.iter().map(entry).collect())
     }
 }
 
 /// Turns a node's replacement by itself into a renewal of its data directory.
-fn resolved(authority: &Authority, change: MemberChange) -> Result<MemberChange, Refusal> {
+fn resolve_change(leader_client: &LeaderClient, change: MemberChange) -> Result<MemberChange, ClusterError> {
     match change {
-        MemberChange::Replace { old, new } if old == new => renewal(authority, new),
+        MemberChange::Replace { old, new } if old == new => renewal(leader_client, new),
         other => Ok(other),
     }
 }
 
 /// Replaces the data directory that the cluster knows of a node with the one that gossip has reported.
-fn renewal(authority: &Authority, id: NodeId) -> Result<MemberChange, Refusal> {
-    let placement = authority.placement.load();
+fn renewal(leader_client: &LeaderClient, id: NodeId) -> Result<MemberChange, ClusterError> {
+    let placement = leader_client.placement.load();
     let listed = placement.members.iter().find(|member| member.id == id);
     let Some(former) = listed.map(|member| member.generation) else {
-        return Err(Refusal::Invalid(MemberError::NoSuchMember(id).to_string()));
+        return Err(ClusterError::Invalid(MemberError::NoSuchMember(id).to_string()));
     };
-    let view = authority.groups.control().view();
-    let heard = view.borrow().member(&id).map(|state| state.member.generation);
-    match heard.filter(|generation| *generation != former) {
+    let view = leader_client.groups.control().view();
+    let reported = view.borrow().member(&id).map(|state| state.member.generation);
+    match reported.filter(|generation| *generation != former) {
         Some(generation) => Ok(MemberChange::Renew { id, former, generation }),
-        None => Err(Refusal::Harmful(format!(
+        None => Err(ClusterError::Unsafe(format!(
             "no other data directory of {id} is known: start {id} with an empty --data-dir, then repeat this \
              command"
         ))),
@@ -135,14 +139,14 @@ fn renewal(authority: &Authority, id: NodeId) -> Result<MemberChange, Refusal> {
 }
 
 /// Returns the placement with the member list after a change, and the data losses that the change causes.
-fn after(
-    authority: &Authority,
+fn simulate_change(
+    leader_client: &LeaderClient,
     placement: &Placement,
     change: Option<&MemberChange>,
-) -> Result<(Placement, Vec<String>), Refusal> {
-    let mut then = placement.clone();
-    let Some(change) = change else { return Ok((then, Vec::new())) };
-    let invalid = |error: MemberError| Refusal::Invalid(error.to_string());
+) -> Result<(Placement, Vec<String>), ClusterError> {
+    let mut planned_placement = placement.clone();
+    let Some(change) = change else { return Ok((planned_placement, Vec::new())) };
+    let invalid = |error: MemberError| ClusterError::Invalid(error.to_string());
     let mut meta = ClusterMeta {
         version: placement.version,
         replication_factor: placement.replication_factor,
@@ -150,12 +154,12 @@ fn after(
         ..ClusterMeta::default()
     };
     let losses = match change {
-        MemberChange::Renew { id, .. } => quorums_lost(authority, placement, id),
-        MemberChange::Forget(id) => {
-            let losses = losses_of(authority, placement, id);
+        MemberChange::Renew { id, .. } => quorums_lost(leader_client, placement, id),
+        MemberChange::Remove(id) => {
+            let losses = losses_of(leader_client, placement, id);
             // A node that is removed by force is drained first.
             if !losses.is_empty() {
-                let drain = MemberChange::Stand(id.clone(), MemberStatus::Draining);
+                let drain = MemberChange::SetStatus(id.clone(), MemberStatus::Draining);
                 meta.apply(ClusterCommand { at_ms: 0, change: drain }).map_err(invalid)?;
             }
             losses
@@ -163,8 +167,9 @@ fn after(
         _ => Vec::new(),
     };
     meta.apply(ClusterCommand { at_ms: clock::unix_ms(), change: change.clone() }).map_err(invalid)?;
-    (then.members, then.replication_factor) = (meta.members, meta.replication_factor);
-    Ok((then, losses))
+    (planned_placement.members, planned_placement.replication_factor) =
+        (meta.members, meta.replication_factor);
+    Ok((planned_placement, losses))
 }
 
 fn move_report(planned: PlannedMove) -> PlannedMoveReport {
@@ -173,19 +178,19 @@ fn move_report(planned: PlannedMove) -> PlannedMoveReport {
 }
 
 /// The losses if a node that still holds slots is removed.
-fn losses_of(authority: &Authority, placement: &Placement, id: &NodeId) -> Vec<String> {
+fn losses_of(leader_client: &LeaderClient, placement: &Placement, id: &NodeId) -> Vec<String> {
     let held = placement.shards.iter().filter(|record| record.is_writer(id)).count();
     if held == 0 {
         return Vec::new();
     }
     let mut losses = vec![format!("{id} still holds {held} shards, and these replicas would be lost")];
-    losses.extend(quorums_lost(authority, placement, id));
+    losses.extend(quorums_lost(leader_client, placement, id));
     losses
 }
 
 /// Describes the quorums that are lost if a node's copies are gone.
-fn quorums_lost(authority: &Authority, placement: &Placement, id: &NodeId) -> Vec<String> {
-    let view = authority.groups.control().view();
+fn quorums_lost(leader_client: &LeaderClient, placement: &Placement, id: &NodeId) -> Vec<String> {
+    let view = leader_client.groups.control().view();
     let view = view.borrow();
     let is_lost = |record: &&ShardRecord| {
         record.slots.iter().filter(|node| *node != id && view.is_alive(node)).count() < record.quorum()
@@ -201,27 +206,27 @@ fn quorums_lost(authority: &Authority, placement: &Placement, id: &NodeId) -> Ve
 
 /// The risks while the moves are in progress.
 fn risks_of(
-    authority: &Authority,
+    leader_client: &LeaderClient,
     placement: &Placement,
-    then: &Placement,
+    planned_placement: &Placement,
     moves: &[PlannedMove],
 ) -> Vec<String> {
-    let view = authority.groups.control().view();
+    let view = leader_client.groups.control().view();
     let view = view.borrow();
     let is_down = |node: &NodeId| view.member(node).is_none_or(|state| state.liveness == Liveness::Down);
     let mut risks = Vec::new();
-    if then.replication_factor == 1 && placement.replication_factor > 1 {
+    if planned_placement.replication_factor == 1 && placement.replication_factor > 1 {
         risks.push(
             "with one replica, a lost disk loses its samples, and a node that is down makes queries fail"
                 .into(),
         );
     }
-    let is_thin =
+    let is_degraded =
         |planned: &&PlannedMove| placement.shards[usize::from(planned.shard.0)].slots.iter().any(is_down);
-    let thin = moves.iter().filter(is_thin).count();
-    if thin > 0 {
+    let degraded = moves.iter().filter(is_degraded).count();
+    if degraded > 0 {
         risks.push(format!(
-            "{thin} moves are of shards with a replica down: these shards take no writes if another \
+            "{degraded} moves are of shards with a replica down: these shards take no writes if another \
              replica fails before the moves finish"
         ));
     }

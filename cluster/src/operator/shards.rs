@@ -11,33 +11,33 @@ use saturn_ring::{MoveStep, NodeId, Placement, ShardRecord};
 use sha2::{Digest as _, Sha256};
 
 use crate::clock;
-use crate::core::{Cluster, Refusal};
-use crate::metadata::authority::Authority;
+use crate::core::{Cluster, ClusterError};
+use crate::metadata::authority::LeaderClient;
 use crate::report::liveness_text;
 use crate::shards::repair::Repairer;
-use crate::shards::transfer::{RemoteDigests, WindowDigests, Windows};
-use crate::stage::Serving;
+use crate::shards::transfer::{DigestScope, RemoteDigests, WindowDigests};
+use crate::stage::ServingState;
 
 impl Cluster {
     /// All shards, or one.
     ///
     /// # Errors
     /// If there is no such shard.
-    pub fn shards(&self, only: Option<u16>) -> Result<Vec<ShardReport>, Refusal> {
-        let authority = &self.authority()?;
-        let placement = authority.placement.load();
+    pub fn shards(&self, only: Option<u16>) -> Result<Vec<ShardReport>, ClusterError> {
+        let leader_client = &self.leader_client()?;
+        let placement = leader_client.placement.load();
         let wanted = check_shard(only, &placement)?;
-        let coming =
+        let incoming =
             self.0.stage.borrow().serving().map(|serving| serving.mover.status()).unwrap_or_default();
         let report = |(shard, record): (ShardId, &ShardRecord)| {
-            let progress = coming.iter().find(|status| status.shard == shard).map(|status| MoveProgress {
+            let progress = incoming.iter().find(|status| status.shard == shard).map(|status| MoveProgress {
                 seconds: status.since.as_secs_f64(),
                 bytes: status.progress.bytes,
                 samples: status.progress.samples,
                 windows_done: status.progress.windows_done,
                 windows_total: status.progress.windows_total,
             });
-            shard_report(authority, shard, record, progress)
+            shard_report(leader_client, shard, record, progress)
         };
         let all = (0..).map(ShardId).zip(&placement.shards);
         Ok(all.filter(|(shard, _)| wanted.is_none_or(|wanted| wanted == *shard)).map(report).collect())
@@ -47,13 +47,13 @@ impl Cluster {
     ///
     /// # Errors
     /// If that fails.
-    pub async fn digest(&self, shard: u16) -> Result<String, Refusal> {
+    pub async fn digest(&self, shard: u16) -> Result<String, ClusterError> {
         let transfers = self.serving()?.mover.transfers();
-        let (shard, all) = (ShardId(shard), Windows::all());
+        let (shard, all) = (ShardId(shard), DigestScope::all());
         let digests =
             futures::try_join!(transfers.local_digests(shard, &all), transfers.local_days(shard, &all));
-        let (windows, days) = digests.map_err(|error| Refusal::Unavailable(error.to_string()))?;
-        Ok(combined(&RemoteDigests { windows, days, is_lacking: false }.by_window_or_day()))
+        let (windows, days) = digests.map_err(|error| ClusterError::Unavailable(error.to_string()))?;
+        Ok(combined_digest(&RemoteDigests { windows, days, is_incomplete: false }.by_window_or_day()))
     }
 
     /// Compares this node's shards, or one of them, with the other replicas, and copies missing samples from
@@ -62,12 +62,12 @@ impl Cluster {
     ///
     /// # Errors
     /// If there is no such shard.
-    pub async fn repair(&self, only: Option<u16>) -> Result<RepairReport, Refusal> {
-        let Serving { authority, mover, .. } = &*self.serving()?;
-        let (shard, clock) = (check_shard(only, &authority.placement.load())?, &self.0.node.clock);
-        let repairer = Repairer::new(authority.clone(), mover.transfers(), Arc::clone(clock));
+    pub async fn repair(&self, only: Option<u16>) -> Result<RepairReport, ClusterError> {
+        let ServingState { leader_client, mover, .. } = &*self.serving()?;
+        let (shard, clock) = (check_shard(only, &leader_client.placement.load())?, &self.0.node.clock);
+        let repairer = Repairer::new(leader_client.clone(), mover.transfers(), Arc::clone(clock));
         let repaired = repairer.compare_all(shard, TimestampMs(clock.now_ms())).await;
-        Ok(RepairReport { shards: repaired.shards, failed: repaired.failed, taken: repaired.taken })
+        Ok(RepairReport { shards: repaired.shards, failed: repaired.failed, taken: repaired.copied })
     }
 
     /// Returns the shard and the owners of a series.
@@ -75,13 +75,13 @@ impl Cluster {
     /// # Errors
     ///
     /// If this node does not serve yet.
-    pub fn owners(&self, tenant: &TenantId, labels: &Labels) -> Result<OwnersReport, Refusal> {
-        let Serving { authority, doors, .. } = &*self.serving()?;
-        let placement = authority.placement.load();
+    pub fn owners(&self, tenant: &TenantId, labels: &Labels) -> Result<OwnersReport, ClusterError> {
+        let ServingState { leader_client, handles, .. } = &*self.serving()?;
+        let placement = leader_client.placement.load();
         let fingerprint = Fingerprint::of(tenant, labels.as_encoded());
-        let shard = doors.coordinator.tenant(tenant).written.shard_of(fingerprint);
+        let shard = handles.coordinator.tenant(tenant).write_shards.shard_of(fingerprint);
         let record = placement.record(shard).expect("a series goes to a shard of the placement");
-        let view = authority.groups.control().view();
+        let view = leader_client.groups.control().view();
         let view = view.borrow();
         let zone = |id: &NodeId| placement.members.iter().find(|m| m.id == *id).map(|m| m.zone.to_string());
         let owner = |id: &NodeId, role: String| OwnerReport {
@@ -91,14 +91,14 @@ impl Cluster {
             role,
         };
         let slots = record.slots.iter().enumerate().map(|(slot, id)| owner(id, format!("slot {slot}")));
-        let coming = record.moving.iter().map(|m| owner(&m.to, format!("moving to slot {}", m.slot)));
+        let incoming = record.moving.iter().map(|m| owner(&m.to, format!("moving to slot {}", m.slot)));
         Ok(OwnersReport {
             tenant: tenant.to_string(),
             series: format!("{labels}"),
             fingerprint: format!("{:032x}", fingerprint.0),
             shard: shard.0,
             epoch: record.epoch.0,
-            owners: slots.chain(coming).collect(),
+            owners: slots.chain(incoming).collect(),
         })
     }
 
@@ -106,44 +106,44 @@ impl Cluster {
     ///
     /// # Errors
     /// If this node does not serve yet.
-    pub fn shards_of(&self, tenant: &TenantId) -> Result<TenantShardsReport, Refusal> {
-        let Serving { authority, doors, .. } = &*self.serving()?;
-        let handle = doors.coordinator.tenant(tenant);
-        let placement = authority.placement.load();
+    pub fn shards_of(&self, tenant: &TenantId) -> Result<TenantShardsReport, ClusterError> {
+        let ServingState { leader_client, handles, .. } = &*self.serving()?;
+        let handle = handles.coordinator.tenant(tenant);
+        let placement = leader_client.placement.load();
         let shard = |shard| {
             let record = placement.record(shard)?;
             let nodes = record.slots.iter().map(ToString::to_string).collect();
-            let written = handle.written.contains(shard);
+            let written = handle.write_shards.contains(shard);
             Some(TenantShard { shard: shard.0, written, epoch: record.epoch.0, nodes })
         };
         Ok(TenantShardsReport {
             tenant: tenant.as_str().to_owned(),
             shards: placement.shard_count(),
-            placement: handle.read.ids().into_iter().filter_map(shard).collect(),
+            placement: handle.read_shards.ids().into_iter().filter_map(shard).collect(),
         })
     }
 }
 
 /// Validates an optional shard number.
-fn check_shard(only: Option<u16>, placement: &Placement) -> Result<Option<ShardId>, Refusal> {
+fn check_shard(only: Option<u16>, placement: &Placement) -> Result<Option<ShardId>, ClusterError> {
     match only {
         Some(shard) if shard >= placement.shard_count() => {
             let count = placement.shard_count();
-            Err(Refusal::NotFound(format!("there is no shard {shard}: the cluster has {count} shards")))
+            Err(ClusterError::NotFound(format!("there is no shard {shard}: the cluster has {count} shards")))
         }
         only => Ok(only.map(ShardId)),
     }
 }
 
 fn shard_report(
-    authority: &Authority,
+    leader_client: &LeaderClient,
     shard: ShardId,
     record: &ShardRecord,
     progress: Option<MoveProgress>,
 ) -> ShardReport {
-    let meta = authority.groups.shard_meta(shard).unwrap_or_default();
-    let standing = authority.groups.status(shard.into());
-    let leader = standing.and_then(|standing| authority.groups.name_of(standing.leader));
+    let meta = leader_client.groups.shard_meta(shard).unwrap_or_default();
+    let status = leader_client.groups.status(shard.into());
+    let leader = status.and_then(|status| leader_client.groups.name_of(status.leader));
     let history = meta.history.iter().map(|change| HistoryEntry {
         at: clock::rfc3339(change.at_ms),
         version: change.record.epoch.0,
@@ -168,7 +168,7 @@ fn shard_report(
 }
 
 /// One digest of all windows.
-fn combined(digests: &WindowDigests) -> String {
+fn combined_digest(digests: &WindowDigests) -> String {
     let hash = digests.iter().fold(Sha256::new(), |hash, (window, digest)| {
         hash.chain_update(window.0.to_le_bytes()).chain_update(digest)
     });

@@ -10,7 +10,7 @@ use crate::core::Cluster;
 use crate::peers::spans;
 
 /// How long another node may take to respond.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Cluster {
     /// Returns the spans that all nodes have buffered for a trace, each with its node's name. Nodes that do
@@ -22,21 +22,21 @@ impl Cluster {
                 .map(|span| peer::Span { text: format!("{node}: {}", span.text), ..span })
                 .collect()
         };
-        let own = named(self.id().as_str(), spans::kept(&trace.to_bytes()));
+        let own = named(self.id().as_str(), spans::buffered(&trace.to_bytes()));
         let Ok(serving) = self.serving() else { return own };
-        let placement = serving.authority.placement.load();
-        let control = serving.authority.groups.control();
+        let placement = serving.leader_client.placement.load();
+        let control = serving.leader_client.groups.control();
         let others = placement.members.iter().filter(|member| member.id != *self.id());
-        let asked = others.map(async |member| {
+        let calls = others.map(async |member| {
             let request = peer::SpansRequest {
                 cluster: placement.cluster.0.as_bytes().to_vec().into(),
                 trace: trace.to_bytes().to_vec().into(),
             };
             let mut client = control.client(&member.id).ok()?;
-            let reply = tokio::time::timeout(ANSWER_WITHIN, client.spans(request)).await.ok()?.ok()?;
+            let reply = tokio::time::timeout(RESPONSE_TIMEOUT, client.spans(request)).await.ok()?.ok()?;
             Some(named(member.id.as_str(), reply.into_inner().spans))
         });
-        let others = join_all(asked).await;
+        let others = join_all(calls).await;
         own.into_iter().chain(others.into_iter().flatten().flatten()).collect()
     }
 }

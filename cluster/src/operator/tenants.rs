@@ -5,20 +5,22 @@ use std::time::{Duration, Instant};
 
 use saturn_model::{ShardId, TenantId};
 use saturn_proto::report::{TenantReport, TenantSettingReport};
-use saturn_ring::{MemberChange, TENANT_SETTINGS, TenantChanges, TenantSetting, Tenants, selector_of};
+use saturn_ring::{
+    MemberChange, TENANT_SETTINGS, TenantChanges, TenantConfigs, TenantSetting, split_selector,
+};
 
-use crate::core::{Cluster, Refusal};
-use crate::membership::levels::LEVEL_OF_INGEST;
-use crate::metadata::tenants::{LOOK_EVERY, LOOK_SOON, present, tell};
+use crate::core::{Cluster, ClusterError};
+use crate::membership::levels::INGEST_SETTINGS_VERSION;
+use crate::metadata::tenants::{POLL_EVERY, POLL_FAST, live_peers, push_placement};
 
 /// Within this time after they know it, nodes pass a change to their storage.
-const APPLIED_WITHIN: Duration = LOOK_EVERY.saturating_mul(2);
+const APPLIED_WITHIN: Duration = POLL_EVERY.saturating_mul(2);
 /// How long an operator waits for a change to be in force.
 const IN_FORCE_WITHIN: Duration = Duration::from_secs(15);
 
 /// A tenant's active series and hosts on one node.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Held {
+pub struct TenantUsage {
     /// The tenant.
     pub tenant: TenantId,
     /// The active series, each divided by its number of replicas. The sum over all nodes is the tenant's
@@ -33,17 +35,21 @@ impl Cluster {
     ///
     /// # Errors
     /// If a value is invalid, or if it is not in force yet.
-    pub async fn set_tenant(&self, tenant: Option<TenantId>, changes: TenantChanges) -> Result<(), Refusal> {
-        let authority = self.authority()?;
-        self.check(tenant.as_ref(), &changes)?;
-        if !authority.placement.load().tenants.is_decided() {
+    pub async fn set_tenant(
+        &self,
+        tenant: Option<TenantId>,
+        changes: TenantChanges,
+    ) -> Result<(), ClusterError> {
+        let leader_client = self.leader_client()?;
+        self.validate_changes(tenant.as_ref(), &changes)?;
+        if !leader_client.placement.load().tenants.is_initialized() {
             let text = "tenant settings cannot be changed until all members run this version of saturn";
-            return Err(Refusal::Unavailable(text.into()));
+            return Err(ClusterError::Unavailable(text.into()));
         }
         let change = MemberChange::SetTenant { tenant: tenant.clone(), changes: changes.clone() };
-        self.bring_into_force(change, |tenants| {
+        self.commit_and_wait(change, |tenants| {
             changes.iter().all(|(name, value)| tenants.own_value(tenant.as_ref(), name) == *value)
-                && !tenants.is_spreading()
+                && !tenants.has_pending_shard_sizes()
         })
         .await
     }
@@ -54,37 +60,42 @@ impl Cluster {
     /// # Errors
     ///
     /// If they are not in force yet.
-    pub async fn set_ingest(&self, tenant: Option<TenantId>, text: &str) -> Result<(), Refusal> {
-        if self.0.neighbours.spoken().level() < LEVEL_OF_INGEST {
-            return Err(Refusal::Unavailable(
+    pub async fn set_ingest(&self, tenant: Option<TenantId>, text: &str) -> Result<(), ClusterError> {
+        if self.0.peer_health.metadata_version().get() < INGEST_SETTINGS_VERSION {
+            return Err(ClusterError::Unavailable(
                 "ingest settings cannot be changed until all members run this version of saturn".into(),
             ));
         }
-        self.bring_into_force(MemberChange::SetIngest(tenant.clone(), text.to_owned()), |tenants| {
+        self.commit_and_wait(MemberChange::SetIngest(tenant.clone(), text.to_owned()), |tenants| {
             let record = tenant.as_ref().map_or(Some(&tenants.default), |tenant| tenants.records.get(tenant));
             record.map_or("", |record| &record.ingest) == text
         })
         .await
     }
 
-    async fn bring_into_force(
+    async fn commit_and_wait(
         &self,
         change: MemberChange,
-        is_done: impl Fn(&Tenants) -> bool,
-    ) -> Result<(), Refusal> {
-        let authority = self.authority()?;
-        authority.change_members(change).await?;
+        is_done: impl Fn(&TenantConfigs) -> bool,
+    ) -> Result<(), ClusterError> {
+        let leader_client = self.leader_client()?;
+        leader_client.change_members(change).await?;
         let began = Instant::now();
         while began.elapsed() < IN_FORCE_WITHIN {
-            let placement = authority.placement.load();
+            let placement = leader_client.placement.load();
             if is_done(&placement.tenants) {
-                tell(&authority, &placement, present(&authority, &self.0.neighbours, &placement)).await;
+                push_placement(
+                    &leader_client,
+                    &placement,
+                    live_peers(&leader_client, &self.0.peer_health, &placement),
+                )
+                .await;
                 tokio::time::sleep(APPLIED_WITHIN).await;
                 return Ok(());
             }
-            tokio::time::sleep(LOOK_SOON).await;
+            tokio::time::sleep(POLL_FAST).await;
         }
-        Err(Refusal::Unavailable(
+        Err(ClusterError::Unavailable(
             "the change is committed, but not yet in force: too few members are reachable, or their disks are full. \
              It takes effect by itself once `saturnctl doctor` finds neither"
                 .into(),
@@ -96,9 +107,9 @@ impl Cluster {
     /// # Errors
     ///
     /// If this node does not serve yet.
-    pub fn held(&self) -> Result<Vec<Held>, Refusal> {
+    pub fn tenant_usage(&self) -> Result<Vec<TenantUsage>, ClusterError> {
         let serving = self.serving()?;
-        let (replica, placement) = (&serving.doors.replica, self.authority()?.placement.load());
+        let (replica, placement) = (&serving.handles.replica, self.leader_client()?.placement.load());
         let mut series: BTreeMap<TenantId, f64> = BTreeMap::new();
         for (shard, record) in (0..).map(ShardId).zip(&placement.shards) {
             if !record.slots.contains(&replica.id) {
@@ -108,16 +119,16 @@ impl Cluster {
                 *series.entry(tenant).or_default() += count as f64 / record.slots.len() as f64;
             }
         }
-        let held = |(tenant, series)| Held { hosts: replica.engine.hosts(&tenant), tenant, series };
-        Ok(series.into_iter().map(held).collect())
+        let usage = |(tenant, series)| TenantUsage { hosts: replica.engine.hosts(&tenant), tenant, series };
+        Ok(series.into_iter().map(usage).collect())
     }
 
     /// The settings of a tenant and their origins; with `None`, the defaults.
     ///
     /// # Errors
     /// If this node does not serve yet.
-    pub fn tenant(&self, tenant: Option<&TenantId>) -> Result<TenantReport, Refusal> {
-        Ok(report_of(&self.serving()?.doors.coordinator.tenants(), tenant))
+    pub fn tenant(&self, tenant: Option<&TenantId>) -> Result<TenantReport, ClusterError> {
+        Ok(report_of(&self.serving()?.handles.coordinator.tenants(), tenant))
     }
 
     /// Returns the settings that a tenant would have after `changes`, without making them.
@@ -125,27 +136,31 @@ impl Cluster {
     /// # Errors
     ///
     /// If a value is invalid, or if this node does not serve yet.
-    pub fn tenant_with(
+    pub fn preview_tenant(
         &self,
         tenant: Option<&TenantId>,
         changes: &TenantChanges,
-    ) -> Result<TenantReport, Refusal> {
-        self.check(tenant, changes)?;
-        let tenants = self.serving()?.doors.coordinator.tenants();
-        Ok(report_of(&tenants.with(tenant, changes), tenant))
+    ) -> Result<TenantReport, ClusterError> {
+        self.validate_changes(tenant, changes)?;
+        let tenants = self.serving()?.handles.coordinator.tenants();
+        Ok(report_of(&tenants.with_changes(tenant, changes), tenant))
     }
 
     /// Checks changes of a tenant's settings, or of the defaults.
-    fn check(&self, tenant: Option<&TenantId>, changes: &TenantChanges) -> Result<(), Refusal> {
-        check(changes, TENANT_SETTINGS)?;
+    fn validate_changes(
+        &self,
+        tenant: Option<&TenantId>,
+        changes: &TenantChanges,
+    ) -> Result<(), ClusterError> {
+        validate_settings(changes, TENANT_SETTINGS)?;
         for name in changes.keys() {
-            let Some((setting, selector)) = selector_of(name) else { continue };
+            let Some((setting, selector)) = split_selector(name) else { continue };
             if tenant.is_none() {
                 let text = format!("invalid setting {name}: {setting} of some series belongs to one tenant");
-                return Err(Refusal::Invalid(text));
+                return Err(ClusterError::Invalid(text));
             }
-            (self.0.options.selector)(selector)
-                .map_err(|error| Refusal::Invalid(format!("invalid selector in {name}: {error}")))?;
+            (self.0.options.parse_selector)(selector)
+                .map_err(|error| ClusterError::Invalid(format!("invalid selector in {name}: {error}")))?;
         }
         Ok(())
     }
@@ -154,22 +169,22 @@ impl Cluster {
     ///
     /// # Errors
     /// If this node does not serve yet.
-    pub fn tenants(&self) -> Result<Vec<TenantReport>, Refusal> {
-        let tenants = self.serving()?.doors.coordinator.tenants();
+    pub fn tenants(&self) -> Result<Vec<TenantReport>, ClusterError> {
+        let tenants = self.serving()?.handles.coordinator.tenants();
         let report = |tenant: &TenantId| {
             let own = |setting: &TenantSetting| {
                 let value = tenants.own_value(Some(tenant), setting.name)?;
                 Some(setting_report(setting, value, "tenant"))
             };
             let settings =
-                TENANT_SETTINGS.iter().filter_map(own).chain(of_series(&tenants, tenant)).collect();
+                TENANT_SETTINGS.iter().filter_map(own).chain(series_settings(&tenants, tenant)).collect();
             TenantReport { tenant: Some(tenant.to_string()), settings }
         };
         Ok(std::iter::once(self.tenant(None)?).chain(tenants.records.keys().map(report)).collect())
     }
 }
 
-fn report_of(tenants: &Tenants, tenant: Option<&TenantId>) -> TenantReport {
+fn report_of(tenants: &TenantConfigs, tenant: Option<&TenantId>) -> TenantReport {
     let report = |setting: &TenantSetting| {
         let own = tenant.and_then(|tenant| tenants.own_value(Some(tenant), setting.name));
         let default = tenants.own_value(None, setting.name);
@@ -180,16 +195,16 @@ fn report_of(tenants: &Tenants, tenant: Option<&TenantId>) -> TenantReport {
         };
         setting_report(setting, tenants.value(tenant, setting), origin)
     };
-    let of_series = tenant.into_iter().flat_map(|tenant| of_series(tenants, tenant));
+    let of_series = tenant.into_iter().flat_map(|tenant| series_settings(tenants, tenant));
     let settings = TENANT_SETTINGS.iter().map(report).chain(of_series).collect();
     TenantReport { tenant: tenant.map(ToString::to_string), settings }
 }
 
 /// Returns the reports of a tenant's per-series settings.
-fn of_series(tenants: &Tenants, tenant: &TenantId) -> Vec<TenantSettingReport> {
+fn series_settings(tenants: &TenantConfigs, tenant: &TenantId) -> Vec<TenantSettingReport> {
     let settings = tenants.records.get(tenant).into_iter().flat_map(|record| &record.settings);
     let report = |(name, value): (&String, &u64)| {
-        let setting = TenantSetting::named(name).filter(|setting| setting.name != name)?;
+        let setting = TenantSetting::by_name(name).filter(|setting| setting.name != name)?;
         Some(TenantSettingReport { name: name.clone(), ..setting_report(setting, *value, "tenant") })
     };
     settings.filter_map(report).collect()
@@ -198,24 +213,28 @@ fn of_series(tenants: &Tenants, tenant: &TenantId) -> Vec<TenantSettingReport> {
 fn setting_report(setting: &TenantSetting, value: u64, origin: &str) -> TenantSettingReport {
     TenantSettingReport {
         name: setting.name.to_owned(),
-        value: setting.text(value),
+        value: setting.format_value(value),
         origin: origin.to_owned(),
         help: setting.help.to_owned(),
     }
 }
 
 /// Validates changes of a tenant or an API key against the `settings` that it can have.
-pub(crate) fn check(changes: &TenantChanges, settings: &[TenantSetting]) -> Result<(), Refusal> {
+pub(crate) fn validate_settings(
+    changes: &TenantChanges,
+    settings: &[TenantSetting],
+) -> Result<(), ClusterError> {
     for (name, value) in changes {
-        let base = selector_of(name).map_or(name.as_str(), |(base, _)| base);
+        let base = split_selector(name).map_or(name.as_str(), |(base, _)| base);
         let Some(setting) = settings.iter().find(|setting| setting.name == base) else {
             let names: Vec<&str> = settings.iter().map(|setting| setting.name).collect();
             let names = names.join(", ");
-            return Err(Refusal::Invalid(format!("unknown setting {name:?}: expected one of {names}")));
+            return Err(ClusterError::Invalid(format!("unknown setting {name:?}: expected one of {names}")));
         };
         if let Some(value) = value.filter(|value| !setting.accepts(*value)) {
-            let [value, min, max] = [value, setting.min, setting.max].map(|value| setting.text(value));
-            return Err(Refusal::Invalid(format!(
+            let [value, min, max] =
+                [value, setting.min, setting.max].map(|value| setting.format_value(value));
+            return Err(ClusterError::Invalid(format!(
                 "invalid value {value} for {name}: expected {min} to {max}"
             )));
         }

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use saturn_model::{Known, Selection, ShardId, TenantId, TimestampMs};
+use saturn_model::{Selection, ShardHashes, ShardId, TenantId, TimestampMs};
 use saturn_proto::peer;
 use saturn_proto::peer::peer_client::PeerClient;
 use saturn_replication::{
-    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, Changes, LabelsAnswer, LabelsRequest,
-    PeerError, Peers, Position, Replies, SelectRequest, SelectSink,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, LabelsRequest, LabelsResponse,
+    PeerError, Peers, ReplicaChanges, ReplicaPosition, Replies, SelectRequest, SelectSink,
 };
 use saturn_ring::{ClusterId, NodeId, Placement};
 use tokio::runtime::Handle;
@@ -23,11 +23,11 @@ use tokio::sync::{mpsc, watch};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::membership::durability::Positions;
-use crate::membership::gossip::View;
-use crate::membership::neighbours::Neighbours;
+use crate::membership::durability::DurablePositions;
+use crate::membership::gossip::GossipView;
+use crate::membership::neighbours::PeerHealth;
 use crate::peers::replica::Replica;
-use crate::peers::rpc_auth::Token;
+use crate::peers::rpc_auth::ClusterToken;
 use crate::peers::tls::{self, NodeTls};
 use crate::peers::wire;
 
@@ -43,7 +43,7 @@ pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The purpose of a connection. Each purpose has its own connection to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Lane {
+enum ConnectionKind {
     Append,
     Read,
     /// For whole shards: a waiting stream must not fill the flow-control windows of the others.
@@ -53,37 +53,37 @@ enum Lane {
 }
 
 /// A client of one peer; each call proves that this node knows the cluster's secret.
-pub(crate) type Client = PeerClient<InterceptedService<Channel, Token>>;
+pub(crate) type RpcClient = PeerClient<InterceptedService<Channel, ClusterToken>>;
 
 /// Connections to peers by address, opened when first used.
 pub(crate) struct Connections {
-    token: Token,
+    token: ClusterToken,
     tls: Option<NodeTls>,
-    threads: Threads,
-    channels: Mutex<HashMap<(SocketAddr, Lane), Channel>>,
+    executor: RuntimeExecutor,
+    channels: Mutex<HashMap<(SocketAddr, ConnectionKind), Channel>>,
 }
 
 impl Connections {
     /// Creates the pool. The connections run on `runtime`, whichever thread calls.
-    pub(crate) fn new(token: Token, tls: Option<NodeTls>, runtime: Handle) -> Self {
-        Self { token, tls, threads: Threads(runtime), channels: Mutex::new(HashMap::new()) }
+    pub(crate) fn new(token: ClusterToken, tls: Option<NodeTls>, runtime: Handle) -> Self {
+        Self { token, tls, executor: RuntimeExecutor(runtime), channels: Mutex::new(HashMap::new()) }
     }
 
     /// A client for requests that read.
-    pub(crate) fn reader(&self, address: SocketAddr) -> Client {
-        self.client(address, Lane::Read)
+    pub(crate) fn reader(&self, address: SocketAddr) -> RpcClient {
+        self.client(address, ConnectionKind::Read)
     }
 
     /// A client for requests about metadata.
-    pub(crate) fn control(&self, address: SocketAddr) -> Client {
-        self.client(address, Lane::Control)
+    pub(crate) fn control(&self, address: SocketAddr) -> RpcClient {
+        self.client(address, ConnectionKind::Control)
     }
 
-    fn client(&self, address: SocketAddr, lane: Lane) -> Client {
+    fn client(&self, address: SocketAddr, kind: ConnectionKind) -> RpcClient {
         let mut channels = self.channels.lock();
         let channel = channels
-            .entry((address, lane))
-            .or_insert_with(|| connect_lazily(address, self.tls.clone(), self.threads.clone()));
+            .entry((address, kind))
+            .or_insert_with(|| connect_lazily(address, self.tls.clone(), self.executor.clone()));
         PeerClient::with_interceptor(channel.clone(), self.token.clone())
             .max_decoding_message_size(wire::MESSAGE_BYTES_MAX)
             .max_encoding_message_size(wire::MESSAGE_BYTES_MAX)
@@ -92,22 +92,22 @@ impl Connections {
 
 /// Runs connection tasks on a given runtime.
 #[derive(Clone)]
-struct Threads(Handle);
+struct RuntimeExecutor(Handle);
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Threads {
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for RuntimeExecutor {
     fn execute(&self, connection: F) {
         self.0.spawn(connection);
     }
 }
 
-fn connect_lazily(address: SocketAddr, tls: Option<NodeTls>, threads: Threads) -> Channel {
+fn connect_lazily(address: SocketAddr, tls: Option<NodeTls>, executor: RuntimeExecutor) -> Channel {
     let connect = tower::service_fn(move |_| {
         let tls = tls.clone();
         async move { tls::connect(address, tls.as_ref()).await.map(TokioIo::new) }
     });
     Endpoint::from_shared(format!("http://{address}"))
         .expect("a socket address makes a valid URI")
-        .executor(threads)
+        .executor(executor)
         .connect_timeout(Duration::from_secs(1))
         .http2_keep_alive_interval(KEEP_ALIVE_EVERY)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
@@ -121,36 +121,37 @@ fn connect_lazily(address: SocketAddr, tls: Option<NodeTls>, threads: Threads) -
 pub struct NodePeers {
     pub(crate) replica: Replica,
     pub(crate) cluster: ClusterId,
-    pub(crate) view: watch::Receiver<View>,
+    pub(crate) view: watch::Receiver<GossipView>,
     pub(crate) connections: Arc<Connections>,
-    pub(crate) positions: Arc<Positions>,
-    pub(crate) neighbours: Arc<Neighbours>,
+    pub(crate) positions: Arc<DurablePositions>,
+    pub(crate) peer_health: Arc<PeerHealth>,
 }
 
 impl NodePeers {
     /// A client for `node`, if gossip knows its address and it has the data directory of the placement.
-    fn client(&self, node: &NodeId, lane: Lane) -> Result<Client, PeerError> {
+    fn client(&self, node: &NodeId, kind: ConnectionKind) -> Result<RpcClient, PeerError> {
         let unknown = || PeerError::Unreachable(format!("gossip has not reported {node} yet"));
         let member = self.view.borrow().member(node).ok_or_else(unknown)?.member.clone();
         let placement = self.replica.placement.load();
         let registered = placement.members.iter().find(|m| m.id == *node);
         // Nodes outside the member list receive heartbeats, but samples go only to members.
-        let is_known = registered.map_or(lane == Lane::Control, |r| r.generation == member.generation);
+        let is_known =
+            registered.map_or(kind == ConnectionKind::Control, |r| r.generation == member.generation);
         if !is_known {
             let text = format!("{node} runs with another data directory than the one in the member list");
             return Err(PeerError::Unreachable(text));
         }
-        Ok(self.connections.client(member.grpc_addr, lane))
+        Ok(self.connections.client(member.grpc_addr, kind))
     }
 
     /// Returns a client for heartbeats.
-    pub(crate) fn control_client(&self, node: &NodeId) -> Result<Client, PeerError> {
-        self.client(node, Lane::Control)
+    pub(crate) fn control_client(&self, node: &NodeId) -> Result<RpcClient, PeerError> {
+        self.client(node, ConnectionKind::Control)
     }
 
     /// A client for whole shards.
-    pub(crate) fn transfer_client(&self, node: &NodeId) -> Result<Client, PeerError> {
-        Ok(self.client(node, Lane::Transfer)?.max_decoding_message_size(wire::FRAME_BYTES_MAX))
+    pub(crate) fn transfer_client(&self, node: &NodeId) -> Result<RpcClient, PeerError> {
+        Ok(self.client(node, ConnectionKind::Transfer)?.max_decoding_message_size(wire::FRAME_BYTES_MAX))
     }
 
     pub(crate) fn cluster_bytes(&self) -> bytes::Bytes {
@@ -163,12 +164,12 @@ impl Peers for NodePeers {
         if *to == self.replica.id {
             return Ok(self.replica.append(request).await);
         }
-        let mut client = self.client(to, Lane::Append)?;
+        let mut client = self.client(to, ConnectionKind::Append)?;
         let message = wire::append_request(self.cluster_bytes(), &request);
         let reply = client.append(message).await.map_err(|e| wire::peer_error(&e))?.into_inner();
-        self.neighbours.pressure().hear(to, reply.held_up);
+        self.peer_health.backpressure().observe(to, reply.held_up);
         if let Some(durable) = &reply.durable {
-            self.positions.hear_message(to, durable);
+            self.positions.observe_message(to, durable);
         }
         wire::append_reply(&request, reply)
     }
@@ -177,12 +178,12 @@ impl Peers for NodePeers {
         if *to == self.replica.id {
             return self.replica.select(request, sink).await;
         }
-        let mut client = self.client(to, Lane::Read)?;
+        let mut client = self.client(to, ConnectionKind::Read)?;
         let message = wire::select_request(self.cluster_bytes(), &request);
         let mut frames = client.select(message).await.map_err(|e| wire::peer_error(&e))?.into_inner();
         let mut collector = wire::SelectCollector::new(&request);
         while let Some(frame) = frames.message().await.map_err(|e| wire::peer_error(&e))? {
-            if let Some(reply) = collector.add(frame, |shard, samples| sink.hold(shard, samples))? {
+            if let Some(reply) = collector.add(frame, |shard, samples| sink.charge(shard, samples))? {
                 sink.reply(vec![reply]).await;
             }
         }
@@ -193,18 +194,18 @@ impl Peers for NodePeers {
         &self,
         to: &NodeId,
         request: LabelsRequest,
-        replies: mpsc::Sender<Replies<LabelsAnswer>>,
+        replies: mpsc::Sender<Replies<LabelsResponse>>,
     ) -> Result<(), PeerError> {
         if *to == self.replica.id {
             return self.replica.labels(request, replies).await;
         }
-        let mut client = self.client(to, Lane::Read)?;
+        let mut client = self.client(to, ConnectionKind::Read)?;
         let message = wire::labels_request(self.cluster_bytes(), &request);
-        let mut answers = client.labels(message).await.map_err(|e| wire::peer_error(&e))?.into_inner();
-        while let Some(answer) = answers.message().await.map_err(|e| wire::peer_error(&e))? {
-            let answers = wire::shards_labels(&request, answer)?;
+        let mut responses = client.labels(message).await.map_err(|e| wire::peer_error(&e))?.into_inner();
+        while let Some(response) = responses.message().await.map_err(|e| wire::peer_error(&e))? {
+            let responses = wire::shards_labels(&request, response)?;
             // The receiver is dropped once the read has enough responses.
-            let _ = replies.send(answers).await;
+            let _ = replies.send(responses).await;
         }
         Ok(())
     }
@@ -217,7 +218,7 @@ impl Peers for NodePeers {
         if *to == self.replica.id {
             return Ok(self.replica.cardinality(request).await);
         }
-        let mut client = self.client(to, Lane::Read)?;
+        let mut client = self.client(to, ConnectionKind::Read)?;
         let message = wire::count_request(self.cluster_bytes(), &request);
         let reply = client.count(message).await.map_err(|e| wire::peer_error(&e))?;
         wire::count_reply(reply.into_inner())
@@ -227,46 +228,47 @@ impl Peers for NodePeers {
         &self,
         to: &NodeId,
         tenants: &[TenantId],
-        since: Option<Position>,
-    ) -> Result<Changes, PeerError> {
+        since: Option<ReplicaPosition>,
+    ) -> Result<ReplicaChanges, PeerError> {
         if *to == self.replica.id {
             return Ok(self.replica.changes(tenants, since));
         }
-        let mut client = self.client(to, Lane::Read)?;
+        let mut client = self.client(to, ConnectionKind::Read)?;
         let (cluster, tenants) = (self.cluster_bytes(), tenants.iter().map(ToString::to_string).collect());
         let message = peer::ChangesRequest { cluster, tenants, since: since.map(wire::position) };
         let reply = client.changes(message).await.map_err(|e| wire::peer_error(&e))?.into_inner();
         let now = wire::position_from(reply.now.unwrap_or_default());
-        Ok(Changes { now, from: TimestampMs(reply.from_ms) })
+        Ok(ReplicaChanges { now, from: TimestampMs(reply.from_ms) })
     }
 
     async fn clean_tombstones(&self, to: &NodeId) -> Result<(), PeerError> {
         if *to == self.replica.id {
             return self.replica.clean_tombstones().await;
         }
-        let mut client = self.client(to, Lane::Read)?;
+        let mut client = self.client(to, ConnectionKind::Read)?;
         let message = peer::CleanTombstonesRequest { cluster: self.cluster_bytes() };
         client.clean_tombstones(message).await.map_err(|e| wire::peer_error(&e))?;
         Ok(())
     }
 
     async fn push_placement(&self, to: &NodeId, placement: &Placement) -> Result<(), PeerError> {
-        let mut client = self.client(to, Lane::Append)?;
+        let mut client = self.client(to, ConnectionKind::Append)?;
         let placement = wire::placement_to_bytes(placement);
         let message = peer::PushPlacementRequest { cluster: self.cluster_bytes(), placement };
         client.push_placement(message).await.map_err(|e| wire::peer_error(&e))?;
         Ok(())
     }
 
-    fn known(&self, shard: ShardId, selection: &Selection) -> Known {
-        self.replica.engine.known(shard, selection.start, selection.end)
+    fn local_hashes(&self, shard: ShardId, selection: &Selection) -> ShardHashes {
+        self.replica.engine.shard_hashes(shard, selection.start, selection.end)
     }
 
     fn is_alive(&self, node: &NodeId) -> bool {
-        *node == self.replica.id || (self.view.borrow().is_alive(node) && self.neighbours.answers(node))
+        *node == self.replica.id
+            || (self.view.borrow().is_alive(node) && self.peer_health.is_responsive(node))
     }
 
-    fn is_held_up(&self, node: &NodeId) -> bool {
-        self.neighbours.pressure().is_other_held_up(node)
+    fn is_overloaded(&self, node: &NodeId) -> bool {
+        self.peer_health.backpressure().is_peer_overloaded(node)
     }
 }

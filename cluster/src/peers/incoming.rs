@@ -9,7 +9,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::peers::tls::{NodeTls, Stream};
+use crate::peers::tls::{NodeTls, PeerStream};
 use crate::tasks;
 
 /// A new connection must send its first bytes, and finish its TLS handshake, within this time.
@@ -20,16 +20,19 @@ const WAITING_MAX: usize = 1000;
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 /// Accepts connections of other nodes; yields those whose first bytes have arrived.
-pub(crate) fn connections(listener: TcpListener, tls: Option<NodeTls>) -> ReceiverStream<io::Result<Stream>> {
+pub(crate) fn connections(
+    listener: TcpListener,
+    tls: Option<NodeTls>,
+) -> ReceiverStream<io::Result<PeerStream>> {
     let (connected, incoming) = mpsc::channel(1);
     tasks::spawn("connections from other nodes", async move {
-        let places = Arc::new(Semaphore::new(WAITING_MAX));
+        let permits = Arc::new(Semaphore::new(WAITING_MAX));
         loop {
             let stream = tokio::select! {
                 stream = accept(&listener) => stream,
                 () = connected.closed() => break,
             };
-            let Ok(waiting) = Arc::clone(&places).try_acquire_owned() else { continue };
+            let Ok(waiting) = Arc::clone(&permits).try_acquire_owned() else { continue };
             let (connected, tls) = (connected.clone(), tls.clone());
             tokio::spawn(async move {
                 let _waiting = waiting;
@@ -45,11 +48,11 @@ pub(crate) fn connections(listener: TcpListener, tls: Option<NodeTls>) -> Receiv
     ReceiverStream::new(incoming)
 }
 
-async fn open(stream: TcpStream, tls: Option<NodeTls>) -> io::Result<Stream> {
+async fn open(stream: TcpStream, tls: Option<NodeTls>) -> io::Result<PeerStream> {
     stream.peek(&mut [0]).await?;
     match tls {
         Some(tls) => tls.accept(stream).await,
-        None => Ok(Stream::Plain(stream)),
+        None => Ok(PeerStream::Plain(stream)),
     }
 }
 

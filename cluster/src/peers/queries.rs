@@ -16,11 +16,11 @@ pub struct PeerQuery {
     pub span: Span,
     /// Receives the response. Drop it if this node cannot serve the query. It closes when the caller stops
     /// waiting.
-    pub answer: oneshot::Sender<PeerAnswer>,
+    pub response: oneshot::Sender<PeerResponse>,
 }
 
 /// The HTTP response to a forwarded query.
-pub struct PeerAnswer {
+pub struct PeerResponse {
     /// The HTTP status code.
     pub status: u16,
     /// The body, as a stream of chunks.
@@ -28,14 +28,14 @@ pub struct PeerAnswer {
 }
 
 /// Passes a query to this node's handler, and returns its response stream.
-pub(crate) async fn answer(
+pub(crate) async fn dispatch(
     queries: &mpsc::Sender<PeerQuery>,
     query: peer::QueryRequest,
 ) -> Result<BoxStream<'static, Result<peer::QueryPiece, Status>>, Status> {
-    let (answer, answered) = oneshot::channel();
+    let (response, receiver) = oneshot::channel();
     let none = || Status::unavailable("this node cannot answer the query now");
-    queries.send(PeerQuery { query, span: Span::current(), answer }).await.map_err(|_| none())?;
-    let PeerAnswer { status, body } = answered.await.map_err(|_| none())?;
+    queries.send(PeerQuery { query, span: Span::current(), response }).await.map_err(|_| none())?;
+    let PeerResponse { status, body } = receiver.await.map_err(|_| none())?;
     let pieces = body.map_ok(move |body| peer::QueryPiece { status: status.into(), body });
     Ok(pieces.map_err(Status::internal).boxed())
 }

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use saturn_model::{
-    Cardinality, Estimate, Fingerprint, Footprint, Known, Listed, MetricMetadata, Selection, SeriesColumns,
-    ShardBatch, ShardId, TenantId, TimestampMs,
+    Cardinality, Fingerprint, Footprint, LimitedList, MetricMetadata, Selection, SelectionEstimate,
+    SeriesColumns, ShardBatch, ShardHashes, ShardId, TenantId, TimestampMs,
 };
 use saturn_replication::{
-    AppendRequest, Batch, BatchReply, CardinalityReply, CardinalityRequest, Changes, LabelItems,
-    LabelsAnswer, LabelsQuestion, LabelsRequest, PeerError, PlacementHandle, Position, RefusedNewSeries,
-    Replies, SelectRequest, SelectSink, ShardRefusal, ShardReply,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, LabelItems, LabelsQuery, LabelsRequest,
+    LabelsResponse, PeerError, PlacementHandle, RejectedNewSeries, ReplicaChanges, ReplicaPosition, Replies,
+    ReplyBatcher, SelectRequest, SelectSink, ShardRejection, ShardReply,
 };
-use saturn_ring::{Access, Epoch, Fence, NodeId, TenantSetting};
+use saturn_ring::{AccessKind, Epoch, FenceDecision, NodeId, TenantSetting};
 use saturn_storage::{AppendOutcome, Engine, ReadLimits, SeriesLimit, SeriesStream, StorageError};
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard, mpsc};
 
@@ -27,7 +27,7 @@ use crate::tasks;
 const SHARD_BYTES_MAX: u64 = 1 << 30;
 
 /// Number of shards that one read fetches from the archive concurrently. These threads mostly wait.
-const COLD_THREADS: usize = 32;
+const ARCHIVE_THREADS: usize = 32;
 
 /// The replica side of this node.
 #[derive(Clone)]
@@ -38,32 +38,32 @@ pub struct Replica {
     /// The shards whose lost data is not repaired yet.
     pub(crate) lost_shards: Arc<LostShards>,
     /// Locked from an append's check of epochs until its samples are stored.
-    admission: Admission,
+    append_locks: AppendLocks,
 }
 
 /// One lock per shard, which appends hold shared. Clones share the locks.
 #[derive(Clone)]
-pub(crate) struct Admission(Arc<[Arc<RwLock<()>>]>);
+pub(crate) struct AppendLocks(Arc<[Arc<RwLock<()>>]>);
 
-impl Admission {
+impl AppendLocks {
     /// Creates the locks for `shards` shards.
     pub(crate) fn new(shards: u16) -> Self {
         Self((0..shards).map(|_| Arc::default()).collect())
     }
 
     /// Waits for all appends that were admitted, and blocks new ones until the returned guard is dropped. Blocks.
-    pub(crate) fn close(&self) -> Vec<OwnedRwLockWriteGuard<()>> {
+    pub(crate) fn lock_all(&self) -> Vec<OwnedRwLockWriteGuard<()>> {
         let runtime = tokio::runtime::Handle::current();
-        self.0.iter().map(|door| runtime.block_on(Arc::clone(door).write_owned())).collect()
+        self.0.iter().map(|lock| runtime.block_on(Arc::clone(lock).write_owned())).collect()
     }
 
     /// Takes the locks of these shards until the returned guard is dropped. All callers take them in the same
     /// order, so that there is no deadlock.
-    async fn enter(&self, mut shards: Vec<ShardId>) -> Vec<RwLockReadGuard<'_, ()>> {
+    async fn lock_shared(&self, mut shards: Vec<ShardId>) -> Vec<RwLockReadGuard<'_, ()>> {
         shards.sort_unstable();
         let mut open = Vec::with_capacity(shards.len());
-        for door in shards.into_iter().filter_map(|shard| self.0.get(usize::from(shard.0))) {
-            open.push(door.read().await);
+        for lock in shards.into_iter().filter_map(|shard| self.0.get(usize::from(shard.0))) {
+            open.push(lock.read().await);
         }
         open
     }
@@ -74,25 +74,25 @@ impl Replica {
         id: NodeId,
         engine: Engine,
         placement: Arc<PlacementHandle>,
-        admission: Admission,
+        append_locks: AppendLocks,
         lost_shards: Arc<LostShards>,
     ) -> Self {
-        Self { id, engine, placement, lost_shards, admission }
+        Self { id, engine, placement, lost_shards, append_locks }
     }
 
     /// Waits for all appends to the shard that were admitted under an older record. Blocks.
-    pub(crate) fn settle(&self, shard: ShardId) {
-        if let Some(door) = self.admission.0.get(usize::from(shard.0)) {
-            drop(tokio::runtime::Handle::current().block_on(door.write()));
+    pub(crate) fn drain_appends(&self, shard: ShardId) {
+        if let Some(lock) = self.append_locks.0.get(usize::from(shard.0)) {
+            drop(tokio::runtime::Handle::current().block_on(lock.write()));
         }
     }
 
     /// Rejects a query from a node whose member list is too old, because that node may not read all shards.
-    fn check_members(&self, members: u64) -> Result<(), ShardRefusal> {
-        let required = self.placement.load().tenants.required;
-        if members < required {
-            return Err(ShardRefusal::Failed(format!(
-                "the asking node has version {members} of the member list, but {required} is needed: it \
+    fn check_members_version(&self, members_version: u64) -> Result<(), ShardRejection> {
+        let required = self.placement.load().tenants.required_version;
+        if members_version < required {
+            return Err(ShardRejection::Failed(format!(
+                "the asking node has version {members_version} of the member list, but {required} is needed: it \
                  gets that within seconds"
             )));
         }
@@ -100,31 +100,32 @@ impl Replica {
     }
 
     /// Checks whether a query may read a shard.
-    fn admit(&self, (shard, epoch): (ShardId, Epoch), members: u64) -> Result<(), ShardRefusal> {
-        self.check_members(members)?;
-        self.check(shard, epoch, Access::Read)
+    fn admit(&self, (shard, epoch): (ShardId, Epoch), members_version: u64) -> Result<(), ShardRejection> {
+        self.check_members_version(members_version)?;
+        self.check(shard, epoch, AccessKind::Read)
     }
 
-    fn check(&self, shard: ShardId, epoch: Epoch, access: Access) -> Result<(), ShardRefusal> {
+    fn check(&self, shard: ShardId, epoch: Epoch, access: AccessKind) -> Result<(), ShardRejection> {
         let placement = self.placement.load();
         match saturn_ring::fence(placement.record(shard), &self.id, epoch, access) {
-            Fence::Current if access == Access::Read => self.check_whole(shard),
-            Fence::Current => Ok(()),
-            Fence::Stale(record) => Err(ShardRefusal::Stale(record)),
-            Fence::Behind => Err(ShardRefusal::Behind),
-            Fence::NotOwner => Err(ShardRefusal::NotOwner),
+            FenceDecision::Current if access == AccessKind::Read => self.check_complete(shard),
+            FenceDecision::Current => Ok(()),
+            FenceDecision::Stale(record) => Err(ShardRejection::Stale(record)),
+            FenceDecision::Behind => Err(ShardRejection::Behind),
+            FenceDecision::NotOwner => Err(ShardRejection::NotOwner),
         }
     }
 
     /// Returns this replica's position, and the earliest timestamp at which samples of these tenants were
     /// added or removed since an earlier position.
-    pub(crate) fn changes(&self, tenants: &[TenantId], since: Option<Position>) -> Changes {
-        let (process, at) = self.engine.moment();
+    pub(crate) fn changes(&self, tenants: &[TenantId], since: Option<ReplicaPosition>) -> ReplicaChanges {
+        let (process, at) = self.engine.read_position();
         let placement = self.placement.load();
         // The calling node may not know yet that a tenant has more shards, but one node of each quorum does.
-        let epochs =
-            placement.tenants.widened + placement.shards.iter().map(|record| record.epoch.0).sum::<u64>();
-        let now = Position { process, at_us: u64::try_from(at.as_micros()).unwrap_or(u64::MAX), epochs };
+        let epochs = placement.tenants.widened_version
+            + placement.shards.iter().map(|record| record.epoch.0).sum::<u64>();
+        let now =
+            ReplicaPosition { process, at_us: u64::try_from(at.as_micros()).unwrap_or(u64::MAX), epochs };
         let from = match since {
             Some(since) if (since.process, since.epochs) == (process, epochs) => {
                 let since = Duration::from_micros(since.at_us);
@@ -133,47 +134,47 @@ impl Replica {
             }
             _ => TimestampMs(i64::MIN),
         };
-        Changes { now, from }
+        ReplicaChanges { now, from }
     }
 
     /// Fails if this node may lack acknowledged data of the shard.
-    pub(crate) fn check_whole(&self, shard: ShardId) -> Result<(), ShardRefusal> {
+    pub(crate) fn check_complete(&self, shard: ShardId) -> Result<(), ShardRejection> {
         if self.lost_shards.contains(shard) {
             let text = "its disk lost acknowledged data and is being repaired from the other replicas";
-            return Err(ShardRefusal::Failed(text.into()));
+            return Err(ShardRejection::Failed(text.into()));
         }
         Ok(())
     }
 
     /// Returns whether the disk has no lost data that is still to be copied back.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.lost_shards.shards().is_empty()
     }
 
     /// As [`Replica::check`], but for copying the shard: only a node that fills a slot and has stored exactly
     /// this epoch may be a source.
-    pub(crate) fn check_source(&self, shard: ShardId, epoch: Epoch) -> Result<(), ShardRefusal> {
-        self.check(shard, epoch, Access::Write)?;
+    pub(crate) fn check_source(&self, shard: ShardId, epoch: Epoch) -> Result<(), ShardRejection> {
+        self.check(shard, epoch, AccessKind::Write)?;
         let placement = self.placement.load();
         match placement.record(shard) {
             Some(record) if record.slots.contains(&self.id) => Ok(()),
-            _ => Err(ShardRefusal::NotOwner),
+            _ => Err(ShardRejection::NotOwner),
         }
     }
 
     /// Stores the batches whose epoch is current. Returns when they are durable.
     pub(crate) async fn append(&self, request: AppendRequest) -> Vec<BatchReply> {
         let shards = request.batches.iter().map(|fenced| fenced.batch.shard).collect();
-        let _admitted = self.admission.enter(shards).await;
+        let _admitted = self.append_locks.lock_shared(shards).await;
         let mut replies = Vec::with_capacity(request.batches.len());
         let mut admitted = Vec::with_capacity(request.batches.len());
         for fenced in request.batches {
-            match self.check(fenced.batch.shard, fenced.epoch, Access::Write) {
+            match self.check(fenced.batch.shard, fenced.epoch, AccessKind::Write) {
                 Ok(()) => {
                     replies.push(None);
                     admitted.push(fenced.batch);
                 }
-                Err(refusal) => replies.push(Some(refusal.into())),
+                Err(rejection) => replies.push(Some(rejection.into())),
             }
         }
         let stored: Vec<BatchReply> = match self.engine.append(admitted.clone()).await {
@@ -183,27 +184,27 @@ impl Replica {
             Err(error) => vec![BatchReply::Failed(error.to_string()); admitted.len()],
         };
         let mut stored = stored.into_iter();
-        let reply = |refusal: Option<BatchReply>| refusal.or_else(|| stored.next());
+        let reply = |rejection: Option<BatchReply>| rejection.or_else(|| stored.next());
         replies.into_iter().map(reply).map(|reply| reply.expect("the engine answers each batch")).collect()
     }
 
     /// Converts the storage engine's outcome of a batch into the reply to the coordinator.
     fn reply(&self, batch: &ShardBatch, outcome: AppendOutcome) -> BatchReply {
-        let AppendOutcome { mut unknown, refused } = outcome;
-        let Some((_, limit)) = refused.first() else { return BatchReply::Stored { unknown } };
-        let series = refused.iter().map(|(index, _)| *index);
+        let AppendOutcome { mut unknown, rejected } = outcome;
+        let Some((_, limit)) = rejected.first() else { return BatchReply::Stored { unknown } };
+        let series = rejected.iter().map(|(index, _)| *index);
         if !unknown.is_empty() {
             // The coordinator resends all of these series with labels, and the limit then rejects them again.
             unknown.extend(series);
             unknown.sort_unstable();
             return BatchReply::Stored { unknown };
         }
-        let (limit, reason) = self.describe(&batch.tenant, *limit);
+        let (limit, reason) = self.describe_limit(&batch.tenant, *limit);
         BatchReply::TooManySeries { series: series.collect(), limit: limit.to_owned(), reason }
     }
 
     /// Returns the name of a limit and its error message.
-    fn describe(&self, tenant: &TenantId, limit: SeriesLimit) -> (&'static str, String) {
+    fn describe_limit(&self, tenant: &TenantId, limit: SeriesLimit) -> (&'static str, String) {
         let (name, what) = match limit {
             SeriesLimit::Node => {
                 let text =
@@ -212,14 +213,14 @@ impl Replica {
             }
             SeriesLimit::Downsampled => {
                 let text = "samples lie between those of a day that is already downsampled, so they may be duplicates";
-                return (RefusedNewSeries::DOWNSAMPLED, text.to_owned());
+                return (RejectedNewSeries::DOWNSAMPLED, text.to_owned());
             }
             SeriesLimit::Tenant => ("series_max", "active series"),
             SeriesLimit::Metric => ("series_per_metric_max", "active series with the same name"),
             SeriesLimit::Hosts => ("hosts_max", "hosts"),
         };
-        let setting = TenantSetting::named(name).expect("it is in the table");
-        let max = setting.text(self.placement.load().tenants.value(Some(tenant), setting));
+        let setting = TenantSetting::by_name(name).expect("it is in the table");
+        let max = setting.format_value(self.placement.load().tenants.value(Some(tenant), setting));
         let text = format!(
             "tenant {tenant} has the maximum of {max} {what} (tenant setting {name}): \
              `saturnctl metrics cardinality` shows which label makes so many"
@@ -229,16 +230,20 @@ impl Replica {
 
     /// How many threads should share the shards of a read.
     pub fn threads(&self, selection: &Selection) -> usize {
-        if self.engine.needs_archive(selection) { COLD_THREADS.max(tasks::cores()) } else { tasks::cores() }
+        if self.engine.needs_archive(selection) {
+            ARCHIVE_THREADS.max(tasks::cores())
+        } else {
+            tasks::cores()
+        }
     }
 
     /// Reads shards as long as the sink wants more. Blocking work: runs off the async threads.
     pub(crate) async fn select(&self, request: SelectRequest, sink: SelectSink) -> Result<(), PeerError> {
         let request = Arc::new(request);
-        let reading = in_parts(&request.shards, self.threads(&request.selection), |shards| {
+        let reading = read_in_parallel(&request.shards, self.threads(&request.selection), |shards| {
             let (replica, request, sink) = (self.clone(), Arc::clone(&request), sink.clone());
             move || {
-                let mut batch = Batch::default();
+                let mut batch = ReplyBatcher::default();
                 for (shard, epoch) in shards {
                     let (held, result) = replica.collect_shard((shard, epoch), &request, &sink)?;
                     let full = batch.add(ShardReply { shard, result }, held.bytes);
@@ -257,23 +262,23 @@ impl Replica {
         shard: (ShardId, Epoch),
         request: &SelectRequest,
         sink: &SelectSink,
-    ) -> Result<(Footprint, Result<Vec<SeriesColumns>, ShardRefusal>), PeerError> {
+    ) -> Result<(Footprint, Result<Vec<SeriesColumns>, ShardRejection>), PeerError> {
         let (mut found, mut held) = (Vec::new(), Footprint::default());
         let stream = match self.stream(shard, request) {
             Ok(stream) => stream,
-            Err(refusal) => return Ok((held, Err(refusal))),
+            Err(rejection) => return Ok((held, Err(rejection))),
         };
         for series in stream {
             match series {
                 Ok(series) => {
                     held += series.footprint();
-                    sink.hold(shard.0, held)?;
+                    sink.charge(shard.0, held)?;
                     found.push(series);
                 }
-                Err(error) => return Ok((held, Err(refusal_of(error)))),
+                Err(error) => return Ok((held, Err(rejection_of(error)))),
             }
         }
-        Ok((held, self.check(shard.0, shard.1, Access::Read).map(|()| found)))
+        Ok((held, self.check(shard.0, shard.1, AccessKind::Read).map(|()| found)))
     }
 
     /// Reads one shard and passes its series to `each`, until that breaks. Blocks. If this returns a
@@ -284,9 +289,9 @@ impl Replica {
         (shard, epoch): (ShardId, Epoch),
         request: &SelectRequest,
         each: impl FnMut(Fingerprint, &SeriesColumns) -> ControlFlow<()>,
-    ) -> Result<(), ShardRefusal> {
-        self.stream((shard, epoch), request)?.for_each(each).map_err(refusal_of)?;
-        self.check(shard, epoch, Access::Read)
+    ) -> Result<(), ShardRejection> {
+        self.stream((shard, epoch), request)?.for_each(each).map_err(rejection_of)?;
+        self.check(shard, epoch, AccessKind::Read)
     }
 
     /// Opens the stream of a shard's series that the request selects.
@@ -294,14 +299,14 @@ impl Replica {
         &self,
         shard: (ShardId, Epoch),
         request: &SelectRequest,
-    ) -> Result<SeriesStream<'_>, ShardRefusal> {
-        self.admit(shard, request.members)?;
+    ) -> Result<SeriesStream<'_>, ShardRejection> {
+        self.admit(shard, request.members_version)?;
         let (selection, limits) = (&request.selection, limits(request.series_max));
         let stream = match &request.only {
             None => self.engine.select_stream(shard.0, selection, limits),
-            Some(only) => self.engine.select_some(shard.0, selection, only, limits),
+            Some(only) => self.engine.select_fingerprints(shard.0, selection, only, limits),
         };
-        stream.map_err(refusal_of)
+        stream.map_err(rejection_of)
     }
 
     /// Reads label names, values or sets, shard after shard, until the receiver is gone. Blocking work: runs off
@@ -309,13 +314,13 @@ impl Replica {
     pub(crate) async fn labels(
         &self,
         request: LabelsRequest,
-        replies: mpsc::Sender<Replies<LabelsAnswer>>,
+        replies: mpsc::Sender<Replies<LabelsResponse>>,
     ) -> Result<(), PeerError> {
-        if let LabelsQuestion::Same(known) = &request.question {
+        if let LabelsQuery::CompareHashes(hashes) = &request.query {
             let same = request.shards.iter().map(|(shard, epoch)| {
-                let result = self.admit((*shard, *epoch), request.members).map(|()| {
-                    let from_ms = self.same_before(*shard, &request.selection, known.get(shard));
-                    LabelsAnswer {
+                let result = self.admit((*shard, *epoch), request.members_version).map(|()| {
+                    let from_ms = self.same_before(*shard, &request.selection, hashes.get(shard));
+                    LabelsResponse {
                         items: LabelItems::Digests { from_ms, series: Vec::new() },
                         truncated: false,
                     }
@@ -326,19 +331,20 @@ impl Replica {
             return Ok(());
         }
         let request = Arc::new(request);
-        let reading = in_parts(&request.shards, self.threads(&request.selection), |shards| {
+        let reading = read_in_parallel(&request.shards, self.threads(&request.selection), |shards| {
             let (replica, request, replies) = (self.clone(), Arc::clone(&request), replies.clone());
             move || {
-                let mut texts = replica.texts(&shards, &request).map_err(refusal_of);
-                let mut batch = Batch::default();
+                let mut strings = replica.label_strings(&shards, &request).map_err(rejection_of);
+                let mut batch = ReplyBatcher::default();
                 for (shard, epoch) in shards {
-                    let answer = replica.admit((shard, epoch), request.members).and_then(|()| {
-                        let texts = texts.as_mut().map_err(|refusal| refusal.clone())?;
-                        let answer = replica.labels_of_shard(shard, &request, texts).map_err(refusal_of)?;
-                        replica.check(shard, epoch, Access::Read).map(|()| answer)
+                    let response = replica.admit((shard, epoch), request.members_version).and_then(|()| {
+                        let strings = strings.as_mut().map_err(|rejection| rejection.clone())?;
+                        let response =
+                            replica.labels_of_shard(shard, &request, strings).map_err(rejection_of)?;
+                        replica.check(shard, epoch, AccessKind::Read).map(|()| response)
                     });
-                    let bytes = answer.as_ref().map_or(0, |answer| answer.footprint().bytes);
-                    let full = batch.add(ShardReply { shard, result: answer }, bytes);
+                    let bytes = response.as_ref().map_or(0, |response| response.footprint().bytes);
+                    let full = batch.add(ShardReply { shard, result: response }, bytes);
                     if full.is_some_and(|full| replies.blocking_send(full).is_err()) {
                         return Ok(());
                     }
@@ -353,24 +359,28 @@ impl Replica {
 
     /// Reads label names or values, if the request is for them. It reads several shards at once, because most
     /// have the same strings.
-    fn texts(
+    fn label_strings(
         &self,
         shards: &[(ShardId, Epoch)],
         request: &LabelsRequest,
-    ) -> Result<Listed<String>, StorageError> {
+    ) -> Result<LimitedList<String>, StorageError> {
         let shards: Vec<ShardId> = shards.iter().map(|(shard, _)| *shard).collect();
-        match &request.question {
-            LabelsQuestion::Names => self.engine.label_names(&shards, &request.selection, request.limit),
-            LabelsQuestion::ValuesOf(name) => {
+        match &request.query {
+            LabelsQuery::Names => self.engine.label_names(&shards, &request.selection, request.limit),
+            LabelsQuery::ValuesOf(name) => {
                 self.engine.label_values(&shards, &request.selection, name, request.limit)
             }
-            _ => Ok(Listed::nothing()),
+            _ => Ok(LimitedList::empty()),
         }
     }
 
     /// Estimates the size of a selection in these shards, by extrapolating from those that this node has.
     /// Returns `None` if it has none.
-    pub async fn estimate(&self, selection: Selection, mut shards: Vec<ShardId>) -> Option<Estimate> {
+    pub async fn estimate(
+        &self,
+        selection: Selection,
+        mut shards: Vec<ShardId>,
+    ) -> Option<SelectionEstimate> {
         let (all, placement, engine) = (shards.len() as u64, self.placement.load(), self.engine.clone());
         let is_own = |shard: &ShardId| {
             placement.record(*shard).is_some_and(|record| record.readers().any(|node| *node == self.id))
@@ -379,13 +389,13 @@ impl Replica {
         let own = shards.len() as u64;
         let estimating = tokio::task::spawn_blocking(move || {
             let mut each = shards.iter().map(|shard| engine.estimate(*shard, &selection).ok());
-            each.try_fold(Estimate::default(), |sum, one| {
-                let Estimate { series, samples } = one?;
-                Some(Estimate { series: sum.series + series, samples: sum.samples + samples })
+            each.try_fold(SelectionEstimate::default(), |sum, one| {
+                let SelectionEstimate { series, samples } = one?;
+                Some(SelectionEstimate { series: sum.series + series, samples: sum.samples + samples })
             })
         });
-        let Estimate { series, samples } = estimating.await.ok()??;
-        Some(Estimate {
+        let SelectionEstimate { series, samples } = estimating.await.ok()??;
+        Some(SelectionEstimate {
             series: (series * all).checked_div(own)?,
             samples: (samples * all).checked_div(own)?,
         })
@@ -401,12 +411,12 @@ impl Replica {
 
     /// Counts the series in memory of the shards whose epoch is current, off the async threads.
     pub(crate) async fn cardinality(&self, request: CardinalityRequest) -> CardinalityReply {
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         let mut shards = Vec::with_capacity(request.shards.len());
         for (shard, epoch) in &request.shards {
-            match self.check(*shard, *epoch, Access::Read) {
+            match self.check(*shard, *epoch, AccessKind::Read) {
                 Ok(()) => shards.push(*shard),
-                Err(refusal) => refused.push((*shard, refusal.to_string())),
+                Err(rejection) => rejected.push((*shard, rejection.to_string())),
             }
         }
         let engine = self.engine.clone();
@@ -417,15 +427,15 @@ impl Replica {
         let counted = counted.await;
         let counted = counted.unwrap_or_else(|error| {
             let reason = format!("the task that counts series failed: {error}");
-            refused.extend(shards.into_iter().map(|shard| (shard, reason.clone())));
+            rejected.extend(shards.into_iter().map(|shard| (shard, reason.clone())));
             Cardinality::default()
         });
-        CardinalityReply { counted, refused }
+        CardinalityReply { counted, rejected }
     }
 
     /// Returns the timestamp before which the selected samples of a shard match those of another replica with
     /// the hashes `theirs`.
-    fn same_before(&self, shard: ShardId, selection: &Selection, theirs: Option<&Known>) -> i64 {
+    fn same_before(&self, shard: ShardId, selection: &Selection, theirs: Option<&ShardHashes>) -> i64 {
         let range = (selection.start, selection.end);
         let same = theirs.and_then(|theirs| self.engine.same_before(shard, range, theirs));
         same.map_or(i64::MIN, |same| same.0)
@@ -436,38 +446,38 @@ impl Replica {
         &self,
         shard: ShardId,
         request: &LabelsRequest,
-        texts: &mut Listed<String>,
-    ) -> Result<LabelsAnswer, StorageError> {
+        strings: &mut LimitedList<String>,
+    ) -> Result<LabelsResponse, StorageError> {
         let (engine, selection, limit) = (&self.engine, &request.selection, request.limit);
-        let metadata = |listed: Listed<MetricMetadata>| LabelsAnswer {
+        let metadata = |listed: LimitedList<MetricMetadata>| LabelsResponse {
             items: LabelItems::Metadata(listed.items),
             truncated: listed.truncated,
         };
-        Ok(match &request.question {
-            LabelsQuestion::Names | LabelsQuestion::ValuesOf(_) => {
-                let items = LabelItems::Texts(std::mem::take(&mut texts.items));
-                LabelsAnswer { items, truncated: texts.truncated }
+        Ok(match &request.query {
+            LabelsQuery::Names | LabelsQuery::ValuesOf(_) => {
+                let items = LabelItems::Strings(std::mem::take(&mut strings.items));
+                LabelsResponse { items, truncated: strings.truncated }
             }
-            LabelsQuestion::Series => {
-                let Listed { items, truncated } = engine.series(shard, selection, limit)?;
-                LabelsAnswer { items: LabelItems::Series(items), truncated }
+            LabelsQuery::Series => {
+                let LimitedList { items, truncated } = engine.series(shard, selection, limit)?;
+                LabelsResponse { items: LabelItems::Series(items), truncated }
             }
-            LabelsQuestion::Exemplars => {
+            LabelsQuery::Exemplars => {
                 let items = LabelItems::Exemplars(engine.exemplars(shard, selection));
-                LabelsAnswer { items, truncated: false }
+                LabelsResponse { items, truncated: false }
             }
-            LabelsQuestion::Digests(known) | LabelsQuestion::Same(known) => {
-                let from_ms = self.same_before(shard, selection, known.get(&shard));
+            LabelsQuery::Digests(hashes) | LabelsQuery::CompareHashes(hashes) => {
+                let from_ms = self.same_before(shard, selection, hashes.get(&shard));
                 let series = if from_ms <= selection.end.0 {
                     let start = selection.start.max(TimestampMs(from_ms));
                     engine.digests(shard, &Selection { start, ..selection.clone() }, limits(limit))?
                 } else {
                     Vec::new()
                 };
-                LabelsAnswer { items: LabelItems::Digests { from_ms, series }, truncated: false }
+                LabelsResponse { items: LabelItems::Digests { from_ms, series }, truncated: false }
             }
-            LabelsQuestion::Metadata => metadata(engine.metadata(shard, &selection.tenant, None, limit)),
-            LabelsQuestion::MetadataOf(metric) => {
+            LabelsQuery::Metadata => metadata(engine.metadata(shard, &selection.tenant, None, limit)),
+            LabelsQuery::MetadataOf(metric) => {
                 metadata(engine.metadata(shard, &selection.tenant, Some(metric), limit))
             }
         })
@@ -479,7 +489,7 @@ fn limits(series_max: usize) -> ReadLimits {
 }
 
 /// Distributes shards over `threads` blocking threads and reads them.
-async fn in_parts<W: FnOnce() -> Result<(), PeerError> + Send + 'static>(
+async fn read_in_parallel<W: FnOnce() -> Result<(), PeerError> + Send + 'static>(
     shards: &[(ShardId, Epoch)],
     threads: usize,
     work: impl Fn(Vec<(ShardId, Epoch)>) -> W,
@@ -493,13 +503,13 @@ async fn in_parts<W: FnOnce() -> Result<(), PeerError> + Send + 'static>(
         .collect()
 }
 
-fn refusal_of(error: StorageError) -> ShardRefusal {
+fn rejection_of(error: StorageError) -> ShardRejection {
     match error {
         StorageError::TooManySeries { .. } => {
-            ShardRefusal::TooManySeries(format!("{error} (tenant setting query_series_max)"))
+            ShardRejection::TooManySeries(format!("{error} (tenant setting query_series_max)"))
         }
-        StorageError::TooManyBytes { .. } => ShardRefusal::TooManySeries(error.to_string()),
-        other => ShardRefusal::Failed(other.to_string()),
+        StorageError::TooManyBytes { .. } => ShardRejection::TooManySeries(error.to_string()),
+        other => ShardRejection::Failed(other.to_string()),
     }
 }
 
@@ -508,13 +518,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_closed_shard_holds_up_its_own_appends_only() {
-        let doors = Admission::new(3);
-        let closed = Arc::clone(&doors.0[1]).write_owned().await;
+    async fn locked_shard_blocks_only_its_own_appends() {
+        let locks = AppendLocks::new(3);
+        let closed = Arc::clone(&locks.0[1]).write_owned().await;
         let enter = |shards: &[u16]| {
             let shards = shards.iter().copied().map(ShardId).collect();
-            let doors = doors.clone();
-            async move { doors.enter(shards).await.len() }
+            let locks = locks.clone();
+            async move { locks.lock_shared(shards).await.len() }
         };
         assert_eq!(enter(&[2, 0, 9]).await, 2);
         let mut waiting = std::pin::pin!(enter(&[2, 1]));

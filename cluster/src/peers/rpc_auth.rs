@@ -21,36 +21,37 @@ const METADATA_KEY: &str = "x-saturn-cluster-token";
 /// Adds the token and the trace context to outgoing calls, and checks the token of incoming ones. Clones
 /// share the current secrets.
 #[derive(Clone)]
-pub(crate) struct Token(Arc<RwLock<Vec<Proofs>>>);
+pub(crate) struct ClusterToken(Arc<RwLock<Vec<DerivedCredentials>>>);
 
 /// The credentials derived from one secret.
-struct Proofs {
+struct DerivedCredentials {
     rpc: MetadataValue<Ascii>,
     operator: String,
     cookies: [u8; 32],
 }
 
-impl Proofs {
-    fn of(secret: &&[u8]) -> Self {
+impl DerivedCredentials {
+    fn derive(secret: &&[u8]) -> Self {
         Self { rpc: token_of(secret), operator: operator::authorization(secret), cookies: cookie_key(secret) }
     }
 }
 
-impl Token {
+impl ClusterToken {
     /// The token of a cluster's secrets: the first one's is sent, any is accepted.
     pub(crate) fn derive(secrets: &[&[u8]]) -> Self {
-        Self(Arc::new(RwLock::new(secrets.iter().map(Proofs::of).collect())))
+        Self(Arc::new(RwLock::new(secrets.iter().map(DerivedCredentials::derive).collect())))
     }
 
     /// Replaces the secrets.
     pub(crate) fn replace(&self, secrets: &[&[u8]]) {
-        *self.0.write() = secrets.iter().map(Proofs::of).collect();
+        *self.0.write() = secrets.iter().map(DerivedCredentials::derive).collect();
     }
 
     /// Rejects a call without a valid token. The comparison takes constant time.
     pub(crate) fn check(&self, request: Request<()>) -> Result<Request<()>, Status> {
         let given = request.metadata().get(METADATA_KEY).map(MetadataValue::as_bytes).unwrap_or_default();
-        let right = self.0.read().iter().filter(|wanted| is_same(given, wanted.rpc.as_bytes())).count();
+        let right =
+            self.0.read().iter().filter(|wanted| constant_time_eq(given, wanted.rpc.as_bytes())).count();
         if right > 0 {
             Ok(request)
         } else {
@@ -61,15 +62,15 @@ impl Token {
     }
 }
 
-impl Token {
+impl ClusterToken {
     /// Returns whether an `Authorization` header proves that the client knows a secret.
     pub(crate) fn is_operator(&self, header: &[u8]) -> bool {
-        self.0.read().iter().filter(|wanted| is_same(header, wanted.operator.as_bytes())).count() > 0
+        self.0.read().iter().filter(|wanted| constant_time_eq(header, wanted.operator.as_bytes())).count() > 0
     }
 
     /// Returns the keys for signing browser cookies, derived from the secrets.
     pub(crate) fn cookie_keys(&self) -> Vec<[u8; 32]> {
-        self.0.read().iter().map(|proofs| proofs.cookies).collect()
+        self.0.read().iter().map(|credentials| credentials.cookies).collect()
     }
 }
 
@@ -86,17 +87,17 @@ fn token_of(secret: &[u8]) -> MetadataValue<Ascii> {
 }
 
 /// Compares two byte strings in constant time.
-pub(crate) fn is_same(given: &[u8], wanted: &[u8]) -> bool {
+pub(crate) fn constant_time_eq(given: &[u8], wanted: &[u8]) -> bool {
     let differences = given.iter().zip(wanted).fold(0, |all, (a, b)| all | (a ^ b));
     given.len() == wanted.len() && differences == 0
 }
 
-impl Interceptor for Token {
+impl Interceptor for ClusterToken {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(token) = self.0.read().first() {
             request.metadata_mut().insert(METADATA_KEY, token.rpc.clone());
         }
-        spans::pass_on(request.metadata_mut().as_mut());
+        spans::inject_context(request.metadata_mut().as_mut());
         Ok(request)
     }
 }
@@ -107,11 +108,11 @@ mod tests {
 
     #[test]
     fn only_the_same_secret_passes() {
-        let mut mine = Token::derive(&[b"one secret of sixteen bytes"]);
+        let mut mine = ClusterToken::derive(&[b"one secret of sixteen bytes"]);
         let request = mine.call(Request::new(())).expect("stamps");
         assert!(mine.check(request).is_ok());
         let request = mine.call(Request::new(())).expect("stamps");
-        assert!(Token::derive(&[b"another secret of sixteen"]).check(request).is_err());
+        assert!(ClusterToken::derive(&[b"another secret of sixteen"]).check(request).is_err());
         assert!(mine.check(Request::new(())).is_err());
         assert!(mine.is_operator(operator::authorization(b"one secret of sixteen bytes").as_bytes()));
         assert!(!mine.is_operator(b"Bearer 00") && !mine.is_operator(b""));
@@ -120,8 +121,9 @@ mod tests {
     #[test]
     fn during_a_rotation_both_secrets_pass() {
         let (old, new): (&[u8], &[u8]) = (b"the old secret of a cluster", b"the new secret of a cluster");
-        let stamped = |secrets: &[&[u8]]| Token::derive(secrets).call(Request::new(())).expect("stamps");
-        let mine = Token::derive(&[old]);
+        let stamped =
+            |secrets: &[&[u8]]| ClusterToken::derive(secrets).call(Request::new(())).expect("stamps");
+        let mine = ClusterToken::derive(&[old]);
         let clone = mine.clone();
         assert!(mine.check(stamped(&[new, old])).is_err());
         clone.replace(&[old, new]);

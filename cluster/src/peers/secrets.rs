@@ -11,24 +11,24 @@ use tokio::sync::mpsc;
 
 use crate::membership::gossip::GossipRequest;
 use crate::membership::secret_file::{SecretFile, Secrets};
-use crate::peers::rpc_auth::Token;
+use crate::peers::rpc_auth::ClusterToken;
 
 /// Interval between checks of the file.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const POLL_EVERY: Duration = Duration::from_secs(10);
 
 /// Watches the file for as long as the node runs.
-pub(crate) async fn follow(
+pub(crate) async fn watch_file(
     file: Option<SecretFile>,
     mut hangup: Signal,
-    token: Token,
+    token: ClusterToken,
     gossip: mpsc::Sender<GossipRequest>,
 ) {
     let Some(mut file) = file else { return std::future::pending().await };
-    let mut complaint = String::new();
+    let mut last_error = String::new();
     loop {
-        let asked = tokio::select! {
+        let is_sighup = tokio::select! {
             _ = hangup.recv() => true,
-            () = tokio::time::sleep(LOOK_EVERY) => false,
+            () = tokio::time::sleep(POLL_EVERY) => false,
         };
         let path = file.path.clone();
         let read = tokio::task::spawn_blocking(move || SecretFile::read(path)).await;
@@ -37,26 +37,26 @@ pub(crate) async fn follow(
                 if read != file {
                     apply(&read.secrets, &token, &gossip).await;
                     file = read;
-                } else if asked {
+                } else if is_sighup {
                     tracing::info!("SIGHUP: the cluster secrets have not changed");
                 }
-                complaint.clear();
+                last_error.clear();
             }
-            Err(problem) => {
-                let text = problem.to_string();
-                if asked || text != complaint {
+            Err(error) => {
+                let text = error.to_string();
+                if is_sighup || text != last_error {
                     tracing::warn!(
                         file = %file.path.display(), problem = text,
                         "cannot use the secret file; keeping the current secrets"
                     );
                 }
-                complaint = text;
+                last_error = text;
             }
         }
     }
 }
 
-async fn apply(secrets: &Secrets, token: &Token, gossip: &mpsc::Sender<GossipRequest>) {
+async fn apply(secrets: &Secrets, token: &ClusterToken, gossip: &mpsc::Sender<GossipRequest>) {
     let secrets = secrets.expose();
     let keys = KeyRing::new(&secrets).expect("a file of secrets has one or two that are long enough");
     token.replace(&secrets);

@@ -23,25 +23,25 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 /// The name of a request's root span. Other spans are recorded only inside one.
 pub const REQUEST: &str = "request";
 /// Maximum number of buffered spans, and maximum number of characters in each.
-const KEPT_MAX: usize = 20_000;
+const BUFFERED_MAX: usize = 20_000;
 const TEXT_MAX: usize = 300;
 
 /// The span buffer. It is global, like the process's log.
-static KEPT: Mutex<VecDeque<(TraceId, peer::Span)>> = Mutex::new(VecDeque::new());
+static BUFFER: Mutex<VecDeque<(TraceId, peer::Span)>> = Mutex::new(VecDeque::new());
 
 /// A span processor that buffers finished spans.
 #[derive(Debug)]
-pub struct KeepSpans;
+pub struct SpanBuffer;
 
-impl SpanProcessor for KeepSpans {
+impl SpanProcessor for SpanBuffer {
     fn on_start(&self, _: &mut Started, _: &Context) {}
 
     fn on_end(&self, span: SpanData) {
-        let mut kept = KEPT.lock();
-        if kept.len() == KEPT_MAX {
-            kept.pop_front();
+        let mut buffer = BUFFER.lock();
+        if buffer.len() == BUFFERED_MAX {
+            buffer.pop_front();
         }
-        kept.push_back((span.span_context.trace_id(), message(&span)));
+        buffer.push_back((span.span_context.trace_id(), message(&span)));
     }
 
     fn force_flush(&self) -> OTelSdkResult {
@@ -62,14 +62,14 @@ fn message(span: &SpanData) -> peer::Span {
     peer::Span {
         id: u64::from_be_bytes(span.span_context.span_id().to_bytes()),
         parent: u64::from_be_bytes(span.parent_span_id.to_bytes()),
-        text: shortened(text),
+        text: truncated(text),
         start_us: span.start_time.duration_since(UNIX_EPOCH).map_or(0, micros),
         duration_us: span.end_time.duration_since(span.start_time).map_or(0, micros),
     }
 }
 
 /// Truncates a span's description, because a selector can be as long as a query.
-fn shortened(mut text: String) -> String {
+fn truncated(mut text: String) -> String {
     if let Some((end, _)) = text.char_indices().nth(TEXT_MAX) {
         text.truncate(end);
         text.push_str("...");
@@ -78,15 +78,15 @@ fn shortened(mut text: String) -> String {
 }
 
 /// Returns the buffered spans of a trace.
-pub(crate) fn kept(trace: &[u8]) -> Vec<peer::Span> {
-    let kept = KEPT.lock();
-    let of_trace = kept.iter().filter(|(id, _)| id.to_bytes() == trace);
+pub(crate) fn buffered(trace: &[u8]) -> Vec<peer::Span> {
+    let buffer = BUFFER.lock();
+    let of_trace = buffer.iter().filter(|(id, _)| id.to_bytes() == trace);
     of_trace.map(|(_, span)| span.clone()).collect()
 }
 
-struct Headers<'a>(&'a HeaderMap);
+struct HeaderExtractor<'a>(&'a HeaderMap);
 
-impl Extractor for Headers<'_> {
+impl Extractor for HeaderExtractor<'_> {
     fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key)?.to_str().ok()
     }
@@ -96,9 +96,9 @@ impl Extractor for Headers<'_> {
     }
 }
 
-struct NewHeaders<'a>(&'a mut HeaderMap);
+struct HeaderInjector<'a>(&'a mut HeaderMap);
 
-impl Injector for NewHeaders<'_> {
+impl Injector for HeaderInjector<'_> {
     fn set(&mut self, key: &str, value: String) {
         if let (Ok(name), Ok(value)) = (key.parse::<HeaderName>(), HeaderValue::try_from(value)) {
             self.0.insert(name, value);
@@ -107,11 +107,11 @@ impl Injector for NewHeaders<'_> {
 }
 
 /// Starts a request span if the headers ask for tracing. Otherwise returns a disabled span.
-pub fn wanted_by(headers: &HeaderMap, name: impl FnOnce() -> String) -> Span {
+pub fn from_headers(headers: &HeaderMap, name: impl FnOnce() -> String) -> Span {
     if !headers.contains_key("traceparent") {
         return Span::none();
     }
-    let parent = TraceContextPropagator::new().extract(&Headers(headers));
+    let parent = TraceContextPropagator::new().extract(&HeaderExtractor(headers));
     if !parent.span().span_context().is_sampled() {
         return Span::none();
     }
@@ -127,10 +127,10 @@ pub fn begin(name: &str) -> Span {
 }
 
 /// Adds the current trace context to the headers of a call, if the request is traced.
-pub(crate) fn pass_on(headers: &mut HeaderMap) {
+pub(crate) fn inject_context(headers: &mut HeaderMap) {
     let span = Span::current();
     if !span.is_none() {
-        TraceContextPropagator::new().inject_context(&span.context(), &mut NewHeaders(headers));
+        TraceContextPropagator::new().inject_context(&span.context(), &mut HeaderInjector(headers));
     }
 }
 
@@ -146,22 +146,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kept_texts_have_a_limit() {
-        assert_eq!(shortened("é".repeat(TEXT_MAX)), "é".repeat(TEXT_MAX));
-        assert_eq!(shortened("é".repeat(TEXT_MAX + 1)), "é".repeat(TEXT_MAX) + "...");
+    fn span_descriptions_are_truncated() {
+        assert_eq!(truncated("é".repeat(TEXT_MAX)), "é".repeat(TEXT_MAX));
+        assert_eq!(truncated("é".repeat(TEXT_MAX + 1)), "é".repeat(TEXT_MAX) + "...");
     }
 
     #[test]
-    fn only_whoever_wants_it_is_traced() {
+    fn only_sampled_requests_are_traced() {
         let headers = |value: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert("traceparent", HeaderValue::from_static(value));
             headers
         };
         let name = || unreachable!("nobody needs the name");
-        assert!(wanted_by(&HeaderMap::new(), name).is_none());
+        assert!(from_headers(&HeaderMap::new(), name).is_none());
         for not_sampled in ["00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00", "nonsense"] {
-            assert!(wanted_by(&headers(not_sampled), name).is_none(), "{not_sampled}");
+            assert!(from_headers(&headers(not_sampled), name).is_none(), "{not_sampled}");
         }
     }
 }

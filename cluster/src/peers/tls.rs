@@ -34,28 +34,28 @@ const FILES: [&str; 3] = ["ca.crt", "tls.crt", "tls.key"];
 const HANDSHAKE: u8 = 0x16;
 const HTTP2: &[u8] = b"h2";
 /// Interval between checks of the files.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const RELOAD_EVERY: Duration = Duration::from_secs(5);
 /// Time between two log lines about nodes that connect without TLS.
-const COMPLAIN_EVERY: Duration = Duration::from_secs(60);
+const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// Error for a missing or invalid certificate file.
 #[derive(Debug, thiserror::Error)]
 #[error("{file}: {text}")]
-pub struct TlsProblem {
+pub struct NodeTlsError {
     file: PathBuf,
     text: String,
 }
 
 /// The certificates of a node for its connections with others. Clones share them.
 #[derive(Clone)]
-pub struct NodeTls(Arc<Shared>);
+pub struct NodeTls(Arc<NodeTlsState>);
 
-struct Shared {
-    folder: PathBuf,
+struct NodeTlsState {
+    dir: PathBuf,
     /// Whether connections without TLS are allowed as well.
     is_optional: bool,
-    now: RwLock<Arc<Certificates>>,
-    complained: Mutex<Option<Instant>>,
+    current: RwLock<Arc<Certificates>>,
+    last_warning: Mutex<Option<Instant>>,
 }
 
 /// The loaded TLS configuration, with the file contents that it came from.
@@ -70,7 +70,7 @@ struct Certificates {
 /// Two values are equal if they come from the same directory and have the same mode.
 impl PartialEq for NodeTls {
     fn eq(&self, other: &Self) -> bool {
-        self.0.folder == other.0.folder && self.0.is_optional == other.0.is_optional
+        self.0.dir == other.0.dir && self.0.is_optional == other.0.is_optional
     }
 }
 
@@ -79,7 +79,7 @@ impl Eq for NodeTls {}
 /// Omits the keys.
 impl std::fmt::Debug for NodeTls {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("NodeTls").field(&self.0.folder).field(&self.0.is_optional).finish()
+        f.debug_tuple("NodeTls").field(&self.0.dir).field(&self.0.is_optional).finish()
     }
 }
 
@@ -89,66 +89,66 @@ impl NodeTls {
     /// # Errors
     ///
     /// If a file is missing or invalid.
-    pub fn read(folder: PathBuf, is_optional: bool) -> Result<Self, TlsProblem> {
-        let now = Certificates::load(&folder, read(&folder)?)?;
-        let (now, complained) = (RwLock::new(Arc::new(now)), Mutex::default());
-        Ok(Self(Arc::new(Shared { folder, is_optional, now, complained })))
+    pub fn read(dir: PathBuf, is_optional: bool) -> Result<Self, NodeTlsError> {
+        let current = Certificates::load(&dir, read(&dir)?)?;
+        let (current, last_warning) = (RwLock::new(Arc::new(current)), Mutex::default());
+        Ok(Self(Arc::new(NodeTlsState { dir, is_optional, current, last_warning })))
     }
 
-    fn now(&self) -> Arc<Certificates> {
-        Arc::clone(&self.0.now.read())
+    fn current(&self) -> Arc<Certificates> {
+        Arc::clone(&self.0.current.read())
     }
 
     /// Returns when this node's certificate expires, in Unix seconds.
     pub(crate) fn expires(&self) -> i64 {
-        self.now().expires
+        self.current().expires
     }
 
     /// Reloads the files whenever they change, forever.
-    pub(crate) async fn follow(self, registry: Arc<Mutex<Registry>>) {
+    pub(crate) async fn watch_files(self, registry: Arc<Mutex<Registry>>) {
         let expires = Gauge::<i64>::default();
         let help = "When the certificate for connections with other nodes expires, in Unix seconds";
         registry.lock().register("saturn_node_certificate_expiry_timestamp_seconds", help, expires.clone());
-        let mut complaint = String::new();
+        let mut last_error = String::new();
         loop {
             expires.set(self.expires());
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(RELOAD_EVERY).await;
             let own = self.clone();
-            let renewed = tokio::task::spawn_blocking(move || own.renew()).await;
+            let renewed = tokio::task::spawn_blocking(move || own.reload()).await;
             let problem = renewed.expect("reading files does not panic").err();
             let problem = problem.map(|problem| problem.to_string()).unwrap_or_default();
-            if !problem.is_empty() && problem != complaint {
+            if !problem.is_empty() && problem != last_error {
                 tracing::error!(
                     problem,
                     "the certificate for other nodes is invalid; the last valid one stays in force"
                 );
             }
-            complaint = problem;
+            last_error = problem;
         }
     }
 
-    fn renew(&self) -> Result<(), TlsProblem> {
-        let files = read(&self.0.folder)?;
-        if files != self.now().files {
-            let renewed = Certificates::load(&self.0.folder, files)?;
-            *self.0.now.write() = Arc::new(renewed);
+    fn reload(&self) -> Result<(), NodeTlsError> {
+        let files = read(&self.0.dir)?;
+        if files != self.current().files {
+            let renewed = Certificates::load(&self.0.dir, files)?;
+            *self.0.current.write() = Arc::new(renewed);
             tracing::info!("the changed certificate for other nodes is in force");
         }
         Ok(())
     }
 
     /// Accepts a connection from another node, after its first bytes have arrived.
-    pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Stream> {
+    pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<PeerStream> {
         let mut first = [0];
         stream.peek(&mut first).await?;
         if first[0] != HANDSHAKE {
             if self.0.is_optional {
-                return Ok(Stream::Plain(stream));
+                return Ok(PeerStream::Plain(stream));
             }
-            self.complain(stream.peer_addr()?);
+            self.warn_plaintext(stream.peer_addr()?);
             return Err(io::ErrorKind::PermissionDenied.into());
         }
-        let stream = TlsAcceptor::from(Arc::clone(&self.now().server)).accept(stream).await?;
+        let stream = TlsAcceptor::from(Arc::clone(&self.current().server)).accept(stream).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let is_node = certificate.is_some_and(|certificate| {
             ParsedCertificate::try_from(certificate)
@@ -157,12 +157,12 @@ impl NodeTls {
         if !is_node {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
-        Ok(Stream::Tls(Box::new(stream.into())))
+        Ok(PeerStream::Tls(Box::new(stream.into())))
     }
 
-    fn complain(&self, address: SocketAddr) {
-        let mut last = self.0.complained.lock();
-        if last.is_none_or(|last| last.elapsed() > COMPLAIN_EVERY) {
+    fn warn_plaintext(&self, address: SocketAddr) {
+        let mut last = self.0.last_warning.lock();
+        if last.is_none_or(|last| last.elapsed() > WARN_EVERY) {
             *last = Some(Instant::now());
             let address = address.ip();
             tracing::warn!(%address, "refusing a node that connects without TLS: give it --cluster.tls-dir, too");
@@ -171,17 +171,17 @@ impl NodeTls {
 }
 
 /// Connects to another node.
-pub(super) async fn connect(address: SocketAddr, tls: Option<&NodeTls>) -> io::Result<Stream> {
+pub(super) async fn connect(address: SocketAddr, tls: Option<&NodeTls>) -> io::Result<PeerStream> {
     let plain = async || {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         io::Result::Ok(stream)
     };
-    let Some(tls) = tls else { return Ok(Stream::Plain(plain().await?)) };
-    let connector = TlsConnector::from(Arc::clone(&tls.now().client));
+    let Some(tls) = tls else { return Ok(PeerStream::Plain(plain().await?)) };
+    let connector = TlsConnector::from(Arc::clone(&tls.current().client));
     match connector.connect(node_name(), plain().await?).await {
-        Ok(stream) => Ok(Stream::Tls(Box::new(stream.into()))),
-        Err(_) if tls.0.is_optional => Ok(Stream::Plain(plain().await?)),
+        Ok(stream) => Ok(PeerStream::Tls(Box::new(stream.into()))),
+        Err(_) if tls.0.is_optional => Ok(PeerStream::Plain(plain().await?)),
         Err(error) => Err(error),
     }
 }
@@ -190,18 +190,18 @@ fn node_name() -> ServerName<'static> {
     ServerName::try_from(NODE_NAME).expect("it is a valid name")
 }
 
-fn read(folder: &Path) -> Result<[Vec<u8>; 3], TlsProblem> {
+fn read(dir: &Path) -> Result<[Vec<u8>; 3], NodeTlsError> {
     let read = |name: &str| {
-        let file = folder.join(name);
-        std::fs::read(&file).map_err(|error| TlsProblem { text: error.to_string(), file })
+        let file = dir.join(name);
+        std::fs::read(&file).map_err(|error| NodeTlsError { text: error.to_string(), file })
     };
     let [authority, certificate, key] = FILES;
     Ok([read(authority)?, read(certificate)?, read(key)?])
 }
 
 impl Certificates {
-    fn load(folder: &Path, files: [Vec<u8>; 3]) -> Result<Self, TlsProblem> {
-        let problem = |name: &str, text: String| TlsProblem { file: folder.join(name), text };
+    fn load(dir: &Path, files: [Vec<u8>; 3]) -> Result<Self, NodeTlsError> {
+        let problem = |name: &str, text: String| NodeTlsError { file: dir.join(name), text };
         let [authority, certificate, key] = &files;
         let mut roots = RootCertStore::empty();
         for root in certificates(authority).map_err(|text| problem(FILES[0], text))? {
@@ -224,21 +224,21 @@ impl Certificates {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
         let verifier = verifier.build().map_err(|error| problem(FILES[0], error.to_string()))?;
-        let unfit =
+        let mismatch =
             |error: rustls::Error| problem(FILES[2], format!("does not fit the certificate: {error}"));
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])
             .expect("the provider has it")
             .with_client_cert_verifier(verifier)
             .with_single_cert(own.clone(), private()?)
-            .map_err(unfit)?;
+            .map_err(mismatch)?;
         server.alpn_protocols = vec![HTTP2.to_vec()];
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .expect("the provider has it")
             .with_root_certificates(roots)
             .with_client_auth_cert(own, private()?)
-            .map_err(unfit)?;
+            .map_err(mismatch)?;
         client.alpn_protocols = vec![HTTP2.to_vec()];
         Ok(Self { files, server: Arc::new(server), client: Arc::new(client), expires })
     }
@@ -253,18 +253,18 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 /// A connection with another node.
-pub(crate) enum Stream {
+pub(crate) enum PeerStream {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
 }
 
-impl Connected for Stream {
+impl Connected for PeerStream {
     type ConnectInfo = ();
 
     fn connect_info(&self) {}
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for PeerStream {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -277,7 +277,7 @@ impl AsyncRead for Stream {
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for PeerStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
@@ -334,23 +334,23 @@ mod tests {
         CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("signs")
     }
 
-    fn write(folder: &Path, authority: &Authority, name: &str) {
+    fn write(dir: &Path, authority: &Authority, name: &str) {
         let key = KeyPair::generate().expect("a key");
         let params = CertificateParams::new([name.to_owned()]).expect("valid");
         let own = params.signed_by(&key, authority).expect("signs");
         for (file, text) in FILES.into_iter().zip([authority.pem(), own.pem(), key.serialize_pem()]) {
-            std::fs::write(folder.join(file), text).expect("writes");
+            std::fs::write(dir.join(file), text).expect("writes");
         }
     }
 
     fn node(authority: &Authority, is_optional: bool) -> NodeTls {
-        let folder = tempfile::tempdir().expect("a folder");
-        write(folder.path(), authority, NODE_NAME);
-        NodeTls::read(folder.keep(), is_optional).expect("valid")
+        let dir = tempfile::tempdir().expect("a folder");
+        write(dir.path(), authority, NODE_NAME);
+        NodeTls::read(dir.keep(), is_optional).expect("valid")
     }
 
     /// Whether bytes get from one node to the other.
-    async fn talk(server: Option<NodeTls>, client: Option<NodeTls>) -> bool {
+    async fn can_connect(server: Option<NodeTls>, client: Option<NodeTls>) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listens");
         let address = listener.local_addr().expect("an address");
         let server = tokio::spawn(async move {
@@ -362,7 +362,7 @@ mod tests {
                         Ok(stream) => stream,
                         Err(_) => continue,
                     },
-                    None => Stream::Plain(stream),
+                    None => PeerStream::Plain(stream),
                 };
                 let mut text = [0; 4];
                 stream.read_exact(&mut text).await?;
@@ -385,18 +385,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_nodes_with_a_certificate_of_the_cluster_talk() {
+    async fn only_nodes_with_a_cluster_certificate_connect() {
         let (own, foreign) = (authority(), authority());
         let strict = || Some(node(&own, false));
-        assert!(talk(strict(), strict()).await);
-        assert!(!talk(strict(), None).await && !talk(None, strict()).await);
-        assert!(!talk(strict(), Some(node(&foreign, false))).await);
+        assert!(can_connect(strict(), strict()).await);
+        assert!(!can_connect(strict(), None).await && !can_connect(None, strict()).await);
+        assert!(!can_connect(strict(), Some(node(&foreign, false))).await);
         // While a cluster gets its certificates node by node, all of them talk to each other.
         let optional = || Some(node(&own, true));
         for (server, client) in
             [(optional(), None), (None, optional()), (strict(), optional()), (optional(), strict())]
         {
-            assert!(talk(server, client).await);
+            assert!(can_connect(server, client).await);
         }
     }
 
@@ -404,13 +404,13 @@ mod tests {
     async fn certificates_are_for_nodes_and_can_be_renewed() {
         let (first, second) = (authority(), authority());
         let tls = node(&first, false);
-        write(&tls.0.folder, &first, "web.example.com");
-        let problem = tls.renew().expect_err("another name").to_string();
+        write(&tls.0.dir, &first, "web.example.com");
+        let problem = tls.reload().expect_err("another name").to_string();
         assert!(problem.contains("must have the DNS name saturn-node"), "{problem}");
-        assert!(talk(Some(tls.clone()), Some(node(&first, false))).await, "the last valid one stays");
-        write(&tls.0.folder, &second, NODE_NAME);
-        tls.renew().expect("valid");
-        assert!(talk(Some(tls.clone()), Some(node(&second, false))).await);
-        assert!(!talk(Some(tls), Some(node(&first, false))).await);
+        assert!(can_connect(Some(tls.clone()), Some(node(&first, false))).await, "the last valid one stays");
+        write(&tls.0.dir, &second, NODE_NAME);
+        tls.reload().expect("valid");
+        assert!(can_connect(Some(tls.clone()), Some(node(&second, false))).await);
+        assert!(!can_connect(Some(tls), Some(node(&first, false))).await);
     }
 }

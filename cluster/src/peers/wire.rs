@@ -10,13 +10,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use saturn_model::{
-    CountedSeries, Fingerprint, Footprint, Known, Labels, SeriesColumns, SeriesExemplars, ShardId,
+    CardinalityFilter, Fingerprint, Footprint, Labels, SeriesColumns, SeriesExemplars, ShardHashes, ShardId,
     TimestampMs,
 };
 use saturn_proto::{WireError, convert, peer};
 use saturn_replication::{
-    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, FencedBatch, LabelItems, LabelsAnswer,
-    LabelsQuestion, LabelsRequest, PeerError, Position, Replies, SelectRequest, ShardRefusal, ShardReply,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, FencedBatch, LabelItems, LabelsQuery,
+    LabelsRequest, LabelsResponse, PeerError, ReplicaPosition, Replies, SelectRequest, ShardRejection,
+    ShardReply,
 };
 use saturn_ring::{Deletion, Epoch, MoveStep, NodeId, Placement, ShardRecord, SlotMove};
 use saturn_storage::EXPORT_BYTES_MAX;
@@ -42,11 +43,11 @@ pub(crate) fn peer_error(status: &Status) -> PeerError {
     }
 }
 
-fn broken(error: &WireError) -> PeerError {
+fn invalid_response(error: &WireError) -> PeerError {
     PeerError::Failed(format!("invalid response from peer: {error}"))
 }
 
-fn misfit(what: &str) -> PeerError {
+fn mismatch(what: &str) -> PeerError {
     PeerError::Failed(format!("the response of the peer does not match the request: {what}"))
 }
 
@@ -81,17 +82,19 @@ pub(crate) fn append_reply_message(
     durable: Option<peer::DurablePosition>,
     held_up: bool,
 ) -> peer::AppendReply {
-    let refused =
-        |refusal| peer::BatchReply { refusal: Some(refusal_message(refusal)), ..peer::BatchReply::default() };
+    let rejected = |rejection| peer::BatchReply {
+        refusal: Some(rejection_message(rejection)),
+        ..peer::BatchReply::default()
+    };
     let message = |reply| match reply {
         BatchReply::Stored { unknown } => peer::BatchReply { unknown, ..peer::BatchReply::default() },
-        BatchReply::Stale(record) => refused(ShardRefusal::Stale(record)),
-        BatchReply::Behind => refused(ShardRefusal::Behind),
-        BatchReply::NotOwner => refused(ShardRefusal::NotOwner),
+        BatchReply::Stale(record) => rejected(ShardRejection::Stale(record)),
+        BatchReply::Behind => rejected(ShardRejection::Behind),
+        BatchReply::NotOwner => rejected(ShardRejection::NotOwner),
         BatchReply::TooManySeries { series, limit, reason } => {
-            peer::BatchReply { unknown: series, limit, ..refused(ShardRefusal::TooManySeries(reason)) }
+            peer::BatchReply { unknown: series, limit, ..rejected(ShardRejection::TooManySeries(reason)) }
         }
-        BatchReply::Failed(text) => refused(ShardRefusal::Failed(text)),
+        BatchReply::Failed(text) => rejected(ShardRejection::Failed(text)),
     };
     peer::AppendReply { batches: replies.into_iter().map(message).collect(), durable, held_up }
 }
@@ -101,33 +104,33 @@ pub(crate) fn append_reply(
     message: peer::AppendReply,
 ) -> Result<Vec<BatchReply>, PeerError> {
     if message.batches.len() != request.batches.len() {
-        return Err(misfit("wrong number of batches"));
+        return Err(mismatch("wrong number of batches"));
     }
     let reply = |(reply, fenced): (peer::BatchReply, &FencedBatch)| {
         let count = u32::try_from(fenced.batch.series_count()).unwrap_or(u32::MAX);
         if reply.unknown.iter().any(|index| *index >= count) {
-            return Err(misfit("series that were not sent"));
+            return Err(mismatch("series that were not sent"));
         }
-        Ok(match reply.refusal.map(refusal_from).transpose()? {
+        Ok(match reply.refusal.map(rejection_from).transpose()? {
             None => BatchReply::Stored { unknown: reply.unknown },
-            Some(ShardRefusal::TooManySeries(reason)) => {
+            Some(ShardRejection::TooManySeries(reason)) => {
                 let series = if reply.unknown.is_empty() { (0..count).collect() } else { reply.unknown };
                 BatchReply::TooManySeries { series, limit: reply.limit, reason }
             }
-            Some(refusal) => refusal.into(),
+            Some(rejection) => rejection.into(),
         })
     };
     message.batches.into_iter().zip(&request.batches).map(reply).collect()
 }
 
-pub(crate) fn refusal_message(refusal: ShardRefusal) -> peer::Refusal {
+pub(crate) fn rejection_message(rejection: ShardRejection) -> peer::Refusal {
     use peer::refusal::Kind;
-    let (kind, record, text) = match refusal {
-        ShardRefusal::Stale(record) => (Kind::StaleEpoch, Some(record), String::new()),
-        ShardRefusal::Behind => (Kind::Behind, None, String::new()),
-        ShardRefusal::NotOwner => (Kind::NotOwner, None, String::new()),
-        ShardRefusal::Failed(text) => (Kind::Failed, None, text),
-        ShardRefusal::TooManySeries(text) => (Kind::TooManySeries, None, text),
+    let (kind, record, text) = match rejection {
+        ShardRejection::Stale(record) => (Kind::StaleEpoch, Some(record), String::new()),
+        ShardRejection::Behind => (Kind::Behind, None, String::new()),
+        ShardRejection::NotOwner => (Kind::NotOwner, None, String::new()),
+        ShardRejection::Failed(text) => (Kind::Failed, None, text),
+        ShardRejection::TooManySeries(text) => (Kind::TooManySeries, None, text),
     };
     peer::Refusal { kind: kind.into(), record: record.map(|record| record_message(&record)), text }
 }
@@ -149,10 +152,10 @@ pub(crate) fn record_message(record: &ShardRecord) -> peer::ShardRecord {
 }
 
 pub(crate) fn record_from(message: peer::ShardRecord) -> Result<ShardRecord, PeerError> {
-    let node = |id: &String| NodeId::new(id).map_err(|e| misfit(&e.to_string()));
+    let node = |id: &String| NodeId::new(id).map_err(|e| mismatch(&e.to_string()));
     let slots = message.slots.iter().map(node).collect::<Result<_, _>>()?;
     let moving = message.moving.map(|moving| {
-        let slot = u8::try_from(moving.slot).map_err(|_| misfit("a slot beyond 255"))?;
+        let slot = u8::try_from(moving.slot).map_err(|_| mismatch("a slot beyond 255"))?;
         let step = if moving.activated { MoveStep::Activated } else { MoveStep::Begun };
         Ok(SlotMove { slot, to: node(&moving.to)?, step })
     });
@@ -162,23 +165,23 @@ pub(crate) fn record_from(message: peer::ShardRecord) -> Result<ShardRecord, Pee
 }
 
 fn deletion_from(message: &peer::Deletion) -> Result<Deletion, PeerError> {
-    let id = Uuid::from_slice(&message.id).map_err(|_| misfit("a deletion's id is not 16 bytes"))?;
+    let id = Uuid::from_slice(&message.id).map_err(|_| mismatch("a deletion's id is not 16 bytes"))?;
     let selections = message.selections.iter().map(convert::selection_from_message);
-    let selections = selections.collect::<Result<_, _>>().map_err(|e| misfit(&e.to_string()))?;
+    let selections = selections.collect::<Result<_, _>>().map_err(|e| mismatch(&e.to_string()))?;
     Ok(Deletion { id, epoch: Epoch(message.epoch), selections })
 }
 
-pub(crate) fn refusal_from(refusal: peer::Refusal) -> Result<ShardRefusal, PeerError> {
+pub(crate) fn rejection_from(rejection: peer::Refusal) -> Result<ShardRejection, PeerError> {
     use peer::refusal::Kind;
-    Ok(match refusal.kind() {
+    Ok(match rejection.kind() {
         Kind::StaleEpoch => {
-            let record = refusal.record.ok_or_else(|| misfit("stale epoch without a record"))?;
-            ShardRefusal::Stale(record_from(record)?)
+            let record = rejection.record.ok_or_else(|| mismatch("stale epoch without a record"))?;
+            ShardRejection::Stale(record_from(record)?)
         }
-        Kind::Behind => ShardRefusal::Behind,
-        Kind::NotOwner => ShardRefusal::NotOwner,
-        Kind::TooManySeries => ShardRefusal::TooManySeries(refusal.text),
-        Kind::Failed | Kind::Unspecified => ShardRefusal::Failed(refusal.text),
+        Kind::Behind => ShardRejection::Behind,
+        Kind::NotOwner => ShardRejection::NotOwner,
+        Kind::TooManySeries => ShardRejection::TooManySeries(rejection.text),
+        Kind::Failed | Kind::Unspecified => ShardRejection::Failed(rejection.text),
     })
 }
 
@@ -203,7 +206,7 @@ pub(crate) fn select_request(cluster: Bytes, request: &SelectRequest) -> peer::S
         selection: Some(convert::selection_to_message(&request.selection)),
         shards: shards_message(&request.shards),
         series_max: request.series_max as u64,
-        members: request.members,
+        members: request.members_version,
         only: request.only.iter().flat_map(|only| only.iter().flat_map(|series| series.to_bytes())).collect(),
     }
 }
@@ -212,7 +215,7 @@ pub(crate) fn select_request_from(message: &peer::SelectRequest) -> Result<Selec
     Ok(SelectRequest {
         selection: selection_from(message.selection.as_ref())?,
         shards: shards_from(&message.shards)?,
-        members: message.members,
+        members_version: message.members,
         series_max: usize::try_from(message.series_max).unwrap_or(usize::MAX),
         only: (!message.only.is_empty()).then(|| {
             let (only, _) = message.only.as_chunks::<16>();
@@ -248,11 +251,11 @@ impl FrameWriter {
     }
 
     /// Returns the last frame. After a rejection, the receiver discards the series that were sent.
-    pub(crate) fn finish(self, read: Result<(), ShardRefusal>) -> peer::SelectFrame {
+    pub(crate) fn finish(self, read: Result<(), ShardRejection>) -> peer::SelectFrame {
         match read {
             Ok(()) => peer::SelectFrame { done: true, ..self.frame },
-            Err(refusal) => peer::SelectFrame {
-                refusal: Some(refusal_message(refusal)),
+            Err(rejection) => peer::SelectFrame {
+                refusal: Some(rejection_message(rejection)),
                 done: true,
                 ..empty_frame(self.frame.shard)
             },
@@ -268,20 +271,20 @@ fn empty_frame(shard: u32) -> peer::SelectFrame {
 pub(crate) struct SelectCollector {
     series_max: usize,
     /// The shards whose last frame has not come.
-    open: HashMap<ShardId, Growing>,
+    open: HashMap<ShardId, PartialShard>,
 }
 
 /// The data received so far for one shard.
 #[derive(Default)]
-struct Growing {
+struct PartialShard {
     series: Vec<SeriesColumns>,
     /// The size of all its series.
-    held: Footprint,
+    footprint: Footprint,
 }
 
 impl SelectCollector {
     pub(crate) fn new(request: &SelectRequest) -> Self {
-        let open = request.shards.iter().map(|(shard, _)| (*shard, Growing::default()));
+        let open = request.shards.iter().map(|(shard, _)| (*shard, PartialShard::default()));
         Self { series_max: request.series_max, open: open.collect() }
     }
 
@@ -290,26 +293,26 @@ impl SelectCollector {
     pub(crate) fn add(
         &mut self,
         frame: peer::SelectFrame,
-        hold: impl FnOnce(ShardId, Footprint) -> Result<(), PeerError>,
+        charge: impl FnOnce(ShardId, Footprint) -> Result<(), PeerError>,
     ) -> Result<Option<ShardReply<Vec<SeriesColumns>>>, PeerError> {
-        let shard = convert::shard_from_number(frame.shard).map_err(|e| broken(&e))?;
-        let unexpected = || misfit("a shard that was not requested, or that was already complete");
-        let growing = self.open.get_mut(&shard).ok_or_else(unexpected)?;
+        let shard = convert::shard_from_number(frame.shard).map_err(|e| invalid_response(&e))?;
+        let unexpected = || mismatch("a shard that was not requested, or that was already complete");
+        let partial = self.open.get_mut(&shard).ok_or_else(unexpected)?;
         for message in &frame.series {
-            let series = convert::series_from_message(message).map_err(|e| broken(&e))?;
-            growing.held += series.footprint();
-            growing.series.push(series);
+            let series = convert::series_from_message(message).map_err(|e| invalid_response(&e))?;
+            partial.footprint += series.footprint();
+            partial.series.push(series);
         }
-        if growing.series.len() > self.series_max {
-            return Err(misfit("more series than requested"));
+        if partial.series.len() > self.series_max {
+            return Err(mismatch("more series than requested"));
         }
-        hold(shard, growing.held)?;
+        charge(shard, partial.footprint)?;
         if !frame.done {
             return Ok(None);
         }
         let whole = self.open.remove(&shard).ok_or_else(unexpected)?;
         let result = match frame.refusal {
-            Some(refusal) => Err(refusal_from(refusal)?),
+            Some(rejection) => Err(rejection_from(rejection)?),
             None => Ok(whole.series),
         };
         Ok(Some(ShardReply { shard, result }))
@@ -318,33 +321,33 @@ impl SelectCollector {
     /// Checks that the stream has completed all shards.
     pub(crate) fn finish(self) -> Result<(), PeerError> {
         if !self.open.is_empty() {
-            return Err(misfit("the stream ended before its last frame"));
+            return Err(mismatch("the stream ended before its last frame"));
         }
         Ok(())
     }
 }
 
-pub(crate) fn position(position: Position) -> peer::Position {
-    let Position { process, at_us, epochs } = position;
+pub(crate) fn position(position: ReplicaPosition) -> peer::Position {
+    let ReplicaPosition { process, at_us, epochs } = position;
     peer::Position { process, at_us, epochs }
 }
 
-pub(crate) fn position_from(position: peer::Position) -> Position {
+pub(crate) fn position_from(position: peer::Position) -> ReplicaPosition {
     let peer::Position { process, at_us, epochs } = position;
-    Position { process, at_us, epochs }
+    ReplicaPosition { process, at_us, epochs }
 }
 
 pub(crate) fn labels_request(cluster: Bytes, request: &LabelsRequest) -> peer::LabelsRequest {
     use peer::labels_request::What;
-    let what = match &request.question {
-        LabelsQuestion::Names => What::Names(true),
-        LabelsQuestion::ValuesOf(name) => What::ValuesOf(name.clone()),
-        LabelsQuestion::Series => What::Series(true),
-        LabelsQuestion::Exemplars => What::Exemplars(true),
-        LabelsQuestion::Metadata => What::Metadata(true),
-        LabelsQuestion::MetadataOf(metric) => What::MetadataOf(metric.clone()),
-        LabelsQuestion::Digests(_) => What::Digests(true),
-        LabelsQuestion::Same(_) => What::Same(true),
+    let what = match &request.query {
+        LabelsQuery::Names => What::Names(true),
+        LabelsQuery::ValuesOf(name) => What::ValuesOf(name.clone()),
+        LabelsQuery::Series => What::Series(true),
+        LabelsQuery::Exemplars => What::Exemplars(true),
+        LabelsQuery::Metadata => What::Metadata(true),
+        LabelsQuery::MetadataOf(metric) => What::MetadataOf(metric.clone()),
+        LabelsQuery::Digests(_) => What::Digests(true),
+        LabelsQuery::CompareHashes(_) => What::Same(true),
     };
     peer::LabelsRequest {
         cluster,
@@ -352,60 +355,65 @@ pub(crate) fn labels_request(cluster: Bytes, request: &LabelsRequest) -> peer::L
         shards: shards_message(&request.shards),
         what: Some(what),
         limit: request.limit as u64,
-        members: request.members,
+        members: request.members_version,
         together: true,
-        known: match &request.question {
-            LabelsQuestion::Digests(known) | LabelsQuestion::Same(known) => {
-                known.iter().map(known_message).collect()
+        known: match &request.query {
+            LabelsQuery::Digests(known) | LabelsQuery::CompareHashes(known) => {
+                known.iter().map(hashes_message).collect()
             }
             _ => Vec::new(),
         },
     }
 }
 
-fn known_message((shard, Known { windows, lately }): (&ShardId, &Known)) -> peer::Known {
+fn hashes_message(
+    (shard, ShardHashes { windows, recent_sums: lately }): (&ShardId, &ShardHashes),
+) -> peer::Known {
     peer::Known { shard: shard.0.into(), windows: windows.clone(), lately: lately.clone() }
 }
 
-fn known_from(message: &peer::Known) -> Result<(ShardId, Known), WireError> {
+fn hashes_from(message: &peer::Known) -> Result<(ShardId, ShardHashes), WireError> {
     let peer::Known { shard, windows, lately } = message;
-    Ok((convert::shard_from_number(*shard)?, Known { windows: windows.clone(), lately: lately.clone() }))
+    Ok((
+        convert::shard_from_number(*shard)?,
+        ShardHashes { windows: windows.clone(), recent_sums: lately.clone() },
+    ))
 }
 
 pub(crate) fn labels_request_from(message: &peer::LabelsRequest) -> Result<LabelsRequest, WireError> {
     use peer::labels_request::What;
-    let question = match &message.what {
-        Some(What::Names(_)) => LabelsQuestion::Names,
-        Some(What::ValuesOf(name)) => LabelsQuestion::ValuesOf(name.clone()),
-        Some(What::Series(_)) => LabelsQuestion::Series,
-        Some(What::Exemplars(_)) => LabelsQuestion::Exemplars,
-        Some(What::Metadata(_)) => LabelsQuestion::Metadata,
-        Some(What::MetadataOf(metric)) => LabelsQuestion::MetadataOf(metric.clone()),
+    let query = match &message.what {
+        Some(What::Names(_)) => LabelsQuery::Names,
+        Some(What::ValuesOf(name)) => LabelsQuery::ValuesOf(name.clone()),
+        Some(What::Series(_)) => LabelsQuery::Series,
+        Some(What::Exemplars(_)) => LabelsQuery::Exemplars,
+        Some(What::Metadata(_)) => LabelsQuery::Metadata,
+        Some(What::MetadataOf(metric)) => LabelsQuery::MetadataOf(metric.clone()),
         Some(What::Digests(_)) => {
-            LabelsQuestion::Digests(message.known.iter().map(known_from).collect::<Result<_, _>>()?)
+            LabelsQuery::Digests(message.known.iter().map(hashes_from).collect::<Result<_, _>>()?)
         }
         Some(What::Same(_)) => {
-            LabelsQuestion::Same(message.known.iter().map(known_from).collect::<Result<_, _>>()?)
+            LabelsQuery::CompareHashes(message.known.iter().map(hashes_from).collect::<Result<_, _>>()?)
         }
         None => return Err(WireError::Invalid("a labels request without a question".into())),
     };
     let selection = selection_from(message.selection.as_ref())?;
     let limit = usize::try_from(message.limit).unwrap_or(usize::MAX);
     let shards = shards_from(&message.shards)?;
-    Ok(LabelsRequest { selection, shards, members: message.members, question, limit })
+    Ok(LabelsRequest { selection, shards, members_version: message.members, query, limit })
 }
 
 /// Encodes one shard's response. A response that is too large for a message becomes a rejection.
-pub(crate) fn shard_labels_message(reply: ShardReply<LabelsAnswer>) -> peer::ShardLabels {
+pub(crate) fn shard_labels_message(reply: ShardReply<LabelsResponse>) -> peer::ShardLabels {
     let shard = peer::ShardLabels { shard: u32::from(reply.shard.0), ..peer::ShardLabels::default() };
-    let refusal = match reply.result {
-        Ok(LabelsAnswer { items, truncated }) => {
+    let rejection = match reply.result {
+        Ok(LabelsResponse { items, truncated }) => {
             let message = labels_message(shard.clone(), items, truncated);
             let bytes = message.encoded_len();
             if bytes <= MESSAGE_BYTES_MAX {
                 return message;
             }
-            ShardRefusal::TooManySeries(format!(
+            ShardRejection::TooManySeries(format!(
                 "the labels of shard {} take {} MiB, over the limit of {} MiB: select fewer series, or \
                  set a limit",
                 reply.shard,
@@ -413,16 +421,16 @@ pub(crate) fn shard_labels_message(reply: ShardReply<LabelsAnswer>) -> peer::Sha
                 MESSAGE_BYTES_MAX >> 20
             ))
         }
-        Err(refusal) => refusal,
+        Err(rejection) => rejection,
     };
-    peer::ShardLabels { refusal: Some(refusal_message(refusal)), ..shard }
+    peer::ShardLabels { refusal: Some(rejection_message(rejection)), ..shard }
 }
 
 fn labels_message(shard: peer::ShardLabels, items: LabelItems, truncated: bool) -> peer::ShardLabels {
     let encoded = |labels: &Labels| labels.as_encoded().to_owned();
     let shard = peer::ShardLabels { truncated, ..shard };
     match items {
-        LabelItems::Texts(texts) => peer::ShardLabels { texts, ..shard },
+        LabelItems::Strings(texts) => peer::ShardLabels { texts, ..shard },
         LabelItems::Series(series) => {
             peer::ShardLabels { texts: series.iter().map(encoded).collect(), ..shard }
         }
@@ -457,7 +465,7 @@ fn labels_message(shard: peer::ShardLabels, items: LabelItems, truncated: bool) 
 pub(crate) fn shards_labels(
     request: &LabelsRequest,
     mut labels: peer::ShardLabels,
-) -> Result<Replies<LabelsAnswer>, PeerError> {
+) -> Result<Replies<LabelsResponse>, PeerError> {
     let others = std::mem::take(&mut labels.others);
     [labels].into_iter().chain(others).map(|labels| shard_labels(request, labels)).collect()
 }
@@ -465,26 +473,26 @@ pub(crate) fn shards_labels(
 fn shard_labels(
     request: &LabelsRequest,
     mut labels: peer::ShardLabels,
-) -> Result<ShardReply<LabelsAnswer>, PeerError> {
-    let shard = convert::shard_from_number(labels.shard).map_err(|e| broken(&e))?;
+) -> Result<ShardReply<LabelsResponse>, PeerError> {
+    let shard = convert::shard_from_number(labels.shard).map_err(|e| invalid_response(&e))?;
     let truncated = labels.truncated;
     let result = match labels.refusal.take() {
-        Some(refusal) => Err(refusal_from(refusal)?),
-        None if labels.texts.len() > request.limit => return Err(misfit("more items than requested")),
+        Some(rejection) => Err(rejection_from(rejection)?),
+        None if labels.texts.len() > request.limit => return Err(mismatch("more items than requested")),
         None => {
-            let items = label_items(&request.question, labels).map_err(|e| broken(&e))?;
-            Ok(LabelsAnswer { items, truncated })
+            let items = label_items(&request.query, labels).map_err(|e| invalid_response(&e))?;
+            Ok(LabelsResponse { items, truncated })
         }
     };
     Ok(ShardReply { shard, result })
 }
 
-fn label_items(question: &LabelsQuestion, message: peer::ShardLabels) -> Result<LabelItems, WireError> {
+fn label_items(query: &LabelsQuery, message: peer::ShardLabels) -> Result<LabelItems, WireError> {
     let sets = || message.texts.iter().map(|text| convert::labels_from_text(text));
-    Ok(match question {
-        LabelsQuestion::Names | LabelsQuestion::ValuesOf(_) => LabelItems::Texts(message.texts),
-        LabelsQuestion::Series => LabelItems::Series(sets().collect::<Result<_, _>>()?),
-        LabelsQuestion::Exemplars => {
+    Ok(match query {
+        LabelsQuery::Names | LabelsQuery::ValuesOf(_) => LabelItems::Strings(message.texts),
+        LabelsQuery::Series => LabelItems::Series(sets().collect::<Result<_, _>>()?),
+        LabelsQuery::Exemplars => {
             let empty = |labels| Ok(SeriesExemplars { labels: labels?, exemplars: Vec::new() });
             let mut series = sets().map(empty).collect::<Result<Vec<_>, WireError>>()?;
             for exemplar in &message.exemplars {
@@ -494,10 +502,10 @@ fn label_items(question: &LabelsQuestion, message: peer::ShardLabels) -> Result<
             }
             LabelItems::Exemplars(series)
         }
-        LabelsQuestion::Metadata | LabelsQuestion::MetadataOf(_) => {
+        LabelsQuery::Metadata | LabelsQuery::MetadataOf(_) => {
             LabelItems::Metadata(message.metadata.iter().map(convert::metadata_from_message).collect())
         }
-        LabelsQuestion::Digests(_) | LabelsQuestion::Same(_) => {
+        LabelsQuery::Digests(_) | LabelsQuery::CompareHashes(_) => {
             let (digests, []) = message.digests.as_chunks::<DIGEST_BYTES>() else {
                 return Err(WireError::Invalid("digests are cut off".into()));
             };
@@ -529,7 +537,7 @@ pub(crate) fn count_request_from(message: &peer::CountRequest) -> Result<Cardina
         tenant: convert::tenant_from_text(&message.tenant)?,
         shards: shards_from(&message.shards)?,
         top: message.top as usize,
-        counted: CountedSeries {
+        counted: CardinalityFilter {
             matchers: convert::matchers_from_messages(&message.matchers)?,
             since: message.since_ms.map(TimestampMs),
             labels: message.labels.clone(),
@@ -538,16 +546,18 @@ pub(crate) fn count_request_from(message: &peer::CountRequest) -> Result<Cardina
 }
 
 pub(crate) fn count_reply_message(reply: CardinalityReply) -> peer::CountReply {
-    let refused = |(shard, text): (ShardId, String)| peer::ShardRefusal { shard: u32::from(shard.0), text };
-    let refused = reply.refused.into_iter().map(refused).collect();
-    peer::CountReply { refused, ..convert::cardinality_to_message(reply.counted) }
+    let rejected = |(shard, text): (ShardId, String)| peer::ShardRefusal { shard: u32::from(shard.0), text };
+    let rejected = reply.rejected.into_iter().map(rejected).collect();
+    peer::CountReply { refused: rejected, ..convert::cardinality_to_message(reply.counted) }
 }
 
 pub(crate) fn count_reply(message: peer::CountReply) -> Result<CardinalityReply, PeerError> {
-    let refused =
-        |refusal: &peer::ShardRefusal| Ok((convert::shard_from_number(refusal.shard)?, refusal.text.clone()));
-    let refused = message.refused.iter().map(refused).collect::<Result<_, _>>().map_err(|e| broken(&e))?;
-    Ok(CardinalityReply { counted: convert::cardinality_from_message(message), refused })
+    let rejected = |rejection: &peer::ShardRefusal| {
+        Ok((convert::shard_from_number(rejection.shard)?, rejection.text.clone()))
+    };
+    let rejected =
+        message.refused.iter().map(rejected).collect::<Result<_, _>>().map_err(|e| invalid_response(&e))?;
+    Ok(CardinalityReply { counted: convert::cardinality_from_message(message), rejected })
 }
 
 #[cfg(test)]
@@ -566,29 +576,29 @@ mod tests {
         SelectRequest {
             selection: Selection { tenant, matchers: Vec::new(), start, end, windows: None },
             shards: (0..shards).map(|shard| (ShardId(shard), Epoch(1))).collect(),
-            members: 3,
+            members_version: 3,
             series_max: 10,
             only: None,
         }
     }
 
     #[test]
-    fn frames_are_put_together_and_a_late_refusal_counts() {
+    fn frames_are_assembled_and_a_late_rejection_applies() {
         let mut collector = SelectCollector::new(&request(2));
         let (mut full, mut held, mut replies) = (0, Vec::new(), Vec::new());
-        for (shard, read) in [(0, Ok(())), (1, Err(ShardRefusal::Failed("damaged".into())))] {
+        for (shard, read) in [(0, Ok(())), (1, Err(ShardRejection::Failed("damaged".into())))] {
             let mut writer = FrameWriter::new(ShardId(shard), 30);
-            let mut hold = |shard: ShardId, held_now: Footprint| {
+            let mut charge = |shard: ShardId, held_now: Footprint| {
                 held.push((shard.0, held_now.samples));
                 Ok(())
             };
             for name in ["a", "b", "c"] {
                 if let Some(frame) = writer.push(&series(name)) {
                     full += 1;
-                    assert!(collector.add(frame, &mut hold).expect("own frame").is_none());
+                    assert!(collector.add(frame, &mut charge).expect("own frame").is_none());
                 }
             }
-            replies.extend(collector.add(writer.finish(read), &mut hold).expect("own frame"));
+            replies.extend(collector.add(writer.finish(read), &mut charge).expect("own frame"));
         }
         assert!(full >= 2, "{full} frames were full");
         assert!(held.contains(&(0, 9)) && held.contains(&(1, 3)), "{held:?}");
@@ -598,14 +608,14 @@ mod tests {
             Some(series.iter().map(|series| series.labels.metric_name().to_owned()).collect())
         };
         assert_eq!(names(&replies[0]), Some(vec!["a".into(), "b".into(), "c".into()]));
-        assert!(matches!(&replies[1].result, Err(ShardRefusal::Failed(text)) if text == "damaged"));
+        assert!(matches!(&replies[1].result, Err(ShardRejection::Failed(text)) if text == "damaged"));
     }
 
     #[test]
     fn exemplars_travel_with_their_series() {
-        let SelectRequest { selection, shards, members, .. } = request(2);
-        let question = LabelsQuestion::Exemplars;
-        let request = LabelsRequest { selection, question, shards, members, limit: 9 };
+        let SelectRequest { selection, shards, members_version: members, .. } = request(2);
+        let query = LabelsQuery::Exemplars;
+        let request = LabelsRequest { selection, query, shards, members_version: members, limit: 9 };
         let exemplar = |time| Exemplar {
             timestamp: TimestampMs(time),
             value: -0.0,
@@ -616,7 +626,7 @@ mod tests {
             exemplars: times.iter().map(|time| exemplar(*time)).collect(),
         };
         let items = LabelItems::Exemplars(vec![of("a", &[1, 2]), of("b", &[3])]);
-        let answer = LabelsAnswer { items, truncated: false };
+        let answer = LabelsResponse { items, truncated: false };
         let reply = ShardReply { shard: ShardId(1), result: Ok(answer.clone()) };
         let mut message = shard_labels_message(reply);
         let back = shard_labels(&request, message.clone()).expect("own reply");
@@ -626,30 +636,30 @@ mod tests {
     }
 
     #[test]
-    fn labels_that_no_message_holds_are_refused() {
+    fn oversized_label_responses_are_rejected() {
         let of_bytes = |bytes: usize| {
-            let items = LabelItems::Texts(vec!["x".repeat(bytes)]);
+            let items = LabelItems::Strings(vec!["x".repeat(bytes)]);
             shard_labels_message(ShardReply {
                 shard: ShardId(3),
-                result: Ok(LabelsAnswer { items, truncated: false }),
+                result: Ok(LabelsResponse { items, truncated: false }),
             })
         };
         assert_eq!(of_bytes(9).refusal, None);
-        let refusal = of_bytes(MESSAGE_BYTES_MAX).refusal.expect("too large");
+        let rejection = of_bytes(MESSAGE_BYTES_MAX).refusal.expect("too large");
         assert!(
-            refusal.text.contains("select fewer series")
-                && refusal.kind() == peer::refusal::Kind::TooManySeries
+            rejection.text.contains("select fewer series")
+                && rejection.kind() == peer::refusal::Kind::TooManySeries
         );
     }
 
     #[test]
-    fn an_answer_without_its_last_frame_is_none() {
+    fn response_without_its_last_frame_is_an_error() {
         let mut collector = SelectCollector::new(&request(1));
         let mut writer = FrameWriter::new(ShardId(0), 1);
         let frame = writer.push(&series("a")).expect("full");
         let over = PeerError::OverBudget(OverBudget::Samples { samples_max: 1 });
-        let refused = collector.add(frame.clone(), |_, _| Err(over.clone()));
-        assert_eq!(refused.expect_err("held"), over);
+        let rejected = collector.add(frame.clone(), |_, _| Err(over.clone()));
+        assert_eq!(rejected.expect_err("held"), over);
         collector.add(frame, |_, _| Ok(())).expect("own frame");
         assert!(collector.finish().is_err());
     }

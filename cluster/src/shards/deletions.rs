@@ -7,14 +7,14 @@ use anyhow::Context as _;
 use futures::StreamExt as _;
 use saturn_model::{Selection, ShardId};
 use saturn_ring::{
-    ArchiveDeletion, ArchiveIndex, DELETIONS_MAX, Epoch, NodeId, Overdue, Placement, ShardRecord,
+    ArchiveDeletion, ArchiveIndex, DELETIONS_MAX, Epoch, NodeId, PendingDeletions, Placement, ShardRecord,
 };
 use saturn_storage::{AgreedDeletions, Engine, StorageError};
 use uuid::Uuid;
 
 use crate::membership::durability::LostShards;
-use crate::metadata::authority::Authority;
-use crate::metadata::raft::{MetaCommand, ProposeError, Row, RowsCommand};
+use crate::metadata::authority::LeaderClient;
+use crate::metadata::raft::{MetaCommand, ProposeError, StoreCommand, StoreEntry};
 
 /// Most bytes that the selectors of one deletion may take.
 const SELECTORS_BYTES_MAX: usize = 4096;
@@ -22,9 +22,9 @@ const SELECTORS_BYTES_MAX: usize = 4096;
 /// send each other all records in one message (`wire::MESSAGE_BYTES_MAX`).
 const RECORDS_BYTES_MAX: usize = 32 << 20;
 /// Number of shards that commit a deletion concurrently.
-const DECISIONS_AT_ONCE: usize = 64;
+const COMMITS_AT_ONCE: usize = 64;
 /// Timeout for the commits of all shards.
-const DECISIONS_WITHIN: Duration = Duration::from_secs(30);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the maximum size of one deletion in a cluster of `shards` shards.
 pub(crate) fn selectors_bytes_max(shards: u16) -> usize {
@@ -33,28 +33,28 @@ pub(crate) fn selectors_bytes_max(shards: u16) -> usize {
 
 /// Commits a deletion in every shard, because the tenant's series may have been in other shards before.
 /// Returns the new records, and the shards that failed with their errors.
-pub(crate) async fn agree(
-    authority: &Authority,
+pub(crate) async fn commit(
+    leader_client: &LeaderClient,
     selections: &[Selection],
 ) -> (Vec<(ShardId, ShardRecord)>, Vec<(ShardId, String)>) {
     let id = Uuid::new_v4();
-    let end = tokio::time::Instant::now() + DECISIONS_WITHIN;
-    let late =
-        |_| Err(ProposeError::Unavailable(format!("no majority answered within {DECISIONS_WITHIN:?}")));
-    let shards = (0..authority.placement.load().shard_count()).map(ShardId);
-    let decided = futures::stream::iter(shards).map(|shard| async move {
-        let deleted = tokio::time::timeout_at(end, authority.delete(shard, id, selections.to_vec())).await;
+    let end = tokio::time::Instant::now() + COMMIT_TIMEOUT;
+    let late = |_| Err(ProposeError::Unavailable(format!("no majority answered within {COMMIT_TIMEOUT:?}")));
+    let shards = (0..leader_client.placement.load().shard_count()).map(ShardId);
+    let commits = futures::stream::iter(shards).map(|shard| async move {
+        let deleted =
+            tokio::time::timeout_at(end, leader_client.delete(shard, id, selections.to_vec())).await;
         (shard, deleted.unwrap_or_else(late))
     });
-    let (mut records, mut undecided) = (Vec::new(), Vec::new());
-    let mut decided = decided.buffer_unordered(DECISIONS_AT_ONCE);
-    while let Some((shard, outcome)) = decided.next().await {
+    let (mut records, mut failed) = (Vec::new(), Vec::new());
+    let mut commits = commits.buffer_unordered(COMMITS_AT_ONCE);
+    while let Some((shard, outcome)) = commits.next().await {
         match outcome {
             Ok(record) => records.push((shard, record)),
-            Err(error) => undecided.push((shard, error.to_string())),
+            Err(error) => failed.push((shard, error.to_string())),
         }
     }
-    (records, undecided)
+    (records, failed)
 }
 
 /// The shards in which too many nodes have not deleted yet: these could still form a quorum for a read, and
@@ -74,35 +74,35 @@ pub(crate) fn late_shards(records: &[(ShardId, ShardRecord)], missing: &[(NodeId
 ///
 /// If this node does not lead the group, or there is no majority.
 pub(crate) async fn record_for_archive(
-    authority: &Authority,
+    leader_client: &LeaderClient,
     shard: ShardId,
     record: &ShardRecord,
 ) -> anyhow::Result<()> {
-    authority.groups.linearize(shard.into()).await?;
-    let rows = |prefix: &str| authority.groups.rows(shard, prefix.as_bytes());
-    if rows(ArchiveIndex::LISTED_ROW)?.is_empty() {
+    leader_client.groups.linearize(shard.into()).await?;
+    let entries = |prefix: &str| leader_client.groups.store_entries(shard, prefix.as_bytes());
+    if entries(ArchiveIndex::LISTED_KEY)?.is_empty() {
         return Ok(());
     }
     let mut new = Vec::new();
     for deletion in record.deletions.iter().map(ArchiveDeletion::from) {
-        let key = format!("{}{}", ArchiveDeletion::ROWS, deletion.key());
-        if rows(&key)?.is_empty() {
-            new.push(Row { key: key.into_bytes(), value: Some(serde_json::to_vec(&deletion)?) });
+        let key = format!("{}{}", ArchiveDeletion::KEY_PREFIX, deletion.key());
+        if entries(&key)?.is_empty() {
+            new.push(StoreEntry { key: key.into_bytes(), value: Some(serde_json::to_vec(&deletion)?) });
         }
     }
-    let term = authority
+    let term = leader_client
         .groups
-        .led()
+        .led_shards()
         .into_iter()
         .find(|(led, _)| *led == shard)
         .context("this node does not lead the shard")?
         .1;
     // One store entry per proposal, because the selectors of all deletions may be too large for one log
     // entry.
-    for row in new {
-        authority
+    for entry in new {
+        leader_client
             .groups
-            .propose(shard.into(), MetaCommand::Rows(RowsCommand { term, rows: vec![row] }))
+            .propose(shard.into(), MetaCommand::Store(StoreCommand { term, entries: vec![entry] }))
             .await?;
     }
     Ok(())
@@ -120,17 +120,17 @@ pub(crate) async fn record_for_archive(
 /// # Errors
 ///
 /// If the storage fails. The placement must then not be adopted.
-pub(crate) fn carry_out(
+pub(crate) fn apply(
     engine: &Engine,
     me: &NodeId,
     lost_shards: &LostShards,
     placement: &Placement,
 ) -> Result<(), StorageError> {
     let mut agreed = Vec::new();
-    for (shard, record, overdue) in overdue(engine, me, placement) {
+    for (shard, record, pending) in pending_deletions(engine, me, placement) {
         let (done, settled) = (engine.deleted_through(shard), record.settled.0);
         // An empty copy, as on a new disk, has nothing to drop and nothing that could reappear.
-        let has_missed = overdue.missed && engine.holds_shard(shard);
+        let has_missed = pending.missed && engine.holds_shard(shard);
         if has_missed && record.slots.contains(me) && !lost_shards.contains(shard) {
             tracing::error!(
                 %shard, done, settled,
@@ -144,7 +144,7 @@ pub(crate) fn carry_out(
             );
             engine.drop_shards(&[shard])?;
         }
-        let Overdue { through, selections, .. } = overdue;
+        let PendingDeletions { through, selections, .. } = pending;
         agreed.push(AgreedDeletions { shard, through: through.0, selections });
     }
     if agreed.is_empty() {
@@ -164,9 +164,9 @@ pub(crate) fn carry_out(
 /// If the storage fails.
 pub(crate) fn prepare(engine: &Engine, me: &NodeId, placement: &Placement) -> Result<bool, StorageError> {
     let mut is_any = false;
-    for (shard, _, overdue) in overdue(engine, me, placement) {
+    for (shard, _, pending) in pending_deletions(engine, me, placement) {
         is_any = true;
-        for selection in &overdue.selections {
+        for selection in &pending.selections {
             if !engine.series(shard, selection, 1)?.items.is_empty() {
                 return engine.flush().map(|()| true);
             }
@@ -175,14 +175,14 @@ pub(crate) fn prepare(engine: &Engine, me: &NodeId, placement: &Placement) -> Re
     Ok(is_any)
 }
 
-fn overdue<'a>(
+fn pending_deletions<'a>(
     engine: &'a Engine,
     me: &'a NodeId,
     placement: &'a Placement,
-) -> impl Iterator<Item = (ShardId, &'a ShardRecord, Overdue)> {
+) -> impl Iterator<Item = (ShardId, &'a ShardRecord, PendingDeletions)> {
     let records = (0..).map(ShardId).zip(&placement.shards);
     records.filter_map(|(shard, record)| {
-        Some((shard, record, record.overdue(me, Epoch(engine.deleted_through(shard)))?))
+        Some((shard, record, record.pending_deletions(me, Epoch(engine.deleted_through(shard)))?))
     })
 }
 
@@ -224,7 +224,7 @@ mod tests {
         engine
     }
 
-    fn held(engine: &Engine) -> usize {
+    fn sample_count(engine: &Engine) -> usize {
         let found = engine.select(SHARD, &until(i64::MAX), 10).expect("selected");
         found.iter().map(|series| series.timestamps.len()).sum()
     }
@@ -246,33 +246,33 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_deletion_is_done_once_by_whoever_stores_the_shard() {
+    async fn each_replica_applies_a_deletion_once() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let engine = engine(dir.path()).await;
         let first = deleted(&ShardRecord::stable(Epoch(4), vec![node("a")]), 1, 3);
-        carry_out(&engine, &node("b"), &LostShards::default(), &placement(&first)).expect("nothing to do");
-        assert_eq!((held(&engine), engine.deleted_through(SHARD)), (10, 0));
+        apply(&engine, &node("b"), &LostShards::default(), &placement(&first)).expect("nothing to do");
+        assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (10, 0));
         for _ in 0..2 {
-            carry_out(&engine, &node("a"), &LostShards::default(), &placement(&first)).expect("deletes");
-            assert_eq!((held(&engine), engine.deleted_through(SHARD)), (6, 5));
+            apply(&engine, &node("a"), &LostShards::default(), &placement(&first)).expect("deletes");
+            assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (6, 5));
         }
         let second = deleted(&first, 2, 5);
-        carry_out(&engine, &node("a"), &LostShards::default(), &placement(&second)).expect("deletes");
-        assert_eq!((held(&engine), engine.deleted_through(SHARD)), (4, 6));
+        apply(&engine, &node("a"), &LostShards::default(), &placement(&second)).expect("deletes");
+        assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (4, 6));
         let settled = second.settle(&[node("a")].into()).expect("settles");
-        carry_out(&engine, &node("a"), &LostShards::default(), &placement(&settled)).expect("nothing to do");
-        assert_eq!((held(&engine), engine.deleted_through(SHARD)), (4, 6));
+        apply(&engine, &node("a"), &LostShards::default(), &placement(&settled)).expect("nothing to do");
+        assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (4, 6));
     }
 
     #[tokio::test]
-    async fn what_is_left_of_an_earlier_time_goes_if_it_missed_deletions() {
+    async fn stale_copy_is_dropped_if_it_missed_deletions() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let engine = engine(dir.path()).await;
         let stable = ShardRecord::stable(Epoch(4), vec![node("a")]);
         let settled = deleted(&stable, 1, 3).settle(&[node("a")].into()).expect("settles");
         let begun = settled.begin(0, &node("b")).expect("begins");
-        carry_out(&engine, &node("b"), &LostShards::default(), &placement(&begun)).expect("drops");
-        assert_eq!((held(&engine), engine.deleted_through(SHARD)), (0, 5));
+        apply(&engine, &node("b"), &LostShards::default(), &placement(&begun)).expect("drops");
+        assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (0, 5));
     }
 
     #[tokio::test]
@@ -281,15 +281,15 @@ mod tests {
         let engine = engine(dir.path()).await;
         let stable = ShardRecord::stable(Epoch(4), vec![node("a")]);
         let settled = deleted(&stable, 1, 3).settle(&[node("a")].into()).expect("settles");
-        carry_out(&engine, &node("a"), &LostShards::default(), &placement(&deleted(&settled, 2, 5)))
+        apply(&engine, &node("a"), &LostShards::default(), &placement(&deleted(&settled, 2, 5)))
             .expect("deletes what it can");
-        assert_eq!((held(&engine), engine.deleted_through(SHARD)), (4, 7));
+        assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (4, 7));
 
         let again = deleted(&settled, 2, 5).settle(&[node("a")].into()).expect("settles");
         let again = deleted(&again, 3, 7).settle(&[node("a")].into()).expect("settles");
         let lost_shards = LostShards::default();
         lost_shards.add([SHARD].into_iter());
-        carry_out(&engine, &node("a"), &lost_shards, &placement(&again)).expect("drops");
-        assert_eq!((held(&engine), engine.deleted_through(SHARD)), (0, 9));
+        apply(&engine, &node("a"), &lost_shards, &placement(&again)).expect("drops");
+        assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (0, 9));
     }
 }

@@ -19,7 +19,7 @@ const NOW: u64 = u64::MAX;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct File {
+struct MarkerFile {
     /// By node and shard.
     markers: BTreeMap<String, BTreeMap<u16, u64>>,
     /// Whether the data directory is from a version without markers. Comparing years of data would hold up its upgrade, so it is left to the
@@ -28,19 +28,19 @@ struct File {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Markers {
+pub(crate) struct RepairMarkers {
     /// The file's path, or `None` if the markers are not stored.
     path: Option<PathBuf>,
-    file: Mutex<File>,
+    file: Mutex<MarkerFile>,
 }
 
-impl Markers {
+impl RepairMarkers {
     /// `was_member`: whether the data directory has been in use before.
     pub(crate) fn open(path: PathBuf, was_member: bool) -> Self {
         let file = match std::fs::read(&path) {
             // Without markers everything is compared, so a damaged file only costs time.
             Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or_default(),
-            Err(_) => File { is_inherited: was_member, ..File::default() },
+            Err(_) => MarkerFile { is_inherited: was_member, ..MarkerFile::default() },
         };
         let markers = Self { path: Some(path), file: Mutex::new(file) };
         markers.save();
@@ -62,7 +62,7 @@ impl Markers {
     }
 
     /// Records that all shards were compared with all of their nodes.
-    pub(crate) fn note_complete(&self) {
+    pub(crate) fn record_full_round(&self) {
         self.file.lock().is_inherited = false;
     }
 

@@ -11,27 +11,29 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use parking_lot::Mutex;
 use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
-use saturn_ring::{Epoch, Leaving, LeavingStep, MoveStep, NodeId, ShardRecord, Taking, TakingStep};
+use saturn_ring::{
+    CleanupStep, Epoch, IncomingMove, IncomingMoveStep, MoveStep, NodeId, ReplicaCleanup, ShardRecord,
+};
 use saturn_storage::Engine;
 use tokio::sync::watch;
 
 use crate::clock;
-use crate::metadata::authority::Authority;
+use crate::metadata::authority::LeaderClient;
 use crate::metadata::raft::{GroupId, GroupStatus};
-use crate::shards::repair::{Comparison, latest_windows};
-use crate::shards::transfer::{Progress, Transfers, WindowDigests, Windows, differing_windows};
+use crate::shards::repair::{ShardComparison, latest_windows};
+use crate::shards::transfer::{DigestScope, PullProgress, Transfers, WindowDigests, differing_windows};
 use crate::steps;
 use crate::tasks;
 
 /// Interval between checks of the placement.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_EVERY: Duration = Duration::from_millis(250);
 /// Time between two searches for shards that moved away.
 const CLEAN_EVERY: Duration = Duration::from_secs(15);
 /// Longest pause before the old copy of a shard is compared again: a comparison reads all of it, on several
 /// nodes.
 const CLEAN_PAUSE_MAX: Duration = Duration::from_secs(900);
 /// How long a node stays a voter in the group of a shard that moved away, unless it knows that it was removed.
-const VOTE_FOR: Duration = Duration::from_secs(120);
+const STAY_VOTER_FOR: Duration = Duration::from_secs(120);
 /// Initial pause after a failed step. It doubles up to the maximum.
 const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// Maximum pause after a failed step.
@@ -39,25 +41,25 @@ const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// A shard on its way to this node.
 #[derive(Clone, Debug)]
-struct Coming {
+struct ActiveMove {
     since: Instant,
-    progress: watch::Receiver<Progress>,
+    progress: watch::Receiver<PullProgress>,
 }
 
 /// The retry state of an old copy that could not be deleted yet.
 #[derive(Clone, Debug)]
-struct Staying {
-    why: String,
+struct CleanupBackoff {
+    reason: String,
     /// Grows with each attempt.
     pause: Duration,
-    again: Instant,
+    retry_at: Instant,
 }
 
-impl Staying {
+impl CleanupBackoff {
     /// Returns the state after another failed attempt.
-    fn next(before: Option<&Self>, why: String, now: Instant) -> Self {
+    fn next(before: Option<&Self>, reason: String, now: Instant) -> Self {
         let pause = before.map_or(CLEAN_EVERY, |before| (before.pause * 2).min(CLEAN_PAUSE_MAX));
-        Self { why, pause, again: now + pause }
+        Self { reason, pause, retry_at: now + pause }
     }
 }
 
@@ -66,23 +68,23 @@ impl Staying {
 pub(crate) struct MoveStatus {
     pub(crate) shard: ShardId,
     pub(crate) since: Duration,
-    pub(crate) progress: Progress,
+    pub(crate) progress: PullProgress,
 }
 
 /// Runs the moves to this node, and cleans up after moves away from it. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Mover {
-    authority: Authority,
+    leader_client: LeaderClient,
     transfers: Arc<Transfers>,
     engine: Engine,
-    coming: Arc<Mutex<HashMap<ShardId, Coming>>>,
+    incoming: Arc<Mutex<HashMap<ShardId, ActiveMove>>>,
     /// Since when this node is only a voter in the groups of shards that moved away.
     leaving: Arc<Mutex<HashMap<ShardId, Instant>>>,
 }
 
 impl Mover {
-    pub(crate) fn new(authority: Authority, transfers: Arc<Transfers>, engine: Engine) -> Self {
-        Self { authority, transfers, engine, coming: Arc::default(), leaving: Arc::default() }
+    pub(crate) fn new(leader_client: LeaderClient, transfers: Arc<Transfers>, engine: Engine) -> Self {
+        Self { leader_client, transfers, engine, incoming: Arc::default(), leaving: Arc::default() }
     }
 
     /// Returns the client that copies shards from other nodes and compares with them.
@@ -92,70 +94,71 @@ impl Mover {
 
     /// The shards on their way to this node.
     pub(crate) fn status(&self) -> Vec<MoveStatus> {
-        let coming = self.coming.lock();
-        let status = |(shard, coming): (&ShardId, &Coming)| MoveStatus {
+        let incoming = self.incoming.lock();
+        let status = |(shard, incoming): (&ShardId, &ActiveMove)| MoveStatus {
             shard: *shard,
-            since: coming.since.elapsed(),
-            progress: *coming.progress.borrow(),
+            since: incoming.since.elapsed(),
+            progress: *incoming.progress.borrow(),
         };
-        let mut all: Vec<MoveStatus> = coming.iter().map(status).collect();
+        let mut all: Vec<MoveStatus> = incoming.iter().map(status).collect();
         all.sort_by_key(|status| status.shard);
         all
     }
 
     /// Receives shards that move here and deletes copies of those that moved away, for ever.
     pub(crate) async fn run(self) {
-        let mut look = tokio::time::interval(LOOK_EVERY);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticks = tokio::time::interval(POLL_EVERY);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let cleaner = self.clone();
         let cleaning = async move {
-            let mut staying = HashMap::new();
+            let mut backoffs = HashMap::new();
             loop {
                 tokio::time::sleep(CLEAN_EVERY).await;
-                cleaner.clean(&mut staying).await;
+                cleaner.clean(&mut backoffs).await;
             }
         };
-        let taking = async {
+        let incoming_move = async {
             loop {
-                look.tick().await;
-                self.take_all();
+                ticks.tick().await;
+                self.start_moves();
             }
         };
-        tokio::join!(cleaning, taking);
+        tokio::join!(cleaning, incoming_move);
     }
 
     /// Starts a task for every shard that moves here and has none yet.
-    fn take_all(&self) {
-        let placement = self.authority.placement.load();
+    fn start_moves(&self) {
+        let placement = self.leader_client.placement.load();
         for (shard, record) in (0..).map(ShardId).zip(&placement.shards) {
-            if !self.is_coming(record) || self.coming.lock().contains_key(&shard) {
+            if !self.is_incoming(record) || self.incoming.lock().contains_key(&shard) {
                 continue;
             }
-            let (progress, watching) = watch::channel(Progress::default());
-            self.coming.lock().insert(shard, Coming { since: Instant::now(), progress: watching });
+            let (progress, watching) = watch::channel(PullProgress::default());
+            self.incoming.lock().insert(shard, ActiveMove { since: Instant::now(), progress: watching });
             let mover = self.clone();
             tasks::spawn("shard move", async move {
-                mover.take(shard, &progress).await;
-                mover.coming.lock().remove(&shard);
+                mover.run_move(shard, &progress).await;
+                mover.incoming.lock().remove(&shard);
             });
         }
     }
 
-    fn is_coming(&self, record: &ShardRecord) -> bool {
-        record.moving.as_ref().is_some_and(|moving| moving.to == self.authority.me)
+    fn is_incoming(&self, record: &ShardRecord) -> bool {
+        record.moving.as_ref().is_some_and(|moving| moving.to == self.leader_client.me)
     }
 
     fn record(&self, shard: ShardId) -> Option<ShardRecord> {
-        self.authority.placement.load().record(shard).cloned()
+        self.leader_client.placement.load().record(shard).cloned()
     }
 
     /// Runs the steps of the move until it is over.
-    async fn take(&self, shard: ShardId, progress: &watch::Sender<Progress>) {
+    async fn run_move(&self, shard: ShardId, progress: &watch::Sender<PullProgress>) {
         let mut pause = PAUSE_MIN;
-        while let Some(taking) = self.record(shard).and_then(|record| Taking::new(&self.authority.me, record))
+        while let Some(incoming_move) =
+            self.record(shard).and_then(|record| IncomingMove::new(&self.leader_client.me, record))
         {
-            let from = taking.from().clone();
-            match self.take_step(shard, taking, progress).await {
+            let from = incoming_move.old_owner().clone();
+            match self.run_phase(shard, incoming_move, progress).await {
                 Ok(next) => {
                     pause = PAUSE_MIN;
                     if next.moving.is_none() {
@@ -174,38 +177,40 @@ impl Mover {
 
     /// Runs the steps of one phase of a move until the shard's next record is committed, and returns that
     /// record.
-    async fn take_step(
+    async fn run_phase(
         &self,
         shard: ShardId,
-        mut taking: Taking,
-        progress: &watch::Sender<Progress>,
+        mut incoming_move: IncomingMove,
+        progress: &watch::Sender<PullProgress>,
     ) -> anyhow::Result<ShardRecord> {
-        let is_fetching = taking.step() == MoveStep::Begun;
-        let reach = |step| _ = is_fetching.then(|| steps::reach(step));
+        let is_fetching = incoming_move.step() == MoveStep::Begun;
+        let reach = |step| _ = is_fetching.then(|| steps::hit(step));
         reach("fetch: begin adopted");
-        let mut told = BTreeSet::new();
+        let mut fenced_nodes = BTreeSet::new();
         loop {
-            match taking.next() {
-                TakingStep::Fence => {
-                    told = fence(&self.authority, shard, taking.record()).await;
-                    taking.fenced(told.clone())?;
+            match incoming_move.next() {
+                IncomingMoveStep::Fence => {
+                    fenced_nodes = fence(&self.leader_client, shard, incoming_move.record()).await;
+                    incoming_move.record_fenced(fenced_nodes.clone())?;
                     reach("fetch: fenced");
                 }
-                TakingStep::Fetch(source) => {
-                    self.fetch(shard, taking.record(), &source, progress).await?;
-                    taking.fetched();
+                IncomingMoveStep::Fetch(source) => {
+                    self.fetch(shard, incoming_move.record(), &source, progress).await?;
+                    incoming_move.record_fetched();
                 }
-                TakingStep::Decide(step) => {
+                IncomingMoveStep::Propose(step) => {
                     reach("fetch: fetched");
                     if is_fetching {
-                        self.complete(shard, taking.record(), &told).await;
+                        self.copy_from_other_replicas(shard, incoming_move.record(), &fenced_nodes).await;
                     }
-                    let next = self.authority.decide(shard, taking.record(), step).await?;
+                    let next = self.leader_client.commit_step(shard, incoming_move.record(), step).await?;
                     if next.moving.is_none() {
                         // Nodes that miss this push learn the record with their next request.
-                        let control = self.authority.groups.control();
-                        let pushes =
-                            taking.record().holders().map(|node| control.push_record(node, shard, &next));
+                        let control = self.leader_client.groups.control();
+                        let pushes = incoming_move
+                            .record()
+                            .holders()
+                            .map(|node| control.push_record(node, shard, &next));
                         futures::future::join_all(pushes).await;
                     }
                     return Ok(next);
@@ -220,14 +225,14 @@ impl Mover {
         shard: ShardId,
         record: &ShardRecord,
         source: &NodeId,
-        progress: &watch::Sender<Progress>,
+        progress: &watch::Sender<PullProgress>,
     ) -> anyhow::Result<()> {
         let (cancel, cancelled) = watch::channel(false);
         let pulling = self.transfers.pull_shard((shard, record.epoch), source, progress, cancelled);
         let mut pulling = std::pin::pin!(pulling);
         let pulled = tokio::select! {
             pulled = &mut pulling => pulled,
-            () = self.changed(shard, record) => {
+            () = self.wait_for_change(shard, record) => {
                 // The pull must have stopped storing data before anything else happens.
                 cancel.send_replace(true);
                 let _ = pulling.await;
@@ -239,13 +244,19 @@ impl Mover {
 
     /// The source may miss writes that a quorum acknowledged without it, so this also copies what the other nodes
     /// have. The move does not depend on it.
-    async fn complete(&self, shard: ShardId, record: &ShardRecord, fenced: &BTreeSet<NodeId>) {
+    async fn copy_from_other_replicas(
+        &self,
+        shard: ShardId,
+        record: &ShardRecord,
+        fenced: &BTreeSet<NodeId>,
+    ) {
         let until = TimestampMs(clock::unix_ms());
-        let windows = Windows { starts: latest_windows(until), ..Windows::until(until) };
+        let windows = DigestScope { starts: latest_windows(until), ..DigestScope::until(until) };
         let compared = async {
-            let mut comparison = Comparison::new(&self.transfers, (shard, record.epoch), windows).await?;
-            for node in fenced.iter().filter(|node| **node != self.authority.me) {
-                if let Err(error) = comparison.with(node).await {
+            let mut comparison =
+                ShardComparison::new(&self.transfers, (shard, record.epoch), windows).await?;
+            for node in fenced.iter().filter(|node| **node != self.leader_client.me) {
+                if let Err(error) = comparison.compare_with(node).await {
                     tracing::debug!(
                         %shard, error = format!("{error:#}"),
                         "cannot compare a moving shard with another replica"
@@ -263,24 +274,24 @@ impl Mover {
     }
 
     /// Returns when the shard has another record than this one.
-    async fn changed(&self, shard: ShardId, record: &ShardRecord) {
+    async fn wait_for_change(&self, shard: ShardId, record: &ShardRecord) {
         while self.record(shard).is_some_and(|now| now.epoch == record.epoch) {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_EVERY).await;
         }
     }
 
     /// Deletes the copies of shards that moved away, once the new owners hold the same data. `backoffs`
     /// tracks the copies that could not be deleted so far.
-    async fn clean(&self, staying: &mut HashMap<ShardId, Staying>) {
-        let placement = self.authority.placement.load();
+    async fn clean(&self, backoffs: &mut HashMap<ShardId, CleanupBackoff>) {
+        let placement = self.leader_client.placement.load();
         let mut ready = Vec::new();
         for (shard, record) in (0..).map(ShardId).zip(&placement.shards) {
-            let Some(leaving) = Leaving::new(&self.authority.me, record) else {
-                staying.remove(&shard);
+            let Some(leaving) = ReplicaCleanup::new(&self.leader_client.me, record) else {
+                backoffs.remove(&shard);
                 self.leaving.lock().remove(&shard);
                 continue;
             };
-            if staying.get(&shard).is_some_and(|staying| Instant::now() < staying.again) {
+            if backoffs.get(&shard).is_some_and(|backoffs| Instant::now() < backoffs.retry_at) {
                 continue;
             }
             match self.is_cleanable(shard, record.epoch, leaving).await {
@@ -288,19 +299,19 @@ impl Mover {
                 Ok(true) => ready.push((shard, record.epoch)),
                 Err(error) => {
                     let error = format!("{error:#}");
-                    let before = staying.get(&shard);
-                    if before.is_none_or(|before| before.why != error) {
+                    let before = backoffs.get(&shard);
+                    if before.is_none_or(|before| before.reason != error) {
                         tracing::info!(
                             %shard, error,
                             "keeping the old copy of a shard that moved away until it can be deleted safely"
                         );
                     }
-                    staying.insert(shard, Staying::next(before, error, Instant::now()));
+                    backoffs.insert(shard, CleanupBackoff::next(before, error, Instant::now()));
                 }
             }
         }
         match self.drop_shards(&ready).await {
-            Ok(()) => ready.iter().for_each(|(shard, _)| _ = staying.remove(shard)),
+            Ok(()) => ready.iter().for_each(|(shard, _)| _ = backoffs.remove(shard)),
             Err(error) => {
                 let error = format!("{error:#}");
                 tracing::warn!(error, "cannot delete the old copies of shards that moved away; trying again");
@@ -314,15 +325,15 @@ impl Mover {
         &self,
         shard: ShardId,
         epoch: Epoch,
-        leaving: Leaving<WindowDigests>,
+        leaving: ReplicaCleanup<WindowDigests>,
     ) -> anyhow::Result<bool> {
-        let status = self.authority.groups.status(GroupId::from(shard));
-        if status.is_some_and(|status| status.leads) {
+        let status = self.leader_client.groups.status(GroupId::from(shard));
+        if status.is_some_and(|status| status.is_leader) {
             return Ok(false);
         }
         if self.engine.holds_shard(shard) {
             self.compare(shard, epoch, leaving).await?;
-            steps::reach("clean: compared");
+            steps::hit("clean: compared");
         }
         Ok(true)
     }
@@ -332,20 +343,21 @@ impl Mover {
         let holds = |(shard, _): &&(ShardId, Epoch)| self.engine.holds_shard(*shard);
         let held: Vec<(ShardId, Epoch)> = ready.iter().filter(holds).copied().collect();
         if !held.is_empty() {
-            let (engine, placement) = (self.engine.clone(), Arc::clone(&self.authority.placement));
+            let (engine, placement) = (self.engine.clone(), Arc::clone(&self.leader_client.placement));
             // The shard may already be moving back: its new data must not be deleted.
-            let drop =
-                move || placement.while_at(&held, |shards| engine.drop_shards(&shards).map(|()| shards));
+            let drop = move || {
+                placement.with_epochs_locked(&held, |shards| engine.drop_shards(&shards).map(|()| shards))
+            };
             let dropped = tokio::task::spawn_blocking(drop).await??;
-            steps::reach("clean: dropped");
+            steps::hit("clean: dropped");
             for shard in dropped {
                 tracing::info!(%shard, "deleted the old copy of a shard that moved away");
             }
         }
         for (shard, _) in ready.iter().filter(|(shard, _)| !self.engine.holds_shard(*shard)) {
             let group = GroupId::from(*shard);
-            if self.may_leave(*shard, self.authority.groups.status(group).as_ref()) {
-                self.authority.groups.leave(group).await;
+            if self.may_leave(*shard, self.leader_client.groups.status(group).as_ref()) {
+                self.leader_client.groups.leave(group).await;
             }
         }
         Ok(())
@@ -355,10 +367,10 @@ impl Mover {
     /// may be needed to commit the change of the voters. Nodes are not notified when they stop being voters,
     /// so the node assumes it after a while.
     fn may_leave(&self, shard: ShardId, status: Option<&GroupStatus>) -> bool {
-        let votes = status.is_some_and(|status| status.voters.contains(&self.authority.voter));
+        let votes = status.is_some_and(|status| status.voters.contains(&self.leader_client.voter));
         let mut leaving = self.leaving.lock();
         let since = leaving.entry(shard).or_insert_with(Instant::now);
-        let may = !votes || since.elapsed() >= VOTE_FOR;
+        let may = !votes || since.elapsed() >= STAY_VOTER_FOR;
         if may {
             leaving.remove(&shard);
         }
@@ -370,15 +382,15 @@ impl Mover {
         &self,
         shard: ShardId,
         epoch: Epoch,
-        mut leaving: Leaving<WindowDigests>,
+        mut leaving: ReplicaCleanup<WindowDigests>,
     ) -> anyhow::Result<()> {
-        while let LeavingStep::Ask(node) = leaving.next() {
-            let digests = self.transfers.remote_digests((shard, epoch), &node, &Windows::all()).await;
+        while let CleanupStep::Check(node) = leaving.next() {
+            let digests = self.transfers.remote_digests((shard, epoch), &node, &DigestScope::all()).await;
             let digests = digests.with_context(|| format!("cannot compare with {node}"))?;
-            ensure!(!digests.is_lacking, "the disk of {node} lost data and is being repaired");
+            ensure!(!digests.is_incomplete, "the disk of {node} lost data and is being repaired");
             let mut digests = digests.by_window_or_day();
             digests.retain(|window, _| is_over(*window));
-            if let Err(other) = leaving.heard(digests.clone()) {
+            if let Err(other) = leaving.record_summary(digests.clone()) {
                 let differing = differing_windows(other, &digests).len();
                 bail!("its replicas still differ in {differing} windows");
             }
@@ -393,19 +405,23 @@ fn is_over(window: TimestampMs) -> bool {
 }
 
 /// Sends a shard's record to the nodes that fill its slots, and returns those that have stored it.
-pub(crate) async fn fence(authority: &Authority, shard: ShardId, record: &ShardRecord) -> BTreeSet<NodeId> {
+pub(crate) async fn fence(
+    leader_client: &LeaderClient,
+    shard: ShardId,
+    record: &ShardRecord,
+) -> BTreeSet<NodeId> {
     let push = |node: &NodeId| {
-        let (authority, node) = (authority.clone(), node.clone());
+        let (leader_client, node) = (leader_client.clone(), node.clone());
         async move {
-            if node == authority.me {
-                return authority
+            if node == leader_client.me {
+                return leader_client
                     .placement
                     .load()
                     .record(shard)
                     .filter(|mine| mine.epoch >= record.epoch)
                     .map(|_| node);
             }
-            match authority.groups.control().push_record(&node, shard, record).await {
+            match leader_client.groups.control().push_record(&node, shard, record).await {
                 Ok(()) => Some(node),
                 Err(error) => {
                     tracing::debug!(%shard, error, "cannot send the record of a shard to a node");
@@ -423,14 +439,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shard_that_stays_is_compared_ever_more_rarely() {
-        let (mut now, mut staying) = (Instant::now(), None);
+    fn cleanup_retries_back_off() {
+        let (mut now, mut backoffs) = (Instant::now(), None);
         let mut pauses = Vec::new();
         for _ in 0..9 {
-            let next = Staying::next(staying.as_ref(), "they differ".into(), now);
+            let next = CleanupBackoff::next(backoffs.as_ref(), "they differ".into(), now);
             pauses.push(next.pause.as_secs());
-            now = next.again;
-            staying = Some(next);
+            now = next.retry_at;
+            backoffs = Some(next);
         }
         assert_eq!(pauses, [15, 30, 60, 120, 240, 480, 900, 900, 900]);
     }

@@ -27,28 +27,30 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
-use saturn_ring::{Compared, Comparing, Epoch, NodeId, ShardMeta, ShardRecord};
+use saturn_ring::{ComparisonOutcome, Epoch, NodeId, RepairRound, ShardMeta, ShardRecord};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clock::Clock;
-use crate::membership::behind::{Behind, SETTLED};
+use crate::membership::behind::{CatchUpState, WRITE_SETTLE_TIME};
 use crate::membership::durability::LostShards;
-use crate::membership::identity::{DataDir, Losses};
-use crate::metadata::authority::Authority;
-use crate::shards::markers::Markers;
-use crate::shards::transfer::{Progress, Transfers, WindowDigests, Windows, day_of, differing_windows};
+use crate::membership::identity::{DataDir, DiskLosses};
+use crate::metadata::authority::LeaderClient;
+use crate::shards::markers::RepairMarkers;
+use crate::shards::transfer::{
+    DigestScope, PullProgress, Transfers, WindowDigests, day_of, differing_windows,
+};
 
 /// Time between two regular comparisons. Each one reads hours of data on every node.
-const LOOK_EVERY: Duration = Duration::from_secs(15 * 60);
+const REPAIR_EVERY: Duration = Duration::from_secs(15 * 60);
 /// Pause before a failed comparison is repeated. It doubles up to the regular interval.
-const LOOK_SOON: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// After a comparison, the next one for missed writes waits this many times its duration.
-const REST_FACTOR: u32 = 4;
+const COOLDOWN_FACTOR: u32 = 4;
 /// Initial pause before another attempt to copy back lost data. It doubles up to the maximum.
-const RECOVER_AGAIN_MIN: Duration = Duration::from_secs(1);
+const RECOVER_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Maximum pause before another attempt to copy back lost data.
-const RECOVER_AGAIN_MAX: Duration = Duration::from_secs(30);
+const RECOVER_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// If replicas differ in a window, they compare slices of it, and copy the time from the first to the last slice
 /// that differs.
 const SLICE_MS: i64 = 300_000;
@@ -63,37 +65,37 @@ const SEALED_WINDOWS: usize = 1;
 
 /// Statistics of a repair pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Repaired {
+pub(crate) struct RepairStats {
     /// Shards compared.
     pub(crate) shards: u64,
     /// Shards that could not be compared with all of their nodes.
     pub(crate) failed: u64,
     /// Number of replicas that differed, and from which samples were copied.
-    pub(crate) taken: u64,
+    pub(crate) copied: u64,
 }
 
 /// Which windows of a shard are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Extent {
+enum RepairScope {
     All,
     /// The latest windows, and the next older ones in round-robin order.
-    Turn,
+    Incremental,
 }
 
 /// A round-robin cursor over windows.
 #[derive(Debug, Default)]
-struct Turns {
+struct WindowCursor {
     /// The last window that was returned.
     last: Option<TimestampMs>,
 }
 
-impl Turns {
+impl WindowCursor {
     /// Returns the next `count` windows at most, wrapping around.
     fn next(&mut self, windows: &BTreeSet<TimestampMs>, count: usize) -> Vec<TimestampMs> {
         let last = self.last.unwrap_or(TimestampMs(i64::MIN));
         let before = windows.range(..=last);
-        let behind = windows.range((Bound::Excluded(last), Bound::Unbounded));
-        let next: Vec<TimestampMs> = behind.chain(before).take(count).copied().collect();
+        let catch_up = windows.range((Bound::Excluded(last), Bound::Unbounded));
+        let next: Vec<TimestampMs> = catch_up.chain(before).take(count).copied().collect();
         self.last = next.last().copied().or(self.last);
         next
     }
@@ -101,12 +103,12 @@ impl Turns {
 
 /// The round-robin cursors of one shard.
 #[derive(Debug, Default)]
-struct ShardTurns {
-    older: Turns,
-    sealed: Turns,
+struct ShardCursors {
+    older: WindowCursor,
+    sealed: WindowCursor,
 }
 
-impl ShardTurns {
+impl ShardCursors {
     /// Returns the latest windows that are not sealed, and the next older and sealed ones.
     fn next(
         &mut self,
@@ -116,8 +118,8 @@ impl ShardTurns {
     ) -> Vec<TimestampMs> {
         let is_sealed = |start: &TimestampMs| meta.is_sealed(start.0);
         let (mut sealed, older): (BTreeSet<_>, BTreeSet<_>) = older.into_iter().partition(is_sealed);
-        let (sealed_lately, mut starts): (Vec<_>, Vec<_>) = latest.into_iter().partition(is_sealed);
-        sealed.extend(sealed_lately);
+        let (recently_sealed, mut starts): (Vec<_>, Vec<_>) = latest.into_iter().partition(is_sealed);
+        sealed.extend(recently_sealed);
         starts.extend(self.older.next(&older, OLDER_WINDOWS));
         starts.extend(self.sealed.next(&sealed, SEALED_WINDOWS));
         starts.sort_unstable();
@@ -128,28 +130,28 @@ impl ShardTurns {
 /// Compares this node's shards with the other replicas and copies missing samples. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Repairer {
-    authority: Authority,
+    leader_client: LeaderClient,
     transfers: Arc<Transfers>,
     clock: Arc<Clock>,
-    turns: Arc<Mutex<HashMap<ShardId, ShardTurns>>>,
-    markers: Arc<Markers>,
+    cursors: Arc<Mutex<HashMap<ShardId, ShardCursors>>>,
+    markers: Arc<RepairMarkers>,
 }
 
 impl Repairer {
-    pub(crate) fn new(authority: Authority, transfers: Arc<Transfers>, clock: Arc<Clock>) -> Self {
-        Self { authority, transfers, clock, turns: Arc::default(), markers: Arc::default() }
+    pub(crate) fn new(leader_client: LeaderClient, transfers: Arc<Transfers>, clock: Arc<Clock>) -> Self {
+        Self { leader_client, transfers, clock, cursors: Arc::default(), markers: Arc::default() }
     }
 
-    pub(crate) fn with_markers(self, markers: Arc<Markers>) -> Self {
+    pub(crate) fn with_markers(self, markers: Arc<RepairMarkers>) -> Self {
         Self { markers, ..self }
     }
 
     /// First copies back any data that the disk has lost, and then repairs periodically forever.
-    pub(crate) async fn run(self, lost_shards: Arc<LostShards>, behind: Arc<Behind>, data: DataDir) {
+    pub(crate) async fn run(self, lost_shards: Arc<LostShards>, catch_up: Arc<CatchUpState>, data: DataDir) {
         if !lost_shards.shards().is_empty() {
             self.recover(&lost_shards).await;
-            let repaired = data.load_losses().map(|losses| Losses { is_lacking: false, ..losses });
-            match repaired.and_then(|losses| data.save_losses(losses)) {
+            let stats = data.load_losses().map(|losses| DiskLosses { needs_repair: false, ..losses });
+            match stats.and_then(|losses| data.save_losses(losses)) {
                 Ok(()) => {
                     tracing::info!("repaired the disk: copied the lost data back from the other replicas")
                 }
@@ -162,26 +164,26 @@ impl Repairer {
                 }
             }
         }
-        let (mut pause, mut retry, mut rest) = (LOOK_EVERY, LOOK_SOON, Duration::ZERO);
+        let (mut pause, mut retry, mut cooldown) = (REPAIR_EVERY, RETRY_PAUSE, Duration::ZERO);
         loop {
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
-                () = behind.wake.notified() => {
-                    tokio::time::sleep(rest).await;
-                    behind.settled().await;
+                () = catch_up.wake.notified() => {
+                    tokio::time::sleep(cooldown).await;
+                    catch_up.wait_until_settled().await;
                 }
             }
             let began = Instant::now();
-            let settled = i64::try_from(SETTLED.as_millis()).expect("it is short");
+            let settled = i64::try_from(WRITE_SETTLE_TIME.as_millis()).expect("it is short");
             let until = TimestampMs(self.clock.now_ms() - settled);
-            let repaired = self.compare(None, until, Extent::Turn).await;
-            rest = (began.elapsed() * REST_FACTOR).min(LOOK_EVERY);
-            if repaired.failed == 0 {
-                self.markers.note_complete();
-                began.checked_sub(SETTLED).inspect(|until| behind.caught_up(*until));
-                (pause, retry) = (LOOK_EVERY, LOOK_SOON);
+            let stats = self.compare(None, until, RepairScope::Incremental).await;
+            cooldown = (began.elapsed() * COOLDOWN_FACTOR).min(REPAIR_EVERY);
+            if stats.failed == 0 {
+                self.markers.record_full_round();
+                began.checked_sub(WRITE_SETTLE_TIME).inspect(|until| catch_up.caught_up(*until));
+                (pause, retry) = (REPAIR_EVERY, RETRY_PAUSE);
             } else {
-                (pause, retry) = (retry, (retry * 2).min(LOOK_EVERY));
+                (pause, retry) = (retry, (retry * 2).min(REPAIR_EVERY));
             }
             let markers = Arc::clone(&self.markers);
             _ = tokio::task::spawn_blocking(move || markers.save()).await;
@@ -192,14 +194,14 @@ impl Repairer {
     /// soon as each of these nodes has sent what it has: every write that this node had acknowledged is on one of
     /// them.
     async fn recover(&self, lost_shards: &LostShards) {
-        let mut pause = RECOVER_AGAIN_MIN;
+        let mut pause = RECOVER_PAUSE_MIN;
         let mut lost = Vec::new();
         loop {
             for shard in lost_shards.shards() {
                 match self.recover_shard(shard).await {
-                    Ok(is_whole) => {
+                    Ok(is_complete) => {
                         lost_shards.remove(shard);
-                        if !is_whole {
+                        if !is_complete {
                             lost.push(shard.0);
                             lost_shards.count_possible_loss();
                         }
@@ -216,7 +218,7 @@ impl Repairer {
                 break;
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RECOVER_AGAIN_MAX);
+            pause = (pause * 2).min(RECOVER_PAUSE_MAX);
         }
         if !lost.is_empty() {
             tracing::error!(
@@ -229,52 +231,53 @@ impl Repairer {
 
     /// Returns whether everything could be repaired: the shard's other nodes may have lost data as well.
     async fn recover_shard(&self, shard: ShardId) -> anyhow::Result<bool> {
-        let (placement, me) = (self.authority.placement.load(), &self.authority.me);
+        let (placement, me) = (self.leader_client.placement.load(), &self.leader_client.me);
         let record = placement.record(shard).context("there is no such shard")?;
         // A shard that is moving here is fetched as a whole anyway, and one that has moved away is no loss.
         if !record.is_writer(me) || record.is_fetching(me) {
             return Ok(true);
         }
-        let mut comparison = Comparison::new(&self.transfers, (shard, record.epoch), Windows::all()).await?;
+        let mut comparison =
+            ShardComparison::new(&self.transfers, (shard, record.epoch), DigestScope::all()).await?;
         // Without another replica, lost data stays lost.
-        let mut is_made_up_for = record.writers().any(|node| node != me);
+        let mut is_recoverable = record.writers().any(|node| node != me);
         for node in record.holders().filter(|node| *node != me) {
-            is_made_up_for &= !comparison.with(node).await?.is_lacking;
+            is_recoverable &= !comparison.compare_with(node).await?.is_incomplete;
         }
-        Ok(is_made_up_for)
+        Ok(is_recoverable)
     }
 
     /// Compares all of this node's shards, or one: all samples before `until`.
-    pub(crate) async fn compare_all(&self, shard: Option<ShardId>, until: TimestampMs) -> Repaired {
-        self.compare(shard, until, Extent::All).await
+    pub(crate) async fn compare_all(&self, shard: Option<ShardId>, until: TimestampMs) -> RepairStats {
+        self.compare(shard, until, RepairScope::All).await
     }
 
-    async fn compare(&self, only: Option<ShardId>, until: TimestampMs, extent: Extent) -> Repaired {
-        let placement = self.authority.placement.load();
-        let mut repaired = Repaired::default();
+    async fn compare(&self, only: Option<ShardId>, until: TimestampMs, scope: RepairScope) -> RepairStats {
+        let placement = self.leader_client.placement.load();
+        let mut stats = RepairStats::default();
         for (shard, record) in (0..).map(ShardId).zip(&placement.shards) {
             if only.is_some_and(|only| only != shard) {
                 continue;
             }
-            let Some(comparing) = Comparing::new(&self.authority.me, record) else { continue };
-            repaired.shards += 1;
-            let times = (until, extent);
-            if let Err(error) = self.repair(shard, record, comparing, times, &mut repaired.taken).await {
-                repaired.failed += 1;
+            let Some(round) = RepairRound::new(&self.leader_client.me, record) else { continue };
+            stats.shards += 1;
+            let times = (until, scope);
+            if let Err(error) = self.repair(shard, record, round, times, &mut stats.copied).await {
+                stats.failed += 1;
                 tracing::debug!(
                     %shard, error = format!("{error:#}"),
                     "cannot compare a shard with its other replicas; trying again"
                 );
             }
         }
-        if repaired.taken > 0 {
+        if stats.copied > 0 {
             tracing::info!(
-                shards = repaired.shards,
-                taken = repaired.taken,
+                shards = stats.shards,
+                taken = stats.copied,
                 "copied missed samples from the other replicas"
             );
         }
-        repaired
+        stats
     }
 
     /// Copies the samples that this node lacks of a shard, and adds windows that are the same on all nodes to
@@ -283,17 +286,17 @@ impl Repairer {
         &self,
         shard: ShardId,
         record: &ShardRecord,
-        mut comparing: Comparing,
-        (until, extent): (TimestampMs, Extent),
-        taken: &mut u64,
+        mut round: RepairRound,
+        (until, scope): (TimestampMs, RepairScope),
+        copied: &mut u64,
     ) -> anyhow::Result<()> {
-        let meta = self.authority.groups.shard_meta(shard).unwrap_or_default();
-        let (mut markers, mut windows) = (HashMap::new(), Windows::until(until));
-        if extent == Extent::Turn {
+        let meta = self.leader_client.groups.shard_meta(shard).unwrap_or_default();
+        let (mut markers, mut windows) = (HashMap::new(), DigestScope::until(until));
+        if scope == RepairScope::Incremental {
             let latest = latest_windows(until);
             let mut older: BTreeSet<TimestampMs> = self.transfers.local_windows(shard).into_iter().collect();
             let mut starts = BTreeSet::new();
-            for node in record.holders().filter(|node| **node != self.authority.me) {
+            for node in record.holders().filter(|node| **node != self.leader_client.me) {
                 let since = self.markers.get(shard, node);
                 let theirs =
                     self.transfers.remote_windows((shard, record.epoch), node, since.unwrap_or(0)).await;
@@ -304,35 +307,35 @@ impl Repairer {
                 markers.insert(node.clone(), theirs.marker);
             }
             older.retain(|start| *start < latest[0]);
-            starts.extend(self.turns.lock().entry(shard).or_default().next(older, latest, &meta));
+            starts.extend(self.cursors.lock().entry(shard).or_default().next(older, latest, &meta));
             windows.starts = starts.into_iter().collect();
         }
-        let mut comparison = Comparison::new(&self.transfers, (shard, record.epoch), windows).await?;
+        let mut comparison = ShardComparison::new(&self.transfers, (shard, record.epoch), windows).await?;
         let mut outcome = Ok(());
-        while let Some(node) = comparing.next().cloned() {
-            let mut compared = comparison.with(&node).await;
+        while let Some(node) = round.next().cloned() {
+            let mut compared = comparison.compare_with(&node).await;
             match markers.get(&node) {
                 Some(marker) if compared.is_ok() => self.markers.set(shard, &node, *marker),
-                None if extent == Extent::Turn && compared.is_ok() => {
+                None if scope == RepairScope::Incremental && compared.is_ok() => {
                     compared = Err(anyhow::anyhow!("{node} did not list its windows"))
                 }
                 _ => {}
             }
-            comparing.heard(match compared {
-                Ok(Difference { differs: false, .. }) => Compared::Same,
-                Ok(Difference { differs: true, .. }) => {
-                    *taken += 1;
-                    Compared::Taken
+            round.record_outcome(match compared {
+                Ok(ComparisonResult { differs: false, .. }) => ComparisonOutcome::Same,
+                Ok(ComparisonResult { differs: true, .. }) => {
+                    *copied += 1;
+                    ComparisonOutcome::Copied
                 }
                 Err(error) => {
                     outcome = Err(error);
-                    Compared::Unknown
+                    ComparisonOutcome::Unknown
                 }
             });
         }
         outcome?;
-        let leads = self.authority.groups.status(shard.into()).is_some_and(|standing| standing.leads);
-        if comparing.is_same() && leads {
+        let is_leader = self.leader_client.groups.status(shard.into()).is_some_and(|status| status.is_leader);
+        if round.is_same() && is_leader {
             let new = |(start, digest): &(TimestampMs, [u8; 32])| !meta.is_sealed_as(start.0, digest);
             self.seal(shard, record.epoch, comparison.mine.into_iter().filter(new).collect()).await?;
         }
@@ -343,7 +346,7 @@ impl Repairer {
     async fn seal(&self, shard: ShardId, epoch: Epoch, same: WindowDigests) -> anyhow::Result<()> {
         let over = self.clock.now_ms() - WINDOW_MS - GRACE_MS;
         for (window, digest) in same.range(..TimestampMs(over)) {
-            self.authority.seal(shard, epoch, *window, *digest).await?;
+            self.leader_client.seal(shard, epoch, *window, *digest).await?;
         }
         Ok(())
     }
@@ -357,48 +360,49 @@ pub(crate) fn latest_windows(until: TimestampMs) -> Vec<TimestampMs> {
 
 /// The result of a comparison with another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Difference {
+pub(crate) struct ComparisonResult {
     /// Whether samples were copied from that node.
     pub(crate) differs: bool,
     /// Whether that node may itself miss acknowledged data.
-    pub(crate) is_lacking: bool,
+    pub(crate) is_incomplete: bool,
 }
 
 /// This node's copy of a shard, to be compared with other nodes one after the other.
-pub(crate) struct Comparison<'a> {
+pub(crate) struct ShardComparison<'a> {
     transfers: &'a Transfers,
     shard: (ShardId, Epoch),
-    windows: Windows,
+    windows: DigestScope,
     mine: WindowDigests,
 }
 
-impl<'a> Comparison<'a> {
+impl<'a> ShardComparison<'a> {
     /// Computes the digests of the local copy.
     pub(crate) async fn new(
         transfers: &'a Transfers,
         shard: (ShardId, Epoch),
-        windows: Windows,
+        windows: DigestScope,
     ) -> anyhow::Result<Self> {
         let mine = transfers.local_digests(shard.0, &windows).await?;
         Ok(Self { transfers, shard, windows, mine })
     }
 
     /// Compares with another node, and copies its samples of the windows that differ.
-    pub(crate) async fn with(&mut self, node: &NodeId) -> anyhow::Result<Difference> {
+    pub(crate) async fn compare_with(&mut self, node: &NodeId) -> anyhow::Result<ComparisonResult> {
         let differing = self.transfers.differing(self.shard, node, &self.windows, &self.mine).await;
         let (differing, theirs) = differing.with_context(|| format!("cannot compare with {node}"))?;
-        let compared = Difference { differs: !differing.is_empty(), is_lacking: theirs.is_lacking };
+        let compared =
+            ComparisonResult { differs: !differing.is_empty(), is_incomplete: theirs.is_incomplete };
         if differing.is_empty() {
             return Ok(compared);
         }
-        let windows = Windows { starts: differing.clone(), ..self.windows.clone() };
+        let windows = DigestScope { starts: differing.clone(), ..self.windows.clone() };
         let has_days = differing.iter().any(|window| theirs.days.contains_key(&day_of(*window)));
         let times = if has_days {
             i64::MIN..self.windows.until.0
         } else {
             self.differing_times(node, &windows).await?
         };
-        let (progress, _) = watch::channel(Progress::default());
+        let (progress, _) = watch::channel(PullProgress::default());
         let (_keep, cancel) = watch::channel(false);
         let pulled =
             self.transfers.pull_windows(self.shard, node, (differing, times), &progress, cancel).await;
@@ -410,8 +414,8 @@ impl<'a> Comparison<'a> {
     }
 
     /// Returns the time range in which the samples of these windows differ.
-    async fn differing_times(&self, node: &NodeId, windows: &Windows) -> anyhow::Result<Range<i64>> {
-        let slices = Windows { slice_ms: SLICE_MS, ..windows.clone() };
+    async fn differing_times(&self, node: &NodeId, windows: &DigestScope) -> anyhow::Result<Range<i64>> {
+        let slices = DigestScope { slice_ms: SLICE_MS, ..windows.clone() };
         let theirs = self.transfers.remote_digests(self.shard, node, &slices).await;
         let theirs = theirs.with_context(|| format!("cannot compare with {node}"))?;
         let mine = self.transfers.local_digests(self.shard.0, &slices).await?;
@@ -440,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_down_has_its_turn_too() {
+    fn sealed_windows_are_compared_round_robin() {
         let window = |number: i64| TimestampMs(number * WINDOW_MS);
         let mut meta = ShardMeta::default();
         let record = ShardRecord::stable(Epoch(3), vec![NodeId::new("a").expect("valid")]);
@@ -449,12 +453,12 @@ mod tests {
             window_ms: window(number).0,
             digest: [7; 32],
         });
-        for command in std::iter::once(ShardCommand::Found(record)).chain(sealed) {
+        for command in std::iter::once(ShardCommand::Bootstrap(record)).chain(sealed) {
             meta.apply(command).expect("fits");
         }
         let (older, latest): (BTreeSet<_>, Vec<_>) =
             ((0..5).map(window).collect(), (5..9).map(window).collect());
-        let mut turns = ShardTurns::default();
+        let mut turns = ShardCursors::default();
         let mut next = || -> Vec<i64> {
             let starts = turns.next(older.clone(), latest.clone(), &meta);
             starts.into_iter().map(|start| start.0 / WINDOW_MS).collect()
@@ -468,10 +472,10 @@ mod tests {
     }
 
     #[test]
-    fn older_windows_have_their_turns() {
+    fn older_windows_are_compared_round_robin() {
         let windows: BTreeSet<TimestampMs> = (0..30).map(TimestampMs).collect();
         let mut seen = Vec::new();
-        let mut turns = Turns::default();
+        let mut turns = WindowCursor::default();
         for _ in 0..5 {
             let turn = turns.next(&windows, 12);
             assert_eq!(turn.len(), 12);
@@ -479,7 +483,7 @@ mod tests {
         }
         assert!(seen.iter().copied().eq((0..60).map(|number| number % 30)), "{seen:?}");
         let few = BTreeSet::from([TimestampMs(3), TimestampMs(5)]);
-        let mut turns = Turns { last: Some(TimestampMs(3)) };
+        let mut turns = WindowCursor { last: Some(TimestampMs(3)) };
         assert_eq!(turns.next(&few, 12), [TimestampMs(5), TimestampMs(3)]);
         assert_eq!(turns.next(&BTreeSet::new(), 12), []);
         assert_eq!(turns.next(&few, 1), [TimestampMs(5)]);

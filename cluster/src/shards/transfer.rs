@@ -22,10 +22,10 @@ use prometheus_client::registry::Registry;
 use saturn_model::{ShardId, TimestampMs};
 use saturn_proto::peer;
 use saturn_proto::peer::shard_frame::Part;
-use saturn_replication::{PeerError, ShardRefusal};
+use saturn_replication::{PeerError, ShardRejection};
 use saturn_ring::{Epoch, NodeId, ShardRecord};
 use saturn_storage::{
-    EXPORT_CHUNK_BYTES_MAX, Engine, ExportChunk, ExportCursor, ExportedNotes, StorageError,
+    EXPORT_CHUNK_BYTES_MAX, Engine, ExportChunk, ExportCursor, ExportedAuxiliary, StorageError,
 };
 use tokio::sync::{mpsc, watch};
 use tokio_stream::{Stream, StreamExt as _};
@@ -34,10 +34,10 @@ use tonic::{Code, Status};
 use crate::peers::clients::NodePeers;
 use crate::peers::wire;
 use crate::steps;
-use pace::{MovesRate, Pace};
+use pace::{MovesRate, TransferLimiter};
 
 pub(crate) use digests::{
-    DayDigests, RemoteDigests, WindowDigests, Windows, day_of, differing_windows, windows_of_day,
+    DayDigests, DigestScope, RemoteDigests, WindowDigests, day_of, differing_windows, windows_of_day,
 };
 
 /// Samples that are imported at once, by their weight: 32 MiB in columns.
@@ -50,12 +50,12 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// How long the source may take for one frame: its snapshot may wait for a flush or for the last steps of a
 /// compaction.
-const FRAME_LIMIT: Duration = Duration::from_secs(60);
+const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Pulls shards from other nodes.
 pub(crate) struct Transfers {
     peers: Arc<NodePeers>,
-    pace: Pace,
+    rate_limiter: TransferLimiter,
     received_bytes: Counter,
     received_samples: Counter,
     retries: Counter,
@@ -63,7 +63,7 @@ pub(crate) struct Transfers {
 
 /// The progress of a pull.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub(crate) struct PullProgress {
     /// Bytes of frames received.
     pub(crate) bytes: u64,
     /// Series received, each once for every frame with samples of it.
@@ -78,9 +78,9 @@ pub(crate) struct Progress {
 
 /// The result of a pull: everything that the source had is durable here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Pulled {
+pub(crate) struct PullResult {
     /// The final progress.
-    pub(crate) progress: Progress,
+    pub(crate) progress: PullProgress,
     /// Series that this node did not have.
     pub(crate) new_series: u64,
 }
@@ -105,7 +105,7 @@ pub(crate) enum TransferError {
     Source(String),
     /// The connection kept failing. The caller can retry later, or use another node.
     #[error("gave up after {attempts} attempts in a row without any data: {last}")]
-    Broken {
+    Interrupted {
         /// Number of attempts.
         attempts: u32,
         /// The error of the last attempt.
@@ -120,49 +120,49 @@ pub(crate) enum TransferError {
 }
 
 /// A message to the importer thread.
-enum Work {
+enum ImportTask {
     Samples(ExportChunk),
-    Notes(ExportedNotes),
+    Auxiliary(ExportedAuxiliary),
     /// All data has arrived.
     Finish,
 }
 
 /// Why a stream ended early.
 #[derive(Debug)]
-enum Ended {
+enum StreamError {
     /// A new stream may succeed.
-    Broken(String),
+    Retryable(String),
     /// A new stream would fail as well.
-    Final(TransferError),
+    Fatal(TransferError),
     /// The importer has stopped, and returns its own error.
-    Importer,
+    ImporterStopped,
 }
 
-impl From<&Status> for Ended {
+impl From<&Status> for StreamError {
     fn from(status: &Status) -> Self {
         match status.code() {
             Code::InvalidArgument
             | Code::FailedPrecondition
             | Code::Unauthenticated
-            | Code::Unimplemented => Self::Final(TransferError::Source(status.message().to_owned())),
-            _ => Self::Broken(wire::peer_error(status).to_string()),
+            | Code::Unimplemented => Self::Fatal(TransferError::Source(status.message().to_owned())),
+            _ => Self::Retryable(wire::peer_error(status).to_string()),
         }
     }
 }
 
-impl From<PeerError> for Ended {
+impl From<PeerError> for StreamError {
     fn from(error: PeerError) -> Self {
-        Self::Broken(error.to_string())
+        Self::Retryable(error.to_string())
     }
 }
 
-impl From<ShardRefusal> for TransferError {
-    fn from(refusal: ShardRefusal) -> Self {
-        match refusal {
-            ShardRefusal::Stale(record) => Self::Stale(record),
-            ShardRefusal::Behind => Self::Behind,
-            ShardRefusal::NotOwner => Self::NotOwner,
-            ShardRefusal::Failed(text) | ShardRefusal::TooManySeries(text) => Self::Source(text),
+impl From<ShardRejection> for TransferError {
+    fn from(rejection: ShardRejection) -> Self {
+        match rejection {
+            ShardRejection::Stale(record) => Self::Stale(record),
+            ShardRejection::Behind => Self::Behind,
+            ShardRejection::NotOwner => Self::NotOwner,
+            ShardRejection::Failed(text) | ShardRejection::TooManySeries(text) => Self::Source(text),
         }
     }
 }
@@ -172,7 +172,7 @@ impl Transfers {
     pub(crate) fn new(peers: Arc<NodePeers>, moves_rate: MovesRate, registry: &mut Registry) -> Self {
         let transfers = Self {
             peers,
-            pace: Pace::new(moves_rate),
+            rate_limiter: TransferLimiter::new(moves_rate),
             received_bytes: Counter::default(),
             received_samples: Counter::default(),
             retries: Counter::default(),
@@ -205,16 +205,16 @@ impl Transfers {
         &self,
         (shard, epoch): (ShardId, Epoch),
         source: &NodeId,
-        progress: &watch::Sender<Progress>,
+        progress: &watch::Sender<PullProgress>,
         cancel: watch::Receiver<bool>,
-    ) -> Result<Pulled, TransferError> {
+    ) -> Result<PullResult, TransferError> {
         let windows = tokio::select! {
             windows = self.missing_windows((shard, epoch), source) => windows,
             () = cancelled(cancel.clone()) => return Err(TransferError::Cancelled),
         };
         // If the comparison fails, the stream will report the reason.
-        let extent = Extent { windows: windows.unwrap_or_default(), times: None, whole: true };
-        self.pull((shard, epoch), source, extent, progress, cancel).await
+        let scope = PullScope { windows: windows.unwrap_or_default(), times: None, require_complete: true };
+        self.pull((shard, epoch), source, scope, progress, cancel).await
     }
 
     /// Returns the windows to fetch from a source. An empty list means all.
@@ -226,7 +226,7 @@ impl Transfers {
         if !self.peers.replica.engine.holds_shard(shard) {
             return Ok(Vec::new());
         }
-        let windows = Windows { settled: true, ..Windows::all() };
+        let windows = DigestScope { drain_appends: true, ..DigestScope::all() };
         let mine = self.local_digests(shard, &windows).await?;
         let (mut missing, theirs) = self.differing((shard, epoch), source, &windows, &mine).await?;
         if missing.is_empty() {
@@ -246,21 +246,21 @@ impl Transfers {
         (shard, epoch): (ShardId, Epoch),
         source: &NodeId,
         (windows, times): (Vec<TimestampMs>, Range<i64>),
-        progress: &watch::Sender<Progress>,
+        progress: &watch::Sender<PullProgress>,
         cancel: watch::Receiver<bool>,
-    ) -> Result<Pulled, TransferError> {
-        let extent = Extent { windows, times: Some(times), whole: false };
-        self.pull((shard, epoch), source, extent, progress, cancel).await
+    ) -> Result<PullResult, TransferError> {
+        let scope = PullScope { windows, times: Some(times), require_complete: false };
+        self.pull((shard, epoch), source, scope, progress, cancel).await
     }
 
     async fn pull(
         &self,
         (shard, epoch): (ShardId, Epoch),
         source: &NodeId,
-        extent: Extent,
-        progress: &watch::Sender<Progress>,
+        scope: PullScope,
+        progress: &watch::Sender<PullProgress>,
         cancel: watch::Receiver<bool>,
-    ) -> Result<Pulled, TransferError> {
+    ) -> Result<PullResult, TransferError> {
         let (work, inbox) = mpsc::channel(FRAMES_WAITING_MAX);
         let engine = self.peers.replica.engine.clone();
         let placement = self.peers.replica.placement.load();
@@ -268,19 +268,19 @@ impl Transfers {
         let deleted_through = record.ok_or(TransferError::Changed)?.deleted_through().0;
         let import = tokio::task::spawn_blocking(move || import(&engine, (shard, deleted_through), inbox));
         let transfers = self;
-        let mut pull = Pull { transfers, shard, epoch, source, progress, work, cursor: None, extent };
+        let mut pull = Pull { transfers, shard, epoch, source, progress, work, cursor: None, scope };
         let received = tokio::select! {
             received = pull.receive_all() => received,
-            () = cancelled(cancel) => Err(Ended::Final(TransferError::Cancelled)),
+            () = cancelled(cancel) => Err(StreamError::Fatal(TransferError::Cancelled)),
         };
         // The importer stops once its channel is closed.
         drop(pull);
         let imported = import.await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
         match received {
-            Err(Ended::Final(error)) => Err(error),
+            Err(StreamError::Fatal(error)) => Err(error),
             // The importer did not receive the final message, so it fails with its own error.
-            Err(Ended::Importer | Ended::Broken(_)) | Ok(()) => {
-                Ok(Pulled { progress: *progress.borrow(), new_series: imported? })
+            Err(StreamError::ImporterStopped | StreamError::Retryable(_)) | Ok(()) => {
+                Ok(PullResult { progress: *progress.borrow(), new_series: imported? })
             }
         }
     }
@@ -295,13 +295,13 @@ async fn cancelled(mut cancel: watch::Receiver<bool>) {
 
 /// The part of a shard that a pull requests.
 #[derive(Debug)]
-struct Extent {
+struct PullScope {
     /// Start timestamps of the requested windows. An empty list means all.
     windows: Vec<TimestampMs>,
     /// If set, only samples in this time range are requested.
     times: Option<Range<i64>>,
     /// Whether the source must have everything that it ever acknowledged.
-    whole: bool,
+    require_complete: bool,
 }
 
 /// The state of one pull.
@@ -310,27 +310,27 @@ struct Pull<'a> {
     shard: ShardId,
     epoch: Epoch,
     source: &'a NodeId,
-    progress: &'a watch::Sender<Progress>,
-    work: mpsc::Sender<Work>,
+    progress: &'a watch::Sender<PullProgress>,
+    work: mpsc::Sender<ImportTask>,
     /// The position after the last frame received.
     cursor: Option<ExportCursor>,
-    extent: Extent,
+    scope: PullScope,
 }
 
 impl Pull<'_> {
     /// Opens one stream after another until all data has arrived.
-    async fn receive_all(&mut self) -> Result<(), Ended> {
+    async fn receive_all(&mut self) -> Result<(), StreamError> {
         let (mut attempts, mut received) = (0, 0);
         loop {
             let last = match self.receive().await {
-                Err(Ended::Broken(text)) => text,
+                Err(StreamError::Retryable(text)) => text,
                 done => return done,
             };
             let bytes = self.progress.borrow().bytes;
             attempts = if bytes > received { 1 } else { attempts + 1 };
             received = bytes;
             if attempts >= ATTEMPTS_MAX {
-                return Err(Ended::Final(TransferError::Broken { attempts, last }));
+                return Err(StreamError::Fatal(TransferError::Interrupted { attempts, last }));
             }
             self.transfers.retries.inc();
             tracing::info!(
@@ -342,7 +342,7 @@ impl Pull<'_> {
     }
 
     /// Reads one stream, from the cursor on.
-    async fn receive(&mut self) -> Result<(), Ended> {
+    async fn receive(&mut self) -> Result<(), StreamError> {
         let mut client = self.transfers.peers.transfer_client(self.source)?;
         let request = peer::StreamShardRequest {
             cluster: self.transfers.peers.cluster_bytes(),
@@ -351,78 +351,84 @@ impl Pull<'_> {
                 .cursor
                 .map_or_else(bytes::Bytes::new, |cursor| bytes::Bytes::copy_from_slice(&cursor.to_bytes())),
             chunk_bytes: u32::try_from(EXPORT_CHUNK_BYTES_MAX).unwrap_or(u32::MAX),
-            whole: self.extent.whole,
-            start_ms: self.extent.windows.iter().map(|window| window.0).collect(),
-            from_ms: self.extent.times.as_ref().map_or(0, |times| times.start),
-            until_ms: self.extent.times.as_ref().map_or(0, |times| times.end),
+            whole: self.scope.require_complete,
+            start_ms: self.scope.windows.iter().map(|window| window.0).collect(),
+            from_ms: self.scope.times.as_ref().map_or(0, |times| times.start),
+            until_ms: self.scope.times.as_ref().map_or(0, |times| times.end),
         };
-        let silent = |_| Ended::Broken(format!("no data for {FRAME_LIMIT:?}"));
-        let stream = tokio::time::timeout(FRAME_LIMIT, client.stream_shard(request)).await;
-        let frames = stream.map_err(silent)?.map_err(|status| Ended::from(&status))?.into_inner();
-        self.take_frames(frames).await
+        let timed_out = |_| StreamError::Retryable(format!("no data for {FRAME_TIMEOUT:?}"));
+        let stream = tokio::time::timeout(FRAME_TIMEOUT, client.stream_shard(request)).await;
+        let frames = stream.map_err(timed_out)?.map_err(|status| StreamError::from(&status))?.into_inner();
+        self.receive_frames(frames).await
     }
 
-    async fn take_frames(
+    async fn receive_frames(
         &mut self,
         mut frames: impl Stream<Item = Result<peer::ShardFrame, Status>> + Unpin,
-    ) -> Result<(), Ended> {
-        let silent = |_| Ended::Broken(format!("no data for {FRAME_LIMIT:?}"));
-        let broken = |text: &str| Ended::Broken(text.to_owned());
-        let (mut windows, mut got) = (Vec::new(), peer::ShardEnd::default());
+    ) -> Result<(), StreamError> {
+        let timed_out = |_| StreamError::Retryable(format!("no data for {FRAME_TIMEOUT:?}"));
+        let retryable = |text: &str| StreamError::Retryable(text.to_owned());
+        let (mut windows, mut received_totals) = (Vec::new(), peer::ShardEnd::default());
         loop {
-            let frame = tokio::time::timeout(FRAME_LIMIT, frames.next()).await.map_err(silent)?;
-            let frame = frame.ok_or_else(|| broken("the stream ended before its last frame"))?;
+            let frame = tokio::time::timeout(FRAME_TIMEOUT, frames.next()).await.map_err(timed_out)?;
+            let frame = frame.ok_or_else(|| retryable("the stream ended before its last frame"))?;
             match frame
-                .map_err(|status| Ended::from(&status))?
+                .map_err(|status| StreamError::from(&status))?
                 .part
-                .ok_or_else(|| broken("a frame is empty"))?
+                .ok_or_else(|| retryable("a frame is empty"))?
             {
                 Part::Windows(list) => {
                     windows = list.start_ms;
                     self.progress.send_modify(|progress| progress.windows_total = windows.len());
                 }
-                Part::Samples(bytes) => self.take_samples(bytes, &windows, &mut got).await?,
+                Part::Samples(bytes) => self.receive_samples(bytes, &windows, &mut received_totals).await?,
                 Part::Notes(bytes) => {
-                    got.bytes += bytes.len() as u64;
+                    received_totals.bytes += bytes.len() as u64;
                     let size = bytes.len();
-                    let notes = decode(move || ExportedNotes::from_bytes(&bytes)).await?;
-                    self.hand_over(Work::Notes(notes), size).await?;
-                    self.transfers.pace.took(size).await;
+                    let auxiliary = decode(move || ExportedAuxiliary::from_bytes(&bytes)).await?;
+                    self.send_to_importer(ImportTask::Auxiliary(auxiliary), size).await?;
+                    self.transfers.rate_limiter.consume(size).await;
                 }
-                Part::End(sent) if sent == got => {
+                Part::End(sent) if sent == received_totals => {
                     self.progress.send_modify(|progress| progress.windows_done = progress.windows_total);
-                    return self.work.send(Work::Finish).await.map_err(|_| Ended::Importer);
+                    return self
+                        .work
+                        .send(ImportTask::Finish)
+                        .await
+                        .map_err(|_| StreamError::ImporterStopped);
                 }
                 Part::End(sent) => {
-                    return Err(Ended::Broken(format!(
-                        "the source reports {sent:?} sent, but {got:?} arrived"
+                    return Err(StreamError::Retryable(format!(
+                        "the source reports {sent:?} sent, but {received_totals:?} arrived"
                     )));
                 }
-                Part::Refusal(refusal) => {
-                    return Err(Ended::Final(wire::refusal_from(refusal)?.into()));
+                Part::Refusal(rejection) => {
+                    return Err(StreamError::Fatal(wire::rejection_from(rejection)?.into()));
                 }
             }
         }
     }
 
-    async fn take_samples(
+    async fn receive_samples(
         &mut self,
         bytes: bytes::Bytes,
         windows: &[i64],
-        got: &mut peer::ShardEnd,
-    ) -> Result<(), Ended> {
+        received_totals: &mut peer::ShardEnd,
+    ) -> Result<(), StreamError> {
         let size = bytes.len();
         let chunk = decode(move || ExportChunk::from_bytes(&bytes)).await?;
         if chunk.shard != self.shard || self.cursor.is_some_and(|cursor| chunk.next <= cursor) {
-            return Err(Ended::Broken("a frame has another position than the requested one".to_owned()));
+            return Err(StreamError::Retryable(
+                "a frame has another position than the requested one".to_owned(),
+            ));
         }
         let (next, start) = (chunk.next, chunk.window_start.0);
         let (series, samples) = (chunk.series.len() as u64, samples_of(&chunk));
-        got.series += series;
-        got.samples += samples;
-        got.bytes += size as u64;
-        self.hand_over(Work::Samples(chunk), size).await?;
-        steps::reach("fetch: frame received");
+        received_totals.series += series;
+        received_totals.samples += samples;
+        received_totals.bytes += size as u64;
+        self.send_to_importer(ImportTask::Samples(chunk), size).await?;
+        steps::hit("fetch: frame received");
         self.cursor = Some(next);
         self.transfers.received_samples.inc_by(samples);
         self.progress.send_modify(|progress| {
@@ -430,13 +436,13 @@ impl Pull<'_> {
             progress.samples += samples;
             progress.windows_done = windows.partition_point(|window| *window < start);
         });
-        self.transfers.pace.took(size).await;
+        self.transfers.rate_limiter.consume(size).await;
         Ok(())
     }
 
     /// Sends a task to the importer, and counts its bytes.
-    async fn hand_over(&self, work: Work, size: usize) -> Result<(), Ended> {
-        self.work.send(work).await.map_err(|_| Ended::Importer)?;
+    async fn send_to_importer(&self, work: ImportTask, size: usize) -> Result<(), StreamError> {
+        self.work.send(work).await.map_err(|_| StreamError::ImporterStopped)?;
         self.transfers.received_bytes.inc_by(size as u64);
         self.progress.send_modify(|progress| progress.bytes += size as u64);
         Ok(())
@@ -446,10 +452,10 @@ impl Pull<'_> {
 /// Unpacks a frame off the async threads.
 async fn decode<T: Send + 'static>(
     decode: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
-) -> Result<T, Ended> {
+) -> Result<T, StreamError> {
     let decoded = tokio::task::spawn_blocking(decode).await;
     let decoded = decoded.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
-    decoded.map_err(|error| Ended::Broken(error.to_string()))
+    decoded.map_err(|error| StreamError::Retryable(error.to_string()))
 }
 
 fn shard_message(shard: ShardId, epoch: Epoch) -> peer::ShardEpoch {
@@ -465,23 +471,23 @@ fn samples_of(chunk: &ExportChunk) -> u64 {
 fn import(
     engine: &Engine,
     (shard, deleted_through): (ShardId, u64),
-    mut inbox: mpsc::Receiver<Work>,
+    mut inbox: mpsc::Receiver<ImportTask>,
 ) -> Result<u64, StorageError> {
     let mut importer = engine.importer(shard, deleted_through)?;
     let (mut waiting, mut weight, mut new_series) = (Vec::new(), 0, 0);
     while let Some(work) = inbox.blocking_recv() {
-        let is_last = matches!(work, Work::Finish);
+        let is_last = matches!(work, ImportTask::Finish);
         match work {
-            Work::Samples(chunk) => {
+            ImportTask::Samples(chunk) => {
                 weight += chunk.series.iter().map(|series| series.columns.weight()).sum::<usize>();
                 waiting.push(chunk);
             }
-            Work::Notes(notes) => importer.ingest_notes(&[notes])?,
-            Work::Finish => {}
+            ImportTask::Auxiliary(auxiliary) => importer.ingest_auxiliary(&[auxiliary])?,
+            ImportTask::Finish => {}
         }
         if is_last || weight >= IMPORT_SAMPLES {
             new_series += importer.ingest(&waiting)?.new_series;
-            steps::reach("fetch: batch stored");
+            steps::hit("fetch: batch stored");
             waiting.clear();
             weight = 0;
         }

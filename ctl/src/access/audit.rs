@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
-use crate::terminal::table::counted;
+use crate::terminal::table::pluralize;
 
 #[derive(Subcommand)]
 pub(crate) enum AuditCommand {
@@ -30,7 +30,8 @@ Exit codes: 0 the log is as the node wrote it, 3 it is not, 1 the log could not 
 /// The result of an audit log check.
 #[derive(Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Verdict {
+#[serde(rename = "Verdict")]
+struct AuditReport {
     lines: u64,
     first: Option<String>,
     last: Option<String>,
@@ -43,24 +44,28 @@ struct Verdict {
 
 pub(crate) fn run(command: &AuditCommand, output: Output) -> anyhow::Result<Exit> {
     let AuditCommand::Verify { dir, expect } = command;
-    let verdict = verify(dir, expect.as_deref())?;
-    output.print(&verdict, describe)?;
-    Ok(if verdict.broken.is_empty() { Exit::Success } else { Exit::Problem })
+    let report = verify(dir, expect.as_deref())?;
+    output.print(&report, describe)?;
+    Ok(if report.broken.is_empty() { Exit::Success } else { Exit::Problem })
 }
 
-fn verify(dir: &Path, mut expected: Option<&str>) -> anyhow::Result<Verdict> {
+fn verify(dir: &Path, mut expected: Option<&str>) -> anyhow::Result<AuditReport> {
     let inner = dir.join("audit");
-    let folder = if inner.is_dir() { &inner } else { dir };
-    let entries = fs::read_dir(folder).with_context(|| format!("cannot read {}", folder.display()))?;
+    let log_dir = if inner.is_dir() { &inner } else { dir };
+    let entries = fs::read_dir(log_dir).with_context(|| format!("cannot read {}", log_dir.display()))?;
     let files: std::io::Result<Vec<PathBuf>> = entries.map(|entry| Ok(entry?.path())).collect();
     let mut files = files?;
     files.retain(|file| file.extension().is_some_and(|end| end == "jsonl"));
     // The files are named by month, so this sorts them by time.
     files.sort();
-    ensure!(!files.is_empty(), "{} has no audit log: expected files such as 2026-12.jsonl", folder.display());
+    ensure!(
+        !files.is_empty(),
+        "{} has no audit log: expected files such as 2026-12.jsonl",
+        log_dir.display()
+    );
     // Until the node deletes old files, the first line must have no predecessor.
     let last = (files.len() < FILES_MAX).then(String::new);
-    let (mut chain, mut verdict) = (AuditChain { last }, Verdict::default());
+    let (mut chain, mut report) = (AuditChain { last }, AuditReport::default());
     for file in files {
         let text = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
         let text = String::from_utf8_lossy(&text);
@@ -69,37 +74,37 @@ fn verify(dir: &Path, mut expected: Option<&str>) -> anyhow::Result<Verdict> {
         for (number, line) in whole.lines().enumerate() {
             match chain.check(line) {
                 Ok(entry) => {
-                    verdict.lines += 1;
+                    report.lines += 1;
                     expected.take_if(|hash| chain.last.as_deref() == Some(hash));
-                    verdict.first.get_or_insert_with(|| entry.time.clone());
-                    verdict.last = Some(entry.time);
+                    report.first.get_or_insert_with(|| entry.time.clone());
+                    report.last = Some(entry.time);
                 }
                 Err(broken) => {
-                    verdict.broken.push(format!("{}:{} {broken}", file.display(), number + 1));
+                    report.broken.push(format!("{}:{} {broken}", file.display(), number + 1));
                 }
             }
         }
     }
-    if verdict.lines == 0 {
-        verdict.broken.push("the log has no valid line".to_owned());
+    if report.lines == 0 {
+        report.broken.push("the log has no valid line".to_owned());
     }
-    verdict.broken.extend(expected.map(|hash| format!("no line has the hash {hash}")));
-    verdict.last_hash = chain.last.filter(|hash| !hash.is_empty());
-    Ok(verdict)
+    report.broken.extend(expected.map(|hash| format!("no line has the hash {hash}")));
+    report.last_hash = chain.last.filter(|hash| !hash.is_empty());
+    Ok(report)
 }
 
-fn describe(verdict: &Verdict) -> String {
-    let mut text: String = verdict.broken.iter().map(|line| format!("BROKEN  {line}\n")).collect();
-    text += &counted(verdict.lines, "line");
-    if let (Some(first), Some(last)) = (&verdict.first, &verdict.last) {
+fn describe(report: &AuditReport) -> String {
+    let mut text: String = report.broken.iter().map(|line| format!("BROKEN  {line}\n")).collect();
+    text += &pluralize(report.lines, "line");
+    if let (Some(first), Some(last)) = (&report.first, &report.last) {
         text += &format!(" from {first} to {last}");
     }
-    text += if verdict.broken.is_empty() {
+    text += if report.broken.is_empty() {
         ": as the node wrote them\n"
     } else {
         ": NOT as the node wrote them\n"
     };
-    if let Some(hash) = &verdict.last_hash {
+    if let Some(hash) = &report.last_hash {
         text += &format!("last hash: {hash}\n");
     }
     text

@@ -17,7 +17,7 @@ use saturn_proto::operator::NODE_NAME;
 use serde::Serialize;
 
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, tell};
+use crate::terminal::output::{Output, print_stderr};
 use crate::time::duration;
 
 /// How long the CA is valid. A cluster that outlives it needs a new one.
@@ -46,7 +46,8 @@ Example:
 
 /// Description of the created certificate.
 #[derive(Serialize)]
-struct Created {
+#[serde(rename = "Created")]
+struct CreatedCertificate {
     names: Vec<String>,
     expires: String,
     /// Whether the CA was created too.
@@ -66,7 +67,7 @@ pub(crate) fn run(command: &CertificateCommand, output: Output) -> anyhow::Resul
         )
     })?;
     if created.new_authority {
-        tell(&format!(
+        print_stderr(&format!(
             "Nodes need all files but {}: whoever has that one can pass for a node.\n",
             dir.join("ca.key").display()
         ));
@@ -74,7 +75,7 @@ pub(crate) fn run(command: &CertificateCommand, output: Output) -> anyhow::Resul
     Ok(Exit::Success)
 }
 
-fn create(dir: &Path, hosts: &[String], expires: Duration) -> anyhow::Result<Created> {
+fn create(dir: &Path, hosts: &[String], expires: Duration) -> anyhow::Result<CreatedCertificate> {
     let today = jiff::Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::UTC);
     let day = |time: &jiff::ZonedDateTime| {
         let (month, day) = (time.month().unsigned_abs(), time.day().unsigned_abs());
@@ -118,7 +119,7 @@ fn create(dir: &Path, hosts: &[String], expires: Duration) -> anyhow::Result<Cre
     let certificate = params.signed_by(&key, &authority)?;
     write(&dir.join("tls.key"), &key.serialize_pem(), 0o600)?;
     write(&dir.join("tls.crt"), &certificate.pem(), 0o644)?;
-    Ok(Created { names, expires: until.date().to_string(), new_authority })
+    Ok(CreatedCertificate { names, expires: until.date().to_string(), new_authority })
 }
 
 /// Writes a file atomically. It never has wider permissions than `mode`, not even temporarily.

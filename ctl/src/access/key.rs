@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use clap::Subcommand;
 use saturn_proto::report::{KeyReport, MemberReport, NewKeyReport, RevokedKeyReport, RingReport};
 
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::cluster::ring;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, complain, tell};
-use crate::terminal::table::layout;
+use crate::terminal::output::{Output, print_error, print_stderr};
+use crate::terminal::table::format_table;
 
 #[derive(Subcommand)]
 pub(crate) enum KeyCommand {
@@ -83,7 +83,7 @@ Example:
 
 const KEYS: &str = "/api/v1/admin/keys";
 
-pub(crate) async fn run(api: &Api, command: &KeyCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         KeyCommand::Create { name, scope, tenant, all_tenants, expires } => {
             let mut form = vec![("name", name.clone())];
@@ -91,22 +91,22 @@ pub(crate) async fn run(api: &Api, command: &KeyCommand, output: Output) -> anyh
             form.extend(tenant.iter().map(|tenant| ("tenant", tenant.clone())));
             form.extend(all_tenants.then(|| ("all_tenants", "true".to_owned())));
             form.extend(expires.iter().map(|expires| ("expires", expires.clone())));
-            show_new(&api.operate(KEYS, &form).await?, output)
+            show_new(&api.admin_post(KEYS, &form).await?, output)
         }
         KeyCommand::Rotate { id, overlap } => {
             let form = [("overlap", overlap.clone())];
-            show_new(&api.operate(&format!("{KEYS}/{id}/rotate"), &form).await?, output)
+            show_new(&api.admin_post(&format!("{KEYS}/{id}/rotate"), &form).await?, output)
         }
         KeyCommand::Ls => list(api, output).await,
         KeyCommand::Set { id, settings } => change(api, id, ("set", settings), output).await,
         KeyCommand::Unset { id, settings } => change(api, id, ("unset", settings), output).await,
         KeyCommand::Revoke { id } => {
-            let revoked: RevokedKeyReport = api.operate(&format!("{KEYS}/{id}/revoke"), &[]).await?;
+            let revoked: RevokedKeyReport = api.admin_post(&format!("{KEYS}/{id}/revoke"), &[]).await?;
             output.print(&revoked, |revoked| format!("revoked key {}\n", revoked.id))?;
             if revoked.unaware.is_empty() {
                 return Ok(Exit::Success);
             }
-            complain(&format!(
+            print_error(&format!(
                 "{} did not confirm it: they accept the key until they hear of it from another node",
                 revoked.unaware.join(", ")
             ));
@@ -117,13 +117,13 @@ pub(crate) async fn run(api: &Api, command: &KeyCommand, output: Output) -> anyh
 
 /// Changes settings of a key and shows it.
 async fn change(
-    api: &Api,
+    api: &ApiClient,
     id: &str,
-    (how, settings): (&'static str, &[String]),
+    (operation, settings): (&'static str, &[String]),
     output: Output,
 ) -> anyhow::Result<Exit> {
-    let form: Vec<(&str, String)> = settings.iter().map(|setting| (how, setting.clone())).collect();
-    let mut keys: Vec<KeyReport> = api.operate(&format!("{KEYS}/{id}/set"), &form).await?;
+    let form: Vec<(&str, String)> = settings.iter().map(|setting| (operation, setting.clone())).collect();
+    let mut keys: Vec<KeyReport> = api.admin_post(&format!("{KEYS}/{id}/set"), &form).await?;
     keys.retain(|key| key.id == *id);
     output.print(&keys, |keys| describe(keys))?;
     Ok(Exit::Success)
@@ -132,15 +132,15 @@ async fn change(
 /// Prints a new key. Only the key goes to standard output, so that it can be redirected to a file.
 fn show_new(new: &NewKeyReport, output: Output) -> anyhow::Result<Exit> {
     output.print(new, |new| format!("{}\n", new.key))?;
-    tell(&format!("This is key {}. Keep it now: nobody can see it again.\n", new.id));
+    print_stderr(&format!("This is key {}. Keep it now: nobody can see it again.\n", new.id));
     Ok(Exit::Success)
 }
 
-async fn list(api: &Api, output: Output) -> anyhow::Result<Exit> {
-    let mut keys: Vec<KeyReport> = api.report_to_operator(KEYS, &[]).await?;
+async fn list(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
+    let mut keys: Vec<KeyReport> = api.admin_report(KEYS, &[]).await?;
     // Each node only knows the uses that it has seen itself, so ask all of them.
     let ring: RingReport = api.report(ring::STATUS).await?;
-    let seen = ring.members.iter().map(|member| uses(api, member));
+    let seen = ring.members.iter().map(|member| last_uses(api, member));
     let mut exit = Exit::Success;
     for (member, seen) in ring.members.iter().zip(futures::future::join_all(seen).await) {
         match seen {
@@ -151,7 +151,7 @@ async fn list(api: &Api, output: Output) -> anyhow::Result<Exit> {
                 }
             }
             Err(error) => {
-                complain(&format!("LAST USED leaves out {}: {:#}", member.id, error.root_cause()));
+                print_error(&format!("LAST USED leaves out {}: {:#}", member.id, error.root_cause()));
                 exit = Exit::Incomplete;
             }
         }
@@ -161,9 +161,12 @@ async fn list(api: &Api, output: Output) -> anyhow::Result<Exit> {
 }
 
 /// The time at which a member last saw each key.
-async fn uses(api: &Api, member: &MemberReport) -> anyhow::Result<BTreeMap<String, Option<String>>> {
+async fn last_uses(
+    api: &ApiClient,
+    member: &MemberReport,
+) -> anyhow::Result<BTreeMap<String, Option<String>>> {
     let address = member.http_address.as_ref().ok_or_else(|| anyhow::anyhow!("its address is not known"))?;
-    let keys: Vec<KeyReport> = api.at(address).report_to_operator(KEYS, &[]).await?;
+    let keys: Vec<KeyReport> = api.at(address).admin_report(KEYS, &[]).await?;
     Ok(keys.into_iter().map(|key| (key.id, key.last_used)).collect())
 }
 
@@ -178,5 +181,5 @@ fn describe(keys: &[KeyReport]) -> String {
         vec![key.id.clone(), key.name.clone(), scopes, tenants, expires, used, settings.join(" ")]
     };
     let header = ["ID", "NAME", "SCOPES", "TENANTS", "EXPIRES", "LAST USED", "SETTINGS"];
-    layout(&header, &keys.iter().map(row).collect::<Vec<_>>())
+    format_table(&header, &keys.iter().map(row).collect::<Vec<_>>())
 }

@@ -11,16 +11,16 @@ use clap::{Args, Subcommand};
 use saturn_model::TimestampMs;
 use saturn_ruler::alertmanager::check::{template_errors, timeline, warnings};
 use saturn_ruler::alertmanager::matchers::LabelSet;
-use saturn_ruler::alertmanager::payloads::Context;
+use saturn_ruler::alertmanager::payloads::RenderContext;
 use saturn_ruler::alertmanager::routing::RouteTree;
 use saturn_ruler::template::NotificationTemplates;
 use serde::Serialize;
 
-use crate::api::{Api, parse_label};
+use crate::api::{ApiClient, parse_label};
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, complain};
+use crate::terminal::output::{Output, print_error};
 use crate::time::now_ms;
-use files::Files;
+use files::ConfigFiles;
 
 #[derive(Subcommand)]
 pub(crate) enum AlertsCommand {
@@ -34,20 +34,20 @@ pub(crate) enum AlertsCommand {
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
     /// Name the mistakes of a configuration, and what works otherwise than one might think.
-    Check(Files),
+    Check(ConfigFiles),
     /// Show who is told of an alert with these labels, and when.
     #[command(after_help = "\
 Example:
   saturnctl alerts config route alertmanager.yml severity=critical team=db")]
-    Route(Route),
+    Route(RouteArgs),
     #[command(flatten)]
     Live(live::ConfigurationCommand),
 }
 
 #[derive(Args)]
-pub(crate) struct Route {
+pub(crate) struct RouteArgs {
     #[command(flatten)]
-    files: Files,
+    files: ConfigFiles,
     /// Labels of the alert: NAME=VALUE.
     #[arg(required = true, value_parser = parse_label)]
     labels: Vec<(String, String)>,
@@ -55,19 +55,21 @@ pub(crate) struct Route {
 
 /// The errors and warnings of a configuration check.
 #[derive(Serialize)]
-struct Checked {
+#[serde(rename = "Checked")]
+struct ConfigCheckReport {
     errors: Vec<String>,
     warnings: Vec<String>,
 }
 
 /// The receivers of an alert, and the timeline of its notifications.
 #[derive(Serialize)]
-struct Routed {
+#[serde(rename = "Routed")]
+struct RouteReport {
     receivers: Vec<String>,
     timeline: Vec<String>,
 }
 
-pub(crate) async fn run(api: &Api, command: &AlertsCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &AlertsCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         AlertsCommand::Live(command) => live::run(api, command, output).await,
         AlertsCommand::Config(ConfigCommand::Check(files)) => check(files, output),
@@ -76,42 +78,42 @@ pub(crate) async fn run(api: &Api, command: &AlertsCommand, output: Output) -> a
     }
 }
 
-fn check(files: &Files, output: Output) -> anyhow::Result<Exit> {
-    let (config, texts) = files.read()?;
-    let templates = texts.template_files.iter().map(|(name, text)| (name.as_str(), text.as_str()));
+fn check(files: &ConfigFiles, output: Output) -> anyhow::Result<Exit> {
+    let (config, bundle) = files.read()?;
+    let templates = bundle.template_files.iter().map(|(name, text)| (name.as_str(), text.as_str()));
     let templates = NotificationTemplates::new(templates).context("a template is invalid")?;
-    let context = Context {
+    let context = RenderContext {
         templates: &templates,
         external_url: "http://saturn.example.com",
         acknowledge_url: "",
         now: TimestampMs(now_ms()),
     };
-    let refusals = config.refusals();
-    let errors = if refusals.is_empty() { template_errors(&config, context) } else { refusals };
-    let checked = Checked { errors, warnings: warnings(&config) };
-    output.print(&checked, |Checked { errors, warnings }| {
+    let rejections = config.unsupported_features();
+    let errors = if rejections.is_empty() { template_errors(&config, context) } else { rejections };
+    let report = ConfigCheckReport { errors, warnings: warnings(&config) };
+    output.print(&report, |ConfigCheckReport { errors, warnings }| {
         let line = |kind: &str, text: &String| format!("{kind}: {text}\n");
         let errors = errors.iter().map(|text| line("error", text));
         let text: String = errors.chain(warnings.iter().map(|text| line("warning", text))).collect();
         if text.is_empty() { "no mistakes\n".to_owned() } else { text }
     })?;
-    if checked.errors.is_empty() {
+    if report.errors.is_empty() {
         return Ok(Exit::Success);
     }
-    complain(&format!("{} would fail to notify", files.file.display()));
+    print_error(&format!("{} would fail to notify", files.file.display()));
     Ok(Exit::Failure)
 }
 
-fn route(args: &Route, output: Output) -> anyhow::Result<Exit> {
+fn route(args: &RouteArgs, output: Output) -> anyhow::Result<Exit> {
     let config = Arc::new(args.files.read()?.0);
     let labels: LabelSet = args.labels.iter().cloned().collect();
     let tree = RouteTree::new(&config);
     let receivers = tree.matching(&labels).into_iter().map(|route| route.receiver.clone()).collect();
-    let moments = timeline(&config, &labels, TimestampMs(now_ms()));
-    let routed = Routed { receivers, timeline: moments.iter().map(ToString::to_string).collect() };
-    output.print(&routed, |routed| {
-        let lines = routed.timeline.iter().map(|line| format!("{line}\n"));
-        format!("receivers: {}\n\n", routed.receivers.join(", ")) + &lines.collect::<String>()
+    let events = timeline(&config, &labels, TimestampMs(now_ms()));
+    let report = RouteReport { receivers, timeline: events.iter().map(ToString::to_string).collect() };
+    output.print(&report, |report| {
+        let lines = report.timeline.iter().map(|line| format!("{line}\n"));
+        format!("receivers: {}\n\n", report.receivers.join(", ")) + &lines.collect::<String>()
     })?;
     Ok(Exit::Success)
 }

@@ -11,42 +11,42 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use saturn_ruler::rules::{Group, Mistake, Surveyed, Warning, parse_rule_file};
+use saturn_ruler::rules::{LintWarning, RuleFileError, RuleGroup, RuleLinter, parse_rule_file};
 use serde::Serialize;
 
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output};
-use crate::terminal::table::counted;
+use crate::terminal::table::pluralize;
 use crate::{read, time};
-use test::Test;
+use test::TestArgs;
 
 #[derive(Subcommand)]
 pub(crate) enum RulesCommand {
     /// Check rule files as a server loads them, and name every mistake with its line.
-    Check(Files),
+    Check(RuleFiles),
     /// Run rule tests in promtool's format.
     #[command(after_help = "\
 Example:
   saturnctl rules test alerts.test.yml --explain")]
-    Test(Test),
+    Test(TestArgs),
     /// Find rules that load, but hardly do what their author wants.
-    Lint(Lint),
+    Lint(LintArgs),
     #[command(flatten)]
     Live(live::LiveCommand),
 }
 
 #[derive(Args)]
-pub(crate) struct Files {
+pub(crate) struct RuleFiles {
     /// Rule file.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
 }
 
 #[derive(Args)]
-pub(crate) struct Lint {
+pub(crate) struct LintArgs {
     #[command(flatten)]
-    files: Files,
+    files: RuleFiles,
     /// Time between two scrapes, and between two evaluations of groups that do not set it.
     #[arg(long, value_name = "DURATION", value_parser = time::step, default_value = "15s")]
     interval: Duration,
@@ -54,20 +54,21 @@ pub(crate) struct Lint {
 
 /// The content and errors of a loaded rule file.
 #[derive(Debug, Serialize)]
-struct Checked {
+#[serde(rename = "Checked")]
+struct CheckedRuleFile {
     file: String,
     /// The namespace that the file declares, or else the file's name.
     #[serde(skip)]
     namespace: String,
     #[serde(skip)]
-    groups: Vec<Group>,
+    groups: Vec<RuleGroup>,
     rules: usize,
-    mistakes: Vec<Mistake>,
+    mistakes: Vec<RuleFileError>,
     /// The line at which a second YAML document begins. That document is ignored.
     ignored_from_line: Option<usize>,
 }
 
-pub(crate) async fn run(api: &Api, command: &RulesCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &RulesCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         RulesCommand::Check(args) => check(args, output),
         RulesCommand::Test(args) => test::run(args, output),
@@ -77,14 +78,14 @@ pub(crate) async fn run(api: &Api, command: &RulesCommand, output: Output) -> an
 }
 
 /// Loads a rule file.
-fn load(path: &Path) -> anyhow::Result<Checked> {
+fn load(path: &Path) -> anyhow::Result<CheckedRuleFile> {
     let text = String::from_utf8_lossy(&read(path)?).into_owned();
     let (file, mistakes) = match parse_rule_file(&text) {
         Ok(file) => (file, Vec::new()),
         Err(mistakes) => (Default::default(), mistakes),
     };
     let stem = || path.file_stem().unwrap_or(path.as_os_str()).to_string_lossy().into_owned();
-    Ok(Checked {
+    Ok(CheckedRuleFile {
         namespace: file.namespace.unwrap_or_else(stem),
         file: path.display().to_string(),
         rules: file.groups.iter().map(|group| group.rules.len()).sum(),
@@ -94,33 +95,37 @@ fn load(path: &Path) -> anyhow::Result<Checked> {
     })
 }
 
-fn check(args: &Files, output: Output) -> anyhow::Result<Exit> {
-    let files = args.files.iter().map(|path| load(path)).collect::<anyhow::Result<Vec<Checked>>>()?;
+fn check(args: &RuleFiles, output: Output) -> anyhow::Result<Exit> {
+    let files = args.files.iter().map(|path| load(path)).collect::<anyhow::Result<Vec<CheckedRuleFile>>>()?;
     output.print(&files, |files| files.iter().map(describe).collect())?;
-    Ok(complain_of(&files))
+    Ok(report_errors(&files))
 }
 
 /// Reports on standard error whether files have errors, and returns the exit code.
-fn complain_of(files: &[Checked]) -> Exit {
+fn report_errors(files: &[CheckedRuleFile]) -> Exit {
     let mistakes: usize = files.iter().map(|file| file.mistakes.len()).sum();
     if mistakes == 0 {
         return Exit::Success;
     }
-    let wrong = files.iter().filter(|file| !file.mistakes.is_empty()).count();
-    output::complain(&format!("{} in {}", counted(mistakes, "mistake"), counted(wrong, "rule file")));
+    let invalid = files.iter().filter(|file| !file.mistakes.is_empty()).count();
+    output::print_error(&format!(
+        "{} in {}",
+        pluralize(mistakes, "mistake"),
+        pluralize(invalid, "rule file")
+    ));
     Exit::Failure
 }
 
 /// Formats errors as `FILE:LINE:COLUMN: text`, which editors and CI understand.
-fn describe(checked: &Checked) -> String {
-    let Checked { file, groups, rules, mistakes, ignored_from_line, .. } = checked;
+fn describe(checked: &CheckedRuleFile) -> String {
+    let CheckedRuleFile { file, groups, rules, mistakes, ignored_from_line, .. } = checked;
     if !mistakes.is_empty() {
-        return mistakes.iter().map(|mistake| format!("{file}:{}: {}\n", mistake.at, mistake.text)).collect();
+        return mistakes.iter().map(|error| format!("{file}:{}: {}\n", error.at, error.text)).collect();
     }
     let ignored = ignored_from_line.map(|line| {
         format!("{file}:{line}: warning: a second YAML document begins here, which has no effect\n")
     });
-    let summary = format!("{file}: {} in {}\n", counted(rules, "rule"), counted(groups.len(), "group"));
+    let summary = format!("{file}: {} in {}\n", pluralize(rules, "rule"), pluralize(groups.len(), "group"));
     let federated = groups.iter().filter(|group| !group.source_tenants.is_empty()).map(|group| {
         format!(
             "{file}: warning: group {:?} has source_tenants, but rules read only their own tenant\n",
@@ -130,24 +135,25 @@ fn describe(checked: &Checked) -> String {
     ignored.into_iter().chain(federated).chain([summary]).collect()
 }
 
-fn lint(args: &Lint, output: Output) -> anyhow::Result<Exit> {
-    let files = args.files.files.iter().map(|path| load(path)).collect::<anyhow::Result<Vec<Checked>>>()?;
+fn lint(args: &LintArgs, output: Output) -> anyhow::Result<Exit> {
+    let files =
+        args.files.files.iter().map(|path| load(path)).collect::<anyhow::Result<Vec<CheckedRuleFile>>>()?;
     if files.iter().any(|file| !file.mistakes.is_empty()) {
-        let wrong = files.iter().filter(|file| !file.mistakes.is_empty());
-        output::tell(&wrong.map(describe).collect::<String>());
-        return Ok(complain_of(&files));
+        let invalid = files.iter().filter(|file| !file.mistakes.is_empty());
+        output::print_stderr(&invalid.map(describe).collect::<String>());
+        return Ok(report_errors(&files));
     }
     let interval_ms = i64::try_from(args.interval.as_millis()).unwrap_or(i64::MAX / 8);
-    let surveyed = Surveyed::new(files.iter().flat_map(|file| &file.groups), interval_ms);
-    let found: Vec<Linted<'_>> = files
+    let linter = RuleLinter::new(files.iter().flat_map(|file| &file.groups), interval_ms);
+    let found: Vec<LintReport<'_>> = files
         .iter()
-        .map(|file| Linted {
+        .map(|file| LintReport {
             file: &file.file,
-            warnings: file.groups.iter().flat_map(|group| surveyed.lint(group)).collect(),
+            warnings: file.groups.iter().flat_map(|group| linter.lint(group)).collect(),
         })
         .collect();
     output.print(&found, |found| {
-        let lines = found.iter().flat_map(|Linted { file, warnings }| {
+        let lines = found.iter().flat_map(|LintReport { file, warnings }| {
             warnings.iter().map(move |warning| format!("{file}:{}: {}\n", warning.at, warning.text))
         });
         let text: String = lines.collect();
@@ -159,7 +165,8 @@ fn lint(args: &Lint, output: Output) -> anyhow::Result<Exit> {
 
 /// The lint warnings of one file.
 #[derive(Debug, Serialize)]
-struct Linted<'a> {
+#[serde(rename = "Linted")]
+struct LintReport<'a> {
     file: &'a str,
-    warnings: Vec<Warning>,
+    warnings: Vec<LintWarning>,
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
-use saturn_archive::{Bucket, Cipher, ObjectSummary, Reader};
+use saturn_archive::{Bucket, Cipher, ObjectReader, ObjectSummary};
 use saturn_model::{ShardId, TimestampMs};
 use saturn_proto::report::{ArchiveNodeReport, ArchiveReport};
 use saturn_ring::{ArchiveCatalogue, ArchivedObject};
@@ -14,17 +14,17 @@ use saturn_storage::{ArchivedRow, StorageError, check_archived};
 use serde::Serialize;
 use tokio::runtime::Handle;
 
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::read_secrets;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, is_confirmed, tell};
+use crate::terminal::output::{Output, confirm, print_stderr};
 use crate::terminal::progress::Progress;
-use crate::terminal::table::{counted, layout};
+use crate::terminal::table::{format_table, pluralize};
 use crate::time::{Time, duration, now_ms, rfc3339};
 
 pub(super) const STATUS: &str = "/api/v1/status/archive";
 /// Interval between status polls.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const DAY_MS: i64 = 86_400_000;
 const HOUR_MS: i64 = 3_600_000;
 
@@ -45,7 +45,7 @@ Example:
 
 Credentials come from the environment, as for the nodes: AWS_ACCESS_KEY_ID and the like.
 Exit codes: 0 everything is intact, 3 something is damaged, 1 the archive could not be read.")]
-    Verify(Verify),
+    Verify(VerifyArgs),
     /// Bring back a cluster from its archive: samples, tenants, keys, rules, alerts, silences and dashboards.
     #[command(after_help = "\
 Form a new cluster with the same --cluster.shards and --archive.url first. If the cluster that wrote the archive still works, only samples come
@@ -53,13 +53,13 @@ back that it has lost or deleted since.
 
 Example:
   saturnctl archive restore --at 2026-12-20")]
-    Restore(Restore),
+    Restore(RestoreArgs),
     /// As restore, but samples stay in the archive, where queries read them: a few of each half-hour and quarter-day come back.
-    Attach(Back),
+    Attach(RestoreOptions),
 }
 
 #[derive(Args)]
-pub(crate) struct Verify {
+pub(crate) struct VerifyArgs {
     /// Where the archive is, as in --archive.url; without it, where that of the cluster is.
     #[arg(value_name = "URL")]
     url: Option<String>,
@@ -72,16 +72,16 @@ pub(crate) struct Verify {
 }
 
 #[derive(Args)]
-pub(crate) struct Restore {
+pub(crate) struct RestoreArgs {
     /// How old samples may be that come back as a whole. Of older days a few samples come back; the others are read in the archive.
     #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = duration)]
     samples: Duration,
     #[command(flatten)]
-    back: Back,
+    back: RestoreOptions,
 }
 
 #[derive(Args)]
-pub(crate) struct Back {
+pub(crate) struct RestoreOptions {
     /// As it was at the end of this day, or at this time; at most seven days ago. Without it, the latest.
     #[arg(long, value_name = "TIME", value_parser = day_or_time, allow_hyphen_values = true)]
     at: Option<Time>,
@@ -104,7 +104,7 @@ fn day_or_time(text: &str) -> Result<Time, String> {
     }
 }
 
-pub(crate) async fn run(api: &Api, command: &ArchiveCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &ArchiveCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         ArchiveCommand::Status => {
             let report: ArchiveReport = api.report(STATUS).await?;
@@ -116,8 +116,10 @@ pub(crate) async fn run(api: &Api, command: &ArchiveCommand, output: Output) -> 
         }
         ArchiveCommand::Save { accept_loss } => save(api, *accept_loss, output).await,
         ArchiveCommand::Verify(args) => verify(api, args, output).await,
-        ArchiveCommand::Restore(Restore { samples, back }) => restore(api, *samples, back, output).await,
-        ArchiveCommand::Attach(back) => restore(api, Duration::ZERO, back, output).await,
+        ArchiveCommand::Restore(RestoreArgs { samples, back: options }) => {
+            restore(api, *samples, options, output).await
+        }
+        ArchiveCommand::Attach(options) => restore(api, Duration::ZERO, options, output).await,
     }
 }
 
@@ -133,8 +135,8 @@ fn describe(report: &ArchiveReport) -> String {
     let mut text = format!(
         "{}, {encrypted}\n{} in {}, {}{times}\n",
         report.url,
-        counted(all(|node| node.samples), "sample"),
-        counted(all(|node| node.objects), "object"),
+        pluralize(all(|node| node.samples), "sample"),
+        pluralize(all(|node| node.objects), "object"),
         size(all(|node| node.bytes)),
     );
     let row = |node: &ArchiveNodeReport| {
@@ -147,13 +149,13 @@ fn describe(report: &ArchiveReport) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = report.nodes.iter().map(row).collect();
-    text += &format!("\n{}", layout(&["NODE", "SHARDS", "WAITING", "UP TO DATE", "ERROR"], &rows));
+    text += &format!("\n{}", format_table(&["NODE", "SHARDS", "WAITING", "UP TO DATE", "ERROR"], &rows));
     let pending = report.nodes.iter().flat_map(|node| &node.pending);
     let pending: Vec<Vec<String>> = pending
         .map(|object| vec![object.shard.to_string(), object.key.clone(), object.reason.clone()])
         .collect();
     if !pending.is_empty() {
-        text += &format!("\n{}", layout(&["SHARD", "PENDING", "REASON"], &pending));
+        text += &format!("\n{}", format_table(&["SHARD", "PENDING", "REASON"], &pending));
     }
     for node in &report.nodes {
         let Some(restore) = &node.restore else { continue };
@@ -166,8 +168,8 @@ fn describe(report: &ArchiveReport) -> String {
             "\nThe restore of {} {state}: {} of {}, {}\n",
             node.node,
             restore.done,
-            counted(restore.objects, "object"),
-            counted(restore.samples, "sample")
+            pluralize(restore.objects, "object"),
+            pluralize(restore.samples, "sample")
         );
     }
     text
@@ -182,9 +184,9 @@ fn size(bytes: u64) -> String {
     }
 }
 
-async fn save(api: &Api, accept_loss: bool, output: Output) -> anyhow::Result<Exit> {
+async fn save(api: &ApiClient, accept_loss: bool, output: Output) -> anyhow::Result<Exit> {
     let before: ArchiveReport =
-        api.operate("/api/v1/admin/archive/save", &[("accept_loss", accept_loss.to_string())]).await?;
+        api.admin_post("/api/v1/admin/archive/save", &[("accept_loss", accept_loss.to_string())]).await?;
     // A round that has already begun may miss recent data, so wait for a later one.
     let is_done = |node: &ArchiveNodeReport| {
         let before = before.nodes.iter().find(|before| before.node == node.node);
@@ -192,7 +194,7 @@ async fn save(api: &Api, accept_loss: bool, output: Output) -> anyhow::Result<Ex
     };
     let mut progress = Progress::start();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let report: ArchiveReport = api.report(STATUS).await?;
         let done = report.nodes.iter().filter(|node| is_done(node)).count();
         let has_failed = report.nodes.iter().any(|node| node.error.is_some());
@@ -202,18 +204,23 @@ async fn save(api: &Api, accept_loss: bool, output: Output) -> anyhow::Result<Ex
             return Ok(if has_failed { Exit::Failure } else { Exit::Success });
         }
         let waiting: u64 = report.nodes.iter().map(|node| node.waiting).sum();
-        progress.show(done, report.nodes.len(), &format!("{} to write", counted(waiting, "object")));
+        progress.show(done, report.nodes.len(), &format!("{} to write", pluralize(waiting, "object")));
     }
 }
 
-async fn restore(api: &Api, samples: Duration, args: &Back, output: Output) -> anyhow::Result<Exit> {
+async fn restore(
+    api: &ApiClient,
+    samples: Duration,
+    args: &RestoreOptions,
+    output: Output,
+) -> anyhow::Result<Exit> {
     let report: ArchiveReport = api.report(STATUS).await?;
     let at_ms = args.at.map(|at| at.unix_ms(now_ms()));
     let when =
         at_ms.map_or("the latest state".to_owned(), |at_ms| format!("the state of {}", rfc3339(at_ms)));
-    tell(&format!("This brings back {when} from {}, to all nodes.\n", report.url));
-    if !args.yes && !is_confirmed("Restore it?")? {
-        return Ok(Exit::Refused);
+    print_stderr(&format!("This brings back {when} from {}, to all nodes.\n", report.url));
+    if !args.yes && !confirm("Restore it?")? {
+        return Ok(Exit::Aborted);
     }
     let mut parameters = vec![("samples", format!("{}ms", samples.as_millis()))];
     parameters.extend([
@@ -221,16 +228,16 @@ async fn restore(api: &Api, samples: Duration, args: &Back, output: Output) -> a
         ("with_settings", args.with_settings.to_string()),
     ]);
     parameters.extend(at_ms.map(|at_ms| ("time", format!("{}", at_ms as f64 / 1000.0))));
-    api.operate::<()>("/api/v1/admin/archive/restore", &parameters).await?;
+    api.admin_post::<()>("/api/v1/admin/archive/restore", &parameters).await?;
     let (nodes, mut progress) = (report.nodes.len(), Progress::start());
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let report: ArchiveReport = api.report(STATUS).await?;
         let restores: Vec<_> = report.nodes.iter().filter_map(|node| node.restore.as_ref()).collect();
         let (done, all) =
             (restores.iter().map(|r| r.done).sum::<u64>(), restores.iter().map(|r| r.objects).sum::<u64>());
         if restores.iter().any(|restore| restore.is_running) {
-            let text = format!("{done} of {} restored", counted(all, "object"));
+            let text = format!("{done} of {} restored", pluralize(all, "object"));
             progress.show(
                 usize::try_from(done).unwrap_or(0),
                 usize::try_from(all).unwrap_or(0).max(1),
@@ -240,7 +247,7 @@ async fn restore(api: &Api, samples: Duration, args: &Back, output: Output) -> a
         }
         progress.clear();
         if restores.len() < nodes {
-            tell(
+            print_stderr(
                 "A node stopped during the restore. It continues when it starts again: see `saturnctl archive status`.\n",
             );
         }
@@ -253,7 +260,8 @@ async fn restore(api: &Api, samples: Duration, args: &Back, output: Output) -> a
 /// The result of verifying an archive.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Verified {
+#[serde(rename = "Verified")]
+struct VerifyReport {
     shards: u64,
     objects: u64,
     series: u64,
@@ -262,7 +270,7 @@ struct Verified {
     damage: Vec<String>,
 }
 
-async fn verify(api: &Api, args: &Verify, output: Output) -> anyhow::Result<Exit> {
+async fn verify(api: &ApiClient, args: &VerifyArgs, output: Output) -> anyhow::Result<Exit> {
     let url = match &args.url {
         Some(url) => url.clone(),
         None => {
@@ -282,36 +290,36 @@ async fn verify(api: &Api, args: &Verify, output: Output) -> anyhow::Result<Exit
     if shards.is_empty() {
         bail!("there is no archive at {url}");
     }
-    let reader = Arc::new(Reader::without_cache(bucket)?);
-    let (mut progress, mut verified) = (Progress::start(), Verified::default());
+    let reader = Arc::new(ObjectReader::without_cache(bucket)?);
+    let (mut progress, mut summary_report) = (Progress::start(), VerifyReport::default());
     for (done, shard) in shards.iter().enumerate() {
         let bucket = reader.bucket();
-        let catalogues = bucket.list(&ArchiveCatalogue::folder(*shard)).await?;
+        let catalogues = bucket.list(&ArchiveCatalogue::prefix(*shard)).await?;
         let Some(last) = catalogues.last() else { continue };
-        verified.shards += 1;
+        summary_report.shards += 1;
         let catalogue: ArchiveCatalogue = serde_json::from_slice(&bucket.read(&last.name).await?)?;
         for (key, object) in catalogue.index.objects {
             progress.show(done, shards.len(), &format!("shard {shard}, {key}"));
-            verified.objects += 1;
-            verified.bytes += object.bytes;
+            summary_report.objects += 1;
+            summary_report.bytes += object.bytes;
             let Some(start) = start_of(&key) else {
                 if let Err(error) = reader.bucket().read(&object.name).await {
-                    verified.damage.push(format!("{:#}", anyhow::Error::new(error)));
+                    summary_report.damage.push(format!("{:#}", anyhow::Error::new(error)));
                 }
                 continue;
             };
             match check(&reader, start, object).await {
                 Ok((series, samples)) => {
-                    verified.series += series;
-                    verified.samples += samples;
+                    summary_report.series += series;
+                    summary_report.samples += samples;
                 }
-                Err(error) => verified.damage.push(format!("{error:#}")),
+                Err(error) => summary_report.damage.push(format!("{error:#}")),
             }
         }
     }
     progress.clear();
-    output.print(&verified, describe_check)?;
-    Ok(if verified.damage.is_empty() { Exit::Success } else { Exit::Problem })
+    output.print(&summary_report, describe_check)?;
+    Ok(if summary_report.damage.is_empty() { Exit::Success } else { Exit::Problem })
 }
 
 /// The start time of the object with this index key. Returns `None` for objects without samples.
@@ -324,7 +332,7 @@ fn start_of(key: &str) -> Option<TimestampMs> {
 }
 
 async fn check(
-    reader: &Arc<Reader>,
+    reader: &Arc<ObjectReader>,
     start: TimestampMs,
     object: ArchivedObject,
 ) -> anyhow::Result<(u64, u64)> {
@@ -336,10 +344,10 @@ async fn check(
             let rows = directory.rows.iter().filter(|row| ArchivedRow::of(&row.key) == Some(kind));
             rows.cloned().collect::<Vec<_>>()
         };
-        let (names, pages, kept) =
-            (of_kind(ArchivedRow::Names), of_kind(ArchivedRow::Page), of_kind(ArchivedRow::Kept));
+        let (names, pages, downsampled) =
+            (of_kind(ArchivedRow::Names), of_kind(ArchivedRow::Page), of_kind(ArchivedRow::Downsampled));
         let names: Result<Vec<_>, _> = reader.blocking_rows(&name, &names, &runtime).collect();
-        reader.blocking_rows(&name, &kept, &runtime).try_for_each(|row| row.map(drop))?;
+        reader.blocking_rows(&name, &downsampled, &runtime).try_for_each(|row| row.map(drop))?;
         let invalid =
             |error: saturn_archive::ArchiveError| StorageError::Invalid { reason: error.to_string() };
         let mut pages = reader.blocking_rows(&name, &pages, &runtime).map(|page| page.map_err(invalid));
@@ -352,15 +360,15 @@ async fn check(
     Ok(found)
 }
 
-fn describe_check(verified: &Verified) -> String {
+fn describe_check(summary_report: &VerifyReport) -> String {
     let mut text = format!(
         "read {} of {}: {}, {}\n",
-        counted(verified.objects, "object"),
-        counted(verified.shards, "shard"),
-        counted(verified.samples, "sample"),
-        size(verified.bytes)
+        pluralize(summary_report.objects, "object"),
+        pluralize(summary_report.shards, "shard"),
+        pluralize(summary_report.samples, "sample"),
+        size(summary_report.bytes)
     );
-    match &verified.damage[..] {
+    match &summary_report.damage[..] {
         [] => text += "everything is intact\n",
         damage => damage.iter().for_each(|what| text += &format!("DAMAGED: {what}\n")),
     }
@@ -379,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_say_when_samples_begin() {
+    fn keys_give_the_start_time() {
         assert_eq!(start_of("day/1970-01-02"), Some(TimestampMs(DAY_MS)));
         assert_eq!(start_of("window/1970-01-02T04"), Some(TimestampMs(DAY_MS + 4 * HOUR_MS)));
         assert_eq!([start_of("rows"), start_of("cluster"), start_of("day/x")], [None; 3]);

@@ -3,10 +3,10 @@
 use clap::Subcommand;
 use saturn_proto::report::{MemberReport, RingReport};
 
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::cluster::ring;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, complain};
+use crate::terminal::output::{Output, print_error};
 
 #[derive(Subcommand)]
 pub(crate) enum ClockCommand {
@@ -16,19 +16,20 @@ pub(crate) enum ClockCommand {
 
 /// A member that accepted the confirmation, and the time on its clock.
 #[derive(serde::Serialize)]
-struct Confirmed {
+#[serde(rename = "Confirmed")]
+struct ConfirmedClock {
     node: String,
     time: String,
 }
 
-pub(crate) async fn run(api: &Api, command: &ClockCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &ClockCommand, output: Output) -> anyhow::Result<Exit> {
     let ClockCommand::Confirm = command;
     let report: RingReport = api.report(ring::STATUS).await?;
     let mut confirmed = Vec::new();
     for member in &report.members {
         match confirm(api, member).await {
-            Ok(time) => confirmed.push(Confirmed { node: member.id.clone(), time }),
-            Err(e) => complain(&format!("the clock of {} is not confirmed: {e:#}", member.id)),
+            Ok(time) => confirmed.push(ConfirmedClock { node: member.id.clone(), time }),
+            Err(e) => print_error(&format!("the clock of {} is not confirmed: {e:#}", member.id)),
         }
     }
     let exit = if confirmed.len() == report.members.len() { Exit::Success } else { Exit::Incomplete };
@@ -37,8 +38,8 @@ pub(crate) async fn run(api: &Api, command: &ClockCommand, output: Output) -> an
     Ok(exit)
 }
 
-async fn confirm(api: &Api, member: &MemberReport) -> anyhow::Result<String> {
+async fn confirm(api: &ApiClient, member: &MemberReport) -> anyhow::Result<String> {
     let address = member.http_address.as_ref();
     let address = address.ok_or_else(|| anyhow::anyhow!("its address is not known"))?;
-    api.at(address).operate("/api/v1/admin/clock/confirm", &[]).await
+    api.at(address).admin_post("/api/v1/admin/clock/confirm", &[]).await
 }

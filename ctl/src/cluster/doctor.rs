@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use saturn_proto::report::{ArchiveNodeReport, ArchiveReport, MemberReport, NodeReport, RingReport};
 use serde::Serialize;
 
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::cluster::{archive, ring};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
-use crate::terminal::table::layout;
+use crate::terminal::table::format_table;
 use crate::time::now_ms;
 
 /// A larger clock offset is a warning, because the write path rejects samples from too far in the future.
@@ -28,7 +28,8 @@ const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Verdict {
+#[serde(rename = "Verdict")]
+enum Severity {
     Ok,
     Warn,
     Fail,
@@ -37,21 +38,21 @@ enum Verdict {
 /// The result of one check.
 #[derive(Debug, Serialize)]
 struct Finding {
-    verdict: Verdict,
+    verdict: Severity,
     subject: String,
     check: &'static str,
     detail: String,
 }
 
-fn finding(verdict: Verdict, subject: &str, check: &'static str, detail: impl Into<String>) -> Finding {
+fn finding(verdict: Severity, subject: &str, check: &'static str, detail: impl Into<String>) -> Finding {
     Finding { verdict, subject: subject.into(), check, detail: detail.into() }
 }
 
-pub(crate) async fn run(api: &Api, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
     let report: RingReport = api.report(ring::STATUS).await?;
-    let mut findings = vec![finding(Verdict::Ok, api.address(), "reachable", "answers")];
+    let mut findings = vec![finding(Severity::Ok, api.address(), "reachable", "answers")];
     for member in &report.members {
-        findings.extend(examine(api, member, &report.members).await);
+        findings.extend(check_member(api, member, &report.members).await);
     }
     findings.push(replication(&report));
     // A cluster without an archive responds with an error.
@@ -59,23 +60,23 @@ pub(crate) async fn run(api: &Api, output: Output) -> anyhow::Result<Exit> {
         findings.extend(archive.nodes.iter().flat_map(archive_findings));
     }
     output.print(&findings, |findings| describe(findings))?;
-    let is_broken = findings.iter().any(|finding| finding.verdict == Verdict::Fail);
+    let is_broken = findings.iter().any(|finding| finding.verdict == Severity::Fail);
     Ok(if is_broken { Exit::Problem } else { Exit::Success })
 }
 
 /// Findings about a node's archiving: lost objects, failed uploads, and a restore that is not done.
 fn archive_findings(node: &ArchiveNodeReport) -> Vec<Finding> {
     let verdict =
-        if node.pending.iter().any(|object| object.is_loss) { Verdict::Fail } else { Verdict::Warn };
+        if node.pending.iter().any(|object| object.is_loss) { Severity::Fail } else { Severity::Warn };
     let upload = node
         .error
         .iter()
         .map(|error| finding(verdict, &node.node, "archive", format!("is not up to date: {error}")));
     let restore = node.restore.iter().filter_map(|restore| match &restore.error {
-        Some(error) => Some(finding(Verdict::Fail, &node.node, "restore", format!("failed: {error}"))),
+        Some(error) => Some(finding(Severity::Fail, &node.node, "restore", format!("failed: {error}"))),
         None => restore.is_running.then(|| {
             finding(
-                Verdict::Warn,
+                Severity::Warn,
                 &node.node,
                 "restore",
                 format!("has done {} of {} objects", restore.done, restore.objects),
@@ -85,116 +86,116 @@ fn archive_findings(node: &ArchiveNodeReport) -> Vec<Finding> {
     upload.chain(restore).collect()
 }
 
-async fn examine(api: &Api, member: &MemberReport, members: &[MemberReport]) -> Vec<Finding> {
+async fn check_member(api: &ApiClient, member: &MemberReport, members: &[MemberReport]) -> Vec<Finding> {
     let Some(address) = &member.http_address else {
         let detail = "not seen since the asked node started";
-        return vec![finding(Verdict::Fail, &member.id, "reachable", detail)];
+        return vec![finding(Severity::Fail, &member.id, "reachable", detail)];
     };
-    let asked = Instant::now();
-    let asked_unix_ms = now_ms();
+    let sent_at = Instant::now();
+    let sent_unix_ms = now_ms();
     let call = async { api.at(address).report::<NodeReport>("/api/v1/status/node").await };
     let mut report = match tokio::time::timeout(MEMBER_TIMEOUT, call).await {
         Ok(Ok(report)) => report,
         Ok(Err(e)) => {
             let detail = format!("no answer from {address} (gossip: {}): {}", member.state, e.root_cause());
-            return vec![finding(Verdict::Fail, &member.id, "reachable", detail)];
+            return vec![finding(Severity::Fail, &member.id, "reachable", detail)];
         }
         Err(_) => {
             let detail =
                 format!("no answer from {address} within {MEMBER_TIMEOUT:?} (gossip: {})", member.state);
-            return vec![finding(Verdict::Fail, &member.id, "reachable", detail)];
+            return vec![finding(Severity::Fail, &member.id, "reachable", detail)];
         }
     };
-    let round_trip_ms = i64::try_from(asked.elapsed().as_millis()).unwrap_or(i64::MAX);
+    let round_trip_ms = i64::try_from(sent_at.elapsed().as_millis()).unwrap_or(i64::MAX);
     // The member may not know yet that another member was removed.
-    report.unreachable.retain(|silent, _| members.iter().any(|member| member.id == *silent));
-    judge(&member.id, address, &report, asked_unix_ms, round_trip_ms)
+    report.unreachable.retain(|peer, _| members.iter().any(|member| member.id == *peer));
+    evaluate_report(&member.id, address, &report, sent_unix_ms, round_trip_ms)
 }
 
 /// Derives findings from a member's report. Its clock was read at some point between the request and the
 /// response.
-fn judge(
+fn evaluate_report(
     id: &str,
     address: &str,
     report: &NodeReport,
-    asked_unix_ms: i64,
+    sent_unix_ms: i64,
     round_trip_ms: i64,
 ) -> Vec<Finding> {
     let reachable = if report.ready {
-        finding(Verdict::Ok, id, "reachable", format!("ready at {address}"))
+        finding(Severity::Ok, id, "reachable", format!("ready at {address}"))
     } else {
-        finding(Verdict::Fail, id, "reachable", format!("answers at {address}, but is not ready"))
+        finding(Severity::Fail, id, "reachable", format!("answers at {address}, but is not ready"))
     };
-    let before = (asked_unix_ms - report.unix_ms).max(0);
-    let after = (report.unix_ms - (asked_unix_ms + round_trip_ms)).max(0);
+    let before = (sent_unix_ms - report.unix_ms).max(0);
+    let after = (report.unix_ms - (sent_unix_ms + round_trip_ms)).max(0);
     let offset = after - before;
-    let clock = if offset.abs() > CLOCK_OFFSET_MS_MAX { Verdict::Warn } else { Verdict::Ok };
+    let clock = if offset.abs() > CLOCK_OFFSET_MS_MAX { Severity::Warn } else { Severity::Ok };
     let uncertainty = format!("{offset} ms from this host's clock, give or take {round_trip_ms} ms");
     let disk = match report.fsync_ms {
         Some(ms) if ms <= FSYNC_MS_MAX => {
-            finding(Verdict::Ok, id, "disk", format!("fdatasync took {ms:.1} ms"))
+            finding(Severity::Ok, id, "disk", format!("fdatasync took {ms:.1} ms"))
         }
         Some(ms) => {
             let detail = format!("slow: fdatasync took {ms:.1} ms, and every write waits for one");
-            finding(Verdict::Warn, id, "disk", detail)
+            finding(Severity::Warn, id, "disk", detail)
         }
-        None => finding(Verdict::Fail, id, "disk", "a small durable write failed: see the log of the node"),
+        None => finding(Severity::Fail, id, "disk", "a small durable write failed: see the log of the node"),
     };
     let mut findings = vec![reachable, finding(clock, id, "clock", uncertainty), disk];
-    findings.extend(complaints(id, report));
+    findings.extend(reported_problems(id, report));
     findings
 }
 
 /// The problems that a member reports about itself.
-fn complaints(id: &str, report: &NodeReport) -> Vec<Finding> {
+fn reported_problems(id: &str, report: &NodeReport) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut add = |verdict, check, detail: String| findings.push(finding(verdict, id, check, detail));
     if let Some(problem) = &report.storage_problem {
         let detail =
             format!("takes no writes: {problem}. It recovers by itself once the disk works and has room");
-        add(Verdict::Fail, "storage", detail);
+        add(Severity::Fail, "storage", detail);
     }
     if let Some(jump_ms) = report.clock_jump_ms {
         let hours = jump_ms as f64 / 3_600_000.0;
         let detail = format!(
             "jumped by {hours:+.1} h, so retention is paused. Correct the clock, or run `saturnctl clock confirm` if it is right"
         );
-        add(Verdict::Fail, "clock", detail);
+        add(Severity::Fail, "clock", detail);
     }
-    for (expires, who, files) in [
+    for (expires, consequence, files) in [
         (report.web_certificate_expires, "clients refuse", "that --web.config.file names"),
         (report.node_certificate_expires, "other nodes refuse", "in --cluster.tls-dir"),
     ] {
         let Some(seconds) = expires.map(|end| end - report.unix_ms / 1000) else { continue };
         let (verdict, when) = match seconds / 86_400 {
             _ if seconds >= CERTIFICATE_SECONDS_MIN => continue,
-            _ if seconds <= 0 => (Verdict::Fail, format!("has expired, so {who} this node")),
-            days => (Verdict::Warn, format!("expires in {days} days; then {who} this node")),
+            _ if seconds <= 0 => (Severity::Fail, format!("has expired, so {consequence} this node")),
+            days => (Severity::Warn, format!("expires in {days} days; then {consequence} this node")),
         };
         let detail = format!("{when}. Replace the files {files}; no restart is needed");
         add(verdict, "certificate", detail);
     }
-    for (member, silence) in &report.unreachable {
+    for (member, reason) in &report.unreachable {
         let advice = format!("If this lasts while {member} runs, check firewalls and routes between the two");
-        add(Verdict::Fail, "network", format!("cannot reach {member} {silence}. {advice}"));
+        add(Severity::Fail, "network", format!("cannot reach {member} {reason}. {advice}"));
     }
     if let Some(ratio) = report.resent_segments_ratio {
         let detail = format!(
             "the network loses packets: its host sent {:.1} % of its TCP segments again. Check the errors of its interfaces (ip -s link)",
             100.0 * ratio
         );
-        add(Verdict::Warn, "network", detail);
+        add(Severity::Warn, "network", detail);
     }
     if report.lost_shards > 0 {
         let detail = format!(
             "its disk lost data: {} shards are not read from it until they are copied from the other replicas",
             report.lost_shards
         );
-        add(Verdict::Warn, "replica", detail);
+        add(Severity::Warn, "replica", detail);
     }
     if let Some(since) = &report.behind_since {
         add(
-            Verdict::Warn,
+            Severity::Warn,
             "replica",
             format!("may miss writes since {since}; it is catching up from the other replicas"),
         );
@@ -206,22 +207,22 @@ fn replication(report: &RingReport) -> Finding {
     let (all, factor) = (report.shards, report.replication_factor);
     let subject = "cluster";
     if report.cluster.is_none() {
-        return finding(Verdict::Fail, subject, "replication", "the cluster is not formed yet");
+        return finding(Severity::Fail, subject, "replication", "the cluster is not formed yet");
     }
     match (report.shards_without_quorum, report.under_replicated_shards) {
         (0, 0) => {
             let detail = format!("all {all} shards have {factor} replicas up");
-            finding(Verdict::Ok, subject, "replication", detail)
+            finding(Severity::Ok, subject, "replication", detail)
         }
         (0, fewer) => {
             let detail = format!("{fewer} of {all} shards have fewer than {factor} replicas up");
-            finding(Verdict::Fail, subject, "replication", detail)
+            finding(Severity::Fail, subject, "replication", detail)
         }
         (none, _) => {
             let detail = format!(
                 "{none} of {all} shards have no quorum: writes to them fail, and answers are incomplete"
             );
-            finding(Verdict::Fail, subject, "replication", detail)
+            finding(Severity::Fail, subject, "replication", detail)
         }
     }
 }
@@ -231,20 +232,20 @@ fn describe(findings: &[Finding]) -> String {
         .iter()
         .map(|finding| {
             let verdict = match finding.verdict {
-                Verdict::Ok => "ok",
-                Verdict::Warn => "WARN",
-                Verdict::Fail => "FAIL",
+                Severity::Ok => "ok",
+                Severity::Warn => "WARN",
+                Severity::Fail => "FAIL",
             };
             vec![verdict.into(), finding.subject.clone(), finding.check.into(), finding.detail.clone()]
         })
         .collect();
-    let failed = findings.iter().filter(|f| f.verdict == Verdict::Fail).count();
-    let warned = findings.iter().filter(|f| f.verdict == Verdict::Warn).count();
+    let failed = findings.iter().filter(|f| f.verdict == Severity::Fail).count();
+    let warned = findings.iter().filter(|f| f.verdict == Severity::Warn).count();
     let summary = match (failed, warned) {
         (0, 0) => "All is well.".to_owned(),
         _ => format!("{failed} failed, {warned} warnings."),
     };
-    format!("{}\n{summary}\n", layout(&["", "SUBJECT", "CHECK", "FINDING"], &rows))
+    format!("{}\n{summary}\n", format_table(&["", "SUBJECT", "CHECK", "FINDING"], &rows))
 }
 
 #[cfg(test)]
@@ -276,21 +277,21 @@ mod tests {
         }
     }
 
-    fn verdicts(report: &NodeReport) -> Vec<Verdict> {
-        judge("n1", "a:1", report, 1_000_000, 50).iter().map(|f| f.verdict).collect()
+    fn severities(report: &NodeReport) -> Vec<Severity> {
+        evaluate_report("n1", "a:1", report, 1_000_000, 50).iter().map(|f| f.verdict).collect()
     }
 
     #[test]
-    fn a_clock_between_question_and_answer_is_right() {
-        assert_eq!(verdicts(&report(1_000_030, Some(1.0))), [Verdict::Ok; 3]);
-        assert_eq!(verdicts(&report(1_002_000, Some(1.0)))[1], Verdict::Warn);
-        assert_eq!(verdicts(&report(990_000, Some(1.0)))[1], Verdict::Warn);
+    fn clock_between_request_and_response_is_correct() {
+        assert_eq!(severities(&report(1_000_030, Some(1.0))), [Severity::Ok; 3]);
+        assert_eq!(severities(&report(1_002_000, Some(1.0)))[1], Severity::Warn);
+        assert_eq!(severities(&report(990_000, Some(1.0)))[1], Severity::Warn);
     }
 
     #[test]
-    fn what_a_member_complains_of_is_told() {
+    fn problems_reported_by_a_member_are_shown() {
         let unreachable = BTreeMap::from([("n2".to_owned(), "since noon: timed out".to_owned())]);
-        let sick = NodeReport {
+        let unhealthy = NodeReport {
             storage_problem: Some("no space".into()),
             web_certificate_expires: Some(1000 + 3 * 86_400),
             node_certificate_expires: Some(999),
@@ -300,7 +301,7 @@ mod tests {
             resent_segments_ratio: Some(0.05),
             ..report(1_000_000, Some(1.0))
         };
-        let findings = judge("n1", "a:1", &sick, 1_000_000, 50);
+        let findings = evaluate_report("n1", "a:1", &unhealthy, 1_000_000, 50);
         let text = describe(&findings);
         let parts = [
             "no space",
@@ -319,8 +320,8 @@ mod tests {
     }
 
     #[test]
-    fn slow_and_broken_disks_are_told_apart() {
-        assert_eq!(verdicts(&report(1_000_000, Some(500.0)))[2], Verdict::Warn);
-        assert_eq!(verdicts(&report(1_000_000, None))[2], Verdict::Fail);
+    fn slow_and_broken_disks_are_distinguished() {
+        assert_eq!(severities(&report(1_000_000, Some(500.0)))[2], Severity::Warn);
+        assert_eq!(severities(&report(1_000_000, None))[2], Severity::Fail);
     }
 }

@@ -5,14 +5,14 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 use crate::time::duration;
 
 #[derive(Args)]
 #[command(after_help = "The node needs --web.enable-admin-api.")]
-pub(crate) struct Maintenance {
+pub(crate) struct MaintenanceArgs {
     /// Stop waiting after this time. The node continues its work.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "1h")]
     timeout: Duration,
@@ -20,9 +20,9 @@ pub(crate) struct Maintenance {
 
 /// Runs a maintenance operation. `operation` is the last part of the endpoint's path.
 pub(crate) async fn run(
-    api: &Api,
+    api: &ApiClient,
     operation: &str,
-    args: &Maintenance,
+    args: &MaintenanceArgs,
     output: Output,
 ) -> anyhow::Result<Exit> {
     api.trigger(&format!("/api/v1/admin/tsdb/{operation}"), args.timeout).await?;

@@ -8,12 +8,12 @@ mod waiting;
 use clap::{ArgGroup, Subcommand};
 use saturn_proto::report::{HistoryEntry, OwnersReport};
 
-use crate::api::{Api, Tenant};
+use crate::api::{ApiClient, TenantArg};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
-use crate::terminal::table::layout;
-use changes::{Change, How};
-use waiting::Waiting;
+use crate::terminal::table::format_table;
+use changes::{ChangeOptions, MembershipChange};
+use waiting::WaitArgs;
 
 /// The API path of the ring's status.
 pub(crate) const STATUS: &str = "/api/v1/status/ring";
@@ -31,12 +31,12 @@ pub(crate) enum RingCommand {
         /// The series with all of its labels, such as 'up{job="node",instance="a:9100"}'.
         series: String,
         #[command(flatten)]
-        tenant: Tenant,
+        tenant: TenantArg,
     },
     /// Show which shards will move; with a change, which ones it would move. Nothing is changed.
     Plan {
         #[command(subcommand)]
-        change: Option<Planned>,
+        change: Option<PlannedChange>,
     },
     /// Check that a new node is a member; with --wait, wait until it holds its share of the shards.
     #[command(
@@ -46,7 +46,7 @@ pub(crate) enum RingCommand {
         /// ID of the node.
         node: String,
         #[command(flatten)]
-        waiting: Waiting,
+        waiting: WaitArgs,
         /// Deprecated: has no effect, because the command changes nothing.
         #[arg(long, hide = true)]
         yes: bool,
@@ -59,14 +59,14 @@ pub(crate) enum RingCommand {
         /// ID of the node.
         node: String,
         #[command(flatten)]
-        how: How,
+        how: ChangeOptions,
     },
     /// Cancel or undo `ring drain`: the node takes its share of the shards again.
     Undrain {
         /// ID of the node.
         node: String,
         #[command(flatten)]
-        how: How,
+        how: ChangeOptions,
     },
     /// Move all shards of one node to another. The old node may be dead.
     #[command(after_help = "\
@@ -80,21 +80,21 @@ are missing, it waits, and its log says for what: saturnctl ring replace NODE NO
         /// ID of the node that takes its place.
         new: String,
         #[command(flatten)]
-        how: How,
+        how: ChangeOptions,
     },
     /// Keep another number of replicas of each sample: 1, 3 or 5. Shards follow one by one.
     Replication {
         /// Number of replicas.
         factor: u8,
         #[command(flatten)]
-        how: How,
+        how: ChangeOptions,
     },
     /// Remove a drained node from the cluster.
     Forget {
         /// ID of the node.
         node: String,
         #[command(flatten)]
-        how: How,
+        how: ChangeOptions,
     },
     /// Form a new cluster from the surviving nodes after a majority of the disks is lost for good.
     #[command(after_help = "\
@@ -118,7 +118,7 @@ says what may be missing. If one of the lost nodes can still start with its data
         #[arg(long)]
         resume: bool,
         #[command(flatten)]
-        how: How,
+        how: ChangeOptions,
     },
     /// Show past changes of members and of tenants' settings, the latest last.
     History,
@@ -126,7 +126,7 @@ says what may be missing. If one of the lost nodes can still start with its data
 
 /// A change that is only looked at.
 #[derive(Subcommand)]
-pub(crate) enum Planned {
+pub(crate) enum PlannedChange {
     /// Show what `ring drain` would move.
     Drain {
         /// ID of the node.
@@ -156,43 +156,43 @@ pub(crate) enum Planned {
     },
 }
 
-impl From<Planned> for Change {
-    fn from(planned: Planned) -> Self {
+impl From<PlannedChange> for MembershipChange {
+    fn from(planned: PlannedChange) -> Self {
         match planned {
-            Planned::Drain { node } => Self::Drain(node),
-            Planned::Undrain { node } => Self::Undrain(node),
-            Planned::Replace { old, new } => Self::Replace { old, new },
-            Planned::Replication { factor } => Self::Replication(factor),
-            Planned::Forget { node } => Self::Forget(node),
+            PlannedChange::Drain { node } => Self::Drain(node),
+            PlannedChange::Undrain { node } => Self::Undrain(node),
+            PlannedChange::Replace { old, new } => Self::Replace { old, new },
+            PlannedChange::Replication { factor } => Self::Replication(factor),
+            PlannedChange::Forget { node } => Self::Forget(node),
         }
     }
 }
 
-pub(crate) async fn run(api: &Api, command: RingCommand, output: Output) -> anyhow::Result<Exit> {
-    let (change, how) = match command {
+pub(crate) async fn run(api: &ApiClient, command: RingCommand, output: Output) -> anyhow::Result<Exit> {
+    let (change, options) = match command {
         RingCommand::Status { watch: false } => return status::show(api, output).await,
         RingCommand::Status { watch: true } => return status::watch(api, output).await,
         RingCommand::Owners { series, tenant } => return owners(api, series, &tenant, output).await,
         RingCommand::Recover { dry_run, yes } => return recover::run(api, dry_run, yes, output).await,
         RingCommand::History => return history(api, output).await,
         RingCommand::Plan { change } => {
-            return changes::show_plan(api, change.map(Change::from), output).await;
+            return changes::show_plan(api, change.map(MembershipChange::from), output).await;
         }
         RingCommand::Join { node, waiting, .. } => return waiting::join(api, &node, &waiting, output).await,
-        RingCommand::Drain { node, how } => (Change::Drain(node), how),
-        RingCommand::Undrain { node, how } => (Change::Undrain(node), how),
-        RingCommand::Forget { node, how } => (Change::Forget(node), how),
-        RingCommand::Replication { factor, how } => (Change::Replication(factor), how),
-        RingCommand::Replace { old, new, how } => (Change::Replace { old, new }, how),
-        RingCommand::Rebalance { pause: true, how, .. } => (Change::Pause, how),
-        RingCommand::Rebalance { pause: false, how, .. } => (Change::Resume, how),
+        RingCommand::Drain { node, how: options } => (MembershipChange::Drain(node), options),
+        RingCommand::Undrain { node, how: options } => (MembershipChange::Undrain(node), options),
+        RingCommand::Forget { node, how: options } => (MembershipChange::Forget(node), options),
+        RingCommand::Replication { factor, how: options } => (MembershipChange::Replication(factor), options),
+        RingCommand::Replace { old, new, how: options } => (MembershipChange::Replace { old, new }, options),
+        RingCommand::Rebalance { pause: true, how: options, .. } => (MembershipChange::Pause, options),
+        RingCommand::Rebalance { pause: false, how: options, .. } => (MembershipChange::Resume, options),
     };
-    changes::make(api, &change, &how, output).await
+    changes::apply(api, &change, &options, output).await
 }
 
-async fn owners(api: &Api, series: String, tenant: &Tenant, output: Output) -> anyhow::Result<Exit> {
+async fn owners(api: &ApiClient, series: String, tenant: &TenantArg, output: Output) -> anyhow::Result<Exit> {
     let path = "/api/v1/status/ring/owners";
-    let report: OwnersReport = api.report_of(path, tenant.name(), &[("match[]", series)]).await?;
+    let report: OwnersReport = api.report_with(path, tenant.name(), &[("match[]", series)]).await?;
     output.print(&report, describe_owners)?;
     Ok(Exit::Success)
 }
@@ -203,11 +203,11 @@ fn describe_owners(report: &OwnersReport) -> String {
     };
     let rows: Vec<Vec<String>> = report.owners.iter().map(row).collect();
     let OwnersReport { series, tenant, shard, epoch, .. } = report;
-    let table = layout(&["NODE", "ZONE", "HEALTH", "ROLE"], &rows);
+    let table = format_table(&["NODE", "ZONE", "HEALTH", "ROLE"], &rows);
     format!("{series} of tenant {tenant} belongs to shard {shard} (epoch {epoch})\n\n{table}")
 }
 
-async fn history(api: &Api, output: Output) -> anyhow::Result<Exit> {
+async fn history(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
     let entries: Vec<HistoryEntry> = api.report("/api/v1/status/ring/history").await?;
     output.print(&entries, |entries| describe_history(entries, "VERSION"))?;
     Ok(Exit::Success)
@@ -216,5 +216,5 @@ async fn history(api: &Api, output: Output) -> anyhow::Result<Exit> {
 /// Formats history entries as a table. `version` is the header of the column with the entry's number.
 pub(crate) fn describe_history(entries: &[HistoryEntry], version: &str) -> String {
     let row = |entry: &HistoryEntry| vec![entry.at.clone(), entry.version.to_string(), entry.what.clone()];
-    layout(&["TIME", version, "CHANGE"], &entries.iter().map(row).collect::<Vec<_>>())
+    format_table(&["TIME", version, "CHANGE"], &entries.iter().map(row).collect::<Vec<_>>())
 }

@@ -4,19 +4,19 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use saturn_proto::report::{RepairReport, RingReport, ShardReport, SlotMoveReport};
 
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::cluster::ring::{self, describe_history};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 use crate::terminal::progress::Progress;
-use crate::terminal::table::{counted, layout};
+use crate::terminal::table::{format_table, pluralize};
 
 #[derive(Subcommand)]
 pub(crate) enum ShardCommand {
     /// List all shards with the nodes that hold them, and moves under way.
     Ls {
         #[command(flatten)]
-        digest: Digest,
+        digest: DigestArg,
     },
     /// Show one shard with its history.
     Show {
@@ -24,25 +24,25 @@ pub(crate) enum ShardCommand {
         #[arg(value_name = "NUMBER")]
         shard: u16,
         #[command(flatten)]
-        digest: Digest,
+        digest: DigestArg,
     },
 }
 
 #[derive(Args)]
-pub(crate) struct Digest {
+pub(crate) struct DigestArg {
     /// Add a digest of the samples on the node at --address, to compare replicas. Reads all of them; needs the secret.
     #[arg(long)]
     digest: bool,
 }
 
 #[derive(Args)]
-pub(crate) struct Repair {
+pub(crate) struct RepairArgs {
     /// Repair only the shard with this number.
     #[arg(long, value_name = "NUMBER")]
     shard: Option<u16>,
 }
 
-pub(crate) async fn run(api: &Api, command: &ShardCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &ShardCommand, output: Output) -> anyhow::Result<Exit> {
     let (mut parameters, digest, describe): (_, _, fn(&[ShardReport]) -> String) = match command {
         ShardCommand::Ls { digest } => (vec![], digest, table),
         ShardCommand::Show { shard, digest } => (vec![("shard", shard.to_string())], digest, describe_one),
@@ -50,9 +50,9 @@ pub(crate) async fn run(api: &Api, command: &ShardCommand, output: Output) -> an
     let path = "/api/v1/status/shards";
     let reports: Vec<ShardReport> = if digest.digest {
         parameters.push(("digest", "true".to_owned()));
-        api.report_to_operator(path, &parameters).await?
+        api.admin_report(path, &parameters).await?
     } else {
-        api.report_of(path, None, &parameters).await?
+        api.report_with(path, None, &parameters).await?
     };
     output.print(&reports[..], describe)?;
     Ok(Exit::Success)
@@ -89,7 +89,7 @@ fn table(reports: &[ShardReport]) -> String {
     if reports.iter().any(|report| report.digest.is_some()) {
         header.push("DIGEST");
     }
-    layout(&header, &rows)
+    format_table(&header, &rows)
 }
 
 /// Formats a move, such as `n1 to n4: copying, 3 of 9 windows, 12 MiB`.
@@ -108,7 +108,7 @@ fn describe_move(report: &ShardReport, moving: &SlotMoveReport) -> String {
 }
 
 /// Repairs shards with one request each, because each may take long.
-pub(crate) async fn repair(api: &Api, args: &Repair, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn repair(api: &ApiClient, args: &RepairArgs, output: Output) -> anyhow::Result<Exit> {
     let shards: Vec<u16> = match args.shard {
         Some(shard) => vec![shard],
         None => (0..api.report::<RingReport>(ring::STATUS).await?.shards).collect(),
@@ -118,7 +118,7 @@ pub(crate) async fn repair(api: &Api, args: &Repair, output: Output) -> anyhow::
     for (done, shard) in shards.iter().enumerate() {
         progress.show(done, shards.len(), &format!("{done} of {} shards compared", shards.len()));
         let one: RepairReport = api
-            .operate("/api/v1/admin/repair", &[("shard", shard.to_string())])
+            .admin_post("/api/v1/admin/repair", &[("shard", shard.to_string())])
             .await
             .with_context(|| format!("shard {shard} (after {done} of {} shards)", shards.len()))?;
         report.shards += one.shards;
@@ -131,13 +131,13 @@ pub(crate) async fn repair(api: &Api, args: &Repair, output: Output) -> anyhow::
 }
 
 fn describe_repair(report: &RepairReport) -> String {
-    let compared = format!("{} compared", counted(report.shards, "shard"));
+    let compared = format!("{} compared", pluralize(report.shards, "shard"));
     let mut text = match report.taken {
         0 => format!("{compared}: no samples were missing.\n"),
-        taken => format!("{compared}: copied samples from {}.\n", counted(taken, "differing replica")),
+        taken => format!("{compared}: copied samples from {}.\n", pluralize(taken, "differing replica")),
     };
     if report.failed > 0 {
-        text += &format!("{} could not be compared with all replicas.\n", counted(report.failed, "shard"));
+        text += &format!("{} could not be compared with all replicas.\n", pluralize(report.failed, "shard"));
     }
     text
 }
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repair_says_what_it_found() {
+    fn repair_reports_what_it_found() {
         let text = |failed, taken| describe_repair(&RepairReport { shards: 64, failed, taken });
         assert_eq!(text(0, 0), "64 shards compared: no samples were missing.\n");
         assert!(text(2, 5).contains("copied samples from 5 differing replicas"), "{}", text(2, 5));

@@ -7,35 +7,37 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use saturn_model::TenantId;
 use saturn_promql::parse_selector;
-use saturn_storage::{CheckReport, Damage, LogRecord, Offline, OfflineStats, SegmentInfo, SeriesInfo};
+use saturn_storage::{
+    CheckReport, Corruption, OfflineInspector, OfflineStats, SegmentInfo, SeriesInfo, WalRecordInfo,
+};
 use serde_json::{Value, json};
 
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output};
-use crate::terminal::table::{counted, layout};
+use crate::terminal::table::{format_table, pluralize};
 use crate::time::rfc3339;
 
 #[derive(Subcommand)]
 pub(crate) enum StorageCommand {
     /// List what a data directory holds: segments, series with their chunks, or records of the write-ahead log.
-    Inspect(Inspect),
+    Inspect(InspectArgs),
     /// Check a data directory: read everything through its checksums, and list what is damaged.
     #[command(after_help = "\
 Exit codes: 0 everything is intact, 3 something is damaged, 1 the directory could not be read.")]
-    Verify(Dir),
+    Verify(DirArg),
     /// Count series and samples, and bytes per sample by kind of file.
-    Stats(Dir),
+    Stats(DirArg),
 }
 
 #[derive(Args)]
-pub(crate) struct Dir {
+pub(crate) struct DirArg {
     /// Data directory of a stopped node.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 }
 
 #[derive(Args)]
-pub(crate) struct Inspect {
+pub(crate) struct InspectArgs {
     /// Data directory of a stopped node.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
@@ -61,11 +63,11 @@ pub(crate) fn run(command: &StorageCommand, output: Output) -> anyhow::Result<Ex
     }
 }
 
-fn inspect(args: &Inspect, output: Output) -> anyhow::Result<Exit> {
-    let offline = Offline::open(&args.dir)?;
+fn inspect(args: &InspectArgs, output: Output) -> anyhow::Result<Exit> {
+    let offline = OfflineInspector::open(&args.dir)?;
     if args.wal {
         let mut records = Vec::new();
-        let read = offline.log_records(|record| records.push(record));
+        let read = offline.wal_records(|record| records.push(record));
         let all = || records.iter().map(record_json).collect();
         print(output, all, || describe_records(&records))?;
         read?;
@@ -106,7 +108,7 @@ fn describe_segments(segments: &[SegmentInfo]) -> String {
             s.samples.to_string(),
         ]
     };
-    layout(&header, &segments.iter().map(row).collect::<Vec<_>>())
+    format_table(&header, &segments.iter().map(row).collect::<Vec<_>>())
 }
 
 fn segment_json(segment: &SegmentInfo) -> Value {
@@ -131,11 +133,11 @@ fn describe_series(series: &[SeriesInfo]) -> String {
                     text += &format!(
                         "  segment {}: {}, {first} to {last}",
                         segment.number,
-                        counted(chunk.samples, "sample")
+                        pluralize(chunk.samples, "sample")
                     );
                     text += &format!(", {}, {} bytes\n", chunk.codec, chunk.value_bytes);
                 }),
-                Err(damage) => text += &format!("  segment {}: DAMAGED: {damage}\n", segment.number),
+                Err(corruption) => text += &format!("  segment {}: DAMAGED: {corruption}\n", segment.number),
             }
         }
     }
@@ -171,7 +173,7 @@ fn series_json(series: &SeriesInfo) -> Value {
     })
 }
 
-fn record_json(record: &LogRecord) -> Value {
+fn record_json(record: &WalRecordInfo) -> Value {
     json!({
         "shard": record.shard.0, "tenant": record.tenant.as_str(), "bytes": record.bytes,
         "newSeries": record.new_series, "series": record.series, "samples": record.samples,
@@ -179,10 +181,10 @@ fn record_json(record: &LogRecord) -> Value {
     })
 }
 
-fn describe_records(records: &[LogRecord]) -> String {
+fn describe_records(records: &[WalRecordInfo]) -> String {
     let header =
         ["SHARD", "TENANT", "BYTES", "NEW SERIES", "SERIES", "SAMPLES", "FIRST SAMPLE", "LAST SAMPLE"];
-    let row = |r: &LogRecord| {
+    let row = |r: &WalRecordInfo| {
         let time = |time: Option<i64>| time.map_or("-".to_owned(), rfc3339);
         vec![
             r.shard.to_string(),
@@ -195,51 +197,52 @@ fn describe_records(records: &[LogRecord]) -> String {
             time(r.range_ms.map(|range| range.1)),
         ]
     };
-    layout(&header, &records.iter().map(row).collect::<Vec<_>>())
+    format_table(&header, &records.iter().map(row).collect::<Vec<_>>())
 }
 
-fn verify(args: &Dir, output: Output) -> anyhow::Result<Exit> {
-    let report = Offline::verify(&args.dir)?;
+fn verify(args: &DirArg, output: Output) -> anyhow::Result<Exit> {
+    let report = OfflineInspector::verify(&args.dir)?;
     print(output, || report_json(&report), || describe_report(&report))?;
     Ok(if report.is_clean() { Exit::Success } else { Exit::Problem })
 }
 
 fn report_json(report: &CheckReport) -> Value {
-    let damage = |d: &Damage| {
+    let corruption = |d: &Corruption| {
         json!({
             "file": d.file, "shard": d.shard.map(|shard| shard.0), "segment": d.segment,
             "firstMs": d.range_ms.map(|range| range.0), "lastMs": d.range_ms.map(|range| range.1),
-            "series": d.series, "seriesCount": d.series_count, "what": d.what,
+            "series": d.series, "seriesCount": d.series_count, "what": d.description,
         })
     };
-    let damage: Vec<Value> = report.damage.iter().map(damage).collect();
+    let corruption: Vec<Value> = report.corruptions.iter().map(corruption).collect();
     json!({
         "segments": report.segments, "samples": report.samples, "rows": report.rows,
-        "bytes": report.bytes, "damage": damage, "moreDamage": report.more_damage,
+        "bytes": report.bytes, "damage": corruption, "moreDamage": report.unlisted_corruptions,
     })
 }
 
 fn describe_report(report: &CheckReport) -> String {
-    let mut text: String = report.damage.iter().map(|damage| format!("DAMAGED  {damage}\n")).collect();
-    if report.more_damage > 0 {
-        text += &format!("and {} more damaged places\n", report.more_damage);
+    let mut text: String =
+        report.corruptions.iter().map(|corruption| format!("DAMAGED  {corruption}\n")).collect();
+    if report.unlisted_corruptions > 0 {
+        text += &format!("and {} more damaged places\n", report.unlisted_corruptions);
     }
     let verdict = if report.is_clean() { "no damage" } else { "DAMAGED" };
     let CheckReport { segments, samples, rows, bytes, .. } = report;
     text + &format!("{segments} segments, {samples} samples, {rows} rows, {bytes} bytes read: {verdict}\n")
 }
 
-fn stats(args: &Dir, output: Output) -> anyhow::Result<Exit> {
-    let stats = Offline::open(&args.dir)?.stats()?;
+fn stats(args: &DirArg, output: Output) -> anyhow::Result<Exit> {
+    let stats = OfflineInspector::open(&args.dir)?.stats()?;
     print(output, || stats_json(&stats), || stats_text(&stats))?;
     Ok(Exit::Success)
 }
 
 /// The size in bytes of each kind of file.
 fn kinds(stats: &OfflineStats) -> [(&'static str, u64); 7] {
-    let kept = stats.five_minutes_bytes + stats.half_hours_bytes + stats.quarter_days_bytes;
+    let downsampled = stats.five_minutes_bytes + stats.half_hours_bytes + stats.quarter_days_bytes;
     [
-        ("data", stats.data_bytes - kept),
+        ("data", stats.data_bytes - downsampled),
         ("five-minutes", stats.five_minutes_bytes),
         ("half-hours", stats.half_hours_bytes),
         ("quarter-days", stats.quarter_days_bytes),
@@ -297,7 +300,7 @@ fn stats_text(stats: &OfflineStats) -> String {
     let mut rows: Vec<Vec<String>> =
         kinds(stats).into_iter().map(|(name, bytes)| row(name, bytes, stats.samples)).collect();
     rows.push(row("wal", stats.wal_bytes, stats.wal_samples));
-    text + &layout(&["FILES", "BYTES", "BYTES/SAMPLE"], &rows)
+    text + &format_table(&["FILES", "BYTES", "BYTES/SAMPLE"], &rows)
 }
 
 #[cfg(test)]

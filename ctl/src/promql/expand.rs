@@ -6,12 +6,12 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 
 #[derive(Args)]
-pub(crate) struct Expand {
+pub(crate) struct ExpandArgs {
     /// PromQL expression.
     query: String,
 }
 
-pub(super) fn run(args: &Expand, output: Output) -> anyhow::Result<Exit> {
+pub(super) fn run(args: &ExpandArgs, output: Output) -> anyhow::Result<Exit> {
     output.print(&expand(&args.query)?, |plain| format!("{plain}\n"))?;
     Ok(Exit::Success)
 }
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_printed_is_plain_and_the_same_query() {
+    fn expansion_is_plain_and_equivalent() {
         let plain = expand("anomaly_score(sum by (job) (rate(x_total[5m]))) > 1").expect("valid");
         assert!(!plain.contains("anomaly_score"), "{plain}");
         assert_eq!(expand(&plain).expect("valid"), plain);

@@ -7,44 +7,44 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use saturn_promql::NameRemoval;
-use saturn_promql::promqltest::{Failure, Score, run_script};
+use saturn_promql::promqltest::{ScriptFailure, ScriptReport, run_script};
 use serde_json::json;
 
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output};
 
 #[derive(Args)]
-pub(crate) struct Test {
+pub(crate) struct TestArgs {
     /// Script to run.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     /// When functions remove metric names.
-    #[arg(long, value_name = "WHEN", value_enum, default_value_t = Names::Delayed)]
-    name_removal: Names,
+    #[arg(long, value_name = "WHEN", value_enum, default_value_t = NameRemovalArg::Delayed)]
+    name_removal: NameRemovalArg,
 }
 
 /// When functions drop metric names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Names {
+enum NameRemovalArg {
     /// At the end of the query, as Prometheus's own test suite expects it.
     Delayed,
     /// At once, as servers do.
     Immediate,
 }
 
-pub(crate) fn run(args: &Test, output: Output) -> anyhow::Result<Exit> {
+pub(crate) fn run(args: &TestArgs, output: Output) -> anyhow::Result<Exit> {
     let name_removal = match args.name_removal {
-        Names::Delayed => NameRemoval::Delayed,
-        Names::Immediate => NameRemoval::Immediate,
+        NameRemovalArg::Delayed => NameRemoval::Delayed,
+        NameRemovalArg::Immediate => NameRemoval::Immediate,
     };
     let run = |file: &PathBuf| match std::fs::read_to_string(file) {
         Ok(text) => run_script(&text, name_removal),
-        Err(e) => Score {
-            failures: vec![Failure { line: 0, text: format!("cannot read it: {e}") }],
-            ..Score::default()
+        Err(e) => ScriptReport {
+            failures: vec![ScriptFailure { line: 0, text: format!("cannot read it: {e}") }],
+            ..ScriptReport::default()
         },
     };
-    let scores: Vec<(String, Score)> =
+    let scores: Vec<(String, ScriptReport)> =
         args.files.iter().map(|file| (file.display().to_string(), run(file))).collect();
     match output {
         Output::Json => output.print(&as_json(&scores), serde_json::Value::to_string)?,
@@ -54,7 +54,7 @@ pub(crate) fn run(args: &Test, output: Output) -> anyhow::Result<Exit> {
     Ok(if is_passed { Exit::Success } else { Exit::Problem })
 }
 
-fn describe(scores: &[(String, Score)]) -> String {
+fn describe(scores: &[(String, ScriptReport)]) -> String {
     let mut text = String::new();
     let (mut passed, mut failed) = (0, 0);
     for (file, score) in scores {
@@ -68,9 +68,9 @@ fn describe(scores: &[(String, Score)]) -> String {
     text + &format!("total: {passed} passed, {failed} failed\n")
 }
 
-fn as_json(scores: &[(String, Score)]) -> serde_json::Value {
-    let failure = |failure: &Failure| json!({"line": failure.line, "text": failure.text});
-    let file = |(file, score): &(String, Score)| {
+fn as_json(scores: &[(String, ScriptReport)]) -> serde_json::Value {
+    let failure = |failure: &ScriptFailure| json!({"line": failure.line, "text": failure.text});
+    let file = |(file, score): &(String, ScriptReport)| {
         let failures: Vec<_> = score.failures.iter().map(failure).collect();
         json!({"file": file, "passed": score.passed, "queries": score.queries, "failures": failures})
     };

@@ -3,31 +3,31 @@
 use clap::Args;
 use saturn_proto::report::{QueryPlanReport, ReadReport};
 
-use crate::api::{Api, Tenant};
+use crate::api::{ApiClient, TenantArg};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
-use crate::terminal::table::layout;
-use crate::time::{self, DefaultRange, Range};
+use crate::terminal::table::format_table;
+use crate::time::{self, DefaultRange, RangeArgs};
 
 #[derive(Args)]
-pub(crate) struct Explain {
+pub(crate) struct ExplainArgs {
     /// PromQL expression.
     query: String,
     #[command(flatten)]
-    range: Range,
+    range: RangeArgs,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
-pub(super) async fn run(api: &Api, args: &Explain, output: Output) -> anyhow::Result<Exit> {
+pub(super) async fn run(api: &ApiClient, args: &ExplainArgs, output: Output) -> anyhow::Result<Exit> {
     let bounds = args.range.bounds_ms(&DefaultRange::LAST_HOUR)?;
     let form = [
         ("query", args.query.clone()),
         ("start", time::unix_seconds(bounds.0)),
         ("end", time::unix_seconds(bounds.1)),
-        ("step", time::fitting_step(bounds).as_secs_f64().to_string()),
+        ("step", time::default_step(bounds).as_secs_f64().to_string()),
     ];
-    let plan: QueryPlanReport = api.report_of("/api/v1/explain_query", args.tenant.name(), &form).await?;
+    let plan: QueryPlanReport = api.report_with("/api/v1/explain_query", args.tenant.name(), &form).await?;
     output.print(&plan, describe)?;
     Ok(Exit::Success)
 }
@@ -45,7 +45,7 @@ fn describe(plan: &QueryPlanReport) -> String {
             selector.clone(),
         ]
     };
-    let table = layout(
+    let table = format_table(
         &["FROM", "TO", "SERIES", "SAMPLES", "MIB", "SELECTOR"],
         &plan.reads.iter().map(row).collect::<Vec<_>>(),
     );

@@ -3,20 +3,20 @@
 use clap::{Args, ValueEnum};
 use saturn_proto::report::{QueryReport, RingReport};
 
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::cluster::ring;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, complain, tell};
-use crate::terminal::table::layout;
+use crate::terminal::output::{Output, print_error, print_stderr};
+use crate::terminal::table::format_table;
 
 /// Maximum number of characters of a query that a table shows.
 const QUERY_CHARS_MAX: usize = 80;
 
 #[derive(Args)]
-pub(crate) struct Log {
+pub(crate) struct LogArgs {
     /// Which queries come first.
-    #[arg(long, value_name = "NAME", value_enum, default_value_t = Order::Time)]
-    sort: Order,
+    #[arg(long, value_name = "NAME", value_enum, default_value_t = SortOrder::Time)]
+    sort: SortOrder,
     /// Show only queries of this tenant.
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
@@ -26,7 +26,7 @@ pub(crate) struct Log {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Order {
+enum SortOrder {
     /// The latest.
     Time,
     /// The slowest.
@@ -36,7 +36,7 @@ enum Order {
 }
 
 /// Fetches the queries of all nodes. The exit code says whether all nodes responded.
-async fn all(api: &Api) -> anyhow::Result<(Vec<QueryReport>, Exit)> {
+async fn all_queries(api: &ApiClient) -> anyhow::Result<(Vec<QueryReport>, Exit)> {
     let ring: RingReport = api.report(ring::STATUS).await?;
     let (mut queries, mut exit) = (Vec::new(), Exit::Success);
     for member in &ring.members {
@@ -47,7 +47,7 @@ async fn all(api: &Api) -> anyhow::Result<(Vec<QueryReport>, Exit)> {
         match found {
             Ok(found) => queries.extend(found),
             Err(error) => {
-                complain(&format!("the queries of {} are missing: {:#}", member.id, error.root_cause()));
+                print_error(&format!("the queries of {} are missing: {:#}", member.id, error.root_cause()));
                 exit = Exit::Incomplete;
             }
         }
@@ -55,29 +55,29 @@ async fn all(api: &Api) -> anyhow::Result<(Vec<QueryReport>, Exit)> {
     Ok((queries, exit))
 }
 
-pub(super) async fn running(api: &Api, output: Output) -> anyhow::Result<Exit> {
-    let (mut queries, exit) = all(api).await?;
+pub(super) async fn running(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
+    let (mut queries, exit) = all_queries(api).await?;
     queries.retain(|query| query.is_running);
     queries.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
     output.print(&queries, |queries| describe(queries))?;
     Ok(exit)
 }
 
-pub(super) async fn log(api: &Api, args: &Log, output: Output) -> anyhow::Result<Exit> {
-    let (mut queries, exit) = all(api).await?;
+pub(super) async fn log(api: &ApiClient, args: &LogArgs, output: Output) -> anyhow::Result<Exit> {
+    let (mut queries, exit) = all_queries(api).await?;
     queries.retain(|query| args.tenant.as_ref().is_none_or(|tenant| query.tenants.contains(tenant)));
     match args.sort {
         // The timestamp strings sort chronologically.
-        Order::Time => queries.sort_by(|a, b| b.began.cmp(&a.began)),
-        Order::Duration => queries.sort_by(|a, b| b.seconds.total_cmp(&a.seconds)),
-        Order::Samples => queries.sort_by_key(|query| std::cmp::Reverse(query.samples)),
+        SortOrder::Time => queries.sort_by(|a, b| b.began.cmp(&a.began)),
+        SortOrder::Duration => queries.sort_by(|a, b| b.seconds.total_cmp(&a.seconds)),
+        SortOrder::Samples => queries.sort_by_key(|query| std::cmp::Reverse(query.samples)),
     }
     queries.truncate(args.limit);
     output.print(&queries, |queries| describe(queries))?;
     Ok(exit)
 }
 
-pub(super) async fn kill(api: &Api, id: &str) -> anyhow::Result<Exit> {
+pub(super) async fn kill(api: &ApiClient, id: &str) -> anyhow::Result<Exit> {
     let node = id.rsplit_once('.').map_or(id, |(node, _)| node);
     let ring: RingReport = api.report(ring::STATUS).await?;
     let member = ring.members.iter().find(|member| member.id == node);
@@ -85,8 +85,8 @@ pub(super) async fn kill(api: &Api, id: &str) -> anyhow::Result<Exit> {
     let address = address.ok_or_else(|| {
         anyhow::anyhow!("no node runs query {id}: `saturnctl query running` shows those that run")
     })?;
-    let _: String = api.at(address).operate(&format!("/api/v1/admin/queries/{id}/kill"), &[]).await?;
-    tell(&format!("ended query {id}\n"));
+    let _: String = api.at(address).admin_post(&format!("/api/v1/admin/queries/{id}/kill"), &[]).await?;
+    print_stderr(&format!("ended query {id}\n"));
     Ok(Exit::Success)
 }
 
@@ -114,7 +114,7 @@ fn describe(queries: &[QueryReport]) -> String {
         ]
     };
     let header = ["ID", "BEGAN", "SECONDS", "SAMPLES", "STATE", "TENANT", "BY", "QUERY"];
-    layout(&header, &queries.iter().map(row).collect::<Vec<_>>())
+    format_table(&header, &queries.iter().map(row).collect::<Vec<_>>())
 }
 
 #[cfg(test)]

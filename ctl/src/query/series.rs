@@ -4,35 +4,35 @@ use clap::Args;
 use reqwest::{Method, Url};
 use serde_json::Value;
 
-use crate::api::{Api, Envelope, Tenant};
+use crate::api::{ApiClient, Envelope, TenantArg};
 use crate::query::{self, show};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
-use crate::time::{DefaultRange, Range, unix_seconds};
+use crate::time::{DefaultRange, RangeArgs, unix_seconds};
 
 /// Which part of the data is looked at.
 #[derive(Args)]
-struct Scope {
+struct ListScope {
     #[command(flatten)]
-    range: Range,
+    range: RangeArgs,
     /// List at most this many.
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 #[derive(Args)]
-pub(crate) struct Series {
+pub(crate) struct SeriesArgs {
     /// Series selectors, such as up or 'http_requests_total{job="api"}'; quote them for the shell.
     #[arg(required = true, value_name = "SELECTOR")]
     selectors: Vec<String>,
     #[command(flatten)]
-    scope: Scope,
+    scope: ListScope,
 }
 
 #[derive(Args)]
-pub(crate) struct Labels {
+pub(crate) struct LabelsArgs {
     /// List the values of this label; without it, the names of all labels.
     #[arg(value_name = "NAME")]
     name: Option<String>,
@@ -43,10 +43,10 @@ pub(crate) struct Labels {
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
     #[command(flatten)]
-    scope: Scope,
+    scope: ListScope,
 }
 
-impl Scope {
+impl ListScope {
     fn parameters(&self, selectors: &[String]) -> anyhow::Result<Vec<(&'static str, String)>> {
         let (start, end) = self.range.bounds_ms(&DefaultRange::LAST_HOUR)?;
         let mut parameters = vec![("start", unix_seconds(start)), ("end", unix_seconds(end))];
@@ -56,48 +56,48 @@ impl Scope {
     }
 }
 
-pub(crate) async fn series(api: &Api, args: &Series, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn series(api: &ApiClient, args: &SeriesArgs, output: Output) -> anyhow::Result<Exit> {
     let parameters = args.scope.parameters(&args.selectors)?;
-    let answer = api.query("/api/v1/series", args.scope.tenant.name(), &parameters).await?;
-    show(&answer, &args.scope.tenant, output, |data| lines(data, query::series))
+    let response = api.query("/api/v1/series", args.scope.tenant.name(), &parameters).await?;
+    show(&response, &args.scope.tenant, output, |data| lines(data, query::series))
 }
 
-pub(crate) async fn labels(api: &Api, args: &Labels, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn labels(api: &ApiClient, args: &LabelsArgs, output: Output) -> anyhow::Result<Exit> {
     let parameters = args.scope.parameters(&args.selectors)?;
     let tenant = args.scope.tenant.name();
-    let answer = match (&args.search, &args.name) {
+    let response = match (&args.search, &args.name) {
         (Some(text), name) => search(api, (text, name.as_deref()), (parameters, tenant)).await?,
         (None, None) => api.query("/api/v1/labels", tenant, &parameters).await?,
         (None, Some(name)) => api.get(&values_path(name), tenant, &parameters).await?,
     };
-    show(&answer, &args.scope.tenant, output, |data| {
+    show(&response, &args.scope.tenant, output, |data| {
         lines(data, |text| text.as_str().unwrap_or_default().to_owned())
     })
 }
 
 /// Searches label names or values. The response has lines of results, and a final line with the status.
 async fn search(
-    api: &Api,
+    api: &ApiClient,
     (text, label): (&str, Option<&str>),
     (mut parameters, tenant): (Vec<(&'static str, String)>, Option<&str>),
 ) -> anyhow::Result<Envelope> {
     parameters.extend([("search[]", text.to_owned()), ("sort_by", "score".to_owned())]);
     parameters.extend(label.map(|label| ("label", label.to_owned())));
-    let (what, key) = if label.is_some() { ("label_values", "value") } else { ("label_names", "name") };
+    let (endpoint, key) = if label.is_some() { ("label_values", "value") } else { ("label_names", "name") };
     let mut url = Url::parse("http://node/api/v1/search")?;
-    url.path_segments_mut().expect("an HTTP URL has a path").push(what);
+    url.path_segments_mut().expect("an HTTP URL has a path").push(endpoint);
     url.query_pairs_mut().extend_pairs(parameters);
     let path = format!("{}?{}", url.path(), url.query().unwrap_or_default());
-    let answer = api.plain((Method::GET, &path), tenant, String::new()).await?;
-    let (results, end) = answer.trim_end().rsplit_once('\n').unwrap_or(("", &answer));
+    let response = api.request_plain((Method::GET, &path), tenant, String::new()).await?;
+    let (results, end) = response.trim_end().rsplit_once('\n').unwrap_or(("", &response));
     let mut found = Vec::new();
     for line in results.lines() {
         let line: Value = serde_json::from_str(line)?;
         found.extend(line["results"].as_array().into_iter().flatten().map(|result| result[key].clone()));
     }
-    let mut answer: Envelope = serde_json::from_str(end)?;
-    (answer.data, answer.is_incomplete) = (found.into(), !answer.warnings.is_empty());
-    Ok(answer)
+    let mut response: Envelope = serde_json::from_str(end)?;
+    (response.data, response.is_incomplete) = (found.into(), !response.warnings.is_empty());
+    Ok(response)
 }
 
 fn lines(data: &Value, line: fn(&Value) -> String) -> String {

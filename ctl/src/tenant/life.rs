@@ -10,15 +10,15 @@ use serde_json::Value;
 
 use super::{TENANTS, path_of};
 use crate::alerting::{alerts, rules};
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, is_confirmed, tell};
-use crate::terminal::table::counted;
+use crate::terminal::output::{Output, confirm, print_stderr};
+use crate::terminal::table::pluralize;
 
 const KEYS: &str = "/api/v1/admin/keys";
 
 #[derive(Args)]
-pub(crate) struct Create {
+pub(crate) struct CreateArgs {
     /// Name of the new tenant.
     #[arg(value_name = "TENANT")]
     name: String,
@@ -28,7 +28,7 @@ pub(crate) struct Create {
 }
 
 #[derive(Args)]
-pub(crate) struct Delete {
+pub(crate) struct DeleteArgs {
     /// Name of the tenant.
     #[arg(value_name = "TENANT")]
     name: String,
@@ -41,21 +41,21 @@ pub(crate) struct Delete {
 }
 
 /// Creates a tenant and an API key for it, and prints how to use them.
-pub(super) async fn create(api: &Api, args: &Create, output: Output) -> anyhow::Result<Exit> {
+pub(super) async fn create(api: &ApiClient, args: &CreateArgs, output: Output) -> anyhow::Result<Exit> {
     let name = &args.name;
     let path = path_of(name)?;
-    let known: Vec<TenantReport> = api.report_to_operator(TENANTS, &[]).await?;
+    let known: Vec<TenantReport> = api.admin_report(TENANTS, &[]).await?;
     let is_known = known.iter().any(|known| known.tenant.as_ref() == Some(name));
     ensure!(!is_known, "tenant {name} is there already: saturnctl tenant show {name}");
     // A tenant only appears in lists if it has a setting of its own.
     let mut form = vec![("set", "suspended=no".to_owned())];
     form.extend(args.settings.iter().map(|setting| ("set", setting.clone())));
-    let _: TenantReport = api.operate(&path, &form).await?;
+    let _: TenantReport = api.admin_post(&path, &form).await?;
     let mut form = vec![("name", format!("tenant {name}")), ("tenant", name.clone())];
     form.extend(["write", "read", "rules"].map(|scope| ("scope", scope.to_owned())));
-    let new: NewKeyReport = api.operate(KEYS, &form).await?;
+    let new: NewKeyReport = api.admin_post(KEYS, &form).await?;
     output.print(&new, |new| format!("{}\n", new.key))?;
-    tell(&format!(
+    print_stderr(&format!(
         "Tenant {name} has this key (id {id}) to write, read and manage rules. Keep it now: nobody can see it \
          again.\n\n\
          In prometheus.yml:\n\
@@ -71,13 +71,13 @@ pub(super) async fn create(api: &Api, args: &Create, output: Output) -> anyhow::
 
 /// Suspends a tenant, so that its requests are rejected, or resumes it.
 pub(super) async fn suspend(
-    api: &Api,
+    api: &ApiClient,
     name: &str,
     is_suspended: bool,
     output: Output,
 ) -> anyhow::Result<Exit> {
     let setting = if is_suspended { "suspended=yes" } else { "suspended=no" };
-    let report: TenantReport = api.operate(&path_of(name)?, &[("set", setting.to_owned())]).await?;
+    let report: TenantReport = api.admin_post(&path_of(name)?, &[("set", setting.to_owned())]).await?;
     output.print(&report, |_| {
         if is_suspended {
             format!(
@@ -92,7 +92,7 @@ pub(super) async fn suspend(
 }
 
 /// The resources of a tenant that a deletion removes, besides its samples.
-struct Belongings {
+struct TenantResources {
     series: u64,
     /// The rule namespaces.
     namespaces: BTreeSet<String>,
@@ -100,12 +100,12 @@ struct Belongings {
     keys: Vec<KeyReport>,
 }
 
-impl Belongings {
-    async fn find(operator: &Api, name: &str) -> anyhow::Result<Self> {
-        let counted: Value = operator.report_of("/api/v1/status/tsdb", Some(name), &[]).await?;
-        let rules: Value = operator.report_of("/api/v1/rules", Some(name), &[]).await?;
+impl TenantResources {
+    async fn find(operator: &ApiClient, name: &str) -> anyhow::Result<Self> {
+        let counted: Value = operator.report_with("/api/v1/status/tsdb", Some(name), &[]).await?;
+        let rules: Value = operator.report_with("/api/v1/rules", Some(name), &[]).await?;
         let groups = rules["groups"].as_array().into_iter().flatten();
-        let mut keys: Vec<KeyReport> = operator.report_to_operator(KEYS, &[]).await?;
+        let mut keys: Vec<KeyReport> = operator.admin_report(KEYS, &[]).await?;
         keys.retain(|key| key.tenants.as_ref().is_some_and(|tenants| *tenants == [name]));
         Ok(Self {
             series: counted["headStats"]["numSeries"].as_u64().unwrap_or(0),
@@ -117,46 +117,46 @@ impl Belongings {
 
 /// Deletes all data of a tenant. The tenant stays suspended, so that clients that keep writing do not
 /// recreate it.
-pub(super) async fn delete(api: &Api, args: &Delete) -> anyhow::Result<Exit> {
+pub(super) async fn delete(api: &ApiClient, args: &DeleteArgs) -> anyhow::Result<Exit> {
     let (name, path, operator) = (&args.name, path_of(&args.name)?, api.as_operator());
-    let Belongings { series, namespaces, keys } = Belongings::find(&operator, name).await?;
-    tell(&format!(
+    let TenantResources { series, namespaces, keys } = TenantResources::find(&operator, name).await?;
+    print_stderr(&format!(
         "tenant {name}: all samples ({series} active series), {}, {}, its inventory of agents, and its notification settings\n",
-        counted(namespaces.len(), "rule namespace"),
-        counted(keys.len(), "API key"),
+        pluralize(namespaces.len(), "rule namespace"),
+        pluralize(keys.len(), "API key"),
     ));
     if args.dry_run {
         return Ok(Exit::Success);
     }
-    if !args.yes && !is_confirmed("Delete all this for good?")? {
-        return Ok(Exit::Refused);
+    if !args.yes && !confirm("Delete all this for good?")? {
+        return Ok(Exit::Aborted);
     }
     // Suspend the tenant first, so that no new data arrives.
-    let _: TenantReport = api.operate(&path, &[("set", "suspended=yes".to_owned())]).await?;
+    let _: TenantReport = api.admin_post(&path, &[("set", "suspended=yes".to_owned())]).await?;
     for namespace in &namespaces {
         let path = rules::live::path(namespace, None)?;
-        operator.plain((Method::DELETE, &path), Some(name), String::new()).await?;
+        operator.request_plain((Method::DELETE, &path), Some(name), String::new()).await?;
     }
-    operator.plain((Method::DELETE, alerts::live::CONFIGURATION), Some(name), String::new()).await?;
-    operator.plain((Method::DELETE, "/api/v1/admin/agents"), Some(name), String::new()).await?;
+    operator.request_plain((Method::DELETE, alerts::live::CONFIGURATION), Some(name), String::new()).await?;
+    operator.request_plain((Method::DELETE, "/api/v1/admin/agents"), Some(name), String::new()).await?;
     for key in &keys {
-        let _: RevokedKeyReport = api.operate(&format!("{KEYS}/{}/revoke", key.id), &[]).await?;
+        let _: RevokedKeyReport = api.admin_post(&format!("{KEYS}/{}/revoke", key.id), &[]).await?;
     }
     let mut url = Url::parse("http://node/api/v1/admin/tsdb/delete_series")?;
     url.query_pairs_mut().append_pair("match[]", r#"{__name__=~".+"}"#);
     let path_and_query = format!("{}?{}", url.path(), url.query().unwrap_or_default());
     operator
-        .plain((Method::POST, &path_and_query), Some(name), String::new())
+        .request_plain((Method::POST, &path_and_query), Some(name), String::new())
         .await
         .context("the samples are still there: repeat the command (the node needs --web.enable-admin-api)")?;
-    let report: TenantReport = api.report_to_operator(&path, &[]).await?;
+    let report: TenantReport = api.admin_report(&path, &[]).await?;
     let own = report.settings.iter().filter(|setting| setting.origin == "tenant");
     let others = own.filter(|setting| setting.name != "suspended");
     let unset: Vec<(&str, String)> = others.map(|setting| ("unset", setting.name.clone())).collect();
     if !unset.is_empty() {
-        let _: TenantReport = api.operate(&path, &unset).await?;
+        let _: TenantReport = api.admin_post(&path, &unset).await?;
     }
     super::ingest(api, Some(name), Some(String::new())).await?;
-    tell(&format!("{name} has nothing left. It stays suspended: saturnctl tenant resume {name}\n"));
+    print_stderr(&format!("{name} has nothing left. It stays suspended: saturnctl tenant resume {name}\n"));
     Ok(Exit::Success)
 }

@@ -5,30 +5,30 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use saturn_proto::report::{CardinalityReport, LabelReport, MetricReport, UnusedReport};
 
-use crate::api::{Api, Tenant};
+use crate::api::{ApiClient, TenantArg};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
-use crate::terminal::table::{counted, layout};
+use crate::terminal::table::{format_table, pluralize};
 use crate::time::{self, unix_seconds};
 
 /// A label is the cause of high cardinality if its number of values is at least this share of the number of
 /// series.
-const CAUSE_PART: f64 = 0.5;
+const CAUSE_SHARE: f64 = 0.5;
 /// Metrics with fewer series get no suggestion.
-const WORTH_A_CURE: u64 = 1000;
+const SUGGESTION_SERIES_MIN: u64 = 1000;
 
 #[derive(Subcommand)]
 pub(crate) enum MetricsCommand {
     /// Show the metrics with the most active series, the label that makes them so many, and a rule that drops it.
-    Cardinality(Cardinality),
+    Cardinality(CardinalityArgs),
     /// Show the metrics with the most new series.
-    Churn(Churn),
+    Churn(ChurnArgs),
     /// Show the metrics that no query and no rule has read, and a rule that drops them.
-    Unused(Unused),
+    Unused(UnusedArgs),
 }
 
 #[derive(Args)]
-pub(crate) struct Cardinality {
+pub(crate) struct CardinalityArgs {
     /// Count only series that match, such as '{job="api"}'.
     #[arg(long = "match", value_name = "SELECTOR")]
     selector: Option<String>,
@@ -36,20 +36,20 @@ pub(crate) struct Cardinality {
     #[arg(long, value_name = "N", default_value = "10")]
     limit: usize,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 #[derive(Args)]
-pub(crate) struct Churn {
+pub(crate) struct ChurnArgs {
     /// Series that came within this time are new; at most a day.
     #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "1h")]
     last: Duration,
     #[command(flatten)]
-    counted: Cardinality,
+    counted: CardinalityArgs,
 }
 
 #[derive(Args)]
-pub(crate) struct Unused {
+pub(crate) struct UnusedArgs {
     /// Nobody has read them within this time.
     #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "30d")]
     last: Duration,
@@ -57,13 +57,13 @@ pub(crate) struct Unused {
     #[arg(long, value_name = "N", default_value = "20")]
     limit: usize,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
-async fn unused(api: &Api, args: &Unused, output: Output) -> anyhow::Result<Exit> {
+async fn unused(api: &ApiClient, args: &UnusedArgs, output: Output) -> anyhow::Result<Exit> {
     let parameters = [("last", args.last.as_secs_f64().to_string())];
     let report: UnusedReport =
-        api.report_of("/api/v1/cardinality/unused", args.tenant.name(), &parameters).await?;
+        api.report_with("/api/v1/cardinality/unused", args.tenant.name(), &parameters).await?;
     output.print(&report, |report| describe_unused(report, args.limit))?;
     Ok(Exit::Success)
 }
@@ -73,7 +73,7 @@ fn describe_unused(report: &UnusedReport, limit: usize) -> String {
     let since = report.since.as_ref().map_or_else(String::new, |since| format!(" since {since}"));
     let mut text = format!(
         "{} with {series} of {} active series: no query and no rule has read them{since}\n",
-        counted(report.metrics.len(), "metric"),
+        pluralize(report.metrics.len(), "metric"),
         report.series
     );
     let shown = &report.metrics[..report.metrics.len().min(limit)];
@@ -81,7 +81,7 @@ fn describe_unused(report: &UnusedReport, limit: usize) -> String {
         return text;
     }
     let row = |metric: &LabelReport| vec![metric.name.clone(), metric.count.to_string()];
-    text += &format!("\n{}", layout(&["METRIC", "SERIES"], &shown.iter().map(row).collect::<Vec<_>>()));
+    text += &format!("\n{}", format_table(&["METRIC", "SERIES"], &shown.iter().map(row).collect::<Vec<_>>()));
     let names: Vec<&str> = shown.iter().map(|metric| metric.name.as_str()).collect();
     text += &format!(
         "\nTo drop these before they are sent, in prometheus.yml:\n\n\
@@ -94,11 +94,11 @@ fn describe_unused(report: &UnusedReport, limit: usize) -> String {
     text
 }
 
-pub(crate) async fn run(api: &Api, command: &MetricsCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &MetricsCommand, output: Output) -> anyhow::Result<Exit> {
     let (args, since) = match command {
         MetricsCommand::Unused(args) => return unused(api, args, output).await,
         MetricsCommand::Cardinality(args) => (args, None),
-        MetricsCommand::Churn(Churn { last, counted }) => {
+        MetricsCommand::Churn(ChurnArgs { last, counted }) => {
             let last_ms = i64::try_from(last.as_millis()).unwrap_or(i64::MAX);
             (counted, Some(time::now_ms().saturating_sub(last_ms)))
         }
@@ -107,7 +107,7 @@ pub(crate) async fn run(api: &Api, command: &MetricsCommand, output: Output) -> 
     parameters.extend(args.selector.iter().map(|selector| ("selector", selector.clone())));
     parameters.extend(since.map(|since| ("since", unix_seconds(since))));
     let report: CardinalityReport =
-        api.report_of("/api/v1/cardinality/metrics", args.tenant.name(), &parameters).await?;
+        api.report_with("/api/v1/cardinality/metrics", args.tenant.name(), &parameters).await?;
     output.print(&report, |report| describe(report, since.is_some()))?;
     Ok(Exit::Success)
 }
@@ -116,7 +116,7 @@ pub(crate) async fn run(api: &Api, command: &MetricsCommand, output: Output) -> 
 /// normal.
 fn cause(labels: &[LabelReport], series: u64) -> Option<&str> {
     let first = labels.first().filter(|label| label.name != "instance")?;
-    (first.count as f64 >= series as f64 * CAUSE_PART).then_some(first.name.as_str())
+    (first.count as f64 >= series as f64 * CAUSE_SHARE).then_some(first.name.as_str())
 }
 
 fn describe(report: &CardinalityReport, is_churn: bool) -> String {
@@ -128,31 +128,31 @@ fn describe(report: &CardinalityReport, is_churn: bool) -> String {
             metric.labels.iter().map(|label| format!("{}={}", label.name, label.count)).collect();
         vec![metric.metric.clone(), metric.series.to_string(), labels.join(" ")]
     };
-    text += &layout(
+    text += &format_table(
         &["METRIC", "SERIES", "LABELS WITH THE MOST VALUES"],
         &report.metrics.iter().map(row).collect::<Vec<_>>(),
     );
     if let Some(metric) = report.refused.metrics.first() {
-        let refused: u64 = report.refused.metrics.iter().map(|metric| metric.count).sum();
+        let rejected: u64 = report.refused.metrics.iter().map(|metric| metric.count).sum();
         let label = report.refused.labels.first();
         let label = label.map_or_else(String::new, |label| {
             format!("; their label {} has {} values", label.name, label.count)
         });
         text += &format!(
-            "\nA limit refused about {refused} new series within the last hour, {} of {}{label}.\n",
+            "\nA limit refused about {rejected} new series within the last hour, {} of {}{label}.\n",
             metric.count, metric.name
         );
     }
     let known = report
         .metrics
         .iter()
-        .filter(|metric| metric.series >= WORTH_A_CURE)
+        .filter(|metric| metric.series >= SUGGESTION_SERIES_MIN)
         .find_map(|metric| Some((cause(&metric.labels, metric.series)?, metric.series, &metric.metric)));
-    let refused = || {
+    let rejected = || {
         let metric = report.refused.metrics.first()?;
         Some((cause(&report.refused.labels, metric.count)?, metric.count, &metric.name))
     };
-    if let Some((label, series, metric)) = known.or_else(refused) {
+    if let Some((label, series, metric)) = known.or_else(rejected) {
         text += &format!(
             "\n{label} makes {series} of {metric} differ. If nobody needs it, drop it before it is sent, in the scrape \
              configuration of prometheus.yml:\n\n\
@@ -171,12 +171,12 @@ fn describe(report: &CardinalityReport, is_churn: bool) -> String {
 
 #[cfg(test)]
 mod tests {
-    use saturn_proto::report::RefusedReport;
+    use saturn_proto::report::RejectedSeriesReport;
 
     use super::*;
 
     #[test]
-    fn what_nobody_reads_has_its_cure() {
+    fn unused_metrics_get_a_drop_rule() {
         let metrics = ["a", "b"].map(|name| LabelReport { name: name.into(), count: 5 }).to_vec();
         let report = UnusedReport { series: 100, metrics, since: Some("2026-12-01T00:00:00Z".into()) };
         let text = describe_unused(&report, 20);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_label_that_did_it_is_named_with_its_cure() {
+    fn high_cardinality_label_is_shown_with_a_drop_rule() {
         let label = |name: &str, count| LabelReport { name: name.into(), count };
         let metric = |metric: &str, series, labels| MetricReport { metric: metric.into(), series, labels };
         let report = CardinalityReport {
@@ -196,7 +196,7 @@ mod tests {
                 metric("requests", 60_000, vec![label("request_id", 59_000), label("job", 2)]),
                 metric("up", 2000, vec![label("instance", 2000)]),
             ],
-            refused: RefusedReport::default(),
+            refused: RejectedSeriesReport::default(),
         };
         let text = describe(&report, false);
         for part in [
@@ -209,11 +209,13 @@ mod tests {
         }
         let harmless = CardinalityReport { metrics: report.metrics[1..].to_vec(), ..report.clone() };
         assert!(!describe(&harmless, false).contains("labeldrop"));
-        let refused =
-            RefusedReport { metrics: vec![label("requests", 700)], labels: vec![label("request_id", 690)] };
-        let full = CardinalityReport { refused: refused.clone(), ..harmless };
+        let rejected = RejectedSeriesReport {
+            metrics: vec![label("requests", 700)],
+            labels: vec![label("request_id", 690)],
+        };
+        let full = CardinalityReport { refused: rejected.clone(), ..harmless };
         assert!(describe(&full, false).contains("request_id makes 700 of requests differ."));
-        let text = describe(&CardinalityReport { refused, ..report }, true);
+        let text = describe(&CardinalityReport { refused: rejected, ..report }, true);
         assert!(text.contains("60100 new series that are still active"), "{text}");
         assert!(
             text.contains("refused about 700 new series") && text.contains("request_id has 690 values"),

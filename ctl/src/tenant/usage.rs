@@ -5,28 +5,28 @@ use std::time::Duration;
 use clap::Args;
 use saturn_proto::report::{TenantReport, UsageReport};
 
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
-use crate::terminal::table::layout;
-use crate::time::{self, DefaultRange, Range};
+use crate::terminal::table::format_table;
+use crate::time::{self, DefaultRange, RangeArgs};
 
 const USAGE: &str = "/api/v1/status/usage";
 const LAST_DAY: DefaultRange = DefaultRange { length: Duration::from_secs(24 * 3600), age: Duration::ZERO };
 
 #[derive(Args)]
-pub(crate) struct Usage {
+pub(crate) struct UsageArgs {
     /// Name of the tenant; without one, all tenants.
     #[arg(value_name = "TENANT")]
     name: Option<String>,
     #[command(flatten)]
-    range: Range,
+    range: RangeArgs,
     /// Length of each line's time.
     #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "1h")]
     step: Duration,
 }
 
-pub(super) async fn show(api: &Api, args: &Usage, output: Output) -> anyhow::Result<Exit> {
+pub(super) async fn show(api: &ApiClient, args: &UsageArgs, output: Output) -> anyhow::Result<Exit> {
     let (start, end) = args.range.bounds_ms(&LAST_DAY)?;
     let mut parameters = vec![
         ("start", time::unix_seconds(start)),
@@ -34,7 +34,7 @@ pub(super) async fn show(api: &Api, args: &Usage, output: Output) -> anyhow::Res
         ("step", args.step.as_secs_f64().to_string()),
     ];
     parameters.extend(args.name.iter().map(|name| ("tenant", name.clone())));
-    let usage: Vec<UsageReport> = api.report_of(USAGE, None, &parameters).await?;
+    let usage: Vec<UsageReport> = api.report_with(USAGE, None, &parameters).await?;
     output.print(&usage, |usage| describe(usage))?;
     Ok(Exit::Success)
 }
@@ -64,15 +64,15 @@ fn describe(usage: &[UsageReport]) -> String {
         "SAMPLES REFUSED",
         "REQUESTS REFUSED",
     ];
-    layout(&header, &usage.iter().map(row).collect::<Vec<_>>())
+    format_table(&header, &usage.iter().map(row).collect::<Vec<_>>())
 }
 
 /// Compares new limits with what a tenant used within the last day.
 pub(super) async fn compare(
-    api: &Api,
+    api: &ApiClient,
     name: &str,
-    now: &TenantReport,
-    then: &TenantReport,
+    current: &TenantReport,
+    proposed: &TenantReport,
 ) -> anyhow::Result<String> {
     let end = time::now_ms();
     let parameters = [
@@ -81,11 +81,11 @@ pub(super) async fn compare(
         ("step", "3600".to_owned()),
         ("tenant", name.to_owned()),
     ];
-    let usage: Vec<UsageReport> = api.report_of(USAGE, None, &parameters).await?;
-    Ok(compared(&usage, now, then))
+    let usage: Vec<UsageReport> = api.report_with(USAGE, None, &parameters).await?;
+    Ok(describe_comparison(&usage, current, proposed))
 }
 
-fn compared(usage: &[UsageReport], now: &TenantReport, then: &TenantReport) -> String {
+fn describe_comparison(usage: &[UsageReport], current: &TenantReport, proposed: &TenantReport) -> String {
     let most = |count: fn(&UsageReport) -> u64| usage.iter().map(count).max().unwrap_or(0);
     let used = |setting: &str| match setting {
         "series_max" => Some(most(|usage| usage.series)),
@@ -95,7 +95,7 @@ fn compared(usage: &[UsageReport], now: &TenantReport, then: &TenantReport) -> S
         _ => None,
     };
     let mut rows = Vec::new();
-    for (before, after) in now.settings.iter().zip(&then.settings) {
+    for (before, after) in current.settings.iter().zip(&proposed.settings) {
         if before.value == after.value {
             continue;
         }
@@ -108,7 +108,7 @@ fn compared(usage: &[UsageReport], now: &TenantReport, then: &TenantReport) -> S
     if rows.is_empty() {
         return "nothing would change\n".to_owned();
     }
-    layout(&["SETTING", "NOW", "THEN", "USED", ""], &rows)
+    format_table(&["SETTING", "NOW", "THEN", "USED", ""], &rows)
         + "\nUSED is the most of an hour within the last day.\n"
 }
 
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_below_the_usage_is_pointed_out() {
+    fn limit_below_the_usage_is_flagged() {
         let report = |series: &str, retention: &str| {
             let setting = |name: &str, value: &str| TenantSettingReport {
                 name: name.into(),
@@ -132,10 +132,10 @@ mod tests {
             TenantReport { tenant: Some("demo".into()), settings }
         };
         let usage = [UsageReport { series: 500, ..UsageReport::default() }];
-        let (now, then) = (report("unlimited", "15d"), report("100", "30d"));
-        let text = compared(&usage, &now, &then);
+        let (current, proposed) = (report("unlimited", "15d"), report("100", "30d"));
+        let text = describe_comparison(&usage, &current, &proposed);
         assert!(text.contains("series_max  unlimited  100   500   the tenant needs more"), "{text}");
         assert!(text.contains("retention   15d        30d   -\n") && !text.contains("shards"), "{text}");
-        assert_eq!(compared(&usage, &now, &now), "nothing would change\n");
+        assert_eq!(describe_comparison(&usage, &current, &current), "nothing would change\n");
     }
 }

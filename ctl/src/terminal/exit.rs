@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use super::output;
-use crate::api::Refused;
+use crate::api::ApiError;
 
 /// The outcome of a command, by its exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub(crate) enum Exit {
     /// A check did its work and found a problem.
     Problem = 3,
     /// Nothing was changed, because it would do harm or was not confirmed.
-    Refused = 4,
+    Aborted = 4,
     /// `--wait` timed out. The operation continues in the background.
     TimedOut = 5,
     /// There is a result, but a part of the cluster did not contribute to it.
@@ -36,15 +36,15 @@ Exit codes:
   6  the result is incomplete: a part of the cluster did not answer";
 
 /// Prints the warnings of a response. With any warning, the result counts as incomplete.
-pub(crate) fn warned(warnings: &[String]) -> Exit {
-    warnings.iter().for_each(|warning| output::complain(warning));
+pub(crate) fn report_warnings(warnings: &[String]) -> Exit {
+    warnings.iter().for_each(|warning| output::print_error(warning));
     if warnings.is_empty() { Exit::Success } else { Exit::Incomplete }
 }
 
 /// A command-line error that clap cannot detect.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct WrongUsage(pub(crate) String);
+pub(crate) struct UsageError(pub(crate) String);
 
 impl From<Exit> for ExitCode {
     fn from(exit: Exit) -> Self {
@@ -54,10 +54,10 @@ impl From<Exit> for ExitCode {
 
 impl From<&anyhow::Error> for Exit {
     fn from(error: &anyhow::Error) -> Self {
-        if error.is::<WrongUsage>() {
+        if error.is::<UsageError>() {
             Self::Usage
-        } else if error.downcast_ref::<Refused>().is_some_and(Refused::is_harmful) {
-            Self::Refused
+        } else if error.downcast_ref::<ApiError>().is_some_and(ApiError::is_harmful) {
+            Self::Aborted
         } else {
             Self::Failure
         }

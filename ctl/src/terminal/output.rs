@@ -43,7 +43,7 @@ pub(crate) fn print(text: &str) -> anyhow::Result<()> {
 }
 
 /// Whether standard output has been closed by its reader, for commands that would otherwise run forever.
-pub(crate) fn is_unread() -> bool {
+pub(crate) fn is_stdout_closed() -> bool {
     let out = io::stdout();
     let mut polled = [PollFd::new(&out, PollFlags::empty())];
     let is_polled = poll(&mut polled, Some(&Timespec::default())).is_ok();
@@ -51,27 +51,27 @@ pub(crate) fn is_unread() -> bool {
 }
 
 /// Writes to standard error. A failure is ignored, because it cannot be reported.
-pub(crate) fn tell(text: &str) {
+pub(crate) fn print_stderr(text: &str) {
     let _ = io::stderr().write_all(text.as_bytes());
 }
 
 /// Writes an error line that explains the exit code.
-pub(crate) fn complain(text: &str) {
-    tell(&format!("saturnctl: {text}\n"));
+pub(crate) fn print_error(text: &str) {
+    print_stderr(&format!("saturnctl: {text}\n"));
 }
 
 /// Asks the user for confirmation before a change.
-pub(crate) fn is_confirmed(question: &str) -> anyhow::Result<bool> {
+pub(crate) fn confirm(prompt: &str) -> anyhow::Result<bool> {
     if !io::stdin().is_terminal() {
-        complain("nothing was changed: there is no terminal to ask for confirmation; add --yes");
+        print_error("nothing was changed: there is no terminal to ask for confirmation; add --yes");
         return Ok(false);
     }
-    tell(&format!("{question} [y/N] "));
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("cannot read the answer")?;
-    let is_yes = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
+    print_stderr(&format!("{prompt} [y/N] "));
+    let mut input = String::new();
+    io::stdin().read_line(&mut input).context("cannot read the answer")?;
+    let is_yes = matches!(input.trim().to_lowercase().as_str(), "y" | "yes");
     if !is_yes {
-        complain("nothing was changed");
+        print_error("nothing was changed");
     }
     Ok(is_yes)
 }

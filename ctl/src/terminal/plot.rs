@@ -55,17 +55,17 @@ fn draw_in(lines: &[Line], width: usize, zone: &TimeZone) -> Option<String> {
     let size = (columns * DOTS.0, HEIGHT * DOTS.1);
     let mut cells = vec![vec![0_u32; columns]; HEIGHT];
     let mut letters: Vec<String> = vec![String::new(); HEIGHT];
-    let place = |part: f64, (low, high): (f64, f64), dots: usize| {
+    let scale = |part: f64, (low, high): (f64, f64), dots: usize| {
         let share = (part - low) / (high - low).max(f64::MIN_POSITIVE);
         (share * (dots - 1) as f64).round().clamp(0.0, (dots - 1) as f64) as usize
     };
     for (line, letter) in drawn.iter().zip('a'..='z') {
         let dot = |(time, value): (f64, f64)| {
-            (place(time, times, size.0), size.1 - 1 - place(value, values, size.1))
+            (scale(time, times, size.0), size.1 - 1 - scale(value, values, size.1))
         };
         let dots: Vec<(usize, usize)> = line.iter().copied().map(dot).collect();
         for pair in dots.windows(2) {
-            join(pair[0], pair[1], |x, y| cells[y / DOTS.1][x / DOTS.0] |= BITS[x % DOTS.0][y % DOTS.1]);
+            draw_line(pair[0], pair[1], |x, y| cells[y / DOTS.1][x / DOTS.0] |= BITS[x % DOTS.0][y % DOTS.1]);
         }
         if let Some((x, y)) = dots.last() {
             cells[y / DOTS.1][x / DOTS.0] |= BITS[x % DOTS.0][y % DOTS.1];
@@ -75,16 +75,16 @@ fn draw_in(lines: &[Line], width: usize, zone: &TimeZone) -> Option<String> {
     let mut text = String::new();
     for (row, (cells, letters)) in cells.iter().zip(&letters).enumerate() {
         let value = values.1 - (values.1 - values.0) * row as f64 / (HEIGHT - 1) as f64;
-        let label = if row % 4 == 0 || row == HEIGHT - 1 { short(value) } else { String::new() };
+        let label = if row % 4 == 0 || row == HEIGHT - 1 { format_short(value) } else { String::new() };
         let dots: String = cells.iter().filter_map(|bits| char::from_u32(BLANK + bits)).collect();
         // Writing to a string does not fail.
         let _ =
             writeln!(text, "{label:>MARGIN$} {}", format!("{dots}{letters}").trim_end_matches('\u{2800}'));
     }
-    let (first, last) = (clock(times.0, zone), clock(times.1, zone));
+    let (first, last) = (format_time(times.0, zone), format_time(times.1, zone));
     let _ = writeln!(text, "{:MARGIN$} {first}{last:>1$}\n", "", columns - first.len());
     for (line, letter) in lines.iter().zip('a'..='z') {
-        let now = line.points.last().map_or_else(String::new, |(_, value)| short(*value));
+        let now = line.points.last().map_or_else(String::new, |(_, value)| format_short(*value));
         let _ = writeln!(text, "{now:>MARGIN$} {letter} {}", line.name);
     }
     if lines.len() > DRAWN_MAX {
@@ -106,7 +106,7 @@ fn bounds(numbers: impl Iterator<Item = f64>) -> Option<(f64, f64)> {
 }
 
 /// Calls `dot` for every dot on the straight line between two dots.
-fn join(from: (usize, usize), to: (usize, usize), mut dot: impl FnMut(usize, usize)) {
+fn draw_line(from: (usize, usize), to: (usize, usize), mut dot: impl FnMut(usize, usize)) {
     let steps = from.0.abs_diff(to.0).max(from.1.abs_diff(to.1)).max(1);
     let between = |a: usize, b: usize, step: usize| {
         (a as f64 + (b as f64 - a as f64) * step as f64 / steps as f64).round() as usize
@@ -114,13 +114,13 @@ fn join(from: (usize, usize), to: (usize, usize), mut dot: impl FnMut(usize, usi
     (0..=steps).for_each(|step| dot(between(from.0, to.0, step), between(from.1, to.1, step)));
 }
 
-fn clock(seconds: f64, zone: &TimeZone) -> String {
+fn format_time(seconds: f64, zone: &TimeZone) -> String {
     let time = Timestamp::from_second(seconds as i64).unwrap_or_default();
     time.to_zoned_datetime(zone.clone()).strftime("%m-%d %H:%M:%S").to_string()
 }
 
 /// Formats a number compactly, such as `1.5k`.
-fn short(value: f64) -> String {
+fn format_short(value: f64) -> String {
     let size = value.abs();
     let steps = [(1e12, "T"), (1e9, "G"), (1e6, "M"), (1e3, "k")];
     let (unit, suffix) = steps.into_iter().find(|(unit, _)| size >= *unit).unwrap_or((1.0, ""));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_values_are_no_reason_to_fail() {
+    fn unusual_values_do_not_cause_failures() {
         let line = |points: &[(f64, f64)]| [Line { name: "x".into(), points: points.to_vec() }];
         assert!(draw(&line(&[])).is_none());
         assert!(draw(&line(&[(1.0, f64::NAN)])).is_none());
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn numbers_are_short() {
-        let texts = [0.0, 1.0, 0.25, 1500.0, 2e6, 99.95, 123.4, 0.0001].map(short);
+        let texts = [0.0, 1.0, 0.25, 1500.0, 2e6, 99.95, 123.4, 0.0001].map(format_short);
         assert_eq!(texts, ["0", "1", "0.25", "1.5k", "2M", "100", "123", "1.0e-4"]);
     }
 }

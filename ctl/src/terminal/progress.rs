@@ -6,7 +6,7 @@
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
-use crate::terminal::output::tell;
+use crate::terminal::output::print_stderr;
 
 /// Interval between two lines in a log.
 const LOG_EVERY: Duration = Duration::from_secs(300);
@@ -29,10 +29,10 @@ impl Progress {
     /// Shows that `done` of `all` items are done, with a description.
     pub(crate) fn show(&mut self, done: usize, all: usize, text: &str) {
         if self.is_terminal {
-            tell(&format!("\r{} {text}\x1b[K", bar(done, all)));
+            print_stderr(&format!("\r{} {text}\x1b[K", bar(done, all)));
             self.is_line_open = true;
         } else if self.logged.elapsed() >= LOG_EVERY {
-            tell(&format!("{text}\n"));
+            print_stderr(&format!("{text}\n"));
             self.logged = Instant::now();
         }
     }
@@ -40,13 +40,13 @@ impl Progress {
     /// Replaces the progress line with a final message.
     pub(crate) fn finish(self, text: &str) {
         self.clear();
-        tell(&format!("{text}\n"));
+        print_stderr(&format!("{text}\n"));
     }
 
     /// Removes the progress line from a terminal, before the result is printed.
     pub(crate) fn clear(mut self) {
         if self.is_line_open {
-            tell("\r\x1b[K");
+            print_stderr("\r\x1b[K");
             self.is_line_open = false;
         }
     }
@@ -56,7 +56,7 @@ impl Drop for Progress {
     /// Ends the open line, so that later output, such as an error, starts on its own line.
     fn drop(&mut self) {
         if self.is_line_open {
-            tell("\n");
+            print_stderr("\n");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 /// Formats `rows` below `header`. Each column is as wide as its widest cell, and columns are two spaces
 /// apart.
-pub(crate) fn layout(header: &[&str], rows: &[Vec<String>]) -> String {
+pub(crate) fn format_table(header: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize| {
         let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
         cells.max().unwrap_or(0).max(header[column].chars().count())
@@ -22,7 +22,7 @@ pub(crate) fn layout(header: &[&str], rows: &[Vec<String>]) -> String {
 }
 
 /// Formats a count with its noun: `1 shard`, `2 shards`.
-pub(crate) fn counted(count: impl Display, noun: &str) -> String {
+pub(crate) fn pluralize(count: impl Display, noun: &str) -> String {
     let text = count.to_string();
     let plural = if text == "1" { "" } else { "s" };
     format!("{text} {noun}{plural}")
@@ -35,6 +35,6 @@ mod tests {
     #[test]
     fn columns_line_up() {
         let rows = vec![vec!["n1".into(), "alive".into()], vec!["node-22".into(), "down".into()]];
-        assert_eq!(layout(&["ID", "STATE"], &rows), "ID       STATE\nn1       alive\nnode-22  down\n");
+        assert_eq!(format_table(&["ID", "STATE"], &rows), "ID       STATE\nn1       alive\nnode-22  down\n");
     }
 }

@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use saturn_model::Matcher;
-use saturn_proto::prometheus::blocks::{Index, deletions};
+use saturn_proto::prometheus::blocks::{IndexReader, parse_tombstones};
 use saturn_proto::prometheus::remote_read::{Label, TimeSeries};
 use serde::Deserialize;
 
-use super::writer::Writer;
-use super::{ALL_TIME, FromBlocks, Kept};
-use crate::terminal::output::tell;
+use super::writer::RemoteWriter;
+use super::{ALL_TIME, BlocksImportArgs, RetentionCheck};
+use crate::terminal::output::print_stderr;
 use crate::terminal::progress::Progress;
-use crate::terminal::table::counted;
+use crate::terminal::table::pluralize;
 use crate::time::rfc3339;
 
 const META: &str = "meta.json";
@@ -26,7 +26,7 @@ const META: &str = "meta.json";
 #[serde(rename_all = "camelCase")]
 struct Block {
     #[serde(skip)]
-    folder: PathBuf,
+    dir: PathBuf,
     min_time: i64,
     max_time: i64,
     #[serde(default)]
@@ -47,27 +47,34 @@ struct Downsample {
     resolution: i64,
 }
 
-pub(super) async fn import(args: &FromBlocks, kept: &Kept, writer: &mut Writer<'_>) -> anyhow::Result<()> {
+pub(super) async fn import(
+    args: &BlocksImportArgs,
+    retention: &RetentionCheck,
+    writer: &mut RemoteWriter<'_>,
+) -> anyhow::Result<()> {
     let (matchers, (start, end)) = (args.what.matchers()?, args.what.range.bounds_ms(&ALL_TIME)?);
     let wanted =
         find(&args.folder)?.into_iter().filter(|block| block.min_time <= end && start < block.max_time);
     let (blocks, coarse): (Vec<_>, Vec<_>) =
         wanted.partition(|block| block.thanos.downsample.resolution == 0);
     if !coarse.is_empty() {
-        tell(&format!("leaving out {} that Thanos has downsampled\n", counted(coarse.len() as u64, "block")));
+        print_stderr(&format!(
+            "leaving out {} that Thanos has downsampled\n",
+            pluralize(coarse.len() as u64, "block")
+        ));
     }
     let mut progress = Progress::start();
     for (done, block) in blocks.iter().enumerate() {
-        kept.check(block.min_time.max(start))?;
+        retention.check(block.min_time.max(start))?;
         progress.show(done, blocks.len(), &format!("from {}", rfc3339(block.min_time)));
         let imported = block.import(&matchers, (start, end), writer).await;
-        imported.with_context(|| format!("cannot import the block {}", block.folder.display()))?;
+        imported.with_context(|| format!("cannot import the block {}", block.dir.display()))?;
     }
     progress.clear();
     if let Some(last) =
         blocks.iter().map(|block| block.max_time).max().filter(|_| args.folder.join("wal").exists())
     {
-        tell(&format!(
+        print_stderr(&format!(
             "the blocks end at {}: get later samples from a snapshot, or with `saturnctl import prometheus`\n",
             rfc3339(last)
         ));
@@ -76,30 +83,29 @@ pub(super) async fn import(args: &FromBlocks, kept: &Kept, writer: &mut Writer<'
 }
 
 /// The entries of a directory, sorted by name.
-fn entries(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let listed =
-        std::fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    let mut paths: Vec<PathBuf> = listed.with_context(|| format!("cannot read {}", folder.display()))?;
+fn entries(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let listed = std::fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut paths: Vec<PathBuf> = listed.with_context(|| format!("cannot read {}", dir.display()))?;
     paths.sort();
     Ok(paths)
 }
 
 /// Finds the blocks in a directory, or the block that it is itself, oldest first.
-fn find(folder: &Path) -> anyhow::Result<Vec<Block>> {
+fn find(dir: &Path) -> anyhow::Result<Vec<Block>> {
     // Skip blocks that are being written or deleted; they have a file extension or a deletion mark.
     let is_live = |block: &PathBuf| block.extension().is_none() && !block.join("deletion-mark.json").exists();
-    let folders = entries(folder)?.into_iter().filter(is_live).chain([folder.to_owned()]);
+    let dirs = entries(dir)?.into_iter().filter(is_live).chain([dir.to_owned()]);
     let mut blocks = Vec::new();
-    for folder in folders.filter(|folder| folder.join(META).exists()) {
-        let unreadable = || format!("cannot read {}", folder.join(META).display());
-        let meta = std::fs::read(folder.join(META)).with_context(unreadable)?;
+    for dir in dirs.filter(|dir| dir.join(META).exists()) {
+        let unreadable = || format!("cannot read {}", dir.join(META).display());
+        let meta = std::fs::read(dir.join(META)).with_context(unreadable)?;
         let block = serde_json::from_slice(&meta).with_context(unreadable)?;
-        blocks.push(Block { folder, ..block });
+        blocks.push(Block { dir, ..block });
     }
     ensure!(
         !blocks.is_empty(),
         "there are no blocks in {}: name the data directory of a Prometheus, a snapshot, the folder of a tenant in a bucket, or one block",
-        folder.display()
+        dir.display()
     );
     blocks.sort_by_key(|block| block.min_time);
     Ok(blocks)
@@ -110,20 +116,20 @@ impl Block {
         &self,
         selectors: &[Vec<Matcher>],
         (start, end): (i64, i64),
-        writer: &mut Writer<'_>,
+        writer: &mut RemoteWriter<'_>,
     ) -> anyhow::Result<()> {
         let open = |path: PathBuf| {
             File::open(&path).map(BufReader::new).with_context(|| format!("cannot read {}", path.display()))
         };
-        let mut index = Index::open(open(self.folder.join("index"))?).context("cannot read its index")?;
+        let mut index = IndexReader::open(open(self.dir.join("index"))?).context("cannot read its index")?;
         let mut files: HashMap<usize, BufReader<File>> = HashMap::new();
-        let deleted = match std::fs::read(self.folder.join("tombstones")) {
+        let deleted = match std::fs::read(self.dir.join("tombstones")) {
             Err(error) if error.kind() == ErrorKind::NotFound => HashMap::new(),
-            read => deletions(&read?)?,
+            read => parse_tombstones(&read?)?,
         };
         while let Some(found) = index.next_series()? {
             let mut series =
-                TimeSeries { labels: self.with_own_labels(found.labels), ..TimeSeries::default() };
+                TimeSeries { labels: self.with_external_labels(found.labels), ..TimeSeries::default() };
             let value = |name: &str| {
                 series.labels.iter().find(|label| label.name == name).map_or("", |label| &label.value)
             };
@@ -139,7 +145,7 @@ impl Block {
                 let file = match files.entry(chunk.file) {
                     Entry::Occupied(open) => open.into_mut(),
                     Entry::Vacant(new) => {
-                        new.insert(open(self.folder.join(format!("chunks/{:06}", chunk.file + 1)))?)
+                        new.insert(open(self.dir.join(format!("chunks/{:06}", chunk.file + 1)))?)
                     }
                 };
                 chunk.read(file, &mut series)?;
@@ -157,7 +163,7 @@ impl Block {
 
     /// Adds Thanos's external labels, as its queries do. Without them, the series of several servers would be
     /// merged.
-    fn with_own_labels(&self, mut labels: Vec<Label>) -> Vec<Label> {
+    fn with_external_labels(&self, mut labels: Vec<Label>) -> Vec<Label> {
         for (name, value) in self.thanos.labels.iter().flatten().filter(|(name, _)| !name.starts_with("__")) {
             let label = Label { name: name.clone(), value: value.clone() };
             match labels.binary_search_by(|label| label.name.cmp(name)) {

@@ -7,23 +7,23 @@ use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 
 use anyhow::{Context as _, bail};
 use saturn_model::{Labels, is_stale_nan};
-use saturn_proto::prometheus::exposition::{Line, put_line};
+use saturn_proto::prometheus::exposition::{SampleLine, put_line};
 use saturn_proto::prometheus::remote_read::{PbSample, TimeSeries, labels_to_messages};
 
-use super::prometheus::read_piece;
-use super::writer::Writer;
-use super::{FromFile, Kept, Pieces, ToFile, same_once};
-use crate::api::Api;
+use super::prometheus::read_slice;
+use super::writer::RemoteWriter;
+use super::{FileExportArgs, FileImportArgs, RetentionCheck, TimeSlices, dedup_series};
+use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{is_unread, print, tell};
+use crate::terminal::output::{is_stdout_closed, print, print_stderr};
 use crate::terminal::progress::Progress;
-use crate::terminal::table::counted;
+use crate::terminal::table::pluralize;
 
 /// The number of samples that are grouped by series before they are written.
-const SAMPLES_TOGETHER: usize = 1_000_000;
+const BUFFERED_SAMPLES_MAX: usize = 1_000_000;
 
-pub(super) async fn export(api: &Api, args: &ToFile) -> anyhow::Result<Exit> {
-    let mut pieces = Pieces::new(args.what.bounds_ms()?);
+pub(super) async fn export(api: &ApiClient, args: &FileExportArgs) -> anyhow::Result<Exit> {
+    let mut slices = TimeSlices::new(args.what.bounds_ms()?);
     // Validate the selectors first, so that an invalid one does not truncate the file.
     args.what.matchers()?;
     let create = |path: &std::path::PathBuf| -> anyhow::Result<_> {
@@ -35,8 +35,8 @@ pub(super) async fn export(api: &Api, args: &ToFile) -> anyhow::Result<Exit> {
         None => print(text),
     };
     let (mut progress, mut samples, mut histograms) = (Progress::start(), 0_u64, 0_u64);
-    while let Some(series) = read_piece(api, args.tenant.name(), &args.what, &mut pieces).await? {
-        for TimeSeries { labels, samples: own, histograms: others } in same_once(series) {
+    while let Some(series) = read_slice(api, args.tenant.name(), &args.what, &mut slices).await? {
+        for TimeSeries { labels, samples: own, histograms: others } in dedup_series(series) {
             let pairs = labels.iter().map(|label| (label.name.as_str(), label.value.as_str()));
             let (labels, mut text) = (Labels::from_pairs(pairs)?, String::new());
             // The format has no stale markers.
@@ -48,8 +48,8 @@ pub(super) async fn export(api: &Api, args: &ToFile) -> anyhow::Result<Exit> {
             histograms += others.len() as u64;
             put(&text)?;
         }
-        pieces.show(&mut progress, samples);
-        if args.file.is_none() && is_unread() {
+        slices.show(&mut progress, samples);
+        if args.file.is_none() && is_stdout_closed() {
             return Ok(Exit::Success);
         }
     }
@@ -58,15 +58,22 @@ pub(super) async fn export(api: &Api, args: &ToFile) -> anyhow::Result<Exit> {
         file.flush().context("cannot write the file")?;
     }
     progress.clear();
-    tell(&format!("exported {}\n", counted(samples, "sample")));
+    print_stderr(&format!("exported {}\n", pluralize(samples, "sample")));
     if histograms > 0 {
-        tell(&format!("left out {}: OpenMetrics has none\n", counted(histograms, "native histogram")));
+        print_stderr(&format!(
+            "left out {}: OpenMetrics has none\n",
+            pluralize(histograms, "native histogram")
+        ));
         return Ok(Exit::Problem);
     }
     Ok(Exit::Success)
 }
 
-pub(super) async fn import(args: &FromFile, kept: &Kept, writer: &mut Writer<'_>) -> anyhow::Result<()> {
+pub(super) async fn import(
+    args: &FileImportArgs,
+    retention: &RetentionCheck,
+    writer: &mut RemoteWriter<'_>,
+) -> anyhow::Result<()> {
     let name = args.file.display();
     let reader: Box<dyn std::io::Read> = match args.file.to_str() {
         Some("-") => Box::new(std::io::stdin()),
@@ -83,7 +90,7 @@ pub(super) async fn import(args: &FromFile, kept: &Kept, writer: &mut Writer<'_>
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let parsed = Line::parse(line).and_then(|line| {
+        let parsed = SampleLine::parse(line).and_then(|line| {
             let seconds = line.time.ok_or("it has no time, and only samples with times can be imported")?;
             Ok((
                 line.series(&[]).map_err(|_| "its labels are invalid")?,
@@ -93,10 +100,10 @@ pub(super) async fn import(args: &FromFile, kept: &Kept, writer: &mut Writer<'_>
         });
         let (labels, value, timestamp) =
             parsed.map_err(|reason| anyhow::anyhow!("{name}, line {number}: {reason}: {line}"))?;
-        kept.check(timestamp)?;
+        retention.check(timestamp)?;
         collected.entry(labels).or_insert_with(Vec::new).push(PbSample { value, timestamp });
         count += 1;
-        if count >= SAMPLES_TOGETHER {
+        if count >= BUFFERED_SAMPLES_MAX {
             write(&mut collected, writer).await?;
             count = 0;
         }
@@ -111,7 +118,7 @@ pub(super) async fn import(args: &FromFile, kept: &Kept, writer: &mut Writer<'_>
 
 async fn write(
     collected: &mut HashMap<Labels, Vec<PbSample>>,
-    writer: &mut Writer<'_>,
+    writer: &mut RemoteWriter<'_>,
 ) -> anyhow::Result<()> {
     for (labels, mut samples) in collected.drain() {
         samples.sort_by_key(|sample| sample.timestamp);

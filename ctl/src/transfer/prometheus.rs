@@ -6,23 +6,23 @@ use saturn_model::Matcher;
 use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse, TimeSeries};
 use saturn_proto::snappy;
 
-use super::writer::Writer;
-use super::{FromServer, Pieces, What};
-use crate::api::Api;
+use super::writer::RemoteWriter;
+use super::{SampleSelection, ServerImportArgs, TimeSlices};
+use crate::api::ApiClient;
 use crate::terminal::progress::Progress;
 
 /// Maximum size of a decompressed response.
-const ANSWER_BYTES_MAX: usize = 4 << 30;
+const RESPONSE_BYTES_MAX: usize = 4 << 30;
 
-pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow::Result<()> {
-    let server = Api::foreign(&args.url, &args.source_header)?;
-    let mut pieces = Pieces::new(args.what.bounds_ms()?);
+pub(super) async fn import(args: &ServerImportArgs, writer: &mut RemoteWriter<'_>) -> anyhow::Result<()> {
+    let server = ApiClient::foreign(&args.url, &args.source_header)?;
+    let mut slices = TimeSlices::new(args.what.bounds_ms()?);
     let mut progress = Progress::start();
-    while let Some(series) = read_piece(&server, None, &args.what, &mut pieces).await? {
+    while let Some(series) = read_slice(&server, None, &args.what, &mut slices).await? {
         for series in series {
             writer.push(series).await?;
         }
-        pieces.show(&mut progress, writer.written.samples);
+        slices.show(&mut progress, writer.summary.samples);
     }
     progress.clear();
     Ok(())
@@ -30,35 +30,36 @@ pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow
 
 /// Reads the series of the next time slice, or returns `None` after the last one. If the server rejects a
 /// slice as too large, retries with a shorter one.
-pub(super) async fn read_piece(
-    server: &Api,
+pub(super) async fn read_slice(
+    server: &ApiClient,
     tenant: Option<&str>,
-    what: &What,
-    pieces: &mut Pieces,
+    selection: &SampleSelection,
+    slices: &mut TimeSlices,
 ) -> anyhow::Result<Option<Vec<TimeSeries>>> {
-    let matchers = what.matchers()?;
-    let path = if what.partial { "/api/v1/read?partial_response=true" } else { "/api/v1/read" };
-    while let Some((start, end)) = pieces.next() {
+    let matchers = selection.matchers()?;
+    let path = if selection.partial { "/api/v1/read?partial_response=true" } else { "/api/v1/read" };
+    while let Some((start, end)) = slices.next() {
         let query = |matchers: &Vec<Matcher>| Query {
             start_timestamp_ms: start,
             end_timestamp_ms: end,
             matchers: matchers.iter().map(LabelMatcher::from).collect(),
         };
         let request = ReadRequest { queries: matchers.iter().map(query).collect(), ..ReadRequest::default() };
-        let (status, _, body) = server.message(path, tenant, &request.encode_to_vec()).await?;
+        let (status, _, body) = server.post_protobuf(path, tenant, &request.encode_to_vec()).await?;
         if !status.is_success() {
             let text = String::from_utf8_lossy(&body);
-            if text.contains("limit") && pieces.shorten() {
+            if text.contains("limit") && slices.shorten() {
                 continue;
             }
             bail!("{}/api/v1/read answers {status}: {}", server.address(), text.trim());
         }
-        let no_answer = || format!("{}/api/v1/read does not answer as remote-read does", server.address());
-        let body = snappy::decompress(&body, ANSWER_BYTES_MAX).with_context(no_answer)?;
-        let response = ReadResponse::decode(body.as_slice()).with_context(no_answer)?;
+        let invalid_response =
+            || format!("{}/api/v1/read does not answer as remote-read does", server.address());
+        let body = snappy::decompress(&body, RESPONSE_BYTES_MAX).with_context(invalid_response)?;
+        let response = ReadResponse::decode(body.as_slice()).with_context(invalid_response)?;
         let series: Vec<TimeSeries> =
             response.results.into_iter().flat_map(|result| result.timeseries).collect();
-        pieces.done(series.iter().map(|series| series.samples.len() + series.histograms.len()).sum());
+        slices.advance(series.iter().map(|series| series.samples.len() + series.histograms.len()).sum());
         return Ok(Some(series));
     }
     Ok(None)

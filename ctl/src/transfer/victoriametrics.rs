@@ -7,30 +7,31 @@ use anyhow::Context as _;
 use saturn_proto::prometheus::remote_read::{Label, PbSample, TimeSeries};
 use serde::Deserialize;
 
-use super::writer::Writer;
-use super::{FromServer, Pieces};
-use crate::api::Api;
+use super::writer::RemoteWriter;
+use super::{ServerImportArgs, TimeSlices};
+use crate::api::ApiClient;
 use crate::terminal::progress::Progress;
 use crate::time::unix_seconds;
 
 #[derive(Deserialize)]
-struct Line {
+#[serde(rename = "Line")]
+struct ExportLine {
     metric: BTreeMap<String, String>,
     timestamps: Vec<i64>,
 }
 
-pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow::Result<()> {
-    let server = Api::foreign(&args.url, &args.source_header)?;
-    let mut pieces = Pieces::new(args.what.bounds_ms()?);
+pub(super) async fn import(args: &ServerImportArgs, writer: &mut RemoteWriter<'_>) -> anyhow::Result<()> {
+    let server = ApiClient::foreign(&args.url, &args.source_header)?;
+    let mut slices = TimeSlices::new(args.what.bounds_ms()?);
     args.what.matchers()?;
     let all = [r#"{__name__!=""}"#.to_owned()];
     let selectors = if args.what.selectors.is_empty() { &all[..] } else { &args.what.selectors };
     let mut progress = Progress::start();
-    while let Some((start, end)) = pieces.next() {
+    while let Some((start, end)) = slices.next() {
         let times = [("start", unix_seconds(start)), ("end", unix_seconds(end))];
         let mut form: Vec<(&str, String)> = times.to_vec();
         form.extend(selectors.iter().map(|selector| ("match[]", selector.clone())));
-        let text = server.form("/api/v1/export", &form).await?;
+        let text = server.post_form("/api/v1/export", &form).await?;
         let mut samples = 0;
         for line in text.lines() {
             let series = parse(line)
@@ -38,8 +39,8 @@ pub(super) async fn import(args: &FromServer, writer: &mut Writer<'_>) -> anyhow
             samples += series.samples.len();
             writer.push(series).await?;
         }
-        pieces.done(samples);
-        pieces.show(&mut progress, writer.written.samples);
+        slices.advance(samples);
+        slices.show(&mut progress, writer.summary.samples);
     }
     progress.clear();
     Ok(())
@@ -49,7 +50,7 @@ fn parse(line: &str) -> anyhow::Result<TimeSeries> {
     // Parse the values separately, because they are not valid JSON: some versions write +Inf without quotes.
     let (before, rest) = line.rsplit_once(r#","values":["#).context("it has no values")?;
     let (values, after) = rest.split_once(']').context("it is cut")?;
-    let Line { metric, timestamps } = serde_json::from_str(&[before, after].concat())?;
+    let ExportLine { metric, timestamps } = serde_json::from_str(&[before, after].concat())?;
     let sample = |(text, timestamp): (&str, i64)| {
         let value = if text == "null" { Ok(f64::NAN) } else { text.trim_matches('"').parse() };
         Ok(PbSample { value: value.with_context(|| format!("{text} is no value"))?, timestamp })

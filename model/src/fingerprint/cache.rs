@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::in_order::InOrder;
+use super::in_order::InsertionOrderMap;
 use crate::{Fingerprint, TenantId};
 
 /// Bounded fingerprint cache that all requests share. When it is full, entries without recent use are
@@ -35,7 +35,7 @@ pub struct FingerprintCache {
 #[derive(Debug)]
 pub struct TenantFingerprints {
     seed: u64,
-    halves: RwLock<Halves>,
+    generations: RwLock<Generations>,
     /// The counter of young entries, shared with the [`FingerprintCache`].
     all_young: Arc<AtomicUsize>,
 }
@@ -43,21 +43,21 @@ pub struct TenantFingerprints {
 /// The two cache generations: entries used since the last eviction (`young`), and entries used before it
 /// (`old`).
 #[derive(Debug, Default)]
-struct Halves {
-    young: InOrder<Fingerprint>,
-    old: InOrder<Fingerprint>,
+struct Generations {
+    young: InsertionOrderMap<Fingerprint>,
+    old: InsertionOrderMap<Fingerprint>,
 }
 
 /// One request's view of the cache.
 #[derive(Debug)]
 pub struct RequestFingerprints<'a> {
     tenant: &'a TenantFingerprints,
-    known: RwLockReadGuard<'a, Halves>,
+    cached: RwLockReadGuard<'a, Generations>,
     /// The expected position of the next series in each generation.
     next_young: usize,
     next_old: usize,
     /// Entries to add to the young generation when the request finishes.
-    found: Vec<(u128, Fingerprint)>,
+    pending: Vec<(u128, Fingerprint)>,
 }
 
 /// Cache key: the hash of the raw label bytes.
@@ -72,28 +72,28 @@ impl FingerprintCache {
     }
 
     /// Drops the entries that were not used since the last call.
-    pub fn forget_unused(&self) {
+    pub fn evict_unused(&self) {
         self.tenants.lock().retain(|_, tenant| {
-            let mut halves = tenant.halves.write();
-            let as_many = InOrder::with_room_for(halves.young.len());
-            halves.old = std::mem::replace(&mut halves.young, as_many);
-            !halves.old.is_empty()
+            let mut generations = tenant.generations.write();
+            let as_many = InsertionOrderMap::with_capacity(generations.young.len());
+            generations.old = std::mem::replace(&mut generations.young, as_many);
+            !generations.old.is_empty()
         });
         // This also resets the count of a request whose tenant is evicted while it runs.
         self.young.store(0, Ordering::Relaxed);
     }
 
     /// Returns the tenant's part of the cache.
-    pub fn of_tenant(&self, tenant: &TenantId) -> Arc<TenantFingerprints> {
+    pub fn for_tenant(&self, tenant: &TenantId) -> Arc<TenantFingerprints> {
         if self.young.load(Ordering::Relaxed) >= self.entries_max / 2 {
-            self.forget_unused();
+            self.evict_unused();
         }
         let mut tenants = self.tenants.lock();
         if let Some(known) = tenants.get(tenant) {
             return Arc::clone(known);
         }
         let (seed, all_young) = (self.secret.hash_one(tenant.as_str()), Arc::clone(&self.young));
-        let new = Arc::new(TenantFingerprints { seed, halves: RwLock::default(), all_young });
+        let new = Arc::new(TenantFingerprints { seed, generations: RwLock::default(), all_young });
         tenants.insert(tenant.clone(), Arc::clone(&new));
         new
     }
@@ -101,9 +101,9 @@ impl FingerprintCache {
 
 impl TenantFingerprints {
     /// Returns a view for one request. While it exists, other requests can read the cache but not add to it.
-    pub fn of_request(&self) -> RequestFingerprints<'_> {
-        let known = self.halves.read();
-        RequestFingerprints { tenant: self, known, next_young: 0, next_old: 0, found: Vec::new() }
+    pub fn for_request(&self) -> RequestFingerprints<'_> {
+        let known = self.generations.read();
+        RequestFingerprints { tenant: self, cached: known, next_young: 0, next_old: 0, pending: Vec::new() }
     }
 }
 
@@ -115,25 +115,25 @@ impl RequestFingerprints<'_> {
 
     /// Returns the fingerprint if an earlier request cached it and it has not been evicted.
     pub fn get(&mut self, key: LabelBytesKey) -> Option<Fingerprint> {
-        if let Some(fingerprint) = self.known.young.get_next(key.0, &mut self.next_young) {
+        if let Some(fingerprint) = self.cached.young.get_next(key.0, &mut self.next_young) {
             return Some(*fingerprint);
         }
-        let fingerprint = *self.known.old.get_next(key.0, &mut self.next_old)?;
-        self.found.push((key.0, fingerprint));
+        let fingerprint = *self.cached.old.get_next(key.0, &mut self.next_old)?;
+        self.pending.push((key.0, fingerprint));
         Some(fingerprint)
     }
 
     /// Caches the fingerprint of valid labels for later requests.
     pub fn put(&mut self, key: LabelBytesKey, fingerprint: Fingerprint) {
-        self.found.push((key.0, fingerprint));
+        self.pending.push((key.0, fingerprint));
     }
 
     /// Ends the request and stores its new entries. Without this call, nothing is added to the cache.
     pub fn finish(self) {
-        let Self { tenant, known, found, .. } = self;
+        let Self { tenant, cached: known, pending: found, .. } = self;
         drop(known);
         if !found.is_empty() {
-            let young = &mut tenant.halves.write().young;
+            let young = &mut tenant.generations.write().young;
             let before = young.len();
             // Another request may have added some of these entries already.
             found.into_iter().for_each(|(key, fingerprint)| young.insert(key, fingerprint));
@@ -152,16 +152,16 @@ mod tests {
 
     /// Looks up the series in one request, as a client's write would.
     fn get(cache: &FingerprintCache, tenant: &TenantId, series: &[u128]) -> Vec<Option<Fingerprint>> {
-        let of_tenant = cache.of_tenant(tenant);
-        let mut request = of_tenant.of_request();
+        let of_tenant = cache.for_tenant(tenant);
+        let mut request = of_tenant.for_request();
         let found = series.iter().map(|series| request.get(request.key(&series.to_le_bytes()))).collect();
         request.finish();
         found
     }
 
     fn put(cache: &FingerprintCache, tenant: &TenantId, series: impl IntoIterator<Item = u128>) {
-        let of_tenant = cache.of_tenant(tenant);
-        let mut request = of_tenant.of_request();
+        let of_tenant = cache.for_tenant(tenant);
+        let mut request = of_tenant.for_request();
         for series in series {
             request.put(request.key(&series.to_le_bytes()), Fingerprint(series));
         }
@@ -169,13 +169,13 @@ mod tests {
     }
 
     #[test]
-    fn what_was_put_in_is_found_by_its_tenant_only() {
+    fn entries_are_visible_only_to_their_tenant() {
         let cache = FingerprintCache::new(1000);
         let (a, b) = (tenant("a"), tenant("b"));
         assert_eq!(get(&cache, &a, &[7]), [None]);
         put(&cache, &a, [7]);
         assert_eq!(get(&cache, &a, &[7, 8]), [Some(Fingerprint(7)), None]);
-        let key = |tenant| cache.of_tenant(tenant).of_request().key(b"labels");
+        let key = |tenant| cache.for_tenant(tenant).for_request().key(b"labels");
         assert_ne!(key(&a), key(&b));
         assert_eq!(get(&cache, &b, &[7]), [None]);
     }
@@ -190,34 +190,34 @@ mod tests {
             series.sort_by_key(|series| series * step % 151);
             let all: Vec<_> = series.iter().map(|series| Some(Fingerprint(*series))).collect();
             assert_eq!(get(&cache, &tenant, &series), all, "by {step}");
-            cache.forget_unused();
+            cache.evict_unused();
         }
         assert_eq!(get(&cache, &tenant, &[3, 999, 4]), [Some(Fingerprint(3)), None, Some(Fingerprint(4))]);
     }
 
     #[test]
-    fn who_is_not_asked_for_is_forgotten() {
+    fn unused_entries_are_evicted() {
         let (cache, tenant) = (FingerprintCache::new(6400), tenant("a"));
         put(&cache, &tenant, [1, 2]);
         for _ in 0..3 {
-            cache.forget_unused();
+            cache.evict_unused();
             assert_eq!(get(&cache, &tenant, &[1]), [Some(Fingerprint(1))]);
         }
         assert_eq!(get(&cache, &tenant, &[2]), [None]);
-        cache.forget_unused();
-        cache.forget_unused();
+        cache.evict_unused();
+        cache.evict_unused();
         assert!(cache.tenants.lock().is_empty(), "tenants are forgotten, too");
-        let forgotten = cache.of_tenant(&tenant);
-        cache.forget_unused();
-        let mut late = forgotten.of_request();
+        let forgotten = cache.for_tenant(&tenant);
+        cache.evict_unused();
+        let mut late = forgotten.for_request();
         late.put(late.key(b"late"), Fingerprint(3));
         late.finish();
-        cache.forget_unused();
+        cache.evict_unused();
         assert_eq!(cache.young.load(Ordering::Relaxed), 0);
     }
 
     #[test]
-    fn it_is_bounded_and_keeps_what_is_asked_for() {
+    fn cache_is_bounded_and_keeps_used_entries() {
         let (cache, tenant) = (FingerprintCache::new(6400), tenant("a"));
         for n in 0..100_000 {
             put(&cache, &tenant, [n]);
@@ -225,11 +225,11 @@ mod tests {
                 assert_eq!(get(&cache, &tenant, &[5]), [Some(Fingerprint(5))], "after {n}");
             }
         }
-        let of_tenant = cache.of_tenant(&tenant);
-        let halves = of_tenant.halves.read();
-        let entries = halves.young.len() + halves.old.len();
+        let of_tenant = cache.for_tenant(&tenant);
+        let generations = of_tenant.generations.read();
+        let entries = generations.young.len() + generations.old.len();
         assert!((3200..=6400).contains(&entries), "{entries}");
-        drop(halves);
+        drop(generations);
         assert_eq!(get(&cache, &tenant, &[99_999, 6]), [Some(Fingerprint(99_999)), None]);
     }
 }

@@ -7,25 +7,25 @@ use hashbrown::HashTable;
 
 /// Map from 128-bit hashes to values that is fastest when keys are looked up in insertion order.
 #[derive(Clone, Debug)]
-pub struct InOrder<V> {
+pub struct InsertionOrderMap<V> {
     /// The keys in insertion order.
     keys: Vec<u128>,
     values: Vec<V>,
     /// The position of each key in `keys`.
-    places: HashTable<u32>,
+    positions: HashTable<u32>,
 }
 
-impl<V> Default for InOrder<V> {
+impl<V> Default for InsertionOrderMap<V> {
     fn default() -> Self {
-        Self::with_room_for(0)
+        Self::with_capacity(0)
     }
 }
 
-impl<V> InOrder<V> {
+impl<V> InsertionOrderMap<V> {
     /// Creates an empty map with capacity for `keys` keys.
-    pub fn with_room_for(keys: usize) -> Self {
-        let places = HashTable::with_capacity(keys);
-        Self { keys: Vec::with_capacity(keys), values: Vec::with_capacity(keys), places }
+    pub fn with_capacity(keys: usize) -> Self {
+        let positions = HashTable::with_capacity(keys);
+        Self { keys: Vec::with_capacity(keys), values: Vec::with_capacity(keys), positions }
     }
 
     /// The number of keys.
@@ -40,14 +40,14 @@ impl<V> InOrder<V> {
 
     /// The value of a key.
     pub fn get(&self, key: u128) -> Option<&V> {
-        self.place(key).map(|place| &self.values[place])
+        self.position(key).map(|position| &self.values[position])
     }
 
     /// Looks up a key that is expected at position `next`. If the key is found, `next` is set to the position
     /// after it.
     pub fn get_next(&self, key: u128, next: &mut usize) -> Option<&V> {
         if self.keys.get(*next) != Some(&key) {
-            *next = self.place(key)?;
+            *next = self.position(key)?;
         }
         let value = &self.values[*next];
         *next += 1;
@@ -56,30 +56,30 @@ impl<V> InOrder<V> {
 
     /// Sets the value of a key. A new key is appended after all others.
     pub fn insert(&mut self, key: u128, value: V) {
-        if let Some(place) = self.place(key) {
-            self.values[place] = value;
+        if let Some(position) = self.position(key) {
+            self.values[position] = value;
             return;
         }
-        let place = u32::try_from(self.keys.len()).expect("fewer keys than that fit into memory");
+        let position = u32::try_from(self.keys.len()).expect("fewer keys than that fit into memory");
         self.keys.push(key);
         self.values.push(value);
         let keys = &self.keys;
-        self.places.insert_unique(hash(key), place, |place| hash(keys[*place as usize]));
+        self.positions.insert_unique(hash(key), position, |position| hash(keys[*position as usize]));
     }
 
     /// Removes the entries whose value does not satisfy `keep`. This costs as much as inserting all remaining
     /// entries.
     pub fn retain(&mut self, keep: impl Fn(&V) -> bool) {
         let kept = self.values.iter().filter(|value| keep(value)).count();
-        let before = std::mem::replace(self, Self::with_room_for(kept));
+        let before = std::mem::replace(self, Self::with_capacity(kept));
         for (key, value) in before.keys.into_iter().zip(before.values).filter(|(_, value)| keep(value)) {
             self.insert(key, value);
         }
     }
 
-    fn place(&self, key: u128) -> Option<usize> {
-        let is_it = |place: &u32| self.keys[*place as usize] == key;
-        self.places.find(hash(key), is_it).map(|place| *place as usize)
+    fn position(&self, key: u128) -> Option<usize> {
+        let is_match = |position: &u32| self.keys[*position as usize] == key;
+        self.positions.find(hash(key), is_match).map(|position| *position as usize)
     }
 }
 
@@ -109,14 +109,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_map(
+        fn behaves_like_a_hash_map(
             steps in proptest::collection::vec(
                 prop_oneof![9 => (key(), any::<u8>()).prop_map(|(k, v)| Step::Insert(k, v)), 1 => any::<u8>().prop_map(Step::Retain)],
                 0..200,
             ),
-            asked in proptest::collection::vec(key(), 0..100),
+            lookups in proptest::collection::vec(key(), 0..100),
         ) {
-            let (mut map, mut model) = (InOrder::default(), HashMap::new());
+            let (mut map, mut model) = (InsertionOrderMap::default(), HashMap::new());
             for step in steps {
                 match step {
                     Step::Insert(key, value) => {
@@ -131,7 +131,7 @@ mod tests {
                 prop_assert_eq!(map.len(), model.len());
             }
             let mut next = 0;
-            for key in asked.iter().chain(model.keys()) {
+            for key in lookups.iter().chain(model.keys()) {
                 prop_assert_eq!(map.get(*key), model.get(key));
                 prop_assert_eq!(map.get_next(*key, &mut next), model.get(key));
             }
@@ -139,8 +139,8 @@ mod tests {
     }
 
     #[test]
-    fn the_next_key_is_where_it_is_expected() {
-        let mut map = InOrder::with_room_for(3);
+    fn next_key_is_at_the_expected_position() {
+        let mut map = InsertionOrderMap::with_capacity(3);
         (0..3_u8).for_each(|value| map.insert(u128::from(value) << 70, value));
         let mut next = 0;
         for value in [0, 1, 2, 1, 2] {

@@ -30,7 +30,7 @@ use crate::varint::{put_varint, put_zigzag, split_varint, unzigzag};
 const WHOLE: u8 = 1 << 2;
 const CUSTOM: u8 = 1 << 3;
 const NEGATIVE: u8 = 1 << 4;
-const KNOWN: u8 = (1 << 5) - 1;
+const KNOWN_FLAGS: u8 = (1 << 5) - 1;
 /// 2^53: a double represents every integer below this bound exactly.
 const WHOLE_BOUND: f64 = 9_007_199_254_740_992.0;
 
@@ -69,7 +69,7 @@ impl Histogram {
     /// undefined.
     pub fn take_bytes(bytes: &mut &[u8]) -> Option<Self> {
         let [flags] = *take(bytes)?;
-        if flags & !KNOWN != 0 {
+        if flags & !KNOWN_FLAGS != 0 {
             return None;
         }
         let whole = flags & WHOLE > 0;
@@ -96,8 +96,8 @@ impl Histogram {
 
     /// Total order over all bits of a histogram: by count, then by sum, then by the encoded bytes.
     pub fn total_cmp(&self, other: &Self) -> Ordering {
-        let by_figures = self.count.total_cmp(&other.count).then(self.sum.total_cmp(&other.sum));
-        by_figures.then_with(|| {
+        let by_count_and_sum = self.count.total_cmp(&other.count).then(self.sum.total_cmp(&other.sum));
+        by_count_and_sum.then_with(|| {
             let bytes = |histogram: &Self| {
                 let mut bytes = Vec::new();
                 histogram.append_bytes(&mut bytes);
@@ -226,7 +226,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn histograms_survive(a in any_histogram(), b in any_histogram()) {
+        fn histograms_round_trip(a in any_histogram(), b in any_histogram()) {
             let (bytes_a, bytes_b) = (bytes(&a), bytes(&b));
             let both = [bytes_a.as_slice(), &bytes_b].concat();
             let mut rest = both.as_slice();
@@ -241,7 +241,7 @@ mod tests {
         }
 
         #[test]
-        fn damage_is_refused_or_read(
+        fn corrupt_bytes_are_rejected_or_decoded(
             histogram in any_histogram(), at in any::<prop::sample::Index>(), with in any::<u8>(),
         ) {
             let mut bytes = bytes(&histogram);
@@ -252,7 +252,7 @@ mod tests {
         }
 
         #[test]
-        fn noise_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
+        fn random_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80)) {
             let _ = Histogram::take_bytes(&mut bytes.as_slice());
         }
     }

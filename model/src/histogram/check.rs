@@ -54,7 +54,7 @@ impl Histogram {
     ///
     /// # Errors
     /// [`InvalidHistogram`], with Prometheus's wording of the reason.
-    pub fn admit(mut self, kind: CountKind) -> Result<Self, InvalidHistogram> {
+    pub fn validate(mut self, kind: CountKind) -> Result<Self, InvalidHistogram> {
         if self.is_too_large() {
             return invalid(format!(
                 "{} buckets and {} bounds are over the limit of {BUCKETS_MAX}",
@@ -195,24 +195,24 @@ mod tests {
     }
 
     #[test]
-    fn what_adds_up_is_admitted() {
-        assert_eq!(exponential().admit(CountKind::Integer), Ok(exponential()));
-        assert_eq!(custom().admit(CountKind::Integer), Ok(custom()));
+    fn consistent_histograms_are_accepted() {
+        assert_eq!(exponential().validate(CountKind::Integer), Ok(exponential()));
+        assert_eq!(custom().validate(CountKind::Integer), Ok(custom()));
         let with_nan = Histogram { sum: f64::NAN, count: 11.0, ..exponential() };
-        assert!(with_nan.admit(CountKind::Integer).is_ok());
+        assert!(with_nan.validate(CountKind::Integer).is_ok());
         let float = Histogram { count: 10.5, ..exponential() };
-        assert!(float.admit(CountKind::Float).is_ok());
+        assert!(float.validate(CountKind::Float).is_ok());
         let stale = Histogram { sum: f64::from_bits(crate::STALE_NAN_BITS), ..Histogram::default() };
-        assert!(stale.admit(CountKind::Integer).is_ok());
+        assert!(stale.validate(CountKind::Integer).is_ok());
         let sure = Histogram { hint: CounterResetHint::NotReset, ..exponential() };
-        assert_eq!(sure.admit(CountKind::Integer), Ok(exponential()));
+        assert_eq!(sure.validate(CountKind::Integer), Ok(exponential()));
         let gauge = Histogram { hint: CounterResetHint::Gauge, ..exponential() };
-        assert_eq!(gauge.clone().admit(CountKind::Integer), Ok(gauge));
+        assert_eq!(gauge.clone().validate(CountKind::Integer), Ok(gauge));
     }
 
     #[test]
-    fn what_contradicts_itself_is_refused_with_the_reason() {
-        let refused = |histogram: Histogram, kind| match histogram.admit(kind) {
+    fn inconsistent_histograms_are_rejected_with_the_reason() {
+        let rejected = |histogram: Histogram, kind| match histogram.validate(kind) {
             Ok(admitted) => panic!("admitted: {admitted:?}"),
             Err(InvalidHistogram(reason)) => reason,
         };
@@ -242,10 +242,10 @@ mod tests {
             (Histogram { positive: Buckets::from_indexed([(-1, 3.0)]), ..custom() }, "offset is negative"),
         ];
         for (histogram, want) in cases {
-            let reason = refused(histogram, integer);
+            let reason = rejected(histogram, integer);
             assert!(reason.contains(want), "{want} not in {reason}");
         }
-        assert!(refused(Histogram { count: -1.0, ..exponential() }, CountKind::Float).contains("negative"));
+        assert!(rejected(Histogram { count: -1.0, ..exponential() }, CountKind::Float).contains("negative"));
     }
 
     #[test]
@@ -256,7 +256,7 @@ mod tests {
             positive: Buckets::from_indexed([(-4, 1.0), (-3, 2.0), (1, 4.0), (4, 3.0), (5, 5.0)]),
             ..Histogram::default()
         };
-        let admitted = fine.admit(CountKind::Integer).expect("it adds up");
+        let admitted = fine.validate(CountKind::Integer).expect("it adds up");
         assert_eq!(admitted.schema, 8);
         let buckets: Vec<(i32, f64)> = admitted.positive.iter().collect();
         assert_eq!(buckets, [(-1, 1.0), (0, 2.0), (1, 7.0), (2, 5.0)]);
@@ -266,13 +266,13 @@ mod tests {
             positive: Buckets::from_indexed([(i32::MIN, 0.0), (-7, 0.0)]),
             ..Histogram::default()
         };
-        assert!(finest.admit(CountKind::Integer).is_ok());
+        assert!(finest.validate(CountKind::Integer).is_ok());
 
         let spans =
             vec![Span { offset: 1, length: 0 }, Span { offset: 1, length: 1 }, Span { offset: 0, length: 2 }];
         let positive = Buckets::new(spans, vec![1.0, 0.0, 2.0]).expect("they fit");
         let split = Histogram { positive, count: 3.0, ..Histogram::default() };
-        let admitted = split.admit(CountKind::Integer).expect("it adds up");
+        let admitted = split.validate(CountKind::Integer).expect("it adds up");
         assert_eq!(admitted.positive.spans(), [Span { offset: 2, length: 3 }]);
         assert_eq!(admitted.positive.counts(), [1.0, 0.0, 2.0]);
     }

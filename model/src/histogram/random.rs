@@ -11,8 +11,8 @@ use crate::{CUSTOM_BUCKETS_SCHEMA, STALE_NAN_BITS};
 pub(crate) fn bits(h: &Histogram) -> impl PartialEq + std::fmt::Debug + Clone + use<> {
     let all = |values: &[f64]| values.iter().map(|v| v.to_bits()).collect::<Vec<_>>();
     let side = |side: &Buckets| (side.spans.clone(), all(&side.counts));
-    let figures = all(&[h.zero_threshold, h.zero_count, h.count, h.sum]);
-    (h.hint, h.schema, figures, side(&h.positive), side(&h.negative), all(&h.custom_values))
+    let scalars = all(&[h.zero_threshold, h.zero_count, h.count, h.sum]);
+    (h.hint, h.schema, scalars, side(&h.positive), side(&h.negative), all(&h.custom_values))
 }
 
 fn any_double() -> impl Strategy<Value = f64> {
@@ -48,12 +48,12 @@ pub(crate) fn any_histogram() -> impl Strategy<Value = Histogram> {
         CounterResetHint::Gauge,
     ];
     let schema = prop_oneof![Just(CUSTOM_BUCKETS_SCHEMA), -4_i32..9, any::<i32>()];
-    let figures = prop_oneof![
+    let scalars = prop_oneof![
         [any_double(), any_double(), any_double(), any_double()],
         [0_u32..4, 0_u32..4, 0_u32..4, 0_u32..4].prop_map(|whole| whole.map(f64::from)),
     ];
     let bounds = proptest::collection::vec(any_double(), 0..3);
-    (proptest::sample::select(hints.to_vec()), schema, figures, any_side(), any_side(), bounds).prop_map(
+    (proptest::sample::select(hints.to_vec()), schema, scalars, any_side(), any_side(), bounds).prop_map(
         |(hint, schema, [zero_threshold, zero_count, count, sum], positive, negative, bounds)| Histogram {
             hint,
             schema,

@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_go_refuses() {
+    fn rejects_what_go_rejects() {
         for pattern in [
             "a**",
             "a*+",
@@ -440,7 +440,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_pattern_is_translated_or_refused(pattern in r"[\\\[\](){}*+?|^$.,:&~\-a-dQEdwsbpPx0-9é]{0,24}") {
+        fn any_pattern_is_translated_or_rejected(pattern in r"[\\\[\](){}*+?|^$.,:&~\-a-dQEdwsbpPx0-9é]{0,24}") {
             if let Ok(translated) = translate(&pattern) {
                 let _ = Regex::new(&translated);
             }

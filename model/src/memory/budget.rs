@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::{Memory, OutOfMemory, TakenMemory};
+use crate::{MemoryPool, MemoryReservation, OutOfMemory};
 
 /// Tracks the samples and memory that all selectors of a query hold, against their limits (see
 /// `SeriesColumns::weight`).
@@ -11,7 +11,7 @@ pub struct SampleBudget {
     samples_max: usize,
     bytes_max: usize,
     held: AtomicUsize,
-    memory: TakenMemory,
+    memory: MemoryReservation,
 }
 
 /// The amount of the budget that a part of a result uses.
@@ -56,8 +56,8 @@ impl std::ops::AddAssign for Footprint {
 
 impl SampleBudget {
     /// Creates an unused budget.
-    pub fn new(samples_max: usize, bytes_max: usize, memory: &Memory) -> Self {
-        Self { samples_max, bytes_max, held: AtomicUsize::new(0), memory: memory.take_nothing() }
+    pub fn new(samples_max: usize, bytes_max: usize, memory: &MemoryPool) -> Self {
+        Self { samples_max, bytes_max, held: AtomicUsize::new(0), memory: memory.empty_reservation() }
     }
 
     /// Charges `more` to the budget.
@@ -86,16 +86,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_that_fits_is_taken() {
-        let memory = Memory::new(64);
+    fn budget_can_be_used_up_exactly() {
+        let memory = MemoryPool::new(64);
         let budget = SampleBudget::new(10, 1000, &memory);
         let grow = |samples, bytes| budget.grow(Footprint { samples, bytes });
         assert_eq!((grow(4, 32), grow(6, 32), grow(0, 0)), (Ok(()), Ok(()), Ok(())));
-        assert_eq!(grow(0, 1), Err(OverBudget::Memory(OutOfMemory { wanted: 1, taken: 64, bytes_max: 64 })));
+        assert_eq!(
+            grow(0, 1),
+            Err(OverBudget::Memory(OutOfMemory { requested: 1, reserved: 64, bytes_max: 64 }))
+        );
         assert_eq!(grow(0, 937), Err(OverBudget::Bytes { bytes_max: 1000 }));
         assert_eq!(grow(1, 0), Err(OverBudget::Samples { samples_max: 10 }));
-        assert_eq!((budget.held(), memory.taken()), (11, 64));
+        assert_eq!((budget.held(), memory.reserved()), (11, 64));
         drop(budget);
-        assert_eq!(memory.taken(), 0);
+        assert_eq!(memory.reserved(), 0);
     }
 }

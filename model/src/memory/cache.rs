@@ -7,7 +7,7 @@ use std::hash::Hash;
 /// Key-value cache with a size limit in bytes. An entry that was used since its last turn for eviction gets a
 /// second chance.
 #[derive(Debug)]
-pub struct Cache<K, V> {
+pub struct BoundedCache<K, V> {
     entries: HashMap<K, Entry<V>>,
     /// The eviction queue. It contains every key once.
     order: VecDeque<K>,
@@ -22,7 +22,7 @@ struct Entry<V> {
     used: bool,
 }
 
-impl<K: Clone + Eq + Hash, V> Cache<K, V> {
+impl<K: Clone + Eq + Hash, V> BoundedCache<K, V> {
     /// Creates a cache that holds at most `bytes_max` bytes of values.
     pub fn new(bytes_max: usize) -> Self {
         Self { entries: HashMap::new(), order: VecDeque::new(), bytes: 0, bytes_max }
@@ -40,13 +40,13 @@ impl<K: Clone + Eq + Hash, V> Cache<K, V> {
 
     /// Whether the cache accepts a value of this size. A value above a quarter of the capacity would evict
     /// too many others.
-    pub fn takes(&self, bytes: usize) -> bool {
+    pub fn accepts(&self, bytes: usize) -> bool {
         bytes <= self.bytes_max / 4
     }
 
     /// Inserts a value with an approximate size of `bytes`, unless it is too large for the cache.
     pub fn insert(&mut self, key: K, value: V, bytes: usize) {
-        if !self.takes(bytes) {
+        if !self.accepts(bytes) {
             return;
         }
         self.bytes += bytes;
@@ -82,8 +82,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_bound_holds_and_what_is_used_stays() {
-        let mut cache = Cache::new(100);
+    fn cache_is_bounded_and_keeps_used_entries() {
+        let mut cache = BoundedCache::new(100);
         for i in 0..1000_u32 {
             cache.insert(i, i, 10);
             assert!(cache.bytes <= 100 && cache.entries.len() == cache.order.len());

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The time windows `(end - range, end]` in which a query evaluates a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Windows {
+pub struct QueryWindows {
     /// End of the first window, in milliseconds.
     pub first_ms: i64,
     /// End of the last window.
@@ -17,12 +17,13 @@ pub struct Windows {
     /// Length of each window; 0 if the query needs only the newest sample at each end.
     pub range_ms: i64,
     /// The aggregate that the query needs of the omitted samples.
-    pub figure: Option<Figure>,
+    #[serde(rename = "figure")]
+    pub aggregate: Option<GapAggregate>,
 }
 
 /// An aggregate of the omitted samples in a gap between two stored samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Figure {
+pub enum GapAggregate {
     /// The sum of the values.
     Sum,
     /// The number of value changes, from the sample before the gap to the sample after it.
@@ -32,31 +33,32 @@ pub enum Figure {
     /// The largest value.
     Max,
     /// The amount that a counter lost through resets, from the sample before the gap to the sample after it.
-    Lost,
+    #[serde(rename = "Lost")]
+    ResetCorrection,
     /// The number of counter resets, from the sample before the gap to the sample after it.
     Resets,
     /// Every value. A query that needs this reads the raw samples, if they still exist.
     Values,
 }
 
-impl Figure {
+impl GapAggregate {
     /// Marker for an aggregate that is not known. No sum produces this NaN.
     pub const UNKNOWN: f64 = f64::from_bits(0xfff8_5a70_0000_0001);
 
     /// Whether the aggregate is unknown and can only be computed from the raw samples.
-    pub fn is_unknown(figure: f64) -> bool {
-        figure.to_bits() == Self::UNKNOWN.to_bits()
+    pub fn is_unknown(aggregate: f64) -> bool {
+        aggregate.to_bits() == Self::UNKNOWN.to_bits()
     }
 }
 
 /// Describes the samples that were omitted between the returned samples of a series. Empty if none were
 /// omitted.
 #[derive(Clone, Debug, Default)]
-pub struct LeftOut {
+pub struct OmittedSamples {
     /// The number of omitted samples before each returned sample, parallel to the timestamps.
     pub counts: Vec<u32>,
     /// The requested aggregate of each gap, parallel to `counts`. Empty if the query requested none.
-    pub figures: Vec<f64>,
+    pub aggregates: Vec<f64>,
     /// Whether copies of the series differ in a range with omitted samples. The raw samples must then be
     /// read.
     pub differs: bool,
@@ -64,14 +66,14 @@ pub struct LeftOut {
     /// samples.
     pub resolutions: Resolutions,
     /// The time range in which the query needs samples from an archive that was unavailable.
-    pub unread: Unread,
+    pub unread: UnreadRange,
 }
 
 /// The first and the last millisecond of the samples that could not be read, if there are any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Unread(pub Option<(i64, i64)>);
+pub struct UnreadRange(pub Option<(i64, i64)>);
 
-impl Unread {
+impl UnreadRange {
     /// Returns the smallest range that covers both.
     #[must_use]
     pub fn join(self, other: Self) -> Self {
@@ -108,11 +110,11 @@ impl Resolutions {
 
     /// Adds a resolution. For equal periods, the later end time wins.
     pub fn add(&mut self, new: Resolution) {
-        let mut places = self.0.iter_mut();
-        let place = places.find(|known| known.period_ms == new.period_ms || known.period_ms == 0);
-        if let Some(place) = place {
-            let until_ms = if place.period_ms == 0 { new.until_ms } else { place.until_ms.max(new.until_ms) };
-            *place = Resolution { until_ms, ..new };
+        let mut entries = self.0.iter_mut();
+        let entry = entries.find(|existing| existing.period_ms == new.period_ms || existing.period_ms == 0);
+        if let Some(entry) = entry {
+            let until_ms = if entry.period_ms == 0 { new.until_ms } else { entry.until_ms.max(new.until_ms) };
+            *entry = Resolution { until_ms, ..new };
         }
     }
 
@@ -122,7 +124,7 @@ impl Resolutions {
     }
 
     /// Removes the resolutions that end before `time`.
-    pub(super) fn forget_before(&mut self, time: i64) {
+    pub(super) fn remove_before(&mut self, time: i64) {
         let later = self.iter().filter(|resolution| time <= resolution.until_ms);
         *self = Self::NONE;
         later.for_each(|resolution| self.add(resolution));
@@ -155,11 +157,11 @@ impl Resolutions {
     }
 }
 
-impl Windows {
+impl QueryWindows {
     /// Returns a single window that needs every sample from `first_ms` to `last_ms`.
-    pub fn of_each_sample(first_ms: i64, last_ms: i64) -> Self {
+    pub fn for_raw_samples(first_ms: i64, last_ms: i64) -> Self {
         let range_ms = last_ms.saturating_sub(first_ms).saturating_add(1);
-        Self { first_ms: last_ms, last_ms, step_ms: 0, range_ms, figure: Some(Figure::Values) }
+        Self { first_ms: last_ms, last_ms, step_ms: 0, range_ms, aggregate: Some(GapAggregate::Values) }
     }
 
     /// The number of windows.
@@ -179,7 +181,7 @@ impl Windows {
     }
 }
 
-impl LeftOut {
+impl OmittedSamples {
     /// Whether no samples were omitted.
     pub fn is_empty(&self) -> bool {
         self.counts.is_empty()
@@ -188,18 +190,18 @@ impl LeftOut {
     /// Resets the description to no omitted samples.
     pub fn clear(&mut self) {
         self.counts.clear();
-        self.figures.clear();
+        self.aggregates.clear();
         self.differs = false;
         self.resolutions = Resolutions::default();
-        self.unread = Unread::default();
+        self.unread = UnreadRange::default();
     }
 
     /// Pads the columns with zeros to `len` samples, unless they are empty.
     pub fn extend_to(&mut self, len: usize) {
         if !self.is_empty() {
             self.counts.resize(len, 0);
-            if !self.figures.is_empty() {
-                self.figures.resize(len, 0.0);
+            if !self.aggregates.is_empty() {
+                self.aggregates.resize(len, 0.0);
             }
         }
     }
@@ -211,14 +213,14 @@ impl LeftOut {
         }
         self.counts.resize(len, 0);
         self.counts.extend_from_slice(&other.counts[range.clone()]);
-        if let Some(figures) = other.figures.get(range) {
-            self.figures.resize(len, 0.0);
-            self.figures.extend_from_slice(figures);
+        if let Some(figures) = other.aggregates.get(range) {
+            self.aggregates.resize(len, 0.0);
+            self.aggregates.extend_from_slice(figures);
         }
     }
 
     /// The number of samples up to and including the last one that follows a gap.
-    fn reach(&self) -> usize {
+    fn gapped_len(&self) -> usize {
         self.counts.iter().rposition(|count| *count > 0).map_or(0, |last| last + 1)
     }
 
@@ -230,9 +232,9 @@ impl LeftOut {
         (other_times, other_values): (&[i64], impl Iterator<Item = T>),
         other: &Self,
     ) -> Self {
-        let same = self.reach().max(other.reach());
-        let bits = |left_out: &Self| -> Vec<u64> {
-            left_out.figures.iter().take(same).map(|figure| figure.to_bits()).collect()
+        let same = self.gapped_len().max(other.gapped_len());
+        let bits = |omitted: &Self| -> Vec<u64> {
+            omitted.aggregates.iter().take(same).map(|aggregate| aggregate.to_bits()).collect()
         };
         let is_same = same == 0
             || times.get(..same) == other_times.get(..same)
@@ -241,7 +243,7 @@ impl LeftOut {
                 && bits(self) == bits(other);
         let mut joined = self.clone();
         joined.counts.truncate(same);
-        joined.figures.truncate(same);
+        joined.aggregates.truncate(same);
         joined.differs |= other.differs || !is_same;
         joined.resolutions.join(&other.resolutions);
         joined.unread = self.unread.join(other.unread);
@@ -254,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_times_have_resolutions() {
+    fn resolutions_apply_to_old_timestamps() {
         let mut resolutions = Resolutions::default();
         assert_eq!((resolutions.is_empty(), resolutions.floor(17)), (true, 17));
         let finer = Resolution { period_ms: 10, until_ms: 100 };
@@ -272,13 +274,13 @@ mod tests {
 
     #[test]
     fn windows_end_at_each_step() {
-        let windows = Windows { first_ms: 10, last_ms: 41, step_ms: 10, range_ms: 5, figure: None };
+        let windows = QueryWindows { first_ms: 10, last_ms: 41, step_ms: 10, range_ms: 5, aggregate: None };
         let between = |from, to| windows.ends_between(from, to).collect::<Vec<_>>();
         assert_eq!(windows.count(), 4);
         assert_eq!(between(i64::MIN, i64::MAX), [10, 20, 30, 40]);
         assert_eq!(between(20, 39), [20, 30]);
         assert_eq!(between(21, 29), [0; 0]);
-        let one = Windows { last_ms: 10, step_ms: 0, ..windows };
+        let one = QueryWindows { last_ms: 10, step_ms: 0, ..windows };
         assert_eq!(one.count(), 1);
         assert_eq!(one.ends_between(3, 40).collect::<Vec<_>>(), [10]);
         assert_eq!(one.ends_between(11, 40).count(), 0);

@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-use super::{Figure, LeftOut, SeriesColumns};
+use super::{GapAggregate, OmittedSamples, SeriesColumns};
 
 /// The timestamps of stored samples, and the number of omitted samples before each. Missing counts are zero.
 pub type SampleTimes<'a> = (&'a [i64], &'a [u32]);
@@ -15,7 +15,7 @@ pub type SampleTimes<'a> = (&'a [i64], &'a [u32]);
 /// Returns the pieces of the union in time order, each as a version index and a range of that version's
 /// samples. With equal counts, the first version wins.
 pub fn union_pieces(versions: [SampleTimes<'_>; 2]) -> Vec<(usize, Range<usize>)> {
-    let left_out =
+    let omitted =
         |version: usize, at: usize| versions[version].1.get(at).map_or(0, |count| u64::from(*count));
     let next = |version: usize, at: [usize; 2]| versions[version].0.get(at[version]).copied();
     let (mut pieces, mut at): (Vec<(usize, Range<usize>)>, _) = (Vec::new(), [0, 0]);
@@ -26,8 +26,8 @@ pub fn union_pieces(versions: [SampleTimes<'_>; 2]) -> Vec<(usize, Range<usize>)
             // Consume one sample, and all following samples that gaps connect to it.
             counts[version] += 1;
             at[version] += 1;
-            while left_out(version, at[version]) > 0 {
-                counts[version] += 1 + left_out(version, at[version]);
+            while omitted(version, at[version]) > 0 {
+                counts[version] += 1 + omitted(version, at[version]);
                 at[version] += 1;
             }
             until = until.max(versions[version].0[at[version] - 1]);
@@ -43,68 +43,70 @@ pub fn union_pieces(versions: [SampleTimes<'_>; 2]) -> Vec<(usize, Range<usize>)
 
 /// The samples of a union, each with its timestamp, the number of omitted samples before it, and the
 /// aggregate of that gap.
-struct Chosen {
+struct UnionSamples {
     samples: Vec<(i64, u32, f64)>,
-    has_figures: bool,
+    has_aggregates: bool,
 }
 
-impl Chosen {
-    fn of(versions: [(&[i64], &LeftOut); 2]) -> Self {
+impl UnionSamples {
+    fn of(versions: [(&[i64], &OmittedSamples); 2]) -> Self {
         let mut samples = Vec::new();
-        for (version, piece) in union_pieces(versions.map(|(times, left_out)| (times, &left_out.counts[..])))
-        {
-            let (times, left_out) = versions[version];
+        for (version, piece) in union_pieces(versions.map(|(times, omitted)| (times, &omitted.counts[..]))) {
+            let (times, omitted) = versions[version];
             for at in piece {
                 // A gap before a version's first sample begins outside of what was read.
                 let count =
-                    left_out.counts.get(at).copied().filter(|_| at > 0 || samples.is_empty()).unwrap_or(0);
-                let figure = if count == 0 {
+                    omitted.counts.get(at).copied().filter(|_| at > 0 || samples.is_empty()).unwrap_or(0);
+                let aggregate = if count == 0 {
                     0.0
                 } else {
-                    left_out.figures.get(at).copied().unwrap_or(Figure::UNKNOWN)
+                    omitted.aggregates.get(at).copied().unwrap_or(GapAggregate::UNKNOWN)
                 };
-                samples.push((times[at], count, figure));
+                samples.push((times[at], count, aggregate));
             }
         }
-        Self { samples, has_figures: versions.iter().any(|(_, left_out)| !left_out.figures.is_empty()) }
+        Self { samples, has_aggregates: versions.iter().any(|(_, omitted)| !omitted.aggregates.is_empty()) }
     }
 
     /// Reduces columns that hold the samples of both versions to the samples of the union.
-    fn apply<T>(self, times: &mut Vec<i64>, values: &mut Vec<T>, left_out: &mut LeftOut) {
-        let place = |time: &i64| self.samples.binary_search_by_key(time, |(time, ..)| *time).ok();
+    fn apply<T>(self, times: &mut Vec<i64>, values: &mut Vec<T>, omitted: &mut OmittedSamples) {
+        let position = |time: &i64| self.samples.binary_search_by_key(time, |(time, ..)| *time).ok();
         let mut all = times.iter();
-        values.retain(|_| all.next().and_then(place).is_some());
-        times.retain(|time| place(time).is_some());
-        let chosen = || times.iter().filter_map(place).map(|at| self.samples[at]);
-        let first_gap = chosen().find(|(_, count, _)| *count > 0).map(|(time, ..)| time);
-        left_out.counts = chosen().filter(|_| first_gap.is_some()).map(|(_, count, _)| count).collect();
-        left_out.figures =
-            chosen().filter(|_| first_gap.is_some() && self.has_figures).map(|(.., figure)| figure).collect();
-        left_out.resolutions.forget_before(first_gap.unwrap_or(i64::MAX));
+        values.retain(|_| all.next().and_then(position).is_some());
+        times.retain(|time| position(time).is_some());
+        let selected = || times.iter().filter_map(position).map(|at| self.samples[at]);
+        let first_gap = selected().find(|(_, count, _)| *count > 0).map(|(time, ..)| time);
+        omitted.counts = selected().filter(|_| first_gap.is_some()).map(|(_, count, _)| count).collect();
+        omitted.aggregates = selected()
+            .filter(|_| first_gap.is_some() && self.has_aggregates)
+            .map(|(.., aggregate)| aggregate)
+            .collect();
+        omitted.resolutions.remove_before(first_gap.unwrap_or(i64::MAX));
     }
 }
 
 impl SeriesColumns {
     /// Whether any samples were omitted.
     pub fn has_gaps(&self) -> bool {
-        self.left_out.counts.iter().chain(&self.histograms.left_out.counts).any(|count| *count > 0)
+        self.omitted.counts.iter().chain(&self.histograms.omitted.counts).any(|count| *count > 0)
     }
 
     /// Adds another version of the series by [`union_pieces`]. With equal counts, the other version is taken.
     pub fn merge_downsampled(&mut self, other: &Self) {
         let (own, others) = (&self.histograms, &other.histograms);
-        let floats = Chosen::of([(&other.timestamps, &other.left_out), (&self.timestamps, &self.left_out)]);
+        let floats =
+            UnionSamples::of([(&other.timestamps, &other.omitted), (&self.timestamps, &self.omitted)]);
         let histograms =
-            Chosen::of([(&others.timestamps, &others.left_out), (&own.timestamps, &own.left_out)]);
+            UnionSamples::of([(&others.timestamps, &others.omitted), (&own.timestamps, &own.omitted)]);
         self.merge(&other.timestamps, &other.values);
         self.merge_histograms(&others.timestamps, &others.values);
-        self.left_out.resolutions.join(&other.resolutions());
-        self.left_out.unread = self.left_out.unread.join(other.left_out.unread);
+        self.omitted.resolutions.join(&other.resolutions());
+        self.omitted.unread = self.omitted.unread.join(other.omitted.unread);
         // Reads record all resolutions with the floats, including those of histograms.
-        self.histograms.left_out.resolutions.join(&self.left_out.resolutions);
-        floats.apply(&mut self.timestamps, &mut self.values, &mut self.left_out);
+        self.histograms.omitted.resolutions.join(&self.omitted.resolutions);
+        floats.apply(&mut self.timestamps, &mut self.values, &mut self.omitted);
         let own = &mut self.histograms;
-        histograms.apply(&mut own.timestamps, &mut own.values, &mut own.left_out);
+        histograms.apply(&mut own.timestamps, &mut own.values, &mut own.omitted);
     }
 
     /// Removes the samples outside of a time range. With `keeps_gap`, if `first_ms` falls into a gap, the
@@ -114,22 +116,22 @@ impl SeriesColumns {
             column.truncate(kept.end);
             column.drain(..kept.start.min(column.len()));
         }
-        let kept = |times: &[i64], left_out: &LeftOut| {
+        let kept = |times: &[i64], omitted: &OmittedSamples| {
             let from = times.partition_point(|time| *time < first_ms);
-            let is_cut = keeps_gap && left_out.counts.get(from).is_some_and(|count| *count > 0);
+            let is_cut = keeps_gap && omitted.counts.get(from).is_some_and(|count| *count > 0);
             from.saturating_sub(usize::from(is_cut))..times.partition_point(|time| *time <= last_ms)
         };
-        let floats = kept(&self.timestamps, &self.left_out);
+        let floats = kept(&self.timestamps, &self.omitted);
         clip(&mut self.timestamps, &floats);
         clip(&mut self.values, &floats);
-        clip(&mut self.left_out.counts, &floats);
-        clip(&mut self.left_out.figures, &floats);
+        clip(&mut self.omitted.counts, &floats);
+        clip(&mut self.omitted.aggregates, &floats);
         let own = &mut self.histograms;
-        let histograms = kept(&own.timestamps, &own.left_out);
+        let histograms = kept(&own.timestamps, &own.omitted);
         clip(&mut own.timestamps, &histograms);
         clip(&mut own.values, &histograms);
-        clip(&mut own.left_out.counts, &histograms);
-        clip(&mut own.left_out.figures, &histograms);
+        clip(&mut own.omitted.counts, &histograms);
+        clip(&mut own.omitted.aggregates, &histograms);
     }
 }
 
@@ -141,14 +143,14 @@ mod tests {
     fn series(samples: &[(i64, u32)]) -> SeriesColumns {
         let (times, counts): (Vec<i64>, _) = samples.iter().copied().unzip();
         let values = vec![1.0; times.len()];
-        let left_out = LeftOut { counts, ..LeftOut::default() };
-        SeriesColumns { left_out, ..SeriesColumns::floats(Labels::empty(), times, values) }
+        let omitted = OmittedSamples { counts, ..OmittedSamples::default() };
+        SeriesColumns { omitted, ..SeriesColumns::floats(Labels::empty(), times, values) }
     }
 
     fn union(one: &[(i64, u32)], other: &[(i64, u32)]) -> Vec<(i64, u32)> {
         let mut union = series(one);
         union.merge_downsampled(&series(other));
-        let counts = union.left_out.counts.iter().copied().chain(std::iter::repeat(0));
+        let counts = union.omitted.counts.iter().copied().chain(std::iter::repeat(0));
         union.timestamps.iter().copied().zip(counts).collect()
     }
 

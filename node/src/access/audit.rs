@@ -15,37 +15,37 @@ use saturn_proto::audit::{AuditChain, AuditEntry, FILES_MAX};
 use tokio::sync::{mpsc, oneshot};
 
 /// Maximum number of entries that wait to be written.
-const WAITING_MAX: usize = 1024;
+const QUEUE_MAX: usize = 1024;
 /// How long a request waits for its entry to reach the disk.
-const WRITTEN_WITHIN: Duration = Duration::from_secs(2);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Fields are truncated to this many characters.
 const TEXT_CHARS_MAX: usize = 2000;
 /// The secret of an API key is longer than this, and no word in a metric name is.
 const SECRET_CHARS_MIN: usize = 32;
 
 /// An entry, and the channel that reports when it is on disk.
-type Waiting = (AuditEntry, Option<oneshot::Sender<()>>);
+type QueuedEntry = (AuditEntry, Option<oneshot::Sender<()>>);
 
 /// Handle to the audit log. Clones share the same log.
 #[derive(Clone)]
-pub(crate) struct Audit {
+pub(crate) struct AuditLog {
     node: String,
-    entries: mpsc::Sender<Waiting>,
+    entries: mpsc::Sender<QueuedEntry>,
     lost: Counter,
 }
 
-impl Audit {
+impl AuditLog {
     /// Starts writing to a directory. Write errors are logged and the entries are lost, because the audit log
     /// must not stop the database.
-    pub(crate) fn start(folder: PathBuf, node: &str, registry: &mut Registry) -> Self {
-        let (entries, waiting) = mpsc::channel(WAITING_MAX);
+    pub(crate) fn start(directory: PathBuf, node: &str, registry: &mut Registry) -> Self {
+        let (entries, queue) = mpsc::channel(QUEUE_MAX);
         let audit = Self { node: node.to_owned(), entries, lost: Counter::default() };
         let help = "Entries of the audit log that could not be written";
         registry.register("saturn_audit_entries_lost", help, audit.lost.clone());
         let lost = audit.lost.clone();
         std::thread::Builder::new()
             .name("audit log".into())
-            .spawn(move || write_all(&folder, waiting, &lost))
+            .spawn(move || write_all(&directory, queue, &lost))
             .expect("a process that starts can have threads");
         audit
     }
@@ -58,11 +58,11 @@ impl Audit {
                 let _ = is_written.await;
             }
         };
-        let _ = tokio::time::timeout(WRITTEN_WITHIN, sent).await;
+        let _ = tokio::time::timeout(WRITE_TIMEOUT, sent).await;
     }
 
     /// Records an entry without waiting.
-    pub(crate) fn note(&self, entry: AuditEntry) {
+    pub(crate) fn record_in_background(&self, entry: AuditEntry) {
         if self.entries.try_send((self.complete(entry), None)).is_err() {
             self.lost.inc();
         }
@@ -70,7 +70,7 @@ impl Audit {
 
     fn complete(&self, entry: AuditEntry) -> AuditEntry {
         let [who, what, with, tenant] =
-            [&entry.who, &entry.what, &entry.with, &entry.tenant].map(|text| harmless(text));
+            [&entry.who, &entry.what, &entry.with, &entry.tenant].map(|text| redact(text));
         AuditEntry {
             time: jiff::Timestamp::now().to_string(),
             node: self.node.clone(),
@@ -85,32 +85,33 @@ impl Audit {
 
 /// Truncates a string from the caller and removes the secrets of API keys, which users sometimes send as a
 /// user or tenant name.
-fn harmless(text: &str) -> String {
-    let mut kept: String = text.chars().take(TEXT_CHARS_MAX).collect();
-    if kept.len() < text.len() {
-        kept += "...";
+fn redact(text: &str) -> String {
+    let mut truncated: String = text.chars().take(TEXT_CHARS_MAX).collect();
+    if truncated.len() < text.len() {
+        truncated += "...";
     }
-    let keys =
-        kept.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| saturn_cluster::is_key(word));
+    let keys = truncated
+        .split(|c: char| !c.is_alphanumeric() && c != '_')
+        .filter(|word| saturn_cluster::is_api_key(word));
     let secrets = keys.flat_map(|key| key.split('_')).filter(|part| part.len() >= SECRET_CHARS_MIN);
-    secrets.fold(kept.clone(), |text, secret| text.replace(secret, "..."))
+    secrets.fold(truncated.clone(), |text, secret| text.replace(secret, "..."))
 }
 
-fn write_all(folder: &Path, mut waiting: mpsc::Receiver<Waiting>, lost: &Counter) {
+fn write_all(directory: &Path, mut queue: mpsc::Receiver<QueuedEntry>, lost: &Counter) {
     let mut log = None;
-    let mut complaint = String::new();
-    while let Some((entry, written)) = waiting.blocking_recv() {
-        match write(folder, &mut log, entry) {
-            Ok(()) => complaint.clear(),
+    let mut last_error = String::new();
+    while let Some((entry, written)) = queue.blocking_recv() {
+        match write(directory, &mut log, entry) {
+            Ok(()) => last_error.clear(),
             Err(error) => {
                 // A partly written line is truncated when the file is reopened.
                 log = None;
                 lost.inc();
                 let error = error.to_string();
-                if error != complaint {
-                    tracing::error!(error, folder = %folder.display(), "cannot write the audit log; entries are lost");
+                if error != last_error {
+                    tracing::error!(error, folder = %directory.display(), "cannot write the audit log; entries are lost");
                 }
-                complaint = error;
+                last_error = error;
             }
         }
         if let Some(written) = written {
@@ -120,29 +121,29 @@ fn write_all(folder: &Path, mut waiting: mpsc::Receiver<Waiting>, lost: &Counter
 }
 
 /// The file of the current month.
-struct Log {
+struct LogFile {
     month: String,
     file: File,
     chain: AuditChain,
 }
 
-fn write(folder: &Path, log: &mut Option<Log>, entry: AuditEntry) -> io::Result<()> {
+fn write(directory: &Path, log: &mut Option<LogFile>, entry: AuditEntry) -> io::Result<()> {
     let month = entry.time.get(..7).unwrap_or_default().to_owned();
     let log = match log.take_if(|log| log.month == month) {
         Some(current) => log.insert(current),
-        None => log.insert(Log::open(folder, month)?),
+        None => log.insert(LogFile::open(directory, month)?),
     };
     let line = log.chain.add(entry) + "\n";
     log.file.write_all(line.as_bytes())?;
     log.file.sync_data()
 }
 
-impl Log {
-    fn open(folder: &Path, month: String) -> io::Result<Self> {
-        fs::create_dir_all(folder)?;
-        let path = folder.join(format!("{month}.jsonl"));
+impl LogFile {
+    fn open(directory: &Path, month: String) -> io::Result<Self> {
+        fs::create_dir_all(directory)?;
+        let path = directory.join(format!("{month}.jsonl"));
         let mut earlier: Vec<PathBuf> =
-            fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
+            fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?;
         earlier.retain(|file| *file != path && file.extension().is_some_and(|end| end == "jsonl"));
         earlier.sort();
         while earlier.len() >= FILES_MAX {
@@ -176,19 +177,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_chain_goes_on_in_the_next_file_and_after_a_crash() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn the_hash_chain_continues_in_the_next_file_and_after_a_crash() {
+        let directory = tempfile::tempdir().expect("a folder");
         let entry = |time: &str| AuditEntry { time: time.into(), ..AuditEntry::default() };
         let mut log = None;
         for time in ["2026-11-30T", "2026-12-01T"] {
-            write(folder.path(), &mut log, entry(time)).expect("written");
+            write(directory.path(), &mut log, entry(time)).expect("written");
         }
-        let december = folder.path().join("2026-12.jsonl");
+        let december = directory.path().join("2026-12.jsonl");
         let mut torn = fs::read_to_string(&december).expect("there");
         torn.push_str("{\"previous\"");
         fs::write(&december, torn).expect("written");
-        write(folder.path(), &mut None, entry("2026-12-02T")).expect("written");
-        let text = fs::read_to_string(folder.path().join("2026-11.jsonl")).expect("there")
+        write(directory.path(), &mut None, entry("2026-12-02T")).expect("written");
+        let text = fs::read_to_string(directory.path().join("2026-11.jsonl")).expect("there")
             + &fs::read_to_string(december).expect("there");
         let mut chain = AuditChain::default();
         let times: Vec<String> = text.lines().map(|line| chain.check(line).expect("unbroken").time).collect();
@@ -197,11 +198,12 @@ mod tests {
 
     #[test]
     fn old_files_are_deleted() {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
         for month in 1..=20 {
             let time = format!("{}-{:02}-01T", 2025 + month / 13, (month - 1) % 12 + 1);
-            write(folder.path(), &mut None, AuditEntry { time, ..AuditEntry::default() }).expect("written");
+            write(directory.path(), &mut None, AuditEntry { time, ..AuditEntry::default() })
+                .expect("written");
         }
-        assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), FILES_MAX);
+        assert_eq!(fs::read_dir(directory.path()).expect("a folder").count(), FILES_MAX);
     }
 }

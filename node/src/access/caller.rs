@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use saturn_model::TenantId;
-use saturn_ring::{CRITICAL, Grant, Key, Scope};
+use saturn_ring::{AccessScope, ApiKey, CRITICAL, Grant};
 
-use super::Right;
+use super::Permission;
 use crate::api::error::ApiError;
 
 /// The identity and grants of the client that sent a request.
@@ -16,14 +16,14 @@ pub(crate) struct Caller {
     /// The name in the audit log.
     pub(crate) name: String,
     grants: Vec<Grant>,
-    pub(super) proof: Proof,
+    pub(super) authentication: Authentication,
     /// The id of the API key, and its settings.
     key: Option<(String, BTreeMap<String, u64>)>,
 }
 
 /// How the caller authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Proof {
+pub(super) enum Authentication {
     /// No credentials.
     None,
     /// A credential that can be revoked.
@@ -35,23 +35,33 @@ pub(super) enum Proof {
 impl Caller {
     /// An unauthenticated caller, where anonymous access is allowed.
     pub(super) fn anonymous(grant: Grant) -> Self {
-        Self { name: "anonymous".into(), grants: vec![grant], proof: Proof::None, key: None }
+        Self {
+            name: "anonymous".into(),
+            grants: vec![grant],
+            authentication: Authentication::None,
+            key: None,
+        }
     }
 
     /// A caller with a credential. `name` appears in the audit log.
-    pub(super) fn known(name: String, grants: Vec<Grant>) -> Self {
-        Self { name, grants, proof: Proof::Credential, key: None }
+    pub(super) fn authenticated(name: String, grants: Vec<Grant>) -> Self {
+        Self { name, grants, authentication: Authentication::Credential, key: None }
     }
 
     /// A caller with an API key.
-    pub(super) fn holder(id: String, key: Key) -> Self {
-        let known = Self::known(format!("key {id}"), vec![key.grant]);
-        Self { key: Some((id, key.settings)), ..known }
+    pub(super) fn with_api_key(id: String, key: ApiKey) -> Self {
+        let caller = Self::authenticated(format!("key {id}"), vec![key.grant]);
+        Self { key: Some((id, key.settings)), ..caller }
     }
 
     /// A caller with the cluster secret.
     pub(super) fn operator() -> Self {
-        Self { name: "operator".into(), grants: vec![Grant::everything()], proof: Proof::Secret, key: None }
+        Self {
+            name: "operator".into(),
+            grants: vec![Grant::everything()],
+            authentication: Authentication::Secret,
+            key: None,
+        }
     }
 
     /// The id and the settings of the caller's API key.
@@ -65,7 +75,7 @@ impl Caller {
     }
 
     /// The union of the caller's grants that include a scope.
-    fn within(&self, scope: Scope) -> Option<Grant> {
+    fn grant_for(&self, scope: AccessScope) -> Option<Grant> {
         let mut grants = self.grants.iter().filter(|grant| grant.scopes.contains(&scope));
         let mut all = grants.next()?.clone();
         for grant in grants {
@@ -79,37 +89,41 @@ impl Caller {
 
     /// The caller's scopes, each with its tenants. `None` means all tenants.
     pub(super) fn scopes(&self) -> BTreeMap<&'static str, Option<BTreeSet<TenantId>>> {
-        let of = |scope: Scope| Some((scope.name(), self.within(scope)?.tenants));
-        Scope::ALL.into_iter().filter_map(of).collect()
+        let of = |scope: AccessScope| Some((scope.name(), self.grant_for(scope)?.tenants));
+        AccessScope::ALL.into_iter().filter_map(of).collect()
     }
 
     /// Checks a permission. Returns the grant that gives it, which names the allowed tenants.
-    pub(crate) fn check(&self, right: Right) -> Result<Grant, ApiError> {
-        let Some(scope) = right.scope() else { return Ok(Grant::everything()) };
-        let is_for_all = !matches!(right, Right::Tenant(_));
-        let grant = self.within(scope).filter(|grant| !is_for_all || grant.covers_all());
+    pub(crate) fn check(&self, permission: Permission) -> Result<Grant, ApiError> {
+        let Some(scope) = permission.scope() else { return Ok(Grant::everything()) };
+        let is_for_all = !matches!(permission, Permission::Tenant(_));
+        let grant = self.grant_for(scope).filter(|grant| !is_for_all || grant.covers_all());
         // Without this rule, a web page on the same host could change the cluster on behalf of its visitor.
-        let is_enough = right != Right::Operate || self.proof != Proof::None;
+        let is_enough = permission != Permission::Operate || self.authentication != Authentication::None;
         grant.filter(|_| is_enough).ok_or_else(|| {
-            let needs = match right {
-                Right::Nothing | Right::Tenant(_) => format!("the scope {}", scope.name()),
-                Right::Cluster(_) => format!("the scope {} for all tenants", scope.name()),
-                Right::Operate => {
+            let needs = match permission {
+                Permission::Public | Permission::Tenant(_) => format!("the scope {}", scope.name()),
+                Permission::Cluster(_) => format!("the scope {} for all tenants", scope.name()),
+                Permission::Operate => {
                     "the cluster secret (saturnctl --secret-file), or the scope admin for all tenants"
                         .to_owned()
                 }
             };
             let text = format!("{} may not do this: it needs {needs}", self.name);
-            if self.proof == Proof::None { ApiError::unauthorized(text) } else { ApiError::forbidden(text) }
+            if self.authentication == Authentication::None {
+                ApiError::unauthorized(text)
+            } else {
+                ApiError::forbidden(text)
+            }
         })
     }
 }
 
 /// All scopes, except `admin` if the cluster has a secret.
-pub(super) fn unless_admin(has_secret: bool) -> Grant {
+pub(super) fn default_grant(has_secret: bool) -> Grant {
     let mut grant = Grant::everything();
     if has_secret {
-        grant.scopes.remove(&Scope::Admin);
+        grant.scopes.remove(&AccessScope::Admin);
     }
     grant
 }

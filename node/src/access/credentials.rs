@@ -10,54 +10,54 @@ use parking_lot::Mutex;
 use saturn_cluster::clock;
 use saturn_proto::audit::AuditEntry;
 
-use super::audit::Audit;
-use super::caller::{Caller, Proof, unless_admin};
-use super::door::{certified, client_of};
-use super::failures::Failures;
-use super::issuers::Unverified;
-use super::roles::Name;
+use super::audit::AuditLog;
+use super::caller::{Authentication, Caller, default_grant};
+use super::door::{certificate_names, client_address};
+use super::failures::FailureLimiter;
+use super::issuers::TokenError;
+use super::roles::Principal;
 use super::sealed;
-use super::session::Person;
+use super::session::SessionUser;
 use super::users::name_and_password;
-use super::web_config::{Web, WebConfig};
+use super::web_config::{ActiveWebConfig, WebConfig};
 use crate::api::error::ApiError;
-use crate::life::Now;
+use crate::life::NodeState;
 
 /// Headers that proxies add.
-const PASSED_ON: [&str; 3] = ["forwarded", "via", "x-forwarded-for"];
+const PROXY_HEADERS: [&str; 3] = ["forwarded", "via", "x-forwarded-for"];
 
 /// Checks the credentials of requests.
-pub(crate) struct Credentials {
-    pub(crate) now: Now,
+pub(crate) struct Authenticator {
+    pub(crate) state: NodeState,
     /// Whether the cluster has a secret. Without one, only this host can reach the node.
     pub(crate) has_secret: bool,
     /// Whether requests without credentials are allowed if the web configuration has no users.
     pub(crate) allows_anonymous: bool,
     pub(crate) web: WebConfig,
-    pub(crate) audit: Audit,
+    pub(crate) audit: AuditLog,
     /// When each API key was last used here (Unix milliseconds).
     key_uses: Mutex<BTreeMap<String, i64>>,
-    failures: Failures,
+    failures: FailureLimiter,
     /// Denied requests of authenticated callers.
-    trespasses: Failures,
+    denials: FailureLimiter,
     /// Signs cookies if the cluster has no secret.
-    own_cookie_key: [u8; 32],
+    local_cookie_key: [u8; 32],
 }
 
 /// A caller, and the tenant that the user name of basic authentication names.
-pub(super) type Identified = (Caller, Option<String>);
+pub(super) type Identity = (Caller, Option<String>);
 
 /// The credential in an `Authorization` header.
-enum Shown {
+enum Credential {
     Token(String),
     Password(String, String),
 }
 
-impl Shown {
+impl Credential {
     /// The name under which the audit log and the failure counts list the credential. It contains no secret.
     fn name(&self) -> String {
         match self {
-            Self::Token(token) | Self::Password(_, token) if saturn_cluster::is_key(token) => {
+            Self::Token(token) | Self::Password(_, token) if saturn_cluster::is_api_key(token) => {
                 format!("key {:.8}", token.split('_').nth(1).unwrap_or_default())
             }
             Self::Token(_) => "a token".to_owned(),
@@ -66,34 +66,34 @@ impl Shown {
     }
 }
 
-impl Credentials {
+impl Authenticator {
     pub(crate) fn new(
-        now: Now,
+        state: NodeState,
         has_secret: bool,
         allows_anonymous: bool,
         web: WebConfig,
-        audit: Audit,
+        audit: AuditLog,
     ) -> Self {
-        let (key_uses, failures) = (Mutex::default(), Failures::default());
-        let mut own_cookie_key = [0; 32];
-        getrandom::fill(&mut own_cookie_key).expect("the system has random bytes");
+        let (key_uses, failures) = (Mutex::default(), FailureLimiter::default());
+        let mut local_cookie_key = [0; 32];
+        getrandom::fill(&mut local_cookie_key).expect("the system has random bytes");
         Self {
-            now,
+            state,
             has_secret,
             allows_anonymous,
             web,
             audit,
             key_uses,
             failures,
-            trespasses: Failures::default(),
-            own_cookie_key,
+            denials: FailureLimiter::default(),
+            local_cookie_key,
         }
     }
 
     /// Keys that sign cookies.
-    pub(super) fn cookie_keys(&self) -> Result<sealed::Keys, ApiError> {
+    pub(super) fn cookie_keys(&self) -> Result<sealed::SigningKeys, ApiError> {
         // The default secret is public, and so are the keys derived from it.
-        Ok(if self.has_secret { self.now.cluster()?.cookie_keys() } else { vec![self.own_cookie_key] })
+        Ok(if self.has_secret { self.state.cluster()?.cookie_keys() } else { vec![self.local_cookie_key] })
     }
 
     /// When each API key was last used here (Unix milliseconds).
@@ -102,51 +102,59 @@ impl Credentials {
     }
 
     /// Identifies the caller of a request.
-    pub(super) async fn identify(&self, parts: &Parts) -> Result<Identified, ApiError> {
-        let web = self.web.now();
+    pub(super) async fn authenticate(&self, parts: &Parts) -> Result<Identity, ApiError> {
+        let web = self.web.current();
         let is_open = web.is_open(self.allows_anonymous);
-        let foreign = foreign_key(parts).map(|key| format!("Bearer {key}"));
+        let foreign = key_of_other_clients(parts).map(|key| format!("Bearer {key}"));
         let header = parts.headers.get(AUTHORIZATION).map(|header| header.as_bytes());
         let header = header.filter(|header| !is_open || !is_placeholder(header));
         let Some(header) = foreign.as_ref().map(String::as_bytes).or(header) else {
             return Ok((self.without_header(&web, parts)?, None));
         };
         // The default secret is public, so it counts only where anonymous access is allowed.
-        if (self.has_secret || is_open) && self.now.cluster().is_ok_and(|cluster| cluster.is_operator(header))
+        if (self.has_secret || is_open)
+            && self.state.cluster().is_ok_and(|cluster| cluster.is_operator(header))
         {
             return Ok((Caller::operator(), None));
         }
-        let shown = shown(header)?;
-        if let Some(identified) = self.check_key(&shown)? {
-            return Ok(identified);
+        let credential = parse_credential(header)?;
+        if let Some(identity) = self.check_key(&credential)? {
+            return Ok(identity);
         }
-        if let Some(caller) = check_token(&web, &shown)? {
+        if let Some(caller) = check_token(&web, &credential)? {
             return Ok((caller, None));
         }
-        let (from, name) = (client_of(parts), shown.name());
-        let whose = [from.as_str(), &name];
-        if let Some(identified) = self.check_password(&web, header, &shown, whose).await {
-            return Ok(identified);
+        let (from, name) = (client_address(parts), credential.name());
+        let subjects = [from.as_str(), &name];
+        if let Some(identity) = self.check_password(&web, header, &credential, subjects).await {
+            return Ok(identity);
         }
-        if self.failures.are_too_many(whose) {
+        if self.failures.is_exceeded(subjects) {
             return Err(ApiError::too_many("too many wrong credentials: try again in a minute"));
         }
-        if self.failures.count(whose, header) {
+        if self.failures.count(subjects, header) {
             let (who, what) = (name, "sign-in refused".to_owned());
-            self.audit.note(AuditEntry { who, from, what, status: 401, ..AuditEntry::default() });
+            self.audit.record_in_background(AuditEntry {
+                who,
+                from,
+                what,
+                status: 401,
+                ..AuditEntry::default()
+            });
         }
-        Err(wrong())
+        Err(invalid_credentials())
     }
 
     /// Records a denied request of an authenticated caller in the audit log. The entries are rate-limited, so
     /// that they cannot fill the disk.
-    pub(super) fn note_refusal(&self, caller: &Caller, parts: &Parts, error: &ApiError) {
-        let ((status, with), who, from) = (error.clone().into_plain(), caller.name.clone(), client_of(parts));
+    pub(super) fn record_denial(&self, caller: &Caller, parts: &Parts, error: &ApiError) {
+        let ((status, with), who, from) =
+            (error.clone().into_plain(), caller.name.clone(), client_address(parts));
         let what = format!("{} {}", parts.method, parts.uri.path());
-        if caller.proof != Proof::None
-            && self.trespasses.count([&who, &from], format!("{what} {with}").as_bytes())
+        if caller.authentication != Authentication::None
+            && self.denials.count([&who, &from], format!("{what} {with}").as_bytes())
         {
-            self.audit.note(AuditEntry {
+            self.audit.record_in_background(AuditEntry {
                 who,
                 from,
                 what,
@@ -158,65 +166,70 @@ impl Credentials {
     }
 
     /// Identifies the caller by its session cookie or client certificate, or as anonymous.
-    fn without_header(&self, web: &Web, parts: &Parts) -> Result<Caller, ApiError> {
+    fn without_header(&self, web: &ActiveWebConfig, parts: &Parts) -> Result<Caller, ApiError> {
         if web.provider.is_some()
-            && let Some(person) = Person::signed_in(&parts.headers, &self.cookie_keys()?)
+            && let Some(person) = SessionUser::from_cookie(&parts.headers, &self.cookie_keys()?)
         {
-            return Ok(Caller::known(format!("person {}", person.name), web.roles.of(person.names())));
+            return Ok(Caller::authenticated(
+                format!("person {}", person.name),
+                web.roles.grants(person.principals()),
+            ));
         }
-        let names = certified(parts);
+        let names = certificate_names(parts);
         if let Some(name) = names.first().filter(|_| !web.roles.is_empty()) {
-            let grants = web.roles.of(names.iter().cloned().map(Name::Certificate));
-            return Ok(Caller::known(format!("certificate {name}"), grants));
+            let grants = web.roles.grants(names.iter().cloned().map(Principal::Certificate));
+            return Ok(Caller::authenticated(format!("certificate {name}"), grants));
         }
         if !web.is_open(self.allows_anonymous) {
-            return Err(wrong());
+            return Err(invalid_credentials());
         }
         // A node without a secret is reachable only from this host, so a user of the web UI there may also
         // change the cluster.
-        if !self.has_secret && is_page_on_this_host(&client_of(parts), &parts.headers) {
+        if !self.has_secret && is_local_web_ui(&client_address(parts), &parts.headers) {
             return Ok(Caller::operator());
         }
-        Ok(Caller::anonymous(unless_admin(self.has_secret)))
+        Ok(Caller::anonymous(default_grant(self.has_secret)))
     }
 
     /// Authenticates an API key.
-    fn check_key(&self, shown: &Shown) -> Result<Option<Identified>, ApiError> {
-        let (token, tenant) = match shown {
-            Shown::Token(token) => (token, None),
-            Shown::Password(name, password) => (password, Some(name.clone()).filter(|name| !name.is_empty())),
+    fn check_key(&self, credential: &Credential) -> Result<Option<Identity>, ApiError> {
+        let (token, tenant) = match credential {
+            Credential::Token(token) => (token, None),
+            Credential::Password(name, password) => {
+                (password, Some(name.clone()).filter(|name| !name.is_empty()))
+            }
         };
-        if !saturn_cluster::is_key(token) {
+        if !saturn_cluster::is_api_key(token) {
             return Ok(None);
         }
-        let Some((id, key)) = self.now.cluster()?.holder(token)? else { return Ok(None) };
+        let Some((id, key)) = self.state.cluster()?.authenticate_key(token)? else { return Ok(None) };
         self.key_uses.lock().insert(id.clone(), clock::unix_ms());
-        Ok(Some((Caller::holder(id, key), tenant)))
+        Ok(Some((Caller::with_api_key(id, key), tenant)))
     }
 
     /// Authenticates a user of the web configuration. On an open node without users, the user name is the
     /// tenant.
     async fn check_password(
         &self,
-        web: &Web,
+        web: &ActiveWebConfig,
         header: &[u8],
-        shown: &Shown,
-        whose: [&str; 2],
-    ) -> Option<Identified> {
-        let Shown::Password(name, password) = shown else { return None };
+        credential: &Credential,
+        subjects: [&str; 2],
+    ) -> Option<Identity> {
+        let Credential::Password(name, password) = credential else { return None };
         let Some(users) = &web.users else {
-            let is_open = web.is_open(self.allows_anonymous) && !saturn_cluster::is_key(password);
-            return is_open.then(|| (Caller::anonymous(unless_admin(self.has_secret)), Some(name.clone())));
+            let is_open = web.is_open(self.allows_anonymous) && !saturn_cluster::is_api_key(password);
+            return is_open.then(|| (Caller::anonymous(default_grant(self.has_secret)), Some(name.clone())));
         };
-        let is_right = match users.remembers(header) {
-            Some(is_right) => is_right,
-            None => !self.failures.are_too_many(whose) && users.has(header).await,
+        let is_valid = match users.cached(header) {
+            Some(is_valid) => is_valid,
+            None => !self.failures.is_exceeded(subjects) && users.verify(header).await,
         };
-        is_right.then(|| {
-            let everything = || vec![unless_admin(self.has_secret)];
+        is_valid.then(|| {
+            let everything = || vec![default_grant(self.has_secret)];
             let roles = Some(&web.roles).filter(|roles| !roles.is_empty());
-            let grants = roles.map_or_else(everything, |roles| roles.of([Name::User(name.clone())]));
-            (Caller::known(format!("user {name}"), grants), None)
+            let grants = roles.map_or_else(everything, |roles| roles.grants([Principal::User(name.clone())]));
+            (Caller::authenticated(format!("user {name}"), grants), None)
         })
     }
 }
@@ -225,9 +238,9 @@ impl Credentials {
 ///
 /// Any client can send the browser's headers, so the connection must also come from this host, and not
 /// through a proxy. A host name other than `localhost` could resolve to anything.
-fn is_page_on_this_host(from: &str, headers: &HeaderMap) -> bool {
+fn is_local_web_ui(from: &str, headers: &HeaderMap) -> bool {
     let is_loopback = |address: &str| address.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-    if !is_loopback(from) || PASSED_ON.iter().any(|header| headers.contains_key(*header)) {
+    if !is_loopback(from) || PROXY_HEADERS.iter().any(|header| headers.contains_key(*header)) {
         return false;
     }
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
@@ -238,16 +251,16 @@ fn is_page_on_this_host(from: &str, headers: &HeaderMap) -> bool {
 }
 
 /// Authenticates a token of an external issuer.
-fn check_token(web: &Web, shown: &Shown) -> Result<Option<Caller>, ApiError> {
-    let Shown::Token(token) = shown else { return Ok(None) };
+fn check_token(web: &ActiveWebConfig, credential: &Credential) -> Result<Option<Caller>, ApiError> {
+    let Credential::Token(token) = credential else { return Ok(None) };
     let mut unknown = None;
     for issuer in &web.issuers {
-        match issuer.owner(token) {
-            Ok(owner) => {
-                let grants = web.roles.of(owner.names.iter().cloned());
-                return Ok(Some(Caller::known(format!("subject {}", owner.name), grants)));
+        match issuer.subject(token) {
+            Ok(subject) => {
+                let grants = web.roles.grants(subject.names.iter().cloned());
+                return Ok(Some(Caller::authenticated(format!("subject {}", subject.name), grants)));
             }
-            Err(Unverified::Invalid) => {}
+            Err(TokenError::Invalid) => {}
             Err(unverified) => unknown = Some(ApiError::unavailable(unverified.to_string())),
         }
     }
@@ -255,7 +268,7 @@ fn check_token(web: &Web, shown: &Shown) -> Result<Option<Caller>, ApiError> {
 }
 
 /// Finds an API key where the clients of InfluxDB, Grafana Cloud or Datadog put theirs.
-fn foreign_key(parts: &Parts) -> Option<String> {
+fn key_of_other_clients(parts: &Parts) -> Option<String> {
     let header = |name: &str| parts.headers.get(name)?.to_str().ok();
     let in_header = header("authorization").and_then(|text| match text.split_once(' ')? {
         ("Token", token) => token.rsplit(':').next(),
@@ -267,7 +280,7 @@ fn foreign_key(parts: &Parts) -> Option<String> {
     [in_header, header("dd-api-key"), in_query]
         .into_iter()
         .flatten()
-        .find(|key| saturn_cluster::is_key(key))
+        .find(|key| saturn_cluster::is_api_key(key))
         .map(str::to_owned)
 }
 
@@ -277,20 +290,20 @@ fn is_placeholder(header: &[u8]) -> bool {
     header.starts_with(b"Token") || header == b"Basic cm9vdDpyb290"
 }
 
-fn shown(header: &[u8]) -> Result<Shown, ApiError> {
+fn parse_credential(header: &[u8]) -> Result<Credential, ApiError> {
     let token = || {
         let (scheme, token) = std::str::from_utf8(header).ok()?.split_once(' ')?;
         scheme.eq_ignore_ascii_case("bearer").then(|| token.trim().to_owned())
     };
     if let Some(token) = token() {
-        return Ok(Shown::Token(token));
+        return Ok(Credential::Token(token));
     }
     let basic = name_and_password(header).map_err(|malformed| ApiError::bad_data(malformed.to_string()))?;
-    basic.map(|(name, password)| Shown::Password(name, password)).ok_or_else(wrong)
+    basic.map(|(name, password)| Credential::Password(name, password)).ok_or_else(invalid_credentials)
 }
 
 /// The error for all failed authentications. It does not reveal which part was wrong.
-fn wrong() -> ApiError {
+fn invalid_credentials() -> ApiError {
     ApiError::unauthorized(
         "missing or wrong credentials: send an API key (`Authorization: Bearer saturn_...`, or as the password of \
          basic authentication), or a user and password",
@@ -304,13 +317,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_pages_on_this_host_may_change_a_cluster_without_a_secret() {
+    fn only_the_local_web_ui_may_change_a_cluster_without_a_secret() {
         let headers = |site: &str, name: HeaderName, page: &str| {
             let site = (HeaderName::from_static("sec-fetch-site"), site.parse().expect("text"));
             HeaderMap::from_iter([site, (name, page.parse().expect("text"))])
         };
         let asks = |site: &str, name: HeaderName, page: &str| {
-            is_page_on_this_host("127.0.0.1", &headers(site, name, page))
+            is_local_web_ui("127.0.0.1", &headers(site, name, page))
         };
         for page in ["http://127.0.0.1:9090", "http://localhost:9090/#/cluster", "http://[::1]:9090/"] {
             assert!(asks("same-origin", REFERER, page) && asks("same-origin", ORIGIN, page), "{page}");
@@ -321,11 +334,11 @@ mod tests {
         {
             assert!(!asks("same-origin", ORIGIN, page), "{page}");
         }
-        assert!(!is_page_on_this_host("127.0.0.1", &HeaderMap::new()));
+        assert!(!is_local_web_ui("127.0.0.1", &HeaderMap::new()));
         // Any client can send these headers.
         let mut said = headers("same-origin", ORIGIN, "http://localhost:9090");
-        assert!(is_page_on_this_host("::1", &said) && !is_page_on_this_host("10.0.0.7", &said));
+        assert!(is_local_web_ui("::1", &said) && !is_local_web_ui("10.0.0.7", &said));
         said.insert("x-forwarded-for", HeaderValue::from_static("10.0.0.7"));
-        assert!(!is_page_on_this_host("::1", &said));
+        assert!(!is_local_web_ui("::1", &said));
     }
 }

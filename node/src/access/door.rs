@@ -27,30 +27,30 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use saturn_cluster::accept;
-use saturn_model::{Memory, TakenMemory};
+use saturn_model::{MemoryPool, MemoryReservation};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tower::ServiceExt as _;
 
-use super::web_config::{Web, WebConfig};
+use super::web_config::{ActiveWebConfig, WebConfig};
 use crate::api::error::ApiError;
 
 /// A new connection must send its first bytes within this time.
-const FIRST_BYTES_WITHIN: Duration = Duration::from_secs(10);
+const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
 /// The header of the next request must be complete within this time. This is also how long an idle connection
 /// lives.
-const HEADER_WITHIN: Duration = Duration::from_secs(90);
+const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
 /// A request body must deliver this many bytes in each [`BODY_READ_PERIOD`], or end.
 const BODY_BYTES_MIN: u64 = 10 << 10;
-const BODY_BYTES_WITHIN: Duration = Duration::from_secs(10);
+const BODY_READ_PERIOD: Duration = Duration::from_secs(10);
 /// An unread request body is drained for this long, and up to [`DRAIN_BYTES_MAX`]. A client that is
 /// disconnected while it sends does not see the error response.
-const REST_TAKEN_WITHIN: Duration = Duration::from_secs(5);
-const REST_BYTES_MAX: usize = 64 << 20;
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const DRAIN_BYTES_MAX: usize = 64 << 20;
 /// A client that reads nothing of the response for this long is disconnected.
-const ANSWER_TAKEN_WITHIN: Duration = Duration::from_secs(60);
+const RESPONSE_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest header of a request, and largest part of a body that is read at once.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// Memory per connection: a task and two buffers.
@@ -62,42 +62,42 @@ const HTTP2_PREFACE: &[u8; 3] = b"PRI";
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
 /// The response to a plain HTTP request on a TLS port, as in Go's HTTP server.
-const NO_TLS_ANSWER: &[u8] =
+const NO_TLS_RESPONSE: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 /// Time between pings to a silent HTTP/2 client.
-const PING_EVERY: Duration = Duration::from_secs(30);
+const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// Open files that are reserved for other uses than HTTP connections.
-const FILES_KEPT: usize = 2048;
+const RESERVED_FILES: usize = 2048;
 
 /// Accepts HTTP connections within the configured limits.
 #[derive(Clone, Debug)]
-pub(crate) struct Door {
-    places: Arc<Semaphore>,
+pub(crate) struct HttpListener {
+    permits: Arc<Semaphore>,
     /// The total number of permits, including those in use.
-    places_max: Arc<AtomicUsize>,
-    memory: Memory,
+    permits_max: Arc<AtomicUsize>,
+    memory: MemoryPool,
     web: WebConfig,
     open: Gauge,
-    refused: Counter,
+    rejected: Counter,
 }
 
 /// The permit of one open connection.
-struct Place {
-    _place: OwnedSemaphorePermit,
-    memory: Memory,
+struct ConnectionPermit {
+    _permit: OwnedSemaphorePermit,
+    memory: MemoryPool,
     open: Gauge,
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.open.dec();
     }
 }
 
 /// Reduces the connection limit to what the limit of open files allows.
-fn allowed(connections_max: usize) -> usize {
-    let files_max = usize::try_from(allow_files()).unwrap_or(usize::MAX);
-    let left = files_max.saturating_sub(FILES_KEPT).max(files_max / 2);
+fn effective_limit(connections_max: usize) -> usize {
+    let files_max = usize::try_from(raise_file_limit()).unwrap_or(usize::MAX);
+    let left = files_max.saturating_sub(RESERVED_FILES).max(files_max / 2);
     let allowed = connections_max.min(left).min(Semaphore::MAX_PERMITS);
     if allowed < connections_max {
         tracing::info!(
@@ -110,45 +110,45 @@ fn allowed(connections_max: usize) -> usize {
     allowed
 }
 
-impl Door {
+impl HttpListener {
     /// Allows at most `connections_max` connections, or fewer if the storage and the connections between
     /// nodes would run out of file descriptors.
     pub(crate) fn new(
         connections_max: usize,
-        memory: Memory,
+        memory: MemoryPool,
         web: WebConfig,
         registry: &mut Registry,
     ) -> Self {
-        let allowed = allowed(connections_max);
-        let (places, places_max) = (Arc::new(Semaphore::new(allowed)), Arc::new(AtomicUsize::new(allowed)));
-        let (open, refused) = (Gauge::default(), Counter::default());
-        let door = Self { places, places_max, memory, web, open, refused };
+        let allowed = effective_limit(connections_max);
+        let (permits, permits_max) = (Arc::new(Semaphore::new(allowed)), Arc::new(AtomicUsize::new(allowed)));
+        let (open, rejected) = (Gauge::default(), Counter::default());
+        let listener = Self { permits, permits_max, memory, web, open, rejected };
         let registry = registry.sub_registry_with_prefix("saturn_http");
-        registry.register("connections", "Open HTTP connections", door.open.clone());
+        registry.register("connections", "Open HTTP connections", listener.open.clone());
         let help = "HTTP connections closed at once because there were too many or memory was short";
-        registry.register("connections_refused", help, door.refused.clone());
-        door
+        registry.register("connections_refused", help, listener.rejected.clone());
+        listener
     }
 
     /// Changes the connection limit. Open connections stay; if there are too many, new ones are accepted once
     /// enough have closed.
     pub(crate) fn set_connections_max(&self, connections_max: usize) {
-        let allowed = allowed(connections_max);
-        let before = self.places_max.swap(allowed, Ordering::Relaxed);
-        self.places.add_permits(allowed.saturating_sub(before));
+        let allowed = effective_limit(connections_max);
+        let before = self.permits_max.swap(allowed, Ordering::Relaxed);
+        self.permits.add_permits(allowed.saturating_sub(before));
         let surplus = before.saturating_sub(allowed);
-        let places = Arc::clone(&self.places);
+        let permits = Arc::clone(&self.permits);
         tokio::spawn(async move {
             for _ in 0..surplus {
-                places.acquire().await.expect("it is never closed").forget();
+                permits.acquire().await.expect("it is never closed").forget();
             }
         });
     }
 
-    fn place(&self) -> Option<Place> {
-        let place = Arc::clone(&self.places).try_acquire_owned().ok()?;
+    fn try_acquire(&self) -> Option<ConnectionPermit> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
         self.open.inc();
-        Some(Place { _place: place, memory: self.memory.clone(), open: self.open.clone() })
+        Some(ConnectionPermit { _permit: permit, memory: self.memory.clone(), open: self.open.clone() })
     }
 
     /// Serves connections until `stop` resolves, and then completes the requests in flight.
@@ -165,13 +165,16 @@ impl Door {
                 stream = accept(&listener) => stream,
                 () = &mut stop => break,
             };
-            match self.place() {
-                Some(place) => {
-                    let http =
-                        Http { router: router.clone(), web: self.web.now(), watcher: connections.watcher() };
-                    tokio::spawn(connect(stream, place, http));
+            match self.try_acquire() {
+                Some(permit) => {
+                    let http = Connection {
+                        router: router.clone(),
+                        web: self.web.current(),
+                        watcher: connections.watcher(),
+                    };
+                    tokio::spawn(serve_connection(stream, permit, http));
                 }
-                None => _ = self.refused.inc(),
+                None => _ = self.rejected.inc(),
             }
         }
         drop(listener);
@@ -181,7 +184,7 @@ impl Door {
 }
 
 /// Raises the process's limit of open files as far as the system allows, and returns it.
-fn allow_files() -> u64 {
+fn raise_file_limit() -> u64 {
     let limit = getrlimit(Resource::Nofile);
     let all = Rlimit { current: limit.maximum, ..limit };
     let allowed = if setrlimit(Resource::Nofile, all).is_ok() { limit.maximum } else { limit.current };
@@ -189,21 +192,21 @@ fn allow_files() -> u64 {
 }
 
 /// Serves one connection. Errors are ignored: the client disconnected or violated the protocol.
-async fn connect(stream: TcpStream, place: Place, http: Http) {
+async fn serve_connection(stream: TcpStream, permit: ConnectionPermit, http: Connection) {
     let _ = stream.set_nodelay(true);
-    let patience = u32::try_from(ANSWER_TAKEN_WITHIN.as_millis()).unwrap_or(u32::MAX);
-    let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, patience);
+    let write_timeout = u32::try_from(RESPONSE_WRITE_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
+    let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, write_timeout);
     let Ok(address) = stream.peer_addr().map(|address| address.ip()) else { return };
-    let Ok(Ok(first)) = timeout(FIRST_BYTES_WITHIN, first_bytes(&stream)).await else { return };
+    let Ok(Ok(first)) = timeout(FIRST_BYTES_TIMEOUT, first_bytes(&stream)).await else { return };
     let bytes = CONNECTION_BYTES + if http.web.tls.is_some() { TLS_BYTES } else { 0 };
-    let Ok(_buffers) = place.memory.take(bytes) else { return };
+    let Ok(_buffers) = permit.memory.reserve(bytes) else { return };
     let web = Arc::clone(&http.web);
     match &web.tls {
         None => http.serve(stream, Client { address, names: Arc::default() }, first == *HTTP2_PREFACE).await,
         // Boxed, so that plain connections, which can be many, do not reserve the space.
-        Some(_) if first[0] != TLS_HANDSHAKE => Box::pin(ask_for_tls(stream)).await,
+        Some(_) if first[0] != TLS_HANDSHAKE => Box::pin(reject_plain_http(stream)).await,
         Some(tls) => {
-            let Ok(Ok((stream, names))) = timeout(FIRST_BYTES_WITHIN, Box::pin(tls.accept(stream))).await
+            let Ok(Ok((stream, names))) = timeout(FIRST_BYTES_TIMEOUT, Box::pin(tls.accept(stream))).await
             else {
                 return;
             };
@@ -215,10 +218,10 @@ async fn connect(stream: TcpStream, place: Place, http: Http) {
 }
 
 /// Tells a plain HTTP client that the port needs TLS.
-async fn ask_for_tls(mut stream: TcpStream) {
+async fn reject_plain_http(mut stream: TcpStream) {
     // Unread bytes would reset the connection before the client has read the response.
-    let _ = timeout(FIRST_BYTES_WITHIN, stream.read(&mut [0; 4096])).await;
-    let _ = stream.write_all(NO_TLS_ANSWER).await;
+    let _ = timeout(FIRST_BYTES_TIMEOUT, stream.read(&mut [0; 4096])).await;
+    let _ = stream.write_all(NO_TLS_RESPONSE).await;
 }
 
 /// The peer of a connection.
@@ -230,13 +233,13 @@ struct Client {
 }
 
 /// The address of the client, or of the proxy in front of it.
-pub(super) fn client_of(parts: &Parts) -> String {
+pub(super) fn client_address(parts: &Parts) -> String {
     let client: Option<&Client> = parts.extensions.get();
     client.map(|client| client.address.to_canonical().to_string()).unwrap_or_default()
 }
 
 /// The names in the client's certificate.
-pub(super) fn certified(parts: &Parts) -> &[String] {
+pub(super) fn certificate_names(parts: &Parts) -> &[String] {
     parts.extensions.get().map_or(&[], |client: &Client| &client.names)
 }
 
@@ -256,13 +259,13 @@ async fn first_bytes(stream: &TcpStream) -> io::Result<[u8; HTTP2_PREFACE.len()]
 }
 
 /// The router and settings that serve the requests of one connection.
-struct Http {
+struct Connection {
     router: Router,
-    web: Arc<Web>,
+    web: Arc<ActiveWebConfig>,
     watcher: Watcher,
 }
 
-impl Http {
+impl Connection {
     async fn serve(
         self,
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -270,33 +273,35 @@ impl Http {
         is_http2: bool,
     ) {
         let Self { router, web, watcher } = self;
-        let answer = hyper::service::service_fn(move |request: Request<Incoming>| {
+        let response = hyper::service::service_fn(move |request: Request<Incoming>| {
             let mut request = request.map(|body| Body::new(PacedBody::new(body)));
             request.extensions_mut().insert(client.clone());
             let (router, web) = (router.clone(), Arc::clone(&web));
             async move {
-                let mut answer = router.oneshot(request).await.unwrap_or_else(|never| match never {});
-                answer.headers_mut().extend(web.headers.clone());
-                Ok::<_, Infallible>(answer)
+                let mut response = router.oneshot(request).await.unwrap_or_else(|never| match never {});
+                response.headers_mut().extend(web.headers.clone());
+                Ok::<_, Infallible>(response)
             }
         });
         let stream = TokioIo::new(stream);
         if is_http2 {
             let mut http = http2::Builder::new(TokioExecutor::new());
-            http.timer(TokioTimer::new()).keep_alive_interval(PING_EVERY).keep_alive_timeout(PING_EVERY);
-            let _ = watcher.watch(http.serve_connection(stream, answer)).await;
+            http.timer(TokioTimer::new())
+                .keep_alive_interval(PING_INTERVAL)
+                .keep_alive_timeout(PING_INTERVAL);
+            let _ = watcher.watch(http.serve_connection(stream, response)).await;
         } else {
             let mut http = http1::Builder::new();
-            http.timer(TokioTimer::new()).header_read_timeout(HEADER_WITHIN).max_buf_size(BUFFER_BYTES_MAX);
-            let _ = watcher.watch(http.serve_connection(stream, answer)).await;
+            http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(BUFFER_BYTES_MAX);
+            let _ = watcher.watch(http.serve_connection(stream, response)).await;
         }
     }
 }
 
 /// The client sends the request body too slowly.
 #[derive(Debug, thiserror::Error)]
-#[error("the request body arrives too slowly: less than {BODY_BYTES_MIN} bytes in {BODY_BYTES_WITHIN:?}")]
-pub(crate) struct TooSlow;
+#[error("the request body arrives too slowly: less than {BODY_BYTES_MIN} bytes in {BODY_READ_PERIOD:?}")]
+pub(crate) struct BodyTooSlow;
 
 /// A body that must arrive at a minimum rate while it is being read.
 struct PacedBody {
@@ -317,13 +322,13 @@ impl PacedBody {
 impl Drop for PacedBody {
     fn drop(&mut self) {
         if let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) {
-            tokio::spawn(timeout(REST_TAKEN_WITHIN, discard(body)));
+            tokio::spawn(timeout(DRAIN_TIMEOUT, discard(body)));
         }
     }
 }
 
 async fn discard(mut body: Incoming) {
-    let mut left = REST_BYTES_MAX;
+    let mut left = DRAIN_BYTES_MAX;
     while let Some(Ok(frame)) = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
     {
         let Some(rest) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { break };
@@ -352,9 +357,9 @@ impl http_body::Body for PacedBody {
             }
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
-        let new = || Box::pin(tokio::time::sleep_until(Instant::now() + BODY_BYTES_WITHIN));
+        let new = || Box::pin(tokio::time::sleep_until(Instant::now() + BODY_READ_PERIOD));
         ready!(this.deadline.get_or_insert_with(new).as_mut().poll(context));
-        Poll::Ready(Some(Err(TooSlow.into())))
+        Poll::Ready(Some(Err(BodyTooSlow.into())))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -387,9 +392,9 @@ pub(crate) enum BodyError {
 pub(crate) async fn read_body(
     mut body: Body,
     bytes_max: usize,
-    memory: &Memory,
-) -> Result<(Bytes, TakenMemory), BodyError> {
-    let taken = memory.take_nothing();
+    memory: &MemoryPool,
+) -> Result<(Bytes, MemoryReservation), BodyError> {
+    let taken = memory.empty_reservation();
     if body.size_hint().lower() > bytes_max as u64 {
         return Err(BodyError::TooLarge { bytes_max });
     }

@@ -13,12 +13,12 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use super::roles::Name;
+use super::roles::Principal;
 
 /// How often published keys are fetched. An issuer must publish a new key this long before it uses it.
-const FETCH_EVERY: Duration = Duration::from_secs(60);
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const FETCH_INTERVAL: Duration = Duration::from_secs(60);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Size of the cache of verified tokens.
 const TOKENS_MAX: usize = 10_000;
 /// Length of a public key on the curve P-256.
@@ -64,28 +64,28 @@ struct TokenKey {
 
 /// The fetched keys and endpoints of an issuer, and the tokens verified with them.
 #[derive(Default)]
-struct Known {
+struct IssuerState {
     keys: Option<Arc<[TokenKey]>>,
     endpoints: Option<Endpoints>,
     fetched: Option<Instant>,
-    complaint: String,
+    last_error: String,
     /// The subjects of verified tokens, by token.
-    owners: HashMap<String, Arc<Owner>>,
+    subjects: HashMap<String, Arc<TokenSubject>>,
 }
 
 /// The subject of a token.
-pub(super) struct Owner {
+pub(super) struct TokenSubject {
     /// The name in the audit log.
     pub(super) name: String,
-    pub(super) names: Vec<Name>,
+    pub(super) names: Vec<Principal>,
     /// Expiry of the token, in Unix seconds.
-    until: u64,
+    expires: u64,
 }
 
 /// An issuer whose tokens are accepted.
 pub(super) struct Issuer {
     settings: IssuerSettings,
-    known: Mutex<Known>,
+    state: Mutex<IssuerState>,
 }
 
 /// The claims of a valid token.
@@ -98,7 +98,7 @@ pub(super) struct Claims {
 
 impl Claims {
     /// The values of a claim that is a string or a list of strings.
-    pub(super) fn texts(&self, claim: &str) -> Vec<String> {
+    pub(super) fn strings(&self, claim: &str) -> Vec<String> {
         match self.others.get(claim) {
             Some(Value::String(one)) => vec![one.clone()],
             Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
@@ -109,7 +109,7 @@ impl Claims {
 
 /// The reason why a token is not accepted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Unverified {
+pub(super) enum TokenError {
     /// The token has another issuer or audience, has expired, or has an invalid signature.
     #[error("the token is not valid")]
     Invalid,
@@ -127,76 +127,76 @@ impl Issuer {
         } else if settings.keys_url.is_some() {
             return Err(format!("the issuer {} has keys_file and keys_url: remove one", settings.issuer));
         }
-        let keys = keys.map(|keys| keys_in(keys).map(Arc::from)).transpose()?;
-        Ok(Self { settings, known: Mutex::new(Known { keys, ..Known::default() }) })
+        let keys = keys.map(|keys| parse_keys(keys).map(Arc::from)).transpose()?;
+        Ok(Self { settings, state: Mutex::new(IssuerState { keys, ..IssuerState::default() }) })
     }
 
     pub(super) fn endpoints(&self) -> Option<Endpoints> {
-        self.known.lock().endpoints.clone()
+        self.state.lock().endpoints.clone()
     }
 
     /// Returns the claims of a token if this issuer signed it for the configured audience.
-    pub(super) fn verify(&self, token: &str) -> Result<Claims, Unverified> {
-        let id = jsonwebtoken::decode_header(token).map_err(|_| Unverified::Invalid)?.kid;
-        let keys = self.known.lock().keys.clone();
-        let keys = keys.ok_or_else(|| Unverified::KeysUnknown(self.settings.issuer.clone()))?;
+    pub(super) fn verify(&self, token: &str) -> Result<Claims, TokenError> {
+        let id = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Invalid)?.kid;
+        let keys = self.state.lock().keys.clone();
+        let keys = keys.ok_or_else(|| TokenError::KeysUnknown(self.settings.issuer.clone()))?;
         // A token without a key id is accepted only if there is a single key.
         let is_meant =
             |key: &&TokenKey| if id.is_some() { key.id.is_none() || key.id == id } else { keys.len() == 1 };
-        let key = keys.iter().find(is_meant).ok_or(Unverified::Invalid)?;
+        let key = keys.iter().find(is_meant).ok_or(TokenError::Invalid)?;
         let mut rules = Validation::new(key.algorithm);
         rules.set_issuer(&[&self.settings.issuer]);
         rules.set_audience(&[&self.settings.audience]);
         rules.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
         rules.validate_nbf = true;
         rules.leeway = LEEWAY_SECONDS;
-        let data = jsonwebtoken::decode(token, &key.key, &rules).map_err(|_| Unverified::Invalid)?;
+        let data = jsonwebtoken::decode(token, &key.key, &rules).map_err(|_| TokenError::Invalid)?;
         Ok(data.claims)
     }
 
     /// Returns the subject of a valid token. The result is cached, because checking a signature takes more
     /// CPU time than a small write.
-    pub(super) fn owner(&self, token: &str) -> Result<Arc<Owner>, Unverified> {
+    pub(super) fn subject(&self, token: &str) -> Result<Arc<TokenSubject>, TokenError> {
         let now = jsonwebtoken::get_current_timestamp();
-        let remembered = self.known.lock().owners.get(token).cloned();
-        if let Some(owner) = remembered.filter(|owner| now < owner.until) {
-            return Ok(owner);
+        let cached = self.state.lock().subjects.get(token).cloned();
+        if let Some(subject) = cached.filter(|subject| now < subject.expires) {
+            return Ok(subject);
         }
         let claims = self.verify(token)?;
-        let groups = claims.texts(&self.settings.groups_claim).into_iter().map(Name::Group);
-        let names = groups.chain([Name::Subject(claims.sub.clone())]).collect();
-        let until = claims.others.get("exp").and_then(Value::as_u64).unwrap_or_default();
-        let owner = Arc::new(Owner { name: claims.sub, names, until });
-        let owners = &mut self.known.lock().owners;
-        if owners.len() >= TOKENS_MAX {
-            owners.clear();
+        let groups = claims.strings(&self.settings.groups_claim).into_iter().map(Principal::Group);
+        let names = groups.chain([Principal::Subject(claims.sub.clone())]).collect();
+        let expires = claims.others.get("exp").and_then(Value::as_u64).unwrap_or_default();
+        let subject = Arc::new(TokenSubject { name: claims.sub, names, expires });
+        let subjects = &mut self.state.lock().subjects;
+        if subjects.len() >= TOKENS_MAX {
+            subjects.clear();
         }
-        owners.insert(token.to_owned(), Arc::clone(&owner));
-        Ok(owner)
+        subjects.insert(token.to_owned(), Arc::clone(&subject));
+        Ok(subject)
     }
 
     /// Fetches the keys if they are due.
     pub(super) async fn refresh(&self) {
         let is_due = {
-            let known = self.known.lock();
-            known.fetched.is_none_or(|fetched| fetched.elapsed() >= FETCH_EVERY)
+            let state = self.state.lock();
+            state.fetched.is_none_or(|fetched| fetched.elapsed() >= FETCH_INTERVAL)
         };
         if self.settings.keys_file.is_some() || !is_due {
             return;
         }
         let fetched = self.fetch().await;
-        let mut known = self.known.lock();
+        let mut state = self.state.lock();
         match fetched {
             Ok((keys, endpoints)) => {
                 let (keys, fetched) = (Some(keys.into()), Some(Instant::now()));
-                *known = Known { keys, endpoints, fetched, ..Known::default() };
+                *state = IssuerState { keys, endpoints, fetched, ..IssuerState::default() };
             }
             Err(error) => {
-                if error != known.complaint {
+                if error != state.last_error {
                     let issuer = &self.settings.issuer;
                     tracing::error!(issuer, error, "cannot fetch the keys of a token issuer; trying again");
                 }
-                known.complaint = error;
+                state.last_error = error;
             }
         }
     }
@@ -222,7 +222,7 @@ impl Issuer {
                 (endpoints.jwks_uri.clone(), Some(endpoints))
             }
         };
-        let keys = usable(&fetch(client.get(url)).await?);
+        let keys = supported_keys(&fetch(client.get(url)).await?);
         if keys.is_empty() {
             Err("it publishes no key for RS256, ES256 or EdDSA".to_owned())
         } else {
@@ -233,22 +233,22 @@ impl Issuer {
 
 /// An HTTP client that does not follow redirects.
 pub(super) fn client() -> Result<Client, String> {
-    let builder = Client::builder().redirect(redirect::Policy::none()).timeout(ANSWER_WITHIN);
+    let builder = Client::builder().redirect(redirect::Policy::none()).timeout(FETCH_TIMEOUT);
     builder.build().map_err(|error| error.to_string())
 }
 
 pub(super) async fn fetch<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Result<T, String> {
     let explain = |error: reqwest::Error| format!("{:#}", anyhow::Error::from(error));
-    let mut answer = request.send().await.and_then(reqwest::Response::error_for_status).map_err(explain)?;
+    let mut response = request.send().await.and_then(reqwest::Response::error_for_status).map_err(explain)?;
     let mut body = Vec::new();
-    while let Some(piece) = answer.chunk().await.map_err(explain)? {
-        if body.len() + piece.len() > ANSWER_BYTES_MAX {
-            return Err(format!("{} answers with more than {ANSWER_BYTES_MAX} bytes", answer.url()));
+    while let Some(chunk) = response.chunk().await.map_err(explain)? {
+        if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
+            return Err(format!("{} answers with more than {RESPONSE_BYTES_MAX} bytes", response.url()));
         }
-        body.extend_from_slice(&piece);
+        body.extend_from_slice(&chunk);
     }
     serde_json::from_slice(&body)
-        .map_err(|error| format!("{} answers with something else: {error}", answer.url()))
+        .map_err(|error| format!("{} answers with something else: {error}", response.url()))
 }
 
 /// Requires HTTPS, except on loopback, so that responses cannot be forged in transit.
@@ -263,11 +263,11 @@ pub(super) fn check_url(text: &str) -> Result<(), String> {
 }
 
 /// Parses a key file: a JSON Web Key Set, or one key in PEM.
-fn keys_in(file: &[u8]) -> Result<Vec<TokenKey>, String> {
+fn parse_keys(file: &[u8]) -> Result<Vec<TokenKey>, String> {
     if file.trim_ascii_start().starts_with(b"{") {
         let set: JwkSet =
             serde_json::from_slice(file).map_err(|error| format!("keys_file is no key set: {error}"))?;
-        let keys = usable(&set);
+        let keys = supported_keys(&set);
         return if keys.is_empty() {
             Err("keys_file has no key for RS256, ES256 or EdDSA".to_owned())
         } else {
@@ -288,7 +288,7 @@ fn keys_in(file: &[u8]) -> Result<Vec<TokenKey>, String> {
 }
 
 /// The signing keys of a set that use a supported algorithm.
-fn usable(set: &JwkSet) -> Vec<TokenKey> {
+fn supported_keys(set: &JwkSet) -> Vec<TokenKey> {
     let usable = |jwk: &Jwk| {
         let (algorithm, declared) = match &jwk.algorithm {
             AlgorithmParameters::RSA(_) => (Algorithm::RS256, KeyAlgorithm::RS256),
@@ -356,23 +356,24 @@ mod tests {
         }
         let other =
             rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).expect("a key").public_key_pem();
-        assert!(keys_in(other.as_bytes()).is_err(), "no token could match this key");
+        assert!(parse_keys(other.as_bytes()).is_err(), "no token could match this key");
     }
 
     #[test]
-    fn a_token_names_its_holder() {
+    fn a_token_names_its_subject() {
         let (key, public) = key();
         let (issuer, header) = (issuer(&public), Header::new(Algorithm::EdDSA));
         let token = encode(&header, &claims(), &key).expect("signs");
-        let [first, again] = [(); 2].map(|()| issuer.owner(&token).unwrap_or_else(|error| panic!("{error}")));
-        assert_eq!(first.names, [Name::Group("sre".into()), Name::Subject("ann".into())]);
+        let [first, again] =
+            [(); 2].map(|()| issuer.subject(&token).unwrap_or_else(|error| panic!("{error}")));
+        assert_eq!(first.names, [Principal::Group("sre".into()), Principal::Subject("ann".into())]);
         assert!(Arc::ptr_eq(&first, &again), "its signature is checked once");
-        assert!(issuer.owner(&token[..token.len() - 4]).is_err());
+        assert!(issuer.subject(&token[..token.len() - 4]).is_err());
     }
 
     /// Each case changes one property of a valid token.
     #[test]
-    fn anything_wrong_with_a_token_is_refused() {
+    fn invalid_tokens_are_rejected() {
         let ((key, public), (foreign, _)) = (key(), key());
         let (issuer, now) = (issuer(&public), get_current_timestamp());
         let signed = |claims: &Value, key: &EncodingKey| {
@@ -410,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_come_from_where_nobody_else_can_write() {
+    fn keys_are_fetched_only_over_https_or_loopback() {
         for good in ["https://login.example.com", "http://localhost:8080/x", "http://127.0.0.1"] {
             assert_eq!(check_url(good), Ok(()));
         }

@@ -37,11 +37,11 @@ const PRIVATE: [&str; 24] = [
 
 /// The private networks to which notifications may be sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Networks(pub(crate) Vec<IpNet>);
+pub(crate) struct AllowedNetworks(pub(crate) Vec<IpNet>);
 
-impl Networks {
+impl AllowedNetworks {
     /// Whether a notification may be sent to an address.
-    fn allow(&self, address: IpAddr) -> bool {
+    fn allows(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let is_in = |network: &str| network.parse::<IpNet>().expect("valid").contains(&address);
         self.0.iter().any(|network| network.contains(&address))
@@ -55,7 +55,7 @@ impl Networks {
         let found: Vec<SocketAddr> =
             found.map_err(|error| format!("cannot resolve {host}: {error}"))?.collect();
         let allowed: Vec<SocketAddr> =
-            found.iter().copied().filter(|address| self.allow(address.ip())).collect();
+            found.iter().copied().filter(|address| self.allows(address.ip())).collect();
         match found.first() {
             Some(address) if allowed.is_empty() => Err(format!(
                 "{host} is {}, a private address: --alerting.private-networks lists those to which notifications may go",
@@ -72,7 +72,7 @@ impl Networks {
         let url = Url::parse(url).map_err(|error| format!("invalid address of a receiver: {error}"))?;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         match host.parse::<IpAddr>() {
-            Ok(address) if !self.allow(address) => Err(format!(
+            Ok(address) if !self.allows(address) => Err(format!(
                 "{address} is a private address: --alerting.private-networks lists those to which notifications may go"
             )),
             _ => Ok(()),
@@ -80,7 +80,7 @@ impl Networks {
     }
 }
 
-impl Resolve for Networks {
+impl Resolve for AllowedNetworks {
     fn resolve(&self, name: Name) -> Resolving {
         let networks = self.clone();
         Box::pin(async move {
@@ -96,8 +96,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notifications_leave_the_own_network_only_if_that_is_allowed() {
-        let some = Networks(vec!["10.1.0.0/16".parse().expect("valid")]);
+    fn private_addresses_are_rejected_unless_allowed() {
+        let some = AllowedNetworks(vec!["10.1.0.0/16".parse().expect("valid")]);
         for (url, is_public, is_allowed) in [
             ("https://8.8.8.8/x", true, true),
             ("http://10.1.2.3/x", false, true),
@@ -110,16 +110,17 @@ mod tests {
             ("http://[fd00::1]/", false, false),
             ("http://[2606:4700::1111]/", true, true),
         ] {
-            assert_eq!(Networks::default().check(url).is_ok(), is_public, "{url}");
+            assert_eq!(AllowedNetworks::default().check(url).is_ok(), is_public, "{url}");
             assert_eq!(some.check(url).is_ok(), is_allowed, "{url}");
         }
     }
 
     #[tokio::test]
     async fn names_are_checked_by_their_addresses() {
-        let error = Networks::default().resolve("localhost", 80).await.expect_err("private");
+        let error = AllowedNetworks::default().resolve("localhost", 80).await.expect_err("private");
         assert!(error.contains("a private address: --alerting.private-networks"), "{error}");
-        let all = Networks(vec!["127.0.0.0/8".parse().expect("valid"), "::1/128".parse().expect("valid")]);
+        let all =
+            AllowedNetworks(vec!["127.0.0.0/8".parse().expect("valid"), "::1/128".parse().expect("valid")]);
         assert!(!all.resolve("localhost", 80).await.expect("allowed").is_empty());
     }
 }

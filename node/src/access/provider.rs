@@ -14,7 +14,7 @@ use oauth2::{
 use serde::{Deserialize, Serialize};
 
 use super::issuers::{self, Claims, Endpoints, Issuer, IssuerSettings, check_url};
-use super::session::Person;
+use super::session::SessionUser;
 
 /// The section `sign_in` of the web configuration.
 #[derive(Clone, Debug, Deserialize, PartialEq)]
@@ -39,7 +39,7 @@ fn default_scopes() -> Vec<String> {
 }
 
 /// The OpenID Connect provider of the web configuration.
-pub(super) struct Provider {
+pub(super) struct OidcProvider {
     settings: SignInSettings,
     secret: Option<String>,
     pub(super) issuer: Issuer,
@@ -47,7 +47,7 @@ pub(super) struct Provider {
 
 /// The values of a sign-in that must match when the browser returns from the provider.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Attempt {
+pub(super) struct SignInAttempt {
     pub(super) state: String,
     nonce: String,
     verifier: String,
@@ -74,7 +74,7 @@ type Client = oauth2::Client<
     EndpointSet,
 >;
 
-impl Provider {
+impl OidcProvider {
     /// Creates a provider. `secret` is the content of `client_secret_file`.
     pub(super) fn new(settings: SignInSettings, secret: Option<&[u8]>) -> Result<Self, String> {
         check_url(&settings.url)?;
@@ -113,7 +113,7 @@ impl Provider {
     }
 
     /// Starts a sign-in. Returns the provider's URL for the browser.
-    pub(super) fn begin(&self) -> Result<(Url, Attempt), String> {
+    pub(super) fn begin(&self) -> Result<(Url, SignInAttempt), String> {
         let client = self.client(&self.endpoints()?).map_err(|error| error.to_string())?;
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let nonce = CsrfToken::new_random().into_secret();
@@ -124,38 +124,38 @@ impl Provider {
             .add_extra_param("nonce", &nonce)
             .set_pkce_challenge(challenge)
             .url();
-        Ok((url, Attempt { state: state.into_secret(), nonce, verifier: verifier.into_secret() }))
+        Ok((url, SignInAttempt { state: state.into_secret(), nonce, verifier: verifier.into_secret() }))
     }
 
     /// Completes a sign-in with the authorization code from the callback.
-    pub(super) async fn finish(&self, attempt: Attempt, code: String) -> Result<Person, String> {
+    pub(super) async fn finish(&self, attempt: SignInAttempt, code: String) -> Result<SessionUser, String> {
         let endpoints = self.endpoints()?;
         let http = issuers::client()?;
         let send = |request: HttpRequest| send(http.clone(), request);
         let client = self.client(&endpoints).map_err(|error| error.to_string())?;
         let request = client.exchange_code(AuthorizationCode::new(code));
         let request = request.set_pkce_verifier(PkceCodeVerifier::new(attempt.verifier));
-        let answer = request.request_async(&send).await;
-        let answer = answer
+        let response = request.request_async(&send).await;
+        let response = response
             .map_err(|error| format!("the provider gave no token: {:#}", anyhow::Error::from(error)))?;
         let mut claims =
-            self.issuer.verify(&answer.extra_fields().id_token).map_err(|error| error.to_string())?;
-        if claims.texts("nonce") != [attempt.nonce] {
+            self.issuer.verify(&response.extra_fields().id_token).map_err(|error| error.to_string())?;
+        if claims.strings("nonce") != [attempt.nonce] {
             return Err("the provider's token is for another sign-in".to_owned());
         }
         let groups = &self.settings.groups_claim;
         // Some providers leave the groups out of the token.
         if let Some(url) = endpoints.userinfo_endpoint.filter(|_| !claims.others.contains_key(groups)) {
             let more: Claims =
-                issuers::fetch(http.get(url).bearer_auth(answer.access_token().secret())).await?;
+                issuers::fetch(http.get(url).bearer_auth(response.access_token().secret())).await?;
             if more.sub == claims.sub {
                 claims.others.extend(more.others);
             }
         }
         let readable =
-            ["email", "preferred_username", "name"].iter().find_map(|claim| claims.texts(claim).pop());
+            ["email", "preferred_username", "name"].iter().find_map(|claim| claims.strings(claim).pop());
         let name = readable.unwrap_or_else(|| claims.sub.clone());
-        Ok(Person { name, groups: claims.texts(groups), sub: claims.sub })
+        Ok(SessionUser { name, groups: claims.strings(groups), sub: claims.sub })
     }
 }
 

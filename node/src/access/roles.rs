@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use saturn_model::TenantId;
-use saturn_ring::{Grant, Scope};
+use saturn_ring::{AccessScope, Grant};
 use serde::Deserialize;
 
 /// An entry of the section `roles`.
@@ -36,19 +36,19 @@ enum Role {
 }
 
 impl Role {
-    fn scopes(self) -> BTreeSet<Scope> {
+    fn scopes(self) -> BTreeSet<AccessScope> {
         match self {
-            Self::Reader => [Scope::Read].into(),
-            Self::Writer => [Scope::Write].into(),
-            Self::Editor => [Scope::Read, Scope::Write, Scope::Rules].into(),
-            Self::Admin => Scope::ALL.into(),
+            Self::Reader => [AccessScope::Read].into(),
+            Self::Writer => [AccessScope::Write].into(),
+            Self::Editor => [AccessScope::Read, AccessScope::Write, AccessScope::Rules].into(),
+            Self::Admin => AccessScope::ALL.into(),
         }
     }
 }
 
 /// An authenticated name. Equal strings of different kinds are different principals.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Name {
+pub(super) enum Principal {
     /// A user of the section `basic_auth_users`.
     User(String),
     /// The subject of a token.
@@ -60,11 +60,11 @@ pub(super) enum Name {
 
 /// The grants of each principal.
 #[derive(Default)]
-pub(super) struct Roles(HashMap<Name, Vec<Grant>>);
+pub(super) struct Roles(HashMap<Principal, Vec<Grant>>);
 
 impl Roles {
     pub(super) fn new(settings: &[RoleSettings]) -> Result<Self, String> {
-        let mut roles: HashMap<Name, Vec<Grant>> = HashMap::new();
+        let mut roles: HashMap<Principal, Vec<Grant>> = HashMap::new();
         for (number, one) in settings.iter().enumerate() {
             let problem = |text: &str| format!("entry {} of roles {text}", number + 1);
             let tenants: Result<BTreeSet<TenantId>, _> =
@@ -74,10 +74,11 @@ impl Roles {
                 return Err(problem("needs either `tenants: [NAME, ...]` or `all_tenants: true`"));
             }
             let grant = Grant { scopes: one.role.scopes(), tenants: (!one.all_tenants).then_some(tenants) };
-            let names = one.users.iter().cloned().map(Name::User);
-            let names = names.chain(one.groups.iter().cloned().map(Name::Group));
-            let names = names.chain(one.subjects.iter().cloned().map(Name::Subject));
-            let mut names = names.chain(one.certificates.iter().cloned().map(Name::Certificate)).peekable();
+            let names = one.users.iter().cloned().map(Principal::User);
+            let names = names.chain(one.groups.iter().cloned().map(Principal::Group));
+            let names = names.chain(one.subjects.iter().cloned().map(Principal::Subject));
+            let mut names =
+                names.chain(one.certificates.iter().cloned().map(Principal::Certificate)).peekable();
             if names.peek().is_none() {
                 return Err(problem("names nobody: it needs users, groups, subjects or certificates"));
             }
@@ -93,7 +94,7 @@ impl Roles {
     }
 
     /// The grants of a caller with all these principals.
-    pub(super) fn of(&self, names: impl IntoIterator<Item = Name>) -> Vec<Grant> {
+    pub(super) fn grants(&self, names: impl IntoIterator<Item = Principal>) -> Vec<Grant> {
         names.into_iter().filter_map(|name| self.0.get(&name)).flatten().cloned().collect()
     }
 }
@@ -108,20 +109,22 @@ mod tests {
     }
 
     #[test]
-    fn a_name_has_the_roles_of_its_kind_only() {
+    fn a_principal_has_only_the_roles_of_its_kind() {
         let text = "- {role: reader, all_tenants: true, groups: [sre], users: [ann]}\n\
                     - {role: writer, tenants: [a], certificates: [ann]}\n\
                     - {role: admin, tenants: [a], groups: [sre]}\n";
         let roles = roles(text).expect("valid");
-        let of = |name: Name| roles.of([name]);
-        assert_eq!(of(Name::Group("sre".into())).len(), 2);
-        assert_eq!(of(Name::User("ann".into()))[0].scopes, [Scope::Read].into());
-        assert_eq!(of(Name::Certificate("ann".into()))[0].scopes, [Scope::Write].into());
-        assert!(of(Name::Subject("ann".into())).is_empty() && of(Name::Group("ann".into())).is_empty());
+        let of = |name: Principal| roles.grants([name]);
+        assert_eq!(of(Principal::Group("sre".into())).len(), 2);
+        assert_eq!(of(Principal::User("ann".into()))[0].scopes, [AccessScope::Read].into());
+        assert_eq!(of(Principal::Certificate("ann".into()))[0].scopes, [AccessScope::Write].into());
+        assert!(
+            of(Principal::Subject("ann".into())).is_empty() && of(Principal::Group("ann".into())).is_empty()
+        );
     }
 
     #[test]
-    fn an_entry_says_for_whom_and_for_which_tenants() {
+    fn an_entry_needs_members_and_tenants() {
         for (entry, expected) in [
             ("{role: reader, users: [a]}", "either `tenants"),
             ("{role: reader, all_tenants: true, tenants: [a], users: [a]}", "either `tenants"),

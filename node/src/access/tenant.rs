@@ -12,12 +12,12 @@ use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use saturn_model::TenantId;
 use saturn_proto::senders::isolation::TENANT_HEADERS;
-use saturn_query_frontend::Asker;
+use saturn_query_frontend::QueryContext;
 use saturn_ring::Grant;
 
 use super::caller::Caller;
 use crate::api::error::ApiError;
-use crate::life::Now;
+use crate::life::NodeState;
 
 /// Tenant headers of VictoriaMetrics. Its tenants are pairs of numbers, which do not map to names.
 const NUMBERED_TENANT_HEADERS: [&str; 2] = ["AccountID", "ProjectID"];
@@ -31,13 +31,17 @@ pub(crate) struct Tenant(pub(crate) Arc<saturn_replication::Tenant>);
 pub(crate) struct Tenants {
     all: Vec<Arc<saturn_replication::Tenant>>,
     is_critical: bool,
-    by: String,
+    caller: String,
 }
 
 impl Tenants {
     /// The tenants of a query that another node forwarded.
-    pub(crate) fn of(all: Vec<Arc<saturn_replication::Tenant>>, by: String, is_critical: bool) -> Self {
-        Self { all, is_critical, by }
+    pub(crate) fn forwarded(
+        all: Vec<Arc<saturn_replication::Tenant>>,
+        caller_name: String,
+        is_critical: bool,
+    ) -> Self {
+        Self { all, is_critical, caller: caller_name }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &saturn_replication::Tenant> {
@@ -45,50 +49,50 @@ impl Tenants {
     }
 
     /// The tenants, their strictest limits and the caller.
-    pub(crate) fn asker(&self) -> Asker {
+    pub(crate) fn query_context(&self) -> QueryContext {
         let limits = self.all.iter().map(|tenant| tenant.limits.clone());
-        Asker {
+        QueryContext {
             tenants: self.all.iter().map(|tenant| tenant.id.clone()).collect(),
             limits: limits.reduce(|all, limits| all.strictest(&limits)).unwrap_or_default(),
             is_critical: self.is_critical,
-            by: self.by.clone(),
+            caller: self.caller.clone(),
         }
     }
 
-    pub(crate) fn are_several(&self) -> bool {
+    pub(crate) fn is_federated(&self) -> bool {
         self.all.len() > 1
     }
 
-    pub(crate) fn named(&self, id: &TenantId) -> &saturn_replication::Tenant {
+    pub(crate) fn get(&self, id: &TenantId) -> &saturn_replication::Tenant {
         self.all.iter().find(|tenant| tenant.id == *id).expect("it is one of them")
     }
 }
 
 /// The result of tenant resolution, stored in the request's extensions.
 #[derive(Clone)]
-pub(super) struct Found(Result<Vec<Arc<saturn_replication::Tenant>>, ApiError>);
+pub(super) struct ResolvedTenants(Result<Vec<Arc<saturn_replication::Tenant>>, ApiError>);
 
-impl Found {
+impl ResolvedTenants {
     pub(super) fn names(&self) -> String {
         self.0.iter().flatten().map(|tenant| tenant.id.as_str()).collect::<Vec<_>>().join("|")
     }
 }
 
 /// The query context of a request for one tenant.
-pub(crate) fn asker(tenant: &saturn_replication::Tenant) -> Asker {
+pub(crate) fn query_context(tenant: &saturn_replication::Tenant) -> QueryContext {
     let (tenants, limits) = (vec![tenant.id.clone()], tenant.limits.clone());
-    Asker { tenants, limits, is_critical: false, by: String::new() }
+    QueryContext { tenants, limits, is_critical: false, caller: String::new() }
 }
 
 impl<S: Sync> FromRequestParts<S> for Tenants {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        let Found(tenants) = parts.extensions.get().expect("all routes are behind a guard");
+        let ResolvedTenants(tenants) = parts.extensions.get().expect("all routes are behind a guard");
         let caller: Option<&Caller> = parts.extensions.get();
         let is_critical = caller.is_some_and(Caller::is_critical);
-        let by = caller.map(|caller| caller.name.clone()).unwrap_or_default();
-        Ok(Self { all: tenants.clone()?, is_critical, by })
+        let caller_name = caller.map(|caller| caller.name.clone()).unwrap_or_default();
+        Ok(Self { all: tenants.clone()?, is_critical, caller: caller_name })
     }
 }
 
@@ -108,7 +112,7 @@ impl<S: Sync> FromRequestParts<S> for Tenant {
 
 /// Returns the tenant names of a request, after checking that the grant covers them. An empty set means the
 /// default tenant.
-pub(super) async fn named(
+pub(super) async fn requested_names(
     parts: &mut Parts,
     grant: &Grant,
     from_user: Option<String>,
@@ -123,7 +127,7 @@ pub(super) async fn named(
         ("the user of basic authentication", from_user),
         ("the path", from_path.map(str::to_owned)),
     ];
-    let Some(text) = the_one_named(&sources)? else {
+    let Some(text) = agreed_name(&sources)? else {
         let numbered = NUMBERED_TENANT_HEADERS.into_iter().find(|name| parts.headers.contains_key(*name));
         if let Some(name) = numbered.filter(|_| grant.tenants.is_none()) {
             return Err(ApiError::bad_data(format!(
@@ -149,29 +153,31 @@ pub(super) async fn named(
 }
 
 /// Looks up the current settings of the tenants, and rejects suspended ones.
-pub(super) fn found(names: &BTreeSet<TenantId>, now: &Now, is_operator: bool) -> Found {
+pub(super) fn resolve(names: &BTreeSet<TenantId>, state: &NodeState, is_operator: bool) -> ResolvedTenants {
     let find = || {
-        let coordinator = &now.serving()?.coordinator;
+        let coordinator = &state.serving()?.coordinator;
         if names.is_empty() {
-            let default = coordinator.tenants().unnamed.clone();
+            let default = coordinator.tenants().default_tenant.clone();
             let default = default.expect("the flags of a node name one, and so does the cluster");
             return Ok(vec![coordinator.tenant(&default)]);
         }
         Ok(names.iter().map(|name| coordinator.tenant(name)).collect())
     };
-    let is_refused = |tenant: &Arc<saturn_replication::Tenant>| tenant.is_suspended && !is_operator;
-    Found(find().and_then(|tenants: Vec<_>| match tenants.iter().find(|tenant| is_refused(tenant)) {
-        None => Ok(tenants),
-        Some(tenant) => Err(ApiError::forbidden(format!(
-            "tenant {id} is suspended: an operator can resume it with `saturnctl tenant resume {id}`",
-            id = tenant.id
-        ))),
-    }))
+    let is_rejected = |tenant: &Arc<saturn_replication::Tenant>| tenant.is_suspended && !is_operator;
+    ResolvedTenants(find().and_then(
+        |tenants: Vec<_>| match tenants.iter().find(|tenant| is_rejected(tenant)) {
+            None => Ok(tenants),
+            Some(tenant) => Err(ApiError::forbidden(format!(
+                "tenant {id} is suspended: an operator can resume it with `saturnctl tenant resume {id}`",
+                id = tenant.id
+            ))),
+        },
+    ))
 }
 
 /// Returns the tenant name if all sources that give one agree. A proxy that checks one of the sources can
 /// rely on this.
-fn the_one_named<'a>(sources: &'a [(&str, Option<String>)]) -> Result<Option<&'a str>, ApiError> {
+fn agreed_name<'a>(sources: &'a [(&str, Option<String>)]) -> Result<Option<&'a str>, ApiError> {
     let mut named = sources.iter().filter_map(|(source, name)| Some((source, name.as_deref()?)));
     let Some((source, name)) = named.next() else { return Ok(None) };
     match named.find(|(_, other)| *other != name) {
@@ -196,15 +202,15 @@ fn from_header(headers: &HeaderMap, name: &str) -> Result<Option<String>, ApiErr
 mod tests {
     use axum::extract::Request;
     use axum::http::StatusCode;
-    use saturn_ring::Scope;
+    use saturn_ring::AccessScope;
 
     use super::*;
 
     #[test]
-    fn sources_that_disagree_are_refused() {
+    fn sources_that_disagree_are_rejected() {
         let named = |header: Option<&str>, path: Option<&str>| {
             let sources = [("the header", header.map(Into::into)), ("the path", path.map(Into::into))];
-            the_one_named(&sources).map(|name| name.map(str::to_owned)).map_err(|e| e.into_plain().1)
+            agreed_name(&sources).map(|name| name.map(str::to_owned)).map_err(|e| e.into_plain().1)
         };
         assert_eq!(named(None, None), Ok(None));
         assert_eq!(named(Some("a"), None), Ok(Some("a".into())));
@@ -219,13 +225,13 @@ mod tests {
             names.iter().map(|name| TenantId::new(name).expect("valid")).collect()
         };
         let ask = async |granted: Option<&[&str]>, header: Option<&str>| {
-            let grant = Grant { scopes: Scope::ALL.into(), tenants: granted.map(names) };
+            let grant = Grant { scopes: AccessScope::ALL.into(), tenants: granted.map(names) };
             let mut request = Request::new(());
             if let Some(header) = header {
                 request.headers_mut().insert("x-scope-orgid", header.parse().expect("text"));
             }
             let mut parts = request.into_parts().0;
-            named(&mut parts, &grant, None).await.map_err(|error| error.into_plain().0)
+            requested_names(&mut parts, &grant, None).await.map_err(|error| error.into_plain().0)
         };
         assert_eq!(ask(None, None).await, Ok(names(&[])));
         assert_eq!(ask(None, Some("b|a|b")).await, Ok(names(&["a", "b"])));

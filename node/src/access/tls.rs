@@ -18,15 +18,15 @@ use x509_parser::extensions::GeneralName;
 
 /// An error in a configuration file.
 #[derive(Debug, thiserror::Error)]
-#[error("{path}: {text}")]
-pub(crate) struct Problem {
+#[error("{path}: {message}")]
+pub(crate) struct ConfigFileError {
     path: PathBuf,
-    text: String,
+    message: String,
 }
 
-impl Problem {
+impl ConfigFileError {
     pub(super) fn new(path: &Path, text: impl fmt::Display) -> Self {
-        Self { path: path.to_owned(), text: text.to_string() }
+        Self { path: path.to_owned(), message: text.to_string() }
     }
 }
 
@@ -90,7 +90,7 @@ impl Curve {
 
 /// The contents of the certificate and key files.
 #[derive(PartialEq)]
-pub(super) struct Material {
+pub(super) struct TlsFiles {
     certificate: Vec<u8>,
     key: Vec<u8>,
     client_authorities: Option<Vec<u8>>,
@@ -108,34 +108,34 @@ pub(super) struct Tls {
 
 impl TlsSettings {
     /// Reads the files. Relative paths start at the directory of the configuration file.
-    pub(super) fn read(&self, path: &Path, folder: &Path) -> Result<Material, Problem> {
+    pub(super) fn read(&self, path: &Path, directory: &Path) -> Result<TlsFiles, ConfigFileError> {
         let read = |file: &Path| {
-            let file = folder.join(file);
-            std::fs::read(&file).map_err(|error| Problem::new(&file, error))
+            let file = directory.join(file);
+            std::fs::read(&file).map_err(|error| ConfigFileError::new(&file, error))
         };
         let needed = |key: &str, file: &Option<PathBuf>| match file {
             Some(file) => read(file),
-            None => Err(Problem::new(path, format!("{key} is missing in tls_server_config"))),
+            None => Err(ConfigFileError::new(path, format!("{key} is missing in tls_server_config"))),
         };
-        Ok(Material {
+        Ok(TlsFiles {
             certificate: needed("cert_file", &self.cert_file)?,
             key: needed("key_file", &self.key_file)?,
             client_authorities: self.client_ca_file.as_deref().map(read).transpose()?,
         })
     }
 
-    pub(super) fn load(&self, material: &Material, http2: bool) -> Result<Tls, String> {
-        let certificates = certificates("cert_file", &material.certificate)?;
+    pub(super) fn load(&self, files: &TlsFiles, http2: bool) -> Result<Tls, String> {
+        let certificates = certificates("cert_file", &files.certificate)?;
         let (_, own) = x509_parser::parse_x509_certificate(&certificates[0])
             .map_err(|error| format!("cert_file has an invalid certificate: {error}"))?;
         let expires = own.validity().not_after.timestamp();
-        let key = PrivateKeyDer::from_pem_slice(&material.key)
+        let key = PrivateKeyDer::from_pem_slice(&files.key)
             .map_err(|error| format!("key_file has no private key in PEM: {error}"))?;
         let provider = Arc::new(self.provider()?);
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&self.versions()?)
             .map_err(|error| format!("the TLS settings do not go together: {error}"))?;
-        let builder = match self.verifier(material, provider)? {
+        let builder = match self.verifier(files, provider)? {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };
@@ -194,10 +194,10 @@ impl TlsSettings {
 
     fn verifier(
         &self,
-        material: &Material,
+        files: &TlsFiles,
         provider: Arc<CryptoProvider>,
     ) -> Result<Option<Arc<dyn ClientCertVerifier>>, String> {
-        let authorities = match (self.client_auth_type, &material.client_authorities) {
+        let authorities = match (self.client_auth_type, &files.client_authorities) {
             (ClientAuth::NoClientCert, None) if self.client_allowed_sans.is_empty() => return Ok(None),
             (ClientAuth::NoClientCert, _) => {
                 return Err("client_auth_type is missing: expected RequireAndVerifyClientCert or \
@@ -233,7 +233,7 @@ fn certificates(key: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, S
 
 impl Tls {
     /// Whether every client needs a certificate.
-    pub(super) fn asks_for_certificates(&self) -> bool {
+    pub(super) fn requires_client_certificate(&self) -> bool {
         self.client_auth == ClientAuth::RequireAndVerifyClientCert
     }
 
@@ -250,7 +250,7 @@ impl Tls {
     ) -> std::io::Result<(TlsStream<TcpStream>, Vec<String>)> {
         let stream = self.acceptor.accept(stream).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let names = certificate.map(|certificate| names_in(certificate));
+        let names = certificate.map(|certificate| alternative_names(certificate));
         let is_allowed = |names: &Vec<String>| {
             self.allowed_names.is_empty() || names.iter().any(|name| self.allowed_names.contains(name))
         };
@@ -263,14 +263,14 @@ impl Tls {
 }
 
 /// The subject alternative names of a certificate.
-fn names_in(certificate: &[u8]) -> Vec<String> {
+fn alternative_names(certificate: &[u8]) -> Vec<String> {
     let Ok((_, certificate)) = x509_parser::parse_x509_certificate(certificate) else { return Vec::new() };
     let Ok(Some(names)) = certificate.subject_alternative_name() else { return Vec::new() };
-    names.value.general_names.iter().filter_map(text).collect()
+    names.value.general_names.iter().filter_map(format_name).collect()
 }
 
 /// Formats a name as in `client_allowed_sans`.
-fn text(name: &GeneralName<'_>) -> Option<String> {
+fn format_name(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) | GeneralName::RFC822Name(name) | GeneralName::URI(name) => {
             Some((*name).to_owned())

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 /// Maximum number of concurrent password checks, so that guessing cannot use all cores.
 const CHECKS_MAX: usize = 2;
 /// Size of the cache. Each user needs one entry; negative results are evicted first.
-const REMEMBERED_MAX: usize = 10_000;
+const CACHE_ENTRIES_MAX: usize = 10_000;
 
 /// The users of the web configuration.
 #[derive(Clone)]
@@ -50,36 +50,36 @@ impl Users {
     }
 
     /// The cached result for an `Authorization` header.
-    pub(super) fn remembers(&self, header: &[u8]) -> Option<bool> {
+    pub(super) fn cached(&self, header: &[u8]) -> Option<bool> {
         let digest: [u8; 32] = Sha256::digest(header).into();
         self.0.checked.lock().get(&digest).copied()
     }
 
     /// Whether an `Authorization` header has the name and the password of a user.
-    pub(super) async fn has(&self, header: &[u8]) -> bool {
-        if let Some(is_right) = self.remembers(header) {
-            return is_right;
+    pub(super) async fn verify(&self, header: &[u8]) -> bool {
+        if let Some(is_valid) = self.cached(header) {
+            return is_valid;
         }
         let digest: [u8; 32] = Sha256::digest(header).into();
         let Ok(Some((name, password))) = name_and_password(header) else { return false };
-        let Ok(place) = Arc::clone(&self.0.checks).acquire_owned().await else { return false };
+        let Ok(permit) = Arc::clone(&self.0.checks).acquire_owned().await else { return false };
         // A client opens several connections at once, and all but the first have waited for the permit.
-        if let Some(is_right) = self.remembers(header) {
-            return is_right;
+        if let Some(is_valid) = self.cached(header) {
+            return is_valid;
         }
         let users = Arc::clone(&self.0);
         let check = move || {
             // The check continues if the client disconnects, so it holds the permit.
-            let _place = place;
-            let is_right = users.is_password(&name, &password);
+            let _permit = permit;
+            let is_valid = users.is_password(&name, &password);
             let mut checked = users.checked.lock();
-            if checked.len() >= REMEMBERED_MAX {
-                checked.retain(|_, is_right| *is_right);
+            if checked.len() >= CACHE_ENTRIES_MAX {
+                checked.retain(|_, is_valid| *is_valid);
             }
-            if checked.len() < REMEMBERED_MAX {
-                checked.insert(digest, is_right);
+            if checked.len() < CACHE_ENTRIES_MAX {
+                checked.insert(digest, is_valid);
             }
-            is_right
+            is_valid
         };
         tokio::task::spawn_blocking(check).await.unwrap_or(false)
     }
@@ -98,10 +98,10 @@ impl Inner {
 /// An `Authorization` header with the scheme `Basic` that cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 #[error("the Authorization header is not valid basic authentication")]
-pub(super) struct Malformed;
+pub(super) struct MalformedBasicAuth;
 
 /// Decodes the user name and password of an `Authorization` header. Returns `None` for other schemes.
-pub(super) fn name_and_password(header: &[u8]) -> Result<Option<(String, String)>, Malformed> {
+pub(super) fn name_and_password(header: &[u8]) -> Result<Option<(String, String)>, MalformedBasicAuth> {
     let Some((scheme, encoded)) = std::str::from_utf8(header).ok().and_then(|text| text.split_once(' '))
     else {
         return Ok(None);
@@ -109,9 +109,10 @@ pub(super) fn name_and_password(header: &[u8]) -> Result<Option<(String, String)
     if !scheme.eq_ignore_ascii_case("basic") {
         return Ok(None);
     }
-    let decoded = base64::engine::general_purpose::STANDARD.decode(encoded.trim()).map_err(|_| Malformed)?;
-    let text = String::from_utf8(decoded).map_err(|_| Malformed)?;
-    let (name, password) = text.split_once(':').ok_or(Malformed)?;
+    let decoded =
+        base64::engine::general_purpose::STANDARD.decode(encoded.trim()).map_err(|_| MalformedBasicAuth)?;
+    let text = String::from_utf8(decoded).map_err(|_| MalformedBasicAuth)?;
+    let (name, password) = text.split_once(':').ok_or(MalformedBasicAuth)?;
     Ok(Some((name.to_owned(), password.to_owned())))
 }
 
@@ -129,22 +130,22 @@ mod tests {
         let users = Users::new(&BTreeMap::from([("ann".to_owned(), hash)])).expect("valid").expect("one");
         // The second result comes from the cache.
         for _ in 0..2 {
-            assert!(users.has(&header("ann:correct horse")).await);
+            assert!(users.verify(&header("ann:correct horse")).await);
             for wrong in ["ann:wrong", "ann:", "bob:correct horse", ":correct horse", "ann"] {
-                assert!(!users.has(&header(wrong)).await, "{wrong}");
+                assert!(!users.verify(&header(wrong)).await, "{wrong}");
             }
-            assert!(!users.has(b"").await && !users.has(b"Bearer ann").await);
+            assert!(!users.verify(b"").await && !users.verify(b"Bearer ann").await);
         }
     }
 
     /// Otherwise a client could use all cores by disconnecting and retrying.
     #[tokio::test]
-    async fn a_check_keeps_its_place_when_the_client_hangs_up() {
+    async fn a_check_keeps_its_permit_when_the_client_disconnects() {
         let hash = bcrypt::hash("correct horse", 10).expect("hashes");
         let users = Users::new(&BTreeMap::from([("ann".to_owned(), hash)])).expect("valid").expect("one");
         for _ in 0..CHECKS_MAX {
             let header = header("ann:wrong");
-            let mut asked = Box::pin(users.has(&header));
+            let mut asked = Box::pin(users.verify(&header));
             assert!(futures::poll!(&mut asked).is_pending());
         }
         assert_eq!(users.0.checks.available_permits(), 0);

@@ -17,15 +17,15 @@ use prometheus_client::registry::Registry;
 use saturn_proto::audit::AuditEntry;
 use serde::Deserialize;
 
-use super::audit::Audit;
+use super::audit::AuditLog;
 use super::issuers::{Issuer, IssuerSettings};
-use super::provider::{Provider, SignInSettings};
+use super::provider::{OidcProvider, SignInSettings};
 use super::roles::{RoleSettings, Roles};
-use super::tls::{Material, Problem, Tls, TlsSettings};
+use super::tls::{ConfigFileError, Tls, TlsFiles, TlsSettings};
 use super::users::Users;
 
 /// How often the files are checked for changes.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
 /// The response headers that the file may set, as in Prometheus.
 const HEADERS: [&str; 5] = [
     "Content-Security-Policy",
@@ -62,7 +62,7 @@ impl Default for HttpSettings {
 
 /// A loaded web configuration.
 #[derive(Default)]
-pub(crate) struct Web {
+pub(crate) struct ActiveWebConfig {
     /// The files that it was loaded from.
     files: Files,
     /// `None` means plain HTTP.
@@ -73,30 +73,30 @@ pub(crate) struct Web {
     pub(super) roles: Roles,
     pub(super) issuers: Vec<Issuer>,
     /// The OpenID Connect provider, if sign-in is configured.
-    pub(super) provider: Option<Provider>,
+    pub(super) provider: Option<OidcProvider>,
     /// Headers that are added to every response.
     pub(super) headers: HeaderMap,
 }
 
-impl Web {
+impl ActiveWebConfig {
     /// Whether the configuration rejects unauthenticated clients.
-    fn is_closed(&self) -> bool {
-        self.knows_names() || self.asks_for_certificates()
+    fn requires_authentication(&self) -> bool {
+        self.has_principals() || self.requires_client_certificate()
     }
 
     /// Whether the configuration has users or roles. Tokens and sign-in do not work without roles.
-    fn knows_names(&self) -> bool {
+    fn has_principals(&self) -> bool {
         self.users.is_some() || !self.roles.is_empty()
     }
 
     /// Whether every client needs a certificate.
-    fn asks_for_certificates(&self) -> bool {
-        self.tls.as_ref().is_some_and(Tls::asks_for_certificates)
+    fn requires_client_certificate(&self) -> bool {
+        self.tls.as_ref().is_some_and(Tls::requires_client_certificate)
     }
 
     /// Whether a client that can connect needs no further credentials.
     pub(super) fn is_open(&self, allows_anonymous: bool) -> bool {
-        !self.knows_names() && (allows_anonymous || self.asks_for_certificates())
+        !self.has_principals() && (allows_anonymous || self.requires_client_certificate())
     }
 
     /// Fetches the keys that token issuers publish.
@@ -110,7 +110,7 @@ impl Web {
 #[derive(Clone, Default)]
 pub(crate) struct WebConfig {
     path: Option<PathBuf>,
-    web: Arc<RwLock<Arc<Web>>>,
+    active: Arc<RwLock<Arc<ActiveWebConfig>>>,
 }
 
 /// Two handles are equal if they read the same file.
@@ -131,40 +131,40 @@ impl fmt::Debug for WebConfig {
 
 impl WebConfig {
     /// Reads the file.
-    pub(crate) fn read(path: PathBuf) -> Result<Self, Problem> {
+    pub(crate) fn read(path: PathBuf) -> Result<Self, ConfigFileError> {
         let web = Files::read(&path)?.load(&path)?;
-        Ok(Self { path: Some(path), web: Arc::new(RwLock::new(Arc::new(web))) })
+        Ok(Self { path: Some(path), active: Arc::new(RwLock::new(Arc::new(web))) })
     }
 
     /// The configuration that is in effect.
-    pub(super) fn now(&self) -> Arc<Web> {
-        Arc::clone(&self.web.read())
+    pub(super) fn current(&self) -> Arc<ActiveWebConfig> {
+        Arc::clone(&self.active.read())
     }
 
     /// Whether the configuration rejects unauthenticated clients.
-    pub(crate) fn is_closed(&self) -> bool {
-        self.now().is_closed()
+    pub(crate) fn requires_authentication(&self) -> bool {
+        self.current().requires_authentication()
     }
 
     /// Expiry of the server certificate, in Unix seconds. `None` without TLS.
     pub(crate) fn expires(&self) -> Option<i64> {
-        self.now().tls.as_ref().map(Tls::expires)
+        self.current().tls.as_ref().map(Tls::expires)
     }
 
     /// Reloads the files and the issuers' keys when they change. Never returns. Removed passwords are
     /// rejected after the reload.
-    pub(crate) async fn follow(self, registry: Arc<Mutex<Registry>>, audit: Audit) {
+    pub(crate) async fn watch(self, registry: Arc<Mutex<Registry>>, audit: AuditLog) {
         let Some(path) = self.path.clone() else { return std::future::pending().await };
         let keys = async {
             loop {
-                self.now().refresh().await;
-                tokio::time::sleep(LOOK_EVERY).await;
+                self.current().refresh().await;
+                tokio::time::sleep(RELOAD_INTERVAL).await;
             }
         };
-        tokio::join!(self.follow_files(&path, registry, audit), keys);
+        tokio::join!(self.watch_files(&path, registry, audit), keys);
     }
 
-    async fn follow_files(&self, path: &Path, registry: Arc<Mutex<Registry>>, audit: Audit) {
+    async fn watch_files(&self, path: &Path, registry: Arc<Mutex<Registry>>, audit: AuditLog) {
         let (is_valid, expires) = (Gauge::<i64>::default(), Gauge::<i64>::default());
         let help = "Whether --web.config.file and its certificates are valid as they are now";
         registry.lock().register("saturn_web_config_valid", help, is_valid.clone());
@@ -174,8 +174,8 @@ impl WebConfig {
         loop {
             expires.set(self.expires().unwrap_or_default());
             is_valid.set(last.is_none().into());
-            tokio::time::sleep(LOOK_EVERY).await;
-            let problem = self.renew(path, &audit).await.err().map(|problem| problem.to_string());
+            tokio::time::sleep(RELOAD_INTERVAL).await;
+            let problem = self.reload(path, &audit).await.err().map(|problem| problem.to_string());
             if let Some(error) = problem.as_ref().filter(|_| problem != last) {
                 tracing::error!(error, "the web configuration is invalid; the last valid one stays in force");
             }
@@ -184,16 +184,16 @@ impl WebConfig {
     }
 
     /// Reloads the files if they have changed.
-    async fn renew(&self, path: &Path, audit: &Audit) -> Result<(), Problem> {
-        let (file, now) = (path.to_owned(), self.now());
+    async fn reload(&self, path: &Path, audit: &AuditLog) -> Result<(), ConfigFileError> {
+        let (file, current) = (path.to_owned(), self.current());
         // The files may be on a slow disk.
-        let changed = tokio::task::spawn_blocking(move || changed(&file, &now)).await;
+        let changed = tokio::task::spawn_blocking(move || load_if_changed(&file, &current)).await;
         let Some(web) = changed.expect("reading files does not panic")? else { return Ok(()) };
         // Fetch the keys first, or tokens would be rejected for a moment.
         web.refresh().await;
-        *self.web.write() = Arc::new(web);
+        *self.active.write() = Arc::new(web);
         tracing::info!(path = %path.display(), "the changed web configuration is in force");
-        audit.note(AuditEntry {
+        audit.record_in_background(AuditEntry {
             who: "the file".to_owned(),
             what: "web configuration changed".to_owned(),
             with: path.display().to_string(),
@@ -204,16 +204,19 @@ impl WebConfig {
 }
 
 /// Loads the files if they differ from the current configuration.
-fn changed(path: &Path, now: &Web) -> Result<Option<Web>, Problem> {
+fn load_if_changed(
+    path: &Path,
+    current: &ActiveWebConfig,
+) -> Result<Option<ActiveWebConfig>, ConfigFileError> {
     let files = Files::read(path)?;
-    if files == now.files {
+    if files == current.files {
         return Ok(None);
     }
     let web = files.load(path)?;
     // A mistake in the file must not turn authentication off.
-    if now.is_closed() && !web.is_closed() {
+    if current.requires_authentication() && !web.requires_authentication() {
         let text = "no users are left, so everybody could come in: add one, or restart the node to allow it";
-        return Err(Problem::new(path, text));
+        return Err(ConfigFileError::new(path, text));
     }
     Ok(Some(web))
 }
@@ -222,32 +225,32 @@ fn changed(path: &Path, now: &Web) -> Result<Option<Web>, Problem> {
 #[derive(Default, PartialEq)]
 struct Files {
     settings: Settings,
-    certificates: Option<Material>,
+    certificates: Option<TlsFiles>,
     /// Keys and secrets, by their paths in the configuration.
     named: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 impl Files {
-    fn read(path: &Path) -> Result<Self, Problem> {
-        let text = std::fs::read_to_string(path).map_err(|error| Problem::new(path, error))?;
-        let settings: Settings =
-            serde_saphyr::from_str(&text).map_err(|error| Problem::new(path, error.without_snippet()))?;
-        let folder = path.parent().unwrap_or(Path::new("."));
+    fn read(path: &Path) -> Result<Self, ConfigFileError> {
+        let text = std::fs::read_to_string(path).map_err(|error| ConfigFileError::new(path, error))?;
+        let settings: Settings = serde_saphyr::from_str(&text)
+            .map_err(|error| ConfigFileError::new(path, error.without_snippet()))?;
+        let directory = path.parent().unwrap_or(Path::new("."));
         let certificates =
-            settings.tls_server_config.as_ref().map(|tls| tls.read(path, folder)).transpose()?;
+            settings.tls_server_config.as_ref().map(|tls| tls.read(path, directory)).transpose()?;
         let keys = settings.token_issuers.iter().filter_map(|issuer| issuer.keys_file.as_ref());
         let secret = settings.sign_in.iter().filter_map(|sign_in| sign_in.client_secret_file.as_ref());
         let read = |file: &PathBuf| {
-            let path = folder.join(file);
-            let content = std::fs::read(&path).map_err(|error| Problem::new(&path, error))?;
+            let path = directory.join(file);
+            let content = std::fs::read(&path).map_err(|error| ConfigFileError::new(&path, error))?;
             Ok((file.clone(), content))
         };
         let named = keys.chain(secret).map(read).collect::<Result<_, _>>()?;
         Ok(Self { settings, certificates, named })
     }
 
-    fn load(self, path: &Path) -> Result<Web, Problem> {
-        let problem = |text: String| Problem::new(path, text);
+    fn load(self, path: &Path) -> Result<ActiveWebConfig, ConfigFileError> {
+        let problem = |text: String| ConfigFileError::new(path, text);
         let Settings { tls_server_config, http_server_config, basic_auth_users, .. } = &self.settings;
         let tls = match (tls_server_config, &self.certificates) {
             (Some(settings), Some(material)) => {
@@ -271,13 +274,13 @@ impl Files {
         let issuer = |one: &IssuerSettings| Issuer::new(one.clone(), content(&one.keys_file));
         let issuers: Result<Vec<_>, _> = self.settings.token_issuers.iter().map(issuer).collect();
         let provider = self.settings.sign_in.as_ref();
-        let provider = provider.map(|one| Provider::new(one.clone(), content(&one.client_secret_file)));
+        let provider = provider.map(|one| OidcProvider::new(one.clone(), content(&one.client_secret_file)));
         let (issuers, provider) = (issuers.map_err(problem)?, provider.transpose().map_err(problem)?);
         if roles.is_empty() && (provider.is_some() || !issuers.is_empty()) {
             let text = "roles is missing: without it, token_issuers and sign_in let nobody do anything";
             return Err(problem(text.to_owned()));
         }
-        Ok(Web { files: self, tls, users, roles, issuers, provider, headers })
+        Ok(ActiveWebConfig { files: self, tls, users, roles, issuers, provider, headers })
     }
 }
 
@@ -286,28 +289,28 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<WebConfig, String> {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("web.yml");
+        let directory = tempfile::tempdir().expect("a folder");
+        let path = directory.path().join("web.yml");
         std::fs::write(&path, text).expect("writes");
         WebConfig::read(path).map_err(|problem| problem.to_string())
     }
 
     #[test]
-    fn whoever_has_no_role_stays_outside_also_on_this_host() {
+    fn roles_turn_anonymous_access_off() {
         let roles = "roles: [{role: writer, all_tenants: true, certificates: [agent.example.com]}]\n";
-        assert!(!read(roles).expect("valid").now().is_open(true));
-        assert!(read("").expect("valid").now().is_open(true));
+        assert!(!read(roles).expect("valid").current().is_open(true));
+        assert!(read("").expect("valid").current().is_open(true));
     }
 
     #[test]
-    fn a_file_of_prometheus_is_read_and_a_wrong_one_says_why() {
+    fn prometheus_files_load_and_errors_give_a_reason() {
         let hash = "$2b$04$YgTaS3dHY4OdV1JXQ7bGHuTRNLJuqF4ZbFoYBGJWPrmCrM7vBSRS6";
         let config = read(&format!(
             "http_server_config:\n  http2: false\n  headers:\n    X-Frame-Options: deny\nbasic_auth_users:\n  ann: {hash}\n"
         ));
-        let web = config.expect("valid").now();
-        assert!(web.is_closed() && web.headers["x-frame-options"] == "deny");
-        assert!(!read("").expect("an empty file opens nothing").is_closed());
+        let web = config.expect("valid").current();
+        assert!(web.requires_authentication() && web.headers["x-frame-options"] == "deny");
+        assert!(!read("").expect("an empty file opens nothing").requires_authentication());
 
         for (text, expected) in [
             ("basic_auth_user: {}\n", "basic_auth_user"),

@@ -4,22 +4,22 @@
 use std::time::Duration;
 
 use saturn_model::TenantId;
-use saturn_ruler::alertmanager::state::{Delivery, Report};
+use saturn_ruler::alertmanager::state::{Delivery, GroupNotification};
 use serde::{Deserialize, Serialize};
 
 use super::Alerting;
-use crate::access::sealed::{seal, unseal};
+use crate::access::sealed::{sign, verify};
 use crate::api::error::ApiError;
 
 /// The path of the acknowledgement page.
-pub(super) const PAGE: &str = "/-/acknowledge";
+pub(super) const PATH: &str = "/-/acknowledge";
 /// How long a link is valid. A repeated notification carries a new link.
-const LIVES: Duration = Duration::from_secs(7 * 86_400);
+const LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 const PURPOSE: &str = "acknowledge";
 
 /// The alert group that a link acknowledges.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Invitation {
+pub(super) struct LinkTarget {
     pub(super) tenant: TenantId,
     /// The id of the alert group.
     pub(super) group: String,
@@ -28,21 +28,23 @@ pub(super) struct Invitation {
 impl Alerting {
     /// The link for a notification. Empty if all its alerts are resolved, or if several groups share the
     /// message.
-    pub(super) fn link(&self, tenant: &TenantId, delivery: &Delivery) -> String {
-        let [Report { group, alerts, .. }] = &delivery.reports[..] else { return String::new() };
-        let Ok(cluster) = self.now.cluster() else { return String::new() };
+    pub(super) fn ack_link(&self, tenant: &TenantId, delivery: &Delivery) -> String {
+        let [GroupNotification { group, alerts, .. }] = &delivery.notifications[..] else {
+            return String::new();
+        };
+        let Ok(cluster) = self.state.cluster() else { return String::new() };
         if alerts.iter().all(|alert| alert.resolved_at.is_some()) {
             return String::new();
         }
-        let invitation = Invitation { tenant: tenant.clone(), group: group.clone() };
-        let sealed = seal(PURPOSE, invitation, LIVES, &cluster.cookie_keys());
-        format!("{}{PAGE}?link={sealed}", self.settings.external_url)
+        let target = LinkTarget { tenant: tenant.clone(), group: group.clone() };
+        let token = sign(PURPOSE, target, LIFETIME, &cluster.cookie_keys());
+        format!("{}{PATH}?link={token}", self.config.external_url)
     }
 
     /// Verifies a link and returns its target.
-    pub(super) fn invitation(&self, link: &str) -> Result<Invitation, ApiError> {
-        let invitation = unseal(PURPOSE, link, &self.now.cluster()?.cookie_keys());
-        invitation.ok_or_else(|| {
+    pub(super) fn verify_ack_link(&self, link: &str) -> Result<LinkTarget, ApiError> {
+        let target = verify(PURPOSE, link, &self.state.cluster()?.cookie_keys());
+        target.ok_or_else(|| {
             ApiError::forbidden(
                 "this link is not complete, or older than 7 days: use the newest message about the alert",
             )

@@ -10,8 +10,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use saturn_model::TenantId;
-use saturn_ruler::alertmanager::notifier::Outcome;
-use saturn_ruler::alertmanager::payloads::Verdict;
+use saturn_ruler::alertmanager::notifier::DeliveryOutcome;
+use saturn_ruler::alertmanager::payloads::ResponseVerdict;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TenantLabel {
@@ -37,7 +37,7 @@ pub(super) struct AlertingMetrics {
     busy: Gauge<f64, AtomicU64>,
 }
 
-fn of(tenant: &TenantId) -> TenantLabel {
+fn tenant_label(tenant: &TenantId) -> TenantLabel {
     TenantLabel { tenant: tenant.to_string() }
 }
 
@@ -89,7 +89,7 @@ impl AlertingMetrics {
     }
 
     /// Records an evaluation of a group.
-    pub(super) fn evaluated(&self, tenant: &TenantId, rules: (usize, usize, usize), seconds: f64) {
+    pub(super) fn record_evaluation(&self, tenant: &TenantId, rules: (usize, usize, usize), seconds: f64) {
         let (all, failed, incomplete) = rules;
         for (family, count) in [
             (&self.evaluations, all),
@@ -97,39 +97,44 @@ impl AlertingMetrics {
             (&self.incomplete, incomplete),
             (&self.caught_up, 0),
         ] {
-            family.get_or_create(&of(tenant)).inc_by(count as u64);
+            family.get_or_create(&tenant_label(tenant)).inc_by(count as u64);
         }
         self.groups.observe(seconds);
     }
 
     /// Sets how far each tenant's rules lag behind on this node.
-    pub(super) fn are_behind(&self, lags_ms: &BTreeMap<TenantId, i64>) {
+    pub(super) fn set_lags(&self, lags_ms: &BTreeMap<TenantId, i64>) {
         self.lag_seconds.clear();
         for (tenant, lag_ms) in lags_ms {
-            self.lag_seconds.get_or_create(&of(tenant)).set(*lag_ms as f64 / 1000.0);
+            self.lag_seconds.get_or_create(&tenant_label(tenant)).set(*lag_ms as f64 / 1000.0);
         }
     }
 
-    pub(super) fn is_busy(&self, share: f64) {
+    pub(super) fn set_busy(&self, share: f64) {
         self.busy.set(share);
     }
 
-    pub(super) fn caught_up(&self, tenant: &TenantId, slots: usize) {
-        if slots > 0 {
-            self.caught_up.get_or_create(&of(tenant)).inc_by(slots as u64);
+    pub(super) fn record_catch_up(&self, tenant: &TenantId, evaluations: usize) {
+        if evaluations > 0 {
+            self.caught_up.get_or_create(&tenant_label(tenant)).inc_by(evaluations as u64);
         }
     }
 
-    pub(super) fn notified(&self, kind: &str, verdict: &Verdict, latency_ms: impl FnOnce() -> Option<i64>) {
+    pub(super) fn record_notification(
+        &self,
+        kind: &str,
+        verdict: &ResponseVerdict,
+        latency_ms: impl FnOnce() -> Option<i64>,
+    ) {
         let outcome = match verdict.outcome {
-            Outcome::Delivered { .. } => {
+            DeliveryOutcome::Delivered { .. } => {
                 if let Some(latency_ms) = latency_ms() {
                     self.latency_seconds.observe(latency_ms as f64 / 1000.0);
                 }
                 "delivered"
             }
-            Outcome::Retry { .. } => "retried",
-            Outcome::Failed => "failed",
+            DeliveryOutcome::Retry { .. } => "retried",
+            DeliveryOutcome::Failed => "failed",
         };
         let labels = DeliveryLabels { integration: kind.to_owned(), outcome };
         self.notifications.get_or_create(&labels).inc();

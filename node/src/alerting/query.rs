@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use saturn_model::{TenantId, TimestampMs};
 use saturn_query_frontend::{
-    Asker, Detail, EarlierAnswers, LabelFilters, QueryAnswer, QueryError, QueryRequest, QueryTime,
+    CacheMode, LabelFilters, QueryContext, QueryError, QueryRequest, QueryResponse, QueryTime, ReadResolution,
 };
-use saturn_ruler::rules::Answer;
+use saturn_ruler::rules::RuleQueryResult;
 
-use crate::access::tenant::asker;
+use crate::access::tenant::query_context;
 use crate::life::Serving;
 
 /// Runs an instant query of a rule.
@@ -18,7 +18,7 @@ pub(super) async fn query(
     text: &str,
     time: TimestampMs,
     lookback_ms: Option<i64>,
-) -> Answer {
+) -> RuleQueryResult {
     query_at(serving, tenant, text, QueryTime::Instant(time), (lookback_ms, Duration::ZERO)).await
 }
 
@@ -29,30 +29,30 @@ pub(super) async fn query_at(
     text: &str,
     time: QueryTime,
     (lookback_ms, age_max): (Option<i64>, Duration),
-) -> Answer {
+) -> RuleQueryResult {
     let tenant = serving.coordinator.tenant(tenant);
     if tenant.is_suspended {
-        return Answer::Failed(format!("tenant {} is suspended", tenant.id));
+        return RuleQueryResult::Failed(format!("tenant {} is suspended", tenant.id));
     }
     let request = QueryRequest {
         // Rules go ahead of dashboards in the query queue, because a missed alert is worse than a slow graph.
-        asker: Asker { is_critical: true, by: "rules".into(), ..asker(&tenant) },
+        context: QueryContext { is_critical: true, caller: "rules".into(), ..query_context(&tenant) },
         text: text.to_owned(),
         time,
         timeout: None,
         lookback_ms,
-        answers: EarlierAnswers::Used,
+        cache: CacheMode::Use,
         age_max,
-        detail: Detail::Enough,
+        resolution: ReadResolution::Auto,
         filters: LabelFilters::default(),
     };
     match serving.frontend.query(request).await {
-        Ok(QueryAnswer { value, missing, .. }) if missing.is_empty() => Answer::Complete(value),
-        Ok(QueryAnswer { missing, .. }) => Answer::Incomplete(missing.join("; ")),
+        Ok(QueryResponse { value, missing, .. }) if missing.is_empty() => RuleQueryResult::Complete(value),
+        Ok(QueryResponse { missing, .. }) => RuleQueryResult::Incomplete(missing.join("; ")),
         Err(
             error @ (QueryError::Invalid { .. } | QueryError::InvalidRange(_) | QueryError::Execution(_)),
-        ) => Answer::Failed(error.to_string()),
+        ) => RuleQueryResult::Failed(error.to_string()),
         // These errors say nothing about the data.
-        Err(error) => Answer::Incomplete(error.to_string()),
+        Err(error) => RuleQueryResult::Incomplete(error.to_string()),
     }
 }

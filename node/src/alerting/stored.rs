@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-use saturn_cluster::Row;
+use saturn_cluster::StoreEntry;
 use saturn_model::{Fingerprint, ShardId, TenantId, TimestampMs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -29,9 +29,9 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b'/').add(b'%');
 const DELETED_FOR_MS: i64 = 30 * 86_400_000;
 
 /// The zstd level of large documents, which are rarely written.
-const PACKED_LEVEL: i32 = 9;
+const COMPRESSION_LEVEL: i32 = 9;
 /// Larger than the largest request.
-const UNPACKED_BYTES_MAX: usize = 8 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 8 << 20;
 
 /// The full name of a rule group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -72,7 +72,8 @@ pub(super) struct Dashboard {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Event {
     pub(super) at: TimestampMs,
-    pub(super) what: What,
+    #[serde(rename = "what")]
+    pub(super) kind: EventKind,
     /// The labels of the alert, or the common labels of a notification's alerts.
     pub(super) labels: BTreeMap<String, String>,
     /// The user who caused the event, if any.
@@ -86,7 +87,7 @@ pub(super) struct Event {
 /// The kind of a history event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum What {
+pub(super) enum EventKind {
     /// The condition holds, but not yet for the rule's `for` duration.
     Pending,
     /// The condition ended before the alert fired.
@@ -106,12 +107,13 @@ pub(super) enum What {
     /// A user acknowledged the alert.
     Acknowledged,
     /// An annotation that explains graphs, such as a deployment.
-    Marked,
+    #[serde(rename = "marked")]
+    Annotation,
 }
 
 impl Document {
     /// Whether this is a deletion that no longer needs to be remembered.
-    pub(super) fn is_forgotten(&self, now: TimestampMs) -> bool {
+    pub(super) fn is_expired_deletion(&self, now: TimestampMs) -> bool {
         self.text.is_none() && now.0 - self.at.0 > DELETED_FOR_MS
     }
 }
@@ -130,7 +132,7 @@ impl GroupName {
 }
 
 /// The shard that holds a tenant's store.
-pub(super) fn desk_shard(tenant: &TenantId, shards: u16) -> ShardId {
+pub(super) fn tenant_shard(tenant: &TenantId, shards: u16) -> ShardId {
     Fingerprint::of(tenant, "").shard(shards)
 }
 
@@ -152,14 +154,14 @@ pub(super) fn state_key(key: &str) -> Option<&str> {
 }
 
 /// An entry that stores a value as JSON.
-pub(super) fn put(key: String, value: &impl Serialize) -> Row {
+pub(super) fn put(key: String, value: &impl Serialize) -> StoreEntry {
     let value = serde_json::to_vec(value).expect("plain data can be written");
-    Row { key: key.into(), value: Some(value) }
+    StoreEntry { key: key.into(), value: Some(value) }
 }
 
 /// An entry that removes a key.
-pub(super) fn remove(key: impl Into<Vec<u8>>) -> Row {
-    Row { key: key.into(), value: None }
+pub(super) fn remove(key: impl Into<Vec<u8>>) -> StoreEntry {
+    StoreEntry { key: key.into(), value: None }
 }
 
 /// Parses the value of an entry.
@@ -168,20 +170,22 @@ pub(super) fn read<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, St
 }
 
 /// Compresses a large document, and encodes it as Base64.
-pub(super) fn pack(text: &str) -> Result<String, String> {
-    let packed = zstd::bulk::compress(text.as_bytes(), PACKED_LEVEL).map_err(|error| error.to_string())?;
-    Ok(BASE64_STANDARD.encode(packed))
+pub(super) fn compress(text: &str) -> Result<String, String> {
+    let compressed =
+        zstd::bulk::compress(text.as_bytes(), COMPRESSION_LEVEL).map_err(|error| error.to_string())?;
+    Ok(BASE64_STANDARD.encode(compressed))
 }
 
 /// Reverses [`compress`].
-pub(super) fn unpack(packed: &str) -> Result<String, String> {
-    let packed = BASE64_STANDARD.decode(packed).map_err(|error| error.to_string())?;
-    let text = zstd::bulk::decompress(&packed, UNPACKED_BYTES_MAX).map_err(|error| error.to_string())?;
+pub(super) fn decompress(compressed: &str) -> Result<String, String> {
+    let compressed = BASE64_STANDARD.decode(compressed).map_err(|error| error.to_string())?;
+    let text =
+        zstd::bulk::decompress(&compressed, DECOMPRESSED_BYTES_MAX).map_err(|error| error.to_string())?;
     String::from_utf8(text).map_err(|error| error.to_string())
 }
 
 /// The entry that stores an event.
-pub(super) fn event_row(tenant: &TenantId, event: &Event) -> Row {
+pub(super) fn event_entry(tenant: &TenantId, event: &Event) -> StoreEntry {
     // The random suffix keeps events with the same timestamp apart.
     let number = getrandom::u32().unwrap_or_default();
     put(key(["event", tenant.as_str(), &format!("{:015}", event.at.0), &format!("{number:08x}")]), event)
@@ -192,12 +196,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn packed_texts_are_short_and_whole() {
+    fn compressed_documents_are_small_and_round_trip() {
         let text = r#"{"type":"timeseries","title":"é"},"#.repeat(1000);
-        let packed = pack(&text).expect("text");
-        assert!(packed.len() < text.len() / 50, "{}", packed.len());
-        assert_eq!(unpack(&packed), Ok(text));
-        assert!(unpack("no base64").is_err() && unpack("AAAA").is_err());
+        let compressed = compress(&text).expect("text");
+        assert!(compressed.len() < text.len() / 50, "{}", compressed.len());
+        assert_eq!(decompress(&compressed), Ok(text));
+        assert!(decompress("no base64").is_err() && decompress("AAAA").is_err());
     }
 
     #[test]

@@ -9,7 +9,7 @@ use serde::Serialize;
 /// The start of a successful response.
 const BEFORE_DATA: &str = r#"{"status":"success","data":"#;
 /// Chunk size of streamed responses.
-pub(crate) const PIECE_BYTES: usize = 64 << 10;
+pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 
 /// The warnings, infos and trace of a successful response.
 #[derive(Debug, Default)]
@@ -24,20 +24,20 @@ pub(crate) struct Warnings {
 }
 
 /// A successful response whose `data` is JSON already.
-pub(crate) fn success(data: &str, notes: &Warnings) -> Response {
-    json_response(StatusCode::OK, notes, format!("{BEFORE_DATA}{data}{}", after_data(notes)).into())
+pub(crate) fn success(data: &str, extras: &Warnings) -> Response {
+    json_response(StatusCode::OK, extras, format!("{BEFORE_DATA}{data}{}", after_data(extras)).into())
 }
 
 /// The part of a successful response that follows the data.
-fn after_data(notes: &Warnings) -> String {
+fn after_data(extras: &Warnings) -> String {
     let mut text = String::new();
-    let warnings: Vec<&String> = notes.warnings.iter().chain(&notes.missing).collect();
-    for (key, texts) in [("warnings", warnings), ("infos", notes.infos.iter().collect())] {
+    let warnings: Vec<&String> = extras.warnings.iter().chain(&extras.missing).collect();
+    for (key, texts) in [("warnings", warnings), ("infos", extras.infos.iter().collect())] {
         if !texts.is_empty() {
             text.push_str(&format!(",\"{key}\":{}", to_json(&texts)));
         }
     }
-    if let Some(trace) = &notes.trace {
+    if let Some(trace) = &extras.trace {
         text.push_str(&format!(",\"trace\":{}", to_json(trace)));
     }
     text.push('}');
@@ -45,20 +45,20 @@ fn after_data(notes: &Warnings) -> String {
 }
 
 /// A successful response whose data is any serializable value.
-pub(crate) fn success_of<T: Serialize>(data: &T, notes: &Warnings) -> Response {
-    success(&to_json(data), notes)
+pub(crate) fn success_of<T: Serialize>(data: &T, extras: &Warnings) -> Response {
+    success(&to_json(data), extras)
 }
 
-pub(super) fn json_response(status: StatusCode, notes: &Warnings, body: Body) -> Response {
+pub(super) fn json_response(status: StatusCode, extras: &Warnings, body: Body) -> Response {
     let mut response = (status, [(CONTENT_TYPE, "application/json")], body).into_response();
-    if !notes.missing.is_empty() {
+    if !extras.missing.is_empty() {
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     }
     response
 }
 
 /// The response of another node to a forwarded request.
-pub(crate) fn passed_on(status: StatusCode, body: Body) -> Response {
+pub(crate) fn forwarded(status: StatusCode, body: Body) -> Response {
     json_response(status, &Warnings::default(), body)
 }
 
@@ -68,42 +68,42 @@ pub(crate) fn to_json<T: Serialize + ?Sized>(value: &T) -> String {
 
 /// A successful response whose data is a list between the strings `before` and `after`. A long list is
 /// streamed in chunks while the client reads it; `memory` accounts for the items until then.
-pub(crate) fn success_of_many<T: Send + 'static>(
+pub(crate) fn success_streamed<T: Send + 'static>(
     items: Vec<T>,
     write: fn(&mut String, &T),
     (before, after): (&str, String),
-    notes: &Warnings,
+    extras: &Warnings,
     memory: impl Send + 'static,
 ) -> Response {
-    let mut piece = format!("{BEFORE_DATA}{before}[");
-    let after = format!("]{after}{}", after_data(notes));
+    let mut chunk = format!("{BEFORE_DATA}{before}[");
+    let after = format!("]{after}{}", after_data(extras));
     let mut items = items.into_iter().enumerate();
-    let mut next_piece = move |piece: &mut String| {
+    let mut next_chunk = move |chunk: &mut String| {
         for (at, item) in items.by_ref() {
             if at > 0 {
-                piece.push(',');
+                chunk.push(',');
             }
-            write(piece, &item);
-            if piece.len() >= PIECE_BYTES {
+            write(chunk, &item);
+            if chunk.len() >= CHUNK_BYTES {
                 return true;
             }
         }
-        piece.push_str(&after);
+        chunk.push_str(&after);
         false
     };
-    if !next_piece(&mut piece) {
-        return json_response(StatusCode::OK, notes, piece.into());
+    if !next_chunk(&mut chunk) {
+        return json_response(StatusCode::OK, extras, chunk.into());
     }
     let mut is_more = true;
     let others = std::iter::from_fn(move || {
         let _held = &memory;
         is_more.then(|| {
-            let mut piece = String::with_capacity(PIECE_BYTES + PIECE_BYTES / 4);
-            is_more = next_piece(&mut piece);
-            piece
+            let mut chunk = String::with_capacity(CHUNK_BYTES + CHUNK_BYTES / 4);
+            is_more = next_chunk(&mut chunk);
+            chunk
         })
     });
-    let pieces = std::iter::once(piece).chain(others);
-    let pieces = futures::stream::iter(pieces.map(Ok::<_, std::convert::Infallible>));
-    json_response(StatusCode::OK, notes, Body::from_stream(pieces))
+    let chunks = std::iter::once(chunk).chain(others);
+    let chunks = futures::stream::iter(chunks.map(Ok::<_, std::convert::Infallible>));
+    json_response(StatusCode::OK, extras, Body::from_stream(chunks))
 }

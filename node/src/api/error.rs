@@ -5,7 +5,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use saturn_cluster::Refusal;
+use saturn_cluster::ClusterError;
 use saturn_model::{OutOfMemory, OverBudget};
 use saturn_query_frontend::QueryError;
 use saturn_replication::ReadError;
@@ -20,26 +20,26 @@ const WAIT_SECONDS_MAX: u64 = 4;
 pub(crate) struct ApiError {
     status: StatusCode,
     error_type: &'static str,
-    text: String,
+    message: String,
     /// The `Retry-After` value, if it is known.
     wait_seconds: Option<u64>,
 }
 
 /// A random `Retry-After` value in seconds, so that clients that were rejected together do not retry
 /// together.
-pub(crate) fn some_seconds() -> u64 {
+pub(crate) fn jittered_retry_after() -> u64 {
     // `RandomState` has random keys and needs no system call.
     1 + RandomState::new().hash_one(()) % WAIT_SECONDS_MAX
 }
 
 impl ApiError {
-    fn new(status: StatusCode, error_type: &'static str, text: impl Into<String>) -> Self {
-        Self { status, error_type, text: text.into(), wait_seconds: None }
+    fn new(status: StatusCode, error_type: &'static str, message: impl Into<String>) -> Self {
+        Self { status, error_type, message: message.into(), wait_seconds: None }
     }
 
     /// 400: the request is invalid.
-    pub(crate) fn bad_data(text: impl Into<String>) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, "bad_data", text)
+    pub(crate) fn bad_data(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, "bad_data", message)
     }
 
     /// 400: a parameter is invalid.
@@ -48,23 +48,23 @@ impl ApiError {
     }
 
     /// 413: the request exceeds a size limit.
-    pub(crate) fn too_large(text: impl Into<String>) -> Self {
-        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "bad_data", text)
+    pub(crate) fn too_large(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "bad_data", message)
     }
 
     /// 404: the resource does not exist.
-    pub(crate) fn not_found(text: impl Into<String>) -> Self {
-        Self::new(StatusCode::NOT_FOUND, "not_found", text)
+    pub(crate) fn not_found(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, "not_found", message)
     }
 
     /// 409: the change conflicts with the current state, or is unsafe and was not forced.
-    pub(crate) fn conflict(text: impl Into<String>) -> Self {
-        Self::new(StatusCode::CONFLICT, "conflict", text)
+    pub(crate) fn conflict(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, "conflict", message)
     }
 
     /// 401: the credentials are missing or invalid.
-    pub(crate) fn unauthorized(text: impl Into<String>) -> Self {
-        Self::new(StatusCode::UNAUTHORIZED, "unauthorized", text)
+    pub(crate) fn unauthorized(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNAUTHORIZED, "unauthorized", message)
     }
 
     pub(crate) fn is_unauthorized(&self) -> bool {
@@ -72,23 +72,23 @@ impl ApiError {
     }
 
     /// 403: the caller lacks the permission.
-    pub(crate) fn forbidden(text: impl Into<String>) -> Self {
-        Self::new(StatusCode::FORBIDDEN, "forbidden", text)
+    pub(crate) fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::FORBIDDEN, "forbidden", message)
     }
 
     /// 429: the caller exceeds a rate limit.
-    pub(crate) fn too_many(text: impl Into<String>) -> Self {
-        Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", text)
+    pub(crate) fn too_many(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", message)
     }
 
     /// 429 with `Retry-After`.
-    pub(crate) fn too_many_for(text: impl Into<String>, wait_seconds: u64) -> Self {
-        Self { wait_seconds: Some(wait_seconds), ..Self::too_many(text) }
+    pub(crate) fn too_many_for(message: impl Into<String>, wait_seconds: u64) -> Self {
+        Self { wait_seconds: Some(wait_seconds), ..Self::too_many(message) }
     }
 
     /// 503: a temporary failure.
-    pub(crate) fn unavailable(text: impl Into<String>) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", text)
+    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
     }
 
     /// 500 with Prometheus's message for disabled admin endpoints.
@@ -97,8 +97,8 @@ impl ApiError {
     }
 
     /// 500: a bug in Saturn.
-    pub(crate) fn internal(text: impl Into<String>) -> Self {
-        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", text)
+    pub(crate) fn internal(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message)
     }
 
     /// Whether the status is 404.
@@ -113,32 +113,32 @@ impl ApiError {
 
     /// The status and message, for clients that expect plain text.
     pub(crate) fn into_plain(self) -> (StatusCode, String) {
-        (self.status, self.text)
+        (self.status, self.message)
     }
 }
 
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Invalid(text) => Self::bad_data(text),
-            Refusal::NotFound(text) => Self::not_found(text),
-            Refusal::Harmful(text) => Self::conflict(text),
-            Refusal::Unavailable(text) => Self::unavailable(text),
+impl From<ClusterError> for ApiError {
+    fn from(error: ClusterError) -> Self {
+        match error {
+            ClusterError::Invalid(message) => Self::bad_data(message),
+            ClusterError::NotFound(message) => Self::not_found(message),
+            ClusterError::Unsafe(message) => Self::conflict(message),
+            ClusterError::Unavailable(message) => Self::unavailable(message),
         }
     }
 }
 
 impl From<QueryError> for ApiError {
     fn from(error: QueryError) -> Self {
-        let text = error.to_string();
+        let message = error.to_string();
         match error {
-            QueryError::Invalid { .. } | QueryError::InvalidRange(_) => Self::bad_data(text),
-            QueryError::Execution(_) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "execution", text),
-            QueryError::Timeout { .. } => Self::new(StatusCode::SERVICE_UNAVAILABLE, "timeout", text),
+            QueryError::Invalid { .. } | QueryError::InvalidRange(_) => Self::bad_data(message),
+            QueryError::Execution(_) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "execution", message),
+            QueryError::Timeout { .. } => Self::new(StatusCode::SERVICE_UNAVAILABLE, "timeout", message),
             QueryError::Overloaded { .. } | QueryError::OutOfMemory(_) | QueryError::Unavailable(_) => {
-                Self::unavailable(text)
+                Self::unavailable(message)
             }
-            QueryError::Internal(_) => Self::internal(text),
+            QueryError::Internal(_) => Self::internal(message),
         }
     }
 }
@@ -151,14 +151,14 @@ impl From<OutOfMemory> for ApiError {
 
 impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> Self {
-        let text = error.to_string();
+        let message = error.to_string();
         match error {
             ReadError::TooManySeries { .. }
             | ReadError::OverBudget(OverBudget::Samples { .. } | OverBudget::Bytes { .. }) => {
-                Self::new(StatusCode::UNPROCESSABLE_ENTITY, "execution", text)
+                Self::new(StatusCode::UNPROCESSABLE_ENTITY, "execution", message)
             }
-            ReadError::OverBudget(OverBudget::Memory(_)) => Self::unavailable(text),
-            ReadError::Internal(_) => Self::internal(text),
+            ReadError::OverBudget(OverBudget::Memory(_)) => Self::unavailable(message),
+            ReadError::Internal(_) => Self::internal(message),
         }
     }
 }
@@ -168,11 +168,11 @@ impl IntoResponse for ApiError {
         let body = serde_json::json!({
             "status": "error",
             "errorType": self.error_type,
-            "error": self.text,
+            "error": self.message,
         });
         let mut response = json_response(self.status, &Warnings::default(), body.to_string().into());
         let is_overload = self.status == StatusCode::SERVICE_UNAVAILABLE;
-        let wait_seconds = self.wait_seconds.or_else(|| is_overload.then(some_seconds));
+        let wait_seconds = self.wait_seconds.or_else(|| is_overload.then(jittered_retry_after));
         let headers = response.headers_mut();
         headers.extend(wait_seconds.map(|seconds| (RETRY_AFTER, HeaderValue::from(seconds))));
         if self.status == StatusCode::UNAUTHORIZED {

@@ -15,7 +15,7 @@ pub(super) struct ArchiveMetrics {
     /// Rounds that failed.
     pub(super) failures: Counter,
     /// Days whose early eviction this node requested.
-    pub(super) released_days: Counter,
+    pub(super) evicted_days: Counter,
     /// Days and windows that wait to be archived.
     pub(super) waiting: Gauge,
     /// Days and windows that the store has lost, and that the nodes cannot replace.
@@ -48,7 +48,7 @@ impl ArchiveMetrics {
         registry.register(
             "saturn_archive_early_releases",
             "Days whose samples were left to the archive early, because this node's disk was nearly full",
-            metrics.released_days.clone(),
+            metrics.evicted_days.clone(),
         );
         registry.register(
             "saturn_archive_waiting_objects",
@@ -74,7 +74,7 @@ impl ArchiveMetrics {
         metrics
     }
 
-    pub(super) fn uploaded(&self, object: &ArchivedObject) {
+    pub(super) fn record_upload(&self, object: &ArchivedObject) {
         self.uploaded_bytes.inc_by(object.bytes);
         self.uploaded_samples.inc_by(object.samples);
     }

@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use saturn_archive::restore::{self, Catalogue};
-use saturn_archive::{ArchiveError, PREFIX, StateRow};
-use saturn_cluster::{ClusterSettings, Lead, Row, replace_file};
+use saturn_archive::{ArchiveError, PREFIX, StoreWrite};
+use saturn_cluster::{ClusterSettings, Leadership, StoreEntry, replace_file};
 use saturn_model::{ShardId, TimestampMs};
 use saturn_proto::report::RestoreReport;
 use saturn_ring::ArchiveIndex;
 use serde::{Deserialize, Serialize};
 
-use super::{Archiving, group};
+use super::{Archiver, group};
 use crate::life::Serving;
 
 /// The key that holds the token of the last restore that changed a group's entries.
@@ -27,14 +27,14 @@ const RESTORED: &str = "archive/restored";
 /// The prefix of that token after a read-only restore.
 const DRILL: &str = "drill";
 /// Maximum size of the entries that are written at once.
-const ROWS_BYTES: usize = 512 << 10;
+const BATCH_BYTES: usize = 512 << 10;
 /// How long the leaders of all shards may take to write their entries.
-const ROWS_WITHIN: Duration = Duration::from_secs(300);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const ENTRIES_TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The options of a restore.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wish {
+pub(crate) struct RestoreOptions {
     /// The point in time to restore. `None` means the latest.
     pub(crate) at_ms: Option<i64>,
     /// Maximum age of the raw samples that are restored.
@@ -47,7 +47,7 @@ pub(crate) struct Wish {
 
 /// How a restore treats the entries of the shards' Raft groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum RowsAction {
+enum EntriesAction {
     /// A new cluster gets all entries, including the archive index.
     TakeOver,
     /// Like `TakeOver`, but without notification settings, so that a drill sends no notifications.
@@ -63,7 +63,7 @@ enum RowsAction {
 
 /// The restore that all members carry out.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct RestorePlan {
     /// The point in time to restore. `None` means the latest.
     at_ms: Option<i64>,
     /// Of older days only downsampled data is restored. Their raw samples are read from the archive.
@@ -72,33 +72,38 @@ pub(crate) struct Order {
     token: Option<String>,
     /// An action other than a takeover, and its token.
     #[serde(default)]
-    other: Option<(RowsAction, String)>,
+    other: Option<(EntriesAction, String)>,
     /// Whether the cluster lacks the samples until they are restored, so that queries must warn.
     #[serde(default)]
     is_needed: bool,
 }
 
-impl Order {
-    fn rows(&self) -> Option<(RowsAction, &str)> {
+impl RestorePlan {
+    fn entries(&self) -> Option<(EntriesAction, &str)> {
         let other = self.other.as_ref().map(|(action, token)| (*action, token.as_str()));
-        other.or(self.token.as_deref().map(|token| (RowsAction::TakeOver, token)))
+        other.or(self.token.as_deref().map(|token| (EntriesAction::TakeOver, token)))
     }
 }
 
 /// The content of `restore.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Unfinished {
-    order: Order,
+struct UnfinishedRestore {
+    #[serde(rename = "order")]
+    plan: RestorePlan,
     /// Everything that begins at this time or later is restored.
     done_from_ms: i64,
     /// Objects that the store has lost.
     lost: Vec<String>,
 }
 
-impl Archiving {
+impl Archiver {
     /// Prepares the archive and the cluster for a restore, and returns the plan for all members.
-    pub(crate) async fn order_restore(&self, serving: &Serving, wish: Wish) -> Result<Order> {
-        let (own, at_ms) = (serving.cluster.settings()?, wish.at_ms);
+    pub(crate) async fn plan_restore(
+        &self,
+        serving: &Serving,
+        options: RestoreOptions,
+    ) -> Result<RestorePlan> {
+        let (own, at_ms) = (serving.cluster.settings()?, options.at_ms);
         let stored = Catalogue::read(&self.view, ShardId(0), at_ms).await?.settings(&self.view).await?;
         let settings: ClusterSettings = serde_json::from_slice(&stored.context(match at_ms {
             Some(_) => "the archive has no state of that time: name a later one with --at",
@@ -116,30 +121,30 @@ impl Archiving {
         let is_recovered = serving.cluster.former_cluster() == Some(settings.cluster);
         let has_written = is_recovered || self.was_owner(own.cluster).await?;
         ensure!(
-            !(wish.is_read_only && has_written),
+            !(options.is_read_only && has_written),
             "--read-only is for another cluster than the one that wrote the archive"
         );
         let action = match (has_written, is_own) {
-            _ if is_recovered => Some(RowsAction::Continue),
-            (false, _) if wish.is_read_only => Some(RowsAction::Drill),
+            _ if is_recovered => Some(EntriesAction::Continue),
+            (false, _) if options.is_read_only => Some(EntriesAction::Drill),
             (false, _) => None,
-            (true, false) => Some(RowsAction::TakeBack),
-            (true, true) => wish.with_settings.then_some(RowsAction::Replace),
+            (true, false) => Some(EntriesAction::TakeBack),
+            (true, true) => options.with_settings.then_some(EntriesAction::Replace),
         };
-        if !has_written || action == Some(RowsAction::Replace) {
-            serving.cluster.take_settings(&settings).await?;
+        if !has_written || action == Some(EntriesAction::Replace) {
+            serving.cluster.import_settings(&settings).await?;
         }
         // This comes after the settings, so that a restore that is interrupted in between starts again.
-        if !is_own && !wish.is_read_only {
+        if !is_own && !options.is_read_only {
             owner += 1;
-            self.own(own.cluster, owner).await?;
+            self.claim(own.cluster, owner).await?;
         }
-        let samples_ms = i64::try_from(wish.samples.as_millis()).unwrap_or(i64::MAX);
+        let samples_ms = i64::try_from(options.samples.as_millis()).unwrap_or(i64::MAX);
         // A takeover may have stopped before all groups had their entries. Groups that have them ignore the
         // token.
         let token = (action.is_none() && owner > 1).then(|| owner.to_string());
         let other = action.map(|action| (action, uuid::Uuid::new_v4().to_string()));
-        Ok(Order {
+        Ok(RestorePlan {
             at_ms,
             samples_from_ms: self.clock.now_ms().saturating_sub(samples_ms),
             token,
@@ -157,10 +162,10 @@ impl Archiving {
     pub(crate) fn begin_restore(
         self: &Arc<Self>,
         serving: Arc<Serving>,
-        mut order: Order,
+        mut plan: RestorePlan,
     ) -> Result<(), String> {
-        order.is_needed |= self.unfinished().is_some_and(|before| before.order.is_needed);
-        self.start_restore(serving, Unfinished { order, done_from_ms: i64::MAX, lost: Vec::new() })
+        plan.is_needed |= self.unfinished().is_some_and(|before| before.plan.is_needed);
+        self.start_restore(serving, UnfinishedRestore { plan, done_from_ms: i64::MAX, lost: Vec::new() })
     }
 
     /// Continues a restore that a restart or an error has interrupted.
@@ -171,32 +176,36 @@ impl Archiving {
         }
     }
 
-    fn unfinished(&self) -> Option<Unfinished> {
+    fn unfinished(&self) -> Option<UnfinishedRestore> {
         serde_json::from_slice(&std::fs::read(&self.restore_file).ok()?).ok()
     }
 
     /// Stores the progress, and makes queries warn about the missing time range.
-    fn note_progress(&self, serving: &Serving, unfinished: &Unfinished) -> Result<()> {
-        if unfinished.order.is_needed {
-            serving.cluster.note_restoring(TimestampMs(unfinished.done_from_ms.min(self.clock.now_ms())));
+    fn save_progress(&self, serving: &Serving, unfinished: &UnfinishedRestore) -> Result<()> {
+        if unfinished.plan.is_needed {
+            serving.cluster.announce_restoring(TimestampMs(unfinished.done_from_ms.min(self.clock.now_ms())));
         }
         self.metrics.restoring.set(1);
         replace_file(&self.restore_file, &serde_json::to_vec(unfinished)?)
     }
 
-    fn start_restore(self: &Arc<Self>, serving: Arc<Serving>, unfinished: Unfinished) -> Result<(), String> {
+    fn start_restore(
+        self: &Arc<Self>,
+        serving: Arc<Serving>,
+        unfinished: UnfinishedRestore,
+    ) -> Result<(), String> {
         {
             let mut progress = self.progress.lock();
             if progress.restore.as_ref().is_some_and(|restore| restore.is_running) {
                 return Err("this node is restoring already: see `saturnctl archive status`".into());
             }
-            self.note_progress(&serving, &unfinished).map_err(|error| format!("{error:#}"))?;
+            self.save_progress(&serving, &unfinished).map_err(|error| format!("{error:#}"))?;
             progress.restore = Some(RestoreReport { is_running: true, ..RestoreReport::default() });
         }
-        let archiving = Arc::clone(self);
+        let archiver = Arc::clone(self);
         saturn_cluster::tasks::spawn("restore from the archive", async move {
-            let restored = archiving.restore(&serving, unfinished).await;
-            archiving.report(|report| {
+            let restored = archiver.restore(&serving, unfinished).await;
+            archiver.report(|report| {
                 report.is_running = false;
                 match restored {
                     Ok(()) => tracing::info!(
@@ -218,26 +227,28 @@ impl Archiving {
         change(self.progress.lock().restore.get_or_insert_default());
     }
 
-    async fn restore(&self, serving: &Serving, mut unfinished: Unfinished) -> Result<()> {
+    async fn restore(&self, serving: &Serving, mut unfinished: UnfinishedRestore) -> Result<()> {
         let continued = "it continues by itself";
-        let (shards, order) = (serving.cluster.held_shards()?, unfinished.order.clone());
-        if let Some(rows) = order.rows() {
-            let restoring =
-                tokio::time::timeout(ROWS_WITHIN, self.restore_rows(serving, (order.at_ms, rows), &shards));
+        let (shards, plan) = (serving.cluster.held_shards()?, unfinished.plan.clone());
+        if let Some(entries) = plan.entries() {
+            let restoring = tokio::time::timeout(
+                ENTRIES_TIMEOUT,
+                self.restore_entries(serving, (plan.at_ms, entries), &shards),
+            );
             restoring
                 .await
                 .context("the Raft groups of some shards have no leader")
                 .flatten()
                 .context(continued)?;
         }
-        if order.rows().is_none_or(|(action, _)| action != RowsAction::TakeBack) {
+        if plan.entries().is_none_or(|(action, _)| action != EntriesAction::TakeBack) {
             self.restore_samples(serving, &shards, &mut unfinished).await.context(continued)?;
         }
         std::fs::remove_file(&self.restore_file)
             .with_context(|| format!("cannot remove {}", self.restore_file.display()))?;
         self.metrics.restoring.set(0);
-        if order.is_needed {
-            serving.cluster.note_restored().await;
+        if plan.is_needed {
+            serving.cluster.announce_restored().await;
         }
         match &unfinished.lost[..] {
             [] => Ok(()),
@@ -252,16 +263,16 @@ impl Archiving {
         &self,
         serving: &Serving,
         shards: &[ShardId],
-        unfinished: &mut Unfinished,
+        unfinished: &mut UnfinishedRestore,
     ) -> Result<()> {
         // Queries must find the old days as soon as they are restored.
         self.refresh(serving);
         let (mut earlier, mut all) = (BTreeMap::<ShardId, Arc<ArchiveIndex>>::new(), Vec::new());
         for shard in shards {
-            if unfinished.order.at_ms.is_some() {
+            if unfinished.plan.at_ms.is_some() {
                 earlier.insert(
                     *shard,
-                    Arc::new(Catalogue::read(&self.view, *shard, unfinished.order.at_ms).await?.index),
+                    Arc::new(Catalogue::read(&self.view, *shard, unfinished.plan.at_ms).await?.index),
                 );
             }
             let index = earlier.get(shard).cloned().unwrap_or_else(|| self.view.index(*shard));
@@ -270,7 +281,7 @@ impl Archiving {
         // Restore the newest data first.
         all.sort_unstable();
         self.report(|report| report.objects = all.len() as u64);
-        let raw_from = TimestampMs(unfinished.order.samples_from_ms);
+        let raw_from = TimestampMs(unfinished.plan.samples_from_ms);
         for same_start in all.chunk_by(|a, b| a.0.0.start == b.0.0.start) {
             let start = same_start[0].0.0.start.0;
             if start >= unfinished.done_from_ms {
@@ -281,7 +292,9 @@ impl Archiving {
             self.refresh(serving);
             for (Reverse(span), shard) in same_start {
                 let index = earlier.get(shard).cloned().unwrap_or_else(|| self.view.index(*shard));
-                match restore::samples(&self.view, &serving.engine, (*shard, &index), *span, raw_from).await {
+                match restore::restore_samples(&self.view, &serving.engine, (*shard, &index), *span, raw_from)
+                    .await
+                {
                     Ok(samples) => self.report(|report| report.samples += samples),
                     Err(error) if ArchiveError::is_lost_object(&error) => {
                         unfinished.lost.push(format!("{error:#}"))
@@ -291,105 +304,105 @@ impl Archiving {
                 self.report(|report| report.done += 1);
             }
             unfinished.done_from_ms = start;
-            self.note_progress(serving, unfinished)?;
+            self.save_progress(serving, unfinished)?;
         }
         Ok(())
     }
 
     /// Writes the entries of the groups that this node leads, and waits until all its shards have theirs.
-    async fn restore_rows(
+    async fn restore_entries(
         &self,
         serving: &Serving,
-        (at_ms, (action, token)): (Option<i64>, (RowsAction, &str)),
+        (at_ms, (action, token)): (Option<i64>, (EntriesAction, &str)),
         shards: &[ShardId],
     ) -> Result<()> {
-        let mark = if action == RowsAction::Drill { format!("{DRILL} {token}") } else { token.to_owned() };
-        let has_rows = |shard: ShardId| {
-            let rows = serving.cluster.rows(shard, RESTORED).unwrap_or_default();
+        let mark = if action == EntriesAction::Drill { format!("{DRILL} {token}") } else { token.to_owned() };
+        let has_entries = |shard: ShardId| {
+            let entries = serving.cluster.read_entries(shard, RESTORED).unwrap_or_default();
             // A group is taken over once, whatever happened to it afterwards.
             let was_taken_over =
-                action == RowsAction::TakeOver && !rows.is_empty() && !is_drill(serving, shard);
-            was_taken_over || rows.iter().any(|(_, value)| value == mark.as_bytes())
+                action == EntriesAction::TakeOver && !entries.is_empty() && !is_drill(serving, shard);
+            was_taken_over || entries.iter().any(|(_, value)| value == mark.as_bytes())
         };
         let mut missing: BTreeSet<ShardId> = shards.iter().copied().collect();
         loop {
             for lead in serving
                 .cluster
-                .leads()
+                .leaderships()
                 .into_iter()
-                .filter(|lead| missing.contains(&lead.shard) && !has_rows(lead.shard))
+                .filter(|lead| missing.contains(&lead.shard) && !has_entries(lead.shard))
             {
-                let mut rows = self.rows_to_write(serving, lead.shard, (at_ms, action)).await?;
-                rows.push(StateRow { key: RESTORED.into(), value: Some(mark.clone().into()) });
-                write_in_parts(serving, lead, rows).await?;
+                let mut entries = self.entries_to_write(serving, lead.shard, (at_ms, action)).await?;
+                entries.push(StoreWrite { key: RESTORED.into(), value: Some(mark.clone().into()) });
+                write_in_batches(serving, lead, entries).await?;
                 self.rows_restored.get().iter().for_each(|hook| hook(lead.shard));
             }
-            missing.retain(|shard| !has_rows(*shard));
+            missing.retain(|shard| !has_entries(*shard));
             if missing.is_empty() {
                 return Ok(());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn rows_to_write(
+    async fn entries_to_write(
         &self,
         serving: &Serving,
         shard: ShardId,
-        (at_ms, action): (Option<i64>, RowsAction),
-    ) -> Result<Vec<StateRow>> {
+        (at_ms, action): (Option<i64>, EntriesAction),
+    ) -> Result<Vec<StoreWrite>> {
         let catalogue = Catalogue::read(&self.view, shard, at_ms).await?;
-        let own_rows = serving.cluster.rows(shard, PREFIX)?;
-        let own = saturn_archive::read_index(&own_rows);
-        if action == RowsAction::TakeBack || (action == RowsAction::Continue && !catalogue.is_ahead_of(&own))
+        let own_entries = serving.cluster.read_entries(shard, PREFIX)?;
+        let own = saturn_archive::read_index(&own_entries);
+        if action == EntriesAction::TakeBack
+            || (action == EntriesAction::Continue && !catalogue.is_ahead_of(&own))
         {
             return Ok(vec![catalogue.next_revision(own.revision())]);
         }
-        let mut rows = catalogue.rows(&self.view).await?;
+        let mut entries = catalogue.store_writes(&self.view).await?;
         let is_of_index = |key: &[u8]| key.starts_with(PREFIX.as_bytes());
         match action {
-            RowsAction::Drill => {
-                rows.retain(|row| !(row.key.starts_with(b"desk/") && row.key.ends_with(b"/alertmanager")))
-            }
-            RowsAction::Replace => {
-                rows.retain(|row| !is_of_index(&row.key));
-                let restored: BTreeSet<Vec<u8>> = rows.iter().map(|row| row.key.clone()).collect();
+            EntriesAction::Drill => entries
+                .retain(|entry| !(entry.key.starts_with(b"desk/") && entry.key.ends_with(b"/alertmanager"))),
+            EntriesAction::Replace => {
+                entries.retain(|entry| !is_of_index(&entry.key));
+                let restored: BTreeSet<Vec<u8>> = entries.iter().map(|entry| entry.key.clone()).collect();
                 let later = serving
                     .cluster
-                    .rows(shard, "")?
+                    .read_entries(shard, "")?
                     .into_iter()
                     .filter(|(key, _)| !is_of_index(key) && !restored.contains(key));
-                rows.extend(later.map(|(key, _)| StateRow { key, value: None }));
+                entries.extend(later.map(|(key, _)| StoreWrite { key, value: None }));
             }
-            RowsAction::Continue => {
+            EntriesAction::Continue => {
                 // Only a shard without a surviving replica gets its rules and dashboards from the archive.
-                rows.retain(|row| own.revision() == 0 || is_of_index(&row.key));
+                entries.retain(|entry| own.revision() == 0 || is_of_index(&entry.key));
                 let current: BTreeSet<Vec<u8>> =
-                    serving.cluster.rows(shard, "")?.into_iter().map(|(key, _)| key).collect();
-                rows.retain(|row| is_of_index(&row.key) || !current.contains(&row.key));
-                rows.splice(0..0, catalogue.superseded(&own));
+                    serving.cluster.read_entries(shard, "")?.into_iter().map(|(key, _)| key).collect();
+                entries.retain(|entry| is_of_index(&entry.key) || !current.contains(&entry.key));
+                entries.splice(0..0, catalogue.superseded(&own));
             }
-            RowsAction::TakeOver | RowsAction::TakeBack => {}
+            EntriesAction::TakeOver | EntriesAction::TakeBack => {}
         }
-        Ok(rows)
+        Ok(entries)
     }
 }
 
 /// Whether the last restore of a shard was read-only.
 pub(super) fn is_drill(serving: &Serving, shard: ShardId) -> bool {
-    let rows = serving.cluster.rows(shard, RESTORED).unwrap_or_default();
-    rows.iter().any(|(_, token)| token.starts_with(DRILL.as_bytes()))
+    let entries = serving.cluster.read_entries(shard, RESTORED).unwrap_or_default();
+    entries.iter().any(|(_, token)| token.starts_with(DRILL.as_bytes()))
 }
 
-async fn write_in_parts(serving: &Serving, lead: Lead, rows: Vec<StateRow>) -> Result<()> {
-    let (mut some, mut bytes): (Vec<Row>, _) = (Vec::new(), 0);
-    for row in rows {
-        bytes += row.key.len() + row.value.as_ref().map_or(0, Vec::len);
-        some.push(group::row(row));
-        if bytes >= ROWS_BYTES {
-            serving.cluster.write_rows(lead, std::mem::take(&mut some)).await?;
+async fn write_in_batches(serving: &Serving, lead: Leadership, entries: Vec<StoreWrite>) -> Result<()> {
+    let (mut batch, mut bytes): (Vec<StoreEntry>, _) = (Vec::new(), 0);
+    for entry in entries {
+        bytes += entry.key.len() + entry.value.as_ref().map_or(0, Vec::len);
+        batch.push(group::row(entry));
+        if bytes >= BATCH_BYTES {
+            serving.cluster.write_entries(lead, std::mem::take(&mut batch)).await?;
             bytes = 0;
         }
     }
-    Ok(serving.cluster.write_rows(lead, some).await?)
+    Ok(serving.cluster.write_entries(lead, batch).await?)
 }

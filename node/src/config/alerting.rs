@@ -1,15 +1,15 @@
 //! Settings of rules and alerts.
 
 use saturn_model::{Labels, TimestampMs};
-use saturn_ruler::alertmanager::tenant::TenantConfig;
+use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 
 use super::settings::{
-    ALERTING_ALERTMANAGERS, ALERTING_CONFIG_FILE, ALERTING_EVALUATIONS, ALERTING_EXTERNAL_LABELS,
+    ALERTING_ALERTMANAGERS, ALERTING_CONCURRENCY, ALERTING_CONFIG_FILE, ALERTING_EXTERNAL_LABELS,
     ALERTING_EXTERNAL_URL, ALERTING_PRIVATE_NETWORKS, HTTP_LISTEN,
 };
 use super::value::Value;
-use super::{ConfigError, Given, read_file};
-use crate::access::networks::Networks;
+use super::{ConfigError, RawSettings, read_file};
+use crate::access::networks::AllowedNetworks;
 
 /// The Alertmanager configuration of tenants that have none: alerts are visible, and no notifications are
 /// sent.
@@ -30,17 +30,17 @@ pub(crate) struct AlertingConfig {
     /// The external URL of the cluster, without a trailing slash.
     pub(crate) external_url: String,
     /// Maximum number of rule groups that are evaluated concurrently.
-    pub(crate) evaluations: usize,
+    pub(crate) concurrency: usize,
     /// Private networks to which notifications may be sent.
-    pub(crate) networks: Networks,
+    pub(crate) networks: AllowedNetworks,
 }
 
 /// Reads the settings.
-pub(super) fn read(given: &Given) -> Result<AlertingConfig, ConfigError> {
-    let listen = given.value(HTTP_LISTEN).listen_address()?;
-    let text = given.set(ALERTING_CONFIG_FILE).map_or(Ok(BUILT_IN.to_owned()), read_alertmanager)?;
-    let urls = |flag| given.set(flag).map(Value::urls).transpose();
-    let networks = match given.set(ALERTING_PRIVATE_NETWORKS) {
+pub(super) fn read(raw: &RawSettings) -> Result<AlertingConfig, ConfigError> {
+    let listen = raw.value(HTTP_LISTEN).listen_address()?;
+    let text = raw.explicit(ALERTING_CONFIG_FILE).map_or(Ok(BUILT_IN.to_owned()), read_alertmanager)?;
+    let urls = |flag| raw.explicit(flag).map(Value::urls).transpose();
+    let networks = match raw.explicit(ALERTING_PRIVATE_NETWORKS) {
         Some(value) => value.networks()?,
         // Only users of this host can configure a receiver then.
         None if listen.ip().is_loopback() => {
@@ -51,11 +51,11 @@ pub(super) fn read(given: &Given) -> Result<AlertingConfig, ConfigError> {
     Ok(AlertingConfig {
         fallback: wrapped(&text),
         alertmanagers: urls(ALERTING_ALERTMANAGERS)?.unwrap_or_default(),
-        external_labels: given.set(ALERTING_EXTERNAL_LABELS).map_or(Ok(Labels::empty()), read_labels)?,
+        external_labels: raw.explicit(ALERTING_EXTERNAL_LABELS).map_or(Ok(Labels::empty()), read_labels)?,
         external_url: urls(ALERTING_EXTERNAL_URL)?
             .map_or(format!("http://{listen}"), |mut urls| urls.remove(0)),
-        evaluations: given.value(ALERTING_EVALUATIONS).integer()?,
-        networks: Networks(networks),
+        concurrency: raw.value(ALERTING_CONCURRENCY).integer()?,
+        networks: AllowedNetworks(networks),
     })
 }
 
@@ -66,10 +66,10 @@ fn wrapped(text: &str) -> String {
 
 fn read_alertmanager(value: &Value) -> Result<String, ConfigError> {
     let text = read_file(ALERTING_CONFIG_FILE, &value.path()?)?;
-    match TenantConfig::read(&wrapped(&text), TimestampMs(0)) {
+    match TenantAlertmanagerConfig::parse(&wrapped(&text), TimestampMs(0)) {
         Ok(_) => Ok(text),
         Err(error) => {
-            Err(value.refused(format!("a file with a valid Alertmanager configuration, but {error}")))
+            Err(value.invalid(format!("a file with a valid Alertmanager configuration, but {error}")))
         }
     }
 }
@@ -77,5 +77,5 @@ fn read_alertmanager(value: &Value) -> Result<String, ConfigError> {
 fn read_labels(value: &Value) -> Result<Labels, ConfigError> {
     let pairs = value.pairs()?;
     let labels = Labels::from_pairs(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-    labels.map_err(|error| value.refused(format!("pairs of label names and values, but {error}")))
+    labels.map_err(|error| value.invalid(format!("pairs of label names and values, but {error}")))
 }

@@ -10,7 +10,7 @@ use super::settings::{
     ARCHIVE_URL,
 };
 use super::value::Value;
-use super::{ConfigError, Given};
+use super::{ConfigError, RawSettings};
 
 const MIB: u64 = 1 << 20;
 
@@ -22,18 +22,18 @@ pub(crate) struct ArchiveConfig {
     secrets: Option<Secrets>,
     allows_unencrypted: bool,
     /// Retention of the archive. `None` means forever.
-    pub(crate) kept: Option<Duration>,
+    pub(crate) retention: Option<Duration>,
     /// Size of the cache on disk.
     pub(crate) cache_bytes: u64,
     /// Disk usage above which archived days are evicted early.
-    pub(crate) release_above_percent: u64,
+    pub(crate) evict_above_percent: u64,
 }
 
 impl ArchiveConfig {
     /// `None` if there is no archive.
-    pub(super) fn read(given: &Given) -> Result<Option<Self>, ConfigError> {
-        let Some(url) = given.set(ARCHIVE_URL) else {
-            return match given.set(ARCHIVE_KEY_FILE) {
+    pub(super) fn read(raw: &RawSettings) -> Result<Option<Self>, ConfigError> {
+        let Some(url) = raw.explicit(ARCHIVE_URL) else {
+            return match raw.explicit(ARCHIVE_KEY_FILE) {
                 None => Ok(None),
                 Some(_) => {
                     let text = format!(
@@ -45,11 +45,11 @@ impl ArchiveConfig {
         };
         let config = Self {
             url: url.text.clone(),
-            secrets: given.set(ARCHIVE_KEY_FILE).map(read_secrets).transpose()?,
-            allows_unencrypted: given.value(ARCHIVE_ALLOW_UNENCRYPTED).switch()?,
-            kept: given.value(ARCHIVE_RETENTION).kept()?,
-            cache_bytes: given.value(ARCHIVE_CACHE).integer::<u64>()? * MIB,
-            release_above_percent: given.value(ARCHIVE_RELEASE_ABOVE).integer()?,
+            secrets: raw.explicit(ARCHIVE_KEY_FILE).map(read_secrets).transpose()?,
+            allows_unencrypted: raw.value(ARCHIVE_ALLOW_UNENCRYPTED).switch()?,
+            retention: raw.value(ARCHIVE_RETENTION).retention()?,
+            cache_bytes: raw.value(ARCHIVE_CACHE).integer::<u64>()? * MIB,
+            evict_above_percent: raw.value(ARCHIVE_RELEASE_ABOVE).integer()?,
         };
         config.open().map_err(ConfigError::Conflict)?;
         Ok(Some(config))
@@ -66,6 +66,6 @@ impl ArchiveConfig {
 fn read_secrets(value: &Value) -> Result<Secrets, ConfigError> {
     let read = SecretFile::read(value.path()?);
     read.map(|file| file.secrets).map_err(|problem| {
-        value.refused(format!("a file with a secret for the archive, but this file {problem}"))
+        value.invalid(format!("a file with a secret for the archive, but this file {problem}"))
     })
 }

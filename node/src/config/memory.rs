@@ -27,8 +27,8 @@ fn limits(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Vec<u64> {
         let group =
             groups.lines().find(of_controller).and_then(|line| line.splitn(3, ':').nth(2)).unwrap_or("/");
         // In a container, the group's own directory may be the mount point itself.
-        for folder in Path::new(group.trim_start_matches('/')).ancestors() {
-            let text = read(&Path::new(mount).join(folder).join(file));
+        for directory in Path::new(group.trim_start_matches('/')).ancestors() {
+            let text = read(&Path::new(mount).join(directory).join(file));
             limits.extend(text.and_then(|text| text.trim().parse::<u64>().ok()));
         }
     }
@@ -47,14 +47,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_says_how_much_it_has() {
+    fn usable_memory_is_at_most_that_of_the_host() {
         let (usable, host) = (usable_bytes(0).expect("known"), host_bytes().expect("known"));
         assert!((1 << 20..=host).contains(&usable), "{usable} of {host}");
         assert_eq!(usable_bytes(3), Some(3 << 20));
     }
 
     #[test]
-    fn all_groups_around_the_process_count() {
+    fn the_limits_of_all_parent_cgroups_apply() {
         let read = |files: &[(&str, &str)], path: &Path| {
             files.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| format!("{text}\n"))
         };

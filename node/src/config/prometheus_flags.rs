@@ -4,7 +4,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, Command};
 
 /// Prometheus flags and the hint for each. A name that ends with a dot is a prefix. The first match applies.
-const ANSWERS: &[(&str, &str)] = &[
+const HINTS: &[(&str, &str)] = &[
     (
         "web.listen-address",
         "Saturn calls it --http.listen, and wants an IP address and a port: 127.0.0.1:9090",
@@ -52,18 +52,18 @@ const ANSWERS: &[(&str, &str)] = &[
 /// Parses the command line. Exits if it is invalid, or asks for help or the version.
 pub(crate) fn matches(mut command: Command) -> ArgMatches {
     let parsed = command.try_get_matches_from_mut(std::env::args_os());
-    parsed.unwrap_or_else(|error| explained(&mut command, error).exit())
+    parsed.unwrap_or_else(|error| with_hint(&mut command, error).exit())
 }
 
 /// Adds the hint to an error about a Prometheus flag.
-fn explained(command: &mut Command, error: clap::Error) -> clap::Error {
+fn with_hint(command: &mut Command, error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(arg)) = error.get(ContextKind::InvalidArg) else { return error };
     let flag = arg.trim_start_matches('-').split('=').next().unwrap_or_default();
-    let is_meant = |name: &str| flag == name || (name.ends_with('.') && flag.starts_with(name));
-    let answer = ANSWERS.iter().find(|(name, _)| is_meant(name));
-    match answer.filter(|_| error.kind() == ErrorKind::UnknownArgument) {
-        Some((_, answer)) => {
-            command.error(ErrorKind::UnknownArgument, format!("unknown flag --{flag}: {answer}"))
+    let is_match = |name: &str| flag == name || (name.ends_with('.') && flag.starts_with(name));
+    let hint = HINTS.iter().find(|(name, _)| is_match(name));
+    match hint.filter(|_| error.kind() == ErrorKind::UnknownArgument) {
+        Some((_, hint)) => {
+            command.error(ErrorKind::UnknownArgument, format!("unknown flag --{flag}: {hint}"))
         }
         None => error,
     }
@@ -74,14 +74,14 @@ mod tests {
     use super::super::command;
     use super::*;
 
-    fn answer(arg: &str) -> String {
+    fn error_for(arg: &str) -> String {
         let mut command = command();
         let error = command.try_get_matches_from_mut(["saturn", arg]).expect_err("the flag is unknown");
-        explained(&mut command, error).to_string()
+        with_hint(&mut command, error).to_string()
     }
 
     #[test]
-    fn flags_of_prometheus_are_answered_with_ours() {
+    fn prometheus_flags_get_a_hint() {
         for (arg, want) in [
             (
                 "--web.listen-address=:9090",
@@ -92,18 +92,18 @@ mod tests {
             ("--storage.tsdb.wal-compression", "leave it out"),
             ("--enable-feature=otlp", "no feature flags"),
         ] {
-            assert!(answer(arg).contains(want), "{}", answer(arg));
+            assert!(error_for(arg).contains(want), "{}", error_for(arg));
         }
-        assert!(answer("--http.listne=1").contains("'--http.listen'"), "{}", answer("--http.listne=1"));
+        assert!(error_for("--http.listne=1").contains("'--http.listen'"), "{}", error_for("--http.listne=1"));
     }
 
     #[test]
-    fn no_flag_that_saturn_has_is_called_unknown() {
+    fn no_existing_flag_has_a_hint() {
         let command = command();
         let flags: Vec<&str> = command.get_arguments().filter_map(clap::Arg::get_long).collect();
-        for (name, answer) in ANSWERS {
+        for (name, hint) in HINTS {
             assert!(!flags.contains(name), "--{name} exists");
-            for word in answer.split([' ', ',', ';']).filter_map(|word| word.strip_prefix("--")) {
+            for word in hint.split([' ', ',', ';']).filter_map(|word| word.strip_prefix("--")) {
                 assert!(flags.contains(&word) || word == "all", "--{word} does not exist");
             }
         }

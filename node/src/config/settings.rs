@@ -34,8 +34,8 @@ pub(super) const CLUSTER_TLS_DIR: &str = "cluster.tls-dir";
 pub(super) const CLUSTER_TLS_OPTIONAL: &str = "cluster.tls-optional";
 pub(super) const MEMORY_MAX: &str = "memory.max";
 pub(super) const RETENTION_TIME: &str = "storage.tsdb.retention.time";
-pub(super) const HALF_HOURS_TIME: &str = "storage.retention.half-hours";
-pub(super) const QUARTER_DAYS_TIME: &str = "storage.retention.quarter-days";
+pub(super) const RETENTION_30M: &str = "storage.retention.half-hours";
+pub(super) const RETENTION_6H: &str = "storage.retention.quarter-days";
 pub(super) const RETENTION_CLASSES: &str = "storage.retention.classes";
 pub(super) const RETENTION_TENANTS: &str = "storage.retention.tenants";
 pub(super) const DURABILITY_MODE: &str = "storage.durability.mode";
@@ -59,7 +59,7 @@ pub(super) const ALERTING_CONFIG_FILE: &str = "alerting.config-file";
 pub(super) const ALERTING_ALERTMANAGERS: &str = "alerting.alertmanagers";
 pub(super) const ALERTING_EXTERNAL_LABELS: &str = "alerting.external-labels";
 pub(super) const ALERTING_EXTERNAL_URL: &str = "alerting.external-url";
-pub(super) const ALERTING_EVALUATIONS: &str = "alerting.evaluations";
+pub(super) const ALERTING_CONCURRENCY: &str = "alerting.evaluations";
 pub(super) const ALERTING_PRIVATE_NETWORKS: &str = "alerting.private-networks";
 pub(super) const ARCHIVE_URL: &str = "archive.url";
 pub(super) const ARCHIVE_KEY_FILE: &str = "archive.key-file";
@@ -76,10 +76,10 @@ pub(super) const TENANT_DEFAULT: &str = "tenant.default";
 
 /// Settings that older versions expect to be equal on all nodes. They apply until the cluster has stored its
 /// tenant settings.
-pub(super) const ABOUT_TENANTS: &[&str] = &[
+pub(super) const TENANT_FLAGS: &[&str] = &[
     RETENTION_TIME,
-    HALF_HOURS_TIME,
-    QUARTER_DAYS_TIME,
+    RETENTION_30M,
+    RETENTION_6H,
     RETENTION_CLASSES,
     RETENTION_TENANTS,
     DURABILITY_MODE,
@@ -90,7 +90,7 @@ pub(super) const ABOUT_TENANTS: &[&str] = &[
 ];
 
 /// Settings that a running node applies on reload. The others need a restart.
-pub(crate) const APPLIED: &[&str] = &[CONNECTIONS_MAX, MEMORY_MAX, MOVES_RATE, SHUTDOWN_DELAY, LOG_LEVEL];
+pub(crate) const RELOADABLE: &[&str] = &[CONNECTIONS_MAX, MEMORY_MAX, MOVES_RATE, SHUTDOWN_DELAY, LOG_LEVEL];
 
 /// Every setting of the server, in the order of `--help`.
 pub(super) const SETTINGS: &[Setting] = &[
@@ -289,7 +289,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
     Setting {
         flag: RETENTION_TIME,
-        kind: Kind::Kept,
+        kind: Kind::Retention,
         unit: "hours",
         min: 2,
         max: 876_000,
@@ -297,8 +297,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "How long samples are kept, in whole days: a duration such as 15d or 1y, or forever.",
     },
     Setting {
-        flag: HALF_HOURS_TIME,
-        kind: Kind::Kept,
+        flag: RETENTION_30M,
+        kind: Kind::Retention,
         unit: "hours",
         min: 2,
         max: 876_000,
@@ -307,8 +307,8 @@ pub(super) const SETTINGS: &[Setting] = &[
              --storage.tsdb.retention.time is set: as long as all samples.",
     },
     Setting {
-        flag: QUARTER_DAYS_TIME,
-        kind: Kind::Kept,
+        flag: RETENTION_6H,
+        kind: Kind::Retention,
         unit: "hours",
         min: 2,
         max: 876_000,
@@ -435,7 +435,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
     Setting {
         flag: SHARDS_PER_TENANT,
-        kind: Kind::Spread,
+        kind: Kind::ShuffleShardSize,
         unit: "shards",
         min: 0,
         max: 4096,
@@ -541,7 +541,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "Address at which users reach the cluster, for links in notifications. Unset: http:// and --http.listen.",
     },
     Setting {
-        flag: ALERTING_EVALUATIONS,
+        flag: ALERTING_CONCURRENCY,
         kind: Kind::Integer,
         unit: "groups",
         min: 1,
@@ -600,7 +600,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
     Setting {
         flag: ARCHIVE_RETENTION,
-        kind: Kind::Kept,
+        kind: Kind::Retention,
         unit: "hours",
         min: 48,
         max: 876_000,

@@ -9,7 +9,7 @@ use saturn_proto::senders::duration;
 use serde::Deserialize;
 
 use super::settings::SOURCES_FILE;
-use super::{ConfigError, Given};
+use super::{ConfigError, RawSettings};
 
 /// The sources of samples besides the HTTP listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -104,8 +104,8 @@ fn seconds<const N: u64>() -> Duration {
 }
 
 impl SourcesConfig {
-    pub(super) fn read(given: &Given) -> Result<Self, ConfigError> {
-        let Some(path) = given.set(SOURCES_FILE).map(|value| value.path()).transpose()? else {
+    pub(super) fn read(raw: &RawSettings) -> Result<Self, ConfigError> {
+        let Some(path) = raw.explicit(SOURCES_FILE).map(|value| value.path()).transpose()? else {
             return Ok(Self::default());
         };
         let invalid = |reason: String| {

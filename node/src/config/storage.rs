@@ -10,7 +10,7 @@ use super::settings::{
     CLUSTER_SHARDS, DURABILITY_INTERVAL, EXEMPLARS_MAX, INDEX_CACHE, METADATA_METRICS_MAX, SCRUB_INTERVAL,
     SCRUB_RATE, SERIES_IDLE, SERIES_MAX,
 };
-use super::{ConfigError, Given};
+use super::{ConfigError, RawSettings};
 
 const MIB: u64 = 1 << 20;
 /// Default memory per series: three times what a series takes by itself, because queries and samples need some,
@@ -33,23 +33,23 @@ pub(crate) struct StorageConfig {
 
 impl StorageConfig {
     /// Reads the settings.
-    pub(super) fn read(given: &Given, memory_bytes_max: Option<u64>) -> Result<Self, ConfigError> {
-        let interval = given.value(SCRUB_INTERVAL).duration()?;
-        let index_cache = given.value(INDEX_CACHE);
-        let shards: usize = given.value(CLUSTER_SHARDS).integer()?;
-        let share = |flag| Ok::<_, ConfigError>(given.value(flag).integer::<usize>()?.div_ceil(shards));
+    pub(super) fn read(raw: &RawSettings, memory_bytes_max: Option<u64>) -> Result<Self, ConfigError> {
+        let interval = raw.value(SCRUB_INTERVAL).duration()?;
+        let index_cache = raw.value(INDEX_CACHE);
+        let shards: usize = raw.value(CLUSTER_SHARDS).integer()?;
+        let share = |flag| Ok::<_, ConfigError>(raw.value(flag).integer::<usize>()?.div_ceil(shards));
         let bytes = usize::try_from(index_cache.integer::<u64>()? * MIB);
         Ok(Self {
-            sync_interval: given.value(DURABILITY_INTERVAL).duration()?,
-            series_idle: given.value(SERIES_IDLE).duration()?,
-            series_max: series_max(given, memory_bytes_max)?,
+            sync_interval: raw.value(DURABILITY_INTERVAL).duration()?,
+            series_idle: raw.value(SERIES_IDLE).duration()?,
+            series_max: series_max(raw, memory_bytes_max)?,
             memory_bytes_max,
             index_cache_bytes: bytes
-                .map_err(|_| index_cache.refused("a size that fits into the address space"))?,
+                .map_err(|_| index_cache.invalid("a size that fits into the address space"))?,
             exemplars_per_shard_max: share(EXEMPLARS_MAX)?,
             metadata_per_shard_max: share(METADATA_METRICS_MAX)?,
             scrub_interval: Some(interval).filter(|interval| !interval.is_zero()),
-            scrub_bytes_per_second: NonZeroU64::new(given.value(SCRUB_RATE).integer::<u64>()? * MIB),
+            scrub_bytes_per_second: NonZeroU64::new(raw.value(SCRUB_RATE).integer::<u64>()? * MIB),
         })
     }
 
@@ -79,8 +79,8 @@ impl StorageConfig {
     }
 }
 
-fn series_max(given: &Given, memory_bytes_max: Option<u64>) -> Result<u64, ConfigError> {
+fn series_max(raw: &RawSettings, memory_bytes_max: Option<u64>) -> Result<u64, ConfigError> {
     let by_memory = || memory_bytes_max.map_or(u64::MAX, |bytes| bytes / SERIES_BYTES);
-    let set: u64 = given.value(SERIES_MAX).integer()?;
+    let set: u64 = raw.value(SERIES_MAX).integer()?;
     Ok(if set == 0 { by_memory() } else { set })
 }

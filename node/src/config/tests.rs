@@ -13,7 +13,7 @@ fn load_with(args: &[&str], variables: &[(&str, &str)]) -> Result<Config, Config
     Config::from_matches(&command().try_get_matches_from(args)?, &env)
 }
 
-fn refusal(args: &[&str]) -> String {
+fn error_of(args: &[&str]) -> String {
     load_with(args, &[]).expect_err("refused").to_string()
 }
 
@@ -38,7 +38,7 @@ fn a_node_without_settings_is_alone_on_loopback() {
     assert_eq!(config.gossip_listen.to_string(), "127.0.0.1:7946");
     assert_eq!((config.join, config.replication_factor, config.shards), (vec![], 1, 64));
     assert_eq!((config.log_level.as_str(), config.log_format), ("info", LogFormat::Logfmt));
-    let unnamed = config.tenants.tenants.unnamed.as_ref();
+    let unnamed = config.tenants.tenants.default_tenant.as_ref();
     assert_eq!(unnamed.map(TenantId::as_str), Some("anonymous"));
     assert_eq!(config.secret, None);
     assert_eq!(config.moves_bytes_per_second.map(NonZeroU64::get), Some(50_000_000));
@@ -50,7 +50,7 @@ fn a_node_without_settings_is_alone_on_loopback() {
 fn a_node_that_joins_has_three_replicas() {
     let config = load_with(&["--cluster.join", "127.0.0.1:1,127.0.0.1:2"], &[]).expect("valid");
     assert_eq!((config.join.len(), config.replication_factor), (2, 3));
-    let alone = refusal(&["--cluster.replication-factor=3"]);
+    let alone = error_of(&["--cluster.replication-factor=3"]);
     assert_eq!(
         alone,
         "invalid value \"3\" for --cluster.replication-factor (from the command line): expected 1, because this node \
@@ -86,9 +86,9 @@ fn flag_beats_environment_beats_file_beats_default() {
 
 #[test]
 fn an_unknown_flag_comes_with_a_suggestion() {
-    let text = refusal(&["--http.listn", "127.0.0.1:1"]);
+    let text = error_of(&["--http.listn", "127.0.0.1:1"]);
     assert!(text.contains("'--http.listn'") && text.contains("'--http.listen'"), "{text}");
-    let text = refusal(&["--cluster.replication_factor=3"]);
+    let text = error_of(&["--cluster.replication_factor=3"]);
     assert!(text.contains("'--cluster.replication-factor'"), "{text}");
     assert!(matches!(load_with(&["--help"], &[]), Err(ConfigError::Usage(error)) if error.exit_code() == 0));
 }
@@ -96,7 +96,7 @@ fn an_unknown_flag_comes_with_a_suggestion() {
 #[test]
 fn an_unknown_key_comes_with_its_line_and_a_suggestion() {
     let file = yaml_file("data_dir: x\nhttp:\n  listn: 127.0.0.1:1\n");
-    let text = refusal(&["--config.file", path_of(&file)]);
+    let text = error_of(&["--config.file", path_of(&file)]);
     assert_eq!(
         text,
         format!("{}, line 3: unknown key \"http.listn\", did you mean \"http.listen\"?", path_of(&file))
@@ -106,7 +106,7 @@ fn an_unknown_key_comes_with_its_line_and_a_suggestion() {
 #[test]
 fn a_wrong_value_names_setting_value_bounds_and_origin() {
     let file = yaml_file("cluster:\n  shards: 70000\n");
-    let text = refusal(&["--config.file", path_of(&file)]);
+    let text = error_of(&["--config.file", path_of(&file)]);
     let expected = format!(
         "invalid value \"70000\" for --cluster.shards (from {}, line 2): expected a whole number from 1 to 4096",
         path_of(&file)
@@ -118,17 +118,17 @@ fn a_wrong_value_names_setting_value_bounds_and_origin() {
                     expected one of error, warn, info, debug, trace";
     assert_eq!(text, expected);
 
-    assert!(refusal(&["--cluster.shards", "-3"]).contains("expected a whole number"));
-    assert!(refusal(&["--tenant.default", "Team A"]).contains("\"Team A\" for --tenant.default"));
-    assert!(refusal(&["--config.file", "/nonexistent/saturn.yml"]).contains("/nonexistent/saturn.yml"));
+    assert!(error_of(&["--cluster.shards", "-3"]).contains("expected a whole number"));
+    assert!(error_of(&["--tenant.default", "Team A"]).contains("\"Team A\" for --tenant.default"));
+    assert!(error_of(&["--config.file", "/nonexistent/saturn.yml"]).contains("/nonexistent/saturn.yml"));
     assert!(
-        refusal(&["--grpc.listen", "127.0.0.1:9090"]).contains("--http.listen and --grpc.listen are both")
+        error_of(&["--grpc.listen", "127.0.0.1:9090"]).contains("--http.listen and --grpc.listen are both")
     );
 }
 
 #[test]
 fn without_a_secret_only_loopback_is_accepted() {
-    let text = refusal(&["--gossip.listen", "192.0.2.1:7946", "--cluster.join", "192.0.2.2:7946"]);
+    let text = error_of(&["--gossip.listen", "192.0.2.1:7946", "--cluster.join", "192.0.2.2:7946"]);
     assert!(text.starts_with("--gossip.listen is 192.0.2.1:7946, which other hosts can reach"), "{text}");
 
     let secret = yaml_file("a secret of enough bytes\n");
@@ -138,7 +138,7 @@ fn without_a_secret_only_loopback_is_accepted() {
     assert!(!format!("{config:?}").contains("enough bytes"));
 
     let short = yaml_file("short\n");
-    let text = refusal(&["--cluster.secret-file", path_of(&short)]);
+    let text = error_of(&["--cluster.secret-file", path_of(&short)]);
     assert!(text.contains("has 5 bytes in line 1: expected 16 to 4096"), "{text}");
 }
 
@@ -153,7 +153,7 @@ fn a_node_that_runs_alone_makes_its_own_secret() {
 }
 
 #[test]
-fn strangers_on_other_hosts_are_let_in_only_if_somebody_says_so() {
+fn anonymous_access_from_other_hosts_must_be_enabled() {
     let secret = yaml_file("a secret of enough bytes\n");
     let open = ["--http.listen", "192.0.2.1:9090", "--cluster.secret-file", path_of(&secret)];
     assert!(!load_with(&open, &[]).expect("callers need a key").allows_anonymous);
@@ -176,24 +176,24 @@ fn the_command_takes_subcommands_of_the_binary() {
 }
 
 #[test]
-fn the_listing_is_a_file_that_sets_the_same() {
+fn the_effective_settings_round_trip_as_a_file() {
     let args = ["--cluster.join", "127.0.0.1:1,127.0.0.1:2", "--data-dir", "/tmp/a \"b\"", "--node.id", "n1"];
     let config = load_with(&args, &[]).expect("valid");
-    assert_eq!(config.listing.flags()["cluster.replication-factor"], "3");
-    assert_eq!(config.listing.flags()["config.file"], "");
-    let file = yaml_file(&config.listing.yaml());
+    assert_eq!(config.effective.flags()["cluster.replication-factor"], "3");
+    assert_eq!(config.effective.flags()["config.file"], "");
+    let file = yaml_file(&config.effective.yaml());
     let again = load_with(&["--config.file", path_of(&file)], &[]).expect("valid");
     assert_eq!(again.tenants.tenants, config.tenants.tenants);
-    let (listing, tenants) = (config.listing.clone(), config.tenants.clone());
-    assert_eq!(Config { listing, tenants, ..again }, config);
+    let (listing, tenants) = (config.effective.clone(), config.tenants.clone());
+    assert_eq!(Config { effective: listing, tenants, ..again }, config);
 }
 
 /// The value that a tenant gets from these flags.
 fn value_for(args: &[&str], tenant: &str, name: &str) -> String {
     let config = load_with(args, &[]).expect("valid");
     let (tenant, setting) =
-        (TenantId::new(tenant).expect("valid"), TenantSetting::named(name).expect("there"));
-    setting.text(config.tenants.tenants.value(Some(&tenant), setting))
+        (TenantId::new(tenant).expect("valid"), TenantSetting::by_name(name).expect("there"));
+    setting.format_value(config.tenants.tenants.value(Some(&tenant), setting))
 }
 
 #[test]
@@ -214,7 +214,7 @@ fn retention_has_a_default_classes_and_tenants() {
         ("storage.retention.tenants", "team=nowhere", "tenant \"team\" has \"nowhere\""),
         ("storage.retention.tenants", "NO TEAM=1d", "\"NO TEAM\" is not a tenant name"),
     ] {
-        let text = refusal(&[&format!("--{flag}={text}")]);
+        let text = error_of(&[&format!("--{flag}={text}")]);
         assert!(text.contains(named) && text.contains(flag), "{text}");
     }
 }
@@ -227,7 +227,7 @@ fn a_switch_needs_no_value() {
     assert_eq!(admin(&["--web.enable-admin-api=false"]), AdminApi::Disabled);
     let from_env = load_with(&[], &[("SATURN_WEB_ENABLE_ADMIN_API", "true")]).expect("valid");
     assert_eq!(from_env.admin, AdminApi::Enabled);
-    assert!(refusal(&["--web.enable-admin-api=yes"]).contains("expected true or false"));
+    assert!(error_of(&["--web.enable-admin-api=yes"]).contains("expected true or false"));
 }
 
 #[test]
@@ -255,13 +255,13 @@ fn settings_of_storage_reach_the_engine() {
         ("--storage.series-idle=long", "a duration such as 1m30s"),
         ("--storage.index-cache=0", "from 1 to 65536"),
     ] {
-        let text = refusal(&[wrong]);
+        let text = error_of(&[wrong]);
         assert!(text.contains(wants), "{wrong}: {text}");
     }
 }
 
 #[test]
-fn tenants_wait_for_what_they_are_set_to() {
+fn durability_has_a_default_and_tenant_overrides() {
     assert_eq!(value_for(&[], "other", "durability"), "fsync");
     let args = [
         "--storage.durability.mode=interval",
@@ -281,7 +281,7 @@ fn tenants_wait_for_what_they_are_set_to() {
         ("--storage.durability.tenants=A B=fsync", "\"A B\" is not a tenant name"),
         ("--storage.durability.interval=1ms", "from 10 to 10000 milliseconds"),
     ] {
-        let text = refusal(&[wrong]);
+        let text = error_of(&[wrong]);
         assert!(text.contains(wants), "{wrong}: {text}");
     }
 }

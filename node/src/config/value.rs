@@ -51,18 +51,18 @@ pub(super) struct Value {
 
 impl Value {
     /// The error for this value. `expected` describes the accepted values.
-    pub(super) fn refused(&self, wants: impl Into<String>) -> ConfigError {
+    pub(super) fn invalid(&self, expected: impl Into<String>) -> ConfigError {
         ConfigError::Invalid {
             flag: self.setting.flag,
             text: self.text.chars().take(200).collect(),
             origin: self.origin.clone(),
-            wants: wants.into(),
+            expected: expected.into(),
         }
     }
 
     pub(super) fn path(&self) -> Result<PathBuf, ConfigError> {
         if self.text.is_empty() {
-            Err(self.refused(self.setting.wants()))
+            Err(self.invalid(self.setting.expected()))
         } else {
             Ok(PathBuf::from(&self.text))
         }
@@ -74,12 +74,12 @@ impl Value {
         if sized && self.text.chars().all(plain) {
             Ok(self.text.clone())
         } else {
-            Err(self.refused(self.setting.wants()))
+            Err(self.invalid(self.setting.expected()))
         }
     }
 
     pub(super) fn tenant(&self) -> Result<TenantId, ConfigError> {
-        TenantId::new(&self.text).map_err(|_| self.refused(self.setting.wants()))
+        TenantId::new(&self.text).map_err(|_| self.invalid(self.setting.expected()))
     }
 
     /// An address to listen on. `:9090` and `0.0.0.0:9090` stand for all addresses of this host.
@@ -87,7 +87,7 @@ impl Value {
         let text =
             if self.text.starts_with(':') { format!("0.0.0.0{}", self.text) } else { self.text.clone() };
         if !is_host_and_port(&text) {
-            return Err(self.refused(self.setting.wants()));
+            return Err(self.invalid(self.setting.expected()));
         }
         let (host, port) = text.rsplit_once(':').expect("it has a port");
         let host = host.trim_matches(['[', ']']);
@@ -103,45 +103,49 @@ impl Value {
         let addresses = (host, 0).to_socket_addrs();
         let address = addresses.ok().and_then(|found| found.map(|one| one.ip()).min_by_key(IpAddr::is_ipv6));
         address.ok_or_else(|| {
-            self.refused(format!("{}, but the name {host:?} has no address", self.setting.wants()))
+            self.invalid(format!("{}, but the name {host:?} has no address", self.setting.expected()))
         })
     }
 
     pub(super) fn address_list(&self) -> Result<Vec<String>, ConfigError> {
         let entries: Vec<String> = self.text.split(',').map(|entry| entry.trim().to_owned()).collect();
         if !self.within(entries.len() as u64) {
-            return Err(self.refused(self.setting.wants()));
+            return Err(self.invalid(self.setting.expected()));
         }
         match entries.iter().find(|entry| !is_host_and_port(entry)) {
-            Some(wrong) => Err(self.refused(format!("{}, but {wrong:?} is not one", self.setting.wants()))),
+            Some(wrong) => {
+                Err(self.invalid(format!("{}, but {wrong:?} is not one", self.setting.expected())))
+            }
             None => Ok(entries),
         }
     }
 
     pub(super) fn integer<T: TryFrom<u64>>(&self) -> Result<T, ConfigError> {
         let number: Option<u64> = self.text.parse().ok().filter(|number| self.within(*number));
-        number.and_then(|number| T::try_from(number).ok()).ok_or_else(|| self.refused(self.setting.wants()))
+        number
+            .and_then(|number| T::try_from(number).ok())
+            .ok_or_else(|| self.invalid(self.setting.expected()))
     }
 
     pub(super) fn choice(&self) -> Result<&'static str, ConfigError> {
         let Kind::Choice(words) = self.setting.kind else { unreachable!("only asked of choices") };
         let word = words.iter().find(|word| **word == self.text);
-        word.copied().ok_or_else(|| self.refused(self.setting.wants()))
+        word.copied().ok_or_else(|| self.invalid(self.setting.expected()))
     }
 
     pub(super) fn switch(&self) -> Result<bool, ConfigError> {
-        self.text.parse().map_err(|_| self.refused(self.setting.wants()))
+        self.text.parse().map_err(|_| self.invalid(self.setting.expected()))
     }
 
     /// A retention time. `None` means forever.
-    pub(super) fn kept(&self) -> Result<Option<Duration>, ConfigError> {
-        parse_kept(&self.text, self.setting.min, self.setting.max)
-            .ok_or_else(|| self.refused(self.setting.wants()))
+    pub(super) fn retention(&self) -> Result<Option<Duration>, ConfigError> {
+        parse_retention(&self.text, self.setting.min, self.setting.max)
+            .ok_or_else(|| self.invalid(self.setting.expected()))
     }
 
     pub(super) fn duration(&self) -> Result<Duration, ConfigError> {
         let parsed = saturn_promql::parse_duration(&self.text).ok().and_then(|ms| u64::try_from(ms).ok());
-        let ms = parsed.filter(|ms| self.within(*ms)).ok_or_else(|| self.refused(self.setting.wants()))?;
+        let ms = parsed.filter(|ms| self.within(*ms)).ok_or_else(|| self.invalid(self.setting.expected()))?;
         Ok(Duration::from_millis(ms))
     }
 
@@ -150,15 +154,15 @@ impl Value {
         let mut pairs: Vec<(String, String)> = Vec::new();
         for entry in self.text.split(',') {
             let Some((name, value)) = entry.split_once('=') else {
-                return Err(self.refused(format!("{}, but {entry:?} is not one", self.setting.wants())));
+                return Err(self.invalid(format!("{}, but {entry:?} is not one", self.setting.expected())));
             };
             let (name, value) = (name.trim().to_owned(), value.trim().to_owned());
             if pairs.iter().any(|(other, _)| *other == name) {
-                return Err(self.refused(format!("each name only once, but {name:?} appears twice")));
+                return Err(self.invalid(format!("each name only once, but {name:?} appears twice")));
             }
             pairs.push((name, value));
         }
-        if self.within(pairs.len() as u64) { Ok(pairs) } else { Err(self.refused(self.setting.wants())) }
+        if self.within(pairs.len() as u64) { Ok(pairs) } else { Err(self.invalid(self.setting.expected())) }
     }
 
     /// A list of HTTP URLs, without trailing slashes.
@@ -183,7 +187,7 @@ impl Value {
     fn entries<T>(&self, read: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, ConfigError> {
         let entries: Option<Vec<T>> = self.text.split(',').map(read).collect();
         let entries = entries.filter(|entries| self.within(entries.len() as u64));
-        entries.ok_or_else(|| self.refused(self.setting.wants()))
+        entries.ok_or_else(|| self.invalid(self.setting.expected()))
     }
 
     fn within(&self, measure: u64) -> bool {
@@ -192,7 +196,7 @@ impl Value {
 }
 
 /// Parses a Prometheus duration within bounds in hours, or `forever`.
-pub(super) fn parse_kept(text: &str, hours_min: u64, hours_max: u64) -> Option<Option<Duration>> {
+pub(super) fn parse_retention(text: &str, hours_min: u64, hours_max: u64) -> Option<Option<Duration>> {
     if text == "forever" {
         return Some(None);
     }

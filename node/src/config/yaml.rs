@@ -25,17 +25,17 @@ pub(super) struct Entry {
 
 /// An error in the file, with its line.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Problem {
+pub(super) struct YamlError {
     pub(super) line: usize,
     pub(super) text: String,
 }
 
 /// Parses the file. All returned keys are known settings.
-pub(super) fn read(text: &str) -> Result<Vec<Entry>, Problem> {
+pub(super) fn read(text: &str) -> Result<Vec<Entry>, YamlError> {
     let mut reader = Reader::default();
     for next in Parser::new_from_str(text) {
         let (event, span) =
-            next.map_err(|error| Problem { line: error.marker().line(), text: error.to_string() })?;
+            next.map_err(|error| YamlError { line: error.marker().line(), text: error.to_string() })?;
         reader.event(&event, span.start.line())?;
     }
     Ok(reader.entries)
@@ -58,8 +58,8 @@ struct Reader {
 }
 
 impl Reader {
-    fn event(&mut self, event: &Event<'_>, line: usize) -> Result<(), Problem> {
-        let fail = |text: &str| Err(Problem { line, text: text.to_owned() });
+    fn event(&mut self, event: &Event<'_>, line: usize) -> Result<(), YamlError> {
+        let fail = |text: &str| Err(YamlError { line, text: text.to_owned() });
         match event {
             Event::DocumentStart { .. } => {
                 self.documents += 1;
@@ -96,20 +96,20 @@ impl Reader {
         }
     }
 
-    fn scalar(&mut self, text: &str, style: ScalarStyle, line: usize) -> Result<(), Problem> {
+    fn scalar(&mut self, text: &str, style: ScalarStyle, line: usize) -> Result<(), YamlError> {
         let null = matches!(style, ScalarStyle::Plain { .. }) && matches!(text, "" | "~" | "null");
         let prefix = self.path();
         match self.open.last_mut() {
             // An empty file is a document with an empty scalar.
             None if null => Ok(()),
-            None => Err(Problem { line, text: "expected settings, one `key: value` per line".to_owned() }),
+            None => Err(YamlError { line, text: "expected settings, one `key: value` per line".to_owned() }),
             Some(Open::List { items, .. }) => {
                 items.push(text.to_owned());
                 Ok(())
             }
             Some(Open::Mapping { key: key @ None, seen }) => {
                 if seen.iter().any(|other| other == text) {
-                    return Err(Problem {
+                    return Err(YamlError {
                         line,
                         text: format!("key {:?} is set twice", joined(&prefix, text)),
                     });
@@ -129,26 +129,26 @@ impl Reader {
         }
     }
 
-    fn open_mapping(&mut self, line: usize) -> Result<(), Problem> {
+    fn open_mapping(&mut self, line: usize) -> Result<(), YamlError> {
         let path = self.path();
         if is_setting(&path) {
-            return Err(Problem { line, text: format!("{path:?} needs a value, not a mapping") });
+            return Err(YamlError { line, text: format!("{path:?} needs a value, not a mapping") });
         }
         self.push(Open::Mapping { key: None, seen: Vec::new() }, line)
     }
 
-    fn open_list(&mut self, line: usize) -> Result<(), Problem> {
+    fn open_list(&mut self, line: usize) -> Result<(), YamlError> {
         if !matches!(self.open.last(), Some(Open::Mapping { key: Some(_), .. })) {
-            return Err(Problem { line, text: "a list can only be the value of a key".to_owned() });
+            return Err(YamlError { line, text: "a list can only be the value of a key".to_owned() });
         }
         self.push(Open::List { line, items: Vec::new() }, line)
     }
 
-    fn push(&mut self, open: Open, line: usize) -> Result<(), Problem> {
+    fn push(&mut self, open: Open, line: usize) -> Result<(), YamlError> {
         let in_list = matches!(self.open.last(), Some(Open::List { .. }));
         let as_key = matches!(self.open.last(), Some(Open::Mapping { key: None, .. }));
         if in_list || as_key || self.open.len() == DEPTH_MAX {
-            return Err(Problem { line, text: "a mapping or a list is not allowed here".to_owned() });
+            return Err(YamlError { line, text: "a mapping or a list is not allowed here".to_owned() });
         }
         self.open.push(open);
         Ok(())
@@ -161,10 +161,10 @@ impl Reader {
         }
     }
 
-    fn entry(&mut self, line: usize, value: String) -> Result<(), Problem> {
+    fn entry(&mut self, line: usize, value: String) -> Result<(), YamlError> {
         let path = self.path();
         if !is_setting(&path) {
-            return Err(Problem { line, text: format!("{path:?} needs keys below it, not a value") });
+            return Err(YamlError { line, text: format!("{path:?} needs keys below it, not a value") });
         }
         self.entries.push(Entry { path, line, value });
         Ok(())
@@ -201,7 +201,7 @@ fn known_paths() -> Vec<String> {
     paths
 }
 
-fn check_key(path: &str, line: usize) -> Result<(), Problem> {
+fn check_key(path: &str, line: usize) -> Result<(), YamlError> {
     let known = known_paths();
     if known.iter().any(|other| other == path) {
         return Ok(());
@@ -210,7 +210,7 @@ fn check_key(path: &str, line: usize) -> Result<(), Problem> {
     if let Some(nearest) = nearest(path, &known) {
         text.push_str(&format!(", did you mean {nearest:?}?"));
     }
-    Err(Problem { line, text })
+    Err(YamlError { line, text })
 }
 
 /// The known path that is most similar to `path`.
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_setting_is_refused_with_its_line() {
+    fn invalid_structures_are_rejected_with_their_line() {
         assert_eq!(problem("node:\n  id: a\n  id: b\n"), (3, "key \"node.id\" is set twice".to_owned()));
         assert_eq!(problem("node: a\n").1, "\"node\" needs keys below it, not a value");
         assert_eq!(problem("node: [a]\n").1, "\"node\" needs keys below it, not a value");

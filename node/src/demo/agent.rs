@@ -9,16 +9,16 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use super::{NODES, Stage, TENANT, beside};
+use super::{Demo, NODES, TENANT, sibling_program};
 
-const FIRST_SAMPLES_WITHIN: Duration = Duration::from_secs(60);
+const FIRST_SAMPLES_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts the agent, and waits until each of its targets has a sample.
-pub(super) async fn start(stage: &Stage, door: SocketAddr, dir: &Path) -> anyhow::Result<()> {
-    let describe = |node: &super::Place| {
+pub(super) async fn start(demo: &Demo, address: SocketAddr, dir: &Path) -> anyhow::Result<()> {
+    let describe = |node: &super::NodeConfig| {
         (format!("http://{}", node.http), json!({"targets": [node.http], "labels": {"zone": node.zone}}))
     };
-    let (endpoints, nodes): (Vec<_>, Vec<_>) = stage.nodes.lock().places().map(describe).unzip();
+    let (endpoints, nodes): (Vec<_>, Vec<_>) = demo.nodes.lock().configs().map(describe).unzip();
     let config = json!({
         "agent": {
             "endpoints": endpoints, "tenant": TENANT, "interval": "5s", "heartbeat_interval": "15s",
@@ -26,12 +26,12 @@ pub(super) async fn start(stage: &Stage, door: SocketAddr, dir: &Path) -> anyhow
         },
         "scrape_configs": [
             {"job_name": "saturn", "static_configs": nodes},
-            {"job_name": "shop", "metrics_path": "/demo/metrics", "honor_labels": true, "static_configs": [{"targets": [door]}]},
+            {"job_name": "shop", "metrics_path": "/demo/metrics", "honor_labels": true, "static_configs": [{"targets": [address]}]},
         ],
     });
     let (file, log) = (dir.join("agent.yml"), dir.join("agent.log"));
     std::fs::write(&file, format!("{config:#}\n"))?;
-    let mut command = Command::new(beside("saturn-agent"));
+    let mut command = Command::new(sibling_program("saturn-agent"));
     command
         .arg("--end-with-parent")
         .arg("--config.file")
@@ -39,23 +39,23 @@ pub(super) async fn start(stage: &Stage, door: SocketAddr, dir: &Path) -> anyhow
         .stdin(Stdio::null())
         .stdout(Stdio::null());
     let child = command.stderr(std::fs::File::create(&log)?).process_group(0).kill_on_drop(true).spawn();
-    *stage.agent.lock() = Some(child.context("cannot start saturn-agent: install it beside this program")?);
+    *demo.agent.lock() = Some(child.context("cannot start saturn-agent: install it beside this program")?);
     let began = Instant::now();
     loop {
-        let answer = stage
+        let response = demo
             .http
-            .get(format!("http://{door}/api/v1/query?query=up"))
+            .get(format!("http://{address}/api/v1/query?query=up"))
             .send()
             .await?
             .json::<Value>()
             .await;
-        if answer.is_ok_and(|answer| {
-            answer["data"]["result"].as_array().is_some_and(|found| found.len() >= usize::from(NODES) + 2)
+        if response.is_ok_and(|response| {
+            response["data"]["result"].as_array().is_some_and(|found| found.len() >= usize::from(NODES) + 2)
         }) {
             return Ok(());
         }
         ensure!(
-            began.elapsed() < FIRST_SAMPLES_WITHIN,
+            began.elapsed() < FIRST_SAMPLES_TIMEOUT,
             "the agent delivers no samples: see its log, {}",
             log.display()
         );

@@ -16,35 +16,35 @@ use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use super::{Stage, inbox, samples};
+use super::{Demo, inbox, samples};
 
 /// Tells the web UI that it is part of a demo.
-const MARK: HeaderName = HeaderName::from_static("saturn-demo");
+const DEMO_HEADER: HeaderName = HeaderName::from_static("saturn-demo");
 /// Maximum size of a request body.
 const BODY_BYTES_MAX: usize = 64 << 20;
 /// Hop-by-hop headers, which are not forwarded.
-const OF_CONNECTION: [HeaderName; 4] = [HOST, CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING];
+const HOP_BY_HOP: [HeaderName; 4] = [HOST, CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING];
 
 /// Starts to serve at an address.
-pub(super) async fn open(address: SocketAddr, stage: &Arc<Stage>) -> anyhow::Result<()> {
+pub(super) async fn start(address: SocketAddr, demo: &Arc<Demo>) -> anyhow::Result<()> {
     let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
     let changes = Router::new()
         .route("/demo/nodes/{id}/stop", post(stop))
         .route("/demo/shop/{action}", post(change_shop))
-        .layer(middleware::from_fn(refuse_other_sites));
+        .layer(middleware::from_fn(reject_cross_site));
     let routes = Router::new()
         .route("/demo/state", get(state))
-        .route("/demo/inbox", post(inbox::take))
-        .route("/demo/metrics", get(samples::shop_page))
+        .route("/demo/inbox", post(inbox::receive))
+        .route("/demo/metrics", get(samples::shop_metrics))
         .merge(changes)
-        .fallback(pass_on)
-        .with_state(Arc::clone(stage));
+        .fallback(forward)
+        .with_state(Arc::clone(demo));
     tokio::spawn(async move { axum::serve(listener, routes).await });
     Ok(())
 }
 
 /// Rejects cross-site requests, so that other sites cannot stop nodes.
-async fn refuse_other_sites(request: Request, next: Next) -> Response {
+async fn reject_cross_site(request: Request, next: Next) -> Response {
     let site = request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes);
     if matches!(site, None | Some(b"same-origin" | b"none")) {
         return next.run(request).await;
@@ -52,21 +52,21 @@ async fn refuse_other_sites(request: Request, next: Next) -> Response {
     (StatusCode::FORBIDDEN, "a page of another site asked for this\n").into_response()
 }
 
-async fn state(State(stage): State<Arc<Stage>>) -> Json<Value> {
-    let (nodes, is_broken) = (stage.nodes.lock().state(), stage.shop.lock().is_broken());
-    Json(json!({"nodes": nodes, "isShopBroken": is_broken, "messages": stage.messages.newest()}))
+async fn state(State(demo): State<Arc<Demo>>) -> Json<Value> {
+    let (nodes, is_broken) = (demo.nodes.lock().state(), demo.shop.lock().is_broken());
+    Json(json!({"nodes": nodes, "isShopBroken": is_broken, "messages": demo.messages.newest()}))
 }
 
-async fn stop(State(stage): State<Arc<Stage>>, Path(id): Path<String>) -> Response {
-    match stage.nodes.lock().kill(&id) {
+async fn stop(State(demo): State<Arc<Demo>>, Path(id): Path<String>) -> Response {
+    match demo.nodes.lock().kill(&id) {
         Ok(true) => StatusCode::NO_CONTENT.into_response(),
         Ok(false) => (StatusCode::NOT_FOUND, format!("there is no node {id}\n")).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error:#}\n")).into_response(),
     }
 }
 
-async fn change_shop(State(stage): State<Arc<Stage>>, Path(action): Path<String>) -> Response {
-    let mut shop = stage.shop.lock();
+async fn change_shop(State(demo): State<Arc<Demo>>, Path(action): Path<String>) -> Response {
+    let mut shop = demo.shop.lock();
     match action.as_str() {
         "break" => shop.break_down(),
         "repair" => shop.repair(),
@@ -76,36 +76,36 @@ async fn change_shop(State(stage): State<Arc<Stage>>, Path(action): Path<String>
 }
 
 /// Forwards a request to the first node that can serve it.
-async fn pass_on(State(stage): State<Arc<Stage>>, request: Request) -> Response {
+async fn forward(State(demo): State<Arc<Demo>>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let body = match axum::body::to_bytes(body, BODY_BYTES_MAX).await {
         Ok(body) => body,
         Err(error) => return (StatusCode::PAYLOAD_TOO_LARGE, format!("{error}\n")).into_response(),
     };
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-    let nodes: Vec<SocketAddr> = stage.nodes.lock().places().map(|place| place.http).collect();
-    let mut refusal = None;
+    let nodes: Vec<SocketAddr> = demo.nodes.lock().configs().map(|config| config.http).collect();
+    let mut unavailable = None;
     for node in nodes {
-        let request = stage.http.request(parts.method.clone(), format!("http://{node}{path}"));
-        let request = request.headers(without_connection(&parts.headers)).body(body.clone());
-        let Ok(answer) = request.send().await else { continue };
-        let (status, mut headers) = (answer.status(), without_connection(answer.headers()));
-        let Ok(answer) = answer.bytes().await else { continue };
-        headers.insert(MARK, HeaderValue::from_static("yes"));
-        let answer = (status, headers, Body::from(answer)).into_response();
+        let request = demo.http.request(parts.method.clone(), format!("http://{node}{path}"));
+        let request = request.headers(end_to_end_headers(&parts.headers)).body(body.clone());
+        let Ok(response) = request.send().await else { continue };
+        let (status, mut headers) = (response.status(), end_to_end_headers(response.headers()));
+        let Ok(response) = response.bytes().await else { continue };
+        headers.insert(DEMO_HEADER, HeaderValue::from_static("yes"));
+        let response = (status, headers, Body::from(response)).into_response();
         // A node that has just started is not ready yet, but another one may be.
         if status != StatusCode::SERVICE_UNAVAILABLE {
-            return answer;
+            return response;
         }
-        refusal = Some(answer);
+        unavailable = Some(response);
     }
-    let nobody =
+    let no_node =
         || (StatusCode::BAD_GATEWAY, "no node answers: wait until one has started again\n").into_response();
-    refusal.unwrap_or_else(nobody)
+    unavailable.unwrap_or_else(no_node)
 }
 
-fn without_connection(headers: &HeaderMap) -> HeaderMap {
+fn end_to_end_headers(headers: &HeaderMap) -> HeaderMap {
     let mut headers = headers.clone();
-    OF_CONNECTION.iter().for_each(|name| drop(headers.remove(name)));
+    HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(name)));
     headers
 }

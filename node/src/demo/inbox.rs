@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::nodes::send;
-use super::{Stage, say};
+use super::{Demo, print_line};
 
 /// Maximum number of messages that are kept.
 const KEPT_MAX: usize = 100;
@@ -42,16 +42,16 @@ impl Messages {
 }
 
 /// Receives a webhook notification.
-pub(super) async fn take(State(stage): State<Arc<Stage>>, Json(notification): Json<Value>) {
+pub(super) async fn receive(State(demo): State<Arc<Demo>>, Json(notification): Json<Value>) {
     for alert in notification["alerts"].as_array().into_iter().flatten() {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let (status, summary) = (text(&alert["status"]), text(&alert["annotations"]["summary"]));
-        say(&format!(
+        print_line(&format!(
             "[inbox] {} {}: {summary}",
             jiff::ZonedDateTime::now().strftime("%H:%M:%S"),
             status.to_uppercase()
         ));
-        let mut messages = stage.messages.0.lock();
+        let mut messages = demo.messages.0.lock();
         messages.push(json!({
             "time": jiff::Timestamp::now().to_string(),
             "status": status,
@@ -65,12 +65,12 @@ pub(super) async fn take(State(stage): State<Arc<Stage>>, Json(notification): Js
 }
 
 /// Stores the rules in the cluster, and configures the inbox as the receiver of their alerts.
-pub(super) async fn connect(stage: &Stage, inbox: &str) -> anyhow::Result<()> {
+pub(super) async fn connect(demo: &Demo, inbox: &str) -> anyhow::Result<()> {
     let config = format!(
         "{{route: {{receiver: inbox, group_by: [alertname], group_wait: 1s, group_interval: 5s}}, \
          receivers: [{{name: inbox, webhook_configs: [{{url: '{inbox}'}}]}}]}}"
     );
     let config = json!({ "alertmanager_config": config }).to_string();
-    send(stage, |http, url| http.post(format!("{url}/am/api/v1/alerts")).body(config.clone())).await?;
-    send(stage, |http, url| http.post(format!("{url}/config/v1/rules/demo")).body(RULES)).await
+    send(demo, |http, url| http.post(format!("{url}/am/api/v1/alerts")).body(config.clone())).await?;
+    send(demo, |http, url| http.post(format!("{url}/config/v1/rules/demo")).body(RULES)).await
 }

@@ -11,21 +11,21 @@ use saturn_cluster::Intervals;
 use serde_json::{Value, json};
 use tokio::process::Child;
 
-use super::{Stage, TENANT, say};
+use super::{Demo, TENANT, print_line};
 
 const CANARY_TENANT: &str = "canary";
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Some Raft groups of a new cluster need a few seconds to elect a leader.
-const CONNECT_WITHIN: Duration = Duration::from_secs(60);
-const STOP_WITHIN: Duration = Duration::from_secs(20);
+const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Marks a child of the demo, so that it ends with its parent.
 const CHILD_VARIABLE: &str = "SATURN_DEMO_CHILD";
 
 /// In a child of the demo: asks the kernel for SIGTERM when the parent dies, however it dies.
 pub(crate) fn die_with_parent_if_child() {
     if std::env::var_os(CHILD_VARIABLE).is_some() {
-        let asked = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM));
-        if let Err(e) = asked {
+        let result = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM));
+        if let Err(e) = result {
             tracing::info!(
                 error = %e,
                 "cannot bind this node's life to the demo: it keeps running if the demo is killed"
@@ -36,7 +36,7 @@ pub(crate) fn die_with_parent_if_child() {
 
 /// The identity, addresses and files of a node.
 #[derive(Clone)]
-pub(super) struct Place {
+pub(super) struct NodeConfig {
     pub(super) id: String,
     pub(super) zone: String,
     pub(super) http: SocketAddr,
@@ -47,7 +47,7 @@ pub(super) struct Place {
 }
 
 struct Node {
-    place: Place,
+    config: NodeConfig,
     /// The value of `--cluster.join`.
     join: String,
     /// The URL of the load balancer.
@@ -61,21 +61,21 @@ pub(super) struct Nodes(Vec<Node>);
 
 impl Node {
     fn start(&mut self) -> anyhow::Result<()> {
-        let place = &self.place;
+        let config = &self.config;
         let program = std::env::current_exe().context("cannot find the path of this program")?;
-        let log = File::options().create(true).append(true).open(&place.log);
-        let log = log.with_context(|| format!("cannot write {}", place.log.display()))?;
+        let log = File::options().create(true).append(true).open(&config.log);
+        let log = log.with_context(|| format!("cannot write {}", config.log.display()))?;
         let mut command = tokio::process::Command::new(program);
         command
             .arg("--data-dir")
-            .arg(&place.data_dir)
-            .args(["--node.id", &place.id, "--node.zone", &place.zone])
-            .args(["--http.listen", &place.http.to_string(), "--grpc.listen", &place.grpc.to_string()])
-            .args(["--gossip.listen", &place.gossip.to_string(), "--cluster.join", &self.join])
+            .arg(&config.data_dir)
+            .args(["--node.id", &config.id, "--node.zone", &config.zone])
+            .args(["--http.listen", &config.http.to_string(), "--grpc.listen", &config.grpc.to_string()])
+            .args(["--gossip.listen", &config.gossip.to_string(), "--cluster.join", &self.join])
             .args(["--cluster.replication-factor", "3", "--tenant.default", TENANT])
             .args(["--canary.tenant", CANARY_TENANT])
             .arg("--archive.url")
-            .arg(std::path::absolute(place.data_dir.with_file_name("archive"))?)
+            .arg(std::path::absolute(config.data_dir.with_file_name("archive"))?)
             .args(["--alerting.external-url", &self.url])
             .env(CHILD_VARIABLE, "1")
             .stdin(Stdio::null())
@@ -84,19 +84,19 @@ impl Node {
             // Only the parent receives Ctrl-C; it stops the children in order.
             .process_group(0)
             .kill_on_drop(true);
-        self.child = Some(command.spawn().with_context(|| format!("cannot start {}", place.id))?);
+        self.child = Some(command.spawn().with_context(|| format!("cannot start {}", config.id))?);
         Ok(())
     }
 
     /// Reports it if the node's process has exited.
-    fn notice_death(&mut self) -> anyhow::Result<()> {
+    fn check_exit(&mut self) -> anyhow::Result<()> {
         let Some(status) = self.child.as_mut().map(Child::try_wait).transpose()?.flatten() else {
             return Ok(());
         };
         (self.child, self.died) = (None, Instant::now());
-        let Place { id, log, .. } = &self.place;
+        let NodeConfig { id, log, .. } = &self.config;
         let seconds = Intervals::get().demo_restart.as_secs();
-        say(&format!(
+        print_line(&format!(
             "{id} stopped ({status}). It starts again in {seconds} seconds. Its log: {}",
             log.display()
         ));
@@ -105,31 +105,31 @@ impl Node {
 }
 
 impl Nodes {
-    pub(super) fn start(places: Vec<Place>, url: &str) -> anyhow::Result<Self> {
-        let join: Vec<String> = places.iter().map(|place| place.gossip.to_string()).collect();
-        let node = |place| Node {
-            place,
+    pub(super) fn start(configs: Vec<NodeConfig>, url: &str) -> anyhow::Result<Self> {
+        let join: Vec<String> = configs.iter().map(|config| config.gossip.to_string()).collect();
+        let node = |config| Node {
+            config,
             join: join.join(","),
             url: url.to_owned(),
             child: None,
             died: Instant::now(),
         };
-        let mut nodes: Vec<Node> = places.into_iter().map(node).collect();
+        let mut nodes: Vec<Node> = configs.into_iter().map(node).collect();
         nodes.iter_mut().try_for_each(Node::start)?;
         Ok(Self(nodes))
     }
 
-    pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
-        self.0.iter().map(|node| &node.place)
+    pub(super) fn configs(&self) -> impl Iterator<Item = &NodeConfig> {
+        self.0.iter().map(|node| &node.config)
     }
 
     /// Restarts the nodes that have been down for long enough.
-    pub(super) fn look_after(&mut self) -> anyhow::Result<()> {
+    pub(super) fn restart_dead(&mut self) -> anyhow::Result<()> {
         for node in &mut self.0 {
-            node.notice_death()?;
+            node.check_exit()?;
             if node.child.is_none() && node.died.elapsed() >= Intervals::get().demo_restart {
                 node.start()?;
-                say(&format!("{} starts again.", node.place.id));
+                print_line(&format!("{} starts again.", node.config.id));
             }
         }
         Ok(())
@@ -137,7 +137,7 @@ impl Nodes {
 
     /// Kills a node with SIGKILL. Returns whether the node exists.
     pub(super) fn kill(&mut self, id: &str) -> anyhow::Result<bool> {
-        let Some(node) = self.0.iter_mut().find(|node| node.place.id == id) else { return Ok(false) };
+        let Some(node) = self.0.iter_mut().find(|node| node.config.id == id) else { return Ok(false) };
         if let Some(child) = &mut node.child {
             child.start_kill()?;
         }
@@ -151,7 +151,7 @@ impl Nodes {
                 .child
                 .is_none()
                 .then(|| Intervals::get().demo_restart.saturating_sub(node.died.elapsed()).as_secs());
-            json!({"id": node.place.id, "zone": node.place.zone, "startsInSeconds": down})
+            json!({"id": node.config.id, "zone": node.config.zone, "startsInSeconds": down})
         };
         self.0.iter().map(state).collect()
     }
@@ -162,22 +162,22 @@ impl Nodes {
 }
 
 /// Waits until all nodes can serve.
-pub(super) async fn wait_until_ready(stage: &Stage) -> anyhow::Result<()> {
-    let deadline = tokio::time::Instant::now() + READY_WITHIN;
-    let places: Vec<Place> = stage.nodes.lock().places().cloned().collect();
-    for place in places {
+pub(super) async fn wait_until_ready(demo: &Demo) -> anyhow::Result<()> {
+    let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
+    let configs: Vec<NodeConfig> = demo.nodes.lock().configs().cloned().collect();
+    for config in configs {
         loop {
-            let ready = stage.http.get(format!("http://{}/-/ready", place.http)).send().await;
+            let ready = demo.http.get(format!("http://{}/-/ready", config.http)).send().await;
             if ready.is_ok_and(|reply| reply.status().is_success()) {
                 break;
             }
-            let log = place.log.display();
-            stage.nodes.lock().0.iter_mut().try_for_each(Node::notice_death)?;
-            if stage.nodes.lock().0.iter().any(|node| node.child.is_none()) {
+            let log = config.log.display();
+            demo.nodes.lock().0.iter_mut().try_for_each(Node::check_exit)?;
+            if demo.nodes.lock().0.iter().any(|node| node.child.is_none()) {
                 bail!("a node stopped during its start: see the logs beside {log}");
             }
             if tokio::time::Instant::now() > deadline {
-                bail!("{} is not ready after {READY_WITHIN:?}: see its log, {log}", place.id);
+                bail!("{} is not ready after {READY_TIMEOUT:?}: see its log, {log}", config.id);
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -187,25 +187,25 @@ pub(super) async fn wait_until_ready(stage: &Stage) -> anyhow::Result<()> {
 
 /// Sends a request for the demo's tenant, and retries until a node accepts it.
 pub(super) async fn send(
-    stage: &Stage,
+    demo: &Demo,
     request: impl Fn(&reqwest::Client, &str) -> reqwest::RequestBuilder,
 ) -> anyhow::Result<()> {
-    let node = stage.nodes.lock().places().next().context("there are nodes")?.http;
-    let deadline = Instant::now() + CONNECT_WITHIN;
+    let node = demo.nodes.lock().configs().next().context("there are nodes")?.http;
+    let deadline = Instant::now() + SETUP_TIMEOUT;
     loop {
-        let request = request(&stage.http, &format!("http://{node}"));
-        let answer = request.header("x-scope-orgid", TENANT).send().await;
-        let may_come = answer.as_ref().map_or(true, |answer| answer.status().is_server_error());
-        if may_come && Instant::now() < deadline {
+        let request = request(&demo.http, &format!("http://{node}"));
+        let response = request.header("x-scope-orgid", TENANT).send().await;
+        let is_retryable = response.as_ref().map_or(true, |response| response.status().is_server_error());
+        if is_retryable && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(200)).await;
             continue;
         }
-        let answer = answer.context("cannot set up the demo")?;
-        let (status, url) = (answer.status(), answer.url().clone());
+        let response = response.context("cannot set up the demo")?;
+        let (status, url) = (response.status(), response.url().clone());
         if status.is_success() {
             return Ok(());
         }
-        bail!("cannot set up the demo: {url} answers {status}: {}", answer.text().await?);
+        bail!("cannot set up the demo: {url} answers {status}: {}", response.text().await?);
     }
 }
 
@@ -219,7 +219,7 @@ pub(super) async fn stop(children: Vec<Child>) {
         }
     }
     for mut child in children {
-        if tokio::time::timeout(STOP_WITHIN, child.wait()).await.is_err() {
+        if tokio::time::timeout(STOP_TIMEOUT, child.wait()).await.is_err() {
             let _ = child.kill().await;
         }
     }

@@ -9,58 +9,58 @@ use saturn_proto::prometheus::exposition::put_sample;
 use saturn_proto::prometheus::remote_write::{put_metadata, put_time_series};
 use saturn_proto::snappy;
 
-use super::nodes::{Place, send};
+use super::nodes::{NodeConfig, send};
 use super::shop::Shop;
-use super::{Stage, TENANT};
+use super::{Demo, TENANT};
 
 /// Length of the backfilled history.
-const PAST_MS: i64 = 3 * 3_600_000;
-const PAST_STEP_MS: i64 = 15_000;
+const HISTORY_MS: i64 = 3 * 3_600_000;
+const HISTORY_STEP_MS: i64 = 15_000;
 /// Age of an earlier incident in the history.
-const PAST_TROUBLE_MS: i64 = 100 * 60_000;
+const INCIDENT_AGE_MS: i64 = 100 * 60_000;
 
 /// Backfills the shop's history, so that graphs have data from the start.
-pub(super) async fn write_past(stage: &Stage) -> anyhow::Result<()> {
+pub(super) async fn backfill(demo: &Demo) -> anyhow::Result<()> {
     let now_ms = clock::unix_ms();
-    let mut shop = Shop::new(now_ms - PAST_MS);
+    let mut shop = Shop::new(now_ms - HISTORY_MS);
     let mut series: Vec<(Labels, Vec<Sample>)> = Vec::new();
-    let mut time_ms = now_ms - PAST_MS;
+    let mut time_ms = now_ms - HISTORY_MS;
     while time_ms < now_ms {
-        shop.go_on_until(time_ms);
-        if time_ms == now_ms - PAST_TROUBLE_MS {
+        shop.advance_to(time_ms);
+        if time_ms == now_ms - INCIDENT_AGE_MS {
             shop.break_down();
         }
-        let figures = shop.figures();
-        series.resize_with(figures.len(), Default::default);
-        for ((labels, samples), (of_figure, value)) in series.iter_mut().zip(figures) {
-            *labels = of_figure;
+        let values = shop.values();
+        series.resize_with(values.len(), Default::default);
+        for ((labels, samples), (series_labels, value)) in series.iter_mut().zip(values) {
+            *labels = series_labels;
             samples.push(Sample { timestamp: TimestampMs(time_ms), value });
         }
-        time_ms += PAST_STEP_MS;
+        time_ms += HISTORY_STEP_MS;
     }
-    *stage.shop.lock() = shop;
+    *demo.shop.lock() = shop;
     let mut request = Vec::new();
     for (labels, samples) in &series {
         put_time_series(&mut request, labels.iter(), samples);
     }
     Shop::metadata().iter().for_each(|metadata| put_metadata(&mut request, metadata));
-    write(stage, &request).await?;
+    write(demo, &request).await?;
     for (age_ms, text) in [
-        (PAST_TROUBLE_MS + 60_000, "payment 2.4.0 deployed"),
-        (PAST_TROUBLE_MS - 240_000, "payment 2.4.1 deployed"),
+        (INCIDENT_AGE_MS + 60_000, "payment 2.4.0 deployed"),
+        (INCIDENT_AGE_MS - 240_000, "payment 2.4.1 deployed"),
     ] {
         let time = ((now_ms - age_ms) as f64 / 1000.0).to_string();
         let form = [("text", text), ("label", "service=payment"), ("time", &time)];
-        send(stage, |http, url| http.post(format!("{url}/api/v1/marks")).form(&form)).await?;
+        send(demo, |http, url| http.post(format!("{url}/api/v1/marks")).form(&form)).await?;
     }
     Ok(())
 }
 
 /// The shop's metrics in the text exposition format.
-pub(super) async fn shop_page(State(stage): State<Arc<Stage>>) -> String {
-    let (mut shop, mut text) = (stage.shop.lock(), String::new());
-    shop.go_on_until(clock::unix_ms());
-    for (labels, value) in shop.figures() {
+pub(super) async fn shop_metrics(State(demo): State<Arc<Demo>>) -> String {
+    let (mut shop, mut text) = (demo.shop.lock(), String::new());
+    shop.advance_to(clock::unix_ms());
+    for (labels, value) in shop.values() {
         put_sample(&mut text, &labels, value);
         text.push('\n');
     }
@@ -68,12 +68,12 @@ pub(super) async fn shop_page(State(stage): State<Arc<Stage>>) -> String {
 }
 
 /// Sends a remote-write request to the first node that accepts it.
-async fn write(stage: &Stage, request: &[u8]) -> anyhow::Result<()> {
+async fn write(demo: &Demo, request: &[u8]) -> anyhow::Result<()> {
     let body = snappy::compress(request);
-    let places: Vec<Place> = stage.nodes.lock().places().cloned().collect();
+    let configs: Vec<NodeConfig> = demo.nodes.lock().configs().cloned().collect();
     let mut last_error = anyhow::anyhow!("no node answers");
-    for node in places {
-        let reply = stage
+    for node in configs {
+        let reply = demo
             .http
             .post(format!("http://{}/api/v1/write", node.http))
             .header("content-type", "application/x-protobuf")

@@ -19,14 +19,14 @@ struct Service {
     requests_per_second: f64,
     seconds: f64,
     /// The added error rate and the latency factor during an incident.
-    trouble: (f64, f64),
+    incident: (f64, f64),
 }
 
 const SERVICES: [Service; 4] = [
-    Service { name: "storefront", requests_per_second: 42.0, seconds: 0.03, trouble: (0.0, 1.2) },
-    Service { name: "catalog", requests_per_second: 27.0, seconds: 0.012, trouble: (0.0, 1.0) },
-    Service { name: "checkout", requests_per_second: 7.0, seconds: 0.09, trouble: (0.22, 9.0) },
-    Service { name: "payment", requests_per_second: 6.0, seconds: 0.06, trouble: (0.35, 25.0) },
+    Service { name: "storefront", requests_per_second: 42.0, seconds: 0.03, incident: (0.0, 1.2) },
+    Service { name: "catalog", requests_per_second: 27.0, seconds: 0.012, incident: (0.0, 1.0) },
+    Service { name: "checkout", requests_per_second: 7.0, seconds: 0.09, incident: (0.22, 9.0) },
+    Service { name: "payment", requests_per_second: 6.0, seconds: 0.06, incident: (0.35, 25.0) },
 ];
 
 /// The counters of one instance of a service.
@@ -64,7 +64,7 @@ impl Shop {
     }
 
     /// Simulates the traffic up to a time.
-    pub(super) fn go_on_until(&mut self, now_ms: i64) {
+    pub(super) fn advance_to(&mut self, now_ms: i64) {
         let seconds = (now_ms - self.now_ms).max(0) as f64 / 1000.0;
         self.now_ms = now_ms;
         let time = now_ms as f64 / 1000.0;
@@ -73,11 +73,11 @@ impl Shop {
         let crowd = 1.0 + wave(5400.0, 0.3) + wave(433.0, 0.08) + wave(47.0, 0.05);
         let is_broken = self.is_broken();
         for (service, instances) in SERVICES.iter().zip(&mut self.counts) {
-            let (trouble, slower) = if is_broken { service.trouble } else { (0.0, 1.0) };
+            let (added_errors, slower) = if is_broken { service.incident } else { (0.0, 1.0) };
             for (number, counts) in instances.iter_mut().enumerate() {
                 let share = 0.5 + 0.04 * ((time / 31.0 + number as f64 * 2.0).sin());
                 let requests = service.requests_per_second * crowd * share * seconds;
-                let failed = requests * (0.002 + trouble);
+                let failed = requests * (0.002 + added_errors);
                 counts.failed += failed;
                 counts.succeeded += requests - failed;
                 let mean = service.seconds * slower * (1.0 + wave(211.0, 0.15));
@@ -92,11 +92,11 @@ impl Shop {
     }
 
     /// All series with their values, always in the same order.
-    pub(super) fn figures(&self) -> Vec<(Labels, f64)> {
-        let mut figures = Vec::new();
+    pub(super) fn values(&self) -> Vec<(Labels, f64)> {
+        let mut values = Vec::new();
         let mut put = |name: &str, more: &[(&str, &str)], value: f64| {
             let pairs = more.iter().copied().chain([("__name__", name), ("job", "shop")]);
-            figures.push((Labels::from_pairs(pairs).expect("valid labels"), value.floor()));
+            values.push((Labels::from_pairs(pairs).expect("valid labels"), value.floor()));
         };
         for (service, instances) in SERVICES.iter().zip(&self.counts) {
             for (instance, counts) in INSTANCES.iter().zip(instances) {
@@ -114,7 +114,7 @@ impl Shop {
             }
         }
         put("orders_waiting", &[("instance", INSTANCES[0])], self.orders_waiting);
-        figures
+        values
     }
 
     /// The metadata of the shop's metrics.
@@ -150,18 +150,18 @@ mod tests {
     #[test]
     fn the_shop_breaks_and_recovers() {
         let mut shop = Shop::new(0);
-        shop.go_on_until(60_000);
+        shop.advance_to(60_000);
         let before = shop.counts[2][0].clone();
         assert!(failed_checkouts(&Counts::default(), &before) < 0.01);
         shop.break_down();
-        shop.go_on_until(120_000);
+        shop.advance_to(120_000);
         assert!(failed_checkouts(&before, &shop.counts[2][0]) > 0.2);
         assert!(shop.orders_waiting > 50.0);
-        shop.go_on_until(60_000 + BROKEN_MS);
+        shop.advance_to(60_000 + BROKEN_MS);
         assert!(!shop.is_broken());
-        shop.go_on_until(3_600_000);
+        shop.advance_to(3_600_000);
         assert!(shop.orders_waiting < 10.0);
-        for (labels, value) in shop.figures() {
+        for (labels, value) in shop.values() {
             assert!(value >= 0.0, "{labels:?}");
         }
     }

@@ -8,14 +8,14 @@ use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::response::Response;
 use axum::routing::{delete, get, post};
 use saturn_proto::fleet::{HEARTBEAT_PATH, Heartbeat};
-use saturn_proto::prometheus::exposition::is_plain;
+use saturn_proto::prometheus::exposition::is_legacy_name;
 use serde::Deserialize;
 
 use super::Ingest;
 use super::owners::fleet;
-use super::owners::inventory::{Refusal, Request};
-use super::owners::rollout::Order;
-use super::store::Store;
+use super::owners::inventory::{FleetRequest, InventoryError};
+use super::owners::rollout::RolloutSpec;
+use super::store::TenantWriter;
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenant;
 use crate::api::answer::{Warnings, success_of};
@@ -25,58 +25,58 @@ use crate::api::params::Params;
 const HEARTBEAT_BYTES_MAX: usize = 8 << 10;
 const CONFIG_BYTES_MAX: usize = 64 << 10;
 const NAME_BYTES_MAX: usize = 255;
-const LISTED: usize = 1000;
-const LISTED_MAX: usize = 10_000;
-const STEP_MS: i64 = 600_000;
+const DEFAULT_LIMIT: usize = 1000;
+const LIMIT_MAX: usize = 10_000;
+const DEFAULT_STEP_MS: i64 = 600_000;
 
-type Answer = Result<Response, ApiError>;
+type ApiResult = Result<Response, ApiError>;
 
 #[derive(Deserialize)]
-struct Named {
+struct NamePath {
     name: String,
 }
 
-pub(crate) fn sending(ingest: Ingest) -> Router {
+pub(crate) fn write_routes(ingest: Ingest) -> Router {
     Router::new()
-        .route(HEARTBEAT_PATH, post(hear))
+        .route(HEARTBEAT_PATH, post(heartbeat))
         .layer(DefaultBodyLimit::max(HEARTBEAT_BYTES_MAX))
         .with_state(ingest)
 }
 
-pub(crate) fn reading(ingest: Ingest) -> Router {
+pub(crate) fn read_routes(ingest: Ingest) -> Router {
     Router::new().route("/api/v1/agents", get(list)).with_state(ingest)
 }
 
-pub(crate) fn managing(ingest: Ingest) -> Router {
-    let about = |request: fn(String) -> Request| {
-        async move |ingest, tenant, Path(Named { name })| ask(ingest, tenant, request(name)).await
+pub(crate) fn admin_routes(ingest: Ingest) -> Router {
+    let about = |request: fn(String) -> FleetRequest| {
+        async move |ingest, tenant, Path(NamePath { name })| forward(ingest, tenant, request(name)).await
     };
     Router::new()
         .route(
             "/api/v1/admin/agents",
-            delete(async |ingest, tenant| ask(ingest, tenant, Request::Clear).await),
+            delete(async |ingest, tenant| forward(ingest, tenant, FleetRequest::Clear).await),
         )
-        .route("/api/v1/agents/hosts/{name}", delete(about(Request::Retire)).post(tag))
+        .route("/api/v1/agents/hosts/{name}", delete(about(FleetRequest::Retire)).post(tag))
         .route(
             "/api/v1/agents/configs/{name}",
-            get(about(Request::GetConfig)).post(set_config).delete(about(Request::DeleteConfig)),
+            get(about(FleetRequest::GetConfig)).post(set_config).delete(about(FleetRequest::DeleteConfig)),
         )
         .with_state(ingest)
 }
 
-async fn ask(State(ingest): State<Ingest>, Tenant(tenant): Tenant, request: Request) -> Answer {
-    let answer = async { fleet::ask(&Store::new(&ingest, &tenant.id)?, &request).await };
-    match answer.await.map_err(|refused| ApiError::unavailable(refused.text))? {
+async fn forward(State(ingest): State<Ingest>, Tenant(tenant): Tenant, request: FleetRequest) -> ApiResult {
+    let response = async { fleet::ask(&TenantWriter::new(&ingest, &tenant.id)?, &request).await };
+    match response.await.map_err(|error| ApiError::unavailable(error.message))? {
         Ok(data) => Ok(success_of(&data, &Warnings::default())),
-        Err(Refusal::NotFound(text)) => Err(ApiError::not_found(text)),
-        Err(Refusal::OverLimit(text)) => Err(ApiError::too_many(text)),
+        Err(InventoryError::NotFound(text)) => Err(ApiError::not_found(text)),
+        Err(InventoryError::OverLimit(text)) => Err(ApiError::too_many(text)),
     }
 }
 
 /// The values of a parameter, each `NAME=VALUE`.
 fn pairs(params: &Params, parameter: &str) -> Result<BTreeMap<String, String>, ApiError> {
     let pairs = params.all(parameter).enumerate().map(|(count, text)| match text.split_once('=') {
-        Some((name, value)) if is_plain(name, '_') && text.len() <= NAME_BYTES_MAX && count < 20 => {
+        Some((name, value)) if is_legacy_name(name, '_') && text.len() <= NAME_BYTES_MAX && count < 20 => {
             Ok((name.to_owned(), value.to_owned()))
         }
         _ => Err(ApiError::parameter(
@@ -87,7 +87,7 @@ fn pairs(params: &Params, parameter: &str) -> Result<BTreeMap<String, String>, A
     pairs.collect()
 }
 
-async fn hear(ingest: State<Ingest>, tenant: Tenant, body: String) -> Answer {
+async fn heartbeat(ingest: State<Ingest>, tenant: Tenant, body: String) -> ApiResult {
     let heartbeat: Heartbeat = serde_json::from_str(&body)
         .map_err(|error| ApiError::bad_data(format!("invalid heartbeat: {error}")))?;
     if !(1..=NAME_BYTES_MAX).contains(&heartbeat.name.len()) {
@@ -95,22 +95,27 @@ async fn hear(ingest: State<Ingest>, tenant: Tenant, body: String) -> Answer {
             "invalid heartbeat: its name must have 1 to {NAME_BYTES_MAX} bytes"
         )));
     }
-    ask(ingest, tenant, Request::Hear(Box::new(heartbeat))).await
+    forward(ingest, tenant, FleetRequest::Heartbeat(Box::new(heartbeat))).await
 }
 
-async fn list(ingest: State<Ingest>, tenant: Tenant, params: Params) -> Answer {
-    let (selector, limit) = (pairs(&params, "label")?, params.limit()?.unwrap_or(LISTED).min(LISTED_MAX));
-    ask(ingest, tenant, Request::List { selector, only_silent: params.get("silent") == Some("true"), limit })
-        .await
+async fn list(ingest: State<Ingest>, tenant: Tenant, params: Params) -> ApiResult {
+    let (selector, limit) =
+        (pairs(&params, "label")?, params.limit()?.unwrap_or(DEFAULT_LIMIT).min(LIMIT_MAX));
+    forward(
+        ingest,
+        tenant,
+        FleetRequest::List { selector, only_silent: params.get("silent") == Some("true"), limit },
+    )
+    .await
 }
 
 async fn tag(
     ingest: State<Ingest>,
     tenant: Tenant,
-    Path(Named { name }): Path<Named>,
+    Path(NamePath { name }): Path<NamePath>,
     params: Params,
-) -> Answer {
-    ask(ingest, tenant, Request::Tag(name, pairs(&params, "tag")?)).await
+) -> ApiResult {
+    forward(ingest, tenant, FleetRequest::Tag(name, pairs(&params, "tag")?)).await
 }
 
 /// Only the agents can validate the configuration fully: what it may set depends on their own files and
@@ -119,11 +124,11 @@ async fn set_config(
     ingest: State<Ingest>,
     tenant: Tenant,
     caller: Caller,
-    Path(Named { name }): Path<Named>,
+    Path(NamePath { name }): Path<NamePath>,
     Query(params): Query<Vec<(String, String)>>,
     text: String,
-) -> Answer {
-    if !is_plain(&name, '-') || name.len() > NAME_BYTES_MAX {
+) -> ApiResult {
+    if !is_legacy_name(&name, '-') || name.len() > NAME_BYTES_MAX {
         return Err(ApiError::bad_data(format!(
             "invalid name {name:.80}: expected letters, digits, - and _"
         )));
@@ -137,8 +142,14 @@ async fn set_config(
     serde_saphyr::from_str::<BTreeMap<String, serde::de::IgnoredAny>>(&text)
         .map_err(|error| ApiError::bad_data(format!("invalid configuration: {}", error.without_snippet())))?;
     let params = Params::from_iter(params);
-    let (selector, step_ms) = (pairs(&params, "label")?, params.duration_ms("step")?.unwrap_or(STEP_MS));
-    let order =
-        Order { text, selector, by: caller.name, step_ms, is_at_once: params.get("at_once") == Some("true") };
-    ask(ingest, tenant, Request::SetConfig(name, order)).await
+    let (selector, step_ms) =
+        (pairs(&params, "label")?, params.duration_ms("step")?.unwrap_or(DEFAULT_STEP_MS));
+    let spec = RolloutSpec {
+        text,
+        selector,
+        by: caller.name,
+        step_ms,
+        is_at_once: params.get("at_once") == Some("true"),
+    };
+    forward(ingest, tenant, FleetRequest::SetConfig(name, spec)).await
 }

@@ -16,15 +16,15 @@ use super::intake::Batches;
 /// Maximum time that rules wait, in seconds.
 const WAIT_SECONDS_MAX: usize = 30;
 /// The wait for tenants without recent writes.
-const WAIT_MS_UNKNOWN: i64 = 3_000;
+const DEFAULT_WAIT_MS: i64 = 3_000;
 /// A request with older samples is a backfill, which rules do not wait for.
-const HISTORY_MS: i64 = 600_000;
+const BACKFILL_AGE_MS: i64 = 600_000;
 /// A request is counted for one to two of these periods.
-const COUNTED_FOR: Duration = Duration::from_secs(300);
+const PERIOD: Duration = Duration::from_secs(300);
 
 /// A histogram of requests by the age of their oldest sample, in whole seconds. The last bucket includes all
 /// older ones.
-pub(crate) type Counts = [u32; WAIT_SECONDS_MAX];
+pub(crate) type DelayHistogram = [u32; WAIT_SECONDS_MAX];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TenantLabel {
@@ -32,13 +32,13 @@ struct TenantLabel {
 }
 
 /// The ingestion delays that this node has observed.
-pub(crate) struct Delays {
+pub(crate) struct IngestDelays {
     /// The start of the current period, and the histograms of the current and the previous period.
-    counted: Mutex<(Instant, [HashMap<TenantId, Counts>; 2])>,
+    counted: Mutex<(Instant, [HashMap<TenantId, DelayHistogram>; 2])>,
     late: Family<TenantLabel, Counter>,
 }
 
-impl Delays {
+impl IngestDelays {
     pub(crate) fn new(registry: &mut Registry) -> Self {
         let late = Family::default();
         let help = "Samples that arrived over 30 seconds after their time, too late for rules";
@@ -47,10 +47,10 @@ impl Delays {
     }
 
     /// Records the delay of a write request.
-    pub(super) fn count(&self, tenant: &TenantId, batches: &Batches, now_ms: i64) {
+    pub(super) fn observe(&self, tenant: &TenantId, batches: &Batches, now_ms: i64) {
         let Some(oldest) = batches.oldest() else { return };
         let age_ms = now_ms.saturating_sub(oldest.0);
-        if age_ms > HISTORY_MS {
+        if age_ms > BACKFILL_AGE_MS {
             return;
         }
         let seconds = usize::try_from(age_ms / 1000).unwrap_or(0);
@@ -60,20 +60,20 @@ impl Delays {
         }
         let mut counted = self.counted.lock();
         let (since, times) = &mut *counted;
-        if since.elapsed() > COUNTED_FOR {
+        if since.elapsed() > PERIOD {
             *since = Instant::now();
             times.swap(0, 1);
             times[0].clear();
         }
         if !times[0].contains_key(tenant) {
-            times[0].insert(tenant.clone(), Counts::default());
+            times[0].insert(tenant.clone(), DelayHistogram::default());
         }
         let counts = times[0].get_mut(tenant).expect("it is there");
         counts[seconds.min(WAIT_SECONDS_MAX - 1)] += 1;
     }
 
     /// The histograms of those tenants that have recent writes.
-    pub(crate) fn of(&self, tenants: &[TenantId]) -> HashMap<TenantId, Counts> {
+    pub(crate) fn histograms(&self, tenants: &[TenantId]) -> HashMap<TenantId, DelayHistogram> {
         let counted = self.counted.lock();
         let mut found = HashMap::new();
         for times in &counted.1 {
@@ -86,17 +86,17 @@ impl Delays {
 }
 
 /// Adds one histogram to another.
-pub(crate) fn add(counts: &mut Counts, more: &Counts) {
+pub(crate) fn add(counts: &mut DelayHistogram, more: &DelayHistogram) {
     for (count, more) in counts.iter_mut().zip(more) {
         *count = count.saturating_add(*more);
     }
 }
 
 /// The wait that covers 99% of the requests.
-pub(crate) fn wait_ms(counts: &Counts) -> i64 {
+pub(crate) fn wait_ms(counts: &DelayHistogram) -> i64 {
     let all: u64 = counts.iter().map(|count| u64::from(*count)).sum();
     if all == 0 {
-        return WAIT_MS_UNKNOWN;
+        return DEFAULT_WAIT_MS;
     }
     let mut arrived = 0;
     let seconds = counts.iter().position(|count| {
@@ -107,7 +107,7 @@ pub(crate) fn wait_ms(counts: &Counts) -> i64 {
 }
 
 /// The percentage of requests that arrive too late for rules.
-pub(crate) fn late_percent(counts: &Counts) -> f64 {
+pub(crate) fn late_percent(counts: &DelayHistogram) -> f64 {
     let all: u64 = counts.iter().map(|count| u64::from(*count)).sum();
     f64::from(counts[WAIT_SECONDS_MAX - 1]) * 100.0 / all.max(1) as f64
 }
@@ -118,8 +118,8 @@ mod tests {
 
     #[test]
     fn the_wait_covers_nearly_all_requests() {
-        let mut counts = Counts::default();
-        assert_eq!(wait_ms(&counts), WAIT_MS_UNKNOWN);
+        let mut counts = DelayHistogram::default();
+        assert_eq!(wait_ms(&counts), DEFAULT_WAIT_MS);
         (counts[0], counts[4]) = (99, 1);
         assert_eq!(wait_ms(&counts), 1000);
         counts[4] = 2;

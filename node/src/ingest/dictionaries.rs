@@ -4,27 +4,27 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use saturn_model::{Cache, TenantId};
-use saturn_proto::rounds::{Dictionary, KnownDictionaries};
+use saturn_model::{BoundedCache, TenantId};
+use saturn_proto::rounds::{Dictionary, DictionaryStore};
 
 /// The cached dictionaries, by tenant and id.
-pub(crate) struct Dictionaries(Mutex<Cache<(TenantId, u128), Arc<Dictionary>>>);
+pub(crate) struct DictionaryCache(Mutex<BoundedCache<(TenantId, u128), Arc<Dictionary>>>);
 
-impl Dictionaries {
+impl DictionaryCache {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self(Mutex::new(Cache::new(bytes_max)))
+        Self(Mutex::new(BoundedCache::new(bytes_max)))
     }
 }
 
 /// The view of one tenant, which cannot use the dictionaries of another.
-pub(super) struct OfTenant<'a>(pub(super) &'a Dictionaries, pub(super) &'a TenantId);
+pub(super) struct TenantDictionaries<'a>(pub(super) &'a DictionaryCache, pub(super) &'a TenantId);
 
-impl KnownDictionaries for OfTenant<'_> {
+impl DictionaryStore for TenantDictionaries<'_> {
     fn get(&self, id: u128) -> Option<Arc<Dictionary>> {
         self.0.0.lock().get(&(self.1.clone(), id)).cloned()
     }
 
-    fn keep(&self, dictionary: &Arc<Dictionary>, bytes: usize) {
+    fn insert(&self, dictionary: &Arc<Dictionary>, bytes: usize) {
         self.0.0.lock().insert((self.1.clone(), dictionary.id()), Arc::clone(dictionary), bytes);
     }
 }

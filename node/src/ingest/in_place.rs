@@ -3,37 +3,37 @@
 
 use std::collections::HashSet;
 
-use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, Sample, TakenMemory, TimestampMs};
+use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, MemoryReservation, Sample, TimestampMs};
 use saturn_proto::WireError;
 use saturn_proto::prometheus::remote_write::{SeriesContents, TimeSeries, walk_metadata, walk_request};
 use saturn_proto::prometheus::remote_write2::{Symbols, TimeSeries2, walk_request2};
-use saturn_proto::senders::{Format, Settings};
+use saturn_proto::senders::{IngestFormat, IngestSettings};
 use saturn_replication::LabelSource;
 
-use super::intake::{Batches, Intake, Series};
+use super::intake::{BatchBuilder, Batches, DecodedSeries};
 
 /// The remote-write version of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Protocol {
+pub(super) enum RemoteWriteVersion {
     /// Remote-write 1.0.
-    One,
+    V1,
     /// Remote-write 2.0.
-    Two,
+    V2,
 }
 
-impl Protocol {
+impl RemoteWriteVersion {
     /// The version of a request, or `None` if it is another format or the tenant's settings would change its
     /// series.
-    pub(super) fn of(format: &Format, settings: &Settings, request: &[u8]) -> Option<Self> {
-        let protocol = match format {
-            Format::RemoteWrite => Self::One,
-            Format::RemoteWrite2 if !settings.created_timestamp_zero_ingestion => Self::Two,
+    pub(super) fn of(format: &IngestFormat, settings: &IngestSettings, request: &[u8]) -> Option<Self> {
+        let version = match format {
+            IngestFormat::RemoteWrite => Self::V1,
+            IngestFormat::RemoteWrite2 if !settings.created_timestamp_zero_ingestion => Self::V2,
             _ => return None,
         };
         let pairs = &settings.ha_pairs;
         let may_be_of_pair =
             pairs.enabled && memchr::memmem::find(request, pairs.replica_label.as_bytes()).is_some();
-        (settings.metric_relabel_configs.is_empty() && !may_be_of_pair).then_some(protocol)
+        (settings.metric_relabel_configs.is_empty() && !may_be_of_pair).then_some(version)
     }
 }
 
@@ -45,7 +45,7 @@ pub(super) struct RequestLabels {
     /// The byte range of each accepted series.
     ranges: Vec<(u32, u32)>,
     /// The memory reservation of the request.
-    _memory: TakenMemory,
+    _memory: MemoryReservation,
 }
 
 impl LabelSource for RequestLabels {
@@ -69,43 +69,47 @@ impl LabelSource for RequestLabels {
 /// Adds every series of the request to the builder. `memory` accounts for the request for as long as a
 /// replica may ask for labels.
 pub(super) fn decode(
-    protocol: Protocol,
+    version: RemoteWriteVersion,
     request: Vec<u8>,
-    mut intake: Intake<'_>,
-    memory: TakenMemory,
+    mut builder: BatchBuilder<'_>,
+    memory: MemoryReservation,
 ) -> Result<(Batches, RequestLabels), WireError> {
     let mut ranges = Vec::new();
-    let symbols = match protocol {
-        Protocol::One => {
-            decode_1(&request, &mut intake, &mut ranges)?;
+    let symbols = match version {
+        RemoteWriteVersion::V1 => {
+            decode_v1(&request, &mut builder, &mut ranges)?;
             None
         }
-        Protocol::Two => {
-            let symbols = Symbols::of(&request)?;
-            decode_2(&request, &symbols, &mut intake, &mut ranges)?;
+        RemoteWriteVersion::V2 => {
+            let symbols = Symbols::parse(&request)?;
+            decode_v2(&request, &symbols, &mut builder, &mut ranges)?;
             Some(symbols)
         }
     };
-    Ok((intake.finish(), RequestLabels { request, symbols, ranges, _memory: memory }))
+    Ok((builder.finish(), RequestLabels { request, symbols, ranges, _memory: memory }))
 }
 
-fn decode_1(request: &[u8], intake: &mut Intake<'_>, ranges: &mut Vec<(u32, u32)>) -> Result<(), WireError> {
+fn decode_v1(
+    request: &[u8],
+    builder: &mut BatchBuilder<'_>,
+    ranges: &mut Vec<(u32, u32)>,
+) -> Result<(), WireError> {
     let contents = walk_request(request, |series| {
-        if intake.add(&series)? {
+        if builder.add(&series)? {
             ranges.push(series.range());
         }
         Ok(())
     })?;
     if contents.metadata > 0 {
-        walk_metadata(request, |metadata| intake.add_metadata(metadata))?;
+        walk_metadata(request, |metadata| builder.add_metadata(metadata))?;
     }
     Ok(())
 }
 
-fn decode_2(
+fn decode_v2(
     request: &[u8],
     symbols: &Symbols,
-    intake: &mut Intake<'_>,
+    builder: &mut BatchBuilder<'_>,
     ranges: &mut Vec<(u32, u32)>,
 ) -> Result<(), WireError> {
     let (mut labels, mut described) = (Vec::new(), HashSet::new());
@@ -116,29 +120,29 @@ fn decode_2(
         };
         let metadata = match read {
             Ok(None) if series.is_empty() => {
-                intake.reject_unread(at, 0, "TimeSeries must contain at least one sample or histogram");
+                builder.reject_unreadable(at, 0, "TimeSeries must contain at least one sample or histogram");
                 return Ok(());
             }
             Ok(metadata) => metadata,
             Err(reason) => {
                 let mut samples = 0;
                 samples += series.walk_samples(|_| samples += 1)?.histograms;
-                intake.reject_unread(at, samples, &reason);
+                builder.reject_unreadable(at, samples, &reason);
                 return Ok(());
             }
         };
         // All series of a metric carry the same metadata.
         if let Some(metadata) = metadata.filter(|metadata| described.insert(*metadata)) {
-            intake.add_metadata(metadata.to_model());
+            builder.add_metadata(metadata.to_model());
         }
-        if !series.is_empty() && intake.add(&Resolved { series, labels: &labels })? {
+        if !series.is_empty() && builder.add(&Resolved { series, labels: &labels })? {
             ranges.push(series.range());
         }
         Ok(())
     })
 }
 
-impl Series for TimeSeries<'_> {
+impl DecodedSeries for TimeSeries<'_> {
     fn label_bytes(&self) -> Option<&[u8]> {
         self.label_bytes()
     }
@@ -169,7 +173,7 @@ struct Resolved<'a> {
     labels: &'a [(&'a str, &'a str)],
 }
 
-impl Series for Resolved<'_> {
+impl DecodedSeries for Resolved<'_> {
     /// Symbol numbers differ from request to request.
     fn label_bytes(&self) -> Option<&[u8]> {
         None
@@ -199,21 +203,28 @@ impl Series for Resolved<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ingest::intake::Written;
+    use crate::ingest::intake::WriteSummary;
     use saturn_model::varint::put_varint;
-    use saturn_model::{Fingerprint, FingerprintCache, Limits, Memory, MetricMetadata, TenantId};
+    use saturn_model::{Fingerprint, FingerprintCache, Limits, MemoryPool, MetricMetadata, TenantId};
     use saturn_proto::prometheus::remote_write::put_time_series;
     use saturn_replication::{ShardWrite, Tenant};
-    use saturn_ring::Subset;
+    use saturn_ring::ShuffleShard;
 
     const NOW: i64 = 1_700_000_000_000;
 
     /// A tenant that writes to `shards` of the cluster's `of` shards.
     fn tenant(name: &str, shards: u16, of: u16) -> Tenant {
         let id = TenantId::new(name).expect("valid");
-        let written = Subset::of(&id, shards, of);
+        let written = ShuffleShard::for_tenant(&id, shards, of);
         let (is_suspended, delays_writes) = (false, false);
-        Tenant { read: written.clone(), written, limits: Limits::default(), id, is_suspended, delays_writes }
+        Tenant {
+            read_shards: written.clone(),
+            write_shards: written,
+            limits: Limits::default(),
+            id,
+            is_suspended,
+            delays_writes,
+        }
     }
 
     fn fingerprints() -> FingerprintCache {
@@ -228,15 +239,15 @@ mod tests {
     struct Split {
         shards: Vec<ShardWrite>,
         labels: RequestLabels,
-        written: Written,
+        written: WriteSummary,
     }
 
-    fn split_request(tenant: &Tenant, known: &FingerprintCache, request: Vec<u8>) -> Split {
-        let known = known.of_tenant(&tenant.id);
-        let intake = Intake::new(tenant, &known, NOW, request.len());
-        let memory = Memory::unlimited().take_nothing();
+    fn split_request(tenant: &Tenant, cache: &FingerprintCache, request: Vec<u8>) -> Split {
+        let cache = cache.for_tenant(&tenant.id);
+        let builder = BatchBuilder::new(tenant, &cache, NOW, request.len());
+        let memory = MemoryPool::unlimited().empty_reservation();
         let (Batches { shards, written }, labels) =
-            decode(Protocol::One, request, intake, memory).expect("well-formed");
+            decode(RemoteWriteVersion::V1, request, builder, memory).expect("well-formed");
         Split { shards, labels, written }
     }
 
@@ -264,10 +275,10 @@ mod tests {
         let series: Vec<_> = labels.iter().map(|l| (l.as_slice(), samples.as_slice())).collect();
         let tenant = TenantId::new("t").expect("valid");
         for shards in [0, 3] {
-            let subset = Subset::of(&tenant, shards, 64);
+            let subset = ShuffleShard::for_tenant(&tenant, shards, 64);
             let split = split_over(shards, &series);
             assert_eq!(split.written.samples, 1000);
-            assert!(split.written.rejects.texts.is_empty());
+            assert!(split.written.rejects.messages.is_empty());
             assert!(split.shards.len() <= subset.len());
             let mut seen = 0;
             for write in &split.shards {
@@ -311,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn exemplars_come_with_or_without_samples_and_nonsense_is_left_out() {
+    fn exemplars_are_stored_with_or_without_samples_and_invalid_ones_are_dropped() {
         use saturn_proto::prometheus::remote_write::put_series_message;
         let exemplar = |time, id: &str| Exemplar {
             timestamp: TimestampMs(time),
@@ -334,9 +345,10 @@ mod tests {
             saturn_proto::prometheus::remote_write::put_metadata(&mut request, &metadata);
         }
         let split = split_request(&tenant("t", 0, 1), &fingerprints(), request);
-        let Written { samples, exemplars, metadata, refused_notes, .. } = split.written;
+        let WriteSummary { samples, exemplars, metadata, rejected_auxiliary: refused_notes, .. } =
+            split.written;
         assert_eq!((samples, exemplars, metadata, refused_notes), (1, 2, 1, 5));
-        assert!(split.written.rejects.texts.is_empty());
+        assert!(split.written.rejects.messages.is_empty());
         let ShardWrite { batch, series } = &split.shards[0];
         assert_eq!(
             (batch.sample_counts.as_slice(), series.as_slice()),
@@ -378,8 +390,8 @@ mod tests {
     }
 
     #[test]
-    fn series_that_came_before_are_the_same_series() {
-        let known = fingerprints();
+    fn cached_series_keep_their_fingerprints() {
+        let cache = fingerprints();
         let tenants = ["a", "b"].map(|name| tenant(name, 0, 1));
         let request = |time| {
             let mut request = Vec::new();
@@ -397,8 +409,8 @@ mod tests {
             request
         };
         let fingerprints = |tenant: &Tenant, time| {
-            let split = split_request(tenant, &known, request(time));
-            let rejects = split.written.rejects.texts;
+            let split = split_request(tenant, &cache, request(time));
+            let rejects = split.written.rejects.messages;
             (
                 split.shards.iter().flat_map(|write| write.batch.fingerprints.clone()).collect::<Vec<_>>(),
                 rejects,
@@ -433,12 +445,12 @@ mod tests {
 
     #[test]
     fn a_request_of_version_2_is_stored_as_one_of_version_1() {
-        let (tenant, known) = (tenant("t", 0, 1), fingerprints());
+        let (tenant, cache) = (tenant("t", 0, 1), fingerprints());
         let request = request_2(&["", "job", "a", "__name__", "m"], &[1, 2, 3, 4], 1);
-        let known = known.of_tenant(&tenant.id);
-        let intake = Intake::new(&tenant, &known, NOW, request.len());
-        let memory = Memory::unlimited().take_nothing();
-        let (two, labels) = decode(Protocol::Two, request, intake, memory).expect("well-formed");
+        let cache = cache.for_tenant(&tenant.id);
+        let builder = BatchBuilder::new(&tenant, &cache, NOW, request.len());
+        let memory = MemoryPool::unlimited().empty_reservation();
+        let (two, labels) = decode(RemoteWriteVersion::V2, request, builder, memory).expect("well-formed");
         let one = split(&[(&[("__name__", "m"), ("job", "a")], &[sample(5, 0.0)])]);
         assert_eq!(two.shards[0].batch.fingerprints, one.shards[0].batch.fingerprints);
         assert_eq!(two.shards[0].batch.timestamps, one.shards[0].batch.timestamps);
@@ -446,12 +458,14 @@ mod tests {
     }
 
     #[test]
-    fn a_small_request_cannot_have_endless_labels() {
+    fn a_small_request_cannot_expand_to_unbounded_labels() {
         let tenant = tenant("t", 0, 1);
         let request = request_2(&["", "__name__", &"x".repeat(8000)], &[1, 2], 10_000);
         assert!(request.len() < 200_000);
-        let (known, memory) = (fingerprints().of_tenant(&tenant.id), Memory::unlimited().take_nothing());
-        let refused = decode(Protocol::Two, request, Intake::new(&tenant, &known, NOW, 1), memory).err();
+        let (cache, memory) =
+            (fingerprints().for_tenant(&tenant.id), MemoryPool::unlimited().empty_reservation());
+        let refused =
+            decode(RemoteWriteVersion::V2, request, BatchBuilder::new(&tenant, &cache, NOW, 1), memory).err();
         assert!(matches!(refused, Some(WireError::TooLarge { .. })), "{refused:?}");
     }
 }

@@ -22,8 +22,8 @@ use saturn_model::{
 };
 use saturn_proto::WireError;
 use saturn_proto::prometheus::remote_write::SeriesContents;
-use saturn_replication::{LabelSource, RefusedNewSeries, ShardWrite, Tenant, WriteError};
-use saturn_ring::{Subset, Tenants};
+use saturn_replication::{LabelSource, RejectedNewSeries, ShardWrite, Tenant, WriteError};
+use saturn_ring::{ShuffleShard, TenantConfigs};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of rejected series that a response names.
@@ -32,10 +32,10 @@ const REJECTS_NAMED_MAX: usize = 10;
 const SERIES_BYTES: usize = 200;
 
 /// An unused fingerprint is evicted after one to two of these periods.
-const FINGERPRINT_UNUSED_FOR: Duration = Duration::from_secs(300);
+const FINGERPRINT_IDLE_PERIOD: Duration = Duration::from_secs(300);
 
 /// A series in a request, as its decoder presents it.
-pub(crate) trait Series {
+pub(crate) trait DecodedSeries {
     /// Bytes that identify the label set, if the protocol has such.
     fn label_bytes(&self) -> Option<&[u8]>;
 
@@ -57,7 +57,7 @@ pub(crate) trait Series {
 
 /// The outcome of a write request.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Written {
+pub(crate) struct WriteSummary {
     /// Samples that are durable on a quorum.
     pub(crate) samples: usize,
     /// The number of those samples that are native histograms.
@@ -67,55 +67,57 @@ pub(crate) struct Written {
     /// Metadata that is durable on a quorum.
     pub(crate) metadata: usize,
     /// The rejected samples.
-    pub(crate) rejects: Rejects,
+    pub(crate) rejects: Rejections,
     /// Invalid exemplars and metadata that were dropped. As in Prometheus, they do not make a request invalid.
-    pub(crate) refused_notes: usize,
+    #[serde(rename = "refused_notes")]
+    pub(crate) rejected_auxiliary: usize,
     /// Samples that were dropped on purpose: by a relabel rule, or because they came from an HA standby.
     pub(crate) dropped: usize,
 }
 
-impl Written {
+impl WriteSummary {
     /// Adds the outcome of another part of the request.
     pub(crate) fn join(&mut self, other: Self) {
         self.samples += other.samples;
         self.histograms += other.histograms;
         self.exemplars += other.exemplars;
-        self.refused_notes += other.refused_notes;
-        self.rejects.add_several(other.rejects.samples, &other.rejects.texts);
+        self.rejected_auxiliary += other.rejected_auxiliary;
+        self.rejects.add_several(other.rejects.samples, &other.rejects.messages);
     }
 
     /// Accounts for new series that the replicas rejected.
-    fn refuse(&mut self, refused: &RefusedNewSeries) {
-        let RefusedNewSeries { series, samples, example, reason, limit } = refused;
+    fn reject_new_series(&mut self, rejected: &RejectedNewSeries) {
+        let RejectedNewSeries { series, samples, example, reason, limit } = rejected;
         self.samples = self.samples.saturating_sub(*samples);
         self.rejects.series += series;
         self.rejects.samples += samples;
         let such_as = example.as_ref().map_or_else(String::new, |example| format!(", such as {example}"));
-        let new = if limit == RefusedNewSeries::DOWNSAMPLED { "" } else { "new " };
-        self.rejects.texts.push(format!("{series} {new}series{such_as}: {reason}"));
+        let new = if limit == RejectedNewSeries::DOWNSAMPLED { "" } else { "new " };
+        self.rejects.messages.push(format!("{series} {new}series{such_as}: {reason}"));
         self.rejects.named += series;
     }
 }
 
 /// The invalid parts of a request: messages for the first few, and counts of all.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Rejects {
+pub(crate) struct Rejections {
     pub(crate) samples: usize,
     pub(crate) series: usize,
-    pub(crate) texts: Vec<String>,
+    #[serde(rename = "texts")]
+    pub(crate) messages: Vec<String>,
     /// The number of series that the messages cover.
     named: usize,
 }
 
 /// Cache of the fingerprints of recently written series.
 #[derive(Debug)]
-pub(crate) struct KnownSeries {
+pub(crate) struct SeriesCache {
     fingerprints_max: usize,
     /// The tenant settings that the cached series were validated against, and their fingerprints.
-    fingerprints: Mutex<(Arc<Tenants>, Arc<FingerprintCache>)>,
+    fingerprints: Mutex<(Arc<TenantConfigs>, Arc<FingerprintCache>)>,
 }
 
-impl KnownSeries {
+impl SeriesCache {
     /// Creates a cache for `fingerprints_max` series. Other fingerprints are computed for each request, which
     /// costs only CPU time.
     pub(crate) fn new(fingerprints_max: usize) -> Self {
@@ -124,30 +126,30 @@ impl KnownSeries {
     }
 
     /// The fingerprints of the series that are known to be within the current limits.
-    pub(crate) fn fingerprints(&self, now: &Arc<Tenants>) -> Arc<FingerprintCache> {
-        let mut known = self.fingerprints.lock();
-        if !Arc::ptr_eq(&known.0, now) {
-            *known = (Arc::clone(now), Arc::new(FingerprintCache::new(self.fingerprints_max)));
+    pub(crate) fn fingerprints(&self, now: &Arc<TenantConfigs>) -> Arc<FingerprintCache> {
+        let mut cache = self.fingerprints.lock();
+        if !Arc::ptr_eq(&cache.0, now) {
+            *cache = (Arc::clone(now), Arc::new(FingerprintCache::new(self.fingerprints_max)));
         }
-        Arc::clone(&known.1)
+        Arc::clone(&cache.1)
     }
 
     /// Evicts the fingerprints of series that are no longer written. Never returns.
-    pub(crate) async fn forget_unused(&self) {
+    pub(crate) async fn evict_idle(&self) {
         loop {
-            tokio::time::sleep(FINGERPRINT_UNUSED_FOR).await;
+            tokio::time::sleep(FINGERPRINT_IDLE_PERIOD).await;
             let fingerprints = Arc::clone(&self.fingerprints.lock().1);
-            fingerprints.forget_unused();
+            fingerprints.evict_unused();
         }
     }
 }
 
 /// Builds the shard batches of one request.
-pub(crate) struct Intake<'a> {
+pub(crate) struct BatchBuilder<'a> {
     tenant: &'a TenantId,
     limits: &'a Limits,
     fingerprints: RequestFingerprints<'a>,
-    shards: &'a Subset,
+    shards: &'a ShuffleShard,
     /// The expected number of series per shard, for preallocation.
     series_of_shard: usize,
     /// The accepted range of timestamps.
@@ -159,14 +161,14 @@ pub(crate) struct Intake<'a> {
     series: u32,
     /// Bytes of all labels that were hashed.
     label_bytes: usize,
-    written: Written,
+    written: WriteSummary,
     encoded: String,
 }
 
 /// A decoded request: one batch per shard, and the rejections so far.
 pub(crate) struct Batches {
     pub(crate) shards: Vec<ShardWrite>,
-    pub(crate) written: Written,
+    pub(crate) written: WriteSummary,
 }
 
 impl Batches {
@@ -198,19 +200,19 @@ impl Batches {
         mut self,
         coordinator: &Coordinator,
         labels: Arc<dyn LabelSource>,
-    ) -> Result<(Written, Vec<RefusedNewSeries>), WriteError> {
+    ) -> Result<(WriteSummary, Vec<RejectedNewSeries>), WriteError> {
         if self.shards.is_empty() {
             return Ok((self.written, Vec::new()));
         }
-        let refused = coordinator.write(self.shards, labels).await?;
-        refused.iter().for_each(|refused| self.written.refuse(refused));
-        Ok((self.written, refused))
+        let rejected = coordinator.write(self.shards, labels).await?;
+        rejected.iter().for_each(|rejected| self.written.reject_new_series(rejected));
+        Ok((self.written, rejected))
     }
 }
 
 /// The current series. It is added to the batch of its shard with its first valid sample, histogram or
 /// exemplar.
-struct Admitted<'a> {
+struct CurrentSeries<'a> {
     batch: &'a mut ShardBatch,
     members: &'a mut Vec<u32>,
     fingerprint: Fingerprint,
@@ -219,7 +221,7 @@ struct Admitted<'a> {
     started: bool,
 }
 
-impl Admitted<'_> {
+impl CurrentSeries<'_> {
     /// Returns the batch, after adding the series to it if necessary.
     fn batch(&mut self) -> &mut ShardBatch {
         if !self.started {
@@ -231,19 +233,19 @@ impl Admitted<'_> {
     }
 }
 
-impl<'a> Intake<'a> {
+impl<'a> BatchBuilder<'a> {
     /// Creates a builder for a request of `request_bytes` bytes.
     pub(crate) fn new(
         tenant: &'a Tenant,
-        known: &'a TenantFingerprints,
+        cache: &'a TenantFingerprints,
         latest_ms: i64,
         request_bytes: usize,
     ) -> Self {
-        let (limits, shards) = (&tenant.limits, &tenant.written);
+        let (limits, shards) = (&tenant.limits, &tenant.write_shards);
         Self {
             tenant: &tenant.id,
             limits,
-            fingerprints: known.of_request(),
+            fingerprints: cache.for_request(),
             series_of_shard: request_bytes / SERIES_BYTES / shards.len() + 1,
             timestamps: allowed_times(limits, latest_ms),
             write_of_shard: vec![None; usize::from(shards.cluster_shards())],
@@ -251,7 +253,7 @@ impl<'a> Intake<'a> {
             writes: Vec::new(),
             series: 0,
             label_bytes: 0,
-            written: Written::default(),
+            written: WriteSummary::default(),
             encoded: String::new(),
         }
     }
@@ -269,7 +271,7 @@ impl<'a> Intake<'a> {
     /// # Errors
     ///
     /// If the request is malformed, or its labels exceed the size limit.
-    pub(crate) fn add(&mut self, series: &impl Series) -> Result<bool, WireError> {
+    pub(crate) fn add(&mut self, series: &impl DecodedSeries) -> Result<bool, WireError> {
         let key = series.label_bytes().map(|bytes| self.fingerprints.key(bytes));
         if let Some(fingerprint) = key.and_then(|key| self.fingerprints.get(key)) {
             return self.admit(series, fingerprint);
@@ -290,11 +292,11 @@ impl<'a> Intake<'a> {
     }
 
     /// Adds the series' valid samples to the batch of its shard.
-    fn admit(&mut self, series: &impl Series, fingerprint: Fingerprint) -> Result<bool, WireError> {
+    fn admit(&mut self, series: &impl DecodedSeries, fingerprint: Fingerprint) -> Result<bool, WireError> {
         let write = self.write_of(self.shards.shard_of(fingerprint));
 
         let (batch, members) = &mut self.writes[write];
-        let mut admitted = Admitted { batch, members, fingerprint, index: self.series, started: false };
+        let mut current = CurrentSeries { batch, members, fingerprint, index: self.series, started: false };
         let mut out_of_range: Option<(TimestampMs, usize)> = None;
         let mut invalid: Option<(InvalidHistogram, usize)> = None;
         let range = &self.timestamps;
@@ -304,7 +306,7 @@ impl<'a> Intake<'a> {
                 out_of_range.get_or_insert((sample.timestamp, 0)).1 += 1;
                 return;
             }
-            admitted.batch().push_sample(sample);
+            current.batch().push_sample(sample);
             written.samples += 1;
         })?;
         if contents.histograms > 0 {
@@ -313,7 +315,7 @@ impl<'a> Intake<'a> {
                     out_of_range.get_or_insert((timestamp, 0)).1 += 1;
                 }
                 Ok(histogram) => {
-                    admitted.batch().push_histogram(timestamp, Arc::new(histogram));
+                    current.batch().push_histogram(timestamp, Arc::new(histogram));
                     written.samples += 1;
                     written.histograms += 1;
                 }
@@ -323,13 +325,13 @@ impl<'a> Intake<'a> {
         if contents.exemplars > 0 {
             series.walk_exemplars(|exemplar| match exemplar {
                 Some(exemplar) if range.contains(&exemplar.timestamp.0) && !exemplar.is_too_long() => {
-                    admitted.batch().push_exemplar(exemplar);
+                    current.batch().push_exemplar(exemplar);
                     written.exemplars += 1;
                 }
-                _ => written.refused_notes += 1,
+                _ => written.rejected_auxiliary += 1,
             })?;
         }
-        let is_started = admitted.started;
+        let is_started = current.started;
         self.series += u32::from(is_started);
         if out_of_range.is_some() || invalid.is_some() {
             let mut labels = Vec::new();
@@ -371,9 +373,9 @@ impl<'a> Intake<'a> {
     /// Adds the metadata of a metric to the batch of its shard.
     pub(crate) fn add_metadata(&mut self, metadata: MetricMetadata) {
         let text_max = self.limits.label_value_bytes_max;
-        let texts = [&metadata.metric, &metadata.help, &metadata.unit];
-        if metadata.metric.is_empty() || texts.iter().any(|text| text.len() > text_max) {
-            self.written.refused_notes += 1;
+        let messages = [&metadata.metric, &metadata.help, &metadata.unit];
+        if metadata.metric.is_empty() || messages.iter().any(|text| text.len() > text_max) {
+            self.written.rejected_auxiliary += 1;
             return;
         }
         let fingerprint = ShardBatch::fingerprint_of_metric(self.tenant, &metadata.metric);
@@ -434,7 +436,7 @@ impl<'a> Intake<'a> {
     }
 
     /// Rejects a series whose labels cannot be read. `at` is its index in the request.
-    pub(crate) fn reject_unread(&mut self, at: usize, samples: usize, reason: &str) {
+    pub(crate) fn reject_unreadable(&mut self, at: usize, samples: usize, reason: &str) {
         self.written.rejects.add(samples, || format!("series {at} of the request: {reason}"));
     }
 }
@@ -459,11 +461,11 @@ fn name_series(labels: &[(&str, &str)]) -> String {
     text
 }
 
-impl Rejects {
+impl Rejections {
     /// Adds samples that each count as a series, with messages for some of them.
-    pub(crate) fn add_several(&mut self, samples: usize, texts: &[String]) {
-        let named = texts.len().min(REJECTS_NAMED_MAX.saturating_sub(self.texts.len()));
-        self.texts.extend_from_slice(&texts[..named]);
+    pub(crate) fn add_several(&mut self, samples: usize, messages: &[String]) {
+        let named = messages.len().min(REJECTS_NAMED_MAX.saturating_sub(self.messages.len()));
+        self.messages.extend_from_slice(&messages[..named]);
         self.named += named;
         self.series += samples;
         self.samples += samples;
@@ -472,8 +474,8 @@ impl Rejects {
     pub(crate) fn add(&mut self, samples: usize, text: impl FnOnce() -> String) {
         self.series += 1;
         self.samples += samples;
-        if self.texts.len() < REJECTS_NAMED_MAX {
-            self.texts.push(text());
+        if self.messages.len() < REJECTS_NAMED_MAX {
+            self.messages.push(text());
             self.named += 1;
         }
     }
@@ -481,7 +483,7 @@ impl Rejects {
     /// The body of the 400 response.
     pub(crate) fn describe(&self) -> String {
         let mut text = format!("{} samples of {} series were rejected:\n", self.samples, self.series);
-        for reject in &self.texts {
+        for reject in &self.messages {
             text.push_str(reject);
             text.push('\n');
         }

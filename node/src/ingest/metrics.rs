@@ -10,7 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::ingest::intake::Written;
+use crate::ingest::intake::WriteSummary;
 
 /// The outcome of a write request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -61,26 +61,26 @@ pub(crate) struct WriteMetrics {
     pub(super) kafka_lag: Family<[(&'static str, String); 2], Gauge>,
     written_exemplars: Counter,
     written_metadata: Counter,
-    refused_notes: Counter,
+    rejected_auxiliary: Counter,
     write_duration_seconds: Histogram,
     sample_age_seconds: Histogram,
 }
 
 /// Times a write request. The request counts as abandoned if the timer is dropped before `end`.
-pub(crate) struct Counting<'a> {
+pub(crate) struct RequestTimer<'a> {
     metrics: &'a WriteMetrics,
     arrived: Instant,
     outcome: WriteOutcome,
 }
 
-impl Counting<'_> {
+impl RequestTimer<'_> {
     /// Records the outcome.
     pub(crate) fn end(mut self, outcome: WriteOutcome) {
         self.outcome = outcome;
     }
 }
 
-impl Drop for Counting<'_> {
+impl Drop for RequestTimer<'_> {
     fn drop(&mut self) {
         self.metrics.count_write(self.outcome, self.arrived.elapsed());
     }
@@ -100,7 +100,7 @@ impl WriteMetrics {
             kafka_lag: Family::default(),
             written_exemplars: Counter::default(),
             written_metadata: Counter::default(),
-            refused_notes: Counter::default(),
+            rejected_auxiliary: Counter::default(),
             write_duration_seconds: Histogram::new(exponential_buckets(0.000_5, 2.0, 15)),
             sample_age_seconds: Histogram::new(exponential_buckets(0.05, 4.0, 12)),
         };
@@ -148,7 +148,7 @@ impl WriteMetrics {
         counter(
             "refused_notes",
             "Invalid exemplars and metadata entries that were dropped",
-            &metrics.refused_notes,
+            &metrics.rejected_auxiliary,
         );
         registry.register_with_unit(
             "write_duration",
@@ -166,8 +166,8 @@ impl WriteMetrics {
     }
 
     /// Starts to time a write request.
-    pub(crate) fn begin(&self) -> Counting<'_> {
-        Counting { metrics: self, arrived: Instant::now(), outcome: WriteOutcome::Abandoned }
+    pub(crate) fn begin(&self) -> RequestTimer<'_> {
+        RequestTimer { metrics: self, arrived: Instant::now(), outcome: WriteOutcome::Abandoned }
     }
 
     pub(crate) fn count_age(&self, age_ms: i64) {
@@ -179,12 +179,12 @@ impl WriteMetrics {
         self.write_duration_seconds.observe(took.as_secs_f64());
     }
 
-    pub(crate) fn count_samples(&self, written: &Written) {
+    pub(crate) fn count_samples(&self, written: &WriteSummary) {
         self.written_samples.inc_by(written.samples as u64);
         self.rejected_samples.inc_by(written.rejects.samples as u64);
         self.dropped_samples.inc_by(written.dropped as u64);
         self.written_exemplars.inc_by(written.exemplars as u64);
         self.written_metadata.inc_by(written.metadata as u64);
-        self.refused_notes.inc_by(written.refused_notes as u64);
+        self.rejected_auxiliary.inc_by(written.rejected_auxiliary as u64);
     }
 }

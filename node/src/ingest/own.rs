@@ -12,13 +12,13 @@ use saturn_proto::prometheus::remote_write::SeriesContents;
 use saturn_replication::LabelSource;
 
 use super::Ingest;
-use super::intake::{Intake, Series};
+use super::intake::{BatchBuilder, DecodedSeries};
 use crate::life::Serving;
 
 /// Approximate size of a sample in a client's request.
 const SAMPLE_BYTES: usize = 200;
 
-impl Series for VectorSample {
+impl DecodedSeries for VectorSample {
     fn label_bytes(&self) -> Option<&[u8]> {
         None
     }
@@ -53,9 +53,9 @@ impl Series for VectorSample {
     }
 }
 
-struct OwnLabels(Vec<Labels>);
+struct SampleLabels(Vec<Labels>);
 
-impl LabelSource for OwnLabels {
+impl LabelSource for SampleLabels {
     fn labels(&self, series: u32) -> Labels {
         self.0[series as usize].clone()
     }
@@ -72,21 +72,21 @@ pub(crate) async fn write(
     tenant: &TenantId,
     samples: &[VectorSample],
 ) -> Result<(), String> {
-    let _under_way = serving.cluster.client_write();
+    let _in_flight = serving.cluster.client_write();
     let (batches, labels) = {
         // The order matters: the cache must not be newer than the limits that validate new series.
-        let known = ingest.known.fingerprints(&serving.coordinator.tenants());
+        let cache = ingest.series_cache.fingerprints(&serving.coordinator.tenants());
         let tenant = serving.coordinator.tenant(tenant);
         let latest_ms = ingest.clock.latest_ms();
-        let known = known.of_tenant(&tenant.id);
-        let mut intake = Intake::new(&tenant, &known, latest_ms, samples.len() * SAMPLE_BYTES);
+        let cache = cache.for_tenant(&tenant.id);
+        let mut builder = BatchBuilder::new(&tenant, &cache, latest_ms, samples.len() * SAMPLE_BYTES);
         let mut labels = Vec::with_capacity(samples.len());
         for sample in samples {
-            if intake.add(sample).map_err(|error| error.to_string())? {
+            if builder.add(sample).map_err(|error| error.to_string())? {
                 labels.push(sample.labels.clone());
             }
         }
-        (intake.finish(), OwnLabels(labels))
+        (builder.finish(), SampleLabels(labels))
     };
     let written = batches.write(&serving.coordinator, Arc::new(labels)).await;
     let rejects = written.map_err(|error| error.to_string())?.0.rejects;

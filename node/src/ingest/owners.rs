@@ -17,53 +17,67 @@ use saturn_model::{Fingerprint, ShardId, TenantId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use self::known::Owners;
+use self::known::LeaderCache;
 use super::Ingest;
-use super::store::{Refused, Store};
+use super::store::{IngestError, TenantWriter};
 
 /// The prefix of these requests. They are encoded with postcard; all other service requests are JSON.
-pub(crate) const MARK: &[u8] = b"ingest 1\n";
+pub(crate) const PREFIX: &[u8] = b"ingest 1\n";
 
 #[derive(Serialize, Deserialize)]
-enum Question {
-    Add(deltas::Addition),
-    Elect(pairs::Report),
+enum LeaderRequest {
+    Add(deltas::AddDeltas),
+    Elect(pairs::ReplicaReport),
     /// JSON, like its answer: heartbeats get new fields.
     Fleet(String),
 }
 
 /// Sends a request to the leader of the shard of `key`. A request may be delivered twice.
-async fn ask<A: DeserializeOwned>(
-    store: &Store,
+async fn call_leader<A: DeserializeOwned>(
+    writer: &TenantWriter,
     key: Fingerprint,
-    question: &Question,
-) -> Result<A, Refused> {
-    let question =
-        postcard::to_extend(&(&store.tenant.id, question), MARK.to_vec()).map_err(Refused::unavailable)?;
-    let answer =
-        store.serving.cluster.ask(key.shard(store.tenant.written.cluster_shards()), question.into()).await;
-    postcard::from_bytes(&answer.map_err(Refused::unavailable)?).map_err(Refused::unavailable)
+    request: &LeaderRequest,
+) -> Result<A, IngestError> {
+    let request = postcard::to_extend(&(&writer.tenant.id, request), PREFIX.to_vec())
+        .map_err(IngestError::unavailable)?;
+    let response = writer
+        .serving
+        .cluster
+        .call_leader(key.shard(writer.tenant.write_shards.cluster_shards()), request.into())
+        .await;
+    postcard::from_bytes(&response.map_err(IngestError::unavailable)?).map_err(IngestError::unavailable)
 }
 
 /// Handles a request as the leader of a shard.
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     ingest: &Ingest,
     shard: Option<ShardId>,
     question: &[u8],
 ) -> Result<Bytes, String> {
-    let (tenant, question): (TenantId, Question) =
+    let (tenant, question): (TenantId, LeaderRequest) =
         postcard::from_bytes(question).map_err(|error| error.to_string())?;
-    let store = Store::new(ingest, &tenant).map_err(|refused| refused.text)?;
-    let lead = store.serving.cluster.leads().into_iter().find(|lead| Some(lead.shard) == shard);
+    let writer = TenantWriter::new(ingest, &tenant).map_err(|refused| refused.message)?;
+    let lead = writer.serving.cluster.leaderships().into_iter().find(|lead| Some(lead.shard) == shard);
     let lead = lead.ok_or("another node leads the shard now")?;
-    let answering = async move {
-        let Owners { totals, elections, .. } = &*store.ingest.owners;
-        let answer = match question {
-            Question::Add(addition) => postcard::to_allocvec(&totals.add(&store, lead, addition).await?),
-            Question::Fleet(request) => postcard::to_allocvec(&fleet::answer(&store, lead, &request).await?),
-            Question::Elect(report) => postcard::to_allocvec(&elections.hear(&store, lead, report).await?),
+    let handling = async move {
+        let LeaderCache { totals, elections, .. } = &*writer.ingest.leaders;
+        let response = match question {
+            LeaderRequest::Add(addition) => {
+                postcard::to_allocvec(&totals.add(&writer, lead, addition).await?)
+            }
+            LeaderRequest::Fleet(request) => {
+                postcard::to_allocvec(&fleet::answer(&writer, lead, &request).await?)
+            }
+            LeaderRequest::Elect(report) => {
+                postcard::to_allocvec(&elections.handle_report(&writer, lead, report).await?)
+            }
         };
-        answer.map(Bytes::from).map_err(Refused::unavailable)
+        response.map(Bytes::from).map_err(IngestError::unavailable)
     };
-    ingest.work.spawn(answering).await.map_err(|error| error.to_string())?.map_err(|refused| refused.text)
+    ingest
+        .workers
+        .spawn(handling)
+        .await
+        .map_err(|error| error.to_string())?
+        .map_err(|refused| refused.message)
 }

@@ -5,42 +5,51 @@ use std::sync::Arc;
 
 use saturn_model::{append_label_pair, decode_label_pairs};
 use saturn_proto::prometheus::relabel::{LabelMap, relabel};
-use saturn_proto::senders::{Kind, Point, Points};
+use saturn_proto::senders::{Point, Points, Temporality};
 
-use super::intake::{Written, allowed_times};
-use super::owners::deltas::{self, Sender};
-use super::owners::pairs::{self, Verdicts};
-use super::store::{Refused, Store};
+use super::intake::{WriteSummary, allowed_times};
+use super::owners::deltas::{self, DeltaSource};
+use super::owners::pairs::{self, RequestElections};
+use super::store::{IngestError, TenantWriter};
 
 /// The labels that start with `__` and are kept after relabeling.
 const KEPT_LABELS: [&str; 3] = ["__name__", "__type__", "__unit__"];
 
 /// Stores points. After an error, the call may be repeated with the same points.
-pub(super) async fn write(store: &Store, sent: &Arc<Points>, sender: Sender) -> Result<Written, Refused> {
-    let verdicts = pairs::judge(store, sent).await?;
-    let is_unchanged = verdicts.is_empty() && sent.settings.metric_relabel_configs.is_empty();
-    let points = if is_unchanged { Arc::clone(sent) } else { Arc::new(changed(store, sent, &verdicts)?) };
+pub(super) async fn write(
+    writer: &TenantWriter,
+    sent: &Arc<Points>,
+    source: DeltaSource,
+) -> Result<WriteSummary, IngestError> {
+    let elections = pairs::elect(writer, sent).await?;
+    let is_unchanged = elections.is_empty() && sent.settings.metric_relabel_configs.is_empty();
+    let points = if is_unchanged { Arc::clone(sent) } else { Arc::new(relabeled(writer, sent, &elections)?) };
     // The batch builder rejects the other deltas with a reason. A total with a wrong timestamp would block
     // all later deltas.
-    let times = allowed_times(&store.tenant.limits, store.ingest.clock.latest_ms());
-    let is_delta = |point: &Point| matches!(point.kind, Kind::Delta(_)) && times.contains(&point.time_ms);
-    let mut written = store.write_points(&points, |point| !is_delta(point)).await?;
+    let times = allowed_times(&writer.tenant.limits, writer.ingest.clock.latest_ms());
+    let is_delta =
+        |point: &Point| matches!(point.temporality, Temporality::Delta(_)) && times.contains(&point.time_ms);
+    let mut written = writer.write_points(&points, |point| !is_delta(point)).await?;
     let deltas = points.iter().filter(|(_, point)| is_delta(point)).collect();
-    written.join(deltas::add(store, deltas, sender).await?);
-    written.rejects.add_several(sent.refusals.count, &sent.refusals.texts);
+    written.join(deltas::add(writer, deltas, source).await?);
+    written.rejects.add_several(sent.skipped.count, &sent.skipped.messages);
     written.dropped = sent.iter().len() - points.iter().len();
-    store.ingest.metrics.ignored_values.inc_by(sent.refusals.ignored as u64);
+    writer.ingest.metrics.ignored_values.inc_by(sent.skipped.ignored as u64);
     Ok(written)
 }
 
 /// The points that remain after deduplication and relabeling, with their new labels.
-fn changed(store: &Store, sent: &Points, verdicts: &Verdicts<'_>) -> Result<Points, Refused> {
+fn relabeled(
+    writer: &TenantWriter,
+    sent: &Points,
+    elections: &RequestElections<'_>,
+) -> Result<Points, IngestError> {
     let (rules, pairs) = (&sent.settings.metric_relabel_configs, &sent.settings.ha_pairs);
-    let mut points = store.room(sent.bytes() + store.tenant.limits.write_decoded_bytes_max);
+    let mut points = writer.buffer(sent.bytes() + writer.tenant.limits.write_decoded_bytes_max);
     points.metadata.clone_from(&sent.metadata);
     let mut encoded = String::new();
     for (labels, point) in sent.iter() {
-        let counts = verdicts.counts(labels, point.time_ms);
+        let counts = elections.is_elected(labels, point.time_ms);
         if counts == Some(false) {
             continue;
         }

@@ -11,24 +11,24 @@ mod text;
 
 use axum::Router;
 use axum::routing::{MethodRouter, get, post};
-use saturn_proto::rounds::ROWS_PATH;
+use saturn_proto::rounds::COMPACT_PATH;
 use saturn_proto::senders::GRPC_EXPORT_PATH;
 
 use super::Ingest;
 
 /// Serves one handler at the paths of several other systems, so that their clients need only a new host name.
-fn at<S: Clone + Send + Sync + 'static>(paths: &[&str], answer: &MethodRouter<S>) -> Router<S> {
-    paths.iter().fold(Router::new(), |router, path| router.route(path, answer.clone()))
+fn at<S: Clone + Send + Sync + 'static>(paths: &[&str], handler: &MethodRouter<S>) -> Router<S> {
+    paths.iter().fold(Router::new(), |router, path| router.route(path, handler.clone()))
 }
 
 pub(crate) fn routes(ingest: Ingest) -> Router {
     let pushgateway = post(text::push).put(text::push).delete(text::delete);
     otlp_routes()
-        .merge(at(&["/api/v1/write", "/api/v1/push", ROWS_PATH], &post(remote_write::write)))
-        .merge(at(&["/write", "/influx/write"], &post(influx::write_1)))
+        .merge(at(&["/api/v1/write", "/api/v1/push", COMPACT_PATH], &post(remote_write::write)))
+        .merge(at(&["/write", "/influx/write"], &post(influx::write_v1)))
         .merge(at(
             &["/api/v2/write", "/influx/api/v2/write", "/api/v1/push/influx/write"],
-            &post(influx::write_2),
+            &post(influx::write_v2),
         ))
         .route("/api/v1/import/prometheus", post(text::import).put(text::import))
         .merge(at(&["/metrics/{*group}", "/api/v1/import/prometheus/metrics/{*group}"], &pushgateway))
@@ -48,7 +48,7 @@ pub(crate) fn otlp_routes() -> Router<Ingest> {
 }
 
 /// The endpoints that InfluxDB clients call before they write. They need no credentials.
-pub(crate) fn greetings() -> Router {
+pub(crate) fn influx_probe_routes() -> Router {
     at(&["/ping", "/influx/ping"], &get(influx::ping))
         .merge(at(&["/health", "/influx/health"], &get(influx::health)))
         // `GET /query` is a page of the web UI.

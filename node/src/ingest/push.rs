@@ -13,31 +13,31 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use saturn_model::TakenMemory;
-use saturn_proto::fleet::LANE_HEADER;
-use saturn_proto::rounds::read_rows;
+use saturn_model::MemoryReservation;
+use saturn_proto::fleet::QUEUE_HEADER;
+use saturn_proto::rounds::decode_compact;
 use saturn_proto::senders::isolation::ExtraLabels;
-use saturn_proto::senders::{Encoding, Format};
-use saturn_query_frontend::{Place, Standing};
+use saturn_proto::senders::{ContentEncoding, IngestFormat};
+use saturn_query_frontend::{Permit, Requester};
 use tokio::sync::oneshot;
 
-use super::dictionaries::OfTenant;
-use super::in_place::{self, Protocol};
-use super::intake::Written;
+use super::dictionaries::TenantDictionaries;
+use super::in_place::{self, RemoteWriteVersion};
+use super::intake::WriteSummary;
 use super::metrics::WriteOutcome;
-use super::owners::deltas::Sender;
-use super::store::{Refused, Store};
+use super::owners::deltas::DeltaSource;
+use super::store::{IngestError, TenantWriter};
 use super::{Ingest, points};
 use crate::access::caller::Caller;
 use crate::access::door::{BodyError, read_body};
 use crate::access::tenant::Tenant;
-use crate::quotas::{Bill, Good};
+use crate::quotas::{Charge, Resource};
 
 /// Extracts the message and its compression from a body.
-pub(super) type Framing = fn(Bytes, Encoding) -> Result<(Bytes, Encoding), Refused>;
+pub(super) type Framing = fn(Bytes, ContentEncoding) -> Result<(Bytes, ContentEncoding), IngestError>;
 
 /// Extractor for a write request whose body has not been read yet.
-pub(super) struct Push {
+pub(super) struct PushRequest {
     pub(super) ingest: Ingest,
     pub(super) parts: Parts,
     body: Body,
@@ -46,7 +46,7 @@ pub(super) struct Push {
     pub(super) framing: Framing,
 }
 
-impl FromRequest<Ingest> for Push {
+impl FromRequest<Ingest> for PushRequest {
     type Rejection = Infallible;
 
     async fn from_request(request: Request, ingest: &Ingest) -> Result<Self, Infallible> {
@@ -63,7 +63,7 @@ impl FromRequest<Ingest> for Push {
     }
 }
 
-impl Push {
+impl PushRequest {
     /// A header value in lower case, or an empty string.
     pub(super) fn header(&self, name: &str) -> String {
         String::from_utf8_lossy(self.parts.headers.get(name).map_or(b"", HeaderValue::as_bytes))
@@ -83,72 +83,78 @@ impl Push {
 
     /// Returns when all valid samples are durable on a quorum. `format` is the result of the protocol's
     /// header checks.
-    pub(super) async fn store(self, format: Result<Format, Refused>) -> Result<Written, Refused> {
+    pub(super) async fn store(
+        self,
+        format: Result<IngestFormat, IngestError>,
+    ) -> Result<WriteSummary, IngestError> {
         let metrics = Arc::clone(&self.ingest.metrics);
-        let counting = metrics.begin();
-        let answer = async { self.receive(format?).await }.await;
-        counting.end(match &answer {
+        let timer = metrics.begin();
+        let result = async { self.receive(format?).await }.await;
+        timer.end(match &result {
             Ok(written) if written.rejects.series == 0 => WriteOutcome::Stored,
             Ok(_) => WriteOutcome::PartlyInvalid,
-            Err(refused) => refused.outcome,
+            Err(error) => error.outcome,
         });
-        answer
+        result
     }
 
-    async fn receive(self, format: Format) -> Result<Written, Refused> {
+    async fn receive(self, format: IngestFormat) -> Result<WriteSummary, IngestError> {
         let Self { ingest, mut parts, body, encoding, framing } = self;
         let Tenant(tenant) = Tenant::from_request_parts(&mut parts, &()).await?;
         let caller = Caller::from_request_parts(&mut parts, &()).await?;
         let extra =
-            ExtraLabels::from_query(parts.uri.query().unwrap_or_default()).map_err(Refused::invalid)?;
+            ExtraLabels::from_query(parts.uri.query().unwrap_or_default()).map_err(IngestError::invalid)?;
         let unknown = || {
-            Refused::unsupported(format!(
+            IngestError::unsupported(format!(
                 "content encoding {encoding:?} is not supported: expected gzip, zstd, deflate or snappy"
             ))
         };
-        let encoding = Encoding::named(&encoding).ok_or_else(unknown)?;
-        let (store, bill) = (Store::new(&ingest, &tenant.id)?, Bill::new(&tenant, &caller, Good::Samples));
-        store.admit(&bill)?;
-        let standing = Standing {
+        let encoding = ContentEncoding::from_name(&encoding).ok_or_else(unknown)?;
+        let (writer, charge) =
+            (TenantWriter::new(&ingest, &tenant.id)?, Charge::new(&tenant, &caller, Resource::Samples));
+        writer.admit(&charge)?;
+        let requester = Requester {
             tenant: tenant.id.clone(),
             is_critical: caller.is_critical(),
             running_max: usize::MAX,
         };
-        ingest.gate.check(&standing)?;
-        if parts.headers.get(LANE_HEADER).is_some_and(|lane| lane == "replay") && ingest.gate.is_busy() {
-            return Err(Refused::unavailable(
+        ingest.admission.check(&requester)?;
+        if parts.headers.get(QUEUE_HEADER).is_some_and(|lane| lane == "replay") && ingest.admission.is_busy()
+        {
+            return Err(IngestError::unavailable(
                 "this node is busy, and takes fresh samples first; try again later",
             ));
         }
         let (body, memory) =
-            read_body(body, tenant.limits.write_body_bytes_max, &ingest.memory).await.map_err(refuse_body)?;
-        let (message, place) = (framing(body, encoding)?, ingest.gate.place(standing));
+            read_body(body, tenant.limits.write_body_bytes_max, &ingest.memory).await.map_err(body_error)?;
+        let (message, permit) = (framing(body, encoding)?, ingest.admission.acquire(requester));
         let (_caller, caller_is_gone) = oneshot::channel::<()>();
         // The worker acquires the permit, so that the permit is not idle until an HTTP thread is scheduled.
         let storing = async move {
-            let place = tokio::select! {
-                place = place => place?,
-                _ = caller_is_gone => return Err(Refused::unavailable("the sender is gone")),
+            let permit = tokio::select! {
+                permit = permit => permit?,
+                _ = caller_is_gone => return Err(IngestError::unavailable("the sender is gone")),
             };
             // Let started writes continue first: their clients are waiting for the log.
             tokio::task::yield_now().await;
-            let written = at_place(place, decode_and_write(&store, format, &extra, message, memory)).await?;
-            store.charge(&bill, &written);
+            let written =
+                with_permit(permit, decode_and_write(&writer, format, &extra, message, memory)).await?;
+            writer.charge(&charge, &written);
             Ok(written)
         };
         ingest
-            .work
+            .workers
             .spawn(storing)
             .await
-            .map_err(|error| Refused::unavailable(format!("cannot store the request: {error}")))?
+            .map_err(|error| IngestError::unavailable(format!("cannot store the request: {error}")))?
     }
 }
 
 /// Holds the admission permit until the work first waits.
-pub(super) async fn at_place<T>(place: Place, work: impl Future<Output = T>) -> T {
+pub(super) async fn with_permit<T>(permit: Permit, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     let begun = futures::poll!(&mut work);
-    drop(place);
+    drop(permit);
     match begun {
         Poll::Ready(done) => done,
         Poll::Pending => work.await,
@@ -156,66 +162,71 @@ pub(super) async fn at_place<T>(place: Place, work: impl Future<Output = T>) -> 
 }
 
 async fn decode_and_write(
-    store: &Store,
-    format: Format,
+    writer: &TenantWriter,
+    format: IngestFormat,
     extra: &ExtraLabels,
-    (body, encoding): (Bytes, Encoding),
-    memory: TakenMemory,
-) -> Result<Written, Refused> {
-    let bytes_max = store.tenant.limits.write_decoded_bytes_max;
-    let request = encoding.unpack(&body, bytes_max, &memory)?;
+    (body, encoding): (Bytes, ContentEncoding),
+    memory: MemoryReservation,
+) -> Result<WriteSummary, IngestError> {
+    let bytes_max = writer.tenant.limits.write_decoded_bytes_max;
+    let request = encoding.decompress(&body, bytes_max, &memory)?;
     drop(body);
     // The batches take about half the size of the request.
-    memory.grow(request.len() / 2).map_err(Refused::unavailable)?;
-    if let Some(protocol) = Protocol::of(&format, &store.settings, &request).filter(|_| extra.is_empty()) {
-        return store
-            .write(request.len(), |intake| in_place::decode(protocol, request, intake, memory))
+    memory.grow(request.len() / 2).map_err(IngestError::unavailable)?;
+    if let Some(version) =
+        RemoteWriteVersion::of(&format, &writer.settings, &request).filter(|_| extra.is_empty())
+    {
+        return writer
+            .write(request.len(), |builder| in_place::decode(version, request, builder, memory))
             .await;
     }
-    let mut points = store.room(bytes_max);
-    if format == Format::Rows {
-        let missing =
-            read_rows(&request, &OfTenant(&store.ingest.dictionaries, &store.tenant.id), &mut points)?;
+    let mut points = writer.buffer(bytes_max);
+    if format == IngestFormat::Compact {
+        let missing = decode_compact(
+            &request,
+            &TenantDictionaries(&writer.ingest.dictionaries, &writer.tenant.id),
+            &mut points,
+        )?;
         if !missing.is_empty() {
             let ids: String = missing.iter().take(1000).map(|id| format!("\n{id:032x}")).collect();
-            let refused = Refused::new(
+            let error = IngestError::new(
                 StatusCode::CONFLICT,
                 format!("send the rows again with these dictionaries:{ids}"),
             );
-            return Err(Refused { outcome: WriteOutcome::UnknownDictionary, ..refused });
+            return Err(IngestError { outcome: WriteOutcome::UnknownDictionary, ..error });
         }
     } else {
         format.decode(&request, &mut points)?;
     }
     drop(request);
     points.set_labels(extra)?;
-    points::write(store, &Arc::new(points), Sender::Only).await
+    points::write(writer, &Arc::new(points), DeltaSource::Client).await
 }
 
 /// A body over the size limit is a permanent error. The client should retry after all other errors.
-fn refuse_body(error: BodyError) -> Refused {
+fn body_error(error: BodyError) -> IngestError {
     match error {
-        BodyError::TooLarge { .. } => Refused::new(
+        BodyError::TooLarge { .. } => IngestError::new(
             StatusCode::PAYLOAD_TOO_LARGE,
             format!("{error} (tenant setting write_body_bytes_max)"),
         ),
-        _ => Refused::unavailable(error),
+        _ => IngestError::unavailable(error),
     }
 }
 
-impl Refused {
+impl IngestError {
     /// The error response, with a body in the protocol's own format.
-    pub(super) fn with(&self, body: impl IntoResponse) -> Response {
+    pub(super) fn response(&self, body: impl IntoResponse) -> Response {
         (self.status, self.wait_seconds.map(|seconds| [(RETRY_AFTER, seconds)]), body).into_response()
     }
 }
 
 /// The response of protocols with plain-text errors. A partly rejected request gets a 400, although the rest
 /// is stored.
-pub(super) fn plain_answer(answer: Result<Written, Refused>, success: StatusCode) -> Response {
-    match answer {
+pub(super) fn plain_response(result: Result<WriteSummary, IngestError>, success: StatusCode) -> Response {
+    match result {
         Ok(written) if written.rejects.series == 0 => success.into_response(),
         Ok(written) => (StatusCode::BAD_REQUEST, written.rejects.describe()).into_response(),
-        Err(refused) => refused.with(format!("{}\n", refused.text)),
+        Err(error) => error.response(format!("{}\n", error.message)),
     }
 }

@@ -15,28 +15,28 @@ use axum::Router;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
 use saturn_cluster::tasks::{self, until_true};
-use saturn_model::{Memory, TenantId};
+use saturn_model::{MemoryPool, TenantId};
 use saturn_proto::senders::Points;
-use saturn_query_frontend::Standing;
+use saturn_query_frontend::Requester;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::intake::Written;
-use super::owners::deltas::Sender;
-use super::push::at_place;
-use super::store::{Refused, Store};
+use super::intake::WriteSummary;
+use super::owners::deltas::DeltaSource;
+use super::push::with_permit;
+use super::store::{IngestError, TenantWriter};
 use super::{Ingest, points};
-use crate::access::door::Door;
+use crate::access::door::HttpListener;
 use crate::config::sources::SourcesConfig;
-use crate::quotas::{Bill, Good};
+use crate::quotas::{Charge, Resource};
 
 /// A source writes its buffer when it reaches this size.
-const GATHERED_BYTES: usize = 4 << 20;
+const FLUSH_BYTES: usize = 4 << 20;
 /// Maximum size of the buffer, which the flush of a full StatsD listener can reach.
-const GATHERED_BYTES_MAX: usize = 512 << 20;
-const TRY_AGAIN: Duration = Duration::from_secs(1);
-const WARN_EVERY: Duration = Duration::from_secs(60);
+const BUFFER_BYTES_MAX: usize = 512 << 20;
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// All sources of a node.
 pub(crate) struct Sources {
@@ -49,7 +49,7 @@ impl Sources {
     pub(crate) async fn start(
         config: &SourcesConfig,
         ingest: &Ingest,
-        (door, otlp): (&Door, Router),
+        (http, otlp): (&HttpListener, Router),
     ) -> anyhow::Result<Self> {
         let (stopping, stop) = watch::channel(false);
         let in_use = |address: &dyn std::fmt::Display| format!("cannot listen on {address} (--sources.file)");
@@ -62,20 +62,20 @@ impl Sources {
         let mut running = Vec::new();
         for address in &config.otlp {
             let listener = TcpListener::bind(address).await.with_context(|| in_use(address))?;
-            let serving = door.clone().serve(listener, otlp.clone(), until_true(stop.clone()));
+            let serving = http.clone().serve(listener, otlp.clone(), until_true(stop.clone()));
             running.push(tasks::spawn("listener for OTLP", async { _ = serving.await }));
         }
         for config in &config.listeners {
             let lines = sockets::open(&config.address, &ingest.metrics)
                 .await
                 .with_context(|| in_use(&config.address))?;
-            let _work = ingest.work.enter();
+            let _work = ingest.workers.enter();
             running.push(tasks::spawn(
                 "listener",
                 listener::run(source(&config.address), config.clone(), lines),
             ));
         }
-        let _work = ingest.work.enter();
+        let _work = ingest.workers.enter();
         running.extend(
             config
                 .kafka
@@ -104,7 +104,7 @@ impl Source {
     /// Logs a problem, at most once a minute.
     fn warn(&self, what: &str, error: &str) {
         let mut warned = self.warned.lock();
-        if warned.is_none_or(|warned| warned.elapsed() > WARN_EVERY) {
+        if warned.is_none_or(|warned| warned.elapsed() > WARN_INTERVAL) {
             *warned = Some(Instant::now());
             tracing::warn!(source = self.name, error, "{what}");
         }
@@ -112,41 +112,41 @@ impl Source {
 
     /// Waits until the node serves, and returns an empty buffer for a tenant. Data that was read cannot be
     /// rejected, so the buffer has its own limit.
-    async fn room(&self, tenant: &TenantId) -> Points {
+    async fn buffer(&self, tenant: &TenantId) -> Points {
         loop {
-            if let Ok(store) = Store::new(&self.ingest, tenant) {
+            if let Ok(writer) = TenantWriter::new(&self.ingest, tenant) {
                 return Points::new(
-                    store.settings,
+                    writer.settings,
                     self.ingest.clock.now_ms(),
-                    (GATHERED_BYTES_MAX, Memory::unlimited().take_nothing()),
+                    (BUFFER_BYTES_MAX, MemoryPool::unlimited().empty_reservation()),
                 );
             }
-            tokio::time::sleep(TRY_AGAIN / 10).await;
+            tokio::time::sleep(RETRY_INTERVAL / 10).await;
         }
     }
 
     /// Returns when the points are durable, or permanently rejected.
-    async fn store(&self, tenant: &TenantId, points: Points, sender: Sender) {
-        if points.iter().len() + points.refusals.count + points.refusals.ignored == 0 {
+    async fn store(&self, tenant: &TenantId, points: Points, origin: DeltaSource) {
+        if points.iter().len() + points.skipped.count + points.skipped.ignored == 0 {
             return;
         }
         let points = Arc::new(points);
         let rejects = loop {
-            match self.try_to_store(tenant, &points, sender).await {
+            match self.try_to_store(tenant, &points, origin).await {
                 Ok(written) => break written.rejects,
-                Err(Refused { text, wait_seconds: None, .. }) => {
-                    let mut written = Written::default();
+                Err(IngestError { message: text, wait_seconds: None, .. }) => {
+                    let mut written = WriteSummary::default();
                     written.rejects.add(points.iter().len(), || text);
                     self.ingest.metrics.count_samples(&written);
                     break written.rejects;
                 }
-                Err(Refused { text, .. }) => {
+                Err(IngestError { message: text, .. }) => {
                     self.warn("cannot store the samples of a source; trying again", &text)
                 }
             }
-            tokio::time::sleep(TRY_AGAIN).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         };
-        if let Some(first) = rejects.texts.first() {
+        if let Some(first) = rejects.messages.first() {
             self.warn(
                 "left out invalid samples of a source; saturn_node_rejected_samples_total counts them",
                 first,
@@ -159,27 +159,27 @@ impl Source {
         &self,
         tenant: &TenantId,
         points: &Arc<Points>,
-        sender: Sender,
-    ) -> Result<Written, Refused> {
-        let store = Store::new(&self.ingest, tenant)?;
-        if store.tenant.is_suspended {
-            return Err(Refused::new(StatusCode::FORBIDDEN, format!("tenant {tenant} is suspended")));
+        origin: DeltaSource,
+    ) -> Result<WriteSummary, IngestError> {
+        let writer = TenantWriter::new(&self.ingest, tenant)?;
+        if writer.tenant.is_suspended {
+            return Err(IngestError::new(StatusCode::FORBIDDEN, format!("tenant {tenant} is suspended")));
         }
-        let bill = Bill::of_tenant(&store.tenant, Good::Samples);
-        store.admit(&bill)?;
-        let place = self
+        let charge = Charge::of_tenant(&writer.tenant, Resource::Samples);
+        writer.admit(&charge)?;
+        let permit = self
             .ingest
-            .gate
-            .place(Standing { tenant: tenant.clone(), is_critical: false, running_max: usize::MAX })
+            .admission
+            .acquire(Requester { tenant: tenant.clone(), is_critical: false, running_max: usize::MAX })
             .await?;
-        let written = at_place(place, points::write(&store, points, sender)).await?;
-        store.charge(&bill, &written);
+        let written = with_permit(permit, points::write(&writer, points, origin)).await?;
+        writer.charge(&charge, &written);
         Ok(written)
     }
 }
 
 /// Records that a whole datagram or record is invalid.
-fn refuse(points: &mut Points, text: String) {
-    points.refusals.count += 1;
-    points.refusals.texts = vec![text];
+fn reject(points: &mut Points, text: String) {
+    points.skipped.count += 1;
+    points.skipped.messages = vec![text];
 }

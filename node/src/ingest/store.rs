@@ -12,16 +12,16 @@ use saturn_model::{
 };
 use saturn_proto::WireError;
 use saturn_proto::prometheus::remote_write::SeriesContents;
-use saturn_proto::senders::{DecodeError, Kind, Point, Points, Settings, Value};
-use saturn_query_frontend::LineIsFull;
+use saturn_proto::senders::{DecodeError, IngestSettings, Point, PointValue, Points, Temporality};
+use saturn_query_frontend::QueueFull;
 use saturn_replication::{LabelSource, Tenant};
 
 use super::Ingest;
-use super::intake::{Batches, Intake, Series, Written};
+use super::intake::{BatchBuilder, Batches, DecodedSeries, WriteSummary};
 use super::metrics::WriteOutcome;
-use crate::api::error::{ApiError, some_seconds};
+use crate::api::error::{ApiError, jittered_retry_after};
 use crate::life::Serving;
-use crate::quotas::Bill;
+use crate::quotas::Charge;
 
 /// A counter gets a zero sample at its start time while it is younger than this. Writing it again changes
 /// nothing.
@@ -29,20 +29,20 @@ const JUST_STARTED_MS: i64 = 5 * 60_000;
 
 /// The reason why a whole write request failed.
 #[derive(Debug)]
-pub(super) struct Refused {
+pub(super) struct IngestError {
     pub(super) status: StatusCode,
-    pub(super) text: String,
+    pub(super) message: String,
     /// The `Retry-After` value. `None` if the request must not be retried.
     pub(super) wait_seconds: Option<u64>,
     pub(super) outcome: WriteOutcome,
 }
 
-impl Refused {
+impl IngestError {
     pub(super) fn new(status: StatusCode, text: impl Display) -> Self {
         if status.is_server_error() {
             return Self::unavailable(text);
         }
-        Self { status, text: text.to_string(), wait_seconds: None, outcome: WriteOutcome::Invalid }
+        Self { status, message: text.to_string(), wait_seconds: None, outcome: WriteOutcome::Invalid }
     }
 
     pub(super) fn invalid(text: impl Display) -> Self {
@@ -55,24 +55,24 @@ impl Refused {
 
     pub(super) fn unavailable(text: impl Display) -> Self {
         let (status, outcome) = (StatusCode::SERVICE_UNAVAILABLE, WriteOutcome::Unavailable);
-        Self { status, text: text.to_string(), wait_seconds: Some(some_seconds()), outcome }
+        Self { status, message: text.to_string(), wait_seconds: Some(jittered_retry_after()), outcome }
     }
 }
 
-impl From<ApiError> for Refused {
+impl From<ApiError> for IngestError {
     fn from(error: ApiError) -> Self {
         let (status, text) = error.into_plain();
         Self::new(status, text)
     }
 }
 
-impl From<LineIsFull> for Refused {
-    fn from(full: LineIsFull) -> Self {
+impl From<QueueFull> for IngestError {
+    fn from(full: QueueFull) -> Self {
         Self::unavailable(format!("this node has too much to do: {full}; try again later"))
     }
 }
 
-impl From<DecodeError> for Refused {
+impl From<DecodeError> for IngestError {
     fn from(error: DecodeError) -> Self {
         match error {
             DecodeError::Wire(WireError::TooLarge { .. }) => Self::new(
@@ -86,25 +86,25 @@ impl From<DecodeError> for Refused {
 }
 
 /// Writes samples for one tenant on a serving node.
-pub(super) struct Store {
+pub(super) struct TenantWriter {
     pub(super) ingest: Ingest,
     pub(super) serving: Arc<Serving>,
     pub(super) tenant: Arc<Tenant>,
-    pub(super) settings: Arc<Settings>,
+    pub(super) settings: Arc<IngestSettings>,
 }
 
-impl Store {
-    pub(super) fn new(ingest: &Ingest, tenant: &TenantId) -> Result<Self, Refused> {
-        let serving = ingest.now.serving().map_err(ApiError::from)?;
+impl TenantWriter {
+    pub(super) fn new(ingest: &Ingest, tenant: &TenantId) -> Result<Self, IngestError> {
+        let serving = ingest.state.serving().map_err(ApiError::from)?;
         let settings =
-            ingest.settings.of(&serving.coordinator.tenants(), tenant).map_err(Refused::unavailable)?;
+            ingest.settings.get(&serving.coordinator.tenants(), tenant).map_err(IngestError::unavailable)?;
         Ok(Self { ingest: ingest.clone(), tenant: serving.coordinator.tenant(tenant), serving, settings })
     }
 
     /// Rejects a tenant or API key that is over its rate or storage limit.
-    pub(super) fn admit(&self, bill: &Bill) -> Result<(), Refused> {
-        let quotas = &self.ingest.quotas;
-        quotas.admit(bill).and_then(|()| quotas.check_stored(&self.tenant)).map_err(|error| {
+    pub(super) fn admit(&self, charge: &Charge) -> Result<(), IngestError> {
+        let limits = &self.ingest.limits;
+        limits.admit(charge).and_then(|()| limits.check_stored(&self.tenant)).map_err(|error| {
             let (status, text) = if self.tenant.delays_writes {
                 (StatusCode::SERVICE_UNAVAILABLE, error.to_string())
             } else {
@@ -113,23 +113,28 @@ impl Store {
                     format!("{error}. Prometheus drops these samples, unless it has retry_on_http_429"),
                 )
             };
-            Refused { status, text, wait_seconds: Some(error.wait_seconds), outcome: WriteOutcome::OverLimit }
+            IngestError {
+                status,
+                message: text,
+                wait_seconds: Some(error.wait_seconds),
+                outcome: WriteOutcome::OverLimit,
+            }
         })
     }
 
     /// Charges a stored request to the rate limits. Failed requests are free, because the client must repeat
     /// them.
-    pub(super) fn charge(&self, bill: &Bill, written: &Written) {
-        self.ingest.quotas.charge(bill, written.samples);
+    pub(super) fn charge(&self, charge: &Charge, written: &WriteSummary) {
+        self.ingest.limits.charge(charge, written.samples);
         self.ingest.metrics.count_samples(written);
     }
 
     /// An empty buffer for points, charged to the node's memory budget.
-    pub(super) fn room(&self, bytes_max: usize) -> Points {
+    pub(super) fn buffer(&self, bytes_max: usize) -> Points {
         Points::new(
             Arc::clone(&self.settings),
             self.ingest.clock.now_ms(),
-            (bytes_max, self.ingest.memory.take_nothing()),
+            (bytes_max, self.ingest.memory.empty_reservation()),
         )
     }
 
@@ -138,25 +143,26 @@ impl Store {
     pub(super) async fn write<L: LabelSource>(
         &self,
         bytes: usize,
-        fill: impl FnOnce(Intake<'_>) -> Result<(Batches, L), WireError>,
-    ) -> Result<Written, Refused> {
+        fill: impl FnOnce(BatchBuilder<'_>) -> Result<(Batches, L), WireError>,
+    ) -> Result<WriteSummary, IngestError> {
         let Self { ingest, serving, tenant, .. } = self;
-        let _under_way = serving.cluster.client_write();
+        let _in_flight = serving.cluster.client_write();
         let (batches, labels) = {
             // The order matters: the cache must not be newer than the limits that validate new series.
-            let known = ingest.known.fingerprints(&serving.coordinator.tenants());
+            let cache = ingest.series_cache.fingerprints(&serving.coordinator.tenants());
             let tenant = serving.coordinator.tenant(&tenant.id);
-            let known = known.of_tenant(&tenant.id);
-            fill(Intake::new(&tenant, &known, ingest.clock.latest_ms(), bytes)).map_err(DecodeError::from)?
+            let cache = cache.for_tenant(&tenant.id);
+            fill(BatchBuilder::new(&tenant, &cache, ingest.clock.latest_ms(), bytes))
+                .map_err(DecodeError::from)?
         };
         let now_ms = ingest.clock.now_ms();
         if let Some(newest) = batches.newest() {
             ingest.metrics.count_age(now_ms.saturating_sub(newest.0));
         }
-        ingest.delays.count(&tenant.id, &batches, now_ms);
-        let (written, refused) =
-            batches.write(&serving.coordinator, Arc::new(labels)).await.map_err(Refused::unavailable)?;
-        ingest.quotas.count_refused_series(&tenant.id, &refused);
+        ingest.delays.observe(&tenant.id, &batches, now_ms);
+        let (written, rejected) =
+            batches.write(&serving.coordinator, Arc::new(labels)).await.map_err(IngestError::unavailable)?;
+        ingest.limits.count_rejected_series(&tenant.id, &rejected);
         Ok(written)
     }
 
@@ -165,21 +171,21 @@ impl Store {
         &self,
         points: &Arc<Points>,
         is_wanted: impl Fn(&Point) -> bool,
-    ) -> Result<Written, Refused> {
-        self.write(points.bytes(), |mut intake| {
-            let mut places = Vec::with_capacity(points.iter().len());
+    ) -> Result<WriteSummary, IngestError> {
+        self.write(points.bytes(), |mut builder| {
+            let mut indexes = Vec::with_capacity(points.iter().len());
             for (at, (labels, point)) in points.iter().enumerate().filter(|(_, (_, point))| is_wanted(point))
             {
                 let zero =
                     self.settings.created_timestamp_zero_ingestion.then(|| zero_before(point)).flatten();
                 for point in zero.iter().chain([point]) {
-                    if intake.add(&Labelled(labels, point))? {
-                        places.push(at);
+                    if builder.add(&Labelled(labels, point))? {
+                        indexes.push(at);
                     }
                 }
             }
-            points.metadata.values().for_each(|metadata| intake.add_metadata(metadata.clone()));
-            Ok((intake.finish(), PointLabels(Arc::clone(points), places)))
+            points.metadata.values().for_each(|metadata| builder.add_metadata(metadata.clone()));
+            Ok((builder.finish(), PointLabels(Arc::clone(points), indexes)))
         })
         .await
     }
@@ -189,15 +195,13 @@ impl Store {
 fn zero_before(point: &Point) -> Option<Point> {
     let has_just_started =
         point.start_ms > 0 && (1..=JUST_STARTED_MS).contains(&point.time_ms.saturating_sub(point.start_ms));
-    let value = match point
-        .value
-        .as_ref()
-        .filter(|value| point.kind == Kind::Total && has_just_started && !value.is_stale())?
-    {
-        Value::Float(_) => Value::Float(0.0),
-        Value::Histogram(histogram) => {
+    let value = match point.value.as_ref().filter(|value| {
+        point.temporality == Temporality::Cumulative && has_just_started && !value.is_stale()
+    })? {
+        PointValue::Float(_) => PointValue::Float(0.0),
+        PointValue::Histogram(histogram) => {
             let Histogram { schema, zero_threshold, .. } = **histogram;
-            Value::Histogram(Arc::new(Histogram {
+            PointValue::Histogram(Arc::new(Histogram {
                 schema,
                 zero_threshold,
                 custom_values: Arc::clone(&histogram.custom_values),
@@ -224,7 +228,7 @@ impl LabelSource for PointLabels {
 /// A point with the canonical encoding of its labels.
 struct Labelled<'a>(&'a str, &'a Point);
 
-impl Series for Labelled<'_> {
+impl DecodedSeries for Labelled<'_> {
     /// Remote-write keys in the same cache start with the tag of a label, so such bytes are not used.
     fn label_bytes(&self) -> Option<&[u8]> {
         Some(self.0.as_bytes()).filter(|bytes| bytes.first().is_some_and(|first| *first != 0x0a))
@@ -237,11 +241,11 @@ impl Series for Labelled<'_> {
 
     fn walk_samples(&self, mut visit: impl FnMut(Sample)) -> Result<SeriesContents, WireError> {
         let Point { time_ms, value, exemplars, .. } = self.1;
-        if let Some(Value::Float(value)) = value {
+        if let Some(PointValue::Float(value)) = value {
             visit(Sample { timestamp: TimestampMs(*time_ms), value: *value });
         }
         Ok(SeriesContents {
-            histograms: matches!(value, Some(Value::Histogram(_))).into(),
+            histograms: matches!(value, Some(PointValue::Histogram(_))).into(),
             exemplars: exemplars.len(),
         })
     }
@@ -250,7 +254,7 @@ impl Series for Labelled<'_> {
         &self,
         mut visit: impl FnMut(TimestampMs, Result<Histogram, InvalidHistogram>),
     ) -> Result<(), WireError> {
-        if let Some(Value::Histogram(histogram)) = &self.1.value {
+        if let Some(PointValue::Histogram(histogram)) = &self.1.value {
             visit(TimestampMs(self.1.time_ms), Ok((**histogram).clone()));
         }
         Ok(())

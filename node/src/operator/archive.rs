@@ -7,44 +7,44 @@ use axum::response::Response;
 use bytes::Bytes;
 use saturn_proto::report::{ArchiveNodeReport, ArchiveReport};
 
-use super::Operator;
+use super::AdminState;
 use crate::alerting::questions;
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
-use crate::archiving::{Archiving, Wish};
+use crate::archiving::{Archiver, RestoreOptions};
 
 /// Default maximum age of the raw samples that are restored.
-const SAMPLES_MS: i64 = 30 * 86_400_000;
+const DEFAULT_RAW_AGE_MS: i64 = 30 * 86_400_000;
 
-fn archiving(operator: &Operator) -> Result<&Archiving, ApiError> {
+fn archiver(admin: &AdminState) -> Result<&Archiver, ApiError> {
     let missing = || ApiError::bad_data("there is no archive: set --archive.url on all nodes");
-    operator.archiving.as_deref().ok_or_else(missing)
+    admin.archiver.as_deref().ok_or_else(missing)
 }
 
 /// `GET /api/v1/status/archive`: the contents of the archive, and the progress of each node.
-pub(crate) async fn status(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    report(&operator, questions::about_archive(false)).await
+pub(crate) async fn status(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    report(&admin, questions::about_archive(false)).await
 }
 
 /// `POST /api/v1/admin/archive/save`: starts to bring the archive up to date, without waiting for the end.
 /// With `accept_loss`, objects that the store has lost are replaced with the nodes' samples.
-pub(crate) async fn save(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
+pub(crate) async fn save(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
     let accepts_loss = params.get("accept_loss") == Some("true");
     report(
-        &operator,
+        &admin,
         if accepts_loss { questions::accept_archive_loss() } else { questions::about_archive(true) },
     )
     .await
 }
 
-async fn report(operator: &Operator, question: Bytes) -> Result<Response, ApiError> {
-    let (url, is_encrypted) = archiving(operator)?.place();
+async fn report(admin: &AdminState, request: Bytes) -> Result<Response, ApiError> {
+    let (url, is_encrypted) = archiver(admin)?.location();
     let mut nodes = Vec::new();
-    for (node, answer) in operator.now.cluster()?.ask_members(question).await? {
-        let answer = answer.map_err(|refusal| refusal.to_string());
-        let report = answer.and_then(|answer| {
-            serde_json::from_slice::<ArchiveNodeReport>(&answer).map_err(|error| error.to_string())
+    for (node, response) in admin.state.cluster()?.call_members(request).await? {
+        let response = response.map_err(|refusal| refusal.to_string());
+        let report = response.and_then(|response| {
+            serde_json::from_slice::<ArchiveNodeReport>(&response).map_err(|error| error.to_string())
         });
         let node = node.to_string();
         nodes.push(report.unwrap_or_else(|error| ArchiveNodeReport {
@@ -58,17 +58,19 @@ async fn report(operator: &Operator, question: Bytes) -> Result<Response, ApiErr
 
 /// `POST /api/v1/admin/archive/restore`: restores the latest state of the archive, or that of `time`. Of days
 /// older than `samples`, only downsampled data is restored; their raw samples are read from the archive.
-pub(crate) async fn restore(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
-    let (archiving, serving) = (archiving(&operator)?, operator.now.serving()?);
+pub(crate) async fn restore(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
+    let (archiving, serving) = (archiver(&admin)?, admin.state.serving()?);
     let at_ms = params.time("time")?.map(|time| time.0);
-    let samples = params.duration_ms("samples")?.unwrap_or(SAMPLES_MS);
+    let samples = params.duration_ms("samples")?.unwrap_or(DEFAULT_RAW_AGE_MS);
     let samples = Duration::from_millis(u64::try_from(samples).unwrap_or(0));
     let [is_read_only, with_settings] =
         ["read_only", "with_settings"].map(|name| params.get(name) == Some("true"));
-    let order = archiving.order_restore(&serving, Wish { at_ms, samples, is_read_only, with_settings }).await;
-    let order = order.map_err(|error| ApiError::unavailable(format!("cannot restore: {error:#}")))?;
-    for (node, answer) in serving.cluster.ask_members(questions::restore(order)).await? {
-        if let Err(refusal) = answer {
+    let plan = archiving
+        .plan_restore(&serving, RestoreOptions { at_ms, samples, is_read_only, with_settings })
+        .await;
+    let plan = plan.map_err(|error| ApiError::unavailable(format!("cannot restore: {error:#}")))?;
+    for (node, response) in serving.cluster.call_members(questions::restore(plan)).await? {
+        if let Err(refusal) = response {
             return Err(ApiError::unavailable(format!("{node} does not restore: {refusal}")));
         }
     }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use saturn_cluster::{NewKey, clock};
+use saturn_cluster::{IssuedKey, clock};
 use saturn_model::TenantId;
 use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport};
-use saturn_ring::{Grant, Key, Scope, TenantSetting};
+use saturn_ring::{AccessScope, ApiKey, Grant, TenantSetting};
 
-use super::{Operator, tenants};
+use super::{AdminState, tenants};
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
@@ -20,10 +20,10 @@ use crate::api::params::Params;
 const NAME_CHARS_MAX: usize = 200;
 
 /// `GET /api/v1/admin/keys`: all keys, without their secrets. `lastUsed` is the last use on this node.
-pub(crate) async fn list(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    let keys = operator.now.cluster()?.keys()?;
-    let used = operator.access.credentials.key_uses();
-    let report = |(id, key): (&String, &Key)| KeyReport {
+pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    let keys = admin.state.cluster()?.keys()?;
+    let used = admin.access.authenticator.key_uses();
+    let report = |(id, key): (&String, &ApiKey)| KeyReport {
         id: id.clone(),
         name: key.name.clone(),
         scopes: key.grant.scopes.iter().map(|scope| scope.name().to_owned()).collect(),
@@ -31,45 +31,49 @@ pub(crate) async fn list(State(operator): State<Operator>) -> Result<Response, A
         created: clock::rfc3339(key.created_ms),
         expires: key.expires_ms.map(clock::rfc3339),
         last_used: used.get(id).copied().map(clock::rfc3339),
-        settings: key.settings.iter().map(|(name, value)| (name.clone(), text_of(name, *value))).collect(),
+        settings: key
+            .settings
+            .iter()
+            .map(|(name, value)| (name.clone(), format_setting(name, *value)))
+            .collect(),
     };
     Ok(success_of(&keys.iter().map(report).collect::<Vec<_>>(), &Warnings::default()))
 }
 
 /// `POST /api/v1/admin/keys`: creates a key called `name` with each `scope`, for each `tenant` or for
 /// `all_tenants=true`. It expires after `expires`, if given.
-pub(crate) async fn create(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
+pub(crate) async fn create(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
     let name = params.get("name").map(str::trim).unwrap_or_default();
     if name.is_empty() || name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
         let text = format!("expected up to {NAME_CHARS_MAX} characters that say what the key is for");
         return Err(ApiError::parameter("name", &text));
     }
     let grant = Grant { scopes: scopes(&params)?, tenants: tenants(&params)? };
-    let lives = lasting(&params, "expires")?;
-    let new = operator.now.cluster()?.create_key(name.to_owned(), grant, lives).await?;
-    Ok(success_of(&shown(new), &Warnings::default()))
+    let lifetime = duration_parameter(&params, "expires")?;
+    let new = admin.state.cluster()?.create_key(name.to_owned(), grant, lifetime).await?;
+    Ok(success_of(&new_key_report(new), &Warnings::default()))
 }
 
 /// `POST /api/v1/admin/keys/ID/ACTION`: `rotate` gives the key a new secret and accepts the old one for
 /// `overlap`; `revoke` revokes it; `set` changes its settings with `set=NAME=VALUE` or `unset=NAME`.
 pub(crate) async fn change(
-    State(operator): State<Operator>,
+    State(admin): State<AdminState>,
     Path((id, action)): Path<(String, String)>,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let cluster = operator.now.cluster()?;
+    let cluster = admin.state.cluster()?;
     match action.as_str() {
         "rotate" => {
-            let overlap = lasting(&params, "overlap")?.unwrap_or_default();
-            Ok(success_of(&shown(cluster.rotate_key(&id, overlap).await?), &Warnings::default()))
+            let overlap = duration_parameter(&params, "overlap")?.unwrap_or_default();
+            Ok(success_of(&new_key_report(cluster.rotate_key(&id, overlap).await?), &Warnings::default()))
         }
         "revoke" => {
             let unaware = cluster.revoke_key(&id).await?.iter().map(ToString::to_string).collect();
             Ok(success_of(&RevokedKeyReport { id, unaware }, &Warnings::default()))
         }
         "set" => {
-            cluster.set_key(&id, tenants::changes(&params, TenantSetting::of_keys)?).await?;
-            list(State(operator)).await
+            cluster.set_key(&id, tenants::changes(&params, TenantSetting::key_setting)?).await?;
+            list(State(admin)).await
         }
         other => {
             Err(ApiError::not_found(format!("unknown action {other:?}: expected rotate, revoke or set")))
@@ -78,22 +82,22 @@ pub(crate) async fn change(
 }
 
 /// Formats the value of a setting.
-fn text_of(name: &str, value: u64) -> String {
-    TenantSetting::of_keys(name).map_or_else(|| value.to_string(), |setting| setting.text(value))
+fn format_setting(name: &str, value: u64) -> String {
+    TenantSetting::key_setting(name).map_or_else(|| value.to_string(), |setting| setting.format_value(value))
 }
 
-fn shown(NewKey { id, token }: NewKey) -> NewKeyReport {
+fn new_key_report(IssuedKey { id, token }: IssuedKey) -> NewKeyReport {
     NewKeyReport { id, key: token }
 }
 
-fn scopes(params: &Params) -> Result<BTreeSet<Scope>, ApiError> {
+fn scopes(params: &Params) -> Result<BTreeSet<AccessScope>, ApiError> {
     let named = |name: &str| {
-        let expected = Scope::ALL.map(Scope::name).join(", ");
+        let expected = AccessScope::ALL.map(AccessScope::name).join(", ");
         let unknown =
             || ApiError::parameter("scope", &format!("unknown scope {name:?}: expected {expected}"));
-        Scope::named(name).ok_or_else(unknown)
+        AccessScope::from_name(name).ok_or_else(unknown)
     };
-    let scopes: BTreeSet<Scope> = params.all("scope").map(named).collect::<Result<_, _>>()?;
+    let scopes: BTreeSet<AccessScope> = params.all("scope").map(named).collect::<Result<_, _>>()?;
     if scopes.is_empty() {
         return Err(ApiError::parameter("scope", "missing: without one, the key allows nothing"));
     }
@@ -111,7 +115,7 @@ fn tenants(params: &Params) -> Result<Option<BTreeSet<TenantId>>, ApiError> {
     }
 }
 
-fn lasting(params: &Params, name: &'static str) -> Result<Option<Duration>, ApiError> {
+fn duration_parameter(params: &Params, name: &'static str) -> Result<Option<Duration>, ApiError> {
     let Some(ms) = params.duration_ms(name)? else { return Ok(None) };
     let ms = u64::try_from(ms).map_err(|_| ApiError::parameter(name, "expected a duration above 0"))?;
     Ok(Some(Duration::from_millis(ms)))

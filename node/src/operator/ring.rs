@@ -9,8 +9,8 @@ use saturn_cluster::{Force, clock};
 use saturn_model::{Labels, LabelsBuilder, MatchOp, Matcher};
 use saturn_ring::{MemberChange, MemberStatus, NodeId};
 
-use super::Operator;
-use crate::access::Right;
+use super::AdminState;
+use crate::access::Permission;
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenant;
 use crate::api::answer::{Warnings, success_of};
@@ -20,22 +20,22 @@ use crate::api::params::Params;
 /// `POST /api/v1/admin/ring/ACTION`: `drain`, `undrain` and `forget` of `node`, `replace` of `old` by `new`,
 /// `replication` with `factor`, `pause`, `resume`. Responds with the resulting plan.
 pub(crate) async fn change(
-    State(operator): State<Operator>,
+    State(admin): State<AdminState>,
     path: RawPathParams,
     params: Params,
 ) -> Result<Response, ApiError> {
     let action = path.iter().find(|(name, _)| *name == "action").map_or("", |(_, action)| action);
     let change = change_from(action, &params)?;
     let force = if params.get("force") == Some("true") { Force::Yes } else { Force::No };
-    let report = operator.now.cluster()?.change_members(change, force).await?;
+    let report = admin.state.cluster()?.change_members(change, force).await?;
     tracing::info!(action, "the operator changed the member list");
     Ok(success_of(&report, &Warnings::default()))
 }
 
 /// `POST /api/v1/admin/recover`: forms a new cluster from the surviving nodes. `lost` must name all other
 /// members, separated by commas. With `dry_run=true` it only returns the plan.
-pub(crate) async fn recover(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
-    let cluster = operator.now.cluster()?;
+pub(crate) async fn recover(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
+    let cluster = admin.state.cluster()?;
     if params.get("dry_run") == Some("true") {
         return Ok(success_of(&cluster.plan_recovery().await?, &Warnings::default()));
     }
@@ -48,14 +48,14 @@ pub(crate) async fn recover(State(operator): State<Operator>, params: Params) ->
 
 /// `POST /api/v1/admin/repair`: compares this node's shards, or only `shard`, with the other replicas, and copies
 /// missing samples from them.
-pub(crate) async fn repair(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
-    let report = operator.now.cluster()?.repair(shard_in(&params)?).await?;
+pub(crate) async fn repair(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
+    let report = admin.state.cluster()?.repair(shard_in(&params)?).await?;
     Ok(success_of(&report, &Warnings::default()))
 }
 
 /// `POST /api/v1/admin/clock/confirm`: confirms that this node's clock is correct after a jump.
-pub(crate) async fn confirm_clock(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    operator.clock.confirm();
+pub(crate) async fn confirm_clock(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    admin.clock.confirm();
     Ok(success_of(&clock::rfc3339(clock::unix_ms()), &Warnings::default()))
 }
 
@@ -67,14 +67,14 @@ fn node(params: &Params, name: &'static str) -> Result<NodeId, ApiError> {
 
 fn change_from(action: &str, params: &Params) -> Result<MemberChange, ApiError> {
     Ok(match action {
-        "drain" => MemberChange::Stand(node(params, "node")?, MemberStatus::Draining),
-        "undrain" => MemberChange::Stand(node(params, "node")?, MemberStatus::Active),
-        "forget" => MemberChange::Forget(node(params, "node")?),
+        "drain" => MemberChange::SetStatus(node(params, "node")?, MemberStatus::Draining),
+        "undrain" => MemberChange::SetStatus(node(params, "node")?, MemberStatus::Active),
+        "forget" => MemberChange::Remove(node(params, "node")?),
         "replace" => MemberChange::Replace { old: node(params, "old")?, new: node(params, "new")? },
         "replication" => {
             let factor = params.get("factor").and_then(|factor| factor.parse().ok());
             let wrong = || ApiError::parameter("factor", "expected the number of replicas: 1, 3 or 5");
-            MemberChange::Replicate(factor.ok_or_else(wrong)?)
+            MemberChange::SetReplicationFactor(factor.ok_or_else(wrong)?)
         }
         "pause" => MemberChange::Pause(true),
         "resume" => MemberChange::Pause(false),
@@ -88,28 +88,28 @@ fn change_from(action: &str, params: &Params) -> Result<MemberChange, ApiError> 
 
 /// `GET /api/v1/status/ring/plan`: the moves that have not begun yet; or with `action` and its parameters, the
 /// moves that this action would cause.
-pub(crate) async fn plan(State(operator): State<Operator>, params: Params) -> Result<Response, ApiError> {
+pub(crate) async fn plan(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
     let change = params.get("action").map(|action| change_from(action, &params)).transpose()?;
-    Ok(success_of(&operator.now.cluster()?.plan(change).await?, &Warnings::default()))
+    Ok(success_of(&admin.state.cluster()?.plan(change).await?, &Warnings::default()))
 }
 
 /// `GET /api/v1/status/ring/history`: the changes of the member list, oldest first.
-pub(crate) async fn history(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    Ok(success_of(&operator.now.cluster()?.history()?, &Warnings::default()))
+pub(crate) async fn history(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    Ok(success_of(&admin.state.cluster()?.history()?, &Warnings::default()))
 }
 
 /// `GET /api/v1/status/shards`: all shards, or only `shard`. With `digest=true` the response includes digests
 /// of this node's data. Computing them reads all of it, so only operators may request them.
 pub(crate) async fn shards(
-    State(operator): State<Operator>,
+    State(admin): State<AdminState>,
     caller: Caller,
     params: Params,
 ) -> Result<Response, ApiError> {
     let is_digest_wanted = params.get("digest") == Some("true");
     if is_digest_wanted {
-        caller.check(Right::Operate)?;
+        caller.check(Permission::Operate)?;
     }
-    let cluster = operator.now.cluster()?;
+    let cluster = admin.state.cluster()?;
     let mut reports = cluster.shards(shard_in(&params)?)?;
     if is_digest_wanted {
         for report in &mut reports {
@@ -127,7 +127,7 @@ fn shard_in(params: &Params) -> Result<Option<u16>, ApiError> {
 
 /// `GET /api/v1/status/ring/owners`: the nodes that hold the series whose labels `match[]` gives.
 pub(crate) async fn owners(
-    State(operator): State<Operator>,
+    State(admin): State<AdminState>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
@@ -135,7 +135,7 @@ pub(crate) async fn owners(
     let [selector] = &selectors[..] else {
         return Err(ApiError::bad_data("match[] must be given once, with all labels of one series"));
     };
-    let report = operator.now.cluster()?.owners(&tenant.id, &labels_of(selector)?)?;
+    let report = admin.state.cluster()?.owners(&tenant.id, &labels_of(selector)?)?;
     Ok(success_of(&report, &Warnings::default()))
 }
 

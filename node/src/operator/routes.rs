@@ -3,39 +3,39 @@
 use axum::Router;
 use axum::routing::{get, post};
 
-use super::{Operator, archive, keys, queries, ring, status, storage, tenants};
-use crate::api::small;
+use super::{AdminState, archive, keys, queries, ring, status, storage, tenants};
+use crate::api::form_routes;
 
 /// Health probes for load balancers. They exist only at the root.
-pub(crate) fn probes(operator: Operator) -> Router {
+pub(crate) fn probes(admin: AdminState) -> Router {
     Router::new()
         .route("/-/ready", get(status::ready))
         .route("/-/healthy", get(status::healthy))
-        .with_state(operator)
+        .with_state(admin)
 }
 
 /// The metrics endpoint. It exists only at the root.
-pub(crate) fn metrics(operator: Operator) -> Router {
-    Router::new().route("/metrics", get(status::metrics)).with_state(operator)
+pub(crate) fn metrics(admin: AdminState) -> Router {
+    Router::new().route("/metrics", get(status::metrics)).with_state(admin)
 }
 
 /// The reload endpoint. As in Prometheus, it exists only at the root.
-pub(crate) fn reload(operator: Operator) -> Router {
-    Router::new().route("/-/reload", post(status::reload).put(status::reload)).with_state(operator)
+pub(crate) fn reload(admin: AdminState) -> Router {
+    Router::new().route("/-/reload", post(status::reload).put(status::reload)).with_state(admin)
 }
 
 /// The build information, which clients use to detect the server type.
 pub(crate) fn version() -> Router {
-    small(Router::new().route("/api/v1/status/buildinfo", get(status::buildinfo)))
+    form_routes(Router::new().route("/api/v1/status/buildinfo", get(status::buildinfo)))
 }
 
 /// The status endpoints that a tenant may read about itself.
-pub(crate) fn of_tenant(operator: Operator) -> Router {
-    small(Router::new().route("/api/v1/usage", get(queries::usage_of_tenant))).with_state(operator)
+pub(crate) fn of_tenant(admin: AdminState) -> Router {
+    form_routes(Router::new().route("/api/v1/usage", get(queries::usage_of_tenant))).with_state(admin)
 }
 
 /// The status of the node and its cluster.
-pub(crate) fn status(operator: Operator) -> Router {
+pub(crate) fn status(admin: AdminState) -> Router {
     let routes = Router::new()
         .route("/api/v1/status/runtimeinfo", get(status::runtimeinfo))
         .route("/api/v1/status/config", get(status::config))
@@ -51,11 +51,11 @@ pub(crate) fn status(operator: Operator) -> Router {
         .route("/api/v1/status/archive", get(archive::status))
         .route("/api/v1/status/queries", get(queries::list))
         .route("/api/v1/status/usage", get(queries::usage_of_all));
-    small(routes).with_state(operator)
+    form_routes(routes).with_state(admin)
 }
 
 /// The endpoints that change the cluster.
-pub(crate) fn changes(operator: Operator) -> Router {
+pub(crate) fn changes(admin: AdminState) -> Router {
     let routes = Router::new()
         .route("/api/v1/admin/ingest", get(tenants::ingest).post(tenants::set_ingest))
         .route("/api/v1/admin/ingest/{name}", get(tenants::ingest).post(tenants::set_ingest))
@@ -70,17 +70,17 @@ pub(crate) fn changes(operator: Operator) -> Router {
         .route("/api/v1/admin/archive/restore", post(archive::restore))
         .route("/api/v1/admin/archive/save", post(archive::save))
         .route("/api/v1/admin/clock/confirm", post(ring::confirm_clock));
-    small(routes).with_state(operator)
+    form_routes(routes).with_state(admin)
 }
 
 /// The endpoint that deletes samples of a tenant.
-pub(crate) fn deletion(operator: Operator) -> Router {
+pub(crate) fn deletion(admin: AdminState) -> Router {
     let delete = post(storage::delete_series).put(storage::delete_series);
-    small(Router::new().route("/api/v1/admin/tsdb/delete_series", delete)).with_state(operator)
+    form_routes(Router::new().route("/api/v1/admin/tsdb/delete_series", delete)).with_state(admin)
 }
 
 /// The other TSDB admin endpoints of Prometheus, and similarly expensive ones.
-pub(crate) fn storage(operator: Operator) -> Router {
+pub(crate) fn storage(admin: AdminState) -> Router {
     let clean = post(storage::clean_tombstones).put(storage::clean_tombstones);
     let routes = Router::new()
         .route("/api/v1/admin/tsdb/clean_tombstones", clean)
@@ -88,5 +88,5 @@ pub(crate) fn storage(operator: Operator) -> Router {
         .route("/api/v1/admin/tsdb/compact", post(storage::compact).put(storage::compact))
         .route("/api/v1/admin/tsdb/scrub", post(storage::scrub).put(storage::scrub))
         .route("/api/v1/admin/tenants/{name}/shards", get(tenants::shards));
-    small(routes).with_state(operator)
+    form_routes(routes).with_state(admin)
 }

@@ -14,15 +14,15 @@ use saturn_proto::report::NodeReport;
 use saturn_storage::Engine;
 use tokio::sync::Mutex;
 
-use super::Operator;
+use super::AdminState;
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
-use crate::life::Life;
+use crate::life::Lifecycle;
 use crate::process::exposition;
 
 /// How long a measurement of the disk is cached.
-const MEASURED_FOR: Duration = Duration::from_secs(1);
+const MEASUREMENT_TTL: Duration = Duration::from_secs(1);
 
 /// `GET /-/healthy`, with Prometheus's response text.
 pub(crate) async fn healthy() -> &'static str {
@@ -31,27 +31,27 @@ pub(crate) async fn healthy() -> &'static str {
 
 /// `GET /-/ready`: 200 when this node can serve reads and writes. The body names problems that do not prevent
 /// that.
-pub(crate) async fn ready(State(operator): State<Operator>) -> Response {
+pub(crate) async fn ready(State(admin): State<AdminState>) -> Response {
     let unavailable = |why: &str| {
         (StatusCode::SERVICE_UNAVAILABLE, format!("Service Unavailable: {why}\n")).into_response()
     };
-    let life = operator.now.0.borrow().clone();
-    let Life::Serving(serving) = &life else { return unavailable(&life.waits_for()) };
+    let phase = admin.state.0.borrow().clone();
+    let Lifecycle::Serving(serving) = &phase else { return unavailable(&phase.waiting_for()) };
     match serving.cluster.check_ready() {
-        Ok(remarks) => {
-            let remarks: String = remarks.iter().map(|remark| format!("{remark}\n")).collect();
-            format!("Saturn is Ready.\n{remarks}").into_response()
+        Ok(notices) => {
+            let notices: String = notices.iter().map(|remark| format!("{remark}\n")).collect();
+            format!("Saturn is Ready.\n{notices}").into_response()
         }
-        Err(refusal) => unavailable(&refusal.to_string()),
+        Err(error) => unavailable(&error.to_string()),
     }
 }
 
 /// `GET /api/v1/notifications`: the problems that `/-/ready` names, in the format of Prometheus's
 /// notifications.
-pub(crate) async fn notifications(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    let problems = match operator.now.cluster()?.check_ready() {
-        Ok(remarks) => remarks.iter().map(ToString::to_string).collect(),
-        Err(refusal) => vec![refusal.to_string()],
+pub(crate) async fn notifications(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    let problems = match admin.state.cluster()?.check_ready() {
+        Ok(notices) => notices.iter().map(ToString::to_string).collect(),
+        Err(error) => vec![error.to_string()],
     };
     let date = jiff::Timestamp::now().to_string();
     let notification = |text: &String| serde_json::json!({"text": text, "date": date, "active": true});
@@ -60,34 +60,34 @@ pub(crate) async fn notifications(State(operator): State<Operator>) -> Result<Re
 
 /// `GET /api/v1/status/self_metrics`: the contents of `/metrics` as JSON, filtered by `metric_name_pattern`.
 pub(crate) async fn self_metrics(
-    State(operator): State<Operator>,
+    State(admin): State<AdminState>,
     params: Params,
 ) -> Result<Response, ApiError> {
     let pattern = params.get("metric_name_pattern").unwrap_or(".*");
     let pattern = Matcher::new("name", MatchOp::Regex, pattern);
     let pattern = pattern.map_err(|error| ApiError::parameter("metric_name_pattern", &error.to_string()))?;
-    let text = operator.counted(prometheus_text::encode)?;
+    let text = admin.encode_metrics(prometheus_text::encode)?;
     Ok(success_of(&exposition::families(&text, |name| pattern.matches(name)), &Warnings::default()))
 }
 
 /// `GET /metrics`: in the OpenMetrics format if the client accepts it, and otherwise in the Prometheus text
 /// format.
 pub(crate) async fn metrics(
-    State(operator): State<Operator>,
+    State(admin): State<AdminState>,
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();
     let (content_type, text) = if accepted.contains("application/openmetrics-text") {
-        ("application/openmetrics-text; version=1.0.0; charset=utf-8", operator.counted(text::encode)?)
+        ("application/openmetrics-text; version=1.0.0; charset=utf-8", admin.encode_metrics(text::encode)?)
     } else {
-        ("text/plain; version=0.0.4; charset=utf-8", operator.counted(prometheus_text::encode)?)
+        ("text/plain; version=0.0.4; charset=utf-8", admin.encode_metrics(prometheus_text::encode)?)
     };
     Ok(([(CONTENT_TYPE, content_type)], text).into_response())
 }
 
 /// `POST /-/reload`: reloads the settings.
-pub(crate) async fn reload(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    let reloaded = tokio::task::spawn_blocking(move || operator.reloader.reload()).await;
+pub(crate) async fn reload(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    let reloaded = tokio::task::spawn_blocking(move || admin.reloader.reload()).await;
     let reloaded = reloaded.map_err(|e| ApiError::internal(e.to_string()))?;
     let why = |error| {
         format!("the settings are invalid; those before stay in force: {:#}", anyhow::Error::new(error))
@@ -117,16 +117,16 @@ pub(crate) async fn buildinfo() -> Response {
 }
 
 /// `GET /api/v1/status/runtimeinfo`. The fields that are specific to Go are empty.
-pub(crate) async fn runtimeinfo(State(operator): State<Operator>) -> Response {
+pub(crate) async fn runtimeinfo(State(admin): State<AdminState>) -> Response {
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let directory = std::env::current_dir().unwrap_or_default();
     let info = serde_json::json!({
-        "startTime": operator.about.started.to_string(),
+        "startTime": admin.info.started.to_string(),
         "CWD": directory.display().to_string(),
         "hostname": hostname.trim(),
         "serverTime": jiff::Timestamp::now().to_string(),
-        "reloadConfigSuccess": operator.reloader.is_good(),
-        "lastConfigTime": clock::rfc3339(operator.reloader.good_since_ms()),
+        "reloadConfigSuccess": admin.reloader.is_valid(),
+        "lastConfigTime": clock::rfc3339(admin.reloader.last_success_ms()),
         "corruptionCount": 0,
         "goroutineCount": 0,
         "GOMAXPROCS": std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
@@ -139,27 +139,27 @@ pub(crate) async fn runtimeinfo(State(operator): State<Operator>) -> Response {
 }
 
 /// `GET /api/v1/status/config`: the effective settings, as a configuration file.
-pub(crate) async fn config(State(operator): State<Operator>) -> Response {
-    success_of(&serde_json::json!({ "yaml": operator.reloader.listing().yaml() }), &Warnings::default())
+pub(crate) async fn config(State(admin): State<AdminState>) -> Response {
+    success_of(&serde_json::json!({ "yaml": admin.reloader.effective().yaml() }), &Warnings::default())
 }
 
 /// `GET /api/v1/status/flags`: the effective settings, by flag.
-pub(crate) async fn flags(State(operator): State<Operator>) -> Response {
-    success_of(&operator.reloader.listing().flags(), &Warnings::default())
+pub(crate) async fn flags(State(admin): State<AdminState>) -> Response {
+    success_of(&admin.reloader.effective().flags(), &Warnings::default())
 }
 
 /// `GET /api/v1/status/ring`: the members and their shards.
-pub(crate) async fn ring(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    Ok(success_of(&operator.now.cluster()?.report(), &Warnings::default()))
+pub(crate) async fn ring(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    Ok(success_of(&admin.state.cluster()?.report(), &Warnings::default()))
 }
 
 /// Measures how long the disk takes for a durable write. The result is cached, because each measurement costs a
 /// write.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DiskProbe(Arc<Mutex<Option<Measured>>>);
+pub(crate) struct DiskProbe(Arc<Mutex<Option<Measurement>>>);
 
 /// The time and the result of a measurement.
-type Measured = (Instant, Option<Duration>);
+type Measurement = (Instant, Option<Duration>);
 
 impl DiskProbe {
     /// The latest measurement, or a new one; `None` if the write failed. One thread measures, and all callers
@@ -167,7 +167,7 @@ impl DiskProbe {
     async fn measure(&self, engine: &Engine) -> Option<Duration> {
         let mut last = self.0.lock().await;
         match *last {
-            Some((at, took)) if at.elapsed() < MEASURED_FOR => took,
+            Some((at, took)) if at.elapsed() < MEASUREMENT_TTL => took,
             _ => {
                 let engine = engine.clone();
                 let measured = tokio::task::spawn_blocking(move || engine.measure_fsync()).await;
@@ -180,27 +180,27 @@ impl DiskProbe {
 }
 
 /// `GET /api/v1/status/node`: this node's clock, disk and contents.
-pub(crate) async fn node(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    let (engine, health) = (operator.now.engine()?, operator.now.cluster()?.health());
-    let fsync = operator.disk.measure(&engine).await;
+pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    let (engine, health) = (admin.state.engine()?, admin.state.cluster()?.health());
+    let fsync = admin.disk.measure(&engine).await;
     let stats = tokio::task::spawn_blocking(move || engine.stats()).await;
     let stats = stats.map_err(|e| ApiError::internal(e.to_string()))?;
     let report = NodeReport {
-        id: operator.about.node_id.to_string(),
-        zone: operator.about.zone.to_string(),
+        id: admin.info.node_id.to_string(),
+        zone: admin.info.zone.to_string(),
         version: env!("CARGO_PKG_VERSION").into(),
-        ready: operator.now.serving().is_ok(),
+        ready: admin.state.serving().is_ok(),
         unix_ms: clock::unix_ms(),
         fsync_ms: fsync.map(|took| took.as_secs_f64() * 1000.0),
         series: stats.series,
         head_samples: stats.head_samples,
         wal_bytes: stats.wal_bytes,
         disk_bytes: stats.disk_bytes,
-        web_certificate_expires: operator.access.credentials.web.expires(),
+        web_certificate_expires: admin.access.authenticator.web.expires(),
         node_certificate_expires: health.certificate_expires,
         storage_problem: health.storage_problem,
-        clock_jump_ms: operator.clock.jump().map(|jump| jump.by_ms),
-        behind_since: health.behind_since,
+        clock_jump_ms: admin.clock.jump().map(|jump| jump.by_ms),
+        behind_since: health.lagging_since,
         lost_shards: health.lost_shards,
         unreachable: health.unreachable,
         resent_segments_ratio: health.resent_segments_ratio,

@@ -6,10 +6,10 @@ use axum::http::StatusCode;
 use axum::http::header::WARNING;
 use axum::response::{IntoResponse as _, Response};
 use saturn_model::{Selection, TimestampMs};
-use saturn_storage::{Damage, Engine, StorageError};
+use saturn_storage::{Corruption, Engine, StorageError};
 use serde_json::json;
 
-use super::Operator;
+use super::AdminState;
 use crate::access::tenant::Tenant;
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
@@ -17,7 +17,7 @@ use crate::api::params::Params;
 
 /// `POST /api/v1/admin/tsdb/delete_series`: deletes the tenant's matching samples on all replicas of all shards.
 pub(crate) async fn delete_series(
-    State(operator): State<Operator>,
+    State(admin): State<AdminState>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
@@ -32,17 +32,17 @@ pub(crate) async fn delete_series(
     }
     let selection = |matchers| Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
     let selections: Vec<Selection> = selectors.into_iter().map(selection).collect();
-    operator.now.cluster()?.delete_series(&selections).await?;
-    let warning = is_widened(&operator, start, end).then_some([(WARNING, WIDENED)]);
+    admin.state.cluster()?.delete_series(&selections).await?;
+    let warning = is_widened(&admin, start, end).then_some([(WARNING, WIDENED)]);
     Ok((StatusCode::NO_CONTENT, warning, ()).into_response())
 }
 
 const WIDENED: &str = "299 saturn \"the range ends in a downsampled day; downsampled series lose whole periods of their finest resolution\"";
 
 /// Whether an end of a deletion cuts a period of a day that this node has downsampled.
-fn is_widened(operator: &Operator, start: TimestampMs, end: TimestampMs) -> bool {
+fn is_widened(admin: &AdminState, start: TimestampMs, end: TimestampMs) -> bool {
     const DAY_MS: i64 = 86_400_000;
-    let Ok(serving) = operator.now.serving() else { return false };
+    let Ok(serving) = admin.state.serving() else { return false };
     let cuts = [start.0.saturating_sub(1), end.0].into_iter().filter(|time| time % (DAY_MS / 4) != 0);
     let days: Vec<i64> = cuts.map(|time| time.div_euclid(DAY_MS)).collect();
     let shards = serving.cluster.held_shards().unwrap_or_default();
@@ -53,8 +53,8 @@ fn is_widened(operator: &Operator, start: TimestampMs, end: TimestampMs) -> bool
 }
 
 /// `POST /api/v1/admin/tsdb/clean_tombstones`: frees the space of deleted samples, for all tenants.
-pub(crate) async fn clean_tombstones(State(operator): State<Operator>) -> Result<StatusCode, ApiError> {
-    let missing = operator.now.serving()?.coordinator.clean_tombstones().await;
+pub(crate) async fn clean_tombstones(State(admin): State<AdminState>) -> Result<StatusCode, ApiError> {
+    let missing = admin.state.serving()?.coordinator.clean_tombstones().await;
     if missing.is_empty() {
         return Ok(StatusCode::NO_CONTENT);
     }
@@ -67,24 +67,24 @@ pub(crate) async fn clean_tombstones(State(operator): State<Operator>) -> Result
 }
 
 /// `POST /api/v1/admin/tsdb/flush`: writes the samples in this node's memory to disk, and responds when that is done.
-pub(crate) async fn flush(State(operator): State<Operator>) -> Result<StatusCode, ApiError> {
-    run_blocking(&operator, "flush", Engine::flush).await.map(|()| StatusCode::NO_CONTENT)
+pub(crate) async fn flush(State(admin): State<AdminState>) -> Result<StatusCode, ApiError> {
+    run_blocking(&admin, "flush", Engine::flush).await.map(|()| StatusCode::NO_CONTENT)
 }
 
 /// `POST /api/v1/admin/tsdb/compact`: runs one round of retention and compaction on this node, and responds when it ends.
-pub(crate) async fn compact(State(operator): State<Operator>) -> Result<StatusCode, ApiError> {
+pub(crate) async fn compact(State(admin): State<AdminState>) -> Result<StatusCode, ApiError> {
     // Only a serving node has the cluster's retention settings.
-    operator.now.serving()?;
-    run_blocking(&operator, "compaction", Engine::compact).await.map(|()| StatusCode::NO_CONTENT)
+    admin.state.serving()?;
+    run_blocking(&admin, "compaction", Engine::compact).await.map(|()| StatusCode::NO_CONTENT)
 }
 
 /// Runs an operation of the storage engine off the async threads. It continues if the client disconnects.
 async fn run_blocking<T: Send + 'static>(
-    operator: &Operator,
+    admin: &AdminState,
     name: &str,
     operation: fn(&Engine) -> Result<T, StorageError>,
 ) -> Result<T, ApiError> {
-    let engine = operator.now.engine()?;
+    let engine = admin.state.engine()?;
     match tokio::task::spawn_blocking(move || operation(&engine)).await {
         Ok(Ok(outcome)) => Ok(outcome),
         Ok(Err(error)) => Err(ApiError::unavailable(format!("the {name} failed: {error}"))),
@@ -94,19 +94,19 @@ async fn run_blocking<T: Send + 'static>(
 
 /// `POST /api/v1/admin/tsdb/scrub`: verifies the checksums of all data on this node's disk, and reports any
 /// damage.
-pub(crate) async fn scrub(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    let report = run_blocking(&operator, "scrub", Engine::scrub).await?;
-    let damage = |damage: &Damage| {
+pub(crate) async fn scrub(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    let report = run_blocking(&admin, "scrub", Engine::scrub).await?;
+    let damage = |damage: &Corruption| {
         json!({
             "file": damage.file, "shard": damage.shard.map(|shard| shard.0), "segment": damage.segment,
             "firstMs": damage.range_ms.map(|range| range.0), "lastMs": damage.range_ms.map(|range| range.1),
-            "series": damage.series, "seriesCount": damage.series_count, "what": damage.what,
+            "series": damage.series, "seriesCount": damage.series_count, "what": damage.description,
         })
     };
-    let damage: Vec<serde_json::Value> = report.damage.iter().map(damage).collect();
+    let damage: Vec<serde_json::Value> = report.corruptions.iter().map(damage).collect();
     let data = json!({
         "segments": report.segments, "samples": report.samples, "rows": report.rows, "bytes": report.bytes,
-        "damage": damage, "moreDamage": report.more_damage,
+        "damage": damage, "moreDamage": report.unlisted_corruptions,
     });
     Ok(success_of(&data, &Warnings::default()))
 }

@@ -6,39 +6,36 @@
 use axum::extract::{Path, RawPathParams, State};
 use axum::response::Response;
 use saturn_model::TenantId;
-use saturn_ring::{FOR_EVER, TenantChanges, TenantSetting, UNLIMITED, Unit};
+use saturn_ring::{FOREVER, SettingUnit, TenantChanges, TenantSetting, UNLIMITED};
 
-use super::Operator;
+use super::AdminState;
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::ingest::settings;
 
 /// `GET /api/v1/admin/tenants`: the defaults, and then the tenants with their own values.
-pub(crate) async fn list(State(operator): State<Operator>) -> Result<Response, ApiError> {
-    Ok(success_of(&operator.now.cluster()?.tenants()?, &Warnings::default()))
+pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    Ok(success_of(&admin.state.cluster()?.tenants()?, &Warnings::default()))
 }
 
 /// `GET /api/v1/admin/tenants/NAME`: all settings of the tenant.
-pub(crate) async fn show(
-    State(operator): State<Operator>,
-    path: RawPathParams,
-) -> Result<Response, ApiError> {
+pub(crate) async fn show(State(admin): State<AdminState>, path: RawPathParams) -> Result<Response, ApiError> {
     let tenant = tenant_in(&path)?;
-    Ok(success_of(&operator.now.cluster()?.tenant(tenant.as_ref())?, &Warnings::default()))
+    Ok(success_of(&admin.state.cluster()?.tenant(tenant.as_ref())?, &Warnings::default()))
 }
 
 /// `POST` to either path: `set=NAME=VALUE` sets a value, and `unset=NAME` resets it to the default. Responds
 /// with the new settings once all members have applied them. With `dry_run=true`, nothing is changed.
 pub(crate) async fn change(
-    State(operator): State<Operator>,
+    State(admin): State<AdminState>,
     path: RawPathParams,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let (tenant, cluster) = (tenant_in(&path)?, operator.now.cluster()?);
-    let changes = changes(&params, TenantSetting::named)?;
+    let (tenant, cluster) = (tenant_in(&path)?, admin.state.cluster()?);
+    let changes = changes(&params, TenantSetting::by_name)?;
     if params.get("dry_run") == Some("true") {
-        return Ok(success_of(&cluster.tenant_with(tenant.as_ref(), &changes)?, &Warnings::default()));
+        return Ok(success_of(&cluster.preview_tenant(tenant.as_ref(), &changes)?, &Warnings::default()));
     }
     cluster.set_tenant(tenant.clone(), changes).await?;
     Ok(success_of(&cluster.tenant(tenant.as_ref())?, &Warnings::default()))
@@ -46,16 +43,16 @@ pub(crate) async fn change(
 
 /// `GET /api/v1/admin/ingest[/NAME]`: the effective ingest settings, as YAML.
 pub(crate) async fn ingest(
-    State(operator): State<Operator>,
+    State(admin): State<AdminState>,
     path: RawPathParams,
 ) -> Result<Response, ApiError> {
-    let tenants = operator.now.serving()?.coordinator.tenants();
+    let tenants = admin.state.serving()?.coordinator.tenants();
     Ok(success_of(&tenants.ingest(tenant_in(&path)?.as_ref()), &Warnings::default()))
 }
 
 /// `POST /api/v1/admin/ingest[/NAME]`: `text` replaces the settings, and `reset=true` removes them.
 pub(crate) async fn set_ingest(
-    State(operator): State<Operator>,
+    State(admin): State<AdminState>,
     path: RawPathParams,
     params: Params,
 ) -> Result<Response, ApiError> {
@@ -63,8 +60,8 @@ pub(crate) async fn set_ingest(
     let text = text
         .ok_or_else(|| ApiError::bad_data("the request changes nothing: expected text=YAML or reset=true"))?;
     settings::parse(text).map_err(ApiError::bad_data)?;
-    operator.now.cluster()?.set_ingest(tenant_in(&path)?, text).await?;
-    ingest(State(operator), path).await
+    admin.state.cluster()?.set_ingest(tenant_in(&path)?, text).await?;
+    ingest(State(admin), path).await
 }
 
 /// Parses the parameters `set=NAME=VALUE` and `unset=NAME`. `named` looks up a setting.
@@ -79,7 +76,7 @@ pub(super) fn changes(
             return Err(ApiError::parameter("set", &format!("expected NAME=VALUE, not {pair:?}")));
         };
         // Unknown names are rejected later, together with values that are out of bounds.
-        let unit = named(name).map_or(Unit::Count, |setting| setting.unit);
+        let unit = named(name).map_or(SettingUnit::Count, |setting| setting.unit);
         changes.insert(name.to_owned(), Some(value(name, text, unit)?));
     }
     changes.extend(params.all("unset").map(|name| (name.to_owned(), None)));
@@ -91,11 +88,11 @@ pub(super) fn changes(
 
 /// `GET /api/v1/admin/tenants/{name}/shards`: the shards that a tenant's writes and queries use.
 pub(crate) async fn shards(
-    State(operator): State<Operator>,
+    State(admin): State<AdminState>,
     Path(name): Path<String>,
 ) -> Result<Response, ApiError> {
     let tenant = TenantId::new(&name).map_err(|e| ApiError::parameter("name", &e.to_string()))?;
-    Ok(success_of(&operator.now.cluster()?.shards_of(&tenant)?, &Warnings::default()))
+    Ok(success_of(&admin.state.cluster()?.shards_of(&tenant)?, &Warnings::default()))
 }
 
 fn tenant_in(path: &RawPathParams) -> Result<Option<TenantId>, ApiError> {
@@ -105,23 +102,23 @@ fn tenant_in(path: &RawPathParams) -> Result<Option<TenantId>, ApiError> {
 }
 
 /// Parses the value of a setting.
-fn value(name: &str, text: &str, unit: Unit) -> Result<u64, ApiError> {
-    let wrong = |wants: &str| {
-        ApiError::parameter("set", &format!("invalid value {text:?} for {name}: expected {wants}"))
+fn value(name: &str, text: &str, unit: SettingUnit) -> Result<u64, ApiError> {
+    let wrong = |expected: &str| {
+        ApiError::parameter("set", &format!("invalid value {text:?} for {name}: expected {expected}"))
     };
     let duration = || saturn_promql::parse_duration(text).ok().and_then(|ms| u64::try_from(ms).ok());
     match unit {
-        Unit::Count | Unit::Bytes if text == "unlimited" => Ok(UNLIMITED),
-        Unit::Count | Unit::Bytes => text.parse().map_err(|_| wrong("a whole number")),
-        Unit::Kept if text == "forever" => Ok(FOR_EVER),
-        Unit::Kept => duration().ok_or_else(|| wrong("a duration such as 30d, or forever")),
-        Unit::Time => duration().ok_or_else(|| wrong("a duration such as 10m")),
-        Unit::Durability => match text {
+        SettingUnit::Count | SettingUnit::Bytes if text == "unlimited" => Ok(UNLIMITED),
+        SettingUnit::Count | SettingUnit::Bytes => text.parse().map_err(|_| wrong("a whole number")),
+        SettingUnit::Retention if text == "forever" => Ok(FOREVER),
+        SettingUnit::Retention => duration().ok_or_else(|| wrong("a duration such as 30d, or forever")),
+        SettingUnit::Duration => duration().ok_or_else(|| wrong("a duration such as 10m")),
+        SettingUnit::Durability => match text {
             "fsync" => Ok(0),
             "interval" => Ok(1),
             _ => Err(wrong("fsync or interval")),
         },
-        Unit::Switch => match text {
+        SettingUnit::Boolean => match text {
             "no" => Ok(0),
             "yes" => Ok(1),
             _ => Err(wrong("yes or no")),
@@ -144,14 +141,14 @@ mod tests {
             ("series_max", "unlimited", u64::MAX),
             ("suspended", "yes", 1),
         ] {
-            let setting = TenantSetting::named(name).expect(name);
+            let setting = TenantSetting::by_name(name).expect(name);
             let read = value(name, text, setting.unit).expect(text);
-            assert_eq!((read, setting.text(read)), (wanted, text.to_owned()));
+            assert_eq!((read, setting.format_value(read)), (wanted, text.to_owned()));
         }
         for (name, text) in
             [("retention", "long"), ("durability", "maybe"), ("shards", "-1"), ("suspended", "1")]
         {
-            let unit = TenantSetting::named(name).expect(name).unit;
+            let unit = TenantSetting::by_name(name).expect(name).unit;
             let text = value(name, text, unit).expect_err(text).into_plain().1;
             assert!(text.contains(name) && text.contains("expected"), "{text}");
         }

@@ -1,6 +1,6 @@
 //! The node's own metrics as JSON.
 
-use saturn_proto::prometheus::exposition::Line;
+use saturn_proto::prometheus::exposition::SampleLine;
 use serde_json::{Value, json};
 
 /// Converts the Prometheus text format to the JSON of Prometheus's `self_metrics` endpoint. `is_wanted`
@@ -19,7 +19,7 @@ pub(crate) fn families(classic: &str, is_wanted: impl Fn(&str) -> bool) -> Vec<V
                 let family = families.last_mut();
                 let family = family
                     .filter(|family| family["name"].as_str().is_some_and(|name| line.starts_with(name)));
-                if let Some((family, line)) = family.zip(Line::parse(line).ok()) {
+                if let Some((family, line)) = family.zip(SampleLine::parse(line).ok()) {
                     put_metric(family, &line);
                 }
             }
@@ -29,7 +29,7 @@ pub(crate) fn families(classic: &str, is_wanted: impl Fn(&str) -> bool) -> Vec<V
 }
 
 /// Adds a line to its family. All lines of a histogram are one metric.
-fn put_metric(family: &mut Value, line: &Line) {
+fn put_metric(family: &mut Value, line: &SampleLine) {
     let kind = family["type"].as_str().unwrap_or_default().to_lowercase();
     let labels = line.labels.iter().filter(|(name, _)| name != "le");
     let labels: Vec<Value> = labels.map(|(name, value)| json!({"name": name, "value": value})).collect();

@@ -100,7 +100,8 @@ fn tracer(config: &Config) -> anyhow::Result<SdkTracerProvider> {
         KeyValue::new("service.instance.id", config.node_id.clone()),
     ];
     let resource = Resource::builder().with_service_name("saturn").with_attributes(about).build();
-    let provider = SdkTracerProvider::builder().with_resource(resource).with_span_processor(spans::KeepSpans);
+    let provider =
+        SdkTracerProvider::builder().with_resource(resource).with_span_processor(spans::SpanBuffer);
     let Some(endpoint) = &config.tracing.endpoint else { return Ok(provider.build()) };
     ensure!(
         endpoint.starts_with("http://"),

@@ -12,7 +12,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
-use saturn_model::Memory;
+use saturn_model::MemoryPool;
 use tikv_jemalloc_ctl::{Access as _, AsName as _, background_thread, epoch, stats};
 
 use crate::process::metrics::encode_gauge;
@@ -23,7 +23,7 @@ const USED_TENTHS: u64 = 8;
 /// Requests always get at least one part in this many of the usable memory, so that some of them succeed.
 const REQUESTS_MIN_PART: u64 = 16;
 /// Time between two measurements.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Makes the allocator return pages one second after their last use instead of ten, so that the rest of the host
 /// can use what a request freed. Call this before other threads start.
@@ -38,13 +38,13 @@ pub(crate) fn tune_allocator() {
 
 /// Keeps the limit of `memory` up to date. Never returns. `usable_bytes` is the node's memory limit, or 0 if
 /// that is unknown.
-pub(crate) async fn watch(memory: Memory, usable_bytes: Arc<AtomicU64>) {
+pub(crate) async fn watch(memory: MemoryPool, usable_bytes: Arc<AtomicU64>) {
     loop {
         let usable = usable_bytes.load(Ordering::Relaxed);
         if let Some(in_use) = bytes_in_use().filter(|_| usable > 0) {
-            memory.set_bytes_max(for_requests(usable, in_use, memory.taken() as u64));
+            memory.set_bytes_max(for_requests(usable, in_use, memory.reserved() as u64));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(MEASURE_INTERVAL).await;
     }
 }
 
@@ -62,19 +62,19 @@ fn for_requests(usable: u64, in_use: u64, taken: u64) -> usize {
 
 /// Exports the budget as metrics.
 #[derive(Debug)]
-pub(crate) struct MemoryMetrics(pub(crate) Memory);
+pub(crate) struct MemoryMetrics(pub(crate) MemoryPool);
 
 impl Collector for MemoryMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let memory = &self.0;
         let help = "Bytes of memory held by requests: queries, bodies, answers, connections";
-        encode_gauge(&mut encoder, "saturn_node_request_memory_bytes", help, memory.taken() as u64)?;
+        encode_gauge(&mut encoder, "saturn_node_request_memory_bytes", help, memory.reserved() as u64)?;
         let help = "Maximum bytes of memory that requests may hold at present";
         encode_gauge(&mut encoder, "saturn_node_request_memory_max_bytes", help, memory.bytes_max() as u64)?;
         let help = "Refused attempts of requests to take more memory";
         let name = "saturn_node_request_memory_refused";
         let counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-        ConstCounter::new(memory.refused()).encode(counter)
+        ConstCounter::new(memory.rejections()).encode(counter)
     }
 }
 

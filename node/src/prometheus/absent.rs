@@ -35,7 +35,7 @@ pub(crate) fn routes() -> Router {
 }
 
 /// The TSDB status endpoints, for operators.
-pub(crate) fn of_storage() -> Router {
+pub(crate) fn storage_routes() -> Router {
     Router::new()
         .route("/api/v1/status/tsdb/blocks", always(|| json!({"blocks": []})))
         // `/-/ready` reports the progress of a start. A node that responds here has finished its replay.
@@ -43,7 +43,7 @@ pub(crate) fn of_storage() -> Router {
 }
 
 /// The snapshot endpoint, for operators who have enabled the admin API.
-pub(crate) fn snapshots() -> Router {
+pub(crate) fn snapshot_routes() -> Router {
     Router::new().route("/api/v1/admin/tsdb/snapshot", put(no_snapshot).post(no_snapshot))
 }
 

@@ -16,7 +16,7 @@ use serde_json::{Map, Value, json};
 pub(crate) fn tree(expr: &Expr) -> Value {
     match &expr.kind {
         ExprKind::Number(number) => number_node(number),
-        ExprKind::Text(bytes) => {
+        ExprKind::String(bytes) => {
             json!({"type": "stringLiteral", "val": String::from_utf8_lossy(bytes)})
         }
         ExprKind::VectorSelector(selector) => with_type("vectorSelector", selector_fields(selector)),

@@ -8,10 +8,10 @@ use axum::response::{IntoResponse, Response};
 use saturn_model::{Exemplar, Labels, Selection, TimestampMs};
 use saturn_promql::{ParseLimits, parse_with_limits};
 
-use super::Queries;
+use super::QueryApi;
 use super::query::missing;
 use super::results::{write_exemplar, write_labels};
-use crate::access::tenant::{Tenant, asker};
+use crate::access::tenant::{Tenant, query_context};
 use crate::api::answer::{Warnings, success};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
@@ -19,7 +19,7 @@ use crate::life::Serving;
 
 /// `GET` and `POST /api/v1/query_exemplars`
 pub(crate) async fn query(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
@@ -37,26 +37,26 @@ pub(crate) async fn query(
     if selectors.is_empty() {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
-    let (_turn, budget) = (frontend.turn(&asker(&tenant)).await?, frontend.budget(&tenant.limits));
+    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
+    let (_permit, budget) = (frontend.admit(&query_context(&tenant)).await?, frontend.budget(&tenant.limits));
     let mut found: BTreeMap<Labels, BTreeSet<Exemplar>> = BTreeMap::new();
-    let mut unanswered = BTreeSet::new();
+    let mut incomplete = BTreeSet::new();
     let selectors: Vec<_> = selectors.into_iter().flat_map(|selector| filters.apply(selector)).collect();
     for matchers in selectors {
         let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
-        let answer = coordinator.exemplars(&selection, &budget).await;
-        let answer = answer.map_err(ApiError::from)?;
-        unanswered.extend(missing(&params, &answer.completeness, tenant.read.len())?);
-        for series in answer.value {
+        let response = coordinator.exemplars(&selection, &budget).await;
+        let response = response.map_err(ApiError::from)?;
+        incomplete.extend(missing(&params, &response.completeness, tenant.read_shards.len())?);
+        for series in response.value {
             found.entry(series.labels).or_default().extend(series.exemplars);
         }
     }
-    let missing = unanswered.into_iter().collect();
-    Ok(success(&write_found(&found), &Warnings { missing, ..Warnings::default() }))
+    let missing = incomplete.into_iter().collect();
+    Ok(success(&write_results(&found), &Warnings { missing, ..Warnings::default() }))
 }
 
 /// `[{"seriesLabels":{...},"exemplars":[...]},...]`
-fn write_found(found: &BTreeMap<Labels, BTreeSet<Exemplar>>) -> String {
+fn write_results(found: &BTreeMap<Labels, BTreeSet<Exemplar>>) -> String {
     let mut out = String::from("[");
     for (i, (labels, exemplars)) in found.iter().enumerate() {
         out.push_str(if i == 0 { r#"{"seriesLabels":"# } else { r#",{"seriesLabels":"# });
@@ -89,9 +89,9 @@ mod tests {
         let exemplars = BTreeSet::from([exemplar(1_600_096_945_479, 6.0), exemplar(4000, f64::INFINITY)]);
         let found = BTreeMap::from([(labels("__name__", "up"), exemplars)]);
         assert_eq!(
-            write_found(&found),
+            write_results(&found),
             r#"[{"seriesLabels":{"__name__":"up"},"exemplars":[{"labels":{"trace_id":"a\"b"},"value":"+Inf","timestamp":4},{"labels":{"trace_id":"a\"b"},"value":"6","timestamp":1600096945.479}]}]"#
         );
-        assert_eq!(write_found(&BTreeMap::new()), "[]");
+        assert_eq!(write_results(&BTreeMap::new()), "[]");
     }
 }

@@ -8,8 +8,8 @@ use axum::response::{IntoResponse, Response};
 use saturn_model::{Labels, METRIC_NAME, Selection, TimestampMs, is_stale_nan};
 use saturn_replication::Freshness;
 
-use super::Queries;
-use crate::access::tenant::{Tenant, asker};
+use super::QueryApi;
+use crate::access::tenant::{Tenant, query_context};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::life::Serving;
@@ -20,27 +20,27 @@ const LOOKBACK_MS: i64 = 300_000;
 
 /// `GET /federate?match[]=...`
 pub(crate) async fn federate(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
-    let (_turn, budget) = (frontend.turn(&asker(&tenant)).await?, frontend.budget(&tenant.limits));
-    let now = queries.clock.now_ms();
+    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
+    let (_permit, budget) = (frontend.admit(&query_context(&tenant)).await?, frontend.budget(&tenant.limits));
+    let now = api.clock.now_ms();
     // Sorted by name first, because an exposition keeps the series of a metric together.
     let mut newest: BTreeMap<(String, Labels), (i64, f64)> = BTreeMap::new();
     for matchers in params.selectors()? {
         let (start, end) = (TimestampMs(now - LOOKBACK_MS + 1), TimestampMs(now));
         let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
-        let answer = coordinator
+        let response = coordinator
             .select(&selection, tenant.limits.query_series_max, &budget, Freshness::default())
             .await;
-        let answer = answer.map_err(ApiError::from)?;
+        let response = response.map_err(ApiError::from)?;
         // The format has no place for warnings, and a silent gap would look like vanished series.
-        if let Some(text) = describe_missing(&answer.completeness).into_iter().next() {
+        if let Some(text) = describe_missing(&response.completeness).into_iter().next() {
             return Err(ApiError::unavailable(text));
         }
-        for series in answer.value {
+        for series in response.value {
             // The text format cannot hold a native histogram. Prometheus leaves such series out, too.
             if series.histograms.timestamps.last() > series.timestamps.last() {
                 continue;

@@ -7,48 +7,44 @@ use std::time::Duration;
 use axum::extract::{RawPathParams, State};
 use axum::response::Response;
 use saturn_cluster::Cluster;
-use saturn_model::{Labels, Listed, SampleBudget, Selection, TenantId, TimestampMs};
+use saturn_model::{Labels, LimitedList, SampleBudget, Selection, TenantId, TimestampMs};
 use saturn_promql::{SampleStats, Value};
 use saturn_proto::report::{QueryPlanReport, ReadReport};
 use saturn_query_frontend::tenants::{self, OWN_TENANT_LABEL, TENANT_LABEL};
 use saturn_query_frontend::{
-    Detail, EarlierAnswers, PlannedRead, QueryAnswer, QueryRequest, QueryTime, QueryTimings,
+    CacheMode, PlannedRead, QueryRequest, QueryResponse, QueryTime, QueryTimings, ReadResolution,
 };
-use saturn_replication::{Completeness, ListBounds, ReadAnswer, ReadError};
+use saturn_replication::{Completeness, ListBounds, ReadError, ReadResult};
 use tracing::{Instrument as _, Span};
 
-use super::Queries;
-use super::results::{success_of_query, write_labels, write_string};
+use super::QueryApi;
+use super::results::{query_response, write_labels, write_string};
 use super::trace::Trace;
 use crate::access::tenant::Tenants;
-use crate::api::answer::{Warnings, success_of, success_of_many};
+use crate::api::answer::{Warnings, success_of, success_streamed};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::life::Serving;
-use crate::read_path::{describe_missing, describe_restore, nothing_answered};
+use crate::read_path::{describe_missing, describe_restore, no_shard_responded};
 
 const TRUNCATED: &str = "results truncated due to limit";
 
 /// `/api/v1/query`
 pub(crate) async fn instant(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let (time, doubt) = match params.time("time")? {
+    let (time, clock_warning) = match params.time("time")? {
         Some(time) => (time, None),
-        None => (TimestampMs(queries.clock.now_ms()), queries.clock.warning()),
+        None => (TimestampMs(api.clock.now_ms()), api.clock.warning()),
     };
-    run(&queries, &tenants, &params, (QueryTime::Instant(time), doubt)).await
+    run(&api, &tenants, &params, (QueryTime::Instant(time), clock_warning)).await
 }
 
 /// `/api/v1/query_range`, computed by this node.
-pub(super) async fn range(
-    queries: &Queries,
-    tenants: &Tenants,
-    params: &Params,
-) -> Result<Response, ApiError> {
-    run(queries, tenants, params, (range_of(params)?, None)).await
+pub(super) async fn range(api: &QueryApi, tenants: &Tenants, params: &Params) -> Result<Response, ApiError> {
+    run(api, tenants, params, (range_of(params)?, None)).await
 }
 
 fn range_of(params: &Params) -> Result<QueryTime, ApiError> {
@@ -61,23 +57,23 @@ fn range_of(params: &Params) -> Result<QueryTime, ApiError> {
 
 fn request(tenants: &Tenants, params: &Params, time: QueryTime) -> Result<QueryRequest, ApiError> {
     Ok(QueryRequest {
-        asker: tenants.asker(),
+        context: tenants.query_context(),
         text: params.get("query").unwrap_or_default().to_owned(),
         time,
         timeout: params.timeout()?,
         lookback_ms: params.duration_ms("lookback_delta")?,
-        answers: match (params.get("nocache"), params.get("stats")) {
-            (None | Some("0" | "false"), None) => EarlierAnswers::Used,
+        cache: match (params.get("nocache"), params.get("stats")) {
+            (None | Some("0" | "false"), None) => CacheMode::Use,
             // Statistics must cover the whole query, so they bypass the cache.
-            _ => EarlierAnswers::Ignored,
+            _ => CacheMode::Bypass,
         },
         age_max: Duration::ZERO,
         filters: params.filters()?,
-        detail: match params.get("max_source_resolution") {
-            None | Some("auto") => Detail::Enough,
+        resolution: match params.get("max_source_resolution") {
+            None | Some("auto") => ReadResolution::Auto,
             Some(_) => match params.duration_ms("max_source_resolution")? {
-                Some(0) => Detail::Everything,
-                _ => Detail::Enough,
+                Some(0) => ReadResolution::Raw,
+                _ => ReadResolution::Auto,
             },
         },
     })
@@ -85,22 +81,22 @@ fn request(tenants: &Tenants, params: &Params, time: QueryTime) -> Result<QueryR
 
 /// Runs a query. `clock_warning` says why the default evaluation time may be wrong.
 async fn run(
-    queries: &Queries,
+    api: &QueryApi,
     tenants: &Tenants,
     params: &Params,
-    (time, doubt): (QueryTime, Option<String>),
+    (time, clock_warning): (QueryTime, Option<String>),
 ) -> Result<Response, ApiError> {
     let limit = params.limit()?;
     let request = request(tenants, params, time)?;
-    let (serving, traced) = (queries.now.serving()?, Trace::if_wanted(params)?);
+    let (serving, traced) = (api.state.serving()?, Trace::if_wanted(params)?);
     let span = traced.as_ref().map_or_else(Span::current, |trace| trace.span.clone());
-    let QueryAnswer { mut value, mut warnings, infos, missing, timings, samples, memory } =
+    let QueryResponse { mut value, mut warnings, infos, missing, timings, samples, memory } =
         serving.frontend.query(request).instrument(span).await?;
     if let Some(tenant) = tenants.iter().next() {
-        queries.quotas.count_read(&tenant.id, samples.read());
+        api.limits.count_read(&tenant.id, samples.read());
     }
-    check_wanted(params, &missing)?;
-    warnings.extend(doubt);
+    check_partial_response(params, &missing)?;
+    warnings.extend(clock_warning);
     if limit.is_some_and(|limit| truncate(&mut value, limit)) {
         warnings.push(TRUNCATED.into());
     }
@@ -109,7 +105,7 @@ async fn run(
         Some(trace) => Some(trace.tree(&serving.cluster).await),
         None => None,
     };
-    Ok(success_of_query(value, stats.as_ref(), &Warnings { warnings, infos, missing, trace }, memory))
+    Ok(query_response(value, stats.as_ref(), &Warnings { warnings, infos, missing, trace }, memory))
 }
 
 /// Prometheus's `stats`, with times in seconds. Sorting is part of the evaluation, so its time is zero.
@@ -153,16 +149,16 @@ fn truncate(value: &mut Value, limit: usize) -> bool {
 /// `/api/v1/explain_query`: estimates the reads of a query without running it. With a `step`, it is a range
 /// query.
 pub(crate) async fn explain(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
     let time = match params.get("step") {
         Some(_) => range_of(&params)?,
-        None => QueryTime::Instant(params.time("time")?.unwrap_or(TimestampMs(queries.clock.now_ms()))),
+        None => QueryTime::Instant(params.time("time")?.unwrap_or(TimestampMs(api.clock.now_ms()))),
     };
     let request = request(&tenants, &params, time)?;
-    let plan = queries.now.serving()?.frontend.explain(&request).await?;
+    let plan = api.state.serving()?.frontend.explain(&request).await?;
     let text = |time: TimestampMs| {
         let time = jiff::Timestamp::from_millisecond(time.0).unwrap_or_default();
         time.to_string()
@@ -197,16 +193,16 @@ fn parsed_query(params: &Params) -> Result<saturn_promql::ast::Expr, ApiError> {
 }
 
 /// The behaviour of a label endpoint when no `match[]` is given.
-pub(super) enum Unselected {
-    Everything,
-    Refused,
+pub(super) enum WithoutMatch {
+    MatchAll,
+    Reject,
 }
 
 /// The selections of a label endpoint: one per `match[]` and tenant.
 pub(super) fn selections(
     tenants: &Tenants,
     params: &Params,
-    unselected: Unselected,
+    without_match: WithoutMatch,
 ) -> Result<Vec<Selection>, ApiError> {
     let start = params.time("start")?.unwrap_or(TimestampMs(0));
     let end = params.time("end")?.unwrap_or(TimestampMs(i64::MAX));
@@ -215,15 +211,15 @@ pub(super) fn selections(
     }
     let mut selectors = params.selectors()?;
     if selectors.is_empty() {
-        match unselected {
-            Unselected::Everything => selectors.extend(params.filters()?.apply(&[])),
-            Unselected::Refused => return Err(ApiError::bad_data("no match[] parameter provided")),
+        match without_match {
+            WithoutMatch::MatchAll => selectors.extend(params.filters()?.apply(&[])),
+            WithoutMatch::Reject => return Err(ApiError::bad_data("no match[] parameter provided")),
         }
     }
     let ids: Vec<TenantId> = tenants.iter().map(|tenant| tenant.id.clone()).collect();
     let mut selections = Vec::new();
     for selector in &selectors {
-        let (chosen, matchers) = tenants::chosen(&ids, selector);
+        let (chosen, matchers) = tenants::select_tenants(&ids, selector);
         let selection = |tenant: &TenantId| {
             let (tenant, matchers) = (tenant.clone(), matchers.clone());
             Selection { tenant, matchers, start, end, windows: None }
@@ -234,7 +230,7 @@ pub(super) fn selections(
 }
 
 /// Collects the items that several selections return, and what the result does not cover.
-struct Found<'a, T> {
+struct Listing<'a, T> {
     params: &'a Params,
     items: BTreeSet<T>,
     missing: BTreeSet<String>,
@@ -245,8 +241,8 @@ struct Found<'a, T> {
     budget: Arc<SampleBudget>,
 }
 
-impl<'a, T: Ord + Send + 'static> Found<'a, T> {
-    fn nothing(params: &'a Params, budget: Arc<SampleBudget>) -> Result<Self, ApiError> {
+impl<'a, T: Ord + Send + 'static> Listing<'a, T> {
+    fn new(params: &'a Params, budget: Arc<SampleBudget>) -> Result<Self, ApiError> {
         let limit = params.limit()?.unwrap_or(usize::MAX);
         let (items, missing) = (BTreeSet::new(), BTreeSet::new());
         Ok(Self { params, items, missing, limit, truncated: false, budget })
@@ -257,10 +253,10 @@ impl<'a, T: Ord + Send + 'static> Found<'a, T> {
     }
 
     /// Adds a warning if the selections' samples are still being restored.
-    fn note_restore(&mut self, cluster: &Cluster, selections: &[Selection]) -> Result<(), ApiError> {
+    fn warn_of_restore(&mut self, cluster: &Cluster, selections: &[Selection]) -> Result<(), ApiError> {
         let missing =
             Vec::from_iter(selections.iter().find_map(|selection| describe_restore(cluster, selection)));
-        check_wanted(self.params, &missing)?;
+        check_partial_response(self.params, &missing)?;
         self.missing.extend(missing);
         Ok(())
     }
@@ -268,12 +264,12 @@ impl<'a, T: Ord + Send + 'static> Found<'a, T> {
     /// Adds the items of one selection. `shards` is the number of shards that were asked.
     fn add(
         &mut self,
-        answer: Result<ReadAnswer<Listed<T>>, ReadError>,
-        asked: usize,
+        response: Result<ReadResult<LimitedList<T>>, ReadError>,
+        shards: usize,
         shown: impl Fn(T) -> T,
     ) -> Result<(), ApiError> {
-        let ReadAnswer { value, completeness } = answer.map_err(ApiError::from)?;
-        self.missing.extend(missing(self.params, &completeness, asked)?);
+        let ReadResult { value, completeness } = response.map_err(ApiError::from)?;
+        self.missing.extend(missing(self.params, &completeness, shards)?);
         self.items.extend(value.items.into_iter().map(shown));
         self.truncated |= value.truncated;
         Ok(())
@@ -287,8 +283,9 @@ impl<'a, T: Ord + Send + 'static> Found<'a, T> {
             items.truncate(self.limit);
             warnings.push(TRUNCATED.into());
         }
-        let notes = Warnings { warnings, missing: self.missing.into_iter().collect(), ..Warnings::default() };
-        success_of_many(items, write, ("", String::new()), &notes, self.budget)
+        let extras =
+            Warnings { warnings, missing: self.missing.into_iter().collect(), ..Warnings::default() };
+        success_streamed(items, write, ("", String::new()), &extras, self.budget)
     }
 }
 
@@ -297,18 +294,18 @@ impl<'a, T: Ord + Send + 'static> Found<'a, T> {
 pub(super) fn missing(
     params: &Params,
     completeness: &Completeness,
-    asked: usize,
+    shards: usize,
 ) -> Result<Vec<String>, ApiError> {
     let missing = describe_missing(completeness);
-    if nothing_answered(completeness, asked) {
+    if no_shard_responded(completeness, shards) {
         return Err(ApiError::unavailable(missing.join("; ")));
     }
-    check_wanted(params, &missing)?;
+    check_partial_response(params, &missing)?;
     Ok(missing)
 }
 
 /// With `partial_response=false`, an incomplete result is an error, as in Thanos.
-fn check_wanted(params: &Params, missing: &[String]) -> Result<(), ApiError> {
+fn check_partial_response(params: &Params, missing: &[String]) -> Result<(), ApiError> {
     if missing.is_empty() || params.get("partial_response") != Some("false") {
         return Ok(());
     }
@@ -317,53 +314,59 @@ fn check_wanted(params: &Params, missing: &[String]) -> Result<(), ApiError> {
 
 /// `/api/v1/series`
 pub(crate) async fn series(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let (selections, asker) = (selections(&tenants, &params, Unselected::Refused)?, tenants.asker());
-    let Serving { cluster, coordinator, frontend, .. } = &*queries.now.serving()?;
-    let _turn = frontend.turn(&asker).await?;
-    let mut found = Found::nothing(&params, frontend.budget(&asker.limits))?;
-    found.note_restore(cluster, &selections)?;
+    let (selections, context) =
+        (selections(&tenants, &params, WithoutMatch::Reject)?, tenants.query_context());
+    let Serving { cluster, coordinator, frontend, .. } = &*api.state.serving()?;
+    let _permit = frontend.admit(&context).await?;
+    let mut listing = Listing::new(&params, frontend.budget(&context.limits))?;
+    listing.warn_of_restore(cluster, &selections)?;
     for selection in &selections {
-        let answer = coordinator.series(selection, found.bounds()).await;
+        let response = coordinator.series(selection, listing.bounds()).await;
         let marked = |labels: Labels| {
-            if tenants.are_several() { tenants::marked(&labels, &selection.tenant) } else { labels }
+            if tenants.is_federated() {
+                tenants::with_tenant_label(&labels, &selection.tenant)
+            } else {
+                labels
+            }
         };
-        found.add(answer, tenants.named(&selection.tenant).read.len(), marked)?;
+        listing.add(response, tenants.get(&selection.tenant).read_shards.len(), marked)?;
     }
-    Ok(found.finish(write_labels))
+    Ok(listing.finish(write_labels))
 }
 
 /// `/api/v1/labels`
 pub(crate) async fn labels(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let (selections, asker) = (selections(&tenants, &params, Unselected::Everything)?, tenants.asker());
-    let Serving { cluster, coordinator, frontend, .. } = &*queries.now.serving()?;
-    let _turn = frontend.turn(&asker).await?;
-    let mut found = Found::nothing(&params, frontend.budget(&asker.limits))?;
-    found.note_restore(cluster, &selections)?;
+    let (selections, context) =
+        (selections(&tenants, &params, WithoutMatch::MatchAll)?, tenants.query_context());
+    let Serving { cluster, coordinator, frontend, .. } = &*api.state.serving()?;
+    let _permit = frontend.admit(&context).await?;
+    let mut listing = Listing::new(&params, frontend.budget(&context.limits))?;
+    listing.warn_of_restore(cluster, &selections)?;
     for selection in &selections {
-        let answer = coordinator.label_names(selection, found.bounds()).await;
+        let response = coordinator.label_names(selection, listing.bounds()).await;
         let shown = |name: String| match name.as_str() {
-            TENANT_LABEL if tenants.are_several() => OWN_TENANT_LABEL.to_owned(),
+            TENANT_LABEL if tenants.is_federated() => OWN_TENANT_LABEL.to_owned(),
             _ => name,
         };
-        found.add(answer, tenants.named(&selection.tenant).read.len(), shown)?;
+        listing.add(response, tenants.get(&selection.tenant).read_shards.len(), shown)?;
     }
-    if tenants.are_several() && !found.items.is_empty() {
-        found.items.insert(TENANT_LABEL.to_owned());
+    if tenants.is_federated() && !listing.items.is_empty() {
+        listing.items.insert(TENANT_LABEL.to_owned());
     }
-    Ok(found.finish(write_string))
+    Ok(listing.finish(write_string))
 }
 
 /// `/api/v1/label/<name>/values`
 pub(crate) async fn label_values(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     tenants: Tenants,
     path: RawPathParams,
     params: Params,
@@ -373,19 +376,20 @@ pub(crate) async fn label_values(
     if name.is_empty() {
         return Err(ApiError::bad_data(format!("invalid label name: {name:?}")));
     }
-    let (selections, asker) = (selections(&tenants, &params, Unselected::Everything)?, tenants.asker());
-    let Serving { cluster, coordinator, frontend, .. } = &*queries.now.serving()?;
-    let _turn = frontend.turn(&asker).await?;
-    let mut found = Found::nothing(&params, frontend.budget(&asker.limits))?;
-    found.note_restore(cluster, &selections)?;
-    if tenants.are_several() && name == TENANT_LABEL {
-        found.items.extend(selections.iter().map(|selection| selection.tenant.to_string()));
-        return Ok(found.finish(write_string));
+    let (selections, context) =
+        (selections(&tenants, &params, WithoutMatch::MatchAll)?, tenants.query_context());
+    let Serving { cluster, coordinator, frontend, .. } = &*api.state.serving()?;
+    let _permit = frontend.admit(&context).await?;
+    let mut listing = Listing::new(&params, frontend.budget(&context.limits))?;
+    listing.warn_of_restore(cluster, &selections)?;
+    if tenants.is_federated() && name == TENANT_LABEL {
+        listing.items.extend(selections.iter().map(|selection| selection.tenant.to_string()));
+        return Ok(listing.finish(write_string));
     }
-    let name = if tenants.are_several() && name == OWN_TENANT_LABEL { TENANT_LABEL } else { &name };
+    let name = if tenants.is_federated() && name == OWN_TENANT_LABEL { TENANT_LABEL } else { &name };
     for selection in &selections {
-        let answer = coordinator.label_values(selection, name, found.bounds()).await;
-        found.add(answer, tenants.named(&selection.tenant).read.len(), |value| value)?;
+        let response = coordinator.label_values(selection, name, listing.bounds()).await;
+        listing.add(response, tenants.get(&selection.tenant).read_shards.len(), |value| value)?;
     }
-    Ok(found.finish(write_string))
+    Ok(listing.finish(write_string))
 }

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use prost::Message as _;
-use saturn_model::{Matcher, OverBudget, SampleBudget, Selection, SeriesColumns, TimestampMs, Windows};
+use saturn_model::{Matcher, OverBudget, QueryWindows, SampleBudget, Selection, SeriesColumns, TimestampMs};
 use saturn_proto::prometheus::histogram::PbHistogram;
 use saturn_proto::prometheus::histogram_chunks::histogram_chunks;
 use saturn_proto::prometheus::remote_read::{
@@ -18,9 +18,9 @@ use saturn_proto::prometheus::remote_read::{
 use saturn_proto::snappy;
 use saturn_replication::{Freshness, ReadError};
 
-use super::Queries;
+use super::QueryApi;
 use crate::access::door::read_body;
-use crate::access::tenant::{Tenant, asker};
+use crate::access::tenant::{Tenant, query_context};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::life::Serving;
@@ -36,14 +36,14 @@ const FRAME_CHUNKS_MAX: usize = 500;
 
 /// Responds in the first supported response type of the client's list, or with samples if there is no list.
 pub(crate) async fn read(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     Tenant(tenant): Tenant,
     RawQuery(parameters): RawQuery,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let serving = queries.now.serving()?;
+    let serving = api.state.serving()?;
     let frontend = &serving.frontend;
-    let (body, _held) = read_body(body, REQUEST_BYTES_MAX, &queries.memory).await?;
+    let (body, _held) = read_body(body, REQUEST_BYTES_MAX, &api.memory).await?;
     let decoded = snappy::decompress(&body, REQUEST_BYTES_MAX);
     let decoded = decoded.map_err(|e| ApiError::bad_data(e.to_string()))?;
     let request = ReadRequest::decode(decoded.as_slice()).map_err(|e| ApiError::bad_data(e.to_string()))?;
@@ -57,9 +57,9 @@ pub(crate) async fn read(
     };
     let params: Params =
         form_urlencoded::parse(parameters.unwrap_or_default().as_bytes()).into_owned().collect();
-    let (filters, takes_part) = (params.filters()?, params.get("partial_response") == Some("true"));
+    let (filters, allows_partial) = (params.filters()?, params.get("partial_response") == Some("true"));
     let mut results = Vec::with_capacity(request.queries.len());
-    let (_turn, budget) = (frontend.turn(&asker(&tenant)).await?, frontend.budget(&tenant.limits));
+    let (_permit, budget) = (frontend.admit(&query_context(&tenant)).await?, frontend.budget(&tenant.limits));
     for query in &request.queries {
         let matchers = query.matchers.iter().map(|m| m.to_matcher()).collect::<Result<Vec<_>, _>>();
         let matchers = matchers.map_err(|e| ApiError::bad_data(e.to_string()))?;
@@ -68,7 +68,7 @@ pub(crate) async fn read(
             let (series, missing) = select(&serving, &tenant, query, matchers, &budget).await?;
             // The protocol has no place for warnings, so an incomplete result is an error unless the client
             // asks for a partial response.
-            if let Some(text) = missing.filter(|_| !takes_part) {
+            if let Some(text) = missing.filter(|_| !allows_partial) {
                 return Err(ApiError::unavailable(text));
             }
             all.extend(series);
@@ -94,25 +94,27 @@ async fn select(
         matchers,
         start: TimestampMs(first_ms),
         end: TimestampMs(last_ms),
-        windows: Some(Windows::of_each_sample(first_ms, last_ms)),
+        windows: Some(QueryWindows::for_raw_samples(first_ms, last_ms)),
     };
-    let answer =
+    let response =
         coordinator.select(&selection, tenant.limits.query_series_max, budget, Freshness::default()).await;
-    let answer = answer.map_err(|error| match error {
+    let response = response.map_err(|error| match error {
         ReadError::OverBudget(OverBudget::Samples { samples_max }) => {
             ApiError::bad_data(format!("exceeded sample limit ({samples_max})"))
         }
         other => other.into(),
     })?;
-    let missing =
-        describe_missing(&answer.completeness).into_iter().next().or_else(|| describe_unread(&answer.value));
+    let missing = describe_missing(&response.completeness)
+        .into_iter()
+        .next()
+        .or_else(|| describe_unread(&response.value));
     let missing = missing.or_else(|| describe_restore(cluster, &selection));
     // Downsampled data is read in whole periods, so trim it to the range.
     let within = |series: SeriesColumns| {
-        let is_whole = series.left_out.is_empty() && series.histograms.left_out.is_empty();
+        let is_whole = series.omitted.is_empty() && series.histograms.omitted.is_empty();
         if is_whole { series } else { series.between(first_ms, last_ms) }
     };
-    Ok((answer.value.into_iter().map(within).filter(|series| !series.is_empty()).collect(), missing))
+    Ok((response.value.into_iter().map(within).filter(|series| !series.is_empty()).collect(), missing))
 }
 
 fn sampled(results: &[Vec<SeriesColumns>]) -> Response {
@@ -188,7 +190,7 @@ mod tests {
     use saturn_model::{Histogram, Labels};
 
     #[test]
-    fn chunks_of_both_kinds_take_turns() {
+    fn float_and_histogram_chunks_alternate() {
         let mut series = SeriesColumns::floats(Labels::empty(), vec![1, 2, 5], vec![1.0; 3]);
         series.merge_histograms(&[3, 4, 6], &[1, 2, 3].map(|_| Arc::new(Histogram::default())));
         let chunks = chunks_of(&series);

@@ -1,18 +1,18 @@
 //! Encodes series, samples and exemplars as Prometheus's JSON.
 
 use axum::response::Response;
-use saturn_model::{Exemplar, Histogram, Labels, SeriesColumns, TakenMemory};
+use saturn_model::{Exemplar, Histogram, Labels, MemoryReservation, SeriesColumns};
 use saturn_promql::{SampleValue, Value, VectorSample, format_value, histogram_buckets, push_value};
 
-use crate::api::answer::{Warnings, success, success_of_many, to_json};
+use crate::api::answer::{Warnings, success, success_streamed, to_json};
 
 /// The response for a query result: `{"resultType":...,"result":...,"stats":...}`. `memory` accounts for the
 /// result.
-pub(crate) fn success_of_query(
+pub(crate) fn query_response(
     value: Value,
     stats: Option<&serde_json::Value>,
-    notes: &Warnings,
-    memory: TakenMemory,
+    extras: &Warnings,
+    memory: MemoryReservation,
 ) -> Response {
     let stats = stats.map_or_else(String::new, |stats| format!(",\"stats\":{}", to_json(stats)));
     let end = format!("{stats}}}");
@@ -20,7 +20,7 @@ pub(crate) fn success_of_query(
         Value::Scalar { timestamp, value } => {
             let mut data = String::from(r#"{"resultType":"scalar","result":"#);
             write_point(&mut data, timestamp.0, value);
-            success(&(data + &end), notes)
+            success(&(data + &end), extras)
         }
         Value::String { timestamp, value } => {
             let mut data = String::from(r#"{"resultType":"string","result":["#);
@@ -28,15 +28,15 @@ pub(crate) fn success_of_query(
             data.push(',');
             data.push_str(&to_json(&value));
             data.push(']');
-            success(&(data + &end), notes)
+            success(&(data + &end), extras)
         }
         Value::Vector(samples) => {
             let around = (r#"{"resultType":"vector","result":"#, end);
-            success_of_many(samples, write_sample, around, notes, memory)
+            success_streamed(samples, write_sample, around, extras, memory)
         }
         Value::Matrix(series) => {
             let around = (r#"{"resultType":"matrix","result":"#, end);
-            success_of_many(series, write_series, around, notes, memory)
+            success_streamed(series, write_series, around, extras, memory)
         }
     }
 }
@@ -186,13 +186,13 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::api::answer::PIECE_BYTES;
-    use saturn_model::{Buckets, Memory, TimestampMs};
+    use crate::api::answer::CHUNK_BYTES;
+    use saturn_model::{Buckets, MemoryPool, TimestampMs};
 
     /// The `data` of the response for a value.
     async fn written(value: Value) -> String {
-        let memory = Memory::unlimited().take_nothing();
-        let response = success_of_query(value, None, &Warnings::default(), memory);
+        let memory = MemoryPool::unlimited().empty_reservation();
+        let response = query_response(value, None, &Warnings::default(), memory);
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.expect("it does not fail");
         let text = String::from_utf8(body.into()).expect("a text");
         let data =
@@ -201,13 +201,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_long_answer_comes_in_pieces() {
+    async fn a_long_response_is_streamed_in_chunks() {
         let series = |i: i64| SeriesColumns::floats(Labels::empty(), vec![i * 1000], vec![0.5]);
         let text = written(Value::Matrix((0..10_000).map(series).collect())).await;
         let json: serde_json::Value = serde_json::from_str(&text).expect("valid");
         let result = json["result"].as_array().expect("a list");
         assert_eq!(result.len(), 10_000);
-        assert!(text.len() > 4 * PIECE_BYTES);
+        assert!(text.len() > 4 * CHUNK_BYTES);
         assert_eq!(result[9_999]["values"], serde_json::json!([[9999, "0.5"]]));
     }
 

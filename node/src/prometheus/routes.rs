@@ -9,15 +9,15 @@ use axum::response::Response;
 use axum::routing::{get, post};
 
 use super::lists::{cardinality, metadata, search};
-use super::{Queries, exemplars, federate, home, query, remote_read};
+use super::{QueryApi, exemplars, federate, home, query, remote_read};
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenants;
 use crate::api::error::ApiError;
-use crate::api::small;
-use crate::quotas::{Bill, Good, Quotas};
+use crate::api::form_routes;
+use crate::quotas::{Charge, Limiter, Resource};
 
 /// The endpoints that apply label filters.
-pub(crate) fn routes(queries: Queries) -> Router {
+pub(crate) fn routes(api: QueryApi) -> Router {
     let reading = Router::new()
         .route("/api/v1/query", get(query::instant).post(query::instant))
         .route("/api/v1/query_range", get(home::range).post(home::range))
@@ -42,34 +42,32 @@ pub(crate) fn routes(queries: Queries) -> Router {
         .route("/federate", get(federate::federate));
     // Remote read reads its body itself, and has its own compression.
     let remote_read = post(remote_read::read).layer(DefaultBodyLimit::disable());
-    let counted = middleware::from_fn_with_state(Arc::clone(&queries.quotas), count);
-    let reading = small(reading).route("/api/v1/read", remote_read).layer(counted);
+    let counted = middleware::from_fn_with_state(Arc::clone(&api.limits), count);
+    let reading = form_routes(reading).route("/api/v1/read", remote_read).layer(counted);
     let texts = Router::new()
         .route("/api/v1/format_query", get(query::format).post(query::format))
         .route("/api/v1/parse_query", get(query::parse).post(query::parse));
-    reading.merge(small(texts)).with_state(queries)
+    reading.merge(form_routes(texts)).with_state(api)
 }
 
 /// Reports on a whole tenant, such as its rejected series, which label filters cannot restrict.
-pub(crate) fn reports(queries: Queries) -> Router {
+pub(crate) fn reports(api: QueryApi) -> Router {
     let routes = Router::new()
         .route("/api/v1/cardinality/metrics", get(cardinality::metrics))
         .route("/api/v1/cardinality/unused", get(cardinality::unused));
-    small(routes)
-        .layer(middleware::from_fn_with_state(Arc::clone(&queries.quotas), count))
-        .with_state(queries)
+    form_routes(routes).layer(middleware::from_fn_with_state(Arc::clone(&api.limits), count)).with_state(api)
 }
 
 /// Lets a request through that reads, unless its tenants or its key have sent too many.
 async fn count(
-    State(quotas): State<Arc<Quotas>>,
+    State(quotas): State<Arc<Limiter>>,
     tenants: Tenants,
     caller: Caller,
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
     for tenant in tenants.iter() {
-        let bill = Bill::new(tenant, &caller, Good::Queries);
+        let bill = Charge::new(tenant, &caller, Resource::Queries);
         quotas.admit(&bill)?;
         quotas.charge(&bill, 1);
     }

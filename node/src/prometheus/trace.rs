@@ -37,26 +37,26 @@ impl Trace {
 
 fn tree(text: &str, (id, took): (u64, Duration), mut spans: Vec<peer::Span>) -> Value {
     spans.sort_by_key(|span| span.start_us);
-    let mut parts: HashMap<u64, Vec<&peer::Span>> = HashMap::new();
+    let mut by_parent: HashMap<u64, Vec<&peer::Span>> = HashMap::new();
     for span in &spans {
-        parts.entry(span.parent).or_default().push(span);
+        by_parent.entry(span.parent).or_default().push(span);
     }
     // Children are removed from the map, so that a span cannot be its own descendant.
-    written(text, took.as_secs_f64() * 1000.0, parts.remove(&id), &mut parts)
+    node_json(text, took.as_secs_f64() * 1000.0, by_parent.remove(&id), &mut by_parent)
 }
 
-fn written(
+fn node_json(
     text: &str,
     ms: f64,
     own: Option<Vec<&peer::Span>>,
-    parts: &mut HashMap<u64, Vec<&peer::Span>>,
+    by_parent: &mut HashMap<u64, Vec<&peer::Span>>,
 ) -> Value {
     let children: Vec<Value> = own
         .into_iter()
         .flatten()
         .map(|span| {
-            let own = parts.remove(&span.id);
-            written(&span.text, span.duration_us as f64 / 1000.0, own, parts)
+            let own = by_parent.remove(&span.id);
+            node_json(&span.text, span.duration_us as f64 / 1000.0, own, by_parent)
         })
         .collect();
     let mut value = json!({ "duration_msec": ms, "message": text });
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_a_tree_in_the_order_of_their_begins() {
+    fn spans_form_a_tree_in_start_order() {
         let span = |id, parent, start_us| peer::Span {
             id,
             parent,

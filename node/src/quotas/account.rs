@@ -8,24 +8,24 @@ use saturn_model::{Limits, TenantId};
 use serde::{Deserialize, Serialize};
 
 /// The burst of the query rate limit, in seconds of the rate.
-const QUERIES_SAVED_SECONDS: u64 = 10;
+const QUERY_BURST_SECONDS: u64 = 10;
 /// Demand below this fraction of the rate is not reported to other nodes.
-const WORTH_TELLING: f64 = 0.01;
+const REPORT_THRESHOLD: f64 = 0.01;
 /// From this fraction of the rate on, the nodes divide the limit among themselves.
 const NEAR_LIMIT: f64 = 0.8;
 /// Each node allows at least this fraction of the limit, so that a client can switch nodes.
 const SHARE_MIN: f64 = 0.05;
 /// A bucket is removed after this long without a request.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(3600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A rate-limited resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) enum Good {
+pub(crate) enum Resource {
     Samples,
     Queries,
 }
 
-impl Good {
+impl Resource {
     /// The name of the setting that limits the resource.
     pub(super) fn limit(self) -> &'static str {
         match self {
@@ -34,7 +34,7 @@ impl Good {
         }
     }
 
-    pub(super) fn text(self) -> &'static str {
+    pub(super) fn unit(self) -> &'static str {
         match self {
             Self::Samples => "samples",
             Self::Queries => "queries",
@@ -44,13 +44,13 @@ impl Good {
 
 /// The tenant or API key that a limit applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) enum Payer {
+pub(crate) enum Subject {
     Tenant(TenantId),
     /// The id of an API key.
     Key(String),
 }
 
-impl Payer {
+impl Subject {
     /// The subject's name as a tenant id, for choosing a shard. A key id is a valid tenant id.
     pub(crate) fn as_tenant(&self) -> TenantId {
         match self {
@@ -60,7 +60,7 @@ impl Payer {
     }
 }
 
-impl fmt::Display for Payer {
+impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Tenant(tenant) => write!(f, "tenant {tenant}"),
@@ -71,99 +71,99 @@ impl fmt::Display for Payer {
 
 /// A rate and its burst.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Allowance {
+pub(crate) struct Rate {
     /// Units per second.
-    pub(super) rate: f64,
+    pub(super) per_second: f64,
     /// The capacity of the bucket.
-    saved: f64,
+    burst: f64,
 }
 
-impl Allowance {
-    pub(super) fn of_tenant(limits: &Limits, good: Good) -> Self {
-        let (rate, saved) = match good {
-            Good::Samples => (limits.write_rate_max, limits.write_burst_max),
-            Good::Queries => {
-                (limits.query_rate_max, limits.query_rate_max.saturating_mul(QUERIES_SAVED_SECONDS))
+impl Rate {
+    pub(super) fn of_tenant(limits: &Limits, resource: Resource) -> Self {
+        let (rate, burst) = match resource {
+            Resource::Samples => (limits.write_rate_max, limits.write_burst_max),
+            Resource::Queries => {
+                (limits.query_rate_max, limits.query_rate_max.saturating_mul(QUERY_BURST_SECONDS))
             }
         };
-        Self { rate: rate as f64, saved: saved as f64 }
+        Self { per_second: rate as f64, burst: burst as f64 }
     }
 
     /// The limit of an API key, or `None` if it has none of its own.
-    pub(super) fn of_key(settings: &BTreeMap<String, u64>, good: Good) -> Option<Self> {
-        let rate = *settings.get(good.limit())?;
-        let saved = match good {
-            Good::Samples => settings.get("write_burst_max").copied().unwrap_or(rate.saturating_mul(60)),
-            Good::Queries => rate.saturating_mul(QUERIES_SAVED_SECONDS),
+    pub(super) fn of_key(settings: &BTreeMap<String, u64>, resource: Resource) -> Option<Self> {
+        let rate = *settings.get(resource.limit())?;
+        let burst = match resource {
+            Resource::Samples => settings.get("write_burst_max").copied().unwrap_or(rate.saturating_mul(60)),
+            Resource::Queries => rate.saturating_mul(QUERY_BURST_SECONDS),
         };
-        Some(Self { rate: rate as f64, saved: saved as f64 })
+        Some(Self { per_second: rate as f64, burst: burst as f64 })
     }
 }
 
 /// A token bucket whose balance may become negative.
 #[derive(Debug)]
-pub(super) struct Account {
+pub(super) struct TokenBucket {
     /// The available tokens.
     balance: f64,
-    allowance: Allowance,
+    rate: Rate,
     /// The time of the last refill.
-    earned: Instant,
+    refilled: Instant,
     /// The fraction of the cluster's limit that this node allows.
     share: f64,
     /// The amount requested since `reported`, including rejected requests.
-    offered: f64,
-    told: Instant,
+    demand: f64,
+    reported: Instant,
     /// Moving average of the amount per request.
     typical: f64,
     /// The time of the last request.
     used: Instant,
 }
 
-impl Account {
-    pub(super) fn new(allowance: Allowance, now: Instant) -> Self {
-        let (share, offered, typical) = (1.0, 0.0, 1.0);
+impl TokenBucket {
+    pub(super) fn new(limit: Rate, now: Instant) -> Self {
+        let (share, demand, typical) = (1.0, 0.0, 1.0);
         Self {
-            balance: allowance.saved,
-            allowance,
-            earned: now,
+            balance: limit.burst,
+            rate: limit,
+            refilled: now,
             share,
-            offered,
-            told: now,
+            demand,
+            reported: now,
             typical,
             used: now,
         }
     }
 
     /// Admits a request, or returns the number of seconds to wait.
-    pub(super) fn admit(&mut self, allowance: Allowance, now: Instant) -> Result<(), f64> {
-        self.allowance = allowance;
-        let rate = allowance.rate * self.share;
-        let earned = rate * now.duration_since(self.earned).as_secs_f64();
-        self.balance = (self.balance + earned).min(allowance.saved * self.share);
-        (self.earned, self.used) = (now, now);
+    pub(super) fn admit(&mut self, limit: Rate, now: Instant) -> Result<(), f64> {
+        self.rate = limit;
+        let rate = limit.per_second * self.share;
+        let refill = rate * now.duration_since(self.refilled).as_secs_f64();
+        self.balance = (self.balance + refill).min(limit.burst * self.share);
+        (self.refilled, self.used) = (now, now);
         if self.balance > 0.0 {
             return Ok(());
         }
-        self.offered += self.typical;
+        self.demand += self.typical;
         Err((-self.balance / rate).ceil() + 1.0)
     }
 
     pub(super) fn charge(&mut self, amount: f64) {
         self.balance -= amount;
-        self.offered += amount;
+        self.demand += amount;
         self.typical += (amount - self.typical) / 10.0;
     }
 
-    pub(super) fn is_forgotten(&self, now: Instant) -> bool {
-        now.duration_since(self.used) > FORGOTTEN_AFTER
+    pub(super) fn is_idle(&self, now: Instant) -> bool {
+        now.duration_since(self.used) > IDLE_TIMEOUT
     }
 
     /// The demand per second since the last call, if it is significant.
-    pub(super) fn take_offered(&mut self, now: Instant) -> Option<f64> {
-        let seconds = now.duration_since(self.told).as_secs_f64().max(0.001);
-        let per_second = std::mem::take(&mut self.offered) / seconds;
-        self.told = now;
-        if per_second < self.allowance.rate * WORTH_TELLING {
+    pub(super) fn take_demand(&mut self, now: Instant) -> Option<f64> {
+        let seconds = now.duration_since(self.reported).as_secs_f64().max(0.001);
+        let per_second = std::mem::take(&mut self.demand) / seconds;
+        self.reported = now;
+        if per_second < self.rate.per_second * REPORT_THRESHOLD {
             self.share = 1.0;
             return None;
         }
@@ -171,8 +171,8 @@ impl Account {
     }
 
     /// Sets the share from the demand per second on this node and on all nodes.
-    pub(super) fn share(&mut self, here: f64, total: f64) {
-        let is_near = total > self.allowance.rate * NEAR_LIMIT;
+    pub(super) fn set_share(&mut self, here: f64, total: f64) {
+        let is_near = total > self.rate.per_second * NEAR_LIMIT;
         self.share = if is_near { (here / total).clamp(SHARE_MIN, 1.0) } else { 1.0 };
     }
 }
@@ -181,15 +181,15 @@ impl Account {
 mod tests {
     use super::*;
 
-    const ALLOWANCE: Allowance = Allowance { rate: 10.0, saved: 100.0 };
+    const RATE: Rate = Rate { per_second: 10.0, burst: 100.0 };
 
     /// Sends a request of 5 units every 100 ms, and returns the accepted amount.
-    fn flood(account: &mut Account, from: Instant, seconds: u32) -> f64 {
+    fn flood(bucket: &mut TokenBucket, from: Instant, seconds: u32) -> f64 {
         let mut taken = 0.0;
         for tenth in 0..seconds * 10 {
             let now = from + Duration::from_millis(u64::from(tenth) * 100);
-            if account.admit(ALLOWANCE, now).is_ok() {
-                account.charge(5.0);
+            if bucket.admit(RATE, now).is_ok() {
+                bucket.charge(5.0);
                 taken += 5.0;
             }
         }
@@ -197,30 +197,30 @@ mod tests {
     }
 
     #[test]
-    fn who_saved_up_may_send_more_and_then_gets_the_rate() {
+    fn a_full_bucket_allows_a_burst_and_then_the_rate() {
         let start = Instant::now();
-        let mut account = Account::new(ALLOWANCE, start);
-        let taken = flood(&mut account, start, 20);
+        let mut bucket = TokenBucket::new(RATE, start);
+        let taken = flood(&mut bucket, start, 20);
         assert!((295.0..=310.0).contains(&taken), "{taken}");
-        let wait = account.admit(ALLOWANCE, start + Duration::from_secs(20));
+        let wait = bucket.admit(RATE, start + Duration::from_secs(20));
         assert!(wait.is_ok_and(|()| true) || wait.is_err_and(|wait| wait <= 2.0), "{wait:?}");
-        account.charge(1000.0);
-        let wait = account.admit(ALLOWANCE, start + Duration::from_secs(20)).expect_err("it is in debt");
+        bucket.charge(1000.0);
+        let wait = bucket.admit(RATE, start + Duration::from_secs(20)).expect_err("it is in debt");
         assert!((99.0..=102.0).contains(&wait), "{wait}");
     }
 
     #[test]
-    fn nodes_divide_a_limit_by_what_is_offered_to_them() {
+    fn nodes_divide_a_limit_by_their_demand() {
         let start = Instant::now();
-        let mut account = Account::new(ALLOWANCE, start);
-        account.charge(150.0);
-        let offered = account.take_offered(start + Duration::from_secs(3)).expect("it matters");
-        assert_eq!(offered, 50.0);
-        account.share(offered, 200.0);
-        let taken = flood(&mut account, start + Duration::from_secs(30), 20);
+        let mut bucket = TokenBucket::new(RATE, start);
+        bucket.charge(150.0);
+        let demand = bucket.take_demand(start + Duration::from_secs(3)).expect("it matters");
+        assert_eq!(demand, 50.0);
+        bucket.set_share(demand, 200.0);
+        let taken = flood(&mut bucket, start + Duration::from_secs(30), 20);
         assert!((45.0..=80.0).contains(&taken), "a quarter of the limit: {taken}");
-        account.share(5.0, 7.0);
-        assert_eq!(account.share, 1.0);
-        assert_eq!(account.take_offered(start + Duration::from_secs(99_999)), None);
+        bucket.set_share(5.0, 7.0);
+        assert_eq!(bucket.share, 1.0);
+        assert_eq!(bucket.take_demand(start + Duration::from_secs(99_999)), None);
     }
 }

@@ -11,9 +11,9 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use saturn_model::TenantId;
-use saturn_proto::report::RefusedCount;
+use saturn_proto::report::RejectedCount;
 
-use super::Good;
+use super::Resource;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TenantLabel {
@@ -28,12 +28,12 @@ struct LimitLabels {
 
 /// A tenant's usage since it was last recorded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counted {
+pub(crate) struct TenantUsage {
     pub(crate) samples: u64,
     pub(crate) queries: u64,
     pub(crate) read_samples: u64,
     /// Rejections, by limit name.
-    pub(crate) refused: BTreeMap<String, RefusedCount>,
+    pub(crate) rejected: BTreeMap<String, RejectedCount>,
 }
 
 /// The counters of all tenants. Clones share them.
@@ -46,11 +46,11 @@ struct Counts {
     samples: u64,
     queries: u64,
     /// Rejected requests and samples, by limit name.
-    refused_requests: BTreeMap<String, u64>,
-    refused_samples: BTreeMap<String, u64>,
+    rejected_requests: BTreeMap<String, u64>,
+    rejected_samples: BTreeMap<String, u64>,
     read_samples: u64,
     /// The usage that has not been recorded yet.
-    recent: Counted,
+    recent: TenantUsage,
 }
 
 impl TenantMetrics {
@@ -69,13 +69,13 @@ impl TenantMetrics {
     }
 
     /// Counts accepted samples or queries.
-    pub(super) fn count(&self, tenant: &TenantId, good: Good, amount: u64) {
-        self.change(tenant, |counts| match good {
-            Good::Samples => {
+    pub(super) fn count(&self, tenant: &TenantId, resource: Resource, amount: u64) {
+        self.change(tenant, |counts| match resource {
+            Resource::Samples => {
                 counts.samples += amount;
                 counts.recent.samples += amount;
             }
-            Good::Queries => {
+            Resource::Queries => {
                 counts.queries += amount;
                 counts.recent.queries += amount;
             }
@@ -91,32 +91,32 @@ impl TenantMetrics {
     }
 
     /// Returns the usage since the last call.
-    pub(super) fn take_counted(&self) -> Vec<(TenantId, Counted)> {
+    pub(super) fn take_usage(&self) -> Vec<(TenantId, TenantUsage)> {
         let mut tenants = self.0.lock();
-        let counted = tenants.iter_mut().map(|(tenant, counts)| (tenant, std::mem::take(&mut counts.recent)));
-        let counted = counted.filter(|(_, counted)| *counted != Counted::default());
-        counted.map(|(tenant, counted)| (tenant.clone(), counted)).collect()
+        let usage = tenants.iter_mut().map(|(tenant, counts)| (tenant, std::mem::take(&mut counts.recent)));
+        let usage = usage.filter(|(_, usage)| *usage != TenantUsage::default());
+        usage.map(|(tenant, usage)| (tenant.clone(), usage)).collect()
     }
 
     /// Counts a rejected request.
-    pub(super) fn refuse(&self, tenant: &TenantId, limit: &str) {
+    pub(super) fn count_rejected_request(&self, tenant: &TenantId, limit: &str) {
         self.change(tenant, |counts| {
-            *counts.refused_requests.entry(limit.to_owned()).or_default() += 1;
-            counts.recent.refused.entry(limit.to_owned()).or_default().requests += 1;
+            *counts.rejected_requests.entry(limit.to_owned()).or_default() += 1;
+            counts.recent.rejected.entry(limit.to_owned()).or_default().requests += 1;
         });
     }
 
     /// Counts rejected samples of new series.
-    pub(super) fn refuse_samples(&self, tenant: &TenantId, limit: &str, samples: u64) {
+    pub(super) fn count_rejected_samples(&self, tenant: &TenantId, limit: &str, samples: u64) {
         self.change(tenant, |counts| {
-            *counts.refused_samples.entry(limit.to_owned()).or_default() += samples;
-            counts.recent.refused.entry(limit.to_owned()).or_default().samples += samples;
+            *counts.rejected_samples.entry(limit.to_owned()).or_default() += samples;
+            counts.recent.rejected.entry(limit.to_owned()).or_default().samples += samples;
         });
     }
 
     /// Removes the counters of inactive tenants.
-    pub(super) fn keep(&self, is_there: impl Fn(&TenantId) -> bool) {
-        self.0.lock().retain(|tenant, _| is_there(tenant));
+    pub(super) fn retain(&self, is_active: impl Fn(&TenantId) -> bool) {
+        self.0.lock().retain(|tenant, _| is_active(tenant));
     }
 
     fn by_tenant(&self, count: impl Fn(&Counts) -> u64) -> Family<TenantLabel, Counter> {
@@ -153,11 +153,11 @@ impl Collector for TenantMetrics {
         let help = "Samples that queries have read, by tenant";
         let name = "saturn_tenant_read_samples";
         read.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
-        let requests = self.by_limit(|counts| &counts.refused_requests);
+        let requests = self.by_limit(|counts| &counts.rejected_requests);
         let help = "Requests that were refused because the tenant or its key is over a limit, by its name";
         let name = "saturn_tenant_refused_requests";
         requests.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
-        let samples = self.by_limit(|counts| &counts.refused_samples);
+        let samples = self.by_limit(|counts| &counts.rejected_samples);
         let help = "Samples of new series that were refused because the tenant is over a limit, by its name";
         let name = "saturn_tenant_refused_samples";
         samples.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)

@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use saturn_cluster::{Cluster, PeerAnswer};
-use saturn_model::{Selection, ShardId, Windows};
-use saturn_promql::{PartialGroups, SelectorAggregate};
+use saturn_cluster::{Cluster, PeerResponse};
+use saturn_model::{QueryWindows, Selection, ShardId};
+use saturn_promql::{PartialAggregate, SelectorAggregate};
 use saturn_proto::peer;
-use saturn_replication::Moment;
+use saturn_replication::ReadPosition;
 use saturn_ring::NodeId;
 use serde::{Deserialize, Serialize};
 use tracing::{Instrument as _, info_span};
 
 /// Chunk size of a response.
-const PIECE_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 1 << 20;
 
 /// A request to aggregate the selected series of some shards.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Part {
+pub(crate) struct PushdownRequest {
     pub(crate) selection: Selection,
     /// The evaluation windows of the selection, which it does not serialize itself.
-    pub(crate) windows: Option<Windows>,
+    pub(crate) windows: Option<QueryWindows>,
     pub(crate) aggregate: SelectorAggregate,
     pub(crate) shards: BTreeSet<ShardId>,
     pub(crate) series_max: usize,
@@ -38,7 +38,7 @@ pub(crate) struct Part {
 
 /// The partial aggregate of a [`PushdownRequest`].
 #[derive(Serialize, Deserialize)]
-struct Found {
+struct PushdownResponse {
     /// The nodes whose replicas were read.
     nodes: BTreeSet<NodeId>,
     groups: Vec<u8>,
@@ -49,37 +49,45 @@ struct Found {
 }
 
 /// Has another node compute a partial aggregate. `None` means that the shards must be read normally.
-pub(crate) async fn ask(
+pub(crate) async fn call(
     cluster: &Cluster,
     node: &NodeId,
-    part: &Part,
-    moment: Option<&Moment>,
-) -> Option<PartialGroups> {
-    let query = peer::QueryRequest { part: serde_json::to_vec(part).ok()?.into(), ..Default::default() };
-    let asking = cluster.query(node, query).instrument(info_span!("aggregate where the samples are", %node));
-    let PeerAnswer { status, body } = asking.await?;
+    request: &PushdownRequest,
+    position: Option<&ReadPosition>,
+) -> Option<PartialAggregate> {
+    let query = peer::QueryRequest { part: serde_json::to_vec(request).ok()?.into(), ..Default::default() };
+    let call =
+        cluster.forward_query(node, query).instrument(info_span!("aggregate where the samples are", %node));
+    let PeerResponse { status, body } = call.await?;
     if status != 200 {
         return None;
     }
     let body: Vec<Bytes> = body.try_collect().await.ok()?;
-    let Found { nodes, groups, written_shards } = postcard::from_bytes(&body.concat()).ok()?;
-    if written_shards != part.written_shards {
+    let PushdownResponse { nodes, groups, written_shards } = postcard::from_bytes(&body.concat()).ok()?;
+    if written_shards != request.written_shards {
         return None;
     }
-    if let Some(moment) = moment {
-        moment.note(nodes);
+    if let Some(position) = position {
+        position.record_nodes(nodes);
     }
-    PartialGroups::from_bytes(&groups, &part.aggregate)
+    PartialAggregate::from_bytes(&groups, &request.aggregate)
 }
 
 /// Encodes the response to a request.
-pub(crate) fn answer(part: &Part, moment: &Moment, groups: &PartialGroups) -> Option<PeerAnswer> {
-    let found =
-        Found { nodes: moment.read(), groups: groups.to_bytes(), written_shards: part.written_shards };
-    let bytes = Bytes::from(postcard::to_allocvec(&found).ok()?);
-    let pieces = (0..bytes.len()).step_by(PIECE_BYTES);
-    let pieces: Vec<_> = pieces.map(|at| Ok(bytes.slice(at..bytes.len().min(at + PIECE_BYTES)))).collect();
-    Some(PeerAnswer { status: 200, body: stream::iter(pieces).boxed() })
+pub(crate) fn respond(
+    request: &PushdownRequest,
+    position: &ReadPosition,
+    groups: &PartialAggregate,
+) -> Option<PeerResponse> {
+    let response = PushdownResponse {
+        nodes: position.nodes_read(),
+        groups: groups.to_bytes(),
+        written_shards: request.written_shards,
+    };
+    let bytes = Bytes::from(postcard::to_allocvec(&response).ok()?);
+    let chunks = (0..bytes.len()).step_by(CHUNK_BYTES);
+    let chunks: Vec<_> = chunks.map(|at| Ok(bytes.slice(at..bytes.len().min(at + CHUNK_BYTES)))).collect();
+    Some(PeerResponse { status: 200, body: stream::iter(chunks).boxed() })
 }
 
 #[cfg(test)]
@@ -90,8 +98,11 @@ mod tests {
     fn version_0_2_0_reads_new_responses_and_its_unchecked_ones_are_rejected() {
         type Released = (BTreeSet<NodeId>, Vec<u8>);
         let released: Released = (BTreeSet::new(), vec![1, 2]);
-        let found = Found { nodes: BTreeSet::new(), groups: vec![1, 2], written_shards: Some(8) };
-        assert_eq!(postcard::from_bytes(&postcard::to_allocvec(&found).unwrap()), Ok(released.clone()));
-        assert!(postcard::from_bytes::<Found>(&postcard::to_allocvec(&released).unwrap()).is_err());
+        let response =
+            PushdownResponse { nodes: BTreeSet::new(), groups: vec![1, 2], written_shards: Some(8) };
+        assert_eq!(postcard::from_bytes(&postcard::to_allocvec(&response).unwrap()), Ok(released.clone()));
+        assert!(
+            postcard::from_bytes::<PushdownResponse>(&postcard::to_allocvec(&released).unwrap()).is_err()
+        );
     }
 }

@@ -13,16 +13,16 @@ use saturn_model::{Histogram, Labels, METRIC_NAME};
 
 use crate::ast::{Aggregate, AggregateOp, Expr, Grouping};
 use crate::error::EvalError;
-use crate::eval::base::accumulators::{Accumulator, Count, Deviation, Greatest, Least, One, Variance};
+use crate::eval::base::accumulators::{Accumulator, Count, Deviation, Maximum, Minimum, Presence, Variance};
 use crate::eval::base::block::{Block, Cell, RowMut, SeriesName};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::names::{BlockBuilder, keep_labels};
 use crate::eval::base::numerics::{KahanSum, Mean, mean, quantile};
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::Remarks;
+use crate::eval::base::remarks::Annotator;
 use crate::eval::base::window::metric_name;
 use crate::eval::engine::Evaluator;
-use crate::eval::functions::histogram_mean::{HistogramMean, ResetsSeen};
+use crate::eval::functions::histogram_mean::{HintTracker, HistogramMean};
 use crate::eval::functions::over_time::sum;
 use crate::go_text::{format_general, format_plain, quote};
 use crate::histogram::{HistogramSum, IncompatibleSchemas, describe};
@@ -52,7 +52,7 @@ impl Evaluator<'_> {
             (
                 AggregateOp::Topk | AggregateOp::Bottomk | AggregateOp::Limitk | AggregateOp::LimitRatio,
                 Some(param),
-            ) => self.pick_series(aggregate, span, param, block, grid),
+            ) => self.select_series(aggregate, span, param, block, grid),
             _ => self.fold(aggregate, block),
         }
     }
@@ -69,7 +69,7 @@ impl Evaluator<'_> {
             // These operators ignore histograms, so a group with only histograms has no result.
             _ => self.ignore_histograms(aggregate.op, aggregate.expr.span, &mut block),
         }
-        let mut result = block.like();
+        let mut result = block.empty_like();
         for group in groups(&block, &aggregate.grouping) {
             self.check_cancelled()?;
             let mut row = result.push(group.name)?;
@@ -78,9 +78,9 @@ impl Evaluator<'_> {
                 AggregateOp::Sum => fold_rows::<KahanSum>(rows, &mut row),
                 AggregateOp::Avg => fold_rows::<Mean>(rows, &mut row),
                 AggregateOp::Count => fold_rows::<Count>(rows, &mut row),
-                AggregateOp::Group => fold_rows::<One>(rows, &mut row),
-                AggregateOp::Min => fold_rows::<Least>(rows, &mut row),
-                AggregateOp::Max => fold_rows::<Greatest>(rows, &mut row),
+                AggregateOp::Group => fold_rows::<Presence>(rows, &mut row),
+                AggregateOp::Min => fold_rows::<Minimum>(rows, &mut row),
+                AggregateOp::Max => fold_rows::<Maximum>(rows, &mut row),
                 AggregateOp::Stdvar => fold_rows::<Variance>(rows, &mut row),
                 AggregateOp::Stddev => fold_rows::<Deviation>(rows, &mut row),
                 _ => return Err(EvalError::Invalid(format!("{} needs a parameter", aggregate.op.name()))),
@@ -91,8 +91,8 @@ impl Evaluator<'_> {
 
     /// Evaluates `sum` and `avg` for input that contains histograms, one step of one group at a time.
     fn fold_with_histograms(&self, aggregate: &Aggregate, block: &Block) -> Result<Block, EvalError> {
-        let mut result = block.like();
-        let remarks = Remarks { evaluator: self, metric: "", span: aggregate.expr.span };
+        let mut result = block.empty_like();
+        let annotator = Annotator { evaluator: self, metric: "", span: aggregate.expr.span };
         for group in groups(block, &aggregate.grouping) {
             result.push(group.name)?;
             let row = result.len() - 1;
@@ -109,23 +109,23 @@ impl Evaluator<'_> {
                     (false, true) => Some(SampleValue::Float(mean(&floats))),
                     (true, false) => {
                         let members = histograms.iter().map(|(_, histogram)| *histogram);
-                        match fold_histograms(aggregate.op, members, &remarks) {
+                        match fold_histograms(aggregate.op, members, &annotator) {
                             Ok(result) => Some(SampleValue::Histogram(Arc::new(result))),
                             Err(IncompatibleSchemas) => {
                                 // The warning names the metric of the first series with a different bucket
                                 // type.
                                 let first = histograms[0].1.uses_custom_buckets();
-                                let misfit = histograms
+                                let mismatched = histograms
                                     .iter()
                                     .find(|(_, histogram)| histogram.uses_custom_buckets() != first)
                                     .map_or("", |(member, _)| metric_name(&block.names[*member]));
-                                Remarks { metric: misfit, ..remarks }.mixed_schemas();
+                                Annotator { metric: mismatched, ..annotator }.mixed_schemas();
                                 None
                             }
                         }
                     }
                     (false, false) => {
-                        remarks.mixed_aggregation();
+                        annotator.mixed_aggregation();
                         None
                     }
                 };
@@ -140,7 +140,7 @@ impl Evaluator<'_> {
     /// Removes the histograms from a block, and adds an info annotation if there were any.
     pub(super) fn ignore_histograms(&self, op: AggregateOp, span: Span, block: &mut Block) {
         if block.rows().any(|(_, row)| row.has_histograms()) {
-            Remarks { evaluator: self, metric: "", span }.ignored_in_aggregation(op.name());
+            Annotator { evaluator: self, metric: "", span }.ignored_in_aggregation(op.name());
             block.remove_histograms();
         }
     }
@@ -154,8 +154,8 @@ impl Evaluator<'_> {
     ) -> Result<Block, EvalError> {
         let phis = self.scalar(param, grid)?;
         self.ignore_histograms(aggregate.op, aggregate.expr.span, &mut block);
-        let mut result = block.like();
-        self.warn_of_quantiles(&phis, param.span);
+        let mut result = block.empty_like();
+        self.warn_invalid_quantiles(&phis, param.span);
         let mut values = Vec::new();
         for group in groups(&block, &aggregate.grouping) {
             let mut row = result.push(group.name)?;
@@ -172,7 +172,7 @@ impl Evaluator<'_> {
     }
 
     /// Adds a warning for each value in `phis` that is outside `0..=1`.
-    pub(super) fn warn_of_quantiles(&self, phis: &[f64], span: Span) {
+    pub(super) fn warn_invalid_quantiles(&self, phis: &[f64], span: Span) {
         let mut warned: Option<u64> = None;
         for phi in phis.iter().filter(|phi| !(0.0..=1.0).contains(*phi)) {
             if warned.replace(phi.to_bits()) != Some(phi.to_bits()) {
@@ -189,12 +189,12 @@ impl Evaluator<'_> {
         block: &Block,
         grid: &Grid,
     ) -> Result<Block, EvalError> {
-        let bytes = self.text(param, grid)?;
+        let bytes = self.string(param, grid)?;
         let label = match std::str::from_utf8(&bytes) {
             Ok(label) if !label.is_empty() => label,
             _ => return Err(EvalError::Execution(format!("invalid label name {}", quote(&bytes)))),
         };
-        let mut builder = BlockBuilder::new(block.like());
+        let mut builder = BlockBuilder::new(block.empty_like());
         let drop_name = block.names.iter().any(|name| name.drop_name);
         for (name, row) in block.rows() {
             self.check_cancelled()?;
@@ -231,21 +231,21 @@ fn split<'a>(cells: impl Iterator<Item = (usize, Cell<'a>)>) -> (Vec<f64>, Vec<(
 fn fold_histograms<'a>(
     op: AggregateOp,
     histograms: impl Iterator<Item = &'a Histogram>,
-    remarks: &Remarks<'_>,
+    annotator: &Annotator<'_>,
 ) -> Result<Histogram, IncompatibleSchemas> {
-    let mut seen = ResetsSeen::default();
+    let mut seen = HintTracker::default();
     let mut total: Option<HistogramMean> = None;
     let mut sum: Option<HistogramSum> = None;
     for histogram in histograms {
-        seen.see(histogram);
+        seen.observe(histogram);
         match (op, &mut total, &mut sum) {
-            (AggregateOp::Avg, Some(mean), _) => seen.added(mean.add(histogram)?),
+            (AggregateOp::Avg, Some(mean), _) => seen.record_addition(mean.add(histogram)?),
             (AggregateOp::Avg, None, _) => total = Some(HistogramMean::new(histogram)),
-            (_, _, Some(sum)) => seen.added(sum.add(histogram)?),
+            (_, _, Some(sum)) => seen.record_addition(sum.add(histogram)?),
             (_, _, None) => sum = Some(histogram.into()),
         }
     }
-    seen.remark(remarks);
+    seen.annotate(annotator);
     let result = total.map(HistogramMean::finish).or(sum.map(HistogramSum::finish));
     Ok(result.expect("a group has at least one member"))
 }
@@ -278,12 +278,12 @@ fn fold_rows<'a, A: Accumulator>(
 fn group_labels(labels: &Labels, grouping: &Grouping) -> Labels {
     match grouping {
         Grouping::By(kept) if kept.is_empty() => Labels::empty(),
-        _ => keep_labels(labels, |name| keeps(grouping, name)),
+        _ => keep_labels(labels, |name| retains_label(grouping, name)),
     }
 }
 
 /// Whether the grouping retains the label `name`.
-pub(super) fn keeps(grouping: &Grouping, name: &str) -> bool {
+pub(super) fn retains_label(grouping: &Grouping, name: &str) -> bool {
     match grouping {
         Grouping::By(kept) => kept.iter().any(|label| label == name),
         Grouping::Without(removed) => name != METRIC_NAME && !removed.iter().any(|label| label == name),

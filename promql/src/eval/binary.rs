@@ -11,8 +11,8 @@ use crate::eval::base::block::{Block, Cell, Column};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::names::Duplicates;
 use crate::eval::base::params::SampleValue;
-use crate::eval::element::{ElementRemark, combine, scalar_result};
-use crate::eval::engine::{Evaluated, Evaluator};
+use crate::eval::element::{ElementAnnotation, combine, scalar_result};
+use crate::eval::engine::{Evaluator, StepValues};
 use crate::span::Span;
 
 /// Which side of the operator the scalar is on.
@@ -28,27 +28,27 @@ impl Evaluator<'_> {
         &self,
         binary: &Binary,
         span: Span,
-        (left, right): (Evaluated, Evaluated),
+        (left, right): (StepValues, StepValues),
         grid: &Grid,
-    ) -> Result<Evaluated, EvalError> {
+    ) -> Result<StepValues, EvalError> {
         match (left, right) {
-            (Evaluated::Scalar(_), Evaluated::Scalar(_)) if is_trim(binary.op) => {
+            (StepValues::Scalar(_), StepValues::Scalar(_)) if is_trim(binary.op) => {
                 let op = binary.op.symbol();
                 Err(EvalError::Execution(format!("operator \"{op}\" not allowed for Scalar operations")))
             }
-            (Evaluated::Scalar(left), Evaluated::Scalar(right)) => {
+            (StepValues::Scalar(left), StepValues::Scalar(right)) => {
                 let pairs = left.into_iter().zip(right);
                 let values = pairs.map(|(a, b)| scalar_result(binary.op, a, b)).collect();
-                Ok(Evaluated::Scalar(values))
+                Ok(StepValues::Scalar(values))
             }
-            (Evaluated::Vector(block), Evaluated::Scalar(scalar)) => {
-                self.with_scalar(binary, span, block, (&scalar, ScalarSide::Right)).map(Evaluated::Vector)
+            (StepValues::Vector(block), StepValues::Scalar(scalar)) => {
+                self.with_scalar(binary, span, block, (&scalar, ScalarSide::Right)).map(StepValues::Vector)
             }
-            (Evaluated::Scalar(scalar), Evaluated::Vector(block)) => {
-                self.with_scalar(binary, span, block, (&scalar, ScalarSide::Left)).map(Evaluated::Vector)
+            (StepValues::Scalar(scalar), StepValues::Vector(block)) => {
+                self.with_scalar(binary, span, block, (&scalar, ScalarSide::Left)).map(StepValues::Vector)
             }
-            (Evaluated::Vector(left), Evaluated::Vector(right)) => {
-                self.vectors(binary, span, (&left, &right), grid).map(Evaluated::Vector)
+            (StepValues::Vector(left), StepValues::Vector(right)) => {
+                self.vectors(binary, span, (&left, &right), grid).map(StepValues::Vector)
             }
             _ => Err(EvalError::Invalid(
                 "binary expression must contain only scalar and instant vector types".into(),
@@ -64,9 +64,9 @@ impl Evaluator<'_> {
         (scalar, side): (&[f64], ScalarSide),
     ) -> Result<Block, EvalError> {
         let op = binary.op;
-        let mut result = block.like();
+        let mut result = block.empty_like();
         let mut column = Column::new(block.steps());
-        let mut remarks: Vec<ElementRemark> = Vec::new();
+        let mut pending: Vec<ElementAnnotation> = Vec::new();
         for (name, row) in block.rows() {
             self.check_cancelled()?;
             column.clear();
@@ -77,7 +77,7 @@ impl Evaluator<'_> {
                     ScalarSide::Left => combine(op, number, cell),
                 };
                 match outcome.value {
-                    Err(remark) if !remarks.contains(&remark) => remarks.push(remark),
+                    Err(annotation) if !pending.contains(&annotation) => pending.push(annotation),
                     Err(_) => {}
                     Ok(_) if binary.return_bool => {
                         column.set(step, SampleValue::Float(f64::from(u8::from(outcome.holds))));
@@ -90,8 +90,8 @@ impl Evaluator<'_> {
             }
             result.push_row(name.clone(), column.as_row())?;
         }
-        for remark in remarks {
-            remark.add_to(&mut self.annotations(), op, span);
+        for annotation in pending {
+            annotation.add_to(&mut self.annotations(), op, span);
         }
         if drops_name(binary) { self.drop_names(result, Duplicates::MergeDisjoint) } else { Ok(result) }
     }

@@ -7,7 +7,7 @@ use crate::error::EvalError;
 use crate::eval::base::block::Block;
 use crate::eval::base::grid::Grid;
 use crate::eval::base::names::Duplicates;
-use crate::eval::engine::{Evaluated, Evaluator, ResetHints};
+use crate::eval::engine::{Evaluator, ResetHints, StepValues};
 use crate::eval::functions::calendar::date_part;
 use crate::eval::functions::instant_functions::{go_max, go_min, value_function};
 use crate::eval::sort::Order;
@@ -17,7 +17,7 @@ use crate::histogram::variance;
 use crate::span::Span;
 
 impl Evaluator<'_> {
-    pub(super) fn call(&self, call: &Call, span: Span, grid: &Grid) -> Result<Evaluated, EvalError> {
+    pub(super) fn call(&self, call: &Call, span: Span, grid: &Grid) -> Result<StepValues, EvalError> {
         let resets = match call.function.id {
             FunctionId::HistogramCount | FunctionId::HistogramSum | FunctionId::HistogramAvg => {
                 ResetHints::Detected
@@ -30,20 +30,20 @@ impl Evaluator<'_> {
         self.with_resets(resets).call_function(call, span, grid)
     }
 
-    fn call_function(&self, call: &Call, span: Span, grid: &Grid) -> Result<Evaluated, EvalError> {
+    fn call_function(&self, call: &Call, span: Span, grid: &Grid) -> Result<StepValues, EvalError> {
         let (id, args) = (call.function.id, call.args.as_slice());
         if let Some(values) = self.scalar_call(id, args, grid)? {
-            return Ok(Evaluated::Scalar(values));
+            return Ok(StepValues::Scalar(values));
         }
         if let Some(block) = self.range_call(call, grid)? {
-            return Ok(Evaluated::Vector(block));
+            return Ok(StepValues::Vector(block));
         }
         if let Some(f) = value_function(id) {
             let mut block = self.vector(&args[0], grid)?;
             block.map_floats(f);
-            return self.drop_names(block, Duplicates::MergeDisjoint).map(Evaluated::Vector);
+            return self.drop_names(block, Duplicates::MergeDisjoint).map(StepValues::Vector);
         }
-        self.vector_call(call, span, grid).map(Evaluated::Vector)
+        self.vector_call(call, span, grid).map(StepValues::Vector)
     }
 
     /// Evaluates the functions that return a scalar. Returns `None` for other functions.

@@ -12,17 +12,17 @@ use crate::eval::base::block::Cell;
 use crate::eval::base::params::SampleValue;
 use crate::eval::base::remarks::Operation;
 use crate::histogram::{
-    Added, HistogramSum, IncompatibleSchemas, Kept, divided, multiplied, same_data, trimmed,
+    AdditionOutcome, HistogramSum, IncompatibleSchemas, KeepSide, divided, multiplied, same_data, trimmed,
 };
 use crate::span::Span;
 
 /// An annotation that an operation on two samples can produce.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ElementRemark {
+pub(super) enum ElementAnnotation {
     /// The operator does not support these operand types, each `float` or `histogram`.
-    Types(&'static str, &'static str),
+    IncompatibleTypes(&'static str, &'static str),
     /// One histogram has exponential buckets and the other custom buckets.
-    Layout,
+    IncompatibleLayout,
     /// Mismatched custom buckets were reconciled.
     Reconciled(Operation),
     /// The counter reset hints of the operands conflict.
@@ -33,45 +33,45 @@ pub(super) enum ElementRemark {
 #[derive(Debug)]
 pub(super) struct Outcome {
     /// The result, or the reason why there is none. For a comparison, the result is the left operand.
-    pub(super) value: Result<SampleValue, ElementRemark>,
+    pub(super) value: Result<SampleValue, ElementAnnotation>,
     /// Whether a comparison holds; true for all other operators.
     pub(super) holds: bool,
     /// An annotation that accompanies a successful result.
-    pub(super) remark: Option<ElementRemark>,
+    pub(super) annotation: Option<ElementAnnotation>,
 }
 
 impl Outcome {
     fn of(value: SampleValue) -> Self {
-        Self { value: Ok(value), holds: true, remark: None }
+        Self { value: Ok(value), holds: true, annotation: None }
     }
 
     fn compared(left: SampleValue, holds: bool) -> Self {
-        Self { value: Ok(left), holds, remark: None }
+        Self { value: Ok(left), holds, annotation: None }
     }
 
-    fn none(why: ElementRemark) -> Self {
-        Self { value: Err(why), holds: false, remark: None }
+    fn none(reason: ElementAnnotation) -> Self {
+        Self { value: Err(reason), holds: false, annotation: None }
     }
 }
 
-impl ElementRemark {
+impl ElementAnnotation {
     /// Adds this annotation for the operation at `span`.
     pub(super) fn add_to(self, annotations: &mut Annotations, op: BinaryOp, span: Span) {
         let op = op.symbol();
         match self {
-            ElementRemark::Types(left, right) => annotations.inform(
+            ElementAnnotation::IncompatibleTypes(left, right) => annotations.info(
                 span,
                 &format!(
                     "incompatible sample types encountered for binary operator \"{op}\": {left} {op} {right}"
                 ),
             ),
-            ElementRemark::Layout => annotations
+            ElementAnnotation::IncompatibleLayout => annotations
                 .warn(span, &format!("incompatible bucket layout encountered for binary operator {op}")),
-            ElementRemark::Reconciled(operation) => annotations.inform(
+            ElementAnnotation::Reconciled(operation) => annotations.info(
                 span,
                 &format!("mismatched custom buckets were reconciled during {}", operation.name()),
             ),
-            ElementRemark::ResetCollision(operation) => annotations
+            ElementAnnotation::ResetCollision(operation) => annotations
                 .warn(span, &format!("conflicting counter resets during histogram {}", operation.name())),
         }
     }
@@ -81,7 +81,7 @@ impl ElementRemark {
 pub(super) fn combine(op: BinaryOp, left: Cell<'_>, right: Cell<'_>) -> Outcome {
     match (left, right) {
         (Cell::Float(_), Cell::Float(_)) if matches!(op, BinaryOp::TrimLower | BinaryOp::TrimUpper) => {
-            Outcome::none(ElementRemark::Types("float", "float"))
+            Outcome::none(ElementAnnotation::IncompatibleTypes("float", "float"))
         }
         (Cell::Float(a), Cell::Float(b)) if op.is_comparison() => {
             Outcome::compared(SampleValue::Float(a), compare(op, a, b))
@@ -89,14 +89,14 @@ pub(super) fn combine(op: BinaryOp, left: Cell<'_>, right: Cell<'_>) -> Outcome 
         (Cell::Float(a), Cell::Float(b)) => Outcome::of(SampleValue::Float(scalar_result(op, a, b))),
         (Cell::Float(factor), Cell::Histogram(histogram)) => match op {
             BinaryOp::Multiply => Outcome::of(compacted(multiplied(Histogram::clone(histogram), factor))),
-            _ => Outcome::none(ElementRemark::Types("float", "histogram")),
+            _ => Outcome::none(ElementAnnotation::IncompatibleTypes("float", "histogram")),
         },
         (Cell::Histogram(histogram), Cell::Float(number)) => match op {
             BinaryOp::Multiply => Outcome::of(compacted(multiplied(Histogram::clone(histogram), number))),
             BinaryOp::Divide => Outcome::of(compacted(divided(Histogram::clone(histogram), number))),
-            BinaryOp::TrimUpper => Outcome::of(shared(trimmed(histogram, number, Kept::Below))),
-            BinaryOp::TrimLower => Outcome::of(shared(trimmed(histogram, number, Kept::Above))),
-            _ => Outcome::none(ElementRemark::Types("histogram", "float")),
+            BinaryOp::TrimUpper => Outcome::of(shared(trimmed(histogram, number, KeepSide::Below))),
+            BinaryOp::TrimLower => Outcome::of(shared(trimmed(histogram, number, KeepSide::Above))),
+            _ => Outcome::none(ElementAnnotation::IncompatibleTypes("histogram", "float")),
         },
         (Cell::Histogram(a), Cell::Histogram(b)) => combine_histograms(op, a, b),
     }
@@ -106,29 +106,33 @@ fn combine_histograms(op: BinaryOp, a: &Arc<Histogram>, b: &Arc<Histogram>) -> O
     match op {
         BinaryOp::Add => {
             let mut sum = HistogramSum::from(&**a);
-            let added = sum.add(b);
-            finished(sum, added, Operation::Addition)
+            let outcome = sum.add(b);
+            finished(sum, outcome, Operation::Addition)
         }
         BinaryOp::Subtract => {
             let mut sum = HistogramSum::from(&**a);
-            let added = sum.subtract(b);
+            let outcome = sum.subtract(b);
             // A difference may decrease, so it is a gauge.
             sum.hint = CounterResetHint::Gauge;
-            finished(sum, added, Operation::Subtraction)
+            finished(sum, outcome, Operation::Subtraction)
         }
         BinaryOp::Equal => Outcome::compared(SampleValue::Histogram(Arc::clone(a)), same_data(a, b)),
         BinaryOp::NotEqual => Outcome::compared(SampleValue::Histogram(Arc::clone(a)), !same_data(a, b)),
-        _ => Outcome::none(ElementRemark::Types("histogram", "histogram")),
+        _ => Outcome::none(ElementAnnotation::IncompatibleTypes("histogram", "histogram")),
     }
 }
 
-fn finished(sum: HistogramSum, added: Result<Added, IncompatibleSchemas>, operation: Operation) -> Outcome {
-    match added {
-        Err(IncompatibleSchemas) => Outcome::none(ElementRemark::Layout),
-        Ok(added) if added.reset_collision => Outcome::none(ElementRemark::ResetCollision(operation)),
-        Ok(added) => {
-            let remark = added.bounds_reconciled.then_some(ElementRemark::Reconciled(operation));
-            Outcome { remark, ..Outcome::of(compacted(sum.finish())) }
+fn finished(
+    sum: HistogramSum,
+    outcome: Result<AdditionOutcome, IncompatibleSchemas>,
+    operation: Operation,
+) -> Outcome {
+    match outcome {
+        Err(IncompatibleSchemas) => Outcome::none(ElementAnnotation::IncompatibleLayout),
+        Ok(outcome) if outcome.reset_collision => Outcome::none(ElementAnnotation::ResetCollision(operation)),
+        Ok(outcome) => {
+            let annotation = outcome.bounds_reconciled.then_some(ElementAnnotation::Reconciled(operation));
+            Outcome { annotation, ..Outcome::of(compacted(sum.finish())) }
         }
     }
 }

@@ -7,14 +7,14 @@ use saturn_model::{Labels, Resolution, SeriesColumns, TimestampMs};
 use crate::annotations::Annotations;
 use crate::ast::{Binary, Expr, ExprKind, UnaryOp, ValueType};
 use crate::error::EvalError;
-use crate::eval::base::block::{Block, Budget};
+use crate::eval::base::block::{Block, SampleBudget};
 use crate::eval::base::counts::SampleCounts;
 use crate::eval::base::grid::Grid;
 use crate::eval::base::names::{Duplicates, SAME_LABELSET, merge_duplicates, without_metadata};
-use crate::eval::base::params::{EvalParams, NameRemoval, QueryResult, Source, Value, VectorSample};
-use crate::eval::base::remarks::Remarks;
+use crate::eval::base::params::{EvalParams, NameRemoval, QueryResult, Queryable, Value, VectorSample};
+use crate::eval::base::remarks::Annotator;
 use crate::eval::base::window::samples_of_row;
-use crate::eval::executor::{Executor, OneByOne, Sequential};
+use crate::eval::executor::{Executor, SequentialAdapter, SequentialExecutor};
 use crate::eval::functions::calendar::format_rfc3339;
 use crate::eval::functions::extended::extended_samples;
 use crate::eval::invariance::is_step_invariant;
@@ -27,10 +27,10 @@ use crate::span::Span;
 pub fn evaluate(
     expr: &Expr,
     params: &EvalParams,
-    source: &dyn Source,
+    source: &dyn Queryable,
     cancelled: &(dyn Fn() -> bool + Sync),
 ) -> Result<QueryResult, EvalError> {
-    evaluate_on(&Sequential, expr, params, source, cancelled)
+    evaluate_on(&SequentialExecutor, expr, params, source, cancelled)
 }
 
 /// Like [`evaluate`], but runs independent parts of the expression on `executor`. The result is
@@ -39,13 +39,13 @@ pub fn evaluate_on(
     executor: &dyn Executor,
     expr: &Expr,
     params: &EvalParams,
-    source: &dyn Source,
+    source: &dyn Queryable,
     cancelled: &(dyn Fn() -> bool + Sync),
 ) -> Result<QueryResult, EvalError> {
     match run(executor, expr, params, source, cancelled) {
         // Parallel parts hold more samples at once, so retry sequentially.
         Err(EvalError::TooManySamples { .. }) if executor.parts(usize::MAX) > 1 => {
-            run(&OneByOne(executor), expr, params, source, cancelled)
+            run(&SequentialAdapter(executor), expr, params, source, cancelled)
         }
         result => result,
     }
@@ -55,7 +55,7 @@ fn run(
     executor: &dyn Executor,
     expr: &Expr,
     params: &EvalParams,
-    source: &dyn Source,
+    source: &dyn Queryable,
     cancelled: &(dyn Fn() -> bool + Sync),
 ) -> Result<QueryResult, EvalError> {
     let annotations = Mutex::default();
@@ -66,21 +66,24 @@ fn run(
         source,
         cancelled,
         executor,
-        budget: Budget::new(params.samples_max, executor.memory()),
+        budget: SampleBudget::new(params.samples_max, executor.memory()),
         annotations: &annotations,
         counts: &counts,
         resets: ResetHints::FromSource,
     };
-    let value = evaluator.answer(expr)?;
+    let value = evaluator.eval_root(expr)?;
     let peak = evaluator.budget.peak();
     let samples = counts.finish(params.grid().times(), peak);
     let mut annotations = annotations.into_inner().unwrap_or_else(PoisonError::into_inner);
-    params.resolutions.iter().for_each(|resolution| annotations.warn(expr.span, &approximate(resolution)));
+    params
+        .resolutions
+        .iter()
+        .for_each(|resolution| annotations.warn(expr.span, &approximation_warning(resolution)));
     Ok(QueryResult { value, annotations, samples })
 }
 
 /// The warning for results that are estimated from downsampled data.
-fn approximate(Resolution { period_ms, until_ms }: Resolution) -> String {
+fn approximation_warning(Resolution { period_ms, until_ms }: Resolution) -> String {
     let (until, minutes) = (format_rfc3339(until_ms), period_ms / 60_000);
     format!(
         "approximate: until {until}, samples are kept at a resolution of {minutes}m, and results between period boundaries are estimated"
@@ -88,21 +91,21 @@ fn approximate(Resolution { period_ms, until_ms }: Resolution) -> String {
 }
 
 /// The value of an expression at all steps of a grid.
-pub(super) enum Evaluated {
+pub(super) enum StepValues {
     /// One number for each step.
     Scalar(Vec<f64>),
     /// One string for all steps.
-    Text(Vec<u8>),
+    String(Vec<u8>),
     /// An instant vector at each step.
     Vector(Block),
 }
 
 pub(super) struct Evaluator<'a> {
     pub(super) params: &'a EvalParams,
-    pub(super) source: &'a dyn Source,
+    pub(super) source: &'a dyn Queryable,
     pub(super) cancelled: &'a (dyn Fn() -> bool + Sync),
     executor: &'a dyn Executor,
-    pub(super) budget: Budget,
+    pub(super) budget: SampleBudget,
     annotations: &'a Mutex<Annotations>,
     /// The counter to which selectors in the current subtree add the samples that they read.
     pub(super) counts: &'a SampleCounts,
@@ -111,7 +114,7 @@ pub(super) struct Evaluator<'a> {
 }
 
 /// The result of one parallel part, with its annotations.
-type Done<T> = (Result<T, EvalError>, Annotations);
+type PartResult<T> = (Result<T, EvalError>, Annotations);
 
 /// How a selector treats histograms whose counter reset hint is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,33 +136,33 @@ impl Evaluator<'_> {
         self.params.name_removal == NameRemoval::Delayed
     }
 
-    fn answer(&self, expr: &Expr) -> Result<Value, EvalError> {
+    fn eval_root(&self, expr: &Expr) -> Result<Value, EvalError> {
         let grid = self.params.grid();
         let value_type = expr.value_type();
         let instant = self.params.is_instant();
-        if !instant && matches!(value_type, ValueType::Matrix | ValueType::Text) {
+        if !instant && matches!(value_type, ValueType::Matrix | ValueType::String) {
             return Err(EvalError::Invalid(format!(
                 "invalid expression type \"{}\" for range query, must be Scalar or instant Vector",
                 value_type.documented_name()
             )));
         }
         if value_type == ValueType::Matrix {
-            return self.matrix_answer(expr, &grid);
+            return self.eval_root_matrix(expr, &grid);
         }
         let timestamp = TimestampMs(grid.start);
         match self.eval_unless_invariant(expr, &grid)? {
-            Evaluated::Scalar(values) if instant => {
+            StepValues::Scalar(values) if instant => {
                 let value = *values.first().expect("an instant query has one step");
                 Ok(Value::Scalar { timestamp, value })
             }
-            Evaluated::Scalar(values) => {
+            StepValues::Scalar(values) => {
                 let timestamps = grid.times().collect();
                 Ok(Value::Matrix(vec![SeriesColumns::floats(Labels::empty(), timestamps, values)]))
             }
-            Evaluated::Text(bytes) => {
+            StepValues::String(bytes) => {
                 Ok(Value::String { timestamp, value: String::from_utf8_lossy(&bytes).into_owned() })
             }
-            Evaluated::Vector(block) => {
+            StepValues::Vector(block) => {
                 let block = self.remove_delayed_names(block)?;
                 Ok(if instant { vector_of(&block, timestamp) } else { matrix_of(&block, &grid) })
             }
@@ -167,7 +170,7 @@ impl Evaluator<'_> {
     }
 
     /// Evaluates a range selector or subquery at the root of an instant query.
-    fn matrix_answer(&self, expr: &Expr, grid: &Grid) -> Result<Value, EvalError> {
+    fn eval_root_matrix(&self, expr: &Expr, grid: &Grid) -> Result<Value, EvalError> {
         let ranges = self.ranges((None, expr), grid)?;
         let mut matrix = Vec::new();
         ranges.for_each_window(self, grid, |name, _, window| {
@@ -175,9 +178,9 @@ impl Evaluator<'_> {
             let columns = match ranges.extension {
                 None => window.to_columns(),
                 Some(extension) => {
-                    let remarks =
-                        Remarks { evaluator: self, metric: name.labels.metric_name(), span: expr.span };
-                    extended_samples(window, extension, &remarks)
+                    let annotator =
+                        Annotator { evaluator: self, metric: name.labels.metric_name(), span: expr.span };
+                    extended_samples(window, extension, &annotator)
                 }
             };
             if !columns.is_empty() {
@@ -205,7 +208,7 @@ impl Evaluator<'_> {
     }
 
     /// Evaluates `expr` at all steps of `grid`. A step-invariant expression is evaluated only once.
-    fn eval_unless_invariant(&self, expr: &Expr, grid: &Grid) -> Result<Evaluated, EvalError> {
+    fn eval_unless_invariant(&self, expr: &Expr, grid: &Grid) -> Result<StepValues, EvalError> {
         // Binary expressions are checked per operand, because operator chains may be long.
         if grid.count <= 1 || matches!(expr.kind, ExprKind::Binary(_)) || !is_step_invariant(expr) {
             return self.eval(expr, grid);
@@ -215,9 +218,9 @@ impl Evaluator<'_> {
         let value = self.counting_into(&counts).eval(expr, &first)?;
         self.counts.add_to_each(&counts);
         Ok(match value {
-            Evaluated::Vector(block) => Evaluated::Vector(block.repeated(grid.count)?),
-            Evaluated::Scalar(values) => Evaluated::Scalar(vec![values[0]; grid.count]),
-            text @ Evaluated::Text(_) => text,
+            StepValues::Vector(block) => StepValues::Vector(block.repeated(grid.count)?),
+            StepValues::Scalar(values) => StepValues::Scalar(vec![values[0]; grid.count]),
+            text @ StepValues::String(_) => text,
         })
     }
 
@@ -243,7 +246,7 @@ impl Evaluator<'_> {
         parts: usize,
         part: impl Fn(&Evaluator<'_>, usize) -> Result<T, EvalError> + Sync,
     ) -> Result<Vec<(T, Annotations)>, EvalError> {
-        let done: Vec<Mutex<Option<Done<T>>>> = (0..parts).map(|_| Mutex::new(None)).collect();
+        let done: Vec<Mutex<Option<PartResult<T>>>> = (0..parts).map(|_| Mutex::new(None)).collect();
         self.executor.run(parts, &|at| {
             let annotations = Mutex::default();
             let own = Evaluator { annotations: &annotations, budget: self.budget.clone(), ..*self };
@@ -265,24 +268,24 @@ impl Evaluator<'_> {
     }
 
     /// Evaluates `expr` at all steps of `grid`.
-    pub(super) fn eval(&self, expr: &Expr, grid: &Grid) -> Result<Evaluated, EvalError> {
+    pub(super) fn eval(&self, expr: &Expr, grid: &Grid) -> Result<StepValues, EvalError> {
         self.check_cancelled()?;
         // Each level of the tree holds a few columns besides its blocks, for scalars and scratch space.
-        let mut columns = self.budget.charge();
+        let mut columns = self.budget.reservation();
         columns.grow(grid.count)?;
         match &expr.kind {
-            ExprKind::Number(number) => Ok(Evaluated::Scalar(vec![number.value; grid.count])),
-            ExprKind::Text(bytes) => Ok(Evaluated::Text(bytes.clone())),
+            ExprKind::Number(number) => Ok(StepValues::Scalar(vec![number.value; grid.count])),
+            ExprKind::String(bytes) => Ok(StepValues::String(bytes.clone())),
             ExprKind::VectorSelector(selector) => {
                 let part = SamplePart::Value;
-                self.instant_selector(selector, expr.span, grid, part).map(Evaluated::Vector)
+                self.instant_selector(selector, expr.span, grid, part).map(StepValues::Vector)
             }
             ExprKind::MatrixSelector(_) | ExprKind::Subquery(_) => {
                 Err(EvalError::Invalid("a range vector cannot be used as a value here".into()))
             }
             ExprKind::Call(call) => self.call(call, expr.span, grid),
             ExprKind::Aggregate(aggregate) => {
-                self.aggregate(aggregate, expr.span, grid).map(Evaluated::Vector)
+                self.aggregate(aggregate, expr.span, grid).map(StepValues::Vector)
             }
             ExprKind::Binary(binary) => {
                 self.with_resets(ResetHints::FromSource).binary_chain(binary, expr.span, grid)
@@ -294,7 +297,7 @@ impl Evaluator<'_> {
 
     /// Evaluates a left-associative chain of operators. It uses a loop instead of recursion, because chains
     /// may be long.
-    fn binary_chain(&self, binary: &Binary, span: Span, grid: &Grid) -> Result<Evaluated, EvalError> {
+    fn binary_chain(&self, binary: &Binary, span: Span, grid: &Grid) -> Result<StepValues, EvalError> {
         let mut chain = vec![(binary, span)];
         let mut innermost: &Expr = &binary.left;
         while let ExprKind::Binary(next) = &innermost.kind {
@@ -306,7 +309,7 @@ impl Evaluator<'_> {
         // Evaluate as many operands at once as the executor can run in parallel.
         let several_read = operands.iter().filter(|operand| reads_data(operand)).nth(1).is_some();
         let width = if several_read { self.parts(usize::MAX) } else { 1 };
-        let mut left: Option<Evaluated> = None;
+        let mut left: Option<StepValues> = None;
         for some in operands.chunks(width) {
             let values = match some {
                 [one] => vec![(self.eval_unless_invariant(one, grid)?, Annotations::default())],
@@ -326,14 +329,14 @@ impl Evaluator<'_> {
         Ok(left.expect("a chain has operands"))
     }
 
-    fn unary(&self, op: UnaryOp, inner: &Expr, grid: &Grid) -> Result<Evaluated, EvalError> {
+    fn unary(&self, op: UnaryOp, inner: &Expr, grid: &Grid) -> Result<StepValues, EvalError> {
         match (op, self.eval_unless_invariant(inner, grid)?) {
-            (UnaryOp::Minus, Evaluated::Scalar(values)) => {
-                Ok(Evaluated::Scalar(values.into_iter().map(|value| -value).collect()))
+            (UnaryOp::Minus, StepValues::Scalar(values)) => {
+                Ok(StepValues::Scalar(values.into_iter().map(|value| -value).collect()))
             }
-            (UnaryOp::Minus, Evaluated::Vector(mut block)) => {
+            (UnaryOp::Minus, StepValues::Vector(mut block)) => {
                 block.map_all(|value| -value, |histogram| multiplied(histogram.clone(), -1.0));
-                self.drop_names(block, Duplicates::Refuse).map(Evaluated::Vector)
+                self.drop_names(block, Duplicates::Reject).map(StepValues::Vector)
             }
             (_, same) => Ok(same),
         }
@@ -342,24 +345,24 @@ impl Evaluator<'_> {
     /// Evaluates an operand that the type checker has verified to be an instant vector.
     pub(super) fn vector(&self, expr: &Expr, grid: &Grid) -> Result<Block, EvalError> {
         match self.eval_unless_invariant(expr, grid)? {
-            Evaluated::Vector(block) => Ok(block),
-            Evaluated::Scalar(_) | Evaluated::Text(_) => Err(wrong_type("instant vector")),
+            StepValues::Vector(block) => Ok(block),
+            StepValues::Scalar(_) | StepValues::String(_) => Err(wrong_type("instant vector")),
         }
     }
 
     /// Evaluates an operand that the type checker has verified to be a scalar, giving one number per step.
     pub(super) fn scalar(&self, expr: &Expr, grid: &Grid) -> Result<Vec<f64>, EvalError> {
         match self.eval_unless_invariant(expr, grid)? {
-            Evaluated::Scalar(values) => Ok(values),
-            Evaluated::Vector(_) | Evaluated::Text(_) => Err(wrong_type("scalar")),
+            StepValues::Scalar(values) => Ok(values),
+            StepValues::Vector(_) | StepValues::String(_) => Err(wrong_type("scalar")),
         }
     }
 
     /// Evaluates an operand that the type checker has verified to be a string.
-    pub(super) fn text(&self, expr: &Expr, grid: &Grid) -> Result<Vec<u8>, EvalError> {
+    pub(super) fn string(&self, expr: &Expr, grid: &Grid) -> Result<Vec<u8>, EvalError> {
         match self.eval(expr, grid)? {
-            Evaluated::Text(bytes) => Ok(bytes),
-            Evaluated::Vector(_) | Evaluated::Scalar(_) => Err(wrong_type("string")),
+            StepValues::String(bytes) => Ok(bytes),
+            StepValues::Vector(_) | StepValues::Scalar(_) => Err(wrong_type("string")),
         }
     }
 
@@ -390,8 +393,8 @@ fn reads_data(expr: &Expr) -> bool {
 
 /// The error for an operand of the wrong type, which is possible only in an expression that was not built by
 /// the parser.
-fn wrong_type(wanted: &str) -> EvalError {
-    EvalError::Invalid(format!("expected an expression of type {wanted}"))
+fn wrong_type(expected: &str) -> EvalError {
+    EvalError::Invalid(format!("expected an expression of type {expected}"))
 }
 
 fn vector_of(block: &Block, timestamp: TimestampMs) -> Value {
@@ -423,7 +426,7 @@ mod tests {
     /// A source with one series that has a sample every second.
     struct Seconds;
 
-    impl Source for Seconds {
+    impl Queryable for Seconds {
         fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
             let timestamps: Vec<i64> = (request.start.0..=request.end.0).filter(|t| t % 1000 == 0).collect();
             let values = vec![1.0; timestamps.len()];
@@ -457,9 +460,9 @@ mod tests {
     }
 
     /// An executor that splits all work, and counts the calls to `run`.
-    struct Cutting(AtomicUsize);
+    struct SplittingExecutor(AtomicUsize);
 
-    impl Executor for Cutting {
+    impl Executor for SplittingExecutor {
         fn parts(&self, _work: usize) -> usize {
             4
         }
@@ -471,8 +474,8 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_one_after_the_other_fits_in_parts() {
-        let cutting = Cutting(AtomicUsize::new(0));
+    fn query_that_fits_sequentially_also_fits_in_parallel() {
+        let cutting = SplittingExecutor(AtomicUsize::new(0));
         let little = EvalParams { samples_max: 10, ..EvalParams::instant(TimestampMs(1_000_000)) };
         let expr = parse("x[5m]").expect("valid");
         let error = evaluate_on(&cutting, &expr, &little, &Seconds, &|| false).expect_err("too much");
@@ -484,7 +487,7 @@ mod tests {
             let params = EvalParams { samples_max: max, ..EvalParams::instant(TimestampMs(1_000_000)) };
             evaluate_on(executor, &expr, &params, &Seconds, &|| false).is_ok()
         };
-        let enough = (1..1000).find(|max| fits(*max, &Sequential)).expect("some budget is enough");
+        let enough = (1..1000).find(|max| fits(*max, &SequentialExecutor)).expect("some budget is enough");
         assert!(fits(enough, &cutting) && !fits(enough - 1, &cutting));
 
         let expr = parse("x + on() (x * 2) - x").expect("valid");
@@ -515,18 +518,18 @@ mod tests {
     }
 
     #[test]
-    fn evaluation_stops_when_asked_to() {
-        let asked = AtomicUsize::new(0);
-        let soon = || asked.fetch_add(1, Ordering::Relaxed) > 3;
+    fn evaluation_stops_when_cancelled() {
+        let polls = AtomicUsize::new(0);
+        let soon = || polls.fetch_add(1, Ordering::Relaxed) > 3;
         let query = "quantile_over_time(0.5, x[50m])[50m:1s]";
         let query = format!("max_over_time({query})");
         let error = run(&query, 1_000_000, &soon).expect_err("cancelled");
         assert!(matches!(error, EvalError::Cancelled));
-        assert_eq!(asked.load(Ordering::Relaxed), 5);
+        assert_eq!(polls.load(Ordering::Relaxed), 5);
     }
 
     #[test]
-    fn a_range_vector_has_no_steps() {
+    fn range_query_rejects_range_vectors() {
         let never = || false;
         let expr = parse("x[5m]").expect("valid");
         let params = EvalParams::range(TimestampMs(0), TimestampMs(1), 1);

@@ -1,6 +1,6 @@
 //! The executor trait, through which the caller provides threads and a memory budget to an evaluation.
 
-use saturn_model::Memory;
+use saturn_model::MemoryPool;
 
 /// Runs the parts of an evaluation, in parallel if possible. Results do not depend on the executor.
 pub trait Executor: Sync {
@@ -13,33 +13,33 @@ pub trait Executor: Sync {
     fn run(&self, parts: usize, part: &(dyn Fn(usize) + Sync));
 
     /// The memory budget for final and intermediate results.
-    fn memory(&self) -> Memory {
-        Memory::unlimited()
+    fn memory(&self) -> MemoryPool {
+        MemoryPool::unlimited()
     }
 }
 
 /// An executor that runs all parts sequentially on the caller's thread.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Sequential;
+pub struct SequentialExecutor;
 
 /// A sequential executor that uses the memory budget of another executor.
-pub(crate) struct OneByOne<'a>(pub(crate) &'a dyn Executor);
+pub(crate) struct SequentialAdapter<'a>(pub(crate) &'a dyn Executor);
 
-impl Executor for OneByOne<'_> {
+impl Executor for SequentialAdapter<'_> {
     fn parts(&self, work: usize) -> usize {
-        Sequential.parts(work)
+        SequentialExecutor.parts(work)
     }
 
     fn run(&self, parts: usize, part: &(dyn Fn(usize) + Sync)) {
-        Sequential.run(parts, part);
+        SequentialExecutor.run(parts, part);
     }
 
-    fn memory(&self) -> Memory {
+    fn memory(&self) -> MemoryPool {
         self.0.memory()
     }
 }
 
-impl Executor for Sequential {
+impl Executor for SequentialExecutor {
     fn parts(&self, _work: usize) -> usize {
         1
     }

@@ -5,12 +5,12 @@
 
 use std::collections::HashMap;
 
-use saturn_model::{Figure, Labels, METRIC_NAME, MatchOp, Matcher, TimestampMs, Windows};
+use saturn_model::{GapAggregate, Labels, METRIC_NAME, MatchOp, Matcher, QueryWindows, TimestampMs};
 
 use crate::ast::{Expr, ExprKind};
 use crate::error::EvalError;
 use crate::eval::base::block::{Block, Cell};
-use crate::eval::base::grid::{Grid, Reference, unique_matchers};
+use crate::eval::base::grid::{Grid, ReferenceTime, unique_matchers};
 use crate::eval::base::names::BlockBuilder;
 use crate::eval::base::params::{EvalParams, SelectorHints, SelectorRequest};
 use crate::eval::binary::vector_matching::describe;
@@ -56,7 +56,7 @@ impl InfoMatchers {
         self.data.iter().any(|matcher| !matcher.matches_empty())
     }
 
-    fn wants(&self, label: &str) -> bool {
+    fn includes_label(&self, label: &str) -> bool {
         label != METRIC_NAME && (self.data.is_empty() || self.data.iter().any(|m| m.name() == label))
     }
 }
@@ -66,8 +66,8 @@ fn is_positive(matcher: &Matcher) -> bool {
 }
 
 /// The reference time of the first selector in `expr`.
-fn reference_of(expr: &Expr, params: &EvalParams) -> Reference {
-    let mut open = vec![(expr, Reference::STEP)];
+fn reference_of(expr: &Expr, params: &EvalParams) -> ReferenceTime {
+    let mut open = vec![(expr, ReferenceTime::STEP)];
     while let Some((expr, reference)) = open.pop() {
         let inner = match &expr.kind {
             ExprKind::VectorSelector(selector) => return reference.then(&selector.time, params),
@@ -77,20 +77,21 @@ fn reference_of(expr: &Expr, params: &EvalParams) -> Reference {
         };
         open.extend(expr.children().into_iter().rev().map(|child| (child, inner)));
     }
-    Reference::STEP
+    ReferenceTime::STEP
 }
 
 /// The read request for the info series that a call of `info` may need.
 pub(super) fn info_request(args: &[Expr], grid: &Grid, params: &EvalParams) -> SelectorRequest {
     let InfoMatchers { mut names, data } = InfoMatchers::of(args);
     names.extend(data);
-    let reference = args.first().map_or(Reference::STEP, |arg| reference_of(arg, params));
+    let reference = args.first().map_or(ReferenceTime::STEP, |arg| reference_of(arg, params));
     let start = reference.at(grid.start).saturating_sub(params.lookback_ms).saturating_add(1);
     let step_ms = if grid.count > 1 { grid.step_ms } else { 0 };
     let (first_ms, last_ms) = (reference.at(grid.start), reference.at(grid.last()));
     let step = if first_ms == last_ms { 0 } else { step_ms };
-    let windows = Windows { first_ms, last_ms, step_ms: step, range_ms: 0, figure: Some(Figure::Values) };
-    let windows = (start < params.all_since.0).then_some(windows);
+    let windows =
+        QueryWindows { first_ms, last_ms, step_ms: step, range_ms: 0, aggregate: Some(GapAggregate::Values) };
+    let windows = (start < params.raw_since.0).then_some(windows);
     SelectorRequest {
         matchers: names,
         start: TimestampMs(start),
@@ -124,7 +125,7 @@ impl Evaluator<'_> {
         let identities: Vec<Identity> = base.names.iter().map(|name| identity(&name.labels)).collect();
         let info = self.info_series(args, grid, (&identities, &enriched))?;
         let info_identities: Vec<Identity> = info.0.names.iter().map(|name| identity(&name.labels)).collect();
-        let mut result = BlockBuilder::new(base.like());
+        let mut result = BlockBuilder::new(base.empty_like());
         for step in 0..grid.count {
             self.check_cancelled()?;
             let at_step = match base.any_at(step) {
@@ -229,7 +230,7 @@ fn with_info<'a>(
     let mut found = false;
     for labels in info {
         found = true;
-        for (name, value) in labels.iter().filter(|(name, _)| matchers.wants(name)) {
+        for (name, value) in labels.iter().filter(|(name, _)| matchers.includes_label(name)) {
             match added.iter().find(|(known, _)| *known == name) {
                 Some((_, known)) if *known != value => {
                     return Err(EvalError::Execution(format!("conflicting label: {name}")));

@@ -41,7 +41,7 @@ pub(super) fn is_step_invariant(expr: &Expr) -> bool {
 
 /// Whether the value at a step depends only on the samples up to that step, and not on other steps or on the
 /// query's start and end.
-pub fn is_same_in_every_range(expr: &Expr) -> bool {
+pub fn is_range_independent(expr: &Expr) -> bool {
     let is_fixed = |duration: &DurationSetting| matches!(duration, DurationSetting::Fixed(0..));
     let looks_back = |time: &TimeModifiers| time.at.is_none() && time.offset.as_ref().is_none_or(is_fixed);
     let selects = |selector: &VectorSelector| {
@@ -97,8 +97,8 @@ mod tests {
     use crate::parse;
 
     #[test]
-    fn what_looks_back_is_the_same_in_every_range() {
-        for (query, wanted) in [
+    fn backward_looking_queries_are_range_independent() {
+        for (query, expected) in [
             ("sum by (a) (rate(x[5m] offset 1h)) / 2", true),
             ("max_over_time(rate(x[5m])[1h:1m])", true),
             ("time() - x", true),
@@ -112,13 +112,13 @@ mod tests {
             ("x / range()", false),
         ] {
             let expr = parse(query).unwrap_or_else(|e| panic!("{query}: {e}"));
-            assert_eq!(is_same_in_every_range(&expr), wanted, "{query}");
+            assert_eq!(is_range_independent(&expr), expected, "{query}");
         }
     }
 
     #[test]
-    fn only_what_is_pinned_is_invariant() {
-        for (query, wanted) in [
+    fn only_pinned_expressions_are_step_invariant() {
+        for (query, expected) in [
             ("x @ 1", true),
             ("rate(x[5m] @ start()) + 1", true),
             ("max_over_time(rate(x[5m])[1h:1m] @ 5)", true),
@@ -133,7 +133,7 @@ mod tests {
             ("hour(x @ 1)", true),
         ] {
             let expr = parse(query).unwrap_or_else(|e| panic!("{query}: {e}"));
-            assert_eq!(is_step_invariant(&expr), wanted, "{query}");
+            assert_eq!(is_step_invariant(&expr), expected, "{query}");
         }
     }
 }

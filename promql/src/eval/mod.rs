@@ -24,12 +24,12 @@ mod selector_aggregate;
 mod sort;
 
 pub use base::params::{
-    EvalParams, NameRemoval, QueryResult, SampleStats, SampleValue, SelectorHints, SelectorRequest, Source,
-    SourceError, StartTimestamps, Value, VectorSample,
+    EvalParams, NameRemoval, QueryResult, Queryable, SampleStats, SampleValue, SelectorHints,
+    SelectorRequest, SourceError, StartTimestamps, Value, VectorSample,
 };
 pub use engine::{evaluate, evaluate_on};
-pub use executor::{Executor, Sequential};
+pub use executor::{Executor, SequentialExecutor};
 pub(crate) use functions::calendar::format_rfc3339;
-pub use invariance::is_same_in_every_range;
+pub use invariance::is_range_independent;
 pub use requests::{DataRequest, data_requests, selector_requests};
-pub use selector_aggregate::{NotApart, PartialGroups, SelectorAggregate, SeriesFold};
+pub use selector_aggregate::{PartialAggregate, PushdownUnsupported, SelectorAggregate, SeriesAggregator};

@@ -4,7 +4,7 @@ use crate::ast::{Expr, ExprKind};
 use crate::error::EvalError;
 use crate::eval::base::grid::{Grid, positive_duration, request_of, subquery_grid};
 use crate::eval::base::params::{EvalParams, SelectorRequest};
-use crate::eval::functions::thinned::Look;
+use crate::eval::functions::thinned::SampleUse;
 use crate::eval::info::info_request;
 use crate::eval::invariance::is_step_invariant;
 use crate::eval::selector_aggregate::SelectorAggregate;
@@ -57,8 +57,8 @@ pub fn selector_requests(expr: &Expr, params: &EvalParams) -> Vec<SelectorReques
 
 /// Calls `each` with every request, in the order of the selectors in the expression.
 fn walk(expr: &Expr, params: &EvalParams, mut each: impl FnMut(DataRequest)) {
-    let mut open = vec![(expr, once_if_invariant(expr, params.grid()), Look::Samples)];
-    while let Some((expr, grid, look)) = open.pop() {
+    let mut open = vec![(expr, once_if_invariant(expr, params.grid()), SampleUse::All)];
+    while let Some((expr, grid, sample_use)) = open.pop() {
         if let ExprKind::Aggregate(aggregate) = &expr.kind
             && let Some(aggregate) = SelectorAggregate::of(aggregate, &grid, params)
         {
@@ -66,34 +66,36 @@ fn walk(expr: &Expr, params: &EvalParams, mut each: impl FnMut(DataRequest)) {
             continue;
         }
         // An invalid duration makes the evaluation fail before it reads.
-        if let Ok(Some(request)) = request_of_node(expr, look, &grid, params) {
+        if let Ok(Some(request)) = request_of_node(expr, sample_use, &grid, params) {
             each(DataRequest::Series(request));
         }
         if let Ok(inner) = grid_of_children(expr, &grid, params)
             && inner.count > 0
         {
             let children = read_children(expr).into_iter().rev();
-            let look = match &expr.kind {
-                ExprKind::Call(call) => Look::of(call.function.id),
-                ExprKind::Paren(_) => look,
-                _ => Look::Samples,
+            let sample_use = match &expr.kind {
+                ExprKind::Call(call) => SampleUse::of(call.function.id),
+                ExprKind::Paren(_) => sample_use,
+                _ => SampleUse::All,
             };
-            open.extend(children.map(|child| (child, once_if_invariant(child, inner), look)));
+            open.extend(children.map(|child| (child, once_if_invariant(child, inner), sample_use)));
         }
     }
 }
 
 fn request_of_node(
     expr: &Expr,
-    look: Look,
+    sample_use: SampleUse,
     grid: &Grid,
     params: &EvalParams,
 ) -> Result<Option<SelectorRequest>, EvalError> {
     Ok(match &expr.kind {
-        ExprKind::VectorSelector(selector) => Some(request_of(selector, (0, Look::NEWEST), grid, params)),
+        ExprKind::VectorSelector(selector) => {
+            Some(request_of(selector, (0, SampleUse::NEWEST), grid, params))
+        }
         ExprKind::MatrixSelector(matrix) => {
             let range_ms = positive_duration(&matrix.range, params)?;
-            Some(request_of(&matrix.selector, (range_ms, look), grid, params))
+            Some(request_of(&matrix.selector, (range_ms, sample_use), grid, params))
         }
         ExprKind::Call(call) if call.function.id == FunctionId::Info => {
             Some(info_request(&call.args, grid, params))
@@ -105,11 +107,11 @@ fn request_of_node(
 /// The steps at which an operand is evaluated: only one if it is step-invariant. For an operator chain, only
 /// the leaves are checked, because chains may be long.
 fn once_if_invariant(expr: &Expr, grid: Grid) -> Grid {
-    let looked_at = !matches!(
+    let is_checked = !matches!(
         expr.kind,
         ExprKind::Binary(_) | ExprKind::MatrixSelector(_) | ExprKind::Subquery(_) | ExprKind::Number(_)
     );
-    if grid.count > 1 && looked_at && is_step_invariant(expr) { Grid { count: 1, ..grid } } else { grid }
+    if grid.count > 1 && is_checked && is_step_invariant(expr) { Grid { count: 1, ..grid } } else { grid }
 }
 
 /// The operands that are evaluated. This excludes the second argument of `info`, which only selects labels.

@@ -11,13 +11,13 @@ use crate::ast::{Extension, VectorSelector};
 use crate::error::EvalError;
 use crate::eval::base::block::{Block, Column, histogram_cost};
 use crate::eval::base::counts::StepCounts;
-use crate::eval::base::grid::{Grid, Reference, request_of};
+use crate::eval::base::grid::{Grid, ReferenceTime, request_of};
 use crate::eval::base::params::{SampleValue, SelectorRequest};
-use crate::eval::base::remarks::Remarks;
+use crate::eval::base::remarks::Annotator;
 use crate::eval::base::window::{has_stale_markers, with_detected_resets, without_stale_markers};
 use crate::eval::engine::{Evaluator, ResetHints};
 use crate::eval::functions::smoothed::smooth;
-use crate::eval::functions::thinned::Look;
+use crate::eval::functions::thinned::SampleUse;
 use crate::go_text::to_float;
 use crate::span::Span;
 
@@ -44,8 +44,8 @@ impl Evaluator<'_> {
         if grid.count == 0 {
             return Ok(Block::new(0, &self.budget));
         }
-        let request = request_of(selector, (0, Look::NEWEST), grid, self.params);
-        let reference = Reference::of_selector(&selector.time, self.params);
+        let request = request_of(selector, (0, SampleUse::NEWEST), grid, self.params);
+        let reference = ReferenceTime::of_selector(&selector.time, self.params);
         if selector.extension == Some(Extension::Smoothed) && part == SamplePart::Value {
             return self.smoothed_selector(&request, reference, span, grid);
         }
@@ -56,14 +56,14 @@ impl Evaluator<'_> {
     pub(super) fn instant_samples(
         &self,
         request: &SelectorRequest,
-        reference: Reference,
+        reference: ReferenceTime,
         grid: &Grid,
         part: SamplePart,
     ) -> Result<Block, EvalError> {
         let mut block = Block::new(grid.count, &self.budget);
         let selected = self.source.select(request)?;
-        let mut charge = self.budget.charge();
-        charge.grow(sample_cost(&selected))?;
+        let mut reservation = self.budget.reservation();
+        reservation.grow(sample_cost(&selected))?;
         let mut column = Column::new(grid.count);
         let mut counts = StepCounts::new(grid.count);
         for index in sorted_by_labels(&selected) {
@@ -101,14 +101,14 @@ impl Evaluator<'_> {
     fn smoothed_selector(
         &self,
         request: &SelectorRequest,
-        reference: Reference,
+        reference: ReferenceTime,
         span: Span,
         grid: &Grid,
     ) -> Result<Block, EvalError> {
         let mut block = Block::new(grid.count, &self.budget);
         let selected = self.source.select(request)?;
-        let mut charge = self.budget.charge();
-        charge.grow(sample_cost(&selected))?;
+        let mut reservation = self.budget.reservation();
+        reservation.grow(sample_cost(&selected))?;
         let mut column = Column::new(grid.count);
         for index in sorted_by_labels(&selected) {
             self.check_cancelled()?;
@@ -116,9 +116,9 @@ impl Evaluator<'_> {
                 has_stale_markers(&selected[index]).then(|| without_stale_markers(&selected[index]));
             let series = cleaned.as_ref().unwrap_or(&selected[index]);
             column.clear();
-            let remarks = Remarks { evaluator: self, metric: series.labels.metric_name(), span };
+            let annotator = Annotator { evaluator: self, metric: series.labels.metric_name(), span };
             for (step, time) in grid.times().enumerate() {
-                if let Some(value) = smooth(series, reference.at(time), self.params.lookback_ms, &remarks) {
+                if let Some(value) = smooth(series, reference.at(time), self.params.lookback_ms, &annotator) {
                     column.set(step, value);
                 }
             }
@@ -131,7 +131,7 @@ impl Evaluator<'_> {
 }
 
 /// A reference to a float or histogram sample of a series.
-struct Found<'a> {
+struct SampleRef<'a> {
     series: &'a SeriesColumns,
     timestamp: i64,
     index: usize,
@@ -139,15 +139,15 @@ struct Found<'a> {
 }
 
 /// The newest among the first `floats` floats and the first `histograms` histograms.
-fn newest(series: &SeriesColumns, floats: usize, histograms: usize) -> Option<Found<'_>> {
+fn newest(series: &SeriesColumns, floats: usize, histograms: usize) -> Option<SampleRef<'_>> {
     let float = floats.checked_sub(1).map(|index| (series.timestamps[index], index));
     let histogram = histograms.checked_sub(1).map(|index| (series.histograms.timestamps[index], index));
     let is_histogram = histogram.map(|(time, _)| time) > float.map(|(time, _)| time);
     let (timestamp, index) = if is_histogram { histogram? } else { float? };
-    Some(Found { series, timestamp, index, is_histogram })
+    Some(SampleRef { series, timestamp, index, is_histogram })
 }
 
-impl Found<'_> {
+impl SampleRef<'_> {
     fn cost(&self) -> usize {
         if self.is_histogram { histogram_cost(&self.series.histograms.values[self.index]) } else { 1 }
     }

@@ -7,28 +7,28 @@
 //! rounding. Some cases need all series at once: duplicates after name removal, native histograms, and
 //! annotations about them. Such series are rejected here, and the evaluator then reads the selector normally.
 
-use saturn_model::{LeftOut, METRIC_NAME, MatchOp, SeriesColumns, is_stale_nan};
+use saturn_model::{METRIC_NAME, MatchOp, OmittedSamples, SeriesColumns, is_stale_nan};
 use serde::{Deserialize, Serialize};
 
 use crate::ast::{Aggregate, AggregateOp, ExprKind, Grouping, VectorSelector};
 use crate::error::EvalError;
 use crate::eval::base::block::Block;
-use crate::eval::base::grid::{Grid, Reference, positive_duration, request_of};
+use crate::eval::base::grid::{Grid, ReferenceTime, positive_duration, request_of};
 use crate::eval::base::params::{EvalParams, NameRemoval, SampleValue, SelectorRequest, StartTimestamps};
-use crate::eval::base::window::{Fold, HistogramWindow, LANES, Window, any_stale, falls};
+use crate::eval::base::window::{Fold, HistogramWindow, LANES, Window, any_decrease, any_stale};
 use crate::eval::engine::Evaluator;
-use crate::eval::functions::extrapolate::CounterChange;
+use crate::eval::functions::extrapolate::ChangeFunction;
 use crate::eval::functions::over_time::{float_function, sample_function};
 use crate::eval::functions::range_functions::{MEAN, SUM};
-use crate::eval::functions::thinned::{self, LeftOutWindow, Look};
+use crate::eval::functions::thinned::{self, OmittedWindow, SampleUse};
 use crate::functions::FunctionId;
 use crate::span::Span;
 
 mod layout;
 mod partial;
 
-use layout::{Layout, Layouts};
-pub use partial::PartialGroups;
+use layout::{Layout, LayoutCache};
+pub use partial::PartialAggregate;
 
 /// The plan of a pushed-down aggregation: one selector, an optional range function and an aggregation, on the
 /// steps of a query.
@@ -42,7 +42,7 @@ pub struct SelectorAggregate {
     range_ms: i64,
     lookback_ms: i64,
     starts: StartTimestamps,
-    reference: Reference,
+    reference: ReferenceTime,
     grid: Grid,
     /// The position of the selector in the query.
     span: Span,
@@ -51,15 +51,15 @@ pub struct SelectorAggregate {
 /// Pushdown is not possible, because a series cannot be aggregated on its own or there are too many groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the selector must be read as a whole")]
-pub struct NotApart;
+pub struct PushdownUnsupported;
 
 /// Computes a partial aggregate by adding one series at a time.
 #[derive(Debug)]
-pub struct SeriesFold {
+pub struct SeriesAggregator {
     plan: SelectorAggregate,
     computation: Computation,
-    layouts: Layouts,
-    groups: PartialGroups,
+    layouts: LayoutCache,
+    groups: PartialAggregate,
     /// The steps at which the current series has a value. `values` holds those values.
     steps: Vec<u32>,
     values: Vec<f64>,
@@ -71,7 +71,7 @@ pub struct SeriesFold {
 #[derive(Clone, Copy, Debug)]
 enum Computation {
     Newest,
-    CounterChange(CounterChange),
+    CounterChange(ChangeFunction),
     Fold(Fold),
     Float(fn(Window<'_>) -> Option<f64>),
     Sample(fn(Window<'_>) -> Option<SampleValue>),
@@ -81,9 +81,9 @@ impl Computation {
     fn of(function: Option<FunctionId>) -> Option<Self> {
         let Some(id) = function else { return Some(Self::Newest) };
         Some(match id {
-            FunctionId::Rate => Self::CounterChange(CounterChange::Rate),
-            FunctionId::Increase => Self::CounterChange(CounterChange::Increase),
-            FunctionId::Delta => Self::CounterChange(CounterChange::Delta),
+            FunctionId::Rate => Self::CounterChange(ChangeFunction::Rate),
+            FunctionId::Increase => Self::CounterChange(ChangeFunction::Increase),
+            FunctionId::Delta => Self::CounterChange(ChangeFunction::Delta),
             FunctionId::SumOverTime => Self::Fold(SUM),
             FunctionId::AvgOverTime => Self::Fold(MEAN),
             _ => match (float_function(id), sample_function(id)) {
@@ -94,8 +94,8 @@ impl Computation {
         })
     }
 
-    fn is_of_counter(self) -> bool {
-        matches!(self, Self::CounterChange(change) if change.is_of_counter())
+    fn is_counter(self) -> bool {
+        matches!(self, Self::CounterChange(change) if change.is_counter())
     }
 }
 
@@ -129,14 +129,19 @@ impl SelectorAggregate {
             return None;
         }
         Some(Self {
-            request: request_of(selector, (range_ms, function.map_or(Look::NEWEST, Look::of)), grid, params),
+            request: request_of(
+                selector,
+                (range_ms, function.map_or(SampleUse::NEWEST, SampleUse::of)),
+                grid,
+                params,
+            ),
             op: *op,
             grouping: grouping.clone(),
             function,
             range_ms,
             lookback_ms: params.lookback_ms,
             starts: params.start_timestamps,
-            reference: Reference::of_selector(&selector.time, params),
+            reference: ReferenceTime::of_selector(&selector.time, params),
             grid: *grid,
             span,
         })
@@ -148,7 +153,7 @@ impl SelectorAggregate {
     }
 
     /// The window of a step: its exclusive start and inclusive end.
-    fn sight(&self, step: usize) -> (i64, i64) {
+    fn window_bounds(&self, step: usize) -> (i64, i64) {
         let end = self.reference.at(self.grid.time(step));
         let back_ms = if self.function.is_some() { self.range_ms } else { self.lookback_ms };
         (end.saturating_sub(back_ms), end)
@@ -168,15 +173,15 @@ fn metric_of(selector: &VectorSelector) -> Option<&str> {
     selector.matchers.iter().find(is_name).map(saturn_model::Matcher::value)
 }
 
-impl SeriesFold {
+impl SeriesAggregator {
     /// Creates an aggregator without any series.
     pub fn new(plan: SelectorAggregate) -> Self {
         let computation =
             Computation::of(plan.function).expect("a plan is only made of what can be computed");
         Self {
             computation,
-            layouts: Layouts::default(),
-            groups: PartialGroups::new(plan.op, plan.grid.count),
+            layouts: LayoutCache::default(),
+            groups: PartialAggregate::new(plan.op, plan.grid.count),
             steps: Vec::new(),
             values: Vec::new(),
             clean: SeriesColumns::default(),
@@ -189,13 +194,13 @@ impl SeriesFold {
     ///
     /// # Errors
     /// [`PushdownUnsupported`] if the whole aggregation must be computed by the evaluator instead.
-    pub fn add(&mut self, series: &SeriesColumns) -> Result<(), NotApart> {
-        let knows_starts = || series.start_timestamps.iter().any(|start| *start != 0);
+    pub fn add(&mut self, series: &SeriesColumns) -> Result<(), PushdownUnsupported> {
+        let has_start_timestamps = || series.start_timestamps.iter().any(|start| *start != 0);
         if !series.histograms.values.is_empty()
-            || self.plan.starts == StartTimestamps::Used && knows_starts()
-            || !self.plan.reference.knows(&series.left_out.resolutions)
+            || self.plan.starts == StartTimestamps::Used && has_start_timestamps()
+            || !self.plan.reference.covers(&series.omitted.resolutions)
         {
-            return Err(NotApart);
+            return Err(PushdownUnsupported);
         }
         let is_stale = any_stale(&series.values);
         if is_stale && self.plan.function.is_some() {
@@ -204,13 +209,13 @@ impl SeriesFold {
             for (at, value) in series.values.iter().enumerate().filter(|(_, value)| !is_stale_nan(**value)) {
                 clean.timestamps.push(series.timestamps[at]);
                 clean.values.push(*value);
-                clean.left_out.counts.extend(series.left_out.counts.get(at));
-                clean.left_out.figures.extend(series.left_out.figures.get(at));
+                clean.omitted.counts.extend(series.omitted.counts.get(at));
+                clean.omitted.aggregates.extend(series.omitted.aggregates.get(at));
             }
-            self.compute(&clean.timestamps, &clean.values, &clean.left_out);
+            self.compute(&clean.timestamps, &clean.values, &clean.omitted);
             self.clean = clean;
         } else {
-            self.compute(&series.timestamps, &series.values, &series.left_out);
+            self.compute(&series.timestamps, &series.values, &series.omitted);
         }
         if self.steps.is_empty() {
             return Ok(());
@@ -222,13 +227,13 @@ impl SeriesFold {
     }
 
     /// Returns the partial aggregate of all added series.
-    pub fn finish(mut self) -> PartialGroups {
+    pub fn finish(mut self) -> PartialAggregate {
         self.layouts.finish(&mut self.groups.counts);
         self.groups
     }
 
     /// Computes the values of one series.
-    fn compute(&mut self, timestamps: &[i64], values: &[f64], left_out: &LeftOut) {
+    fn compute(&mut self, timestamps: &[i64], values: &[f64], omitted: &OmittedSamples) {
         self.steps.clear();
         self.values.clear();
         let change = match self.computation {
@@ -236,15 +241,18 @@ impl SeriesFold {
             _ => None,
         };
         let layout =
-            self.layouts.of((timestamps, &left_out.counts), (&self.plan, change), &mut self.groups.counts);
+            self.layouts.of((timestamps, &omitted.counts), (&self.plan, change), &mut self.groups.counts);
         // A counter without resets takes the normal path, because the layout already includes the omitted
         // samples in its counts.
-        let is_usual = change.is_some() && !falls(values) && left_out.figures.iter().all(|lost| *lost == 0.0);
-        let is_thinned = !left_out.is_empty() && !is_usual;
-        let thinned = self.plan.function.filter(|function| is_thinned && thinned::counts(*function));
+        let is_monotonic_counter = change.is_some()
+            && !any_decrease(values)
+            && omitted.aggregates.iter().all(|correction| *correction == 0.0);
+        let uses_omitted = !omitted.is_empty() && !is_monotonic_counter;
+        let thinned =
+            self.plan.function.filter(|function| uses_omitted && thinned::depends_on_omitted(*function));
         match self.computation {
             _ if let Some(function) = thinned => {
-                for (step, window) in layout.views(&self.plan, values, left_out) {
+                for (step, window) in layout.views(&self.plan, values, omitted) {
                     if let Some(value) = thinned::value(function, window) {
                         self.steps.push(step);
                         self.values.push(value);
@@ -265,7 +273,7 @@ impl SeriesFold {
             Computation::CounterChange(_) => changes(layout, values, &mut self.steps, &mut self.values),
             Computation::Fold(fold) => folds(layout, values, fold, &mut self.steps, &mut self.values),
             Computation::Float(function) => {
-                for window in layout.views(&self.plan, values, left_out) {
+                for window in layout.views(&self.plan, values, omitted) {
                     if let (step, Some(value)) = (window.0, function(window.1)) {
                         self.steps.push(step);
                         self.values.push(value);
@@ -273,7 +281,7 @@ impl SeriesFold {
                 }
             }
             Computation::Sample(function) => {
-                for window in layout.views(&self.plan, values, left_out) {
+                for window in layout.views(&self.plan, values, omitted) {
                     if let (step, Some(SampleValue::Float(value))) = (window.0, function(window.1)) {
                         self.steps.push(step);
                         self.values.push(value);
@@ -287,10 +295,10 @@ impl SeriesFold {
 
 /// Computes `rate`, `increase` or `delta` for each window.
 fn changes(layout: &Layout, values: &[f64], steps: &mut Vec<u32>, results: &mut Vec<f64>) {
-    let falls = falls(values);
+    let has_decrease = any_decrease(values);
     for (window, timing) in layout.windows.iter().zip(&layout.timings) {
         let Some(timing) = timing else { continue };
-        if let Some(result) = timing.change(&values[window.range()], falls) {
+        if let Some(result) = timing.change(&values[window.range()], has_decrease) {
             steps.push(window.step);
             results.push(result);
         }
@@ -314,20 +322,20 @@ impl Layout {
         &'a self,
         plan: &'a SelectorAggregate,
         values: &'a [f64],
-        left_out: &'a LeftOut,
+        omitted: &'a OmittedSamples,
     ) -> impl Iterator<Item = (u32, Window<'a>)> {
         self.windows.iter().map(move |window| {
-            let (start, end) = plan.sight(window.step as usize);
+            let (start, end) = plan.window_bounds(window.step as usize);
             let view = Window {
                 timestamps: &self.timestamps[window.range()],
                 values: &values[window.range()],
                 starts: &[],
                 histograms: HistogramWindow::default(),
-                left_out: LeftOutWindow {
-                    counts: left_out.counts.get(window.range()).unwrap_or_default(),
-                    figures: left_out.figures.get(window.range()).unwrap_or_default(),
+                omitted: OmittedWindow {
+                    counts: omitted.counts.get(window.range()).unwrap_or_default(),
+                    aggregates: omitted.aggregates.get(window.range()).unwrap_or_default(),
                 },
-                falls: true,
+                has_decrease: true,
                 time: plan.grid.time(window.step as usize),
                 start,
                 end,
@@ -353,11 +361,11 @@ impl Evaluator<'_> {
             groups.write(group, &mut block.push(labels.clone().into())?);
         }
         self.counts.add(&groups.counts);
-        let is_of_counter = Computation::of(plan.function).is_some_and(Computation::is_of_counter);
-        if is_of_counter && block.len() > 0 {
+        let is_counter_function = Computation::of(plan.function).is_some_and(Computation::is_counter);
+        if is_counter_function && block.len() > 0 {
             let metric =
                 plan.request.matchers.iter().find(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal);
-            self.remark_on_counter(metric.map_or("", |matcher| matcher.value()), plan.span);
+            self.check_counter_name(metric.map_or("", |matcher| matcher.value()), plan.span);
         }
         Ok(Some(block))
     }

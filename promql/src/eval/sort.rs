@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_in_texts_count_as_numbers() {
+    fn digits_are_compared_numerically() {
         let mut texts = ["a10", "a2", "b", "a", "a2b", "10", "9"];
         texts.sort_by(|a, b| natural_order(a, b));
         assert_eq!(texts, ["9", "10", "a", "a2", "a2b", "a10", "b"]);

@@ -74,8 +74,8 @@ fn rolled_up(buckets: &Buckets, bounds: &[f64], common: &[f64]) -> Vec<f64> {
     let mut counts = vec![0.0; common.len() + 1];
     for (index, count) in buckets.iter() {
         let bound = usize::try_from(index).ok().and_then(|index| bounds.get(index));
-        let place = bound.map_or(common.len(), |bound| common.partition_point(|common| common < bound));
-        counts[place] += count;
+        let target = bound.map_or(common.len(), |bound| common.partition_point(|common| common < bound));
+        counts[target] += count;
     }
     counts
 }

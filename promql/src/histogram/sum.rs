@@ -19,7 +19,7 @@ pub(crate) struct IncompatibleSchemas;
 
 /// The conditions in an addition that may need an annotation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Added {
+pub(crate) struct AdditionOutcome {
     /// The counter reset hints of the two histograms conflict.
     pub(crate) reset_collision: bool,
     /// The custom bounds differed, so only the common ones remain.
@@ -63,22 +63,22 @@ impl From<&Histogram> for HistogramSum {
 
 impl HistogramSum {
     /// Adds a histogram.
-    pub(crate) fn add(&mut self, other: &Histogram) -> Result<Added, IncompatibleSchemas> {
+    pub(crate) fn add(&mut self, other: &Histogram) -> Result<AdditionOutcome, IncompatibleSchemas> {
         self.add_times(other, 1.0)
     }
 
     /// Subtracts a histogram.
-    pub(crate) fn subtract(&mut self, other: &Histogram) -> Result<Added, IncompatibleSchemas> {
+    pub(crate) fn subtract(&mut self, other: &Histogram) -> Result<AdditionOutcome, IncompatibleSchemas> {
         self.add_times(other, -1.0)
     }
 
-    fn add_times(&mut self, other: &Histogram, sign: f64) -> Result<Added, IncompatibleSchemas> {
+    fn add_times(&mut self, other: &Histogram, sign: f64) -> Result<AdditionOutcome, IncompatibleSchemas> {
         let custom = other.uses_custom_buckets();
         if custom != (self.schema == saturn_model::CUSTOM_BUCKETS_SCHEMA) {
             return Err(IncompatibleSchemas);
         }
-        let mut added = Added::default();
-        (self.hint, added.reset_collision) = merged_hint(self.hint, other.hint);
+        let mut outcome = AdditionOutcome::default();
+        (self.hint, outcome.reset_collision) = merged_hint(self.hint, other.hint);
         if !custom {
             let zero_count = self.reconcile_zero_buckets(other);
             self.zero_count.add(sign * zero_count);
@@ -86,7 +86,7 @@ impl HistogramSum {
         self.count.add(sign * other.count);
         self.sum.add(sign * other.sum);
         if custom && !same_bounds(&self.custom_values, &other.custom_values) {
-            added.bounds_reconciled = true;
+            outcome.bounds_reconciled = true;
             let common = common_bounds(&self.custom_values, &other.custom_values);
             self.positive = rebucket(&self.positive, &self.custom_values, &common);
             let other_counts: Counts =
@@ -94,7 +94,7 @@ impl HistogramSum {
             let other_counts = rebucket(&other_counts, &other.custom_values, &common);
             add_counts(&mut self.positive, other_counts.iter().map(|(i, count)| (*i, count.total())), sign);
             self.custom_values = common;
-            return Ok(added);
+            return Ok(outcome);
         }
         if other.schema < self.schema {
             self.reduce(other.schema);
@@ -108,7 +108,7 @@ impl HistogramSum {
             let own = if side == Side::Positive { &mut self.positive } else { &mut self.negative };
             add_counts(own, counts, sign);
         }
-        Ok(added)
+        Ok(outcome)
     }
 
     /// Multiplies all counts and the sum. A negative factor makes the result a gauge.
@@ -318,14 +318,15 @@ fn rebucket(counts: &Counts, bounds: &[f64], common: &[f64]) -> Counts {
     for (index, count) in counts {
         let bound = usize::try_from(*index).ok().and_then(|index| bounds.get(index));
         // Everything above the last common bound goes into the +Inf bucket.
-        let place = bound.map_or(common.len(), |bound| common.partition_point(|common| common < bound));
-        let place = i32::try_from(place).unwrap_or(i32::MAX);
+        let target_index =
+            bound.map_or(common.len(), |bound| common.partition_point(|common| common < bound));
+        let target_index = i32::try_from(target_index).unwrap_or(i32::MAX);
         match target.last_mut() {
-            Some((last, total)) if *last == place => {
+            Some((last, total)) if *last == target_index => {
                 total.add(count.sum);
                 total.add(count.compensation);
             }
-            _ => target.push((place, *count)),
+            _ => target.push((target_index, *count)),
         }
     }
     target.retain(|(_, count)| count.corrected() != 0.0);

@@ -11,7 +11,7 @@ use crate::histogram::buckets::{Side, side_buckets, zero_bucket};
 
 /// The side of the bound to keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kept {
+pub(crate) enum KeepSide {
     /// Below the bound: `</`.
     Below,
     /// Above the bound: `>/`.
@@ -19,13 +19,13 @@ pub(crate) enum Kept {
 }
 
 /// Returns a histogram with only the observations on one side of `bound`.
-pub(crate) fn trimmed(histogram: &Histogram, bound: f64, kept: Kept) -> Histogram {
+pub(crate) fn trimmed(histogram: &Histogram, bound: f64, keep: KeepSide) -> Histogram {
     let mut result = histogram.clone();
     let (mut count, mut sum, mut changed) = (0.0, 0.0, false);
     let scale = if histogram.uses_custom_buckets() { Scale::Linear } else { Scale::Exponential };
     for side in [Side::Positive, Side::Negative] {
         let parts: Vec<(f64, f64)> = side_buckets(histogram, side)
-            .map(|bucket| kept_part(bucket, bound, kept, Shape { side, scale }))
+            .map(|bucket| kept_part(bucket, bound, keep, Shape { side, scale }))
             .collect();
         let buckets = if side == Side::Positive { &mut result.positive } else { &mut result.negative };
         for (bucket, (left, middle)) in buckets.counts_mut().iter_mut().zip(parts) {
@@ -41,7 +41,7 @@ pub(crate) fn trimmed(histogram: &Histogram, bound: f64, kept: Kept) -> Histogra
         }
     }
     if histogram.zero_count > 0.0 {
-        let (left, middle) = kept_part_of_zero_bucket(histogram, bound, kept);
+        let (left, middle) = kept_part_of_zero_bucket(histogram, bound, keep);
         changed |= histogram.zero_count != left;
         result.zero_count = left;
         count += left;
@@ -69,11 +69,11 @@ struct Shape {
 }
 
 /// Returns the number of a bucket's observations that are kept, and their assumed value.
-fn kept_part(bucket: HistogramBucket, bound: f64, kept: Kept, shape: Shape) -> (f64, f64) {
+fn kept_part(bucket: HistogramBucket, bound: f64, keep: KeepSide, shape: Shape) -> (f64, f64) {
     let HistogramBucket { lower, upper, count, .. } = bucket;
-    let (all, some) = match kept {
-        Kept::Below => (upper <= bound, lower < bound),
-        Kept::Above => (lower >= bound, upper > bound),
+    let (all, some) = match keep {
+        KeepSide::Below => (upper <= bound, lower < bound),
+        KeepSide::Above => (lower >= bound, upper > bound),
     };
     if all {
         return (count, middle(lower, upper, shape));
@@ -82,12 +82,12 @@ fn kept_part(bucket: HistogramBucket, bound: f64, kept: Kept, shape: Shape) -> (
         return (0.0, 0.0);
     }
     if lower == f64::NEG_INFINITY || upper == f64::INFINITY {
-        return kept_part_of_infinite_bucket(bucket, bound, kept);
+        return kept_part_of_infinite_bucket(bucket, bound, keep);
     }
     let below = count * fraction_below(lower, upper, bound, shape);
-    match kept {
-        Kept::Below => (below, middle(lower, bound, shape)),
-        Kept::Above => (count - below, middle(bound, upper, shape)),
+    match keep {
+        KeepSide::Below => (below, middle(lower, bound, shape)),
+        KeepSide::Above => (count - below, middle(bound, upper, shape)),
     }
 }
 
@@ -119,27 +119,27 @@ fn middle(lower: f64, upper: f64, shape: Shape) -> f64 {
 
 /// Trims a bucket with an infinite bound. Its distribution is unknown, but a first bucket with a positive
 /// upper bound is assumed to start at zero, as in classic histograms.
-fn kept_part_of_infinite_bucket(bucket: HistogramBucket, bound: f64, kept: Kept) -> (f64, f64) {
+fn kept_part_of_infinite_bucket(bucket: HistogramBucket, bound: f64, keep: KeepSide) -> (f64, f64) {
     let HistogramBucket { lower, upper, count, .. } = bucket;
     if lower == f64::NEG_INFINITY {
         let from_zero = upper > 0.0 && upper.is_finite();
-        return match kept {
-            Kept::Below if bound > 0.0 && from_zero => (count * bound / upper, bound / 2.0),
-            Kept::Below if upper <= 0.0 => (count, bound),
-            Kept::Above if bound == f64::NEG_INFINITY => (count, 0.0),
-            Kept::Above if bound >= 0.0 && from_zero => {
+        return match keep {
+            KeepSide::Below if bound > 0.0 && from_zero => (count * bound / upper, bound / 2.0),
+            KeepSide::Below if upper <= 0.0 => (count, bound),
+            KeepSide::Above if bound == f64::NEG_INFINITY => (count, 0.0),
+            KeepSide::Above if bound >= 0.0 && from_zero => {
                 (count * (1.0 - bound / upper), (bound + upper) / 2.0)
             }
             _ => (0.0, 0.0),
         };
     }
-    match kept {
-        Kept::Above if bound >= lower => (count, bound),
+    match keep {
+        KeepSide::Above if bound >= lower => (count, bound),
         _ => (0.0, 0.0),
     }
 }
 
-fn kept_part_of_zero_bucket(histogram: &Histogram, bound: f64, kept: Kept) -> (f64, f64) {
+fn kept_part_of_zero_bucket(histogram: &Histogram, bound: f64, keep: KeepSide) -> (f64, f64) {
     let has_any = |side| side_buckets(histogram, side).any(|bucket| bucket.count != 0.0);
     let HistogramBucket { mut lower, mut upper, count, .. } = zero_bucket(histogram);
     match (has_any(Side::Negative), has_any(Side::Positive)) {
@@ -148,12 +148,12 @@ fn kept_part_of_zero_bucket(histogram: &Histogram, bound: f64, kept: Kept) -> (f
         _ => {}
     }
     let whole = (count, (lower + upper) / 2.0);
-    match kept {
-        Kept::Below if bound <= lower => (0.0, 0.0),
-        Kept::Below if bound >= upper => whole,
-        Kept::Below => (count * (bound - lower) / (upper - lower), (lower + bound) / 2.0),
-        Kept::Above if bound <= lower => whole,
-        Kept::Above if bound >= upper => (0.0, 0.0),
-        Kept::Above => (count * (upper - bound) / (upper - lower), (bound + upper) / 2.0),
+    match keep {
+        KeepSide::Below if bound <= lower => (0.0, 0.0),
+        KeepSide::Below if bound >= upper => whole,
+        KeepSide::Below => (count * (bound - lower) / (upper - lower), (lower + bound) / 2.0),
+        KeepSide::Above if bound <= lower => whole,
+        KeepSide::Above if bound >= upper => (0.0, 0.0),
+        KeepSide::Above => (count * (upper - bound) / (upper - lower), (bound + upper) / 2.0),
     }
 }

@@ -7,7 +7,7 @@ use crate::{Annotations, SampleValue, Value};
 use saturn_model::{Histogram, Labels, SeriesColumns, is_stale_nan};
 
 use super::script::{Eval, Expected, Steps, TextMatch};
-use super::series::{Item, Literal};
+use super::series::{HistogramLiteral, Item};
 
 /// The tolerance of Prometheus's own runner.
 const TOLERANCE: f64 = 1e-6;
@@ -64,15 +64,15 @@ fn check_vector(samples: &[(&Labels, SampleValue)], expected: &Expected) -> Resu
         return Err("got a vector, want a scalar or string".into());
     }
     let mut wanted = BTreeMap::new();
-    for (place, line) in expected.series.iter().enumerate() {
-        wanted.insert(&line.labels, (place, &line.values));
+    for (index, line) in expected.series.iter().enumerate() {
+        wanted.insert(&line.labels, (index, &line.values));
     }
-    for (place, (labels, value)) in samples.iter().enumerate() {
-        let Some((wanted_place, values)) = wanted.remove(labels) else {
+    for (index, (labels, value)) in samples.iter().enumerate() {
+        let Some((wanted_index, values)) = wanted.remove(labels) else {
             return Err(format!("unexpected {labels} {value:?}"));
         };
-        if expected.ordered && wanted_place != place {
-            return Err(format!("{labels} is at place {place}, want {wanted_place}"));
+        if expected.ordered && wanted_index != index {
+            return Err(format!("{labels} is at place {index}, want {wanted_index}"));
         }
         match values.first() {
             Some(Some(wanted)) if is_expected(value, wanted) => {}
@@ -141,8 +141,8 @@ fn is_expected(got: &SampleValue, wanted: &Item) -> bool {
 }
 
 /// Compares histograms. The reset hint is compared only if the script specifies one.
-fn is_expected_histogram(got: &Histogram, wanted: &Literal) -> bool {
-    same_histogram(got, &wanted.histogram) && (!wanted.hint_is_wanted || got.hint == wanted.histogram.hint)
+fn is_expected_histogram(got: &Histogram, wanted: &HistogramLiteral) -> bool {
+    same_histogram(got, &wanted.histogram) && (!wanted.has_hint || got.hint == wanted.histogram.hint)
 }
 
 /// Compares histograms, ignoring empty buckets and reset hints.

@@ -14,7 +14,7 @@ mod series;
 mod store;
 
 pub use check::{almost_equal, points, same_histogram};
-pub use runner::{Score, run_script};
-pub use script::Failure;
+pub use runner::{ScriptReport, run_script};
+pub use script::ScriptFailure;
 pub use series::{parse_metric, parse_series_values};
-pub use store::{Aggregating, Announced, Store};
+pub use store::{CheckedSource, PushdownSource, TestStore};

@@ -4,8 +4,8 @@
 use saturn_model::TimestampMs;
 
 use super::check::{check_annotations, check_column, check_value};
-use super::script::{Command, CommandKind, Eval, Failure, Steps, parse_script};
-use super::store::{Aggregating, Announced, Store};
+use super::script::{Command, CommandKind, Eval, ScriptFailure, Steps, parse_script};
+use super::store::{CheckedSource, PushdownSource, TestStore};
 use crate::ast::{At, Expr, ExprKind};
 use crate::{
     EvalError, EvalParams, NameRemoval, QueryResult, StartTimestamps, data_requests, evaluate, parse,
@@ -36,47 +36,47 @@ const UNPINNABLE: [&str; 15] = [
 
 /// The results of running a script.
 #[derive(Debug, Default)]
-pub struct Score {
+pub struct ScriptReport {
     /// The number of evaluations that passed in all their variants.
     pub passed: usize,
     /// The number of queries run, including the pinned and range variants.
     pub queries: usize,
     /// The commands that failed.
-    pub failures: Vec<Failure>,
+    pub failures: Vec<ScriptFailure>,
 }
 
 /// Runs a script. If the script cannot be parsed, nothing runs and the parse error is the only failure.
-pub fn run_script(text: &str, name_removal: NameRemoval) -> Score {
-    let mut score = Score::default();
+pub fn run_script(text: &str, name_removal: NameRemoval) -> ScriptReport {
+    let mut report = ScriptReport::default();
     let commands = match parse_script(text) {
         Ok(commands) => commands,
         Err(failure) => {
-            score.failures.push(failure);
-            return score;
+            report.failures.push(failure);
+            return report;
         }
     };
-    let mut runner = Runner { store: Store::default(), name_removal, queries: 0 };
+    let mut runner = Runner { store: TestStore::default(), name_removal, queries: 0 };
     for Command { line, kind } in commands {
         let outcome = match &kind {
             CommandKind::Clear => {
-                runner.store = Store::default();
+                runner.store = TestStore::default();
                 continue;
             }
             CommandKind::Load(load) => runner.store.load(load),
             CommandKind::Eval(eval) => {
                 let outcome = runner.eval(eval).map_err(|text| format!("{}: {text}", eval.query));
-                score.passed += usize::from(outcome.is_ok());
+                report.passed += usize::from(outcome.is_ok());
                 outcome
             }
         };
-        score.failures.extend(outcome.err().map(|text| Failure { line, text }));
+        report.failures.extend(outcome.err().map(|text| ScriptFailure { line, text }));
     }
-    score.queries = runner.queries;
-    score
+    report.queries = runner.queries;
+    report
 }
 
 struct Runner {
-    store: Store,
+    store: TestStore,
     name_removal: NameRemoval,
     queries: usize,
 }
@@ -121,20 +121,21 @@ impl Runner {
 
     fn check(&mut self, expr: &Expr, query: &str, eval: &Eval, steps: Steps) -> Result<(), String> {
         check_result(self.run(expr, steps), query, eval)?;
-        check_result(self.run_at_source(expr, steps), query, eval).map_err(|e| format!("at the source: {e}"))
+        check_result(self.run_with_pushdown(expr, steps), query, eval)
+            .map_err(|e| format!("at the source: {e}"))
     }
 
     fn run(&mut self, expr: &Expr, steps: Steps) -> Result<QueryResult, EvalError> {
         self.queries += 1;
         let params = self.params(steps);
-        let source = Announced { store: &self.store, requests: selector_requests(expr, &params) };
+        let source = CheckedSource { store: &self.store, requests: selector_requests(expr, &params) };
         evaluate(expr, &params, &source, &|| false)
     }
 
     /// Like [`Runner::run`], but with aggregation pushdown where possible.
-    fn run_at_source(&self, expr: &Expr, steps: Steps) -> Result<QueryResult, EvalError> {
+    fn run_with_pushdown(&self, expr: &Expr, steps: Steps) -> Result<QueryResult, EvalError> {
         let params = self.params(steps);
-        let source = Aggregating { store: &self.store, requests: data_requests(expr, &params) };
+        let source = PushdownSource { store: &self.store, requests: data_requests(expr, &params) };
         evaluate(expr, &params, &source, &|| false)
     }
 
@@ -170,7 +171,7 @@ fn pin(expr: &Expr, time: i64) -> Option<Expr> {
 fn pin_node(expr: &mut Expr, at: At) -> bool {
     let timestamp_is_set = |at: &Option<At>| matches!(at, Some(At::Timestamp(_)));
     match &mut expr.kind {
-        ExprKind::Number(_) | ExprKind::Text(_) => true,
+        ExprKind::Number(_) | ExprKind::String(_) => true,
         ExprKind::VectorSelector(selector) => {
             if !timestamp_is_set(&selector.time.at) {
                 selector.time.at = Some(at);

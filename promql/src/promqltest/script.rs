@@ -4,19 +4,19 @@ use crate::{parse, parse_duration};
 use saturn_model::Labels;
 
 use super::series::{
-    SeriesLine, number, parse_metric, parse_series_line, parse_text, repeat_count, split_metric,
+    SeriesLine, number, parse_metric, parse_series_line, parse_string, repeat_count, split_metric,
 };
 
 /// A script command that failed or could not be parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct ScriptFailure {
     /// The one-based line on which the command starts.
     pub line: usize,
     /// The error message.
     pub text: String,
 }
 
-impl std::fmt::Display for Failure {
+impl std::fmt::Display for ScriptFailure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "line {}: {}", self.line, self.text)
     }
@@ -95,7 +95,7 @@ impl TextMatch {
 }
 
 /// Parses a whole script.
-pub(crate) fn parse_script(text: &str) -> Result<Vec<Command>, Failure> {
+pub(crate) fn parse_script(text: &str) -> Result<Vec<Command>, ScriptFailure> {
     let lines: Vec<&str> =
         text.lines().map(str::trim).map(|line| if line.starts_with('#') { "" } else { line }).collect();
     let mut commands = Vec::new();
@@ -119,7 +119,7 @@ pub(crate) fn parse_script(text: &str) -> Result<Vec<Command>, Failure> {
             }
             _ => Err(format!("unknown command {head:?}")),
         };
-        let kind = kind.map_err(|text| Failure { line, text })?;
+        let kind = kind.map_err(|text| ScriptFailure { line, text })?;
         at = if matches!(kind, CommandKind::Clear) { at + 1 } else { body_end };
         commands.push(Command { line, kind });
     }
@@ -301,7 +301,7 @@ fn parse_expectation(line: &str, expected: &mut Expected) -> Result<(), String> 
 
 fn parse_expect(text: &str, expected: &mut Expected) -> Result<(), String> {
     if let Some(literal) = text.strip_prefix("string ") {
-        expected.string = Some(parse_text(literal.trim())?);
+        expected.string = Some(parse_string(literal.trim())?);
         return Ok(());
     }
     if let Some(rest) = text.strip_prefix("range vector ") {

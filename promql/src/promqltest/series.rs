@@ -17,15 +17,15 @@ const REPEATS_MAX: usize = 1_000_000;
 #[derive(Clone, Debug)]
 pub(crate) enum Item {
     Float(f64),
-    Histogram(Arc<Literal>),
+    Histogram(Arc<HistogramLiteral>),
 }
 
 /// A histogram literal in a script.
 #[derive(Clone, Debug)]
-pub(crate) struct Literal {
+pub(crate) struct HistogramLiteral {
     pub(crate) histogram: Histogram,
     /// Whether the literal specifies a reset hint, which a result must then match.
-    pub(crate) hint_is_wanted: bool,
+    pub(crate) has_hint: bool,
 }
 
 /// A line of a script that describes a series: one value for each interval; `None` is a gap.
@@ -115,16 +115,16 @@ fn take_word(text: &str) -> Result<(String, &str), String> {
             escaped = true;
         } else if c == quote {
             let (literal, rest) = text.split_at(at + 1);
-            return Ok((parse_text(literal)?, rest));
+            return Ok((parse_string(literal)?, rest));
         }
     }
     Err(format!("unclosed string: {text}"))
 }
 
 /// Parses a string literal with the query parser.
-pub(crate) fn parse_text(literal: &str) -> Result<String, String> {
+pub(crate) fn parse_string(literal: &str) -> Result<String, String> {
     match parse(literal).map_err(|e| e.to_string())?.kind {
-        ExprKind::Text(bytes) => String::from_utf8(bytes).map_err(|e| e.to_string()),
+        ExprKind::String(bytes) => String::from_utf8(bytes).map_err(|e| e.to_string()),
         _ => Err(format!("not a string: {literal}")),
     }
 }
@@ -210,7 +210,7 @@ fn parse_histograms(item: &str, repeats: usize, values: &mut Vec<Option<Item>>) 
     let mut rest = rest.chars();
     let sign = rest.next().unwrap_or_default();
     let step = parse_histogram(rest.as_str())?;
-    literal.hint_is_wanted = step.hint_is_wanted;
+    literal.has_hint = step.has_hint;
     let step = step.histogram;
     for i in 0..=repeats {
         if i > 0 {
@@ -227,10 +227,10 @@ fn parse_histograms(item: &str, repeats: usize, values: &mut Vec<Option<Item>>) 
 }
 
 /// `{{schema:0 count:3 sum:5 buckets:[1 2]}}`
-fn parse_histogram(text: &str) -> Result<Literal, String> {
+fn parse_histogram(text: &str) -> Result<HistogramLiteral, String> {
     let inside = text.strip_prefix("{{").and_then(|text| text.strip_suffix("}}")).ok_or("no histogram")?;
     let mut histogram = Histogram::default();
-    let mut hint_is_wanted = false;
+    let mut has_hint = false;
     let mut seen = Vec::new();
     let mut sides: [(i32, Vec<f64>); 2] = Default::default();
     let mut rest = inside.trim();
@@ -266,7 +266,7 @@ fn parse_histogram(text: &str) -> Result<Literal, String> {
             "offset" => sides[0].0 = integer()?,
             "n_offset" => sides[1].0 = integer()?,
             "counter_reset_hint" => {
-                hint_is_wanted = true;
+                has_hint = true;
                 histogram.hint = match value {
                     "unknown" => CounterResetHint::Unknown,
                     "reset" => CounterResetHint::Reset,
@@ -280,7 +280,7 @@ fn parse_histogram(text: &str) -> Result<Literal, String> {
     }
     let [positive, negative] = sides.map(|(offset, counts)| Buckets::from_indexed((offset..).zip(counts)));
     (histogram.positive, histogram.negative) = (positive, negative);
-    Ok(Literal { histogram, hint_is_wanted })
+    Ok(HistogramLiteral { histogram, has_hint })
 }
 
 /// Splits `1e-3+2` into `1e-3` and `+2`.

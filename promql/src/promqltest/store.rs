@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::{
-    DataRequest, PartialGroups, SampleValue, SelectorAggregate, SelectorRequest, SeriesFold, Source,
-    SourceError,
+    DataRequest, PartialAggregate, Queryable, SampleValue, SelectorAggregate, SelectorRequest,
+    SeriesAggregator, SourceError,
 };
 use saturn_model::{
     Buckets, CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Histogram, Labels, SeriesColumns, is_stale_nan,
@@ -19,7 +19,7 @@ use super::series::Item;
 
 /// A stored sample.
 #[derive(Clone, Debug)]
-pub(super) struct Stored {
+pub(super) struct StoredSample {
     pub(super) value: StoredValue,
     /// The start timestamp; 0 if unknown.
     start: i64,
@@ -31,7 +31,7 @@ pub(super) enum StoredValue {
     Histogram(Arc<Histogram>),
 }
 
-type Samples = BTreeMap<i64, Stored>;
+type Samples = BTreeMap<i64, StoredSample>;
 
 impl StoredValue {
     fn is_stale(&self) -> bool {
@@ -56,11 +56,11 @@ impl StoredValue {
 
 /// An in-memory store of series, for tests.
 #[derive(Debug, Default)]
-pub struct Store {
+pub struct TestStore {
     series: BTreeMap<Labels, Samples>,
 }
 
-impl Store {
+impl TestStore {
     pub(crate) fn load(&mut self, load: &Load) -> Result<(), String> {
         // A later line for the same series replaces an earlier one.
         let mut lines: BTreeMap<&Labels, Samples> = BTreeMap::new();
@@ -75,7 +75,7 @@ impl Store {
                     Item::Float(value) => StoredValue::Float(*value),
                     Item::Histogram(literal) => StoredValue::Histogram(Arc::new(literal.histogram.clone())),
                 };
-                samples.insert(time, Stored { value, start });
+                samples.insert(time, StoredSample { value, start });
             }
             lines.insert(&line.labels, samples);
         }
@@ -103,7 +103,7 @@ impl Store {
                 false => Err("duplicate sample for timestamp".into()),
             };
         }
-        samples.insert(time, Stored { value: new, start: 0 });
+        samples.insert(time, StoredSample { value: new, start: 0 });
         if let SampleValue::Histogram(_) = value {
             set_hints(samples);
         }
@@ -112,13 +112,14 @@ impl Store {
 
     /// Adds one series of floats.
     pub fn insert(&mut self, labels: Labels, samples: BTreeMap<i64, f64>) {
-        let stored = |value| Stored { value: StoredValue::Float(value), start: 0 };
+        let stored = |value| StoredSample { value: StoredValue::Float(value), start: 0 };
         self.series.insert(labels, samples.into_iter().map(|(time, value)| (time, stored(value))).collect());
     }
 
     /// Adds histograms to one series.
     pub fn insert_histograms(&mut self, labels: Labels, samples: BTreeMap<i64, Histogram>) {
-        let stored = |histogram| Stored { value: StoredValue::Histogram(Arc::new(histogram)), start: 0 };
+        let stored =
+            |histogram| StoredSample { value: StoredValue::Histogram(Arc::new(histogram)), start: 0 };
         let series = self.series.entry(labels).or_default();
         series.extend(samples.into_iter().map(|(time, histogram)| (time, stored(histogram))));
         set_hints(series);
@@ -184,7 +185,7 @@ fn begins_chunk(before: &Histogram, current: &Histogram) -> bool {
 
 /// A classic histogram at one time.
 #[derive(Default)]
-struct Classic {
+struct ClassicHistogram {
     /// The upper bound and cumulative count of each bucket.
     buckets: Vec<(f64, f64)>,
     count: Option<f64>,
@@ -193,7 +194,7 @@ struct Classic {
 
 /// Converts the classic histograms of a `load` command to native histograms with custom buckets.
 fn native_histograms(lines: &BTreeMap<&Labels, Samples>) -> Result<BTreeMap<Labels, Samples>, String> {
-    let mut classic: BTreeMap<Labels, BTreeMap<i64, Classic>> = BTreeMap::new();
+    let mut classic: BTreeMap<Labels, BTreeMap<i64, ClassicHistogram>> = BTreeMap::new();
     for (labels, samples) in lines {
         let name = labels.metric_name();
         let Some((base, suffix)) = ["_bucket", "_count", "_sum"]
@@ -220,19 +221,19 @@ fn native_histograms(lines: &BTreeMap<&Labels, Samples>) -> Result<BTreeMap<Labe
             }
         }
     }
-    let native = |by_time: BTreeMap<i64, Classic>| -> Result<Samples, String> {
+    let native = |by_time: BTreeMap<i64, ClassicHistogram>| -> Result<Samples, String> {
         by_time
             .into_iter()
             .map(|(time, histogram)| {
                 let value = StoredValue::Histogram(Arc::new(histogram.into_native()?));
-                Ok((time, Stored { value, start: 0 }))
+                Ok((time, StoredSample { value, start: 0 }))
             })
             .collect()
     };
     classic.into_iter().map(|(labels, by_time)| Ok((labels, native(by_time)?))).collect()
 }
 
-impl Classic {
+impl ClassicHistogram {
     fn into_native(mut self) -> Result<Histogram, String> {
         self.buckets.sort_by(|a, b| a.0.total_cmp(&b.0));
         let highest = self.buckets.last().map_or(0.0, |(_, count)| *count);
@@ -268,14 +269,14 @@ impl Classic {
 }
 
 /// A source that fails if the evaluation makes a request that was not planned in advance.
-pub struct Announced<'a> {
+pub struct CheckedSource<'a> {
     /// The underlying store.
-    pub store: &'a Store,
+    pub store: &'a TestStore,
     /// The planned requests.
     pub requests: Vec<SelectorRequest>,
 }
 
-impl Source for Announced<'_> {
+impl Queryable for CheckedSource<'_> {
     fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
         match self.requests.contains(request) {
             true => self.store.select(request),
@@ -286,33 +287,33 @@ impl Source for Announced<'_> {
 
 /// A source that performs aggregation pushdown with one partial aggregate per series, and fails on requests
 /// that were not planned in advance.
-pub struct Aggregating<'a> {
+pub struct PushdownSource<'a> {
     /// The underlying store.
-    pub store: &'a Store,
+    pub store: &'a TestStore,
     /// The planned requests.
     pub requests: Vec<DataRequest>,
 }
 
-impl Source for Aggregating<'_> {
+impl Queryable for PushdownSource<'_> {
     fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
-        match self.requests.iter().any(|announced| announced.selector() == request) {
+        match self.requests.iter().any(|planned| planned.selector() == request) {
             true => self.store.select(request),
             false => Err(SourceError::new(format!("{request:?} was not announced"))),
         }
     }
 
-    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialGroups>>, SourceError> {
+    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialAggregate>>, SourceError> {
         if !self.requests.contains(&DataRequest::Aggregate(Box::new(aggregate.clone()))) {
             return Ok(None);
         }
-        let mut all = SeriesFold::new(aggregate.clone()).finish();
+        let mut all = SeriesAggregator::new(aggregate.clone()).finish();
         for series in &*self.store.select(aggregate.request())? {
-            let mut fold = SeriesFold::new(aggregate.clone());
-            if fold.add(series).is_err() {
+            let mut aggregator = SeriesAggregator::new(aggregate.clone());
+            if aggregator.add(series).is_err() {
                 return Ok(None);
             }
             // Round-trip through the wire format, as if the partial aggregate came from another node.
-            let part = PartialGroups::from_bytes(&fold.finish().to_bytes(), aggregate);
+            let part = PartialAggregate::from_bytes(&aggregator.finish().to_bytes(), aggregate);
             if all.merge(&part.expect("groups of this aggregation")).is_err() {
                 return Ok(None);
             }
@@ -321,7 +322,7 @@ impl Source for Aggregating<'_> {
     }
 }
 
-impl Source for Store {
+impl Queryable for TestStore {
     fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
         let matches = |labels: &Labels| {
             request.matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or("")))

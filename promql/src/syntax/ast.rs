@@ -26,7 +26,7 @@ pub enum ExprKind {
     /// `42`, `0x2a`, `Inf`, or a duration such as `5m`, which stands for its seconds.
     Number(NumberLiteral),
     /// A string literal. It is stored as bytes, because escapes can produce invalid UTF-8.
-    Text(Vec<u8>),
+    String(Vec<u8>),
     /// `up{job="x"} offset 5m`
     VectorSelector(VectorSelector),
     /// `up{job="x"}[5m]`
@@ -329,7 +329,7 @@ impl Expr {
     pub fn value_type(&self) -> ValueType {
         match &self.kind {
             ExprKind::Number(_) => ValueType::Scalar,
-            ExprKind::Text(_) => ValueType::Text,
+            ExprKind::String(_) => ValueType::String,
             ExprKind::VectorSelector(_) | ExprKind::Aggregate(_) => ValueType::Vector,
             ExprKind::MatrixSelector(_) | ExprKind::Subquery(_) => ValueType::Matrix,
             ExprKind::Call(call) => call.function.returns,
@@ -378,7 +378,7 @@ impl Expr {
     pub fn children(&self) -> Vec<&Expr> {
         match &self.kind {
             ExprKind::Number(_)
-            | ExprKind::Text(_)
+            | ExprKind::String(_)
             | ExprKind::VectorSelector(_)
             | ExprKind::MatrixSelector(_) => Vec::new(),
             ExprKind::Subquery(subquery) => vec![&subquery.expr],
@@ -393,7 +393,7 @@ impl Expr {
     pub(super) fn children_mut(&mut self) -> Vec<&mut Expr> {
         match &mut self.kind {
             ExprKind::Number(_)
-            | ExprKind::Text(_)
+            | ExprKind::String(_)
             | ExprKind::VectorSelector(_)
             | ExprKind::MatrixSelector(_) => Vec::new(),
             ExprKind::Subquery(subquery) => vec![&mut subquery.expr],
@@ -575,7 +575,7 @@ impl AggregateOp {
             | AggregateOp::Quantile
             | AggregateOp::Limitk
             | AggregateOp::LimitRatio => Some(ValueType::Scalar),
-            AggregateOp::CountValues => Some(ValueType::Text),
+            AggregateOp::CountValues => Some(ValueType::String),
             _ => None,
         }
     }

@@ -27,19 +27,19 @@ struct Checker<'a> {
     query: &'a str,
 }
 
-type Checked<T> = Result<T, ParseError>;
+type CheckResult<T> = Result<T, ParseError>;
 
 impl Checker<'_> {
-    fn fail<T>(&self, span: Span, message: impl Into<String>) -> Checked<T> {
+    fn fail<T>(&self, span: Span, message: impl Into<String>) -> CheckResult<T> {
         let at = span.line_column(self.query);
         Err(ParseError { kind: ParseErrorKind::Check, span, at, message: message.into() })
     }
 
     /// Checks `expr` and returns its type.
-    fn value_type(&self, expr: &Expr) -> Checked<ValueType> {
+    fn value_type(&self, expr: &Expr) -> CheckResult<ValueType> {
         match &expr.kind {
             ExprKind::Number(_) => Ok(ValueType::Scalar),
-            ExprKind::Text(_) => Ok(ValueType::Text),
+            ExprKind::String(_) => Ok(ValueType::String),
             ExprKind::VectorSelector(selector) => {
                 self.selector(selector, expr.span)?;
                 Ok(ValueType::Vector)
@@ -73,16 +73,16 @@ impl Checker<'_> {
         }
     }
 
-    fn expect(&self, expr: &Expr, wanted: ValueType, context: &str) -> Checked<()> {
+    fn expect(&self, expr: &Expr, expected: ValueType, context: &str) -> CheckResult<()> {
         let got = self.value_type(expr)?;
-        if got == wanted {
+        if got == expected {
             return Ok(());
         }
-        let (wanted, got) = (wanted.documented_name(), got.documented_name());
-        self.fail(expr.span, format!("expected type {wanted} in {context}, got {got}"))
+        let (expected, got) = (expected.documented_name(), got.documented_name());
+        self.fail(expr.span, format!("expected type {expected} in {context}, got {got}"))
     }
 
-    fn selector(&self, selector: &VectorSelector, span: Span) -> Checked<()> {
+    fn selector(&self, selector: &VectorSelector, span: Span) -> CheckResult<()> {
         let Some((_, others)) = selector.matchers.split_last().filter(|_| !selector.name.is_empty()) else {
             if selector.matchers.iter().any(|matcher| !matcher.matches_empty()) {
                 return Ok(());
@@ -98,33 +98,33 @@ impl Checker<'_> {
         }
     }
 
-    fn aggregate(&self, aggregate: &Aggregate) -> Checked<ValueType> {
+    fn aggregate(&self, aggregate: &Aggregate) -> CheckResult<ValueType> {
         self.expect(&aggregate.expr, ValueType::Vector, "aggregation expression")?;
-        if let (Some(wanted), Some(param)) = (aggregate.op.param_type(), &aggregate.param) {
-            self.expect(param, wanted, "aggregation parameter")?;
+        if let (Some(expected), Some(param)) = (aggregate.op.param_type(), &aggregate.param) {
+            self.expect(param, expected, "aggregation parameter")?;
         }
         Ok(ValueType::Vector)
     }
 
-    fn call(&self, call: &Call, span: Span) -> Checked<ValueType> {
+    fn call(&self, call: &Call, span: Span) -> CheckResult<ValueType> {
         let function = call.function;
-        let (got, wanted, name) = (call.args.len(), function.args.len(), function.name);
-        let fewest = match function.variadic {
-            Variadic::No => wanted,
+        let (got, expected, name) = (call.args.len(), function.args.len(), function.name);
+        let args_min = match function.variadic {
+            Variadic::No => expected,
             Variadic::AllButFirst => 1,
-            Variadic::UpTo(_) | Variadic::Any => wanted - 1,
+            Variadic::UpTo(_) | Variadic::Any => expected - 1,
         };
-        let most = match function.variadic {
-            Variadic::No | Variadic::AllButFirst => wanted,
-            Variadic::UpTo(more) => fewest + more,
+        let args_max = match function.variadic {
+            Variadic::No | Variadic::AllButFirst => expected,
+            Variadic::UpTo(more) => args_min + more,
             Variadic::Any => usize::MAX,
         };
         let (bound, number) = match function.variadic {
-            Variadic::No => ("", wanted),
-            _ if got < fewest => ("at least ", fewest),
-            _ => ("at most ", most),
+            Variadic::No => ("", expected),
+            _ if got < args_min => ("at least ", args_min),
+            _ => ("at most ", args_max),
         };
-        if got < fewest || got > most {
+        if got < args_min || got > args_max {
             return self.fail(
                 span,
                 format!("expected {bound}{number} argument(s) in call to \"{name}\", got {got}"),
@@ -135,14 +135,14 @@ impl Checker<'_> {
             if function.id == FunctionId::Info && i == 1 {
                 self.info_selector(arg, span)?;
             } else {
-                self.expect(arg, function.args[i.min(wanted - 1)], &context)?;
+                self.expect(arg, function.args[i.min(expected - 1)], &context)?;
             }
         }
         Ok(function.returns)
     }
 
     /// Checks the second argument of `info`, which selects labels instead of series.
-    fn info_selector(&self, arg: &Expr, call: Span) -> Checked<()> {
+    fn info_selector(&self, arg: &Expr, call: Span) -> CheckResult<()> {
         let got = self.value_type_unless_empty_selector(arg)?;
         if got != ValueType::Vector {
             let message = format!(
@@ -160,14 +160,14 @@ impl Checker<'_> {
         }
     }
 
-    fn value_type_unless_empty_selector(&self, arg: &Expr) -> Checked<ValueType> {
+    fn value_type_unless_empty_selector(&self, arg: &Expr) -> CheckResult<ValueType> {
         match &arg.kind {
             ExprKind::VectorSelector(selector) if selector.name.is_empty() => Ok(ValueType::Vector),
             _ => self.value_type(arg),
         }
     }
 
-    fn binary(&self, binary: &Binary, span: Span) -> Checked<ValueType> {
+    fn binary(&self, binary: &Binary, span: Span) -> CheckResult<ValueType> {
         let left = self.value_type(&binary.left)?;
         let right = self.value_type(&binary.right)?;
         let (op, matching) = (binary.op, &binary.matching);
@@ -208,7 +208,7 @@ impl Checker<'_> {
         Ok(if scalars { ValueType::Scalar } else { ValueType::Vector })
     }
 
-    fn set_operator(&self, binary: &Binary, span: Span) -> Checked<()> {
+    fn set_operator(&self, binary: &Binary, span: Span) -> CheckResult<()> {
         let matching = &binary.matching;
         if !binary.op.is_set() {
             return Ok(());

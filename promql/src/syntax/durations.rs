@@ -4,7 +4,7 @@ use crate::duration::parse_duration;
 use crate::go_text::{to_float, to_integer};
 use crate::span::Span;
 use crate::syntax::ast::{BinaryOp, DurationExpr, DurationExprKind, DurationSetting, NumberLiteral};
-use crate::syntax::parser::{Parsed, Parser};
+use crate::syntax::parser::{ParseResult, Parser};
 use crate::syntax::token::{Keyword, TokenKind};
 
 const EXPECTED: &str = "number, duration, step(), or range()";
@@ -59,14 +59,14 @@ impl DurationExpr {
 
 impl Parser<'_> {
     /// Parses a duration literal as seconds.
-    pub(super) fn duration_seconds(&self, span: Span) -> Parsed<f64> {
+    pub(super) fn duration_seconds(&self, span: Span) -> ParseResult<f64> {
         let milliseconds =
             parse_duration(self.text(span)).map_err(|e| self.syntax_error(span, e.to_string()))?;
         Ok(to_float(milliseconds) / 1000.0)
     }
 
     /// Parses a range or step. A literal must be positive; an expression is checked when it is evaluated.
-    pub(super) fn duration_in_brackets(&mut self, context: &str) -> Parsed<DurationSetting> {
+    pub(super) fn duration_in_brackets(&mut self, context: &str) -> ParseResult<DurationSetting> {
         let expr = self.duration_expr(0, context)?;
         let span = expr.span;
         let setting = self.setting(expr)?;
@@ -77,12 +77,12 @@ impl Parser<'_> {
     }
 
     /// Parses the argument of `offset`: a signed number, a call, or an expression in parentheses.
-    pub(super) fn offset_duration(&mut self) -> Parsed<DurationSetting> {
+    pub(super) fn offset_duration(&mut self) -> ParseResult<DurationSetting> {
         let expr = self.duration_operand(SIGN_PRECEDENCE + 1, "offset")?;
         self.setting(expr)
     }
 
-    fn setting(&self, expr: DurationExpr) -> Parsed<DurationSetting> {
+    fn setting(&self, expr: DurationExpr) -> ParseResult<DurationSetting> {
         let DurationExprKind::Number(number) = expr.kind else {
             return Ok(DurationSetting::Computed(expr));
         };
@@ -94,7 +94,7 @@ impl Parser<'_> {
         Ok(DurationSetting::Fixed(nanoseconds / 1_000_000))
     }
 
-    fn duration_expr(&mut self, precedence_min: u8, context: &str) -> Parsed<DurationExpr> {
+    fn duration_expr(&mut self, precedence_min: u8, context: &str) -> ParseResult<DurationExpr> {
         self.nested(|parser| {
             let mut left = parser.duration_operand(SIGN_PRECEDENCE, context)?;
             while let TokenKind::Operator(op) = *parser.peek() {
@@ -117,7 +117,12 @@ impl Parser<'_> {
         })
     }
 
-    fn duration_binary(&mut self, left: DurationExpr, op: BinaryOp, context: &str) -> Parsed<DurationExpr> {
+    fn duration_binary(
+        &mut self,
+        left: DurationExpr,
+        op: BinaryOp,
+        context: &str,
+    ) -> ParseResult<DurationExpr> {
         let operator = self.advance();
         let precedence = if op == BinaryOp::Power { op.precedence() } else { op.precedence() + 1 };
         let right = self.duration_expr(precedence, context)?;
@@ -134,7 +139,7 @@ impl Parser<'_> {
 
     /// Parses an operand with an optional sign. The sign covers operators with a precedence of at least
     /// `sign_precedence`.
-    fn duration_operand(&mut self, reach: u8, context: &str) -> Parsed<DurationExpr> {
+    fn duration_operand(&mut self, sign_precedence: u8, context: &str) -> ParseResult<DurationExpr> {
         let start = self.span().start;
         let negative = match self.peek() {
             TokenKind::Operator(BinaryOp::Subtract) => true,
@@ -142,10 +147,10 @@ impl Parser<'_> {
             _ => return self.duration_primary(context),
         };
         self.advance();
-        let inner = if reach > SIGN_PRECEDENCE {
-            self.nested(|parser| parser.duration_operand(reach, context))?
+        let inner = if sign_precedence > SIGN_PRECEDENCE {
+            self.nested(|parser| parser.duration_operand(sign_precedence, context))?
         } else {
-            self.duration_expr(reach, context)?
+            self.duration_expr(sign_precedence, context)?
         };
         let span = self.span_from(start);
         let kind = match inner.kind {
@@ -158,7 +163,7 @@ impl Parser<'_> {
         Ok(DurationExpr { span, kind })
     }
 
-    fn duration_primary(&mut self, context: &str) -> Parsed<DurationExpr> {
+    fn duration_primary(&mut self, context: &str) -> ParseResult<DurationExpr> {
         let start = self.span().start;
         let kind = match *self.peek() {
             TokenKind::Number | TokenKind::Duration => {
@@ -184,7 +189,7 @@ impl Parser<'_> {
     }
 
     /// `min_of(a, b)` or `max_of(a, b)`
-    fn duration_call(&mut self, context: &str) -> Parsed<DurationExprKind> {
+    fn duration_call(&mut self, context: &str) -> ParseResult<DurationExprKind> {
         let make = match self.text(self.span()).to_ascii_lowercase().as_str() {
             "min_of" => DurationExprKind::MinOf,
             "max_of" => DurationExprKind::MaxOf,

@@ -21,7 +21,7 @@ pub(crate) fn lex(text: &str) -> Vec<Token> {
         got_colon: false,
     };
     loop {
-        lexer.skip_blanks();
+        lexer.skip_whitespace();
         lexer.start = lexer.at;
         let kind = match lexer.next_token() {
             Ok(kind) => kind,
@@ -51,7 +51,7 @@ struct Lexer<'a> {
     got_colon: bool,
 }
 
-type Lexed = Result<TokenKind, String>;
+type LexResult = Result<TokenKind, String>;
 
 /// Formats a character like Go's `%q`.
 fn quoted(c: Option<char>) -> String {
@@ -112,7 +112,7 @@ impl Lexer<'_> {
         &self.text[self.start..self.at]
     }
 
-    fn skip_blanks(&mut self) {
+    fn skip_whitespace(&mut self) {
         loop {
             self.accept_run(|c| matches!(c, ' ' | '\t' | '\n' | '\r'));
             if self.peek() != Some('#') {
@@ -122,7 +122,7 @@ impl Lexer<'_> {
         }
     }
 
-    fn next_token(&mut self) -> Lexed {
+    fn next_token(&mut self) -> LexResult {
         if self.in_braces {
             return self.token_in_braces();
         }
@@ -137,15 +137,15 @@ impl Lexer<'_> {
             _ if self.in_brackets && self.expects_duration() && !"()]+-*/%^,".contains(c) => {
                 Err(format!("unexpected character in duration expression: {}", quoted(Some(c))))
             }
-            '"' | '\'' => self.quoted_text(c),
-            '`' => self.raw_text(),
+            '"' | '\'' => self.quoted_string(c),
+            '`' => self.raw_string(),
             _ if is_name_start(c) || c == ':' => Ok(self.keyword_or_identifier()),
             '(' | ')' | '{' | '}' | '[' | ']' => self.bracket(c),
             _ => self.operator(c, second),
         }
     }
 
-    fn end_of_input(&self) -> Lexed {
+    fn end_of_input(&self) -> LexResult {
         if self.in_brackets && self.expects_duration() {
             return Err("unexpected end of input in duration expression".into());
         }
@@ -165,7 +165,7 @@ impl Lexer<'_> {
         self.tokens.last().is_none_or(|token| !ends_operand(&token.kind))
     }
 
-    fn operator(&mut self, c: char, second: Option<char>) -> Lexed {
+    fn operator(&mut self, c: char, second: Option<char>) -> LexResult {
         let op = |op| Ok(TokenKind::Operator(op));
         let two_characters = match (c, second) {
             ('=', Some('=')) => Some(BinaryOp::Equal),
@@ -198,7 +198,7 @@ impl Lexer<'_> {
         }
     }
 
-    fn bracket(&mut self, c: char) -> Lexed {
+    fn bracket(&mut self, c: char) -> LexResult {
         match c {
             '(' => self.paren_depth += 1,
             ')' => match self.paren_depth.checked_sub(1) {
@@ -227,14 +227,14 @@ impl Lexer<'_> {
         })
     }
 
-    fn token_in_braces(&mut self) -> Lexed {
+    fn token_in_braces(&mut self) -> LexResult {
         let Some(c) = self.bump() else {
             return Err("unexpected end of input inside braces".into());
         };
         match c {
             ',' => Ok(TokenKind::Comma),
-            '"' | '\'' => self.quoted_text(c),
-            '`' => self.raw_text(),
+            '"' | '\'' => self.quoted_string(c),
+            '`' => self.raw_string(),
             '=' if self.accept_any_of("~") => Ok(TokenKind::EqualRegex),
             '=' => Ok(TokenKind::Assign),
             '!' => match self.bump() {
@@ -255,7 +255,7 @@ impl Lexer<'_> {
         }
     }
 
-    fn word_in_brackets(&mut self, first: char) -> Lexed {
+    fn word_in_brackets(&mut self, first: char) -> LexResult {
         if first == ':' {
             return match (self.got_colon, self.expects_duration()) {
                 (_, true) => Err("unexpected colon before duration in duration expression".into()),
@@ -285,7 +285,7 @@ impl Lexer<'_> {
         }
     }
 
-    fn number_or_duration(&mut self) -> Lexed {
+    fn number_or_duration(&mut self) -> LexResult {
         self.at = self.start;
         if self.number() {
             return Ok(TokenKind::Number);
@@ -357,11 +357,11 @@ impl Lexer<'_> {
         !self.accept(is_name_part)
     }
 
-    fn quoted_text(&mut self, delimiter: char) -> Lexed {
+    fn quoted_string(&mut self, delimiter: char) -> LexResult {
         loop {
             match self.bump() {
                 Some('\\') => self.escape(delimiter)?,
-                Some(c) if c == delimiter => return Ok(TokenKind::Text),
+                Some(c) if c == delimiter => return Ok(TokenKind::StringLiteral),
                 Some('\n') | None => return Err("unterminated quoted string".into()),
                 Some(_) => {}
             }
@@ -398,10 +398,10 @@ impl Lexer<'_> {
         Ok(())
     }
 
-    fn raw_text(&mut self) -> Lexed {
+    fn raw_string(&mut self) -> LexResult {
         loop {
             match self.bump() {
-                Some('`') => return Ok(TokenKind::Text),
+                Some('`') => return Ok(TokenKind::StringLiteral),
                 Some(_) => {}
                 None => return Err("unterminated raw string".into()),
             }
@@ -418,15 +418,18 @@ mod tests {
     }
 
     #[test]
-    fn modes_change_what_words_are() {
-        use TokenKind::{Assign, EndOfInput, Identifier, LeftBrace, RightBrace, Text};
-        assert_eq!(kinds("sum{by='x'}")[1..], [LeftBrace, Identifier, Assign, Text, RightBrace, EndOfInput]);
+    fn tokens_depend_on_the_lexer_mode() {
+        use TokenKind::{Assign, EndOfInput, Identifier, LeftBrace, RightBrace, StringLiteral};
+        assert_eq!(
+            kinds("sum{by='x'}")[1..],
+            [LeftBrace, Identifier, Assign, StringLiteral, RightBrace, EndOfInput]
+        );
         assert_eq!(kinds("1.5e3 0x1F 5m")[..3], [TokenKind::Number, TokenKind::Number, TokenKind::Duration]);
         assert_eq!(kinds("a # b\nc"), [Identifier, Identifier, EndOfInput]);
     }
 
     #[test]
-    fn errors_reach_to_the_end() {
+    fn error_token_extends_to_the_end() {
         let last = lex("1 ~ 2 + 3").pop().expect("never empty");
         assert_eq!(last.kind, TokenKind::Error("unexpected character: '~'".into()));
         assert_eq!(last.span, Span::new(2, 9));

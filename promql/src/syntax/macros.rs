@@ -15,7 +15,7 @@ use crate::go_text::quote;
 use crate::span::Span;
 use crate::syntax::ast::{Call, Expr, ExprKind};
 use crate::syntax::check::check;
-use crate::syntax::parser::{Parsed, Parser};
+use crate::syntax::parser::{ParseResult, Parser};
 
 /// The ratio of the standard deviation to the median absolute deviation in a normal distribution.
 const SIGMA: f64 = 1.4826;
@@ -39,7 +39,7 @@ enum Mode {
 
 impl Parser<'_> {
     /// Expands a call if it is a macro, and otherwise returns it unchanged.
-    pub(super) fn written_out(&mut self, expr: Expr) -> Parsed<Expr> {
+    pub(super) fn expand_macro(&mut self, expr: Expr) -> ParseResult<Expr> {
         let ExprKind::Call(Call { function, args }) = &expr.kind else { return Ok(expr) };
         if !matches!(function.id, FunctionId::AnomalyScore | FunctionId::Expected | FunctionId::OutlierScore)
         {
@@ -47,19 +47,19 @@ impl Parser<'_> {
         }
         // Check the call now, because the expansion loses the positions of the arguments.
         check(&expr, self.query)?;
-        let text = self.plain_form(function.id, args)?;
-        let mut plain = self.parse_within(&text).map_err(|e| {
+        let text = self.expansion(function.id, args)?;
+        let mut plain = self.parse_expansion(&text).map_err(|e| {
             let message = format!("{} is too large when written out: {}", function.name, e.message);
             self.error(e.kind, expr.span, message)
         })?;
-        place(&mut plain, expr.span);
+        set_spans(&mut plain, expr.span);
         Ok(plain)
     }
 
-    fn plain_form(&self, id: FunctionId, args: &[Expr]) -> Parsed<String> {
+    fn expansion(&self, id: FunctionId, args: &[Expr]) -> ParseResult<String> {
         let v = operand(&args[0]);
         if id == FunctionId::OutlierScore {
-            let labels: Parsed<Vec<String>> = args[1..].iter().map(|arg| self.label(arg)).collect();
+            let labels: ParseResult<Vec<String>> = args[1..].iter().map(|arg| self.label(arg)).collect();
             return Ok(outlier_score(&v, &labels?.join(", ")));
         }
         let mode = args.get(1).map_or(Ok(Mode::Weekly), |arg| self.mode(arg))?;
@@ -69,8 +69,8 @@ impl Parser<'_> {
         })
     }
 
-    fn mode(&self, arg: &Expr) -> Parsed<Mode> {
-        match text(arg) {
+    fn mode(&self, arg: &Expr) -> ParseResult<Mode> {
+        match string_arg(arg) {
             b"weekly" => Ok(Mode::Weekly),
             b"weekly-agile" => Ok(Mode::WeeklyAgile),
             b"recent" => Ok(Mode::Recent),
@@ -84,8 +84,8 @@ impl Parser<'_> {
     }
 
     /// Validates a label name and quotes it for use after `by`.
-    fn label(&self, arg: &Expr) -> Parsed<String> {
-        let name = text(arg);
+    fn label(&self, arg: &Expr) -> ParseResult<String> {
+        let name = string_arg(arg);
         if name.is_empty() || name == METRIC_NAME.as_bytes() || std::str::from_utf8(name).is_err() {
             let message = format!("invalid label name {} in call to \"outlier_score\"", quote(name));
             return Err(self.error(ParseErrorKind::Check, arg.span, message));
@@ -144,18 +144,18 @@ fn operand(arg: &Expr) -> String {
 }
 
 /// The bytes of an argument that has been checked to be a string literal.
-fn text(arg: &Expr) -> &[u8] {
+fn string_arg(arg: &Expr) -> &[u8] {
     match &arg.without_parens().kind {
-        ExprKind::Text(bytes) => bytes,
+        ExprKind::String(bytes) => bytes,
         _ => &[],
     }
 }
 
 /// Sets the span of all nodes to that of the macro call, so that annotations point at the call.
-fn place(expr: &mut Expr, span: Span) {
+fn set_spans(expr: &mut Expr, span: Span) {
     expr.span = span;
     for child in expr.children_mut() {
-        place(child, span);
+        set_spans(child, span);
     }
 }
 
@@ -163,7 +163,7 @@ fn place(expr: &mut Expr, span: Span) {
 mod tests {
     use crate::{ParseErrorKind, parse};
 
-    fn plain(query: &str) -> String {
+    fn expand(query: &str) -> String {
         parse(query).expect("valid").to_string()
     }
 
@@ -172,37 +172,37 @@ mod tests {
     }
 
     #[test]
-    fn calls_are_written_out() {
+    fn calls_are_expanded() {
         assert_eq!(
-            plain("outlier_score(up, 'job', \"a b\") > 1"),
+            expand("outlier_score(up, 'job', \"a b\") > 1"),
             "(abs(up / on (job, \"a b\") group_left () quantile by (job, \"a b\") (0.5, up) - 1) \
              / on (job, \"a b\") group_left () clamp_min(4 * 1.4826 * quantile by (job, \"a b\") (0.5, \
              abs(up / on (job, \"a b\") group_left () quantile by (job, \"a b\") (0.5, up) - 1)), 0.25)) > 1"
         );
         assert_eq!(
-            plain("anomaly_score(a + b, \"recent\", 3)"),
+            expand("anomaly_score(a + b, \"recent\", 3)"),
             "(abs((a + b) / quantile_over_time(0.5, (a + b)[1d:15m]) - 1) / clamp_min(3 * 1.4826 * \
              quantile_over_time(0.5, abs((a + b) / quantile_over_time(0.5, (a + b)[1d:15m]) - 1)[1d:15m]), 0.2))"
         );
-        assert_eq!(plain("anomaly_score(up)"), plain("anomaly_score(up, 'weekly', 4)"));
+        assert_eq!(expand("anomaly_score(up)"), expand("anomaly_score(up, 'weekly', 4)"));
     }
 
     #[test]
-    fn the_plain_form_is_the_same_query() {
+    fn expansion_round_trips() {
         for query in [
             "-anomaly_score(sum by (job) (rate(x[5m] offset 1h)), 'weekly-agile', -scalar(z)) ^ 2",
             "max_over_time(anomaly_score(-x offset 5m, 'recent', 1 + 2)[1h:])",
             "x / expected(x @ end()) or expected({__name__=~'a|b'}, 'weekly-agile')",
             "outlier_score(anomaly_score(x, 'recent'))",
         ] {
-            let text = plain(query);
-            assert_eq!(plain(&text), text, "{query}");
+            let text = expand(query);
+            assert_eq!(expand(&text), text, "{query}");
         }
     }
 
     #[test]
-    fn errors_name_the_place_and_what_is_expected() {
-        for (query, wanted) in [
+    fn errors_have_a_position_and_an_expectation() {
+        for (query, expected_error) in [
             (
                 "anomaly_score()",
                 "1:1: parse error: expected at least 1 argument(s) in call to \"anomaly_score\", got 0",
@@ -228,12 +228,12 @@ mod tests {
                 "1:18: parse error: invalid label name \"\" in call to \"outlier_score\"",
             ),
         ] {
-            assert_eq!(error(query), wanted);
+            assert_eq!(error(query), expected_error);
         }
     }
 
     #[test]
-    fn what_is_written_out_counts() {
+    fn expansion_counts_against_the_limits() {
         let nested = format!("{}x{}", "expected(".repeat(20), ")".repeat(20));
         let many = vec!["expected(x)"; 50].join(" + ");
         let long = format!("expected({})", vec!["x"; 400].join(" + "));
@@ -246,7 +246,7 @@ mod tests {
 
     /// Annotations about the arguments must point into the original query, not into the expansion.
     #[test]
-    fn all_parts_stand_where_the_call_does() {
+    fn expanded_nodes_have_the_span_of_the_call() {
         let expr = parse("1 + expected(rate(x[5m]))").expect("valid");
         let mut open = vec![expr.children()[1]];
         while let Some(part) = open.pop() {

@@ -56,7 +56,7 @@ pub fn parse_label_filter(text: &str) -> Result<Vec<Matcher>, ParseError> {
     Ok(lone_selector(text)?.0.matchers)
 }
 
-fn lone_selector(text: &str) -> Parsed<(VectorSelector, Span)> {
+fn lone_selector(text: &str) -> ParseResult<(VectorSelector, Span)> {
     let mut parser = Parser::new(text, &ParseLimits::default())?;
     let selector = parser.vector_selector()?;
     if parser.peek() != &TokenKind::EndOfInput {
@@ -76,17 +76,17 @@ pub(super) struct Parser<'a> {
     bytes: usize,
 }
 
-pub(super) type Parsed<T> = Result<T, ParseError>;
+pub(super) type ParseResult<T> = Result<T, ParseError>;
 
 impl<'a> Parser<'a> {
-    fn new(query: &'a str, limits: &ParseLimits) -> Parsed<Self> {
+    fn new(query: &'a str, limits: &ParseLimits) -> ParseResult<Self> {
         let (tokens, limits) = (Vec::new(), *limits);
         let mut parser = Self { query, tokens, next: 0, limits, nesting: 0, operators: 0, bytes: 0 };
-        parser.read_words()?;
+        parser.tokenize()?;
         Ok(parser)
     }
 
-    fn read_words(&mut self) -> Parsed<()> {
+    fn tokenize(&mut self) -> ParseResult<()> {
         self.bytes += self.query.len();
         if self.bytes > self.limits.query_bytes_max {
             let (length, max) = (self.bytes, self.limits.query_bytes_max);
@@ -101,9 +101,9 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a macro expansion, counting it against the limits of the enclosing query.
-    pub(super) fn parse_within(&mut self, text: &str) -> Parsed<Expr> {
+    pub(super) fn parse_expansion(&mut self, text: &str) -> ParseResult<Expr> {
         let mut parser = Parser { query: text, tokens: Vec::new(), next: 0, ..*self };
-        parser.read_words()?;
+        parser.tokenize()?;
         let expr = parser.expression(0)?;
         (self.operators, self.bytes) = (parser.operators, parser.bytes);
         Ok(expr)
@@ -186,12 +186,12 @@ impl<'a> Parser<'a> {
         self.syntax_error(token.span, message)
     }
 
-    pub(super) fn expect(&mut self, kind: &TokenKind, context: &str, expected: &str) -> Parsed<()> {
+    pub(super) fn expect(&mut self, kind: &TokenKind, context: &str, expected: &str) -> ParseResult<()> {
         if self.accept(kind) { Ok(()) } else { Err(self.unexpected(context, expected)) }
     }
 
     /// Runs `parse` one nesting level deeper. Fails if that exceeds the limit.
-    pub(super) fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> Parsed<T>) -> Parsed<T> {
+    pub(super) fn nested<T>(&mut self, parse: impl FnOnce(&mut Self) -> ParseResult<T>) -> ParseResult<T> {
         if self.nesting >= self.limits.nesting_max {
             let max = self.limits.nesting_max;
             let message = format!("expression is nested more than {max} levels deep (nesting_max)");
@@ -204,7 +204,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Counts an operator or modifier, which makes the tree one level deeper.
-    pub(super) fn count_operator(&mut self) -> Parsed<()> {
+    pub(super) fn count_operator(&mut self) -> ParseResult<()> {
         self.operators += 1;
         if self.operators > self.limits.operators_max {
             let max = self.limits.operators_max;
@@ -217,7 +217,7 @@ impl<'a> Parser<'a> {
     // Expressions.
 
     /// Parses an expression whose operators have a precedence of at least `precedence_min`.
-    fn expression(&mut self, precedence_min: u8) -> Parsed<Expr> {
+    fn expression(&mut self, precedence_min: u8) -> ParseResult<Expr> {
         self.nested(|parser| {
             let mut left = parser.operand()?;
             while let ControlFlow::Continue(op) = parser.next_operator(precedence_min) {
@@ -235,7 +235,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    fn binary(&mut self, left: Expr, op: BinaryOp) -> Parsed<Expr> {
+    fn binary(&mut self, left: Expr, op: BinaryOp) -> ParseResult<Expr> {
         self.advance();
         let return_bool = self.accept_keyword(Keyword::Bool);
         let matching = self.vector_matching(op)?;
@@ -246,7 +246,7 @@ impl<'a> Parser<'a> {
         Ok(Expr { span, kind: ExprKind::Binary(Box::new(binary)) })
     }
 
-    fn vector_matching(&mut self, op: BinaryOp) -> Parsed<VectorMatching> {
+    fn vector_matching(&mut self, op: BinaryOp) -> ParseResult<VectorMatching> {
         let mut matching = VectorMatching::default();
         if op.is_set() {
             matching.cardinality = Cardinality::ManyToMany;
@@ -285,7 +285,7 @@ impl<'a> Parser<'a> {
         Ok(matching)
     }
 
-    fn fill_value(&mut self) -> Parsed<f64> {
+    fn fill_value(&mut self) -> ParseResult<f64> {
         self.expect(&TokenKind::LeftParen, "fill modifier", "\"(\"")?;
         let value = self.signed_number()?.ok_or_else(|| self.unexpected("fill modifier", "number"))?;
         self.expect(&TokenKind::RightParen, "fill modifier", "\")\"")?;
@@ -293,7 +293,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a unary expression, or a primary expression with its modifiers.
-    fn operand(&mut self) -> Parsed<Expr> {
+    fn operand(&mut self) -> ParseResult<Expr> {
         let op = match self.peek() {
             TokenKind::Operator(BinaryOp::Add) => UnaryOp::Plus,
             TokenKind::Operator(BinaryOp::Subtract) => UnaryOp::Minus,
@@ -314,13 +314,13 @@ impl<'a> Parser<'a> {
         Ok(Expr { span, kind: ExprKind::Unary(op, Box::new(inner)) })
     }
 
-    fn primary(&mut self) -> Parsed<Expr> {
+    fn primary(&mut self) -> ParseResult<Expr> {
         let start = self.span().start;
         let kind = match *self.peek() {
             TokenKind::Number | TokenKind::Duration => {
                 ExprKind::Number(self.number_literal()?.expect("a number is next"))
             }
-            TokenKind::Text => ExprKind::Text(self.string_literal()?),
+            TokenKind::StringLiteral => ExprKind::String(self.string_literal()?),
             TokenKind::LeftParen => {
                 self.advance();
                 let inner = self.expression(0)?;
@@ -349,7 +349,7 @@ impl<'a> Parser<'a> {
         Ok(Expr { span: self.span_from(start), kind })
     }
 
-    fn call(&mut self) -> Parsed<ExprKind> {
+    fn call(&mut self) -> ParseResult<ExprKind> {
         let name_span = self.advance();
         let name = self.text(name_span);
         let args = self.arguments()?;
@@ -358,12 +358,12 @@ impl<'a> Parser<'a> {
             self.syntax_error(name_span, message)
         })?;
         let call = ExprKind::Call(Call { function, args });
-        let plain = self.written_out(Expr { span: self.span_from(name_span.start), kind: call })?;
-        Ok(plain.kind)
+        let expanded = self.expand_macro(Expr { span: self.span_from(name_span.start), kind: call })?;
+        Ok(expanded.kind)
     }
 
     /// `(a, b, c)`
-    fn arguments(&mut self) -> Parsed<Vec<Expr>> {
+    fn arguments(&mut self) -> ParseResult<Vec<Expr>> {
         self.expect(&TokenKind::LeftParen, "", "")?;
         let mut args = Vec::new();
         if self.accept(&TokenKind::RightParen) {
@@ -383,7 +383,7 @@ impl<'a> Parser<'a> {
         Ok(args)
     }
 
-    fn aggregate(&mut self, op: AggregateOp) -> Parsed<ExprKind> {
+    fn aggregate(&mut self, op: AggregateOp) -> ParseResult<ExprKind> {
         let start = self.advance().start;
         let before = self.grouping()?;
         let mut args = self.arguments()?;
@@ -392,13 +392,13 @@ impl<'a> Parser<'a> {
             None => self.grouping()?.unwrap_or(Grouping::By(Vec::new())),
         };
         let span = self.span_from(start);
-        let wanted = if op.param_type().is_some() { 2 } else { 1 };
+        let expected_args = if op.param_type().is_some() { 2 } else { 1 };
         if args.is_empty() {
             return Err(self.syntax_error(span, "no arguments for aggregate expression provided"));
         }
-        if args.len() != wanted {
+        if args.len() != expected_args {
             let message = format!(
-                "wrong number of arguments for aggregate expression provided, expected {wanted}, got {}",
+                "wrong number of arguments for aggregate expression provided, expected {expected_args}, got {}",
                 args.len()
             );
             return Err(self.syntax_error(span, message));
@@ -408,7 +408,7 @@ impl<'a> Parser<'a> {
         Ok(ExprKind::Aggregate(Box::new(aggregate)))
     }
 
-    fn grouping(&mut self) -> Parsed<Option<Grouping>> {
+    fn grouping(&mut self) -> ParseResult<Option<Grouping>> {
         if self.accept_keyword(Keyword::By) {
             Ok(Some(Grouping::By(self.grouping_labels()?)))
         } else if self.accept_keyword(Keyword::Without) {
@@ -419,7 +419,7 @@ impl<'a> Parser<'a> {
     }
 
     /// `(a, "b c", d)`
-    fn grouping_labels(&mut self) -> Parsed<Vec<String>> {
+    fn grouping_labels(&mut self) -> ParseResult<Vec<String>> {
         let context = "grouping opts";
         self.expect(&TokenKind::LeftParen, context, "\"(\"")?;
         let mut labels = Vec::new();
@@ -433,9 +433,9 @@ impl<'a> Parser<'a> {
         Ok(labels)
     }
 
-    fn grouping_label(&mut self) -> Parsed<String> {
+    fn grouping_label(&mut self) -> ParseResult<String> {
         match self.peek() {
-            TokenKind::Text => {
+            TokenKind::StringLiteral => {
                 let span = self.span();
                 let bytes = self.string_literal()?;
                 let valid = String::from_utf8(bytes).ok().filter(|name| !name.is_empty());
@@ -456,7 +456,7 @@ impl<'a> Parser<'a> {
     // Literals.
 
     /// Parses a number, or a duration as seconds. Consumes nothing if the next token is neither.
-    pub(super) fn number_literal(&mut self) -> Parsed<Option<NumberLiteral>> {
+    pub(super) fn number_literal(&mut self) -> ParseResult<Option<NumberLiteral>> {
         let span = self.span();
         let text = self.text(span);
         let literal = match self.peek() {
@@ -476,7 +476,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses a number or duration with an optional sign.
-    pub(super) fn signed_number(&mut self) -> Parsed<Option<f64>> {
+    pub(super) fn signed_number(&mut self) -> ParseResult<Option<f64>> {
         let negative = self.peek() == &TokenKind::Operator(BinaryOp::Subtract);
         if negative || self.peek() == &TokenKind::Operator(BinaryOp::Add) {
             self.advance();
@@ -485,7 +485,7 @@ impl<'a> Parser<'a> {
         Ok(self.number_literal()?.map(|literal| sign * literal.value))
     }
 
-    pub(super) fn string_literal(&mut self) -> Parsed<Vec<u8>> {
+    pub(super) fn string_literal(&mut self) -> ParseResult<Vec<u8>> {
         let span = self.advance();
         let text = self.text(span);
         let inner = &text[1..text.len() - 1];

@@ -18,7 +18,7 @@ impl Display for Expr {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match &self.kind {
             ExprKind::Number(number) => number.fmt(f),
-            ExprKind::Text(bytes) => f.write_str(&quote(bytes)),
+            ExprKind::String(bytes) => f.write_str(&quote(bytes)),
             ExprKind::VectorSelector(selector) => {
                 write_selector(f, selector)?;
                 write_at(f, &selector.time)?;
@@ -169,13 +169,13 @@ fn label_name(name: &str) -> String {
 
 fn write_selector(f: &mut Formatter<'_>, selector: &VectorSelector) -> fmt::Result {
     f.write_str(&selector.name)?;
-    let says_name = |matcher: &Matcher| {
+    let is_name_matcher = |matcher: &Matcher| {
         !selector.name.is_empty()
             && matcher.name() == METRIC_NAME
             && matcher.op() == MatchOp::Equal
             && matcher.value() == selector.name
     };
-    let matchers = selector.matchers.iter().filter(|matcher| !says_name(matcher));
+    let matchers = selector.matchers.iter().filter(|matcher| !is_name_matcher(matcher));
     let mut texts: Vec<String> = matchers
         .map(|m| format!("{}{}{}", label_name(m.name()), m.op(), quote(m.value().as_bytes())))
         .collect();

@@ -8,15 +8,15 @@ use crate::syntax::ast::{
     At, BinaryOp, DurationSetting, Expr, ExprKind, Extension, MatrixSelector, Subquery, TimeModifiers,
     VectorSelector,
 };
-use crate::syntax::parser::{Parsed, Parser};
+use crate::syntax::parser::{ParseResult, Parser};
 use crate::syntax::token::{Keyword, TokenKind};
 
-const AFTER_NOTHING_ELSE: &str =
+const MISPLACED_MODIFIER: &str =
     "must be preceded by an instant vector selector or range vector selector or a subquery";
 
 impl Parser<'_> {
     /// `name`, `name{...}` or `{...}`.
-    pub(super) fn vector_selector(&mut self) -> Parsed<(VectorSelector, Span)> {
+    pub(super) fn vector_selector(&mut self) -> ParseResult<(VectorSelector, Span)> {
         let start = self.span().start;
         let mut selector = VectorSelector {
             name: String::new(),
@@ -24,7 +24,7 @@ impl Parser<'_> {
             time: TimeModifiers::default(),
             extension: None,
         };
-        if self.names_metric() {
+        if self.at_metric_name() {
             let span = self.advance();
             selector.name = self.text(span).into();
         } else if self.peek() != &TokenKind::LeftBrace {
@@ -42,7 +42,7 @@ impl Parser<'_> {
     }
 
     /// Whether the next token can be a metric name. Many keywords can.
-    fn names_metric(&self) -> bool {
+    fn at_metric_name(&self) -> bool {
         match self.peek() {
             TokenKind::Identifier | TokenKind::MetricIdentifier | TokenKind::Aggregate(_) => true,
             TokenKind::Operator(op) => op.is_set(),
@@ -55,7 +55,7 @@ impl Parser<'_> {
     }
 
     /// Parses the matchers after an opening brace, and consumes the closing brace.
-    fn label_matchers(&mut self) -> Parsed<Vec<Matcher>> {
+    fn label_matchers(&mut self) -> ParseResult<Vec<Matcher>> {
         let context = "label matching";
         let mut matchers = Vec::new();
         while !self.accept(&TokenKind::RightBrace) {
@@ -68,12 +68,12 @@ impl Parser<'_> {
         Ok(matchers)
     }
 
-    fn label_matcher(&mut self) -> Parsed<Matcher> {
+    fn label_matcher(&mut self) -> ParseResult<Matcher> {
         let context = "label matching";
         let span = self.span();
-        let quoted = self.peek() == &TokenKind::Text;
+        let quoted = self.peek() == &TokenKind::StringLiteral;
         let name = match self.peek() {
-            TokenKind::Text => self.matcher_text()?,
+            TokenKind::StringLiteral => self.matcher_string()?,
             TokenKind::Identifier => {
                 self.advance();
                 self.text(span).to_owned()
@@ -93,16 +93,16 @@ impl Parser<'_> {
             _ => return Err(self.unexpected(context, "label matching operator")),
         };
         self.advance();
-        if self.peek() != &TokenKind::Text {
+        if self.peek() != &TokenKind::StringLiteral {
             return Err(self.unexpected(context, "string"));
         }
-        let value = self.matcher_text()?;
+        let value = self.matcher_string()?;
         Matcher::new(&name, op, &value)
             .map_err(|e| self.syntax_error(self.span_from(span.start), e.to_string()))
     }
 
     /// Parses a string literal that must be valid UTF-8, as all labels are.
-    fn matcher_text(&mut self) -> Parsed<String> {
+    fn matcher_string(&mut self) -> ParseResult<String> {
         let span = self.span();
         let bytes = self.string_literal()?;
         String::from_utf8(bytes)
@@ -110,7 +110,7 @@ impl Parser<'_> {
     }
 
     /// Parses all ranges and modifiers that follow an operand.
-    pub(super) fn modifiers(&mut self, mut expr: Expr) -> Parsed<Expr> {
+    pub(super) fn modifiers(&mut self, mut expr: Expr) -> ParseResult<Expr> {
         loop {
             match self.peek() {
                 TokenKind::LeftBracket => expr = self.range_or_subquery(expr)?,
@@ -124,7 +124,7 @@ impl Parser<'_> {
         }
     }
 
-    fn range_or_subquery(&mut self, expr: Expr) -> Parsed<Expr> {
+    fn range_or_subquery(&mut self, expr: Expr) -> ParseResult<Expr> {
         let bracket = self.advance().start;
         let range = self.duration_in_brackets("subquery or range selector")?;
         let start = expr.span.start;
@@ -153,12 +153,12 @@ impl Parser<'_> {
         Ok(Expr { span: self.span_from(start), kind })
     }
 
-    fn offset(&mut self, expr: &mut Expr) -> Parsed<()> {
+    fn offset(&mut self, expr: &mut Expr) -> ParseResult<()> {
         self.advance();
         let offset = self.offset_duration()?;
         let end = self.span_from(expr.span.start);
         let Some(time) = time_modifiers(expr) else {
-            return Err(self.syntax_error(expr.span, format!("offset modifier {AFTER_NOTHING_ELSE}")));
+            return Err(self.syntax_error(expr.span, format!("offset modifier {MISPLACED_MODIFIER}")));
         };
         if time.offset.is_some() {
             return Err(self.syntax_error(expr.span, "offset may not be set multiple times"));
@@ -170,7 +170,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn at(&mut self, expr: &mut Expr) -> Parsed<()> {
+    fn at(&mut self, expr: &mut Expr) -> ParseResult<()> {
         self.advance();
         let at = match self.peek() {
             TokenKind::Keyword(keyword @ (Keyword::Start | Keyword::End)) => {
@@ -196,7 +196,7 @@ impl Parser<'_> {
         };
         let end = self.span_from(expr.span.start);
         let Some(time) = time_modifiers(expr) else {
-            return Err(self.syntax_error(expr.span, format!("@ modifier {AFTER_NOTHING_ELSE}")));
+            return Err(self.syntax_error(expr.span, format!("@ modifier {MISPLACED_MODIFIER}")));
         };
         if time.at.is_some() {
             return Err(self.syntax_error(expr.span, "@ <timestamp> may not be set multiple times"));
@@ -206,7 +206,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    fn extension(&mut self, expr: &mut Expr, extension: Extension) -> Parsed<()> {
+    fn extension(&mut self, expr: &mut Expr, extension: Extension) -> ParseResult<()> {
         self.advance();
         let name = extension.name();
         let end = self.span_from(expr.span.start);

@@ -19,7 +19,7 @@ fn explicit(expr: &Expr) -> String {
 }
 
 #[test]
-fn precedence_is_prometheuss() {
+fn precedence_matches_prometheus() {
     for (query, wanted) in [
         ("a + b * c", "(a + (b * c))"),
         ("a - b - c", "((a - b) - c)"),
@@ -37,7 +37,7 @@ fn precedence_is_prometheuss() {
 }
 
 #[test]
-fn nodes_know_their_bytes() {
+fn nodes_have_source_spans() {
     let query = "sum by (a) (rate(x[5m] offset 1m)) > 1";
     let expr = parse(query).expect("valid");
     let ExprKind::Binary(binary) = &expr.kind else { panic!("a comparison") };
@@ -78,7 +78,7 @@ fn names_may_be_reserved_words_or_quoted() {
 }
 
 #[test]
-fn selectors_of_the_api() {
+fn parses_api_selectors() {
     assert_eq!(parse_selector("up{a!=\"b\"}").expect("valid").len(), 2);
     assert_eq!(
         parse_selector("{a=~\".*\"}").expect_err("too wide").message,
@@ -90,7 +90,7 @@ fn selectors_of_the_api() {
 }
 
 #[test]
-fn limits_are_errors() {
+fn exceeding_a_limit_is_an_error() {
     let too_large = |query: &str| {
         let limits = ParseLimits { query_bytes_max: 1 << 20, ..ParseLimits::default() };
         parse_with_limits(query, &limits).expect_err("too large").kind
@@ -112,8 +112,8 @@ fn limits_are_errors() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the size of the stack is what is tested")]
 fn the_deepest_query_fits_a_small_stack() {
-    struct Nothing;
-    impl crate::Source for Nothing {
+    struct EmptySource;
+    impl crate::Queryable for EmptySource {
         fn select(
             &self,
             _: &crate::SelectorRequest,
@@ -131,7 +131,7 @@ fn the_deepest_query_fits_a_small_stack() {
             assert_eq!(parse(&expr.to_string()).expect("valid").to_string(), expr.to_string());
             let params = crate::EvalParams::instant(saturn_model::TimestampMs(0));
             assert!(!crate::selector_requests(&expr, &params).is_empty());
-            evaluate(&expr, &params, &Nothing, &|| false).expect("nothing to fail on");
+            evaluate(&expr, &params, &EmptySource, &|| false).expect("nothing to fail on");
         }
     };
     let thread = std::thread::Builder::new().stack_size(2 << 20).spawn(work).expect("a thread starts");

@@ -23,7 +23,7 @@ pub(crate) enum TokenKind {
     Number,
     Duration,
     /// A string literal, with its quotes.
-    Text,
+    StringLiteral,
     LeftParen,
     RightParen,
     LeftBrace,
@@ -111,7 +111,7 @@ impl TokenKind {
             TokenKind::MetricIdentifier => format!("metric identifier \"{text}\""),
             TokenKind::Number => format!("number {}", shorten(text)),
             TokenKind::Duration => format!("duration {}", shorten(text)),
-            TokenKind::Text => format!("string {}", shorten(text)),
+            TokenKind::StringLiteral => format!("string {}", shorten(text)),
             TokenKind::Operator(_) | TokenKind::EqualRegex | TokenKind::NotEqualRegex | TokenKind::At => {
                 format!("<op:{text}>")
             }

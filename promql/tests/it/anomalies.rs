@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use saturn_model::{Labels, SeriesColumns, TimestampMs};
-use saturn_promql::promqltest::Store;
+use saturn_promql::promqltest::TestStore;
 use saturn_promql::{EvalParams, Value, evaluate, parse};
 
 use crate::scripts::report;
@@ -17,26 +17,26 @@ const STEP_MS: i64 = 5 * 60_000;
 const LATE: usize = 6;
 
 #[derive(Default)]
-struct Figures {
-    right: usize,
-    wrong: usize,
-    found: usize,
+struct DetectionStats {
+    true_alerts: usize,
+    false_alerts: usize,
+    detected: usize,
     anomalies: usize,
 }
 
-impl Figures {
+impl DetectionStats {
     fn precision(&self) -> f64 {
-        self.right as f64 / (self.right + self.wrong) as f64
+        self.true_alerts as f64 / (self.true_alerts + self.false_alerts) as f64
     }
 
     fn recall(&self) -> f64 {
-        self.found as f64 / self.anomalies as f64
+        self.detected as f64 / self.anomalies as f64
     }
 }
 
 /// Runs a range query over the steps, and returns the result by the label `name`.
 fn query(text: &str, series: &[Series], steps: Range<usize>) -> BTreeMap<String, SeriesColumns> {
-    let mut store = Store::default();
+    let mut store = TestStore::default();
     for one in series {
         let labels = Labels::from_pairs([("__name__", "m"), ("name", &one.name)]).expect("valid");
         store.insert(labels, (0..).step_by(STEP_MS as usize).zip(one.values.iter().copied()).collect());
@@ -72,36 +72,36 @@ fn alerts(scores: &SeriesColumns) -> Vec<(usize, usize)> {
     found
 }
 
-fn judge(what: &str, text: &str, series: &[Series], steps: Range<usize>) -> Figures {
+fn measure(description: &str, text: &str, series: &[Series], steps: Range<usize>) -> DetectionStats {
     let scores = query(text, series, steps);
-    let mut figures = Figures::default();
+    let mut stats = DetectionStats::default();
     for one in series {
         let fired = alerts(&scores[&one.name]);
         let touches = |(a, b): (usize, usize), (start, end): (usize, usize)| a <= end + LATE && b >= start;
         let is_right = |alert: &&(usize, usize)| one.anomalies.iter().any(|mark| touches(**alert, *mark));
         let right = fired.iter().filter(is_right).count();
-        figures.right += right;
-        figures.wrong += fired.len() - right;
-        figures.found +=
+        stats.true_alerts += right;
+        stats.false_alerts += fired.len() - right;
+        stats.detected +=
             one.anomalies.iter().filter(|mark| fired.iter().any(|alert| touches(*alert, **mark))).count();
-        figures.anomalies += one.anomalies.len();
+        stats.anomalies += one.anomalies.len();
     }
-    let Figures { right, wrong, found, anomalies } = figures;
-    let (precision, recall) = (figures.precision(), figures.recall());
+    let DetectionStats { true_alerts: right, false_alerts: wrong, detected: found, anomalies } = stats;
+    let (precision, recall) = (stats.precision(), stats.recall());
     report(&format!(
-        "{what}: precision {precision:.2} ({right} alerts right, {wrong} false), recall {recall:.2} ({found} of {anomalies})"
+        "{description}: precision {precision:.2} ({right} alerts right, {wrong} false), recall {recall:.2} ({found} of {anomalies})"
     ));
-    figures
+    stats
 }
 
 /// Asserts the precision and recall that the method achieves outside PromQL, minus two percentage points.
 fn expect(mode: &str, difficulty: Difficulty, precision_percent: f64, recall_percent: f64) {
     let text = format!("anomaly_score(m, \"{mode}\")");
-    let what = format!("{mode}, {}", if difficulty == Difficulty::Easy { "easy" } else { "hard" });
-    let figures = judge(&what, &text, &generate(difficulty), TEST..POINTS);
+    let description = format!("{mode}, {}", if difficulty == Difficulty::Easy { "easy" } else { "hard" });
+    let stats = measure(&description, &text, &generate(difficulty), TEST..POINTS);
     let percent = |share: f64| (share * 100.0).round();
-    assert!(percent(figures.precision()) >= precision_percent - 2.0, "{what}: too many false alerts");
-    assert!(percent(figures.recall()) >= recall_percent - 2.0, "{what}: too few anomalies found");
+    assert!(percent(stats.precision()) >= precision_percent - 2.0, "{description}: too many false alerts");
+    assert!(percent(stats.recall()) >= recall_percent - 2.0, "{description}: too few anomalies found");
 }
 
 #[test]
@@ -148,6 +148,6 @@ fn outliers_among_hosts() {
         host.values[start..start + 12].iter_mut().for_each(|value| *value *= factor);
         host.anomalies.push((start, start + 12));
     }
-    let figures = judge("outliers", "outlier_score(m)", &hosts, 0..2 * WEEK);
-    assert!(figures.wrong == 0 && figures.found == 20);
+    let stats = measure("outliers", "outlier_score(m)", &hosts, 0..2 * WEEK);
+    assert!(stats.false_alerts == 0 && stats.detected == 20);
 }

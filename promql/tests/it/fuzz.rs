@@ -147,7 +147,7 @@ fn input(random: &mut Random, corpus: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-fn parser_keeps_its_promises() {
+fn parser_properties_hold() {
     let (corpus, mut random) = (corpus(), Random(1));
     corpus.iter().for_each(|query| fuzz::parser(query));
     for _ in 0..INPUTS {
@@ -156,7 +156,7 @@ fn parser_keeps_its_promises() {
 }
 
 #[test]
-fn evaluator_keeps_its_promises() {
+fn evaluator_properties_hold() {
     let (corpus, mut random) = (corpus(), Random(2));
     let when = |random: &mut Random| random.next().to_le_bytes()[..4].to_vec();
     for query in &corpus {

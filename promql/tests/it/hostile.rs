@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use saturn_model::{Labels, SeriesColumns, TimestampMs};
 use saturn_promql::{
-    EvalError, EvalParams, ParseLimits, SelectorRequest, Source, SourceError, evaluate, parse,
+    EvalError, EvalParams, ParseLimits, Queryable, SelectorRequest, SourceError, evaluate, parse,
     parse_with_limits,
 };
 
@@ -21,7 +21,7 @@ fn cpu_ms() -> f64 {
 
 /// Runs `f` and asserts that it is cheap. A slow run is repeated and the fastest counts, because other load
 /// may have disturbed it.
-fn cheaply<T>(what: &str, f: impl Fn() -> T) -> T {
+fn assert_cheap<T>(description: &str, f: impl Fn() -> T) -> T {
     let mut quickest = f64::MAX;
     for _ in 0..20 {
         let begin = cpu_ms();
@@ -31,11 +31,11 @@ fn cheaply<T>(what: &str, f: impl Fn() -> T) -> T {
             return result;
         }
     }
-    panic!("{what} took {quickest} ms of CPU");
+    panic!("{description} took {quickest} ms of CPU");
 }
 
 /// The hostile queries, each with a word of the error that is expected when the length limit is raised.
-fn texts() -> Vec<(&'static str, String, &'static str)> {
+fn hostile_queries() -> Vec<(&'static str, String, &'static str)> {
     vec![
         ("100,000 parentheses", format!("{}1{}", "(".repeat(100_000), ")".repeat(100_000)), "nest"),
         ("100,000 open parentheses", "(".repeat(100_000), "nest"),
@@ -50,32 +50,38 @@ fn texts() -> Vec<(&'static str, String, &'static str)> {
 }
 
 #[test]
-fn texts_are_refused_by_their_length() {
+fn long_queries_are_rejected() {
     let alternatives: Vec<String> = (0..100_000).map(|i| format!("a{i}.*b")).collect();
     let regex = format!("m{{a=~\"{}\"}}", alternatives.join("|"));
     let mega = format!("m{{a=\"{}\"}}", "x".repeat(1 << 20));
-    let long = texts().into_iter().filter(|(_, text, _)| text.len() > 16 << 10);
-    for (what, text, _) in long.chain([("1 MiB", mega, ""), ("a regex of 100,000 alternations", regex, "")]) {
-        let error = cheaply(what, || parse(&text).expect_err("refused"));
+    let long = hostile_queries().into_iter().filter(|(_, text, _)| text.len() > 16 << 10);
+    for (description, text, _) in
+        long.chain([("1 MiB", mega, ""), ("a regex of 100,000 alternations", regex, "")])
+    {
+        let error = assert_cheap(description, || parse(&text).expect_err("refused"));
         let error = error.to_string();
-        assert!(error.contains("16384"), "{what}: {}", &error[..error.len().min(300)]);
+        assert!(error.contains("16384"), "{description}: {}", &error[..error.len().min(300)]);
     }
 }
 
 #[test]
-fn texts_are_refused_by_their_form() {
+fn complex_queries_are_rejected() {
     let limits = ParseLimits { query_bytes_max: 4 << 20, ..ParseLimits::default() };
-    for (what, text, word) in texts() {
-        let error = cheaply(what, || parse_with_limits(&text, &limits).expect_err("refused"));
+    for (description, text, word) in hostile_queries() {
+        let error = assert_cheap(description, || parse_with_limits(&text, &limits).expect_err("refused"));
         let error = error.to_string();
-        assert!(error.len() < 1000 && error.contains(word), "{what}: {}", &error[..error.len().min(300)]);
+        assert!(
+            error.len() < 1000 && error.contains(word),
+            "{description}: {}",
+            &error[..error.len().min(300)]
+        );
     }
 }
 
 /// A source with one series that has a sample every minute for a day.
 struct Day;
 
-impl Source for Day {
+impl Queryable for Day {
     fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
         let timestamps: Vec<i64> = (0..1440).map(|minute| minute * 60_000).collect();
         let values = vec![1.0; timestamps.len()];
@@ -98,7 +104,7 @@ fn evaluations_stay_within_their_memory() {
         "sum_over_time(vector(1)[100y:1ms])",
         "max_over_time(rate(max_over_time(m[1y:1ms])[1y:1ms])[1y:1ms])",
     ] {
-        let error = cheaply(query, || run(query).expect_err("too much"));
+        let error = assert_cheap(query, || run(query).expect_err("too much"));
         assert!(matches!(error, EvalError::TooManySamples { .. }), "{query}: {error}");
     }
     for query in [
@@ -113,6 +119,6 @@ fn evaluations_stay_within_their_memory() {
         "label_replace(m, \"x\", \"$1$1$1$1\", \"__name__\", \"(.*)\")",
     ] {
         // Whether the query succeeds or is rejected, it must be cheap.
-        let _ = cheaply(query, || run(query).map(|result| result.value));
+        let _ = assert_cheap(query, || run(query).map(|result| result.value));
     }
 }

@@ -9,7 +9,9 @@ use saturn_model::{
     is_stale_nan,
 };
 use saturn_promql::ast::{DurationExpr, DurationExprKind, DurationSetting, Expr, ExprKind, TimeModifiers};
-use saturn_promql::promqltest::{Aggregating, Announced, Store, almost_equal, points, same_histogram};
+use saturn_promql::promqltest::{
+    CheckedSource, PushdownSource, TestStore, almost_equal, points, same_histogram,
+};
 use saturn_promql::{
     DataRequest, EvalParams, Executor, NameRemoval, SampleValue, Span, Value, data_requests, evaluate,
     evaluate_on, parse, parse_duration, parse_selector, selector_requests,
@@ -145,7 +147,7 @@ fn vector() -> BoxedStrategy<String> {
 fn erase(expr: &mut Expr) {
     expr.span = Span::default();
     match &mut expr.kind {
-        ExprKind::Number(_) | ExprKind::Text(_) => {}
+        ExprKind::Number(_) | ExprKind::String(_) => {}
         ExprKind::VectorSelector(selector) => erase_time(&mut selector.time),
         ExprKind::MatrixSelector(matrix) => {
             erase_setting(&mut matrix.range);
@@ -236,7 +238,7 @@ fn histogram() -> impl Strategy<Value = Histogram> {
     )
 }
 
-fn store() -> impl Strategy<Value = Store> {
+fn store() -> impl Strategy<Value = TestStore> {
     let histograms =
         proptest::collection::btree_map((0..60_i64).prop_map(|i| i * 10_000), histogram(), 0..30);
     let names = prop_oneof![Just("m"), Just("n_total"), Just("h")];
@@ -250,10 +252,10 @@ fn store() -> impl Strategy<Value = Store> {
     })
 }
 
-fn store_of_floats() -> impl Strategy<Value = Store> {
+fn store_of_floats() -> impl Strategy<Value = TestStore> {
     let series = (prop_oneof![Just("m"), Just("n_total"), Just("n:rule")], 1..3_u8, 0..2_u8, samples());
     proptest::collection::vec(series, 1..6).prop_map(|series| {
-        let mut store = Store::default();
+        let mut store = TestStore::default();
         for (name, a, b, samples) in series {
             let (a, b) = (a.to_string(), if b == 0 { "" } else { "x1" });
             let labels = Labels::from_pairs([("__name__", name), ("a", a.as_str()), ("b", b)]);
@@ -269,9 +271,9 @@ fn params(start: i64, count: i64, step: i64) -> EvalParams {
 
 /// An executor that splits all work and runs the parts in reverse order, to expose any dependence on order
 /// with a single thread.
-struct Backwards(usize);
+struct ReverseExecutor(usize);
 
-impl Executor for Backwards {
+impl Executor for ReverseExecutor {
     fn parts(&self, _work: usize) -> usize {
         self.0
     }
@@ -311,8 +313,8 @@ fn aggregation_of_a_selector() -> impl Strategy<Value = String> {
 }
 
 /// Evaluates a query and returns its series, or the error message.
-fn answer(expr: &Expr, params: &EvalParams, store: &Store) -> Result<Vec<SeriesColumns>, String> {
-    let source = Announced { store, requests: selector_requests(expr, params) };
+fn run_query(expr: &Expr, params: &EvalParams, store: &TestStore) -> Result<Vec<SeriesColumns>, String> {
+    let source = CheckedSource { store, requests: selector_requests(expr, params) };
     match evaluate(expr, params, &source, &|| false).map_err(|e| e.to_string())?.value {
         value @ (Value::Matrix(_) | Value::Vector(_)) => Ok(columns(value)),
         other => Err(format!("not a vector: {other:?}")),
@@ -408,7 +410,7 @@ fn naive(function: &str, samples: &BTreeMap<i64, f64>, time: i64, range: i64) ->
 
 proptest! {
     #[test]
-    fn what_is_printed_reads_back(query in vector()) {
+    fn printed_queries_round_trip(query in vector()) {
         let mut expr = parse(&query).expect("the strategy makes valid queries");
         let printed = expr.to_string();
         let mut again = parse(&printed).unwrap_or_else(|e| panic!("{query:?} printed as {printed:?}: {e}"));
@@ -418,7 +420,7 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_parsed_or_refused(
+    fn arbitrary_input_is_parsed_or_rejected(
         words in proptest::collection::vec(
             prop_oneof![
                 "\\PC{0,3}",
@@ -443,7 +445,7 @@ proptest! {
     }
 
     #[test]
-    fn a_range_query_is_its_instant_queries(
+    fn range_query_equals_its_instant_queries(
         query in vector(),
         store in store(),
         start in 0..40_i64,
@@ -459,12 +461,12 @@ proptest! {
         range.name_removal = if delayed { NameRemoval::Delayed } else { NameRemoval::Immediate };
         range.lookback_ms = 60_000;
         // Two series may collide at one step or only across steps, so such errors need not agree.
-        let Ok(matrix) = answer(&expr, &range, &store) else { return Ok(()) };
+        let Ok(matrix) = run_query(&expr, &range, &store) else { return Ok(()) };
         let mut columns = Cells::new();
         for i in 0..count {
             let time = TimestampMs(range.start.0 + i * range.step_ms);
             let instant = EvalParams { start: time, end: time, step_ms: 0, ..range.clone() };
-            let column = answer(&expr, &instant, &store);
+            let column = run_query(&expr, &instant, &store);
             columns.extend(cells(&column.unwrap_or_else(|e| panic!("{query} at {time}: {e}"))));
         }
         let got = cells(&matrix);
@@ -472,7 +474,7 @@ proptest! {
     }
 
     #[test]
-    fn parts_make_no_difference(
+    fn parallel_evaluation_equals_sequential(
         left in vector(),
         right in vector(),
         operator in prop_oneof![Just("+"), Just("/ on (a) group_left ()"), Just("or"), Just("and"), Just("> bool")],
@@ -487,9 +489,9 @@ proptest! {
         let expr = expr.expect("the strategy makes valid queries");
         let mut range = params(start * 10_000, count, step * 10_000);
         range.name_removal = if delayed { NameRemoval::Delayed } else { NameRemoval::Immediate };
-        let source = Announced { store: &store, requests: selector_requests(&expr, &range) };
+        let source = CheckedSource { store: &store, requests: selector_requests(&expr, &range) };
         let whole = evaluate(&expr, &range, &source, &|| false);
-        let cut = evaluate_on(&Backwards(parts), &expr, &range, &source, &|| false);
+        let cut = evaluate_on(&ReverseExecutor(parts), &expr, &range, &source, &|| false);
         match (whole, cut) {
             (Ok(whole), Ok(cut)) => {
                 // Debug prints all digits of a float.
@@ -504,7 +506,7 @@ proptest! {
     }
 
     #[test]
-    fn an_aggregation_at_the_source_is_the_evaluators(
+    fn pushdown_equals_normal_evaluation(
         query in aggregation_of_a_selector(),
         store in store(),
         start in 0..40_i64,
@@ -518,11 +520,11 @@ proptest! {
             _ => params(time.0, count, step * 10_000),
         };
         params.lookback_ms = 60_000;
-        let source = Announced { store: &store, requests: selector_requests(&expr, &params) };
+        let source = CheckedSource { store: &store, requests: selector_requests(&expr, &params) };
         let evaluated = evaluate(&expr, &params, &source, &|| false);
         let requests = data_requests(&expr, &params);
         prop_assert!(matches!(requests[..], [DataRequest::Aggregate(_)]), "{} is aggregated", query);
-        let source = Aggregating { store: &store, requests };
+        let source = PushdownSource { store: &store, requests };
         let aggregated = evaluate(&expr, &params, &source, &|| false);
         match (evaluated, aggregated) {
             (Ok(evaluated), Ok(aggregated)) => {
@@ -558,7 +560,7 @@ proptest! {
     ) {
         let query = format!("{function}(n_total[{range_s}s] offset {offset_s}s)");
         let params = params(start * 7_000, count, step * 7_000);
-        let matrix = answer(&parse(&query).expect("valid"), &params, &store).expect("no reason to fail");
+        let matrix = run_query(&parse(&query).expect("valid"), &params, &store).expect("no reason to fail");
         let mut wanted = Cells::new();
         for (labels, samples) in store.floats().filter(|(l, _)| l.metric_name() == "n_total") {
             let keeps_name = matches!(function, "last_over_time" | "first_over_time");

@@ -18,13 +18,13 @@ use saturn_model::varint::{take_varint, unzigzag};
 const INDEX_MAGIC: [u8; 4] = [0xba, 0xaa, 0xd7, 0x00];
 const TOMBSTONES_HEADER: [u8; 5] = [0x01, 0x30, 0xba, 0x30, 1];
 /// Size of the table of contents: six offsets, without their checksum.
-const CONTENTS_BYTES: u8 = 48;
+const TOC_BYTES: u8 = 48;
 /// Series start at multiples of this, and their reference is the offset divided by it.
 const SERIES_ALIGNMENT: u64 = 16;
 
 /// A sequential reader for the series in a block's `index` file.
 #[derive(Debug)]
-pub struct Index<R> {
+pub struct IndexReader<R> {
     file: R,
     symbols: Vec<String>,
     /// The current offset in the file. `end` is the offset at which the series end.
@@ -40,12 +40,12 @@ pub struct BlockSeries {
     /// Sorted by name.
     pub labels: Vec<Label>,
     /// Ascending in time.
-    pub chunks: Vec<ChunkPlace>,
+    pub chunks: Vec<ChunkMeta>,
 }
 
 /// The location and time range of a chunk.
 #[derive(Debug)]
-pub struct ChunkPlace {
+pub struct ChunkMeta {
     /// The timestamps of the first and the last sample, in milliseconds.
     pub times: RangeInclusive<i64>,
     /// The index of the file in the `chunks` directory, from 0.
@@ -63,7 +63,7 @@ fn array<const N: usize>(file: &mut impl Read) -> io::Result<[u8; N]> {
 }
 
 /// Reads a varint. Returns its value and its size in bytes.
-fn length(file: &mut impl Read) -> io::Result<(u64, u64)> {
+fn read_length(file: &mut impl Read) -> io::Result<(u64, u64)> {
     let mut value = 0;
     for at in 0..5 {
         let [byte] = array(file)?;
@@ -76,14 +76,14 @@ fn length(file: &mut impl Read) -> io::Result<(u64, u64)> {
 }
 
 /// Reads `len` bytes and verifies the checksum that follows them.
-fn checked(file: &mut impl Read, len: u64, what: &str) -> io::Result<Vec<u8>> {
+fn read_checksummed(file: &mut impl Read, len: u64, what: &str) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     file.take(len).read_to_end(&mut bytes)?;
-    let is_whole = array(file).is_ok_and(|sum| u32::from_be_bytes(sum) == crc32c::crc32c(&bytes));
-    if is_whole { Ok(bytes) } else { Err(damaged(what)) }
+    let is_valid = array(file).is_ok_and(|sum| u32::from_be_bytes(sum) == crc32c::crc32c(&bytes));
+    if is_valid { Ok(bytes) } else { Err(damaged(what)) }
 }
 
-impl<R: Read + Seek> Index<R> {
+impl<R: Read + Seek> IndexReader<R> {
     /// Opens the index and reads its symbol table.
     ///
     /// # Errors
@@ -94,15 +94,15 @@ impl<R: Read + Seek> Index<R> {
             [magic @ .., 2 | 3] if magic == INDEX_MAGIC => {}
             _ => return Err(io::Error::other("it is not an index of Prometheus 2.1 or newer")),
         }
-        file.seek(SeekFrom::End(-i64::from(CONTENTS_BYTES) - 4))?;
-        let contents = checked(&mut file, CONTENTS_BYTES.into(), "the table of contents")?;
+        file.seek(SeekFrom::End(-i64::from(TOC_BYTES) - 4))?;
+        let contents = read_checksummed(&mut file, TOC_BYTES.into(), "the table of contents")?;
         let offsets: Vec<u64> = contents.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect();
         let at = offsets[1];
         // A section that is not there has the offset 0.
         let end = offsets[2..].iter().copied().filter(|offset| *offset >= at).min().unwrap_or(at);
         file.seek(SeekFrom::Start(offsets[0]))?;
         let len = u32::from_be_bytes(array(&mut file)?);
-        let symbols = symbols(&checked(&mut file, len.into(), "the table of symbols")?);
+        let symbols = symbols(&read_checksummed(&mut file, len.into(), "the table of symbols")?);
         let symbols = symbols.ok_or_else(|| damaged("the table of symbols"))?;
         file.seek(SeekFrom::Start(at))?;
         Ok(Self { file, symbols, at, end })
@@ -120,8 +120,8 @@ impl<R: Read + Seek> Index<R> {
             return Ok(None);
         }
         self.file.seek_relative((start - self.at).cast_signed())?;
-        let (len, len_bytes) = length(&mut self.file)?;
-        let bytes = checked(&mut self.file, len, "a series")?;
+        let (len, len_bytes) = read_length(&mut self.file)?;
+        let bytes = read_checksummed(&mut self.file, len, "a series")?;
         self.at = start + len_bytes + len + 4;
         self.series(number, &bytes).map(Some).ok_or_else(|| damaged("a series"))
     }
@@ -132,13 +132,13 @@ impl<R: Read + Seek> Index<R> {
         let symbol = |number: u64| self.symbols.get(usize::try_from(number).ok()?).cloned();
         let labels = (0..next()?).map(|_| Some(Label { name: symbol(next()?)?, value: symbol(next()?)? }));
         let labels = labels.collect::<Option<_>>()?;
-        let (mut chunks, mut last, mut place) = (Vec::new(), 0_i64, 0_u64);
+        let (mut chunks, mut last, mut chunk_ref) = (Vec::new(), 0_i64, 0_u64);
         for chunk in 0..next()? {
             let first = if chunk == 0 { unzigzag(next()?) } else { last.wrapping_add_unsigned(next()?) };
             last = first.wrapping_add_unsigned(next()?);
-            place = if chunk == 0 { next()? } else { place.wrapping_add_signed(unzigzag(next()?)) };
-            let (file, offset) = (usize::try_from(place >> 32).ok()?, place & 0xffff_ffff);
-            chunks.push(ChunkPlace { times: first..=last, file, offset });
+            chunk_ref = if chunk == 0 { next()? } else { chunk_ref.wrapping_add_signed(unzigzag(next()?)) };
+            let (file, offset) = (usize::try_from(chunk_ref >> 32).ok()?, chunk_ref & 0xffff_ffff);
+            chunks.push(ChunkMeta { times: first..=last, file, offset });
         }
         Some(BlockSeries { number, labels, chunks })
     }
@@ -155,7 +155,7 @@ fn symbols(bytes: &[u8]) -> Option<Vec<String>> {
     (0..count).map(symbol).collect()
 }
 
-impl ChunkPlace {
+impl ChunkMeta {
     /// Adds its samples to a series.
     ///
     /// # Errors
@@ -164,8 +164,8 @@ impl ChunkPlace {
         // Chunks mostly follow each other, so a relative seek keeps the read buffer.
         let distance = self.offset.cast_signed() - file.stream_position()?.cast_signed();
         file.seek_relative(distance)?;
-        let (len, _) = length(file)?;
-        let bytes = checked(file, len + 1, "a chunk")?;
+        let (len, _) = read_length(file)?;
+        let bytes = read_checksummed(file, len + 1, "a chunk")?;
         decode_chunk(bytes[0].into(), &bytes[1..], series).map_err(io::Error::other)
     }
 }
@@ -175,11 +175,11 @@ impl ChunkPlace {
 /// # Errors
 ///
 /// If the file is damaged.
-pub fn deletions(bytes: &[u8]) -> io::Result<HashMap<u64, Vec<RangeInclusive<i64>>>> {
+pub fn parse_tombstones(bytes: &[u8]) -> io::Result<HashMap<u64, Vec<RangeInclusive<i64>>>> {
     let what = "the list of deletions";
     let mut rest = bytes.strip_prefix(&TOMBSTONES_HEADER).ok_or_else(|| damaged(what))?;
     let len = rest.len().saturating_sub(4);
-    let bytes = checked(&mut rest, len as u64, what)?;
+    let bytes = read_checksummed(&mut rest, len as u64, what)?;
     let (mut deleted, mut at) = (HashMap::<u64, Vec<_>>::new(), 0);
     while at < len {
         let mut next = || take_varint(&bytes, &mut at).ok_or_else(|| damaged(what));

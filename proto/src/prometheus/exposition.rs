@@ -7,7 +7,7 @@ const LABELS_MAX: usize = 1000;
 
 /// One sample line.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Line {
+pub struct SampleLine {
     /// The metric name.
     pub name: String,
     /// The labels, in the order of the line.
@@ -18,7 +18,7 @@ pub struct Line {
     pub time: Option<f64>,
 }
 
-impl Line {
+impl SampleLine {
     /// Parses a line that is neither empty nor a comment.
     ///
     /// # Errors
@@ -41,7 +41,7 @@ impl Line {
     fn parse_up_to_comment(line: &str) -> Result<(Self, &str), &'static str> {
         let name_end = line.find(['{', ' ', '\t']).ok_or("it has no value")?;
         let (name, rest) = line.split_at(name_end);
-        if !name.is_empty() && !is_plain(name, ':') {
+        if !name.is_empty() && !is_legacy_name(name, ':') {
             return Err("its name is invalid");
         }
         let (mut name, mut labels) = (name.to_owned(), Vec::new());
@@ -74,7 +74,7 @@ impl Line {
 }
 
 /// Whether a name needs no quotes. Besides letters, digits and `_`, it may have `allowed`.
-pub fn is_plain(name: &str, allowed: char) -> bool {
+pub fn is_legacy_name(name: &str, allowed: char) -> bool {
     name.starts_with(|first: char| !first.is_ascii_digit())
         && name.chars().all(|next| next.is_ascii_alphanumeric() || next == '_' || next == allowed)
 }
@@ -92,10 +92,10 @@ fn parse_labels<'a>(
             return Ok(rest);
         }
         let (name, rest) = match text.strip_prefix('"') {
-            Some(quoted) => parse_text(quoted)?,
+            Some(quoted) => parse_quoted(quoted)?,
             None => {
                 let (name, rest) = text.split_at(text.find('=').ok_or("a label has no value")?);
-                if !is_plain(name.trim_end(), '_') {
+                if !is_legacy_name(name.trim_end(), '_') {
                     return Err("the name of a label is invalid");
                 }
                 (name.trim_end().to_owned(), rest)
@@ -106,7 +106,7 @@ fn parse_labels<'a>(
             continue;
         };
         let quoted = rest.trim_start().strip_prefix('"').ok_or("the value of a label is not in quotes")?;
-        let (value, rest) = parse_text(quoted)?;
+        let (value, rest) = parse_quoted(quoted)?;
         if labels.len() == LABELS_MAX {
             return Err("it has too many labels");
         }
@@ -120,7 +120,7 @@ fn parse_labels<'a>(
 /// # Errors
 ///
 /// If there is no closing quote.
-pub fn parse_text(text: &str) -> Result<(String, &str), &'static str> {
+pub fn parse_quoted(text: &str) -> Result<(String, &str), &'static str> {
     let (mut value, mut chars) = (String::new(), text.char_indices());
     loop {
         match chars.next().ok_or("a quote is not closed")? {
@@ -140,10 +140,10 @@ pub fn put_sample(text: &mut String, labels: &Labels, value: f64) {
     let quoted =
         |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"));
     let metric = labels.metric_name();
-    let has_plain_name = is_plain(metric, ':');
+    let has_plain_name = is_legacy_name(metric, ':');
     let own_name = Some(quoted(metric)).filter(|_| !has_plain_name && !metric.is_empty());
     let pairs = labels.iter().filter(|(name, _)| *name != METRIC_NAME).map(|(name, value)| {
-        let name = if is_plain(name, '_') { name.to_owned() } else { quoted(name) };
+        let name = if is_legacy_name(name, '_') { name.to_owned() } else { quoted(name) };
         format!("{name}={}", quoted(value))
     });
     let pairs: Vec<String> = own_name.into_iter().chain(pairs).collect();
@@ -171,7 +171,7 @@ pub fn put_line(text: &mut String, labels: &Labels, value: f64, timestamp_ms: i6
 }
 
 /// `le` and `quantile` as Prometheus 3 writes them when it scrapes: `1.0`, `0.05`, `1e+06`.
-pub fn bound_text(bound: f64) -> String {
+pub fn format_bound(bound: f64) -> String {
     let scientific = format!("{bound:e}");
     match scientific.split_once('e').map(|(digits, power)| (digits, power.parse().unwrap_or(0_i32))) {
         Some((_, -4..6)) => format!("{:?}", bound + 0.0),
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn lines_of_both_formats_are_read() {
         let pair = |n: &str, v: &str| (n.to_owned(), v.to_owned());
-        let line = |name: &str, labels, value, time| Line { name: name.into(), labels, value, time };
+        let line = |name: &str, labels, value, time| SampleLine { name: name.into(), labels, value, time };
         for (text, expected) in [
             ("a 1", line("a", vec![], 1.0, None)),
             ("a{x=\"1\",y=\"q\\\"\\\\\\n}\",} +Inf 1234", {
@@ -199,7 +199,7 @@ mod tests {
             ("a_bucket{le=\"1\"} 2 # {} 0.6", line("a_bucket", vec![pair("le", "1")], 2.0, None)),
             ("{\"a.b\", \"c.d\"=\"1\"} -4e5", line("a.b", vec![pair("c.d", "1")], -4e5, None)),
         ] {
-            assert_eq!(Line::parse(text), Ok(expected), "{text}");
+            assert_eq!(SampleLine::parse(text), Ok(expected), "{text}");
         }
         for (text, error) in [
             ("a", "it has no value"),
@@ -210,15 +210,15 @@ mod tests {
             ("a x", "its value is no number"),
             ("a 1 x", "its time is no number"),
         ] {
-            assert_eq!(Line::parse(text), Err(error), "{text}");
+            assert_eq!(SampleLine::parse(text), Err(error), "{text}");
         }
-        let labels = Line::parse("b{x=\"1\"} 1").expect("valid").series(&[("x", "2"), ("job", "j")]);
+        let labels = SampleLine::parse("b{x=\"1\"} 1").expect("valid").series(&[("x", "2"), ("job", "j")]);
         assert_eq!(labels.expect("valid").to_string(), "b{job=\"j\", x=\"2\"}");
     }
 
     proptest! {
         #[test]
-        fn written_lines_are_read_as_the_same(
+        fn formatted_lines_round_trip(
             name in "[a-z.é:]{1,6}", pairs in proptest::collection::btree_map("[a-c.\"]{1,3}", "\\PC{1,5}|\n\\\\", 0..4),
             value in any::<f64>().prop_filter("no other NaN", |value| !value.is_nan()), time in -1_i64 << 40..1 << 40,
         ) {
@@ -226,15 +226,15 @@ mod tests {
             let labels = Labels::from_pairs(pairs.chain([(METRIC_NAME, name.as_str())])).expect("valid");
             let mut text = String::new();
             put_line(&mut text, &labels, value, time);
-            let line = Line::parse(text.trim_end_matches('\n')).expect("own line");
+            let line = SampleLine::parse(text.trim_end_matches('\n')).expect("own line");
             prop_assert_eq!(line.series(&[]).expect("valid"), labels);
             prop_assert_eq!(line.value.to_bits(), value.to_bits());
             prop_assert_eq!((line.time.expect("written") * 1000.0).round() as i64, time);
         }
 
         #[test]
-        fn any_text_is_read_or_refused(text in "\\PC{0,40}") {
-            let _ = Line::parse(&text);
+        fn arbitrary_input_does_not_panic(text in "\\PC{0,40}") {
+            let _ = SampleLine::parse(&text);
         }
     }
 }

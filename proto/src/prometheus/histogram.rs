@@ -75,7 +75,7 @@ pub struct BucketSpan {
 }
 
 impl PbHistogram {
-    /// Converts the message to a validated histogram ([`Histogram::admit`]).
+    /// Converts the message to a validated histogram ([`Histogram::validate`]).
     ///
     /// # Errors
     ///
@@ -86,9 +86,10 @@ impl PbHistogram {
             CountKind::Float => {
                 (self.count_float.unwrap_or_default(), self.zero_count_float.unwrap_or_default())
             }
-            CountKind::Integer => {
-                (whole(self.count_int.unwrap_or_default())?, whole(self.zero_count_int.unwrap_or_default())?)
-            }
+            CountKind::Integer => (
+                exact_float(self.count_int.unwrap_or_default())?,
+                exact_float(self.zero_count_int.unwrap_or_default())?,
+            ),
         };
         let side = |name: &str, spans: &[BucketSpan], deltas: &[i64], counts: &[f64]| {
             let counts = match kind {
@@ -115,7 +116,7 @@ impl PbHistogram {
             negative: side("negative", &self.negative_spans, &self.negative_deltas, &self.negative_counts)?,
             custom_values: self.custom_values.clone().into(),
         };
-        histogram.admit(kind)
+        histogram.validate(kind)
     }
 
     /// Converts a sample to a message. It uses the integer variant if all counts are integers.
@@ -141,8 +142,8 @@ impl PbHistogram {
             ..Self::default()
         };
         if histogram.has_whole_counts() {
-            message.count_int = Some(to_whole(histogram.count).unsigned_abs());
-            message.zero_count_int = Some(to_whole(histogram.zero_count).unsigned_abs());
+            message.count_int = Some(to_integer(histogram.count).unsigned_abs());
+            message.zero_count_int = Some(to_integer(histogram.zero_count).unsigned_abs());
             message.negative_deltas = deltas(histogram.negative.counts());
             message.positive_deltas = deltas(histogram.positive.counts());
         } else {
@@ -156,7 +157,7 @@ impl PbHistogram {
 }
 
 #[expect(clippy::cast_precision_loss, reason = "the number was checked to be below 2^53")]
-fn whole(count: u64) -> Result<f64, InvalidHistogram> {
+fn exact_float(count: u64) -> Result<f64, InvalidHistogram> {
     if count >= COUNT_BOUND {
         return Err(InvalidHistogram(format!(
             "the count {count} is not below 2^53, so it cannot be stored exactly"
@@ -166,7 +167,7 @@ fn whole(count: u64) -> Result<f64, InvalidHistogram> {
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the count is whole and below 2^53")]
-fn to_whole(count: f64) -> i64 {
+fn to_integer(count: f64) -> i64 {
     count as i64
 }
 
@@ -182,7 +183,7 @@ fn absolute(side: &str, deltas: &[i64]) -> Result<Vec<f64>, InvalidHistogram> {
                  whose observation count is negative"
             ))
         })?;
-        counts.push(whole(positive)?);
+        counts.push(exact_float(positive)?);
     }
     Ok(counts)
 }
@@ -190,7 +191,7 @@ fn absolute(side: &str, deltas: &[i64]) -> Result<Vec<f64>, InvalidHistogram> {
 fn deltas(counts: &[f64]) -> Vec<i64> {
     let mut last = 0;
     let delta = |count: &f64| {
-        let count = to_whole(*count);
+        let count = to_integer(*count);
         let delta = count - last;
         last = count;
         delta
@@ -211,7 +212,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn both_flavours_survive(
+        fn integer_and_float_histograms_round_trip(
             positive in proptest::collection::btree_map(-50_i32..50, 0_u32..1000, 0..9),
             negative in proptest::collection::btree_map(-50_i32..50, 0_u32..1000, 0..9),
             zero_count in 0_u32..9, scale in prop_oneof![Just(1.0), Just(0.25)], gauge in any::<bool>(),
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn invalid_histograms_are_rejected() {
         let span = |offset, length| BucketSpan { offset, length };
         let good = PbHistogram {
             count_int: Some(3),

@@ -50,7 +50,7 @@ pub struct PbMetadata {
 
 impl PbExemplar {
     /// Converts an exemplar to its message.
-    pub fn of(exemplar: &Exemplar) -> Self {
+    pub fn from_model(exemplar: &Exemplar) -> Self {
         let label = |(name, value): (&str, &str)| PbLabel { name: name.to_owned(), value: value.to_owned() };
         let labels = exemplar.labels.iter().map(label).collect();
         Self { labels, value: exemplar.value, timestamp: exemplar.timestamp.0 }
@@ -70,7 +70,7 @@ impl PbExemplar {
 
 impl PbMetadata {
     /// Converts metadata to its message.
-    pub fn of(metadata: &MetricMetadata) -> Self {
+    pub fn from_model(metadata: &MetricMetadata) -> Self {
         Self {
             kind: i32::from(metadata.kind.number()),
             metric_family_name: metadata.metric.clone(),

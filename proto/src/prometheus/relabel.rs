@@ -8,7 +8,7 @@ use regex::Regex;
 use saturn_model::compile_anchored_regex;
 use serde::Deserialize;
 
-use super::exposition::is_plain;
+use super::exposition::is_legacy_name;
 
 /// A rule can double a value or the number of labels. Once a series exceeds these limits, which no tenant's
 /// limits can, no further rule is applied.
@@ -20,11 +20,13 @@ pub type LabelMap<'a> = BTreeMap<Cow<'a, str>, Cow<'a, str>>;
 
 /// A validated relabel rule.
 #[derive(Debug, Deserialize)]
-#[serde(try_from = "Written")]
-pub struct Rule {
+#[serde(try_from = "RelabelConfig")]
+#[serde(rename = "Rule")]
+pub struct RelabelRule {
     action: Action,
     regex: Regex,
-    written: Written,
+    #[serde(rename = "written")]
+    config: RelabelConfig,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +46,8 @@ enum Action {
 
 #[derive(Debug, PartialEq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Written {
+#[serde(rename = "Written")]
+struct RelabelConfig {
     source_labels: Vec<String>,
     separator: String,
     regex: String,
@@ -52,18 +55,19 @@ struct Written {
     target_label: String,
     replacement: String,
     action: String,
-    name_validation_scheme: Scheme,
+    name_validation_scheme: NameScheme,
 }
 
 /// The validation scheme for label names.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Scheme {
+#[serde(rename = "Scheme")]
+enum NameScheme {
     Utf8,
     Legacy,
 }
 
-impl Default for Written {
+impl Default for RelabelConfig {
     fn default() -> Self {
         Self {
             source_labels: Vec::new(),
@@ -73,27 +77,29 @@ impl Default for Written {
             target_label: String::new(),
             replacement: "$1".into(),
             action: "replace".into(),
-            name_validation_scheme: Scheme::Utf8,
+            name_validation_scheme: NameScheme::Utf8,
         }
     }
 }
 
-impl Written {
-    fn is_name(&self, name: &str) -> bool {
-        !name.is_empty() && (self.name_validation_scheme == Scheme::Utf8 || is_plain(name, '_'))
+impl RelabelConfig {
+    fn is_valid_name(&self, name: &str) -> bool {
+        !name.is_empty() && (self.name_validation_scheme == NameScheme::Utf8 || is_legacy_name(name, '_'))
     }
 
     /// Returns why the configuration is invalid for `action`, if it is.
-    fn problem(&self, action: Action) -> Option<&'static str> {
+    fn validation_error(&self, action: Action) -> Option<&'static str> {
         use Action::*;
         let default = Self::default();
         let has_more = self.separator != default.separator
             || self.modulus != 0
             || self.replacement != default.replacement;
-        let is_template = |text: &str| self.is_name(&text.replace(['$', '{', '}'], "_"));
+        let is_template = |text: &str| self.is_valid_name(&text.replace(['$', '{', '}'], "_"));
         Some(match action {
             Replace if !is_template(&self.target_label) => "needs a valid target_label",
-            HashMod | Lowercase | Uppercase | KeepEqual | DropEqual if !self.is_name(&self.target_label) => {
+            HashMod | Lowercase | Uppercase | KeepEqual | DropEqual
+                if !self.is_valid_name(&self.target_label) =>
+            {
                 "needs a valid target_label"
             }
             HashMod if self.modulus == 0 => "needs a modulus",
@@ -112,11 +118,11 @@ impl Written {
     }
 }
 
-impl TryFrom<Written> for Rule {
+impl TryFrom<RelabelConfig> for RelabelRule {
     type Error = String;
 
-    fn try_from(written: Written) -> Result<Self, String> {
-        let name = written.action.to_ascii_lowercase();
+    fn try_from(config: RelabelConfig) -> Result<Self, String> {
+        let name = config.action.to_ascii_lowercase();
         let action = match name.as_str() {
             "replace" => Action::Replace,
             "keep" => Action::Keep,
@@ -136,16 +142,16 @@ impl TryFrom<Written> for Rule {
                 ));
             }
         };
-        if let Some(problem) = written.problem(action) {
+        if let Some(problem) = config.validation_error(action) {
             return Err(format!("the relabel action {name} {problem}"));
         }
-        let regex = compile_anchored_regex(&written.regex).map_err(|error| error.to_string())?;
-        Ok(Self { action, regex, written })
+        let regex = compile_anchored_regex(&config.regex).map_err(|error| error.to_string())?;
+        Ok(Self { action, regex, config })
     }
 }
 
 /// Applies the rules in order. Returns whether the series is kept.
-pub fn relabel(rules: &[Rule], labels: &mut LabelMap<'_>) -> bool {
+pub fn relabel(rules: &[RelabelRule], labels: &mut LabelMap<'_>) -> bool {
     rules.iter().all(|rule| {
         let is_too_large = labels.len() > LABELS_MAX
             || labels.iter().any(|(name, value)| name.len().max(value.len()) > TEXT_BYTES_MAX);
@@ -153,9 +159,9 @@ pub fn relabel(rules: &[Rule], labels: &mut LabelMap<'_>) -> bool {
     })
 }
 
-impl Rule {
+impl RelabelRule {
     fn apply(&self, labels: &mut LabelMap<'_>) -> bool {
-        let Written { source_labels, separator, modulus, target_label, replacement, .. } = &self.written;
+        let RelabelConfig { source_labels, separator, modulus, target_label, replacement, .. } = &self.config;
         let get = |name: &String| labels.get(name.as_str()).map_or("", |value| value);
         let value: Cow<'_, str> = match &source_labels[..] {
             [only] => get(only).into(),
@@ -188,8 +194,8 @@ impl Rule {
                 });
                 mapped.collect()
             }
-            Action::Lowercase => vec![(target_label.clone(), each_char(&value, char::to_lowercase))],
-            Action::Uppercase => vec![(target_label.clone(), each_char(&value, char::to_uppercase))],
+            Action::Lowercase => vec![(target_label.clone(), map_case(&value, char::to_lowercase))],
+            Action::Uppercase => vec![(target_label.clone(), map_case(&value, char::to_uppercase))],
             Action::HashMod => {
                 let hash = u64::from_be_bytes(
                     *Md5::digest(value.as_bytes()).last_chunk().expect("an MD5 has 16 bytes"),
@@ -198,7 +204,8 @@ impl Rule {
             }
         };
         // As in Prometheus, `labelmap` may produce an invalid name. Such a series is rejected later.
-        let is_allowed = |name: &str| matches!(self.action, Action::LabelMap) || self.written.is_name(name);
+        let is_allowed =
+            |name: &str| matches!(self.action, Action::LabelMap) || self.config.is_valid_name(name);
         for (name, value) in changes.into_iter().filter(|(name, _)| is_allowed(name)) {
             if value.is_empty() {
                 labels.remove(name.as_str())
@@ -211,7 +218,7 @@ impl Rule {
 }
 
 /// Changes case as Go does: a character that would become several, such as `ß`, is unchanged.
-fn each_char<I: ExactSizeIterator<Item = char>>(text: &str, change: fn(char) -> I) -> String {
+fn map_case<I: ExactSizeIterator<Item = char>>(text: &str, change: fn(char) -> I) -> String {
     text.chars()
         .map(|old| {
             Some(change(old)).filter(|new| new.len() == 1).and_then(|mut new| new.next()).unwrap_or(old)

@@ -15,7 +15,7 @@ use saturn_model::{
 use super::histogram::PbHistogram;
 use super::notes::{PbExemplar, PbMetadata};
 use crate::WireError;
-use crate::fields::{Field, Fields, WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT};
+use crate::fields::{Field, FieldReader, WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT};
 
 /// Tag of a message or string in field 1.
 const TAG_1_BYTES: u8 = 1 << 3 | 2;
@@ -53,7 +53,7 @@ pub fn walk_request<'a>(
     request: &'a [u8],
     mut visit: impl FnMut(TimeSeries<'a>) -> Result<(), WireError>,
 ) -> Result<RequestContents, WireError> {
-    let mut fields = Fields::new(request, 0);
+    let mut fields = FieldReader::new(request, 0);
     let mut contents = RequestContents::default();
     while let Some(field) = fields.next()? {
         match field {
@@ -84,7 +84,7 @@ impl<'a> TimeSeries<'a> {
     /// The bytes of all labels, if they come first: equal bytes mean equal labels.
     pub fn label_bytes(&self) -> Option<&'a [u8]> {
         let end = short_labels_end(self.bytes);
-        let mut fields = Fields::new(self.bytes, self.offset);
+        let mut fields = FieldReader::new(self.bytes, self.offset);
         fields.at = end;
         loop {
             match fields.next().ok()? {
@@ -99,7 +99,7 @@ impl<'a> TimeSeries<'a> {
     /// clients to sort them, but vmagent does not, and Prometheus accepts any order.
     pub fn labels_into(&self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<(), WireError> {
         labels.clear();
-        let mut fields = Fields::new(self.bytes, self.offset);
+        let mut fields = FieldReader::new(self.bytes, self.offset);
         fields.at = short_labels_end(self.bytes);
         if !short_labels_into(&self.bytes[..fields.at], labels) {
             labels.clear();
@@ -117,7 +117,7 @@ impl<'a> TimeSeries<'a> {
     /// Calls `visit` with each sample; reports what else the series carries.
     pub fn walk_samples(&self, mut visit: impl FnMut(Sample)) -> Result<SeriesContents, WireError> {
         let mut contents = SeriesContents::default();
-        let mut fields = Fields::new(self.bytes, self.offset);
+        let mut fields = FieldReader::new(self.bytes, self.offset);
         fields.at = short_labels_end(self.bytes);
         while let Some(field) = fields.next()? {
             match field {
@@ -140,7 +140,7 @@ impl TimeSeries<'_> {
         &self,
         mut visit: impl FnMut(TimestampMs, Result<Histogram, InvalidHistogram>),
     ) -> Result<(), WireError> {
-        let mut fields = Fields::new(self.bytes, self.offset);
+        let mut fields = FieldReader::new(self.bytes, self.offset);
         while let Some(field) = fields.next()? {
             if let Field::Bytes(4, bytes) = field {
                 let at = fields.offset_of(bytes);
@@ -157,7 +157,7 @@ impl TimeSeries<'_> {
         &self,
         mut visit: impl FnMut(Result<Exemplar, InvalidLabels>),
     ) -> Result<(), WireError> {
-        let mut fields = Fields::new(self.bytes, self.offset);
+        let mut fields = FieldReader::new(self.bytes, self.offset);
         while let Some(field) = fields.next()? {
             if let Field::Bytes(3, bytes) = field {
                 let at = fields.offset_of(bytes);
@@ -172,7 +172,7 @@ impl TimeSeries<'_> {
 
 /// Calls `visit` with each metadata entry of an (uncompressed) request that [`walk_request`] has walked.
 pub fn walk_metadata(request: &[u8], mut visit: impl FnMut(MetricMetadata)) -> Result<(), WireError> {
-    let mut fields = Fields::new(request, 0);
+    let mut fields = FieldReader::new(request, 0);
     while let Some(field) = fields.next()? {
         if let Field::Bytes(3, bytes) = field {
             let at = fields.offset_of(bytes);
@@ -220,7 +220,7 @@ fn short_labels_into<'a>(bytes: &'a [u8], labels: &mut Vec<(&'a str, &'a str)>) 
 }
 
 fn walk_label(bytes: &[u8], offset: usize) -> Result<(&str, &str), WireError> {
-    let mut fields = Fields::new(bytes, offset);
+    let mut fields = FieldReader::new(bytes, offset);
     let (mut name, mut value): (&[u8], &[u8]) = (&[], &[]);
     while let Some(field) = fields.next()? {
         match field {
@@ -239,7 +239,7 @@ fn walk_label(bytes: &[u8], offset: usize) -> Result<(&str, &str), WireError> {
 }
 
 pub(crate) fn walk_sample(bytes: &[u8], offset: usize) -> Result<Sample, WireError> {
-    let mut fields = Fields::new(bytes, offset);
+    let mut fields = FieldReader::new(bytes, offset);
     let (mut value, mut timestamp) = (0.0, 0_i64);
     while let Some(field) = fields.next()? {
         match field {
@@ -282,14 +282,14 @@ pub fn put_series_message<'l>(
         put_bytes(&mut series, 2, &message);
     }
     for exemplar in exemplars {
-        put_bytes(&mut series, 3, &PbExemplar::of(exemplar).encode_to_vec());
+        put_bytes(&mut series, 3, &PbExemplar::from_model(exemplar).encode_to_vec());
     }
     put_bytes(request, 1, &series);
 }
 
 /// Appends metadata to the encoding of a `WriteRequest`.
 pub fn put_metadata(request: &mut Vec<u8>, metadata: &MetricMetadata) {
-    put_bytes(request, 3, &PbMetadata::of(metadata).encode_to_vec());
+    put_bytes(request, 3, &PbMetadata::from_model(metadata).encode_to_vec());
 }
 
 /// Appends a label to the message of a series.
@@ -340,9 +340,9 @@ mod tests {
         timestamp: i64,
     }
 
-    type Plain = Vec<(Vec<(String, String)>, Vec<(i64, u64)>)>;
+    type DecodedRequest = Vec<(Vec<(String, String)>, Vec<(i64, u64)>)>;
 
-    fn walk(request: &[u8]) -> Result<Plain, WireError> {
+    fn walk(request: &[u8]) -> Result<DecodedRequest, WireError> {
         let mut plain = Vec::new();
         let mut labels = Vec::new();
         walk_request(request, |series| {
@@ -364,7 +364,7 @@ mod tests {
         Ok(plain)
     }
 
-    fn plain_of(request: &PbRequest) -> Plain {
+    fn plain_of(request: &PbRequest) -> DecodedRequest {
         let labels = |s: &PbSeries| {
             let mut labels: Vec<_> = s.labels.iter().map(|l| (l.name.clone(), l.value.clone())).collect();
             labels.sort_by(|a, b| a.0.cmp(&b.0));
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn exemplars_and_metadata_are_walked_apart() {
+    fn exemplars_and_metadata_are_decoded_separately() {
         let label = |name: &str, value: &str| crate::prometheus::notes::PbLabel {
             name: name.into(),
             value: value.into(),
@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn names_the_place_of_the_damage() {
+    fn error_has_the_offset_of_the_damage() {
         let mut request = Vec::new();
         put_time_series(&mut request, [("__name__", "up")], &[]);
         request.truncate(request.len() - 1);

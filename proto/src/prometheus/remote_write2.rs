@@ -15,7 +15,7 @@ use saturn_model::{
 use super::histogram::PbHistogram;
 use super::remote_write::{SeriesContents, walk_sample};
 use crate::WireError;
-use crate::fields::{Field, Fields};
+use crate::fields::{Field, FieldReader};
 
 /// Saturn's response header with the number of samples that relabel rules dropped, or that came from the
 /// standby of an HA pair.
@@ -72,9 +72,9 @@ impl Symbols {
     ///
     /// # Errors
     /// `Malformed` if the bytes are no request, `Invalid` if its symbols do not begin with the empty one.
-    pub fn of(request: &[u8]) -> Result<Self, WireError> {
+    pub fn parse(request: &[u8]) -> Result<Self, WireError> {
         let narrow = |n: usize| u32::try_from(n).expect("a request is limited to less than 4 GiB");
-        let (mut fields, mut symbols) = (Fields::new(request, 0), Vec::new());
+        let (mut fields, mut symbols) = (FieldReader::new(request, 0), Vec::new());
         while let Some(field) = fields.next()? {
             match field {
                 Field::Bytes(SYMBOLS, text) => {
@@ -144,7 +144,7 @@ pub fn walk_request2<'a>(
     symbols: &'a Symbols,
     mut visit: impl FnMut(usize, TimeSeries2<'a>) -> Result<(), WireError>,
 ) -> Result<(), WireError> {
-    let (mut fields, mut at) = (Fields::new(request, 0), 0);
+    let (mut fields, mut at) = (FieldReader::new(request, 0), 0);
     while let Some(field) = fields.next()? {
         if let Field::Bytes(TIMESERIES, bytes) = field {
             visit(at, TimeSeries2 { request, symbols, bytes, offset: fields.offset_of(bytes) })?;
@@ -175,7 +175,7 @@ impl<'a> TimeSeries2<'a> {
     pub fn labels_into(&self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<Result<(), String>, WireError> {
         labels.clear();
         let mut refs = Vec::new();
-        let mut fields = Fields::new(self.bytes, self.offset);
+        let mut fields = FieldReader::new(self.bytes, self.offset);
         while let Some(field) = fields.next()? {
             match field {
                 Field::Varint(LABELS_REFS, number) => refs.push(number),
@@ -214,7 +214,7 @@ impl<'a> TimeSeries2<'a> {
     /// Calls `visit` with each sample; reports what else the series carries.
     pub fn walk_samples(&self, mut visit: impl FnMut(Sample)) -> Result<SeriesContents, WireError> {
         let mut contents = SeriesContents::default();
-        let mut fields = Fields::new(self.bytes, self.offset);
+        let mut fields = FieldReader::new(self.bytes, self.offset);
         while let Some(field) = fields.next()? {
             match field {
                 Field::Bytes(SAMPLES, bytes) => visit(walk_sample(bytes, fields.offset_of(bytes))?),
@@ -273,7 +273,7 @@ impl<'a> TimeSeries2<'a> {
 
     /// Whether there is neither a sample nor a histogram nor an exemplar.
     pub fn is_empty(&self) -> bool {
-        let mut fields = Fields::new(self.bytes, self.offset);
+        let mut fields = FieldReader::new(self.bytes, self.offset);
         while let Ok(Some(field)) = fields.next() {
             if matches!(field, Field::Bytes(SAMPLES..=EXEMPLARS, _)) {
                 return false;
@@ -288,7 +288,7 @@ impl<'a> TimeSeries2<'a> {
         what: &'static str,
         mut visit: impl FnMut(M),
     ) -> Result<(), WireError> {
-        let mut fields = Fields::new(self.bytes, self.offset);
+        let mut fields = FieldReader::new(self.bytes, self.offset);
         while let Some(field) = fields.next()? {
             if let Field::Bytes(found, bytes) = field
                 && found == number
@@ -350,11 +350,12 @@ mod tests {
         PbRequest { symbols, timeseries }.encode_to_vec()
     }
 
-    type Found = (Vec<(String, String)>, Vec<(i64, f64)>, Vec<Option<Exemplar>>, Option<MetricMetadata>);
+    type DecodedSeries =
+        (Vec<(String, String)>, Vec<(i64, f64)>, Vec<Option<Exemplar>>, Option<MetricMetadata>);
 
     /// Decodes a whole request, with a separate result for each series.
-    fn walked(request: &[u8]) -> Result<Vec<Result<Found, String>>, WireError> {
-        let symbols = Symbols::of(request)?;
+    fn decode_all(request: &[u8]) -> Result<Vec<Result<DecodedSeries, String>>, WireError> {
+        let symbols = Symbols::parse(request)?;
         let (mut labels, mut all) = (Vec::new(), Vec::new());
         walk_request2(request, &symbols, |at, series| {
             assert_eq!(at, all.len());
@@ -391,7 +392,8 @@ mod tests {
             exemplars: vec![exemplar(vec![5, 6]), exemplar(vec![5, 99])],
             metadata: Some(PbMetadataRefs { kind: 3, help_ref: 7, unit_ref: 8 }),
         };
-        let found = walked(&request(&symbols, vec![series])).expect("a request").remove(0).expect("valid");
+        let found =
+            decode_all(&request(&symbols, vec![series])).expect("a request").remove(0).expect("valid");
         let (labels, samples, exemplars, metadata) = found;
         let text = |pairs: &[(String, String)]| format!("{pairs:?}");
         assert_eq!(text(&labels), r#"[("__name__", "m_bucket"), ("job", "a")]"#);
@@ -406,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn references_that_lead_nowhere_are_named() {
+    fn dangling_symbol_references_are_reported() {
         let series = |labels_refs| PbSeries { labels_refs, ..PbSeries::default() };
         let bad_unit = Some(PbMetadataRefs { kind: 1, help_ref: 0, unit_ref: 8 });
         let all = vec![
@@ -416,7 +418,7 @@ mod tests {
             series(vec![1; 1 << 20]),
             PbSeries { metadata: bad_unit, ..series(vec![1, 2]) },
         ];
-        let found = walked(&request(&["", "__name__", "m"], all)).expect("a request");
+        let found = decode_all(&request(&["", "__name__", "m"], all)).expect("a request");
         let reasons: Vec<String> = found.into_iter().filter_map(Result::err).collect();
         assert_eq!(
             reasons,
@@ -427,13 +429,13 @@ mod tests {
                 "symbol 8 of 3 is missing",
             ]
         );
-        assert!(walked(&request(&["x"], Vec::new())).is_err(), "the first symbol is not empty");
+        assert!(decode_all(&request(&["x"], Vec::new())).is_err(), "the first symbol is not empty");
     }
 
     proptest! {
         #[test]
         fn random_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let _ = walked(&bytes);
+            let _ = decode_all(&bytes);
         }
     }
 }

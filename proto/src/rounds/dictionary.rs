@@ -20,7 +20,7 @@ const SERIES_BYTES: usize = 160;
 
 /// One entry of a dictionary.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Series {
+pub struct DictionaryEntry {
     /// The labels, including the metric name.
     pub labels: Labels,
     /// The metadata of the metric.
@@ -29,7 +29,7 @@ pub struct Series {
     pub is_tracked: bool,
 }
 
-impl Series {
+impl DictionaryEntry {
     /// Creates a tracked series without metadata.
     pub fn new(labels: Labels) -> Self {
         Self { labels, metadata: None, is_tracked: true }
@@ -42,24 +42,24 @@ pub struct Dictionary {
     id: u128,
     pub(super) common: Labels,
     /// The series without the common labels.
-    pub(super) entries: Box<[Arc<Series>]>,
+    pub(super) entries: Box<[Arc<DictionaryEntry>]>,
 }
 
 impl Dictionary {
     /// Creates a dictionary of these series, in their order.
-    pub fn new(series: Vec<Series>) -> Self {
-        Self::sharing(series, &mut HashSet::new())
+    pub fn new(series: Vec<DictionaryEntry>) -> Self {
+        Self::with_pool(series, &mut HashSet::new())
     }
 
     /// Creates a dictionary that reuses equal entries from `pool`, and adds its other entries to it.
-    pub fn sharing(series: Vec<Series>, pool: &mut HashSet<Arc<Series>>) -> Self {
+    pub fn with_pool(series: Vec<DictionaryEntry>, pool: &mut HashSet<Arc<DictionaryEntry>>) -> Self {
         let first = series.first().map(|first| first.labels.clone()).unwrap_or_default();
         let is_common =
             |(name, value): &(&str, &str)| series.iter().all(|one| one.labels.get(name) == Some(value));
         let common: Vec<_> = first.iter().filter(is_common).collect();
         let entries = series.into_iter().map(|one| {
             let own = Labels::from_pairs(one.labels.iter().filter(|pair| !common.contains(pair)));
-            let entry = Series { labels: own.expect("a part of valid labels is valid"), ..one };
+            let entry = DictionaryEntry { labels: own.expect("a part of valid labels is valid"), ..one };
             pool.get(&entry).cloned().unwrap_or_else(|| {
                 let entry = Arc::new(entry);
                 pool.insert(Arc::clone(&entry));
@@ -92,13 +92,13 @@ impl Dictionary {
     }
 
     /// Returns the series at index `at`, with all of its labels.
-    pub fn series(&self, at: usize) -> Series {
+    pub fn series(&self, at: usize) -> DictionaryEntry {
         let labels = Labels::from_pairs(self.labels(at)).expect("each name comes once");
-        Series { labels, ..Series::clone(&self.entries[at]) }
+        DictionaryEntry { labels, ..DictionaryEntry::clone(&self.entries[at]) }
     }
 
     /// All series.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = Series> {
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = DictionaryEntry> {
         (0..self.entries.len()).map(|at| self.series(at))
     }
 
@@ -146,12 +146,12 @@ impl Dictionary {
             if flags & NEW_METADATA != 0 {
                 let kind = MetricType::from_number(reader.number()?);
                 let [metric, help, unit] =
-                    [reader.text()?, reader.text()?, reader.text()?].map(str::to_owned);
+                    [reader.string()?, reader.string()?, reader.string()?].map(str::to_owned);
                 metadata = Some(Arc::new(MetricMetadata { metric, kind, help, unit }));
             } else if flags & SAME_METADATA == 0 {
                 metadata = None;
             }
-            entries.push(Arc::new(Series {
+            entries.push(Arc::new(DictionaryEntry {
                 labels,
                 metadata: metadata.clone(),
                 is_tracked: flags & TRACKED != 0,

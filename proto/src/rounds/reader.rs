@@ -57,11 +57,11 @@ impl<'a> Reader<'a> {
         self.take(len)
     }
 
-    pub(super) fn text(&mut self) -> Result<&'a str, WireError> {
+    pub(super) fn string(&mut self) -> Result<&'a str, WireError> {
         str::from_utf8(self.bytes()?).map_err(|_| self.malformed("invalid UTF-8"))
     }
 
     pub(super) fn labels(&mut self) -> Result<Labels, WireError> {
-        Labels::from_encoded(self.text()?).map_err(|_| self.malformed("invalid labels"))
+        Labels::from_encoded(self.string()?).map_err(|_| self.malformed("invalid labels"))
     }
 }

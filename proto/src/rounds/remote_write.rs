@@ -9,8 +9,8 @@ use prost::Message as _;
 use saturn_model::Exemplar;
 use saturn_model::varint::put_varint;
 
-use super::dictionary::{Dictionary, Series};
-use super::{Round, is_absent};
+use super::dictionary::{Dictionary, DictionaryEntry};
+use super::{Collection, is_absent};
 use crate::fields::{WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT};
 use crate::prometheus::histogram::PbHistogram;
 use crate::prometheus::notes::PbExemplar;
@@ -18,16 +18,17 @@ use crate::prometheus::remote_write::{put_bytes, put_metadata};
 
 /// Groups consecutive collections of one source that have the same dictionary. The samples of each series
 /// keep their order.
-fn runs(rounds: &[Round]) -> Vec<Vec<&Round>> {
-    let (mut runs, mut latest): (Vec<Vec<&Round>>, _) = (Vec::new(), HashMap::<u64, usize>::new());
-    for round in rounds {
-        let goes_on =
-            |run: &&mut Vec<&Round>| round.is_regular && run[0].dictionary.id() == round.dictionary.id();
-        match latest.get(&round.source).map(|at| &mut runs[*at]).filter(goes_on) {
-            Some(run) => run.push(round),
+fn runs(collections: &[Collection]) -> Vec<Vec<&Collection>> {
+    let (mut runs, mut latest): (Vec<Vec<&Collection>>, _) = (Vec::new(), HashMap::<u64, usize>::new());
+    for collection in collections {
+        let continues_run = |run: &&mut Vec<&Collection>| {
+            collection.is_regular && run[0].dictionary.id() == collection.dictionary.id()
+        };
+        match latest.get(&collection.source).map(|at| &mut runs[*at]).filter(continues_run) {
+            Some(run) => run.push(collection),
             None => {
-                latest.insert(round.source, runs.len());
-                runs.push(vec![round]);
+                latest.insert(collection.source, runs.len());
+                runs.push(vec![collection]);
             }
         }
     }
@@ -68,23 +69,23 @@ fn put_double(out: &mut Vec<u8>, number: u64, value: f64) {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Version {
-    First,
-    Second,
+    V1,
+    V2,
 }
 
-fn put_samples(out: &mut Vec<u8>, run: &[&Round], at: usize, version: Version) {
-    for round in run.iter().filter(|round| !is_absent(round.values[at])) {
-        let detail = round.detail(at);
-        let time_ms = detail.and_then(|detail| detail.time_ms).unwrap_or(round.time_ms);
+fn put_samples(out: &mut Vec<u8>, run: &[&Collection], at: usize, version: Version) {
+    for collection in run.iter().filter(|collection| !is_absent(collection.values[at])) {
+        let detail = collection.detail(at);
+        let time_ms = detail.and_then(|detail| detail.time_ms).unwrap_or(collection.time_ms);
         let start_ms =
-            detail.filter(|_| version == Version::Second).map_or(0, |detail| detail.start_ms.cast_unsigned());
+            detail.filter(|_| version == Version::V2).map_or(0, |detail| detail.start_ms.cast_unsigned());
         match detail.and_then(|detail| detail.histogram.as_ref()) {
-            Some(histogram) => put_message(out, if version == Version::First { 4 } else { 3 }, |out| {
+            Some(histogram) => put_message(out, if version == Version::V1 { 4 } else { 3 }, |out| {
                 out.extend(PbHistogram::from_model(time_ms, histogram).encode_to_vec());
                 put_number(out, 17, start_ms);
             }),
             None => put_message(out, 2, |out| {
-                put_double(out, 1, round.values[at]);
+                put_double(out, 1, collection.values[at]);
                 put_number(out, 2, time_ms.cast_unsigned());
                 put_number(out, 3, start_ms);
             }),
@@ -92,23 +93,24 @@ fn put_samples(out: &mut Vec<u8>, run: &[&Round], at: usize, version: Version) {
     }
 }
 
-fn exemplars<'a>(run: &[&'a Round], at: usize) -> impl Iterator<Item = &'a Exemplar> {
-    run.iter().filter_map(move |round| round.detail(at)).flat_map(|detail| &detail.exemplars)
+fn exemplars<'a>(run: &[&'a Collection], at: usize) -> impl Iterator<Item = &'a Exemplar> {
+    run.iter().filter_map(move |collection| collection.detail(at)).flat_map(|detail| &detail.exemplars)
 }
 
 /// Returns the indexes of the series that have a sample or an exemplar.
-fn places(run: &[&Round]) -> impl Iterator<Item = usize> {
+fn nonempty_series(run: &[&Collection]) -> impl Iterator<Item = usize> {
     (0..run[0].values.len()).filter(|at| {
-        run.iter().any(|round| !is_absent(round.values[*at])) || exemplars(run, *at).next().is_some()
+        run.iter().any(|collection| !is_absent(collection.values[*at]))
+            || exemplars(run, *at).next().is_some()
     })
 }
 
 /// Encodes a `prometheus.WriteRequest`.
-pub fn remote_write_1(rounds: &[Round]) -> Vec<u8> {
+pub fn remote_write_1(collections: &[Collection]) -> Vec<u8> {
     let mut out = Vec::new();
-    for run in runs(rounds) {
+    for run in runs(collections) {
         let dictionary = &run[0].dictionary;
-        for at in places(&run) {
+        for at in nonempty_series(&run) {
             put_message(&mut out, 1, |out| {
                 for (name, value) in dictionary.labels(at) {
                     put_message(out, 1, |out| {
@@ -116,11 +118,12 @@ pub fn remote_write_1(rounds: &[Round]) -> Vec<u8> {
                         put_bytes(out, 2, value.as_bytes());
                     });
                 }
-                put_samples(out, &run, at, Version::First);
-                exemplars(&run, at).for_each(|one| put_bytes(out, 3, &PbExemplar::of(one).encode_to_vec()));
+                put_samples(out, &run, at, Version::V1);
+                exemplars(&run, at)
+                    .for_each(|one| put_bytes(out, 3, &PbExemplar::from_model(one).encode_to_vec()));
             });
         }
-        if run.iter().any(|round| round.is_described) {
+        if run.iter().any(|collection| collection.includes_metadata) {
             dictionary.metadata().for_each(|metadata| put_metadata(&mut out, metadata));
         }
     }
@@ -135,7 +138,7 @@ struct Symbols<'a> {
     /// Targets of one kind share their entries, and differ in the values of their common labels. So the
     /// strings of an entry are looked up once for each set of common label names. This maps the set's number
     /// and the entry to a range in `references`.
-    entries: HashMap<(usize, *const Series), Range<usize>>,
+    entries: HashMap<(usize, *const DictionaryEntry), Range<usize>>,
     references: Vec<Reference>,
     common_names: HashMap<Vec<&'a str>, usize>,
 }
@@ -148,7 +151,7 @@ enum Reference {
 }
 
 /// A dictionary's common labels: the number of their set of names, and their values with the symbol of each.
-struct Common<'a>(usize, Vec<(&'a str, u64)>);
+struct CommonLabels<'a>(usize, Vec<(&'a str, u64)>);
 
 impl<'a> Symbols<'a> {
     fn number(&mut self, text: &'a str) -> u64 {
@@ -159,11 +162,11 @@ impl<'a> Symbols<'a> {
         }))
     }
 
-    fn common(&mut self, dictionary: &'a Dictionary) -> Common<'a> {
+    fn common(&mut self, dictionary: &'a Dictionary) -> CommonLabels<'a> {
         let (names, values) =
             dictionary.common.iter().map(|(name, value)| (name, (value, self.number(value)))).unzip();
         let next = self.common_names.len();
-        Common(*self.common_names.entry(names).or_insert(next), values)
+        CommonLabels(*self.common_names.entry(names).or_insert(next), values)
     }
 
     fn put_series(
@@ -171,7 +174,7 @@ impl<'a> Symbols<'a> {
         out: &mut Vec<u8>,
         dictionary: &'a Dictionary,
         at: usize,
-        Common(names, values): &Common<'a>,
+        CommonLabels(names, values): &CommonLabels<'a>,
     ) {
         let key = (*names, Arc::as_ptr(&dictionary.entries[at]));
         let range = self.entries.get(&key).cloned().unwrap_or_else(|| {
@@ -179,7 +182,7 @@ impl<'a> Symbols<'a> {
             for (name, value) in dictionary.labels(at) {
                 let name = Reference::Symbol(self.number(name) as u32);
                 let value = match values.iter().position(|(common, _)| std::ptr::eq(*common, value)) {
-                    Some(place) => Reference::Common(place as u32),
+                    Some(index) => Reference::Common(index as u32),
                     None => Reference::Symbol(self.number(value) as u32),
                 };
                 self.references.extend([name, value]);
@@ -191,7 +194,7 @@ impl<'a> Symbols<'a> {
             for reference in &self.references[range] {
                 match *reference {
                     Reference::Symbol(symbol) => put_varint(out, symbol.into()),
-                    Reference::Common(place) => put_varint(out, values[place as usize].1),
+                    Reference::Common(index) => put_varint(out, values[index as usize].1),
                 }
             }
         });
@@ -208,20 +211,21 @@ impl<'a> Symbols<'a> {
 }
 
 /// Encodes an `io.prometheus.write.v2.Request`.
-pub fn remote_write_2(rounds: &[Round]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(rounds.iter().map(|round| 40 * round.values.len()).sum());
+pub fn remote_write_2(collections: &[Collection]) -> Vec<u8> {
+    let mut out = Vec::with_capacity(collections.iter().map(|collection| 40 * collection.values.len()).sum());
     let mut symbols = Symbols::default();
     // Enough capacity for the metrics of a host.
     symbols.numbers.reserve(800);
     symbols.entries.reserve(800);
     symbols.number("");
-    for run in runs(rounds) {
-        let (dictionary, is_described) = (&run[0].dictionary, run.iter().any(|round| round.is_described));
+    for run in runs(collections) {
+        let (dictionary, includes_metadata) =
+            (&run[0].dictionary, run.iter().any(|collection| collection.includes_metadata));
         let common = symbols.common(dictionary);
-        for at in places(&run) {
+        for at in nonempty_series(&run) {
             put_message(&mut out, 5, |out| {
                 symbols.put_series(out, dictionary, at, &common);
-                put_samples(out, &run, at, Version::Second);
+                put_samples(out, &run, at, Version::V2);
                 for exemplar in exemplars(&run, at) {
                     put_message(out, 4, |out| {
                         symbols.put_labels(out, exemplar.labels.iter());
@@ -229,7 +233,8 @@ pub fn remote_write_2(rounds: &[Round]) -> Vec<u8> {
                         put_number(out, 3, exemplar.timestamp.0.cast_unsigned());
                     });
                 }
-                if let Some(metadata) = dictionary.entries[at].metadata.as_ref().filter(|_| is_described) {
+                if let Some(metadata) = dictionary.entries[at].metadata.as_ref().filter(|_| includes_metadata)
+                {
                     put_message(out, 5, |out| {
                         put_number(out, 1, metadata.kind.number().into());
                         put_number(out, 3, symbols.number(&metadata.help));

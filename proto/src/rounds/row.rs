@@ -7,7 +7,7 @@ use saturn_model::{CountKind, Exemplar, Histogram, TimestampMs};
 
 use super::dictionary::Dictionary;
 use super::reader::{Reader, put_bytes};
-use super::{Detail, Round};
+use super::{Collection, SampleDetail};
 use crate::WireError;
 
 /// Most values are integer multiples of 1, 0.001 or 0.000001. The lowest two bits select the scale, or say
@@ -34,13 +34,13 @@ fn take_value(reader: &mut Reader<'_>) -> Result<f64, WireError> {
     }
 }
 
-impl Round {
+impl Collection {
     /// Encodes the timestamp and the samples. A value takes one bit if it equals the one in `before`, or is 0
     /// where `before` has none.
-    pub fn row(&self, before: &[f64]) -> Vec<u8> {
+    pub fn to_row(&self, before: &[f64]) -> Vec<u8> {
         let mut out = Vec::with_capacity(16 + 4 * self.values.len());
         put_varint(&mut out, zigzag(self.time_ms));
-        out.push(self.is_described.into());
+        out.push(self.includes_metadata.into());
         let changed = out.len();
         out.resize(changed + self.values.len().div_ceil(8), 0);
         for (at, value) in self.values.iter().enumerate() {
@@ -49,7 +49,7 @@ impl Round {
                 put_value(&mut out, *value);
             }
         }
-        for (at, Detail { time_ms, start_ms, histogram, exemplars }) in &self.details {
+        for (at, SampleDetail { time_ms, start_ms, histogram, exemplars }) in &self.details {
             put_varint(&mut out, *at as u64);
             put_varint(&mut out, zigzag(time_ms.map_or(0, |own| own.wrapping_sub(self.time_ms))));
             put_varint(&mut out, zigzag(*start_ms));
@@ -71,26 +71,26 @@ impl Round {
     /// # Errors
     ///
     /// If the bytes are damaged.
-    pub fn of_row(dictionary: Arc<Dictionary>, row: &[u8], before: &[f64]) -> Result<Self, WireError> {
+    pub fn from_row(dictionary: Arc<Dictionary>, row: &[u8], before: &[f64]) -> Result<Self, WireError> {
         let (mut reader, count) = (Reader::new(row), dictionary.entries.len());
         let (time_ms, [flags], changed) =
             (reader.signed()?, reader.array()?, reader.take(count.div_ceil(8))?);
-        let mut round =
-            Self { is_described: flags & 1 != 0, ..Self::new(0, dictionary, time_ms, before.to_vec()) };
-        round.values.resize(count, 0.0);
+        let mut collection =
+            Self { includes_metadata: flags & 1 != 0, ..Self::new(0, dictionary, time_ms, before.to_vec()) };
+        collection.values.resize(count, 0.0);
         for at in (0..count).filter(|at| changed[at / 8] & 1 << (at % 8) != 0) {
-            round.values[at] = take_value(&mut reader)?;
+            collection.values[at] = take_value(&mut reader)?;
         }
         while !reader.is_empty() {
-            let first = round.details.last().map_or(0, |(at, _)| at + 1);
+            let first = collection.details.last().map_or(0, |(at, _)| at + 1);
             let at = usize::try_from(reader.number()?).ok().filter(|at| (first..count).contains(at));
             let at = at.ok_or_else(|| reader.malformed("invalid place of a series"))?;
             let (later_ms, start_ms, mut histogram) = (reader.signed()?, reader.signed()?, reader.bytes()?);
             let time_ms = (later_ms != 0).then_some(time_ms.wrapping_add(later_ms));
-            let mut detail = Detail { time_ms, start_ms, ..Detail::default() };
+            let mut detail = SampleDetail { time_ms, start_ms, ..SampleDetail::default() };
             if !histogram.is_empty() {
-                let histogram =
-                    Histogram::take_bytes(&mut histogram).and_then(|read| read.admit(CountKind::Float).ok());
+                let histogram = Histogram::take_bytes(&mut histogram)
+                    .and_then(|read| read.validate(CountKind::Float).ok());
                 detail.histogram =
                     Some(Arc::new(histogram.ok_or_else(|| reader.malformed("invalid histogram"))?));
             }
@@ -98,8 +98,8 @@ impl Round {
                 let (timestamp, value) = (TimestampMs(reader.signed()?), f64::from_le_bytes(reader.array()?));
                 detail.exemplars.push(Exemplar { timestamp, value, labels: reader.labels()? });
             }
-            round.details.push((at, detail));
+            collection.details.push((at, detail));
         }
-        Ok(round)
+        Ok(collection)
     }
 }

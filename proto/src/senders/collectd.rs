@@ -5,7 +5,7 @@ use saturn_model::MetricType;
 use serde::Deserialize;
 
 use super::json::each_item;
-use super::points::{DecodeError, Point, Points, ms_of_seconds};
+use super::points::{DecodeError, Point, Points, seconds_to_ms};
 use super::tags::{Rank, Tags};
 
 #[derive(Deserialize)]
@@ -36,10 +36,10 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
         for (key, instance) in [&list.plugin, "type"].into_iter().zip(instances) {
             tags.push_tag(&points.settings, key, instance);
         }
-        let (shared, time_ms) = (tags.len(), list.time.map_or(points.now_ms, ms_of_seconds));
+        let (shared, time_ms) = (tags.len(), list.time.map_or(points.now_ms, seconds_to_ms));
         for ((value, kind), source) in list.values.iter().zip(&list.dstypes).zip(&list.dsnames) {
             let Some(value) = value else {
-                points.refusals.ignored += 1;
+                points.skipped.ignored += 1;
                 continue;
             };
             let is_counter = kind == "derive" || kind == "counter";
@@ -49,7 +49,8 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
             parts.extend(is_counter.then_some("total"));
             tags.truncate(shared);
             let name = tags.push_name(&points.settings, &parts.join("_"));
-            points.describe(&name)?.kind = if is_counter { MetricType::Counter } else { MetricType::Gauge };
+            points.metadata_mut(&name)?.kind =
+                if is_counter { MetricType::Counter } else { MetricType::Gauge };
             points.push(&mut tags, Point::float(time_ms, *value))?;
         }
         Ok(())

@@ -6,9 +6,9 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::json::{ITEM_BYTES_MAX, each_item};
-use super::message::Item;
-use super::points::{DecodeError, Kind, Point, Points, Skip, ms_of_seconds};
-use super::settings::Deltas;
+use super::message::FieldValue;
+use super::points::{DecodeError, ItemError, Point, Points, Temporality, seconds_to_ms};
+use super::settings::DeltaMode;
 use super::tags::Tags;
 
 /// The type of a delta. JSON and protobuf number the other types differently, and those are stored alike.
@@ -75,20 +75,21 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
 
 pub(super) fn decode_protobuf(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
     let (mut count, mut tags) = (0, Tags::default());
-    Item::Bytes(body, 0).each(1, |series| {
+    FieldValue::Bytes(body, 0).each(1, |series| {
         count += 1;
-        let outcome = Series::of_protobuf(series.bytes()).and_then(|series| series.store(&mut tags, points));
-        points.settle(outcome, || format!("series[{}]", count - 1))
+        let outcome =
+            Series::from_protobuf(series.bytes()).and_then(|series| series.store(&mut tags, points));
+        points.record_outcome(outcome, || format!("series[{}]", count - 1))
     })
 }
 
 impl Series {
-    fn of_protobuf(bytes: &[u8]) -> Result<Self, Skip> {
+    fn from_protobuf(bytes: &[u8]) -> Result<Self, ItemError> {
         if bytes.len() > ITEM_BYTES_MAX {
             return Err("it has more than 1 MiB".into());
         }
         let PbSeries { resources, metric, tags, points, r#type, source_type_name } =
-            PbSeries::decode(bytes).map_err(Skip::because)?;
+            PbSeries::decode(bytes).map_err(ItemError::rejected)?;
         let points = points
             .iter()
             .map(|point| Sample { timestamp: Some(point.timestamp as f64), value: Some(point.value) })
@@ -104,17 +105,17 @@ impl Series {
         })
     }
 
-    fn store(self, tags: &mut Tags, points: &mut Points) -> Result<(), Skip> {
+    fn store(self, tags: &mut Tags, points: &mut Points) -> Result<(), ItemError> {
         let settings = &points.settings;
         tags.truncate(0);
         let is_count = self.r#type == COUNT || self.r#type == "count";
-        let (kind, described) = match settings.deltas {
+        let (kind, metric_type) = match settings.deltas {
             _ if self.metric.is_empty() => return Err("its name is empty".into()),
-            Deltas::Refuse if is_count => {
+            DeltaMode::Refuse if is_count => {
                 return Err("counts are deltas, and the tenant's ingest settings say deltas: refuse".into());
             }
-            Deltas::Accumulate if is_count => (Kind::Delta(0), MetricType::Counter),
-            _ => (Kind::Plain, MetricType::Gauge),
+            DeltaMode::Accumulate if is_count => (Temporality::Delta(0), MetricType::Counter),
+            _ => (Temporality::Unspecified, MetricType::Gauge),
         };
         let name = tags.push_name(settings, &self.metric);
         let fields =
@@ -133,12 +134,14 @@ impl Series {
                 None => tags.push_datadog_tag(settings, tag),
             }
         }
-        points.describe(&name)?.kind = described;
+        points.metadata_mut(&name)?.kind = metric_type;
         for Sample { timestamp, value } in self.points {
-            let time_ms = timestamp.filter(|seconds| *seconds > 0.0).map_or(points.now_ms, ms_of_seconds);
+            let time_ms = timestamp.filter(|seconds| *seconds > 0.0).map_or(points.now_ms, seconds_to_ms);
             match value {
-                Some(value) => points.push(tags, Point { kind, ..Point::float(time_ms, value) })?,
-                None => points.refusals.ignored += 1,
+                Some(value) => {
+                    points.push(tags, Point { temporality: kind, ..Point::float(time_ms, value) })?
+                }
+                None => points.skipped.ignored += 1,
             }
         }
         Ok(())

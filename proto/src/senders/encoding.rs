@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
-use saturn_model::TakenMemory;
+use saturn_model::MemoryReservation;
 
 use super::points::DecodeError;
 use crate::{WireError, snappy};
@@ -15,7 +15,7 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 25;
 
 /// The compression of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Encoding {
+pub enum ContentEncoding {
     /// No compression.
     Identity,
     /// gzip.
@@ -28,9 +28,9 @@ pub enum Encoding {
     Snappy,
 }
 
-impl Encoding {
+impl ContentEncoding {
     /// Returns the encoding with this name in HTTP and gRPC.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Some(match name.to_ascii_lowercase().as_str() {
             "" | "identity" => Self::Identity,
             "gzip" => Self::Gzip,
@@ -46,7 +46,12 @@ impl Encoding {
     /// # Errors
     ///
     /// If the body is damaged or decompresses to more than `bytes_max`, or if there is no memory.
-    pub fn unpack(self, body: &[u8], bytes_max: usize, memory: &TakenMemory) -> Result<Vec<u8>, DecodeError> {
+    pub fn decompress(
+        self,
+        body: &[u8],
+        bytes_max: usize,
+        memory: &MemoryReservation,
+    ) -> Result<Vec<u8>, DecodeError> {
         let damaged =
             |error| WireError::Invalid(format!("the body is not valid {self:?}: {error}").to_lowercase());
         let mut reader: Box<dyn Read + '_> = match self {

@@ -1,6 +1,6 @@
 //! Decoder for Graphite's plaintext protocol: `path[;tag=value...] value [seconds]`.
 
-use super::points::{DecodeError, Point, Points, ms_of_seconds};
+use super::points::{DecodeError, Point, Points, seconds_to_ms};
 use super::tags::Tags;
 
 pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
@@ -20,7 +20,7 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
             .ok_or("invalid timestamp")?;
         // collectd sends NaN as the first value of each counter.
         if value.is_nan() {
-            points.refusals.ignored += 1;
+            points.skipped.ignored += 1;
             return Ok(());
         }
         tags.truncate(0);
@@ -28,7 +28,7 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
         for (key, value) in parts.filter_map(|tag| tag.split_once('=')) {
             tags.push_tag(&points.settings, key, value);
         }
-        let time_ms = if seconds > 0.0 { ms_of_seconds(seconds) } else { points.now_ms };
+        let time_ms = if seconds > 0.0 { seconds_to_ms(seconds) } else { points.now_ms };
         points.push(&mut tags, Point::float(time_ms, value))
     })
 }

@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use super::points::{DecodeError, Point, Points, Skip, ms_by_size, unparsed, utf8};
+use super::points::{DecodeError, ItemError, Point, Points, infer_ms, unparsed, utf8};
 use super::tags::{Rank, Tags};
 
 /// Maximum number of tags, and of fields, in a line.
@@ -23,7 +23,7 @@ struct Line<'a> {
 
 /// A parser over the rest of a body. The body is not split into lines first, because strings may contain line
 /// breaks.
-struct Rest<'a>(&'a [u8]);
+struct LineParser<'a>(&'a [u8]);
 
 pub(super) fn decode(
     mut body: &[u8],
@@ -40,11 +40,11 @@ pub(super) fn decode(
             None => return Ok(()),
             Some(b'#') => body = &body[first_line().len()..],
             Some(_) => {
-                let mut rest = Rest(body);
+                let mut rest = LineParser(body);
                 tags.truncate(shared);
                 let outcome = rest.line(&mut line).and_then(|()| line.store(precision_ns, &mut tags, points));
                 let next = if outcome.is_ok() { rest.0 } else { &body[first_line().len()..] };
-                points.settle(outcome, || unparsed(first_line()))?;
+                points.record_outcome(outcome, || unparsed(first_line()))?;
                 body = next;
             }
         }
@@ -52,10 +52,15 @@ pub(super) fn decode(
 }
 
 impl Line<'_> {
-    fn store(&mut self, precision_ns: Option<i64>, tags: &mut Tags, points: &mut Points) -> Result<(), Skip> {
+    fn store(
+        &mut self,
+        precision_ns: Option<i64>,
+        tags: &mut Tags,
+        points: &mut Points,
+    ) -> Result<(), ItemError> {
         let time_ms = match (self.time, precision_ns) {
             (None, _) => points.now_ms,
-            (Some(time), None) => ms_by_size(time),
+            (Some(time), None) => infer_ms(time),
             (Some(time), Some(unit)) => {
                 time.checked_mul(unit).ok_or("time outside range: check the precision")?.div_euclid(1_000_000)
             }
@@ -70,7 +75,7 @@ impl Line<'_> {
         self.fields.sort_by(|a, b| a.0.cmp(&b.0));
         for (field, value) in self.fields.chunk_by(|a, b| a.0 == b.0).filter_map(<[_]>::last) {
             let Some(value) = value else {
-                points.refusals.ignored += 1;
+                points.skipped.ignored += 1;
                 continue;
             };
             tags.truncate(shared);
@@ -84,7 +89,7 @@ impl Line<'_> {
     }
 }
 
-impl<'a> Rest<'a> {
+impl<'a> LineParser<'a> {
     fn skip(&mut self, byte: u8) -> bool {
         self.0.strip_prefix(&[byte]).map(|rest| self.0 = rest).is_some()
     }
@@ -96,7 +101,7 @@ impl<'a> Rest<'a> {
     }
 
     /// Parses and unescapes a token up to a comma, a blank or `end`. `missing` is the error if it is empty.
-    fn word(&mut self, end: u8, missing: &str) -> Result<Cow<'a, str>, Skip> {
+    fn word(&mut self, end: u8, missing: &str) -> Result<Cow<'a, str>, ItemError> {
         let (mut len, mut is_escaped) = (0, false);
         loop {
             match self.0[len..] {
@@ -116,7 +121,7 @@ impl<'a> Rest<'a> {
     }
 
     /// Skips a string, including its closing quote.
-    fn string(&mut self) -> Result<(), Skip> {
+    fn skip_string(&mut self) -> Result<(), ItemError> {
         let mut len = 0;
         loop {
             match self.0.get(len).filter(|_| len <= STRING_BYTES_MAX).ok_or("unbalanced quotes")? {
@@ -133,7 +138,7 @@ impl<'a> Rest<'a> {
         }
     }
 
-    fn line(&mut self, line: &mut Line<'a>) -> Result<(), Skip> {
+    fn line(&mut self, line: &mut Line<'a>) -> Result<(), ItemError> {
         line.tags.clear();
         line.fields.clear();
         line.measurement = self.word(b',', "missing measurement")?;
@@ -155,7 +160,7 @@ impl<'a> Rest<'a> {
             let key = self.word(b'=', "missing field key")?;
             self.skip(b'=');
             let value = if self.skip(b'"') {
-                self.string().map(|()| None)?
+                self.skip_string().map(|()| None)?
             } else {
                 Some(number(&self.word(b',', "missing field value")?)?)
             };

@@ -8,7 +8,7 @@ use serde::de::{self, Deserializer as _, SeqAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::points::{DecodeError, Point, Points, Skip, ms_by_size, ms_of_seconds};
+use super::points::{DecodeError, ItemError, Point, Points, infer_ms, seconds_to_ms};
 use super::tags::{Rank, Tags};
 
 /// Maximum size of one list item. In memory it can take many times as much.
@@ -18,30 +18,30 @@ pub(super) const ITEM_BYTES_MAX: usize = 1 << 20;
 pub(super) fn each_item<'a, T: Deserialize<'a>>(
     (name, list): (&str, &'a RawValue),
     points: &mut Points,
-    mut decode: impl FnMut(T, &mut Points) -> Result<(), Skip>,
+    mut decode: impl FnMut(T, &mut Points) -> Result<(), ItemError>,
 ) -> Result<(), DecodeError> {
-    let (mut at, mut settled) = (0, Ok(()));
-    let items = Items(|item: &'a RawValue| {
+    let (mut at, mut result) = (0, Ok(()));
+    let items = ItemVisitor(|item: &'a RawValue| {
         let outcome = parse(item.get().as_bytes()).and_then(|item| decode(item, points));
-        settled = points.settle(outcome, || format!("{name}[{at}]"));
+        result = points.record_outcome(outcome, || format!("{name}[{at}]"));
         at += 1;
-        settled.is_ok()
+        result.is_ok()
     });
     let read = serde_json::Deserializer::from_str(list.get()).deserialize_seq(items);
-    settled.and(read.map_err(DecodeError::from))
+    result.and(read.map_err(DecodeError::from))
 }
 
-fn parse<'a, T: Deserialize<'a>>(item: &'a [u8]) -> Result<T, Skip> {
+fn parse<'a, T: Deserialize<'a>>(item: &'a [u8]) -> Result<T, ItemError> {
     if item.len() > ITEM_BYTES_MAX {
         return Err("it has more than 1 MiB".into());
     }
-    serde_json::from_slice(item).map_err(Skip::because)
+    serde_json::from_slice(item).map_err(ItemError::rejected)
 }
 
 /// A serde visitor that passes the items of a list to a function, until that returns false.
-struct Items<F>(F);
+struct ItemVisitor<F>(F);
 
-impl<'a, F: FnMut(&'a RawValue) -> bool> Visitor<'a> for Items<F> {
+impl<'a, F: FnMut(&'a RawValue) -> bool> Visitor<'a> for ItemVisitor<F> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -87,11 +87,11 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
 
 pub(super) fn decode_adapter(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
     let outcome = parse(body).and_then(|metric: Metric| metric.store(&mut Tags::default(), points));
-    points.settle(outcome, || "the record".to_owned())
+    points.record_outcome(outcome, || "the record".to_owned())
 }
 
 impl Metric {
-    fn store(&self, tags: &mut Tags, points: &mut Points) -> Result<(), Skip> {
+    fn store(&self, tags: &mut Tags, points: &mut Points) -> Result<(), ItemError> {
         if self.name.is_empty() {
             return Err("its name is empty".into());
         }
@@ -101,16 +101,19 @@ impl Metric {
             other => other.as_f64(),
         };
         let value = value.ok_or_else(|| {
-            Skip::Refused(format!("the value {} of {} is not a number", self.value, self.name))
+            ItemError::Rejected(format!("the value {} of {} is not a number", self.value, self.name))
         })?;
-        let of_fraction = |time: f64| if time < 1e11 { ms_of_seconds(time) } else { ms_by_size(time as i64) };
+        let of_fraction = |time: f64| if time < 1e11 { seconds_to_ms(time) } else { infer_ms(time as i64) };
         let time_ms = match &self.timestamp {
             Value::Null => Some(points.now_ms),
             Value::String(text) => text.parse().ok().map(jiff::Timestamp::as_millisecond),
-            other => other.as_i64().map(ms_by_size).or_else(|| other.as_f64().map(of_fraction)),
+            other => other.as_i64().map(infer_ms).or_else(|| other.as_f64().map(of_fraction)),
         };
         let time_ms = time_ms.ok_or_else(|| {
-            Skip::Refused(format!("invalid timestamp {}: expected a Unix time, or RFC 3339", self.timestamp))
+            ItemError::Rejected(format!(
+                "invalid timestamp {}: expected a Unix time, or RFC 3339",
+                self.timestamp
+            ))
         })?;
         tags.push_name(&points.settings, &self.name);
         for (key, value) in self.tags.iter().flatten() {

@@ -3,11 +3,11 @@
 use saturn_model::varint::{take_varint, unzigzag};
 
 use crate::WireError;
-use crate::fields::{Field, Fields};
+use crate::fields::{Field, FieldReader};
 
 /// The content of a field, or a whole message.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Item<'a> {
+pub(super) enum FieldValue<'a> {
     #[default]
     Absent,
     Number(u64),
@@ -15,8 +15,8 @@ pub(super) enum Item<'a> {
     Bytes(&'a [u8], usize),
 }
 
-impl<'a> Item<'a> {
-    pub(super) fn is_there(self) -> bool {
+impl<'a> FieldValue<'a> {
+    pub(super) fn is_present(self) -> bool {
         !matches!(self, Self::Absent)
     }
 
@@ -46,7 +46,7 @@ impl<'a> Item<'a> {
         self,
         mut visit: impl FnMut(u64, Self) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut fields = Fields::new(self.bytes(), self.offset());
+        let mut fields = FieldReader::new(self.bytes(), self.offset());
         while let Some(field) = fields.next()? {
             let (number, item) = match field {
                 Field::Varint(number, value) => (number, Self::Number(value)),

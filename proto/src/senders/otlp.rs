@@ -16,11 +16,11 @@ use std::sync::Arc;
 
 use saturn_model::{METRIC_NAME, MetricType};
 
-use super::message::Item;
-use super::points::{DecodeError, Kind, Point, Points, Skip, utf8};
-use super::settings::{Deltas, Otlp};
+use super::message::FieldValue;
+use super::points::{DecodeError, ItemError, Point, Points, Temporality, utf8};
+use super::settings::{DeltaMode, OtlpSettings};
 use super::tags::{Rank, Tags};
-use data_points::{Metric, Shape};
+use data_points::{MetricConverter, MetricShape};
 
 /// Attributes of a resource that become `job` and `instance`.
 const IDENTIFYING: [&str; 3] = ["service.namespace", "service.name", "service.instance.id"];
@@ -39,38 +39,38 @@ pub(super) fn decode_json(body: &[u8], points: &mut Points) -> Result<(), Decode
 
 pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
     let (settings, mut targets) = (Arc::clone(&points.settings), HashSet::new());
-    let mut reader = Reader { settings: &settings.otlp, tags: Tags::default(), points };
-    Item::Bytes(body, 0).each(1, |of_resource| {
-        let ([resource], first) = (of_resource.get([1])?, reader.points.iter().len());
+    let mut reader = OtlpDecoder { settings: &settings.otlp, tags: Tags::default(), points };
+    FieldValue::Bytes(body, 0).each(1, |resource_metrics| {
+        let ([resource], first) = (resource_metrics.get([1])?, reader.points.iter().len());
         let target = reader.resource(resource)?;
         let shared = reader.tags.len();
-        of_resource.each(2, |of_scope| {
+        resource_metrics.each(2, |scope_metrics| {
             reader.tags.truncate(shared);
-            reader.scope(of_scope)
+            reader.scope(scope_metrics)
         })?;
         target.map_or(Ok(()), |target| reader.target_info((target, first), &mut targets))
     })
 }
 
-struct Reader<'a> {
-    settings: &'a Otlp,
+struct OtlpDecoder<'a> {
+    settings: &'a OtlpSettings,
     tags: Tags,
     points: &'a mut Points,
 }
 
 /// Ignores the rejection of a resource or scope attribute that cannot become a label. Otherwise all of its
 /// points would be lost.
-fn unless_refused(outcome: Result<(), Skip>) -> Result<(), DecodeError> {
-    if let Err(Skip::Failed(error)) = outcome { Err(error) } else { Ok(()) }
+fn ignore_rejection(outcome: Result<(), ItemError>) -> Result<(), DecodeError> {
+    if let Err(ItemError::Failed(error)) = outcome { Err(error) } else { Ok(()) }
 }
 
-impl Reader<'_> {
+impl OtlpDecoder<'_> {
     /// Sets the labels that all series of a resource have. Returns those of its `target_info`, if it has one.
-    fn resource(&mut self, resource: Item<'_>) -> Result<Option<String>, DecodeError> {
+    fn resource(&mut self, resource: FieldValue<'_>) -> Result<Option<String>, DecodeError> {
         let (mut target, mut identity, mut has_others) = (Tags::default(), <[String; 3]>::default(), false);
         self.tags.truncate(0);
         resource.each(1, |attribute| {
-            unless_refused(attributes::read(attribute).and_then(|(key, value)| {
+            ignore_rejection(attributes::read(attribute).and_then(|(key, value)| {
                 let identifying = IDENTIFYING.iter().position(|known| *known == key);
                 match identifying {
                     Some(at) => identity[at] = value.to_string(),
@@ -121,13 +121,13 @@ impl Reader<'_> {
                 self.points.push_encoded(&labels, Point::float(time_ms, 1.0))?;
             }
         }
-        let described = self.points.describe("target_info")?;
+        let described = self.points.metadata_mut("target_info")?;
         (described.kind, described.help) = (MetricType::Gauge, "Target metadata".to_owned());
         Ok(())
     }
 
-    fn scope(&mut self, of_scope: Item<'_>) -> Result<(), DecodeError> {
-        let [scope, schema_url] = of_scope.get([1, 3])?;
+    fn scope(&mut self, scope_metrics: FieldValue<'_>) -> Result<(), DecodeError> {
+        let [scope, schema_url] = scope_metrics.get([1, 3])?;
         let [name, version] = scope.get([1, 2])?;
         if self.settings.promote_scope_metadata && !name.bytes().is_empty() {
             let own = [("name", name), ("version", version), ("schema_url", schema_url)];
@@ -140,52 +140,53 @@ impl Reader<'_> {
                 )
             };
             for (key, value) in own {
-                unless_refused(utf8(value.bytes()).and_then(|value| push(key, value)))?;
+                ignore_rejection(utf8(value.bytes()).and_then(|value| push(key, value)))?;
             }
             scope.each(3, |attribute| {
-                unless_refused(attributes::read(attribute).and_then(|(key, value)| {
+                ignore_rejection(attributes::read(attribute).and_then(|(key, value)| {
                     if own.iter().any(|(taken, _)| *taken == key) { Ok(()) } else { push(key, &value) }
                 }))
             })?;
         }
         let shared = self.tags.len();
-        of_scope.each(2, |metric| {
+        scope_metrics.each(2, |metric| {
             self.tags.truncate(shared);
             self.metric(metric)
         })
     }
 
-    fn metric(&mut self, metric: Item<'_>) -> Result<(), DecodeError> {
+    fn metric(&mut self, metric: FieldValue<'_>) -> Result<(), DecodeError> {
         let [name, help, unit, data @ ..] = metric.get([1, 2, 3, 5, 7, 9, 10, 11])?;
-        let Some((shape, data)) = Shape::ALL.into_iter().zip(data).find(|(_, data)| data.is_there()) else {
+        let Some((shape, data)) = MetricShape::ALL.into_iter().zip(data).find(|(_, data)| data.is_present())
+        else {
             return Ok(());
         };
         let [original, help, unit] = [name, help, unit].map(|text| String::from_utf8_lossy(text.bytes()));
-        let [temporality, is_monotonic] = data.get([2, 3])?.map(Item::number);
+        let [temporality, is_monotonic] = data.get([2, 3])?.map(FieldValue::number);
         let mut described = match shape {
-            Shape::Sum if is_monotonic != 0 => MetricType::Counter,
-            Shape::Gauge | Shape::Sum => MetricType::Gauge,
-            Shape::Histogram | Shape::Exponential => MetricType::Histogram,
-            Shape::Summary => MetricType::Summary,
+            MetricShape::Sum if is_monotonic != 0 => MetricType::Counter,
+            MetricShape::Gauge | MetricShape::Sum => MetricType::Gauge,
+            MetricShape::Histogram | MetricShape::Exponential => MetricType::Histogram,
+            MetricShape::Summary => MetricType::Summary,
         };
         let suffix = match shape {
-            Shape::Gauge if unit == "1" => "ratio",
+            MetricShape::Gauge if unit == "1" => "ratio",
             _ if described == MetricType::Counter => "total",
             _ => "",
         };
         let name = names::metric(self.settings.translation_strategy, (&original, &unit), suffix);
         let temporality =
-            if matches!(shape, Shape::Gauge | Shape::Summary) { CUMULATIVE } else { temporality };
+            if matches!(shape, MetricShape::Gauge | MetricShape::Summary) { CUMULATIVE } else { temporality };
         let kind = match (temporality, self.points.settings.deltas) {
             _ if name.is_empty() => Err("its name has no usable character"),
-            (CUMULATIVE, _) if described == MetricType::Gauge => Ok(Kind::Plain),
-            (CUMULATIVE, _) => Ok(Kind::Total),
-            (DELTA, Deltas::Accumulate) => Ok(Kind::Delta(0)),
-            (DELTA, Deltas::Store) => {
+            (CUMULATIVE, _) if described == MetricType::Gauge => Ok(Temporality::Unspecified),
+            (CUMULATIVE, _) => Ok(Temporality::Cumulative),
+            (DELTA, DeltaMode::Accumulate) => Ok(Temporality::Delta(0)),
+            (DELTA, DeltaMode::Store) => {
                 described = MetricType::Unknown;
-                Ok(Kind::Plain)
+                Ok(Temporality::Unspecified)
             }
-            (DELTA, Deltas::Refuse) => {
+            (DELTA, DeltaMode::Refuse) => {
                 Err("the tenant's ingest settings say deltas: refuse; give the sender \
                 OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative")
             }
@@ -201,8 +202,8 @@ impl Reader<'_> {
         let (shared, before) = (self.tags.len(), self.points.iter().len());
         data.each(1, |point| {
             self.tags.truncate(shared);
-            let outcome = kind.map_err(Skip::from).and_then(|kind| {
-                Metric {
+            let outcome = kind.map_err(ItemError::from).and_then(|kind| {
+                MetricConverter {
                     name: &name,
                     shape,
                     kind,
@@ -212,10 +213,10 @@ impl Reader<'_> {
                 }
                 .add(point)
             });
-            self.points.settle(outcome, || format!("metric {original:?}"))
+            self.points.record_outcome(outcome, || format!("metric {original:?}"))
         })?;
         if self.points.iter().len() > before {
-            let metadata = self.points.describe(&name)?;
+            let metadata = self.points.metadata_mut(&name)?;
             (metadata.kind, metadata.help, metadata.unit) = (described, help.into_owned(), unit);
         }
         Ok(())

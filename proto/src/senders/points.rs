@@ -5,17 +5,19 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::sync::Arc;
 
-use saturn_model::{Exemplar, Histogram, MetricMetadata, MetricType, OutOfMemory, TakenMemory, is_stale_nan};
+use saturn_model::{
+    Exemplar, Histogram, MemoryReservation, MetricMetadata, MetricType, OutOfMemory, is_stale_nan,
+};
 
 use super::isolation::ExtraLabels;
-use super::settings::Settings;
+use super::settings::IngestSettings;
 use super::tags::Tags;
 use crate::WireError;
 
 /// Maximum number of rejections whose message is kept.
-const NAMED_MAX: usize = 10;
+const MESSAGES_MAX: usize = 10;
 /// Each rejection counts as this many bytes, so that decoding a body of only invalid lines stops early.
-const REFUSAL_BYTES: usize = 1024;
+const REJECTION_BYTES: usize = 1024;
 /// Memory is reserved from the node's budget in steps of this size.
 const MEMORY_STEP: usize = 64 << 10;
 
@@ -37,47 +39,47 @@ impl From<serde_json::Error> for DecodeError {
 }
 
 /// The reason why a decoder skips a line or a point.
-pub(super) enum Skip {
+pub(super) enum ItemError {
     /// Only this item is invalid.
-    Refused(String),
+    Rejected(String),
     /// The whole body fails.
     Failed(DecodeError),
 }
 
-impl From<&str> for Skip {
+impl From<&str> for ItemError {
     fn from(reason: &str) -> Self {
-        Self::Refused(reason.to_owned())
+        Self::Rejected(reason.to_owned())
     }
 }
 
-impl From<WireError> for Skip {
+impl From<WireError> for ItemError {
     fn from(error: WireError) -> Self {
         Self::Failed(error.into())
     }
 }
 
-impl From<DecodeError> for Skip {
+impl From<DecodeError> for ItemError {
     fn from(error: DecodeError) -> Self {
         Self::Failed(error)
     }
 }
 
-impl Skip {
-    pub(super) fn because(reason: impl Display) -> Self {
-        Self::Refused(reason.to_string())
+impl ItemError {
+    pub(super) fn rejected(reason: impl Display) -> Self {
+        Self::Rejected(reason.to_string())
     }
 }
 
 /// The value of a sample.
 #[derive(Clone, Debug)]
-pub enum Value {
+pub enum PointValue {
     /// A number, or a stale marker.
     Float(f64),
     /// A validated native histogram.
     Histogram(Arc<Histogram>),
 }
 
-impl Value {
+impl PointValue {
     /// The number, or the sum of the observations.
     pub fn sum(&self) -> f64 {
         match self {
@@ -94,12 +96,12 @@ impl Value {
 
 /// The temporality of a value: how it relates to the earlier values of its series.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Kind {
+pub enum Temporality {
     /// No known relation, as for a gauge.
     #[default]
-    Plain,
+    Unspecified,
     /// The value has accumulated from 0 since its start timestamp.
-    Total,
+    Cumulative,
     /// The value is to be added to a running total. The number is a hash of a histogram's bounds, and a delta
     /// with another hash starts a new total.
     Delta(u32),
@@ -113,9 +115,9 @@ pub struct Point {
     /// The start timestamp, or 0 if it is unknown.
     pub start_ms: i64,
     /// The value, or `None` if the point has only exemplars.
-    pub value: Option<Value>,
+    pub value: Option<PointValue>,
     /// How the value relates to earlier ones.
-    pub kind: Kind,
+    pub temporality: Temporality,
     /// The point's exemplars.
     pub exemplars: Vec<Exemplar>,
 }
@@ -123,17 +125,17 @@ pub struct Point {
 impl Point {
     /// Creates a float point.
     pub fn float(time_ms: i64, value: f64) -> Self {
-        Self { time_ms, value: Some(Value::Float(value)), ..Self::default() }
+        Self { time_ms, value: Some(PointValue::Float(value)), ..Self::default() }
     }
 }
 
 /// The lines and points of a body that were skipped.
 #[derive(Clone, Debug, Default)]
-pub struct Refusals {
+pub struct SkippedItems {
     /// Number of invalid lines and points.
     pub count: usize,
     /// The error messages of the first ones.
-    pub texts: Vec<String>,
+    pub messages: Vec<String>,
     /// Number of items that are neither errors nor samples: strings, events and missing values.
     pub ignored: usize,
 }
@@ -143,26 +145,30 @@ pub struct Refusals {
 #[derive(Debug)]
 pub struct Points {
     /// The tenant's ingest settings.
-    pub settings: Arc<Settings>,
+    pub settings: Arc<IngestSettings>,
     /// The timestamp for samples that have none.
     pub now_ms: i64,
     /// Metadata by metric name.
     pub metadata: BTreeMap<String, MetricMetadata>,
     /// The items that were skipped.
-    pub refusals: Refusals,
+    pub skipped: SkippedItems,
     /// The canonical label encodings, concatenated.
     labels: String,
     points: Vec<(Range<usize>, Point)>,
     bytes: usize,
     bytes_max: usize,
-    memory: TakenMemory,
+    memory: MemoryReservation,
 }
 
 impl Points {
     /// Creates an empty set of points. It may grow to `bytes_max`, and `memory` grows with it.
-    pub fn new(settings: Arc<Settings>, now_ms: i64, (bytes_max, memory): (usize, TakenMemory)) -> Self {
-        let (metadata, refusals, labels, points) = Default::default();
-        Self { settings, now_ms, metadata, refusals, labels, points, bytes: 0, bytes_max, memory }
+    pub fn new(
+        settings: Arc<IngestSettings>,
+        now_ms: i64,
+        (bytes_max, memory): (usize, MemoryReservation),
+    ) -> Self {
+        let (metadata, skipped, labels, points) = Default::default();
+        Self { settings, now_ms, metadata, skipped, labels, points, bytes: 0, bytes_max, memory }
     }
 
     /// Each point with the canonical encoding of its labels, in the order in which they came.
@@ -212,7 +218,7 @@ impl Points {
         Ok(())
     }
 
-    pub(super) fn push(&mut self, tags: &mut Tags, point: Point) -> Result<(), Skip> {
+    pub(super) fn push(&mut self, tags: &mut Tags, point: Point) -> Result<(), ItemError> {
         // Charge first, so that a huge name that many points share is not copied without bound.
         self.charge(tags.bytes() + size(&point))?;
         if tags.is_full() {
@@ -230,7 +236,7 @@ impl Points {
     }
 
     /// Returns a metric's metadata for modification, and creates it if needed.
-    pub(super) fn describe(&mut self, metric: &str) -> Result<&mut MetricMetadata, DecodeError> {
+    pub(super) fn metadata_mut(&mut self, metric: &str) -> Result<&mut MetricMetadata, DecodeError> {
         if !self.metadata.contains_key(metric) {
             self.charge(2 * (metric.len() + size_of::<MetricMetadata>()))?;
             let (kind, help, unit) = (MetricType::Unknown, String::new(), String::new());
@@ -241,24 +247,24 @@ impl Points {
     }
 
     /// Records the outcome of decoding a line or a point. `name` identifies it in the error message.
-    pub(super) fn settle(
+    pub(super) fn record_outcome(
         &mut self,
-        outcome: Result<(), Skip>,
+        outcome: Result<(), ItemError>,
         name: impl FnOnce() -> String,
     ) -> Result<(), DecodeError> {
         match outcome {
             Ok(()) => Ok(()),
-            Err(Skip::Failed(error)) => Err(error),
-            Err(Skip::Refused(reason)) => {
-                self.refusals.count += 1;
-                if self.refusals.texts.len() < NAMED_MAX {
-                    self.refusals.texts.push(format!("{:.200}: {reason:.300}", name()));
+            Err(ItemError::Failed(error)) => Err(error),
+            Err(ItemError::Rejected(reason)) => {
+                self.skipped.count += 1;
+                if self.skipped.messages.len() < MESSAGES_MAX {
+                    self.skipped.messages.push(format!("{:.200}: {reason:.300}", name()));
                 }
-                let Refusals { count, texts, .. } = &self.refusals;
-                if count * REFUSAL_BYTES > self.bytes_max.max(REFUSAL_BYTES << 10) {
+                let SkippedItems { count, messages, .. } = &self.skipped;
+                if count * REJECTION_BYTES > self.bytes_max.max(REJECTION_BYTES << 10) {
                     return Err(WireError::Invalid(format!(
                         "giving up after {count} errors, such as {}",
-                        texts[0]
+                        messages[0]
                     ))
                     .into());
                 }
@@ -271,12 +277,12 @@ impl Points {
     pub(super) fn each_line(
         &mut self,
         body: &[u8],
-        mut decode: impl FnMut(&str, &mut Self) -> Result<(), Skip>,
+        mut decode: impl FnMut(&str, &mut Self) -> Result<(), ItemError>,
     ) -> Result<(), DecodeError> {
         for line in body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty())
         {
             let outcome = utf8(line).and_then(|line| decode(line, self));
-            self.settle(outcome, || unparsed(line))?;
+            self.record_outcome(outcome, || unparsed(line))?;
         }
         Ok(())
     }
@@ -303,13 +309,13 @@ impl Points {
 
 fn size(point: &Point) -> usize {
     let histogram =
-        if let Some(Value::Histogram(histogram)) = &point.value { histogram.size_bytes() } else { 0 };
+        if let Some(PointValue::Histogram(histogram)) = &point.value { histogram.size_bytes() } else { 0 };
     size_of::<(Range<usize>, Point)>()
         + histogram
         + point.exemplars.iter().map(Exemplar::size_bytes).sum::<usize>()
 }
 
-pub(super) fn utf8(bytes: &[u8]) -> Result<&str, Skip> {
+pub(super) fn utf8(bytes: &[u8]) -> Result<&str, ItemError> {
     std::str::from_utf8(bytes).map_err(|_| "it is not UTF-8".into())
 }
 
@@ -320,12 +326,12 @@ pub(super) fn unparsed(line: &[u8]) -> String {
 
 /// Converts seconds to whole milliseconds. It adds a microsecond, because the nearest float may lie slightly
 /// below a decimal number.
-pub(super) fn ms_of_seconds(seconds: f64) -> i64 {
+pub(super) fn seconds_to_ms(seconds: f64) -> i64 {
     (seconds * 1000.0 + 0.001).floor() as i64
 }
 
 /// Converts a Unix timestamp to milliseconds, and infers its unit from its magnitude.
-pub(super) fn ms_by_size(time: i64) -> i64 {
+pub(super) fn infer_ms(time: i64) -> i64 {
     match time.unsigned_abs().checked_ilog10().unwrap_or(0) {
         ..11 => time * 1000,
         11..14 => time,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer};
 
-use crate::prometheus::relabel::Rule;
+use crate::prometheus::relabel::RelabelRule;
 
 /// The attributes that `recommended` promotes: the list in Prometheus's guide.
 const RECOMMENDED: [&str; 19] = [
@@ -32,17 +32,18 @@ const RECOMMENDED: [&str; 19] = [
 /// The relabeling, HA deduplication and translation settings of a tenant. See `docs/send/settings.md`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Settings {
+#[serde(rename = "Settings")]
+pub struct IngestSettings {
     /// Relabel rules that change or drop series.
-    pub metric_relabel_configs: Vec<Rule>,
+    pub metric_relabel_configs: Vec<RelabelRule>,
     /// Deduplication of HA pairs.
     pub ha_pairs: HaPairs,
     /// Whether a counter that has just started gets a sample 0 at its start time.
     pub created_timestamp_zero_ingestion: bool,
-    pub(super) deltas: Deltas,
-    pub(super) names: Names,
-    pub(super) influx: Influx,
-    pub(super) otlp: Otlp,
+    pub(super) deltas: DeltaMode,
+    pub(super) names: NameEscaping,
+    pub(super) influx: InfluxSettings,
+    pub(super) otlp: OtlpSettings,
 }
 
 /// The settings for deduplicating the samples of an HA pair of Prometheus servers.
@@ -83,7 +84,8 @@ pub fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error
 /// How delta values are handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Deltas {
+#[serde(rename = "Deltas")]
+pub(super) enum DeltaMode {
     #[default]
     Accumulate,
     Store,
@@ -93,7 +95,8 @@ pub(super) enum Deltas {
 /// How dots and other characters that Prometheus's classic names do not allow are handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Names {
+#[serde(rename = "Names")]
+pub(super) enum NameEscaping {
     #[default]
     Underscores,
     Utf8,
@@ -101,14 +104,16 @@ pub(super) enum Names {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Influx {
+#[serde(rename = "Influx")]
+pub(super) struct InfluxSettings {
     pub(super) db_label: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct Otlp {
-    pub(super) translation_strategy: Translation,
+#[serde(rename = "Otlp")]
+pub(super) struct OtlpSettings {
+    pub(super) translation_strategy: TranslationStrategy,
     promote_resource_attributes: Vec<String>,
     pub(super) promote_all_resource_attributes: bool,
     ignore_resource_attributes: Vec<String>,
@@ -122,7 +127,8 @@ pub(super) struct Otlp {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-pub(super) enum Translation {
+#[serde(rename = "Translation")]
+pub(super) enum TranslationStrategy {
     #[default]
     UnderscoreEscapingWithSuffixes,
     UnderscoreEscapingWithoutSuffixes,
@@ -131,7 +137,7 @@ pub(super) enum Translation {
     None,
 }
 
-impl Otlp {
+impl OtlpSettings {
     /// Whether an attribute of a resource becomes a label of all its series.
     pub(super) fn promotes(&self, key: &str) -> bool {
         let is_named = |name: &String| name == key || name == "recommended" && RECOMMENDED.contains(&key);

@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use saturn_model::{Buckets, CounterResetHint, Histogram, MetricType};
 
-use super::points::{DecodeError, Kind, Point, Points, Skip, Value, ms_of_seconds};
-use super::settings::Deltas;
+use super::points::{DecodeError, ItemError, Point, PointValue, Points, Temporality, seconds_to_ms};
+use super::settings::DeltaMode;
 use super::tags::Tags;
 
 /// A series is emitted for this long after its last line.
@@ -27,7 +27,7 @@ const ZERO_THRESHOLD: f64 = 2.938_735_877_055_719e-39;
 
 /// The StatsD dialect, which decides what `-4|g` means on a line that does not reveal its dialect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialect {
+pub enum StatsdDialect {
     /// The gauge falls by 4.
     Statsd,
     /// The gauge is -4.
@@ -37,7 +37,7 @@ pub enum Dialect {
 /// Aggregates StatsD lines between flushes.
 #[derive(Debug)]
 pub struct Statsd {
-    dialect: Dialect,
+    dialect: StatsdDialect,
     /// The series by the canonical encoding of their labels.
     series: HashMap<String, Series>,
     bytes: usize,
@@ -49,11 +49,11 @@ pub struct Statsd {
 struct Series {
     name: String,
     seen_ms: i64,
-    state: State,
+    state: Aggregate,
 }
 
 #[derive(Debug)]
-enum State {
+enum Aggregate {
     Counter(f64),
     Gauge(f64),
     Histogram(Observations),
@@ -75,13 +75,13 @@ struct Line<'a> {
     kind: &'a str,
     rate: f64,
     time_ms: Option<i64>,
-    dialect: Dialect,
+    dialect: StatsdDialect,
 }
 
 impl Statsd {
     /// Creates an empty aggregator. Once its series take `bytes_max` of memory, lines that need more are
     /// rejected.
-    pub fn new(dialect: Dialect, bytes_max: usize) -> Self {
+    pub fn new(dialect: StatsdDialect, bytes_max: usize) -> Self {
         Self { dialect, series: HashMap::new(), bytes: 0, bytes_max, members: RandomState::new() }
     }
 
@@ -94,15 +94,15 @@ impl Statsd {
         let (mut tags, mut labels) = (Tags::default(), String::new());
         points.each_line(body, |line, points| {
             if line.starts_with("_e{") || line.starts_with("_sc|") {
-                points.refusals.ignored += 1;
+                points.skipped.ignored += 1;
                 return Ok(());
             }
             tags.truncate(0);
             let line = Line::parse(line, self.dialect, &mut tags, points)?;
-            let mut fresh = line.fresh_state()?;
+            let mut fresh = line.initial_state()?;
             if let Some(time_ms) = line.time_ms {
                 fresh.add(&line, &self.members)?;
-                points.describe(&line.name)?.kind = MetricType::Gauge;
+                points.metadata_mut(&line.name)?.kind = MetricType::Gauge;
                 return points
                     .push(&mut tags, Point { time_ms, value: Some(fresh.take().0), ..Point::default() });
             }
@@ -111,7 +111,7 @@ impl Statsd {
             let is_new = !self.series.contains_key(&labels);
             if self.bytes > self.bytes_max && (is_new || line.kind == "s") || self.bytes > 2 * self.bytes_max
             {
-                return Err(Skip::Refused(format!(
+                return Err(ItemError::Rejected(format!(
                     "the listener has {} MiB of series: look for a tag with many values",
                     self.bytes_max >> 20
                 )));
@@ -139,19 +139,29 @@ impl Statsd {
     /// If the points exceed the size limit or the memory budget.
     pub fn flush(&mut self, points: &mut Points) -> Result<(), DecodeError> {
         for (labels, Series { name, state, .. }) in &mut self.series {
-            let (mut value, mut described) = state.take();
-            if points.settings.deltas == Deltas::Store {
-                described = MetricType::Gauge;
-                if let Value::Histogram(histogram) = &mut value {
+            let (mut value, mut metric_type) = state.take();
+            if points.settings.deltas == DeltaMode::Store {
+                metric_type = MetricType::Gauge;
+                if let PointValue::Histogram(histogram) = &mut value {
                     Arc::make_mut(histogram).hint = CounterResetHint::Gauge;
                 }
             }
-            let kind = if described == MetricType::Gauge { Kind::Plain } else { Kind::Delta(0) };
-            points.describe(name)?.kind = described;
+            let kind = if metric_type == MetricType::Gauge {
+                Temporality::Unspecified
+            } else {
+                Temporality::Delta(0)
+            };
+            points.metadata_mut(name)?.kind = metric_type;
             let start_ms = points.now_ms - 1;
             points.push_encoded(
                 labels,
-                Point { time_ms: points.now_ms, start_ms, value: Some(value), kind, ..Point::default() },
+                Point {
+                    time_ms: points.now_ms,
+                    start_ms,
+                    value: Some(value),
+                    temporality: kind,
+                    ..Point::default()
+                },
             )?;
         }
         self.series.retain(|_, series| points.now_ms - series.seen_ms < IDLE_MAX_MS);
@@ -161,7 +171,12 @@ impl Statsd {
 }
 
 impl<'a> Line<'a> {
-    fn parse(text: &'a str, dialect: Dialect, tags: &mut Tags, points: &Points) -> Result<Self, Skip> {
+    fn parse(
+        text: &'a str,
+        dialect: StatsdDialect,
+        tags: &mut Tags,
+        points: &Points,
+    ) -> Result<Self, ItemError> {
         let (settings, mut sections) = (&points.settings, text.split('|'));
         let (name, values) = sections.next().and_then(|first| first.split_once(':')).ok_or("no value")?;
         // Telegraf puts its tags after the name.
@@ -179,10 +194,10 @@ impl<'a> Line<'a> {
             } else if let Some(list) = section.strip_prefix('#') {
                 list.split(',').for_each(|tag| tags.push_datadog_tag(settings, tag));
             } else if let Some(seconds) = section.strip_prefix('T') {
-                line.time_ms = Some(ms_of_seconds(seconds.parse().map_err(|_| "invalid timestamp")?));
+                line.time_ms = Some(seconds_to_ms(seconds.parse().map_err(|_| "invalid timestamp")?));
             }
             if ["#", "T", "c:", "e:", "card:"].iter().any(|mark| section.starts_with(mark)) {
-                line.dialect = Dialect::Dogstatsd;
+                line.dialect = StatsdDialect::Dogstatsd;
             }
         }
         if tags.is_full() { Err("too many tags".into()) } else { Ok(line) }
@@ -200,19 +215,19 @@ impl<'a> Line<'a> {
     }
 
     /// Validates the line's values, and returns the initial state for a series of its type.
-    fn fresh_state(&self) -> Result<State, &'static str> {
+    fn initial_state(&self) -> Result<Aggregate, &'static str> {
         let state = match self.kind {
-            "c" => State::Counter(0.0),
-            "g" => State::Gauge(0.0),
-            "ms" | "h" | "d" => State::Histogram(Observations::default()),
-            "s" => return Ok(State::Set(HashSet::new())),
+            "c" => Aggregate::Counter(0.0),
+            "g" => Aggregate::Gauge(0.0),
+            "ms" | "h" | "d" => Aggregate::Histogram(Observations::default()),
+            "s" => return Ok(Aggregate::Set(HashSet::new())),
             _ => return Err("unknown type"),
         };
         self.numbers().try_for_each(|number| number.map(drop)).map(|()| state)
     }
 }
 
-impl State {
+impl Aggregate {
     /// Returns how many buckets or members are new.
     fn add(&mut self, line: &Line<'_>, hasher: &RandomState) -> Result<usize, &'static str> {
         let mut new = 0;
@@ -220,7 +235,7 @@ impl State {
             match self {
                 Self::Set(members) => return Ok(members.insert(hasher.hash_one(line.values)).into()),
                 Self::Counter(total) => *total += number?.0 / line.rate,
-                Self::Gauge(last) if number?.1 && line.dialect == Dialect::Statsd => *last += number?.0,
+                Self::Gauge(last) if number?.1 && line.dialect == StatsdDialect::Statsd => *last += number?.0,
                 Self::Gauge(last) => *last = number?.0,
                 Self::Histogram(observations) => {
                     let value = if line.kind == "ms" { number?.0 / 1000.0 } else { number?.0 };
@@ -232,11 +247,13 @@ impl State {
     }
 
     /// The value of the interval, and its type. Only a gauge stays for the next one.
-    fn take(&mut self) -> (Value, MetricType) {
+    fn take(&mut self) -> (PointValue, MetricType) {
         match self {
-            Self::Counter(total) => (Value::Float(std::mem::take(total)), MetricType::Counter),
-            Self::Gauge(last) => (Value::Float(*last), MetricType::Gauge),
-            Self::Set(members) => (Value::Float(std::mem::take(members).len() as f64), MetricType::Gauge),
+            Self::Counter(total) => (PointValue::Float(std::mem::take(total)), MetricType::Counter),
+            Self::Gauge(last) => (PointValue::Float(*last), MetricType::Gauge),
+            Self::Set(members) => {
+                (PointValue::Float(std::mem::take(members).len() as f64), MetricType::Gauge)
+            }
             Self::Histogram(observations) => {
                 let Observations { sum, zeros, positive, negative } = std::mem::take(observations);
                 let histogram = Histogram {
@@ -249,7 +266,7 @@ impl State {
                     negative: Buckets::from_indexed(negative),
                     ..Histogram::default()
                 };
-                (Value::Histogram(Arc::new(histogram)), MetricType::Histogram)
+                (PointValue::Histogram(Arc::new(histogram)), MetricType::Histogram)
             }
         }
     }

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use saturn_model::{METRIC_NAME, append_label_pair};
 
-use super::settings::{Names, Settings};
+use super::settings::{IngestSettings, NameEscaping};
 
 /// Maximum number of labels of a series. No tenant's limit can be higher.
 const TAGS_MAX: usize = 1000;
@@ -126,18 +126,18 @@ impl Tags {
     }
 
     /// Adds a tag of a protocol that allows any character in names.
-    pub(super) fn push_tag(&mut self, settings: &Settings, key: &str, value: &str) {
+    pub(super) fn push_tag(&mut self, settings: &IngestSettings, key: &str, value: &str) {
         self.push_with(Rank::Own, (key, value), |text| escape(settings, key, '_', text));
     }
 
     /// Adds a tag as Datadog writes it: `name:value`, or a name alone.
-    pub(super) fn push_datadog_tag(&mut self, settings: &Settings, tag: &str) {
+    pub(super) fn push_datadog_tag(&mut self, settings: &IngestSettings, tag: &str) {
         let (key, value) = tag.split_once(':').unwrap_or((tag, "true"));
         self.push_tag(settings, key, value);
     }
 
     /// Escapes and adds a metric name, and returns the escaped name. Relabel rules also see the original.
-    pub(super) fn push_name(&mut self, settings: &Settings, original: &str) -> String {
+    pub(super) fn push_name(&mut self, settings: &IngestSettings, original: &str) -> String {
         let mut name = String::with_capacity(original.len());
         escape(settings, original, ':', &mut name);
         self.push(Rank::Fixed, METRIC_NAME, &name);
@@ -183,8 +183,8 @@ impl Tags {
 }
 
 /// Each character but letters, digits and `allowed` becomes `_`.
-fn escape(settings: &Settings, name: &str, allowed: char, text: &mut String) {
-    if settings.names == Names::Utf8 {
+fn escape(settings: &IngestSettings, name: &str, allowed: char, text: &mut String) {
+    if settings.names == NameEscaping::Utf8 {
         return text.push_str(name);
     }
     if name.starts_with(|first: char| first.is_ascii_digit()) {
@@ -204,8 +204,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn earlier_series_change_nothing(all in vec(vec((any::<bool>(), "a[._]?", "[xy]?"), 0..4), 1..30)) {
-            let (settings, mut used) = (Settings::default(), Tags::default());
+        fn reuse_does_not_affect_later_series(all in vec(vec((any::<bool>(), "a[._]?", "[xy]?"), 0..4), 1..30)) {
+            let (settings, mut used) = (IngestSettings::default(), Tags::default());
             for series in all {
                 let [again, anew] = [&mut used, &mut Tags::default()].map(|tags| {
                     tags.truncate(0);

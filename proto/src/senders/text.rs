@@ -3,15 +3,15 @@
 
 use saturn_model::{Exemplar, Labels, METRIC_NAME, MetricType, TimestampMs};
 
-use super::message::Item;
-use super::points::{DecodeError, Kind, Point, Points, Skip, ms_of_seconds, utf8};
+use super::message::FieldValue;
+use super::points::{DecodeError, ItemError, Point, Points, Temporality, seconds_to_ms, utf8};
 use super::tags::{Rank, Tags};
-use crate::fields::Fields;
-use crate::prometheus::exposition::{Line, bound_text, parse_text};
+use crate::fields::FieldReader;
+use crate::prometheus::exposition::{SampleLine, format_bound, parse_quoted};
 
 /// The exposition format of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Syntax {
+pub enum ExpositionFormat {
     /// Version 0.0.4, with timestamps in milliseconds.
     Classic,
     /// OpenMetrics, with timestamps in seconds, exemplars and start timestamps.
@@ -22,9 +22,9 @@ pub enum Syntax {
 
 type Pairs = [(String, String)];
 
-struct Reader {
-    syntax: Syntax,
-    takes_times: bool,
+struct ExpositionDecoder {
+    syntax: ExpositionFormat,
+    allows_timestamps: bool,
     tags: Tags,
     /// Number of leading tags that all series share.
     shared: usize,
@@ -43,35 +43,35 @@ struct Group {
 
 pub(super) fn decode(
     body: &[u8],
-    (syntax, labels): (Syntax, &Pairs),
+    (syntax, labels): (ExpositionFormat, &Pairs),
     points: &mut Points,
 ) -> Result<(), DecodeError> {
-    Reader::new(syntax, labels).read(body, points)
+    ExpositionDecoder::new(syntax, labels).read(body, points)
 }
 
 pub(super) fn decode_push(
     body: &[u8],
-    (syntax, group): (Syntax, &Pairs),
+    (syntax, group): (ExpositionFormat, &Pairs),
     points: &mut Points,
 ) -> Result<(), DecodeError> {
-    let mut reader = Reader { takes_times: false, ..Reader::new(syntax, group) };
+    let mut reader = ExpositionDecoder { allows_timestamps: false, ..ExpositionDecoder::new(syntax, group) };
     reader.read(body, points)?;
     // Alerts treat `push_time_seconds` as the time of the last successful push.
-    if points.refusals.count > 0 {
+    if points.skipped.count > 0 {
         return Ok(());
     }
     let pushed =
         format!("# TYPE push_time_seconds gauge\npush_time_seconds {}", points.now_ms as f64 / 1000.0);
-    decode(pushed.as_bytes(), (Syntax::Classic, group), points)
+    decode(pushed.as_bytes(), (ExpositionFormat::Classic, group), points)
 }
 
-impl Reader {
-    fn new(syntax: Syntax, labels: &Pairs) -> Self {
+impl ExpositionDecoder {
+    fn new(syntax: ExpositionFormat, labels: &Pairs) -> Self {
         let mut tags = Tags::default();
         labels.iter().for_each(|(name, value)| tags.push(Rank::Fixed, name, value));
         Self {
             syntax,
-            takes_times: true,
+            allows_timestamps: true,
             shared: tags.len(),
             tags,
             family: Default::default(),
@@ -80,22 +80,22 @@ impl Reader {
     }
 
     fn read(&mut self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
-        if self.syntax == Syntax::Protobuf {
+        if self.syntax == ExpositionFormat::Protobuf {
             return self.families(body, points);
         }
         points.each_line(body, |line, points| match line.strip_prefix('#') {
             Some(comment) => self.comment(comment.trim_start(), points),
-            None => self.sample(Line::parse_with_exemplar(line)?, points),
+            None => self.sample(SampleLine::parse_with_exemplar(line)?, points),
         })
     }
 
-    fn comment(&mut self, comment: &str, points: &mut Points) -> Result<(), Skip> {
+    fn comment(&mut self, comment: &str, points: &mut Points) -> Result<(), ItemError> {
         let Some((word @ ("HELP" | "TYPE" | "UNIT"), rest)) = comment.split_once([' ', '\t']) else {
             return Ok(());
         };
         let rest = rest.trim_start();
         let (name, text) = match rest.strip_prefix('"') {
-            Some(quoted) => parse_text(quoted)?,
+            Some(quoted) => parse_quoted(quoted)?,
             None => rest
                 .split_once([' ', '\t'])
                 .map_or((rest.to_owned(), ""), |(name, text)| (name.to_owned(), text)),
@@ -103,16 +103,16 @@ impl Reader {
         match (word, text.trim_start()) {
             ("HELP", help) => {
                 let parts = help.split("\\\\").map(|part| part.replace("\\n", "\n").replace("\\\"", "\""));
-                points.describe(&name)?.help = parts.collect::<Vec<_>>().join("\\");
+                points.metadata_mut(&name)?.help = parts.collect::<Vec<_>>().join("\\");
             }
-            ("UNIT", unit) => points.describe(&name)?.unit = unit.to_owned(),
+            ("UNIT", unit) => points.metadata_mut(&name)?.unit = unit.to_owned(),
             (_, kind) => {
                 let kind = if kind == "untyped" { "unknown" } else { kind };
                 let kind = (0..8)
                     .map(MetricType::from_number)
                     .find(|known| known.to_string() == kind)
                     .ok_or("its type is unknown")?;
-                points.describe(&name)?.kind = kind;
+                points.metadata_mut(&name)?.kind = kind;
                 (self.family, self.group) = ((name, kind), Group::default());
             }
         }
@@ -121,17 +121,19 @@ impl Reader {
 
     fn sample(
         &mut self,
-        (mut line, exemplar): (Line, Option<Line>),
+        (mut line, exemplar): (SampleLine, Option<SampleLine>),
         points: &mut Points,
-    ) -> Result<(), Skip> {
+    ) -> Result<(), ItemError> {
         line.labels.sort_unstable();
         if line.labels.windows(2).any(|pair| pair[0].0 == pair[1].0) {
             return Err("a label comes twice".into());
         }
         let time_ms = match line.time {
             None => points.now_ms,
-            Some(_) if !self.takes_times => return Err("pushed metrics must not have timestamps".into()),
-            Some(seconds) if self.syntax == Syntax::OpenMetrics => ms_of_seconds(seconds),
+            Some(_) if !self.allows_timestamps => {
+                return Err("pushed metrics must not have timestamps".into());
+            }
+            Some(seconds) if self.syntax == ExpositionFormat::OpenMetrics => seconds_to_ms(seconds),
             Some(ms) if ms.fract() == 0.0 => ms as i64,
             Some(_) => return Err("its time is not in whole milliseconds".into()),
         };
@@ -144,7 +146,7 @@ impl Reader {
             matches!((kind, name), (MetricType::Histogram, "le") | (MetricType::Summary, "quantile"))
         };
         let mut point = Point::float(time_ms, line.value);
-        if self.syntax == Syntax::OpenMetrics
+        if self.syntax == ExpositionFormat::OpenMetrics
             && matches!(kind, MetricType::Counter | MetricType::Histogram | MetricType::Summary)
         {
             let labels = Some(line.labels.iter().filter(|(name, _)| !is_bound(name)).cloned().collect());
@@ -153,25 +155,26 @@ impl Reader {
                 self.group = Group { labels, first: next, start_ms: 0 };
             }
             if suffix == Some("_created") {
-                self.group.start_ms = ms_of_seconds(line.value);
+                self.group.start_ms = seconds_to_ms(line.value);
                 points
                     .tail(std::mem::replace(&mut self.group.first, next))
                     .for_each(|point| point.start_ms = self.group.start_ms);
                 return Ok(());
             }
             point.start_ms = self.group.start_ms;
-            point.kind = if suffix == Some("") { Kind::Plain } else { Kind::Total };
+            point.temporality =
+                if suffix == Some("") { Temporality::Unspecified } else { Temporality::Cumulative };
         }
-        point.exemplars.extend(exemplar.and_then(|Line { labels, value, time, .. }| {
+        point.exemplars.extend(exemplar.and_then(|SampleLine { labels, value, time, .. }| {
             let labels =
                 Labels::from_pairs(labels.iter().map(|(name, value)| (name.as_str(), value.as_str())))
                     .ok()?;
-            Some(Exemplar { timestamp: TimestampMs(time.map_or(time_ms, ms_of_seconds)), value, labels })
+            Some(Exemplar { timestamp: TimestampMs(time.map_or(time_ms, seconds_to_ms)), value, labels })
         }));
         self.tags.truncate(self.shared);
         self.tags.push(Rank::Fixed, METRIC_NAME, &line.name);
         for (name, value) in &line.labels {
-            let bound = is_bound(name).then(|| value.parse().ok().map(bound_text)).flatten();
+            let bound = is_bound(name).then(|| value.parse().ok().map(format_bound)).flatten();
             self.tags.push(Rank::Own, name, bound.as_ref().unwrap_or(value));
         }
         points.push(&mut self.tags, point)
@@ -179,58 +182,58 @@ impl Reader {
 
     /// Source: `io/prometheus/client/metrics.proto`.
     fn families(&mut self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
-        let mut lengths = Fields::new(body, 0);
+        let mut lengths = FieldReader::new(body, 0);
         while lengths.at < body.len() {
             let len = usize::try_from(lengths.varint("invalid length")?).unwrap_or(usize::MAX);
             let bytes = lengths.take(len, "truncated metric family")?;
-            let family = Item::Bytes(bytes, lengths.offset_of(bytes));
+            let family = FieldValue::Bytes(bytes, lengths.offset_of(bytes));
             let [name, help, kind] = family.get([1, 2, 3])?;
             let name = String::from_utf8_lossy(name.bytes()).into_owned();
-            let described = points.describe(&name)?;
-            described.help = String::from_utf8_lossy(help.bytes()).into_owned();
-            described.kind = match kind.number() {
+            let metadata = points.metadata_mut(&name)?;
+            metadata.help = String::from_utf8_lossy(help.bytes()).into_owned();
+            metadata.kind = match kind.number() {
                 0 => MetricType::Counter,
                 1 => MetricType::Gauge,
                 2 => MetricType::Summary,
                 4 => MetricType::Histogram,
                 _ => MetricType::Unknown,
             };
-            self.family = (name, described.kind);
+            self.family = (name, metadata.kind);
             family.each(4, |metric| {
                 let outcome = self.metric(metric, points);
-                points.settle(outcome, || format!("metric {:?}", self.family.0))
+                points.record_outcome(outcome, || format!("metric {:?}", self.family.0))
             })?;
         }
         Ok(())
     }
 
-    fn metric(&mut self, metric: Item<'_>, points: &mut Points) -> Result<(), Skip> {
+    fn metric(&mut self, metric: FieldValue<'_>, points: &mut Points) -> Result<(), ItemError> {
         let mut labels = Vec::new();
         metric.each(1, |pair| {
             points.charge(size_of::<(String, String)>())?;
             let [name, value] = pair.get([1, 2])?;
             labels.push((utf8(name.bytes())?.to_owned(), utf8(value.bytes())?.to_owned()));
-            Ok::<_, Skip>(())
+            Ok::<_, ItemError>(())
         })?;
         let [gauge, counter, summary, untyped, time, histogram] = metric.get([2, 3, 4, 5, 6, 7])?;
-        let time = time.is_there().then(|| time.number().cast_signed() as f64);
+        let time = time.is_present().then(|| time.number().cast_signed() as f64);
         let mut add = |suffix: &str, bound: Option<(&str, f64)>, value: f64| {
             let labels = labels
                 .iter()
                 .cloned()
-                .chain(bound.map(|(name, bound)| (name.to_owned(), bound_text(bound))))
+                .chain(bound.map(|(name, bound)| (name.to_owned(), format_bound(bound))))
                 .collect();
             self.sample(
-                (Line { name: format!("{}{suffix}", self.family.0), labels, value, time }, None),
+                (SampleLine { name: format!("{}{suffix}", self.family.0), labels, value, time }, None),
                 points,
             )
         };
-        if let Some(plain) = [gauge, counter, untyped].into_iter().find(|item| item.is_there()) {
+        if let Some(plain) = [gauge, counter, untyped].into_iter().find(|item| item.is_present()) {
             return add("", None, plain.get([1])?[0].double());
         }
         let [count, sum] = [summary, histogram]
             .into_iter()
-            .find(|item| item.is_there())
+            .find(|item| item.is_present())
             .ok_or("it has no value")?
             .get([1, 2])?;
         add("_sum", None, sum.double())?;
@@ -243,7 +246,7 @@ impl Reader {
             [_, bound] if bound.double() == f64::INFINITY => Ok(()),
             [count, bound] => add("_bucket", Some(("le", bound.double())), count.number() as f64),
         })?;
-        if histogram.is_there() {
+        if histogram.is_present() {
             add("_bucket", Some(("le", f64::INFINITY)), count.number() as f64)
         } else {
             Ok(())

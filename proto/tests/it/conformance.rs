@@ -3,13 +3,17 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_model::Memory;
-use saturn_proto::prometheus::relabel::{LabelMap, Rule, relabel};
-use saturn_proto::senders::{Dialect, Encoding, Format, Points, Statsd, Syntax, fuzz};
+use saturn_model::MemoryPool;
+use saturn_proto::prometheus::relabel::{LabelMap, RelabelRule, relabel};
+use saturn_proto::senders::{
+    ContentEncoding, ExpositionFormat, IngestFormat, Points, Statsd, StatsdDialect, fuzz,
+};
 use saturn_test_support::conformance::assert_compared;
 use serde_json::{Value, json};
 
-use super::expected::{Look, bytes, compare, files, items, otlp_settings, read, room, samples, text};
+use super::expected::{
+    CompareMode, bytes, compare, empty_points, files, items, otlp_settings, read, samples, text,
+};
 
 /// Runs all cases of a table, and reports every one that fails.
 #[track_caller]
@@ -24,8 +28,8 @@ fn each_case(file: &str, expected: usize, check: impl Fn(&Value) -> Result<()>) 
     Ok(())
 }
 
-fn check(points: &Points, wanted: &Value, refused: usize) -> Result<()> {
-    ensure!(points.refusals.count == refused, "{:?}", points.refusals);
+fn check(points: &Points, wanted: &Value, rejected: usize) -> Result<()> {
+    ensure!(points.skipped.count == rejected, "{:?}", points.skipped);
     let found: BTreeMap<_, _> = points
         .metadata
         .iter()
@@ -43,22 +47,22 @@ fn check(points: &Points, wanted: &Value, refused: usize) -> Result<()> {
             "{name}: {found:?}"
         );
     }
-    compare(&samples(points), items(&wanted["stored"]), Look::Decoded)
+    compare(&samples(points), items(&wanted["stored"]), CompareMode::Decoded)
 }
 
 #[test]
 fn lines_of_influx_and_graphite() -> Result<()> {
-    let influx = Format::Influx { precision_ns: Some(1_000_000_000), database: String::new() };
+    let influx = IngestFormat::Influx { precision_ns: Some(1_000_000_000), database: String::new() };
     for (file, expected, format) in
-        [("influx-cases.json", 52, influx), ("graphite-cases.json", 26, Format::Graphite)]
+        [("influx-cases.json", 52, influx), ("graphite-cases.json", 26, IngestFormat::Graphite)]
     {
         each_case(file, expected, |case| {
-            let mut points = room(json!({}))?;
+            let mut points = empty_points(json!({}))?;
             format.decode(text(&case["line"]).as_bytes(), &mut points)?;
             ensure!(
-                points.refusals.texts.concat().ends_with(text(&case["refused"])),
+                points.skipped.messages.concat().ends_with(text(&case["refused"])),
                 "{:?}",
-                points.refusals
+                points.skipped
             );
             check(&points, case, case["refused"].is_string().into())
         })?;
@@ -70,12 +74,12 @@ fn lines_of_influx_and_graphite() -> Result<()> {
 fn pushed_text() -> Result<()> {
     each_case("text-cases.json", 23, |case| {
         let syntax = if text(&case["content_type"]).contains("openmetrics") {
-            Syntax::OpenMetrics
+            ExpositionFormat::OpenMetrics
         } else {
-            Syntax::Classic
+            ExpositionFormat::Classic
         };
-        let mut points = room(json!({}))?;
-        Format::Text(syntax).decode(text(&case["body"]).as_bytes(), &mut points)?;
+        let mut points = empty_points(json!({}))?;
+        IngestFormat::Text(syntax).decode(text(&case["body"]).as_bytes(), &mut points)?;
         check(&points, case, items(&case["refused_lines"]).len())
     })
 }
@@ -83,21 +87,22 @@ fn pushed_text() -> Result<()> {
 #[test]
 fn datagrams_of_statsd() -> Result<()> {
     each_case("statsd-cases.json", 29, |case| {
-        let (mut points, mut statsd) = (room(json!({}))?, Statsd::new(Dialect::Statsd, 1 << 20));
+        let (mut points, mut statsd) =
+            (empty_points(json!({}))?, Statsd::new(StatsdDialect::Statsd, 1 << 20));
         items(&case["datagrams"])
             .iter()
             .try_for_each(|datagram| statsd.decode(text(datagram).as_bytes(), &mut points))?;
         statsd.flush(&mut points)?;
-        let refused = items(&case["refused"])
+        let rejected = items(&case["refused"])
             .iter()
             .map(|one| format!("unable to parse '{}': {}", text(&one["line"]), text(&one["reason"])));
         ensure!(
-            refused.eq(points.refusals.texts.clone())
-                && points.refusals.ignored == items(&case["ignored"]).len(),
+            rejected.eq(points.skipped.messages.clone())
+                && points.skipped.ignored == items(&case["ignored"]).len(),
             "{:?}",
-            points.refusals
+            points.skipped
         );
-        compare(&samples(&points), items(&case["stored_after_one_interval"]), Look::Stored)
+        compare(&samples(&points), items(&case["stored_after_one_interval"]), CompareMode::Stored)
     })
 }
 
@@ -109,8 +114,8 @@ fn translation_of_otlp() -> Result<()> {
         let count = if case["settings"]["delta"] == "cumulative" { 1 } else { usize::MAX };
         items(&case["requests"]).iter().zip(items(&case["expect"])).take(count).try_for_each(
             |(request, wanted)| {
-                let mut points = room(otlp_settings(case))?;
-                Format::OtlpJson.decode(request.to_string().as_bytes(), &mut points)?;
+                let mut points = empty_points(otlp_settings(case))?;
+                IngestFormat::OtlpJson.decode(request.to_string().as_bytes(), &mut points)?;
                 check(
                     &points,
                     wanted,
@@ -122,15 +127,21 @@ fn translation_of_otlp() -> Result<()> {
 }
 
 fn unpacked(file: &str) -> Result<Vec<u8>> {
-    let (body, memory) = (bytes(file)?, Memory::unlimited().take_nothing());
-    let encodings = [Encoding::Gzip, Encoding::Snappy, Encoding::Zstd, Encoding::Deflate];
-    Ok(encodings.iter().find_map(|encoding| encoding.unpack(&body, 1 << 20, &memory).ok()).unwrap_or(body))
+    let (body, memory) = (bytes(file)?, MemoryPool::unlimited().empty_reservation());
+    let encodings =
+        [ContentEncoding::Gzip, ContentEncoding::Snappy, ContentEncoding::Zstd, ContentEncoding::Deflate];
+    Ok(encodings
+        .iter()
+        .find_map(|encoding| encoding.decompress(&body, 1 << 20, &memory).ok())
+        .unwrap_or(body))
 }
 
 #[test]
 fn start_times_and_exemplars_of_protobuf() -> Result<()> {
-    for (name, format) in [("remote-write-2", Format::RemoteWrite2), ("otlp-python-http", Format::Otlp)] {
-        let (mut points, case) = (room(json!({}))?, read(&format!("{name}.json"))?);
+    for (name, format) in
+        [("remote-write-2", IngestFormat::RemoteWrite2), ("otlp-python-http", IngestFormat::Otlp)]
+    {
+        let (mut points, case) = (empty_points(json!({}))?, read(&format!("{name}.json"))?);
         format.decode(&unpacked(&format!("{name}.bin"))?, &mut points)?;
         check(&points, case["expect"].get(0).unwrap_or(&case), 0).context(name)?;
     }
@@ -143,7 +154,7 @@ fn relabel_rules() -> Result<()> {
         let scheme = case["scheme"]
             .as_str()
             .map_or_else(String::new, |scheme| format!("name_validation_scheme: {scheme}, "));
-        let rules = serde_saphyr::from_str::<Vec<Rule>>(
+        let rules = serde_saphyr::from_str::<Vec<RelabelRule>>(
             &text(&case["config"]).replace("- {", &format!("- {{{scheme}")),
         );
         ensure!(rules.is_err() == case["config_error"].is_string(), "{rules:?}");

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_model::{Buckets, CounterResetHint, Memory, decode_label_pairs};
+use saturn_model::{Buckets, CounterResetHint, MemoryPool, decode_label_pairs};
 use saturn_proto::senders::{self, Points};
 use saturn_test_support::conformance;
 use serde_json::{Value, json};
@@ -36,11 +36,11 @@ pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-pub(super) fn room(settings: Value) -> Result<Points> {
+pub(super) fn empty_points(settings: Value) -> Result<Points> {
     Ok(Points::new(
         Arc::new(serde_json::from_value(settings)?),
         ARRIVAL_MS,
-        (32 << 20, Memory::unlimited().take_nothing()),
+        (32 << 20, MemoryPool::unlimited().empty_reservation()),
     ))
 }
 
@@ -66,8 +66,8 @@ pub(super) fn samples(points: &Points) -> Vec<Value> {
         let mut sample = json!({"labels": map(labels), "t": time, "st": point.start_ms, "exemplars": exemplars});
         match point.value.as_ref()? {
             value if value.is_stale() => sample["v"] = "stale".into(),
-            senders::Value::Float(value) => sample["v"] = value.to_string().into(),
-            senders::Value::Histogram(h) => {
+            senders::PointValue::Float(value) => sample["v"] = value.to_string().into(),
+            senders::PointValue::Histogram(h) => {
                 sample["h"] = json!({
                     "schema": h.schema, "count": h.count, "sum": h.sum.to_string(), "zero_count": h.zero_count,
                     "zero_threshold": h.zero_threshold, "positive": buckets(&h.positive), "negative": buckets(&h.negative),
@@ -82,7 +82,7 @@ pub(super) fn samples(points: &Points) -> Vec<Value> {
 
 /// The parts of a sample that are compared.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Look {
+pub(super) enum CompareMode {
     /// Labels, timestamps and values.
     Stored,
     /// Also start timestamps and exemplars.
@@ -108,7 +108,7 @@ fn sorted(map: &Value, show: fn(&Value) -> String) -> String {
     )
 }
 
-fn line(sample: &Value, look: Look) -> String {
+fn line(sample: &Value, mode: CompareMode) -> String {
     let h = &sample["h"];
     let value = match h {
         _ if sample["labels"]["__name__"] == "push_time_seconds" => String::new(),
@@ -131,24 +131,25 @@ fn line(sample: &Value, look: Look) -> String {
             )
         }
     };
-    let more = (look == Look::Decoded)
-        .then(|| (sample["st"].as_i64().unwrap_or(0), lines(items(&sample["exemplars"]), Look::Stored)));
+    let more = (mode == CompareMode::Decoded).then(|| {
+        (sample["st"].as_i64().unwrap_or(0), lines(items(&sample["exemplars"]), CompareMode::Stored))
+    });
     format!("{} {} {value} {more:?}", sorted(&sample["labels"], |value| text(value).to_owned()), sample["t"])
 }
 
-fn lines(stored: &[Value], look: Look) -> BTreeSet<String> {
+fn lines(stored: &[Value], mode: CompareMode) -> BTreeSet<String> {
     let of_entry = |entry: &Value| match entry["samples"].as_array() {
-        None => vec![line(entry, look)],
+        None => vec![line(entry, mode)],
         Some(pairs) => pairs
             .iter()
-            .map(|pair| line(&json!({"labels": entry["labels"], "t": pair[0], "v": pair[1]}), look))
+            .map(|pair| line(&json!({"labels": entry["labels"], "t": pair[0], "v": pair[1]}), mode))
             .collect(),
     };
     stored.iter().flat_map(of_entry).collect()
 }
 
-pub(super) fn compare(found: &[Value], wanted: &[Value], look: Look) -> Result<()> {
-    let (found, wanted) = (lines(found, look), lines(wanted, look));
+pub(super) fn compare(found: &[Value], wanted: &[Value], mode: CompareMode) -> Result<()> {
+    let (found, wanted) = (lines(found, mode), lines(wanted, mode));
     ensure!(found == wanted, "too much: {:#?}\nmissing: {:#?}", &found - &wanted, &wanted - &found);
     Ok(())
 }

@@ -12,62 +12,63 @@ use std::sync::Arc;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use saturn_model::{TenantId, TimestampMs};
-use saturn_ring::{NodeId, Subset};
+use saturn_ring::{NodeId, ShuffleShard};
 
-use crate::core::Core;
-use crate::{Peers, Position};
+use crate::core::CoordinatorContext;
+use crate::{Peers, ReplicaPosition};
 
 /// The positions of the replicas when a read began, and the replicas that it read.
 #[derive(Debug, Default)]
-pub struct Moment {
+pub struct ReadPosition {
     /// The shards that queries of each tenant read.
-    shards: Vec<Subset>,
-    positions: BTreeMap<NodeId, Position>,
-    read: Mutex<BTreeSet<NodeId>>,
+    shards: Vec<ShuffleShard>,
+    positions: BTreeMap<NodeId, ReplicaPosition>,
+    nodes_read: Mutex<BTreeSet<NodeId>>,
 }
 
-impl Moment {
+impl ReadPosition {
     /// Records nodes that have responded for any shard.
-    pub fn note(&self, read: impl IntoIterator<Item = NodeId>) {
-        self.read.lock().extend(read);
+    pub fn record_nodes(&self, read: impl IntoIterator<Item = NodeId>) {
+        self.nodes_read.lock().extend(read);
     }
 
     /// Returns the nodes that have responded.
-    pub fn read(&self) -> BTreeSet<NodeId> {
-        self.read.lock().clone()
+    pub fn nodes_read(&self) -> BTreeSet<NodeId> {
+        self.nodes_read.lock().clone()
     }
 
     /// Returns whether later reads can determine the changes since this one.
-    pub fn is_known(&self) -> bool {
-        self.read.lock().iter().all(|node| self.positions.contains_key(node))
+    pub fn is_complete(&self) -> bool {
+        self.nodes_read.lock().iter().all(|node| self.positions.contains_key(node))
     }
 }
 
 /// Implements [`crate::Coordinator::begin_read`].
-pub(crate) async fn begin<P: Peers>(
-    core: &Arc<Core<P>>,
+pub(crate) async fn begin_read<P: Peers>(
+    core: &Arc<CoordinatorContext<P>>,
     tenants: &[TenantId],
-    earlier: Option<&Moment>,
-) -> (Moment, Option<TimestampMs>) {
+    earlier: Option<&ReadPosition>,
+) -> (ReadPosition, Option<TimestampMs>) {
     let placement = core.placement.load();
-    let shards: Vec<Subset> = tenants.iter().map(|tenant| core.tenant(tenant).0.read.clone()).collect();
+    let shards: Vec<ShuffleShard> =
+        tenants.iter().map(|tenant| core.tenant(tenant).0.read_shards.clone()).collect();
     let earlier = earlier.filter(|earlier| earlier.shards == shards);
-    let records = shards.iter().flat_map(Subset::ids).filter_map(|shard| placement.record(shard));
+    let records = shards.iter().flat_map(ShuffleShard::ids).filter_map(|shard| placement.record(shard));
     let mut nodes: BTreeSet<&NodeId> = records.flat_map(|record| record.readers()).collect();
     nodes.retain(|node| **node == core.me || core.peers.is_alive(node));
     // A slower replica would delay the read.
-    let patience = core.pace.hedge_after(core.settings.hedge_delay);
-    let asked = nodes.into_iter().map(async |node| {
+    let timeout = core.read_latency.hedge_after(core.settings.hedge_delay);
+    let calls = nodes.into_iter().map(async |node| {
         let since = earlier.and_then(|earlier| earlier.positions.get(node)).copied();
-        let asking = core.peers.changes(node, tenants, since);
-        let changes = tokio::time::timeout(patience, asking).await.ok()?.ok()?;
+        let call = core.peers.changes(node, tenants, since);
+        let changes = tokio::time::timeout(timeout, call).await.ok()?.ok()?;
         Some((node.clone(), changes))
     });
-    let answers: BTreeMap<_, _> = join_all(asked).await.into_iter().flatten().collect();
-    let read = earlier.map(|earlier| earlier.read.lock().clone()).unwrap_or_default();
-    let unchanged = read.iter().map(|node| answers.get(node).map(|changes| changes.from)).min().flatten();
-    let positions = answers.into_iter().map(|(node, changes)| (node, changes.now)).collect();
+    let responses: BTreeMap<_, _> = join_all(calls).await.into_iter().flatten().collect();
+    let read = earlier.map(|earlier| earlier.nodes_read.lock().clone()).unwrap_or_default();
+    let unchanged = read.iter().map(|node| responses.get(node).map(|changes| changes.from)).min().flatten();
+    let positions = responses.into_iter().map(|(node, changes)| (node, changes.now)).collect();
     // The reused part of the earlier result comes from the nodes that the earlier read used.
     let read = Mutex::new(if unchanged.is_some() { read } else { BTreeSet::new() });
-    (Moment { shards, positions, read }, unchanged)
+    (ReadPosition { shards, positions, nodes_read: read }, unchanged)
 }

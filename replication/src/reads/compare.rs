@@ -11,45 +11,45 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use saturn_model::{
-    Figure, Fingerprint, Labels, Memory, SampleBudget, Selection, SeriesColumns, ShardId, TenantId,
+    Fingerprint, GapAggregate, Labels, MemoryPool, SampleBudget, Selection, SeriesColumns, ShardId, TenantId,
 };
 use saturn_ring::{Epoch, NodeId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use crate::core::Core;
-use crate::reads::changes::Moment;
-use crate::reads::confirm::{confirmed, known};
-use crate::reads::progress::{Ask, preference};
-use crate::reads::read::{self, Question, REPLIES_WAITING_MAX, Round, compute, gather, items_of};
-use crate::reads::taking::{SelectSink, StopOnDrop, Taking};
+use crate::core::CoordinatorContext;
+use crate::reads::changes::ReadPosition;
+use crate::reads::confirm::{confirm_shards, local_hashes};
+use crate::reads::progress::{ReplicaCall, preference_order};
+use crate::reads::read::{self, QuorumRead, REPLIES_WAITING_MAX, Round, compute, gather, series_work_items};
+use crate::reads::taking::{BudgetTracker, SelectSink, StopOnDrop};
 use crate::{
-    LabelItems, LabelsAnswer, LabelsQuestion, LabelsRequest, MissingShard, PeerError, Peers, ReadAnswer,
-    ReadError, Replies, SelectRequest, ShardRefusal, ShardReply,
+    LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, MissingShard, PeerError, Peers, ReadError,
+    ReadResult, Replies, SelectRequest, ShardRejection, ShardReply,
 };
 
 /// The freshness requirements of a read.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Freshness<'a> {
     /// The position from [`crate::Coordinator::begin_read`], if the read belongs to one.
-    pub moment: Option<&'a Moment>,
+    pub position: Option<&'a ReadPosition>,
     /// The read may miss samples that arrived within this time.
     pub age_max: Duration,
 }
 
 /// One replica's response for a shard.
-struct ShardCopy {
+struct ReplicaResponse {
     shard: ShardId,
     epoch: Epoch,
-    part: Part,
+    data: ReplicaData,
 }
 
-enum Part {
+enum ReplicaData {
     Series(NodeId, Vec<SeriesColumns>),
     Digests(NodeId, Digests),
     /// The caller reads the shard from the local replica.
-    Own,
+    Local,
 }
 
 /// The digests of a replica's series.
@@ -63,7 +63,7 @@ struct Digests {
 
 /// Other replicas' digests for a shard that is being read, and the series found to differ so far.
 #[derive(Debug)]
-pub struct Others {
+pub struct PeerDigests {
     /// The shard.
     pub shard: ShardId,
     /// The epoch of the shard's record, as the other replicas confirmed it.
@@ -74,16 +74,16 @@ pub struct Others {
 
 /// The series that must be read from other replicas, by node.
 #[derive(Debug, Default)]
-pub struct Differing(HashMap<NodeId, (BTreeMap<ShardId, Epoch>, HashSet<Fingerprint>)>);
+pub struct DifferingSeries(HashMap<NodeId, (BTreeMap<ShardId, Epoch>, HashSet<Fingerprint>)>);
 
-impl Others {
+impl PeerDigests {
     fn new(shard: ShardId, epoch: Epoch) -> Self {
         Self { shard, epoch, replicas: Vec::new(), differing: Vec::new() }
     }
 
     /// Returns whether no other replica has different samples for a series. Call it for each series that is
     /// read.
-    pub fn agree(&mut self, series: &SeriesColumns, fingerprint: Fingerprint) -> bool {
+    pub fn check_series(&mut self, series: &SeriesColumns, fingerprint: Fingerprint) -> bool {
         let differing = self.differing.len();
         for (node, Digests { from_ms, series: digests }) in &mut self.replicas {
             // A replica that lacks the series has nothing to contribute.
@@ -103,10 +103,10 @@ impl Others {
     }
 }
 
-impl Differing {
+impl DifferingSeries {
     /// Adds the differing series of a fully read shard, including those that only other replicas have.
-    pub fn add(&mut self, others: Others) {
-        let Others { shard, epoch, replicas, differing } = others;
+    pub fn add(&mut self, digests_of_peers: PeerDigests) {
+        let PeerDigests { shard, epoch, replicas, differing } = digests_of_peers;
         let unseen = replicas.into_iter().flat_map(|(node, digests)| {
             digests.series.into_keys().map(move |series| (node.clone(), series)).collect::<Vec<_>>()
         });
@@ -118,7 +118,7 @@ impl Differing {
     }
 
     /// Adds the differing series of other shards.
-    pub fn join(&mut self, other: Self) {
+    pub fn merge(&mut self, other: Self) {
         for (node, (shards, only)) in other.0 {
             let own = self.0.entry(node).or_default();
             own.0.extend(shards);
@@ -138,26 +138,26 @@ impl Differing {
 
 /// Implements [`crate::Coordinator::select`].
 pub(crate) async fn select<P: Peers>(
-    core: &Arc<Core<P>>,
+    core: &Arc<CoordinatorContext<P>>,
     (selection, series_max): (&Selection, usize),
     budget: &Arc<SampleBudget>,
     freshness: Freshness<'_>,
-) -> Result<ReadAnswer<Vec<SeriesColumns>>, ReadError> {
-    let answer = select_once(core, (selection, series_max), budget, freshness).await?;
-    if !differ_in_part(&answer.value) {
-        return Ok(answer);
+) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
+    let result = select_once(core, (selection, series_max), budget, freshness).await?;
+    if !differ_in_part(&result.value) {
+        return Ok(result);
     }
     // One replica has downsampled a day, and another has not yet.
-    let windows = selection.windows.filter(|windows| windows.figure == Some(Figure::Values));
+    let windows = selection.windows.filter(|windows| windows.aggregate == Some(GapAggregate::Values));
     let selection = Selection { windows, ..selection.clone() };
     let mut raw = select_once(core, (&selection, series_max), budget, freshness).await?;
     // Where raw samples are gone, the first result is better, because it has the aggregates that the caller
     // requested.
     let mut first: HashMap<Labels, SeriesColumns> =
-        answer.value.into_iter().map(|series| (series.labels.clone(), series)).collect();
+        result.value.into_iter().map(|series| (series.labels.clone(), series)).collect();
     for series in raw.value.iter_mut().filter(|series| series.has_gaps()) {
-        if let Some(with_figures) = first.remove(&series.labels) {
-            *series = with_figures;
+        if let Some(with_aggregates) = first.remove(&series.labels) {
+            *series = with_aggregates;
         }
     }
     Ok(raw)
@@ -165,61 +165,62 @@ pub(crate) async fn select<P: Peers>(
 
 /// Returns whether replicas have different samples in a range where some samples were omitted.
 fn differ_in_part(series: &[SeriesColumns]) -> bool {
-    series.iter().any(SeriesColumns::differs_in_part)
+    series.iter().any(SeriesColumns::has_downsampled_conflict)
 }
 
 async fn select_once<P: Peers>(
-    core: &Arc<Core<P>>,
-    question: (&Selection, usize),
+    core: &Arc<CoordinatorContext<P>>,
+    query: (&Selection, usize),
     budget: &Arc<SampleBudget>,
-    Freshness { moment, age_max }: Freshness<'_>,
-) -> Result<ReadAnswer<Vec<SeriesColumns>>, ReadError> {
+    Freshness { position, age_max }: Freshness<'_>,
+) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
     let started = Instant::now();
-    let taking = Arc::new(Taking::new(Arc::clone(budget)));
-    let _stop = StopOnDrop(Arc::clone(&taking));
-    let shards = core.tenant(&question.0.tenant).0.read.ids().into_iter().collect();
-    let (confirmed, shards) = unconfirmed(core, question.0, shards, age_max).await?;
-    let mut found = Compared::default();
+    let budget_tracker = Arc::new(BudgetTracker::new(Arc::clone(budget)));
+    let _stop = StopOnDrop(Arc::clone(&budget_tracker));
+    let shards = core.tenant(&query.0.tenant).0.read_shards.ids().into_iter().collect();
+    let (confirmed, shards) = split_confirmed(core, query.0, shards, age_max).await?;
+    let mut found = Comparison::default();
     if !shards.is_empty() {
-        found = read_and_compare(core, question, (shards, started), (&taking, moment)).await?;
+        found = read_and_compare(core, query, (shards, started), (&budget_tracker, position)).await?;
     }
-    let Compared { mut series, differing, mut again, mut missing } = found;
+    let Comparison { mut series, differing, mut reread, mut missing } = found;
     if !confirmed.is_empty() {
-        let (_, members) = core.tenant(&question.0.tenant);
+        let (_, members_version) = core.tenant(&query.0.tenant);
         let shards = confirmed.iter().map(|(shard, epoch)| (*shard, *epoch)).collect();
-        let (selection, series_max) = (question.0.clone(), question.1);
-        let request = SelectRequest { selection, shards, members, series_max, only: None };
-        match ask(core, &core.me, request, &taking).await? {
+        let (selection, series_max) = (query.0.clone(), query.1);
+        let request = SelectRequest { selection, shards, members_version, series_max, only: None };
+        match select_from(core, &core.me, request, &budget_tracker).await? {
             Some(own) => series.extend(own),
-            None => again.extend(confirmed.into_keys()),
+            None => reread.extend(confirmed.into_keys()),
         }
     }
     if !differing.is_empty() {
         let shards = differing.shards();
-        match fetch(core, question, differing, &taking).await? {
+        match fetch_differing(core, query, differing, &budget_tracker).await? {
             Some(more) => series.extend(more),
-            None => again.extend(shards),
+            None => reread.extend(shards),
         }
     }
-    if !again.is_empty() {
-        missing.retain(|missing| !again.contains(&missing.shard));
-        let (more, more_missing) = read::select(core, question, (again, started), (&taking, moment)).await?;
+    if !reread.is_empty() {
+        missing.retain(|missing| !reread.contains(&missing.shard));
+        let (more, more_missing) =
+            read::select(core, query, (reread, started), (&budget_tracker, position)).await?;
         series.extend(more);
         missing.extend(more_missing);
         missing.sort_by_key(|missing: &MissingShard| missing.shard);
     }
-    let items = series.iter().map(|series| items_of(series)).sum();
+    let items = series.iter().map(|series| series_work_items(series)).sum();
     read::finish(core, started, missing, (items, move || crate::reads::merge::join_series(series))).await
 }
 
 /// Splits `shards` into those that a confirmation within `age_max` covers, and those that must be compared.
-async fn unconfirmed<P: Peers>(
-    core: &Arc<Core<P>>,
+async fn split_confirmed<P: Peers>(
+    core: &Arc<CoordinatorContext<P>>,
     selection: &Selection,
     mut shards: BTreeSet<ShardId>,
     age_max: Duration,
 ) -> Result<(BTreeMap<ShardId, Epoch>, BTreeSet<ShardId>), ReadError> {
-    let confirmed = confirmed(core, selection, age_max).await?;
+    let confirmed = confirm_shards(core, selection, age_max).await?;
     let mut confirmed = confirmed.map(|confirmed| confirmed.shards.clone()).unwrap_or_default();
     confirmed.retain(|shard, _| shards.remove(shard));
     Ok((confirmed, shards))
@@ -227,35 +228,39 @@ async fn unconfirmed<P: Peers>(
 
 /// The nodes that aggregate the shards of a tenant.
 #[derive(Debug)]
-pub struct Readers {
+pub struct ShardAssignment {
     /// Version of the member list by which the shards were chosen.
-    pub members: u64,
+    pub members_version: u64,
     /// The shards of each node.
     pub shards: BTreeMap<NodeId, BTreeSet<ShardId>>,
 }
 
 /// Implements [`crate::Coordinator::assign_shards`].
-pub(crate) fn readers<P: Peers>(core: &Core<P>, tenant: &TenantId) -> Option<Readers> {
-    let (tenant, members) = core.tenant(tenant);
+pub(crate) fn assign_shards<P: Peers>(
+    core: &CoordinatorContext<P>,
+    tenant: &TenantId,
+) -> Option<ShardAssignment> {
+    let (tenant, members_version) = core.tenant(tenant);
     let placement = core.placement.load();
     let mut shards: BTreeMap<NodeId, BTreeSet<ShardId>> = BTreeMap::new();
-    for shard in tenant.read.ids() {
-        let order = preference(shard, placement.record(shard)?, &core.me, |node| core.peers.is_alive(node));
+    for shard in tenant.read_shards.ids() {
+        let order =
+            preference_order(shard, placement.record(shard)?, &core.me, |node| core.peers.is_alive(node));
         shards.entry(order.into_iter().next()?.0).or_default().insert(shard);
     }
-    Some(Readers { members, shards })
+    Some(ShardAssignment { members_version, shards })
 }
 
 /// Reads shards from one replica each, and compares their series with those of others.
 async fn read_and_compare<P: Peers>(
-    core: &Arc<Core<P>>,
+    core: &Arc<CoordinatorContext<P>>,
     (selection, series_max): (&Selection, usize),
     (shards, started): (BTreeSet<ShardId>, Instant),
-    (taking, moment): (&Arc<Taking>, Option<&Moment>),
-) -> Result<Compared, ReadError> {
+    (budget_tracker, position): (&Arc<BudgetTracker>, Option<&ReadPosition>),
+) -> Result<Comparison, ReadError> {
     let placement = core.placement.load();
     let first = |(shard, record)| {
-        let order = preference(shard, record, &core.me, |node| core.peers.is_alive(node));
+        let order = preference_order(shard, record, &core.me, |node| core.peers.is_alive(node));
         order.into_iter().next().map(|(node, _)| node)
     };
     let firsts: Vec<Option<NodeId>> = (0..).map(ShardId).zip(&placement.shards).map(first).collect();
@@ -263,20 +268,23 @@ async fn read_and_compare<P: Peers>(
         round == Round::Later
             || firsts.get(usize::from(shard.0)).is_some_and(|first| first.as_ref() == Some(node))
     };
-    let question = Question { moment, ..question(core, (selection, series_max, shards), taking, is_whole) };
-    let (copies, missing) = gather(core, &question, started).await?;
-    let (tenant, me, items) = (selection.tenant.clone(), core.me.clone(), items(&copies));
-    let compared = compute(items, move || compare(&tenant, &me, copies)).await?;
-    Ok(Compared { missing, ..compared })
+    let query = QuorumRead {
+        position,
+        ..build_read(core, (selection, series_max, shards), budget_tracker, is_whole)
+    };
+    let (responses, missing) = gather(core, &query, started).await?;
+    let (tenant, me, items) = (selection.tenant.clone(), core.me.clone(), work_items(&responses));
+    let compared = compute(items, move || compare(&tenant, &me, responses)).await?;
+    Ok(Comparison { missing, ..compared })
 }
 
 /// Implements [`crate::Coordinator::peer_digests`].
-pub(crate) async fn others<P: Peers>(
-    core: &Arc<Core<P>>,
+pub(crate) async fn peer_digests<P: Peers>(
+    core: &Arc<CoordinatorContext<P>>,
     (selection, series_max): (&Selection, usize),
     shards: BTreeSet<ShardId>,
-    Freshness { moment, age_max }: Freshness<'_>,
-) -> Result<Option<Vec<Others>>, ReadError> {
+    Freshness { position, age_max }: Freshness<'_>,
+) -> Result<Option<Vec<PeerDigests>>, ReadError> {
     let placement = core.placement.load();
     let is_own = |shard: &ShardId| {
         placement.record(*shard).is_some_and(|record| record.readers().any(|node| *node == core.me))
@@ -284,107 +292,113 @@ pub(crate) async fn others<P: Peers>(
     if !shards.iter().all(is_own) {
         return Ok(None);
     }
-    let (confirmed, shards) = unconfirmed(core, selection, shards, age_max).await?;
-    let mut found: Vec<Others> =
-        confirmed.into_iter().map(|(shard, epoch)| Others::new(shard, epoch)).collect();
+    let (confirmed, shards) = split_confirmed(core, selection, shards, age_max).await?;
+    let mut found: Vec<PeerDigests> =
+        confirmed.into_iter().map(|(shard, epoch)| PeerDigests::new(shard, epoch)).collect();
     if shards.is_empty() {
         return Ok(Some(found));
     }
     // No replica sends samples, so the budget can be empty.
-    let taking = Arc::new(Taking::new(Arc::new(SampleBudget::new(0, 0, &Memory::unlimited()))));
-    let question = Question {
-        own: Some(|shard, epoch| ShardCopy { shard, epoch, part: Part::Own }),
-        moment,
-        ..question(core, (selection, series_max, shards), &taking, |_, _, _| false)
+    let budget_tracker =
+        Arc::new(BudgetTracker::new(Arc::new(SampleBudget::new(0, 0, &MemoryPool::unlimited()))));
+    let query = QuorumRead {
+        local: Some(|shard, epoch| ReplicaResponse { shard, epoch, data: ReplicaData::Local }),
+        position,
+        ..build_read(core, (selection, series_max, shards), &budget_tracker, |_, _, _| false)
     };
-    let (copies, missing) = gather(core, &question, Instant::now()).await?;
-    let all = compute(items(&copies), move || by_shard(copies)).await?;
+    let (responses, missing) = gather(core, &query, Instant::now()).await?;
+    let all = compute(work_items(&responses), move || group_by_shard(responses)).await?;
     // A record that changed meanwhile may have taken a shard from this node.
     let is_whole =
-        missing.is_empty() && all.len() == question.shards.len() && all.values().all(|found| found.is_own);
-    found.extend(all.into_values().map(|found| found.others));
+        missing.is_empty() && all.len() == query.shards.len() && all.values().all(|found| found.is_local);
+    found.extend(all.into_values().map(|found| found.peer_digests));
     Ok(is_whole.then_some(found))
 }
 
 /// Implements [`crate::Coordinator::merge_differing`].
-pub(crate) async fn settle<P: Peers>(
-    core: &Arc<Core<P>>,
-    question: (&Selection, usize),
-    (own, differing): (Vec<SeriesColumns>, Differing),
+pub(crate) async fn merge_differing<P: Peers>(
+    core: &Arc<CoordinatorContext<P>>,
+    query: (&Selection, usize),
+    (own, differing): (Vec<SeriesColumns>, DifferingSeries),
     budget: &Arc<SampleBudget>,
 ) -> Result<Option<Vec<SeriesColumns>>, ReadError> {
-    let taking = Arc::new(Taking::new(Arc::clone(budget)));
-    let _stop = StopOnDrop(Arc::clone(&taking));
-    let Some(mut series) = fetch(core, question, differing, &taking).await? else { return Ok(None) };
+    let budget_tracker = Arc::new(BudgetTracker::new(Arc::clone(budget)));
+    let _stop = StopOnDrop(Arc::clone(&budget_tracker));
+    let Some(mut series) = fetch_differing(core, query, differing, &budget_tracker).await? else {
+        return Ok(None);
+    };
     series.push(own);
     let joined = crate::reads::merge::join_series(series);
     Ok((!differ_in_part(&joined)).then_some(joined))
 }
 
 /// Builds a read that requests a shard's series where `is_whole` returns true, and its digests otherwise.
-fn question<P: Peers>(
-    core: &Arc<Core<P>>,
+fn build_read<P: Peers>(
+    core: &Arc<CoordinatorContext<P>>,
     (selection, series_max, shards): (&Selection, usize, BTreeSet<ShardId>),
-    taking: &Arc<Taking>,
+    budget_tracker: &Arc<BudgetTracker>,
     is_whole: impl Fn(&NodeId, ShardId, Round) -> bool + Send + Sync + 'static,
-) -> Question<'static, ShardCopy> {
-    let (_, members) = core.tenant(&selection.tenant);
+) -> QuorumRead<'static, ReplicaResponse> {
+    let (_, members_version) = core.tenant(&selection.tenant);
     // Take the hashes before the local read. Samples that arrive in between are no evidence that other
     // replicas match.
-    let known = Arc::new(known(core, selection, &shards));
-    let (peers, selection, taken) = (Arc::clone(&core.peers), selection.clone(), Arc::clone(taking));
+    let hashes = Arc::new(local_hashes(core, selection, &shards));
+    let (peers, selection, tracker) =
+        (Arc::clone(&core.peers), selection.clone(), Arc::clone(budget_tracker));
     let unread = core.metrics.unread_shards.clone();
-    let call = move |Ask { node, shards }: Ask, round, replies: mpsc::Sender<Replies<ShardCopy>>| {
+    let call = move |ReplicaCall { node, shards }: ReplicaCall,
+                     round,
+                     replies: mpsc::Sender<Replies<ReplicaResponse>>| {
         let epochs: HashMap<ShardId, Epoch> = shards.iter().copied().collect();
         let (whole, compared): (Vec<_>, Vec<_>) =
             shards.into_iter().partition(|(shard, _)| is_whole(&node, *shard, round));
-        let (peers, taken, selection) = (Arc::clone(&peers), Arc::clone(&taken), selection.clone());
-        let known = compared.iter().filter_map(|(shard, _)| Some((*shard, known.get(shard)?.clone())));
-        let known = LabelsQuestion::Digests(known.collect());
+        let (peers, tracker, selection) = (Arc::clone(&peers), Arc::clone(&tracker), selection.clone());
+        let hashes = compared.iter().filter_map(|(shard, _)| Some((*shard, hashes.get(shard)?.clone())));
+        let hashes = LabelsQuery::Digests(hashes.collect());
         let (unread, end_ms) = (unread.clone(), selection.end.0);
         Box::pin(async move {
-            let copy = |shard: ShardId, part| ShardCopy { shard, epoch: epochs[&shard], part };
+            let copy = |shard: ShardId, data| ReplicaResponse { shard, epoch: epochs[&shard], data };
             let (sink, series) = mpsc::channel(REPLIES_WAITING_MAX);
-            let sink = SelectSink::new(taken, sink);
+            let sink = SelectSink::new(tracker, sink);
             let sending = async {
                 let (selection, shards) = (selection.clone(), whole);
-                let request = SelectRequest { selection, shards, members, series_max, only: None };
+                let request = SelectRequest { selection, shards, members_version, series_max, only: None };
                 if request.shards.is_empty() { Ok(()) } else { peers.select(&node, request, sink).await }
             };
             let (to, digests) = mpsc::channel(REPLIES_WAITING_MAX);
             let comparing = async {
-                let (selection, question) = (selection.clone(), known);
+                let (selection, query) = (selection.clone(), hashes);
                 let request =
-                    LabelsRequest { selection, question, shards: compared, members, limit: series_max };
+                    LabelsRequest { selection, query, shards: compared, members_version, limit: series_max };
                 if request.shards.is_empty() { Ok(()) } else { peers.labels(&node, request, to).await }
             };
-            let digests_of = |shard, answer: LabelsAnswer| match answer.items {
+            let digests_of = |shard, result: LabelsResponse| match result.items {
                 LabelItems::Digests { from_ms, series } => {
                     unread.inc_by(u64::from(from_ms > end_ms));
                     let digests = Digests { from_ms, series: series.into_iter().collect() };
-                    Ok(copy(shard, Part::Digests(node.clone(), digests)))
+                    Ok(copy(shard, ReplicaData::Digests(node.clone(), digests)))
                 }
-                _ => Err(ShardRefusal::Failed("answered something else than digests".into())),
+                _ => Err(ShardRejection::Failed("answered something else than digests".into())),
             };
             let (sent, compared, (), ()) = tokio::join!(
                 sending,
                 comparing,
-                pass_on(series, &replies, |shard, series| {
-                    Ok(copy(shard, Part::Series(node.clone(), series)))
+                forward(series, &replies, |shard, series| {
+                    Ok(copy(shard, ReplicaData::Series(node.clone(), series)))
                 }),
-                pass_on(digests, &replies, digests_of),
+                forward(digests, &replies, digests_of),
             );
             sent.and(compared)
         }) as BoxFuture<'static, Result<(), PeerError>>
     };
-    Question { call: Arc::new(call), charge: None, combine: None, shards, own: None, moment: None }
+    QuorumRead { call: Arc::new(call), charge: None, combine: None, shards, local: None, position: None }
 }
 
 /// Converts replies and forwards them to another channel.
-async fn pass_on<A, T>(
+async fn forward<A, T>(
     mut from: mpsc::Receiver<Replies<A>>,
     to: &mpsc::Sender<Replies<T>>,
-    convert: impl Fn(ShardId, A) -> Result<T, ShardRefusal>,
+    convert: impl Fn(ShardId, A) -> Result<T, ShardRejection>,
 ) {
     while let Some(replies) = from.recv().await {
         let converted = replies.into_iter().map(|ShardReply { shard, result }| {
@@ -398,32 +412,36 @@ async fn pass_on<A, T>(
 }
 
 /// The responses of all replicas for one shard.
-struct Found {
+struct ShardResponses {
     /// The series, by the node that sent them.
     series: Vec<(NodeId, Vec<SeriesColumns>)>,
-    is_own: bool,
-    others: Others,
+    is_local: bool,
+    peer_digests: PeerDigests,
 }
 
 /// Estimates the work of comparing the responses, in items.
-fn items(copies: &[ShardCopy]) -> usize {
-    let of = |copy: &ShardCopy| match &copy.part {
-        Part::Series(_, series) => items_of(series),
-        Part::Digests(_, digests) => digests.series.len(),
-        Part::Own => 0,
+fn work_items(responses: &[ReplicaResponse]) -> usize {
+    let of = |copy: &ReplicaResponse| match &copy.data {
+        ReplicaData::Series(_, series) => series_work_items(series),
+        ReplicaData::Digests(_, digests) => digests.series.len(),
+        ReplicaData::Local => 0,
     };
-    copies.iter().map(of).sum()
+    responses.iter().map(of).sum()
 }
 
-fn by_shard(copies: Vec<ShardCopy>) -> BTreeMap<ShardId, Found> {
+fn group_by_shard(responses: Vec<ReplicaResponse>) -> BTreeMap<ShardId, ShardResponses> {
     let mut shards = BTreeMap::new();
-    for ShardCopy { shard, epoch, part } in copies {
-        let new = || Found { series: Vec::new(), is_own: false, others: Others::new(shard, epoch) };
+    for ReplicaResponse { shard, epoch, data } in responses {
+        let new = || ShardResponses {
+            series: Vec::new(),
+            is_local: false,
+            peer_digests: PeerDigests::new(shard, epoch),
+        };
         let found = shards.entry(shard).or_insert_with(new);
-        match part {
-            Part::Series(node, series) => found.series.push((node, series)),
-            Part::Digests(node, digests) => found.others.replicas.push((node, digests)),
-            Part::Own => found.is_own = true,
+        match data {
+            ReplicaData::Series(node, series) => found.series.push((node, series)),
+            ReplicaData::Digests(node, digests) => found.peer_digests.replicas.push((node, digests)),
+            ReplicaData::Local => found.is_local = true,
         }
     }
     shards
@@ -431,30 +449,33 @@ fn by_shard(copies: Vec<ShardCopy>) -> BTreeMap<ShardId, Found> {
 
 /// The result of comparing replicas.
 #[derive(Default)]
-struct Compared {
+struct Comparison {
     series: Vec<Vec<SeriesColumns>>,
     /// Series of which other replicas have other samples.
-    differing: Differing,
+    differing: DifferingSeries,
     /// Shards that have to be read in full.
-    again: BTreeSet<ShardId>,
+    reread: BTreeSet<ShardId>,
     missing: Vec<MissingShard>,
 }
 
-fn compare(tenant: &TenantId, me: &NodeId, copies: Vec<ShardCopy>) -> Compared {
-    let mut compared = Compared::default();
-    for (shard, Found { series: read, mut others, .. }) in by_shard(copies) {
+fn compare(tenant: &TenantId, me: &NodeId, responses: Vec<ReplicaResponse>) -> Comparison {
+    let mut compared = Comparison::default();
+    for (shard, ShardResponses { series: read, peer_digests: mut digests_of_peers, .. }) in
+        group_by_shard(responses)
+    {
         // A match between this node and a second one says nothing about a third.
-        let is_partly_compared = others.replicas.iter().any(|(_, digests)| digests.from_ms > i64::MIN);
+        let is_partly_compared =
+            digests_of_peers.replicas.iter().any(|(_, digests)| digests.from_ms > i64::MIN);
         if read.is_empty() || is_partly_compared && read.iter().any(|(node, _)| node != me) {
-            compared.again.insert(shard);
+            compared.reread.insert(shard);
             continue;
         }
-        if !others.replicas.is_empty() {
+        if !digests_of_peers.replicas.is_empty() {
             for series in read.iter().flat_map(|(_, series)| series) {
-                others.agree(series, Fingerprint::of(tenant, series.labels.as_encoded()));
+                digests_of_peers.check_series(series, Fingerprint::of(tenant, series.labels.as_encoded()));
             }
         }
-        compared.differing.add(others);
+        compared.differing.add(digests_of_peers);
         compared.series.extend(read.into_iter().map(|(_, series)| series));
     }
     compared
@@ -462,23 +483,24 @@ fn compare(tenant: &TenantId, me: &NodeId, copies: Vec<ShardCopy>) -> Compared {
 
 /// Reads series from the replicas on which they differ. Returns `None` if one of them does not respond in
 /// time.
-async fn fetch<P: Peers>(
-    core: &Arc<Core<P>>,
+async fn fetch_differing<P: Peers>(
+    core: &Arc<CoordinatorContext<P>>,
     (selection, series_max): (&Selection, usize),
-    differing: Differing,
-    taking: &Arc<Taking>,
+    differing: DifferingSeries,
+    budget_tracker: &Arc<BudgetTracker>,
 ) -> Result<Option<Vec<Vec<SeriesColumns>>>, ReadError> {
-    let (_, members) = core.tenant(&selection.tenant);
+    let (_, members_version) = core.tenant(&selection.tenant);
     let count = differing.0.values().map(|(_, only)| only.len() as u64).sum();
     core.metrics.differing_series.inc_by(count);
     let calls = differing.0.into_iter().map(|(node, (shards, only))| {
         let span = tracing::info_span!("read what differs", %node, series = only.len());
         let (shards, only) = (shards.into_iter().collect(), Some(Arc::new(only)));
-        let request = SelectRequest { selection: selection.clone(), shards, members, series_max, only };
-        async move { ask(core, &node, request, taking).await }.instrument(span)
+        let request =
+            SelectRequest { selection: selection.clone(), shards, members_version, series_max, only };
+        async move { select_from(core, &node, request, budget_tracker).await }.instrument(span)
     });
-    let patience = core.settings.hedge_delay;
-    let Ok(found) = tokio::time::timeout(patience, futures::future::try_join_all(calls)).await else {
+    let timeout = core.settings.hedge_delay;
+    let Ok(found) = tokio::time::timeout(timeout, futures::future::try_join_all(calls)).await else {
         return Ok(None);
     };
     let found: Option<Vec<Vec<Vec<SeriesColumns>>>> = found?.into_iter().collect();
@@ -486,14 +508,14 @@ async fn fetch<P: Peers>(
 }
 
 /// Reads series from one replica. Returns `None` if it does not respond for all shards.
-async fn ask<P: Peers>(
-    core: &Core<P>,
+async fn select_from<P: Peers>(
+    core: &CoordinatorContext<P>,
     node: &NodeId,
     request: SelectRequest,
-    taking: &Arc<Taking>,
+    budget_tracker: &Arc<BudgetTracker>,
 ) -> Result<Option<Vec<Vec<SeriesColumns>>>, ReadError> {
     let (replies, mut arriving) = mpsc::channel(REPLIES_WAITING_MAX);
-    let calling = core.peers.select(node, request, SelectSink::new(Arc::clone(taking), replies));
+    let calling = core.peers.select(node, request, SelectSink::new(Arc::clone(budget_tracker), replies));
     let collecting = async {
         let mut found = Vec::new();
         while let Some(replies) = arriving.recv().await {

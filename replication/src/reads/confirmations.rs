@@ -11,18 +11,18 @@ use tokio::time::Instant;
 
 /// The latest confirmation of each tenant.
 #[derive(Default)]
-pub(crate) struct Confirmations(Mutex<HashMap<TenantId, Arc<Confirmed>>>);
+pub(crate) struct ConfirmationCache(Mutex<HashMap<TenantId, Arc<Confirmation>>>);
 
 /// The shards for which another replica matches the local one within a time range.
-pub(crate) struct Confirmed {
+pub(crate) struct Confirmation {
     pub(crate) at: Instant,
     pub(crate) range: (TimestampMs, TimestampMs),
     pub(crate) shards: BTreeMap<ShardId, Epoch>,
 }
 
-impl Confirmations {
+impl ConfirmationCache {
     /// Returns a confirmation that covers the selected time range and is younger than `age_max`.
-    pub(crate) fn get(&self, selection: &Selection, age_max: Duration) -> Option<Arc<Confirmed>> {
+    pub(crate) fn get(&self, selection: &Selection, age_max: Duration) -> Option<Arc<Confirmation>> {
         let mut all = self.0.lock();
         // No caller accepts older confirmations.
         all.retain(|_, confirmed| confirmed.at.elapsed() < age_max);
@@ -31,7 +31,7 @@ impl Confirmations {
         (start <= selection.start && selection.end <= end).then(|| Arc::clone(confirmed))
     }
 
-    pub(crate) fn put(&self, tenant: TenantId, confirmed: Arc<Confirmed>) {
+    pub(crate) fn put(&self, tenant: TenantId, confirmed: Arc<Confirmation>) {
         self.0.lock().insert(tenant, confirmed);
     }
 }

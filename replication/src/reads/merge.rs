@@ -6,21 +6,21 @@
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use saturn_model::{Exemplar, Labels, Listed, MetricMetadata, SeriesColumns, SeriesExemplars};
+use saturn_model::{Exemplar, Labels, LimitedList, MetricMetadata, SeriesColumns, SeriesExemplars};
 
-use crate::{LabelItems, LabelsAnswer};
+use crate::{LabelItems, LabelsResponse};
 
 /// Merges the responses into one series per label set, in any order.
-pub(crate) fn merge_series(answers: Vec<Vec<SeriesColumns>>) -> Vec<SeriesColumns> {
-    let mut merged: Vec<SeriesColumns> = Vec::with_capacity(answers.first().map_or(0, Vec::len));
-    let mut place_of: HashMap<Labels, usize> = HashMap::with_capacity(merged.capacity());
-    for series in answers.into_iter().flatten() {
-        match place_of.entry(series.labels.clone()) {
-            Entry::Occupied(place) => {
-                merged[*place.get()].merge_copy(&series);
+pub(crate) fn merge_series(responses: Vec<Vec<SeriesColumns>>) -> Vec<SeriesColumns> {
+    let mut merged: Vec<SeriesColumns> = Vec::with_capacity(responses.first().map_or(0, Vec::len));
+    let mut index_of: HashMap<Labels, usize> = HashMap::with_capacity(merged.capacity());
+    for series in responses.into_iter().flatten() {
+        match index_of.entry(series.labels.clone()) {
+            Entry::Occupied(entry) => {
+                merged[*entry.get()].merge_copy(&series);
             }
-            Entry::Vacant(place) => {
-                place.insert(merged.len());
+            Entry::Vacant(entry) => {
+                entry.insert(merged.len());
                 merged.push(series);
             }
         }
@@ -44,26 +44,26 @@ pub(crate) fn join_series(shards: Vec<Vec<SeriesColumns>>) -> Vec<SeriesColumns>
 }
 
 /// Returns the distinct label sets, sorted.
-pub(crate) fn merge_label_sets(answers: Vec<LabelsAnswer>) -> Listed<Labels> {
-    merge_listed(answers, |items| match items {
+pub(crate) fn merge_label_sets(responses: Vec<LabelsResponse>) -> LimitedList<Labels> {
+    merge_listed(responses, |items| match items {
         LabelItems::Series(sets) => sets,
         _ => Vec::new(),
     })
 }
 
 /// Returns the distinct metadata entries, sorted by metric.
-pub(crate) fn merge_metadata(answers: Vec<LabelsAnswer>) -> Listed<MetricMetadata> {
-    merge_listed(answers, |items| match items {
+pub(crate) fn merge_metadata(responses: Vec<LabelsResponse>) -> LimitedList<MetricMetadata> {
+    merge_listed(responses, |items| match items {
         LabelItems::Metadata(metadata) => metadata,
         _ => Vec::new(),
     })
 }
 
 /// Returns the distinct exemplars, sorted by series and timestamp.
-pub(crate) fn merge_exemplars(answers: Vec<LabelsAnswer>) -> Vec<SeriesExemplars> {
+pub(crate) fn merge_exemplars(responses: Vec<LabelsResponse>) -> Vec<SeriesExemplars> {
     let mut merged: BTreeMap<Labels, BTreeSet<Exemplar>> = BTreeMap::new();
-    for answer in answers {
-        if let LabelItems::Exemplars(series) = answer.items {
+    for response in responses {
+        if let LabelItems::Exemplars(series) = response.items {
             for SeriesExemplars { labels, exemplars } in series {
                 merged.entry(labels).or_default().extend(exemplars);
             }
@@ -76,10 +76,10 @@ pub(crate) fn merge_exemplars(answers: Vec<LabelsAnswer>) -> Vec<SeriesExemplars
     merged.into_iter().map(series).collect()
 }
 
-fn merge_listed<T: Ord>(answers: Vec<LabelsAnswer>, items: fn(LabelItems) -> Vec<T>) -> Listed<T> {
-    let truncated = answers.iter().any(|answer| answer.truncated);
-    let items = answers.into_iter().flat_map(|answer| items(answer.items)).collect();
-    Listed { items: sorted(items), truncated }
+fn merge_listed<T: Ord>(responses: Vec<LabelsResponse>, items: fn(LabelItems) -> Vec<T>) -> LimitedList<T> {
+    let truncated = responses.iter().any(|response| response.truncated);
+    let items = responses.into_iter().flat_map(|response| items(response.items)).collect();
+    LimitedList { items: sorted(items), truncated }
 }
 
 fn sorted<T: Ord>(mut items: Vec<T>) -> Vec<T> {
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_series_of_several_shards_is_one() {
+    fn series_from_several_shards_is_merged() {
         let series = |name: &str, times: &[i64]| {
             let labels = Labels::from_pairs([("__name__", name)]).expect("valid");
             let values = times.iter().map(|time| *time as f64).collect();
@@ -122,10 +122,10 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_united_in_any_order() {
+    fn responses_merge_in_any_order() {
         let a = vec![series("up", &[(1, 1.0), (3, 3.0)]), series("b", &[(1, 1.0)])];
         let b = vec![series("a", &[(5, 5.0)]), series("up", &[(2, 2.0), (3, 4.0)])];
-        let merge = |answers| join_series(vec![merge_series(answers)]);
+        let merge = |responses| join_series(vec![merge_series(responses)]);
         let merged = merge(vec![a.clone(), b.clone()]);
         let expected: [(&str, &[i64], &[f64]); 3] =
             [("a", &[5], &[5.0]), ("b", &[1], &[1.0]), ("up", &[1, 2, 3], &[1.0, 2.0, 4.0])];
@@ -135,19 +135,19 @@ mod tests {
     }
 
     #[test]
-    fn exemplars_and_metadata_are_united() {
+    fn exemplars_and_metadata_are_merged() {
         let exemplar = |time| Exemplar {
             timestamp: saturn_model::TimestampMs(time),
             value: f64::NAN,
             labels: Labels::empty(),
         };
-        let answer = |items| LabelsAnswer { items, truncated: false };
+        let response = |items| LabelsResponse { items, truncated: false };
         let of = |name: &str, times: &[i64]| SeriesExemplars {
             labels: Labels::from_pairs([("__name__", name)]).expect("valid"),
             exemplars: times.iter().map(|time| exemplar(*time)).collect(),
         };
-        let answers = [vec![of("b", &[2, 3]), of("a", &[1])], vec![of("b", &[1, 3])]];
-        let merged = merge_exemplars(answers.map(|all| answer(LabelItems::Exemplars(all))).into());
+        let responses = [vec![of("b", &[2, 3]), of("a", &[1])], vec![of("b", &[1, 3])]];
+        let merged = merge_exemplars(responses.map(|all| response(LabelItems::Exemplars(all))).into());
         assert_eq!(merged, [of("a", &[1]), of("b", &[1, 2, 3])]);
 
         let metadata = |metric: &str, help: &str| MetricMetadata {
@@ -156,16 +156,16 @@ mod tests {
             help: help.into(),
             unit: String::new(),
         };
-        let answers =
+        let responses =
             [vec![metadata("b", "x")], vec![metadata("b", "x"), metadata("a", "y"), metadata("b", "y")]];
-        let merged = merge_metadata(answers.map(|all| answer(LabelItems::Metadata(all))).into());
+        let merged = merge_metadata(responses.map(|all| response(LabelItems::Metadata(all))).into());
         assert_eq!(merged.items, [metadata("a", "y"), metadata("b", "x"), metadata("b", "y")]);
     }
 
     #[test]
-    fn label_sets_are_united() {
+    fn label_sets_are_merged() {
         let set = |name: &str| Labels::from_pairs([("__name__", name)]).expect("valid");
-        let sets = |names: &[&str], truncated| LabelsAnswer {
+        let sets = |names: &[&str], truncated| LabelsResponse {
             items: LabelItems::Series(names.iter().map(|name| set(name)).collect()),
             truncated,
         };

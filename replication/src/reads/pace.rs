@@ -6,21 +6,21 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 /// Number of latencies that are kept.
-const REMEMBERED: usize = 100;
+const LATENCIES_MAX: usize = 100;
 /// Minimum number of latencies for a meaningful estimate.
-const ENOUGH: usize = 20;
+const LATENCIES_MIN: usize = 20;
 /// Below this delay, a hedged request costs more than it saves.
 const HEDGE_MIN: Duration = Duration::from_millis(50);
 
 /// The latencies of the most recent replica reads.
 #[derive(Debug, Default)]
-pub(crate) struct ReadPace(Mutex<VecDeque<Duration>>);
+pub(crate) struct ReadLatency(Mutex<VecDeque<Duration>>);
 
-impl ReadPace {
+impl ReadLatency {
     /// Records the latency of a complete response.
-    pub(crate) fn answered(&self, took: Duration) {
+    pub(crate) fn observe(&self, took: Duration) {
         let mut times = self.0.lock();
-        if times.len() == REMEMBERED {
+        if times.len() == LATENCIES_MAX {
             times.pop_front();
         }
         times.push_back(took);
@@ -31,7 +31,7 @@ impl ReadPace {
     pub(crate) fn hedge_after(&self, at_most: Duration) -> Duration {
         let mut times: Vec<Duration> = self.0.lock().iter().copied().collect();
         times.sort_unstable();
-        if times.len() < ENOUGH {
+        if times.len() < LATENCIES_MIN {
             return at_most;
         }
         let slow = times[times.len() - 1 - times.len() / 50];
@@ -44,16 +44,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slow_answer_or_two_do_not_count() {
-        let (pace, at_most) = (ReadPace::default(), Duration::from_secs(1));
+    fn latency_outliers_are_ignored() {
+        let (pace, at_most) = (ReadLatency::default(), Duration::from_secs(1));
         assert_eq!(pace.hedge_after(at_most), at_most);
-        (0..200).for_each(|_| pace.answered(Duration::from_millis(40)));
+        (0..200).for_each(|_| pace.observe(Duration::from_millis(40)));
         assert_eq!(pace.hedge_after(at_most), Duration::from_millis(80));
-        (0..2).for_each(|_| pace.answered(Duration::from_secs(9)));
+        (0..2).for_each(|_| pace.observe(Duration::from_secs(9)));
         assert_eq!(pace.hedge_after(at_most), Duration::from_millis(80));
-        (0..9).for_each(|_| pace.answered(Duration::from_secs(9)));
+        (0..9).for_each(|_| pace.observe(Duration::from_secs(9)));
         assert_eq!(pace.hedge_after(at_most), at_most);
-        (0..100).for_each(|_| pace.answered(Duration::from_millis(1)));
+        (0..100).for_each(|_| pace.observe(Duration::from_millis(1)));
         assert_eq!(pace.hedge_after(at_most), HEDGE_MIN);
     }
 }

@@ -18,7 +18,7 @@ use crate::MissingShard;
 
 /// A read request to send to one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ask {
+pub struct ReplicaCall {
     /// The replica's node.
     pub node: NodeId,
     /// The shards to read, each with the epoch that the response must have.
@@ -30,7 +30,7 @@ pub struct ReadProgress<T> {
     /// The index is the shard's number.
     shards: Vec<ShardRead<T>>,
     /// The nodes that have responded for any shard.
-    heard: BTreeSet<NodeId>,
+    responders: BTreeSet<NodeId>,
 }
 
 struct ShardRead<T> {
@@ -39,12 +39,12 @@ struct ShardRead<T> {
     /// The record's nodes in call order, each with its number of slots.
     candidates: Vec<(NodeId, usize)>,
     /// Number of candidates that were called.
-    asked: usize,
+    called: usize,
     /// Number of slots whose node was called and has not responded.
     waiting: usize,
-    answers: Vec<T>,
+    responses: Vec<T>,
     /// Number of slots whose node has responded. Their responses may already be merged.
-    answered: usize,
+    responded: usize,
     failures: Vec<String>,
     restarts: u8,
 }
@@ -54,7 +54,7 @@ struct ShardRead<T> {
 pub const RESTARTS_MAX: u8 = 8;
 
 /// Returns the nodes of a shard's record in call order, each with its number of slots.
-pub(crate) fn preference(
+pub(crate) fn preference_order(
     shard: ShardId,
     record: &ShardRecord,
     me: &NodeId,
@@ -88,22 +88,22 @@ impl<T> ShardRead<T> {
             epoch: record.epoch,
             quorum: record.quorum(),
             candidates,
-            asked: 0,
+            called: 0,
             waiting: 0,
-            answers: Vec::new(),
-            answered: 0,
+            responses: Vec::new(),
+            responded: 0,
             failures: Vec::new(),
             restarts: 0,
         }
     }
 
     fn is_complete(&self) -> bool {
-        self.answered >= self.quorum
+        self.responded >= self.quorum
     }
 
-    fn ask_next(&mut self) -> Option<(NodeId, usize)> {
-        let next = self.candidates.get(self.asked)?.clone();
-        self.asked += 1;
+    fn call_next(&mut self) -> Option<(NodeId, usize)> {
+        let next = self.candidates.get(self.called)?.clone();
+        self.called += 1;
         self.waiting += next.1;
         Some(next)
     }
@@ -113,56 +113,56 @@ impl<T> ReadProgress<T> {
     /// Creates the state of a read that has not called any replica yet.
     pub fn new(placement: &Placement, me: &NodeId, is_alive: impl Fn(&NodeId) -> bool) -> Self {
         let shards = (0_u16..).map(ShardId).zip(&placement.shards);
-        let shards =
-            shards.map(|(shard, record)| ShardRead::new(record, preference(shard, record, me, &is_alive)));
-        Self { shards: shards.collect(), heard: BTreeSet::new() }
+        let shards = shards
+            .map(|(shard, record)| ShardRead::new(record, preference_order(shard, record, me, &is_alive)));
+        Self { shards: shards.collect(), responders: BTreeSet::new() }
     }
 
     /// Returns the calls that are needed for every shard to reach its quorum.
-    pub fn ask_needed(&mut self) -> Vec<Ask> {
-        self.ask(|read| read.quorum.saturating_sub(read.answered + read.waiting))
+    pub fn needed_calls(&mut self) -> Vec<ReplicaCall> {
+        self.next_calls(|read| read.quorum.saturating_sub(read.responded + read.waiting))
     }
 
     /// Returns one more call for every incomplete shard that has replicas left.
-    pub fn ask_spare(&mut self) -> Vec<Ask> {
-        self.ask(|read| usize::from(!read.is_complete()))
+    pub fn hedge_calls(&mut self) -> Vec<ReplicaCall> {
+        self.next_calls(|read| usize::from(!read.is_complete()))
     }
 
     /// Returns calls for `how_many` more slots of each shard, as far as slots are left.
-    fn ask(&mut self, how_many: impl Fn(&ShardRead<T>) -> usize) -> Vec<Ask> {
+    fn next_calls(&mut self, how_many: impl Fn(&ShardRead<T>) -> usize) -> Vec<ReplicaCall> {
         let mut by_node: BTreeMap<NodeId, Vec<(ShardId, Epoch)>> = BTreeMap::new();
         for (shard, read) in (0_u16..).map(ShardId).zip(&mut self.shards) {
             let mut wanted = how_many(read);
             while wanted > 0 {
-                let Some((node, slots)) = read.ask_next() else { break };
+                let Some((node, slots)) = read.call_next() else { break };
                 by_node.entry(node).or_default().push((shard, read.epoch));
                 wanted = wanted.saturating_sub(slots);
             }
         }
-        by_node.into_iter().map(|(node, shards)| Ask { node, shards }).collect()
+        by_node.into_iter().map(|(node, shards)| ReplicaCall { node, shards }).collect()
     }
 
     /// Records a replica's response for a shard.
-    pub fn answered(&mut self, shard: ShardId, epoch: Epoch, node: &NodeId, answer: T) {
+    pub fn record_response(&mut self, shard: ShardId, epoch: Epoch, node: &NodeId, response: T) {
         if let Some((read, slots)) = self.awaited(shard, epoch, node) {
-            read.answers.push(answer);
-            read.answered += slots;
-            if !self.heard.contains(node) {
-                self.heard.insert(node.clone());
+            read.responses.push(response);
+            read.responded += slots;
+            if !self.responders.contains(node) {
+                self.responders.insert(node.clone());
             }
         }
     }
 
     /// Returns the nodes that have responded for any shard.
-    pub fn heard(&self) -> &BTreeSet<NodeId> {
-        &self.heard
+    pub fn responders(&self) -> &BTreeSet<NodeId> {
+        &self.responders
     }
 
     /// Excludes shards from the read.
-    pub fn leave_out(&mut self, is_left_out: impl Fn(ShardId) -> bool) {
+    pub fn exclude_shards(&mut self, is_excluded: impl Fn(ShardId) -> bool) {
         for (shard, read) in (0_u16..).map(ShardId).zip(&mut self.shards) {
-            if is_left_out(shard) {
-                read.answered = read.quorum;
+            if is_excluded(shard) {
+                read.responded = read.quorum;
             }
         }
     }
@@ -170,17 +170,17 @@ impl<T> ReadProgress<T> {
     /// Takes a shard's responses if there are several. The caller merges them and calls
     /// [`ReadProgress::put_back`].
     pub fn take_several(&mut self, shard: ShardId) -> Option<Vec<T>> {
-        let read = self.shards.get_mut(usize::from(shard.0)).filter(|read| read.answers.len() > 1)?;
-        Some(std::mem::take(&mut read.answers))
+        let read = self.shards.get_mut(usize::from(shard.0)).filter(|read| read.responses.len() > 1)?;
+        Some(std::mem::take(&mut read.responses))
     }
 
     /// Stores the merged result of the responses from [`ReadProgress::take_several`].
-    pub fn put_back(&mut self, shard: ShardId, answer: T) {
-        self.shards[usize::from(shard.0)].answers.push(answer);
+    pub fn put_back(&mut self, shard: ShardId, response: T) {
+        self.shards[usize::from(shard.0)].responses.push(response);
     }
 
     /// Records that a replica failed for a shard.
-    pub fn failed(&mut self, shard: ShardId, epoch: Epoch, node: &NodeId, reason: &str) {
+    pub fn record_failure(&mut self, shard: ShardId, epoch: Epoch, node: &NodeId, reason: &str) {
         if let Some((read, _)) = self.awaited(shard, epoch, node) {
             read.failures.push(format!("{node}: {reason}"));
         }
@@ -212,7 +212,8 @@ impl<T> ReadProgress<T> {
             return false;
         }
         let restarts = read.restarts + 1;
-        *read = ShardRead { restarts, ..ShardRead::new(record, preference(shard, record, me, is_alive)) };
+        *read =
+            ShardRead { restarts, ..ShardRead::new(record, preference_order(shard, record, me, is_alive)) };
         true
     }
 
@@ -223,20 +224,20 @@ impl<T> ReadProgress<T> {
 
     /// Returns all responses, and the shards without a quorum. `no_response` describes replicas that did not
     /// respond.
-    pub fn finish(self, silence: &str) -> (Vec<T>, Vec<MissingShard>) {
-        let (mut answers, mut missing) = (Vec::new(), Vec::new());
+    pub fn finish(self, no_response: &str) -> (Vec<T>, Vec<MissingShard>) {
+        let (mut responses, mut missing) = (Vec::new(), Vec::new());
         for (shard, mut read) in (0_u16..).map(ShardId).zip(self.shards) {
             if !read.is_complete() {
                 if read.waiting > 0 {
-                    read.failures.push(format!("{} of its replicas: {silence}", read.waiting));
+                    read.failures.push(format!("{} of its replicas: {no_response}", read.waiting));
                 }
                 read.failures.sort();
-                let (reason, is_partly_read) = (read.failures.join("; "), read.answered > 0);
+                let (reason, is_partly_read) = (read.failures.join("; "), read.responded > 0);
                 missing.push(MissingShard { shard, reason, is_partly_read });
             }
-            answers.append(&mut read.answers);
+            responses.append(&mut read.responses);
         }
-        (answers, missing)
+        (responses, missing)
     }
 }
 
@@ -259,45 +260,45 @@ mod tests {
         Placement::form(ClusterId(Uuid::nil()), &members, shards, rf).expect("enough nodes")
     }
 
-    fn shards_asked(asks: &[Ask]) -> BTreeMap<&str, usize> {
-        asks.iter().map(|ask| (ask.node.as_str(), ask.shards.len())).collect()
+    fn shards_called(calls: &[ReplicaCall]) -> BTreeMap<&str, usize> {
+        calls.iter().map(|call| (call.node.as_str(), call.shards.len())).collect()
     }
 
     const FIRST: Epoch = Epoch::FIRST;
 
     #[test]
-    fn a_quorum_is_asked_and_the_load_spreads() {
+    fn exactly_a_quorum_is_called_and_load_spreads() {
         let placement = placement(&["a", "b", "c"], 64, 3);
         for (me, other) in [("a", "b"), ("b", "c"), ("c", "a")] {
             let mut read = ReadProgress::<u8>::new(&placement, &node(me), |_| true);
-            assert_eq!(shards_asked(&read.ask_needed()), BTreeMap::from([(me, 64), (other, 64)]));
-            assert!(read.ask_needed().is_empty());
+            assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([(me, 64), (other, 64)]));
+            assert!(read.needed_calls().is_empty());
         }
         let mut outsider = ReadProgress::<u8>::new(&placement, &node("z"), |_| true);
-        let asked = outsider.ask_needed();
-        assert!(asked.iter().all(|ask| (42..=43).contains(&ask.shards.len())), "{asked:?}");
+        let asked = outsider.needed_calls();
+        assert!(asked.iter().all(|call| (42..=43).contains(&call.shards.len())), "{asked:?}");
     }
 
     #[test]
-    fn the_dead_are_asked_last() {
+    fn down_nodes_are_called_last() {
         let placement = placement(&["a", "b", "c"], 8, 3);
         let mut read = ReadProgress::<u8>::new(&placement, &node("a"), |id| *id != node("b"));
-        assert_eq!(shards_asked(&read.ask_needed()), BTreeMap::from([("a", 8), ("c", 8)]));
-        assert_eq!(shards_asked(&read.ask_spare()), BTreeMap::from([("b", 8)]));
-        assert!(read.ask_spare().is_empty());
+        assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([("a", 8), ("c", 8)]));
+        assert_eq!(shards_called(&read.hedge_calls()), BTreeMap::from([("b", 8)]));
+        assert!(read.hedge_calls().is_empty());
     }
 
     #[test]
-    fn a_failure_brings_in_the_next() {
+    fn failure_calls_the_next_replica() {
         let placement = placement(&["a", "b", "c"], 1, 3);
         let shard = ShardId(0);
         let mut read = ReadProgress::new(&placement, &node("a"), |_| true);
-        assert_eq!(shards_asked(&read.ask_needed()), BTreeMap::from([("a", 1), ("b", 1)]));
-        read.answered(shard, FIRST, &node("a"), 'a');
-        read.failed(shard, FIRST, &node("b"), "down");
-        assert_eq!(shards_asked(&read.ask_needed()), BTreeMap::from([("c", 1)]));
+        assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([("a", 1), ("b", 1)]));
+        read.record_response(shard, FIRST, &node("a"), 'a');
+        read.record_failure(shard, FIRST, &node("b"), "down");
+        assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([("c", 1)]));
         assert!(!read.is_done());
-        read.answered(shard, FIRST, &node("c"), 'c');
+        read.record_response(shard, FIRST, &node("c"), 'c');
         assert!(read.is_done());
         assert_eq!(read.finish("silent"), (vec!['a', 'c'], vec![]));
     }
@@ -307,10 +308,10 @@ mod tests {
         let placement = placement(&["a", "b", "c"], 1, 3);
         let shard = ShardId(0);
         let mut read = ReadProgress::new(&placement, &node("a"), |_| true);
-        read.ask_needed();
-        read.ask_spare();
-        read.answered(shard, FIRST, &node("a"), 'a');
-        read.failed(shard, FIRST, &node("b"), "down");
+        read.needed_calls();
+        read.hedge_calls();
+        read.record_response(shard, FIRST, &node("a"), 'a');
+        read.record_failure(shard, FIRST, &node("b"), "down");
         assert!(!read.is_done());
         let reason = "1 of its replicas: silent; b: down".to_owned();
         assert_eq!(
@@ -324,12 +325,12 @@ mod tests {
         let placement = placement(&["a", "b", "c"], 1, 3);
         let (shard, me) = (ShardId(0), node("a"));
         let mut read = ReadProgress::new(&placement, &me, |_| true);
-        read.ask_needed();
-        read.answered(shard, FIRST, &node("a"), 'a');
+        read.needed_calls();
+        read.record_response(shard, FIRST, &node("a"), 'a');
         let at = |epoch| ShardRecord { epoch: Epoch(epoch), ..placement.shards[0].clone() };
         assert!(read.restart(shard, &at(2), &me, |_| true));
-        read.answered(shard, FIRST, &node("b"), 'b');
-        assert_eq!(shards_asked(&read.ask_needed()), BTreeMap::from([("a", 1), ("b", 1)]));
+        read.record_response(shard, FIRST, &node("b"), 'b');
+        assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([("a", 1), ("b", 1)]));
         assert!(!read.restart(shard, &at(2), &me, |_| true), "it is not newer");
         let max = u64::from(RESTARTS_MAX) + 1;
         assert!((3..=max).all(|epoch| read.restart(shard, &at(epoch), &me, |_| true)));
@@ -338,24 +339,24 @@ mod tests {
     }
 
     #[test]
-    fn a_node_with_several_slots_is_asked_once_and_counts_for_each() {
+    fn node_with_several_slots_is_called_once_and_counts_for_each() {
         let mut placement = placement(&["a", "b", "c"], 1, 3);
         placement.shards[0].slots = ["a", "b", "a"].map(node).to_vec();
         let mut read = ReadProgress::new(&placement, &node("b"), |_| true);
-        assert_eq!(shards_asked(&read.ask_needed()), BTreeMap::from([("a", 1), ("b", 1)]));
-        read.answered(ShardId(0), FIRST, &node("b"), 'b');
+        assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([("a", 1), ("b", 1)]));
+        read.record_response(ShardId(0), FIRST, &node("b"), 'b');
         assert!(!read.is_done());
-        read.answered(ShardId(0), FIRST, &node("a"), 'a');
+        read.record_response(ShardId(0), FIRST, &node("a"), 'a');
         assert!(read.is_done());
         let mut alone = ReadProgress::<char>::new(&placement, &node("a"), |_| true);
-        assert_eq!(shards_asked(&alone.ask_needed()), BTreeMap::from([("a", 1)]));
+        assert_eq!(shards_called(&alone.needed_calls()), BTreeMap::from([("a", 1)]));
     }
 
     #[test]
-    fn one_replica_is_asked_alone() {
+    fn single_replica_is_called_alone() {
         let placement = placement(&["a"], 4, 1);
         let mut read = ReadProgress::<u8>::new(&placement, &node("a"), |_| true);
-        assert_eq!(shards_asked(&read.ask_needed()), BTreeMap::from([("a", 4)]));
-        assert!(read.ask_spare().is_empty());
+        assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([("a", 4)]));
+        assert!(read.hedge_calls().is_empty());
     }
 }

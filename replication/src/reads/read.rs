@@ -10,36 +10,37 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use saturn_model::{Footprint, Listed, OverBudget, Selection, SeriesColumns, ShardId};
+use saturn_model::{Footprint, LimitedList, OverBudget, Selection, SeriesColumns, ShardId};
 use saturn_ring::{Epoch, NodeId};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use crate::core::Core;
-use crate::reads::changes::Moment;
+use crate::core::CoordinatorContext;
+use crate::reads::changes::ReadPosition;
 use crate::reads::merge;
-use crate::reads::progress::{Ask, ReadProgress};
-use crate::reads::taking::{SelectSink, Taking};
+use crate::reads::progress::{ReadProgress, ReplicaCall};
+use crate::reads::taking::{BudgetTracker, SelectSink};
 use crate::{
-    Completeness, LabelItems, LabelsAnswer, LabelsQuestion, LabelsRequest, ListBounds, MissingShard,
-    PeerError, Peers, ReadAnswer, ReadError, Replies, SelectRequest, ShardRefusal, ShardReply,
+    Completeness, LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, ListBounds, MissingShard,
+    PeerError, Peers, ReadError, ReadResult, Replies, SelectRequest, ShardRejection, ShardReply,
 };
 
 /// Maximum number of queued reply batches, per replica and in total.
 pub(super) const REPLIES_WAITING_MAX: usize = 16;
 
 /// Merging or comparing this many items takes less than 0.1 ms, so it runs inline.
-const ITEMS_QUICK: usize = 1000;
+const INLINE_ITEMS_MAX: usize = 1000;
 /// Approximate size of one item of a label response.
 const ITEM_BYTES: usize = 100;
 /// Number of samples that cost as much work as one series.
 const ITEM_SAMPLES: usize = 10;
 
 /// A function that calls a replica for some shards, and sends its replies to the channel.
-pub(super) type Call<T> =
-    dyn Fn(Ask, Round, mpsc::Sender<Replies<T>>) -> BoxFuture<'static, Result<(), PeerError>> + Send + Sync;
+pub(super) type CallFn<T> = dyn Fn(ReplicaCall, Round, mpsc::Sender<Replies<T>>) -> BoxFuture<'static, Result<(), PeerError>>
+    + Send
+    + Sync;
 
 /// The reason for calling a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,28 +52,28 @@ pub(super) enum Round {
 }
 
 /// Merges several responses for a shard into one.
-type Combine<T> = dyn Fn(ShardId, Vec<T>) -> Result<T, OverBudget> + Send + Sync;
+type CombineFn<T> = dyn Fn(ShardId, Vec<T>) -> Result<T, OverBudget> + Send + Sync;
 
 /// Charges an arriving response to the query's budget, and may take a part of it.
-type Charge<T> = dyn Fn(&mut T) -> Result<(), OverBudget> + Send + Sync;
+type ChargeFn<T> = dyn Fn(&mut T) -> Result<(), OverBudget> + Send + Sync;
 
 /// Describes a quorum read: its shards, how to call a replica, and how to process the responses.
-pub(super) struct Question<'a, T> {
-    pub(super) call: Arc<Call<T>>,
+pub(super) struct QuorumRead<'a, T> {
+    pub(super) call: Arc<CallFn<T>>,
     /// `None` if the call charges the budget itself.
-    pub(super) charge: Option<Box<Charge<T>>>,
+    pub(super) charge: Option<Box<ChargeFn<T>>>,
     /// With `None`, several responses for a shard are kept separately.
-    pub(super) combine: Option<Arc<Combine<T>>>,
+    pub(super) combine: Option<Arc<CombineFn<T>>>,
     /// The shards to read.
     pub(super) shards: BTreeSet<ShardId>,
     /// Produces the local response for a shard, if that needs no call.
-    pub(super) own: Option<fn(ShardId, Epoch) -> T>,
+    pub(super) local: Option<fn(ShardId, Epoch) -> T>,
     /// The read position in which the responding nodes are recorded.
-    pub(super) moment: Option<&'a Moment>,
+    pub(super) position: Option<&'a ReadPosition>,
 }
 
 /// An event from a call to a replica.
-enum Event<T> {
+enum CallEvent<T> {
     Replies {
         node: NodeId,
         replies: Vec<(Epoch, ShardReply<T>)>,
@@ -80,33 +81,35 @@ enum Event<T> {
     /// The call has ended without a reply for these shards.
     Ended {
         node: NodeId,
-        silent: HashMap<ShardId, Epoch>,
+        unanswered: HashMap<ShardId, Epoch>,
         error: Option<PeerError>,
     },
 }
 
 /// Samples of the selected series in some shards, from a quorum of each shard's replicas.
 pub(super) async fn select<P: Peers>(
-    core: &Arc<Core<P>>,
+    core: &Arc<CoordinatorContext<P>>,
     (selection, series_max): (&Selection, usize),
     (shards, started): (BTreeSet<ShardId>, Instant),
-    (taking, moment): (&Arc<Taking>, Option<&Moment>),
+    (budget_tracker, position): (&Arc<BudgetTracker>, Option<&ReadPosition>),
 ) -> Result<(Vec<Vec<SeriesColumns>>, Vec<MissingShard>), ReadError> {
-    let (_, members) = core.tenant(&selection.tenant);
-    let (peers, selection, taken) = (Arc::clone(&core.peers), selection.clone(), Arc::clone(taking));
-    let call = move |Ask { node, shards }, _, replies| {
-        let (peers, sink) = (Arc::clone(&peers), SelectSink::new(Arc::clone(&taken), replies));
-        let request = SelectRequest { selection: selection.clone(), shards, members, series_max, only: None };
+    let (_, members_version) = core.tenant(&selection.tenant);
+    let (peers, selection, tracker) =
+        (Arc::clone(&core.peers), selection.clone(), Arc::clone(budget_tracker));
+    let call = move |ReplicaCall { node, shards }, _, replies| {
+        let (peers, sink) = (Arc::clone(&peers), SelectSink::new(Arc::clone(&tracker), replies));
+        let request =
+            SelectRequest { selection: selection.clone(), shards, members_version, series_max, only: None };
         Box::pin(async move { peers.select(&node, request, sink).await }) as BoxFuture<'static, _>
     };
-    let taking = Arc::clone(taking);
-    let combine = move |shard, answers| {
-        let merged = merge::merge_series(answers);
-        taking.hold(shard, footprint_of(&merged))?;
+    let budget_tracker = Arc::clone(budget_tracker);
+    let combine = move |shard, responses| {
+        let merged = merge::merge_series(responses);
+        budget_tracker.charge(shard, footprint_of(&merged))?;
         Ok(merged)
     };
-    let (call, combine) = (Arc::new(call), Some(Arc::new(combine) as Arc<Combine<_>>));
-    gather(core, &Question { call, charge: None, combine, shards, own: None, moment }, started).await
+    let (call, combine) = (Arc::new(call), Some(Arc::new(combine) as Arc<CombineFn<_>>));
+    gather(core, &QuorumRead { call, charge: None, combine, shards, local: None, position }, started).await
 }
 
 fn footprint_of(series: &[SeriesColumns]) -> Footprint {
@@ -117,78 +120,78 @@ fn footprint_of(series: &[SeriesColumns]) -> Footprint {
 
 /// Reads the label names or values of the selected series. Returns at least `limit` of them, if that many
 /// exist.
-pub(crate) async fn texts<P: Peers>(
-    core: &Arc<Core<P>>,
+pub(crate) async fn label_strings<P: Peers>(
+    core: &Arc<CoordinatorContext<P>>,
     selection: &Selection,
-    question: (LabelsQuestion, ListBounds<'_>),
-) -> Result<ReadAnswer<Listed<String>>, ReadError> {
+    query: (LabelsQuery, ListBounds<'_>),
+) -> Result<ReadResult<LimitedList<String>>, ReadError> {
     // A replica sends the strings of all its shards with one shard's reply. They stay valid if that shard is
     // read again.
     let found: Arc<Mutex<Vec<String>>> = Arc::default();
     let keep = Arc::clone(&found);
-    let keep = move |answer: &mut LabelsAnswer| {
-        if let LabelItems::Texts(texts) = &mut answer.items {
-            keep.lock().append(texts);
+    let keep = move |response: &mut LabelsResponse| {
+        if let LabelItems::Strings(strings) = &mut response.items {
+            keep.lock().append(strings);
         }
     };
-    let truncated = |answers: Vec<LabelsAnswer>| answers.iter().any(|answer| answer.truncated);
-    let ReadAnswer { value: truncated, completeness } =
-        ask_labels(core, selection, question, keep, truncated).await?;
+    let truncated = |responses: Vec<LabelsResponse>| responses.iter().any(|response| response.truncated);
+    let ReadResult { value: truncated, completeness } =
+        gather_labels(core, selection, query, keep, truncated).await?;
     let mut items = std::mem::take(&mut *found.lock());
     items.sort_unstable();
     items.dedup();
-    Ok(ReadAnswer { value: Listed { items, truncated }, completeness })
+    Ok(ReadResult { value: LimitedList { items, truncated }, completeness })
 }
 
 /// Reads label data of the selected series, at most `limit` items per shard. `merge` combines the responses.
 pub(crate) async fn labels<P: Peers, R: Send + 'static>(
-    core: &Arc<Core<P>>,
+    core: &Arc<CoordinatorContext<P>>,
     selection: &Selection,
-    question: (LabelsQuestion, ListBounds<'_>),
-    merge: fn(Vec<LabelsAnswer>) -> R,
-) -> Result<ReadAnswer<R>, ReadError> {
-    ask_labels(core, selection, question, |_| {}, merge).await
+    query: (LabelsQuery, ListBounds<'_>),
+    merge: fn(Vec<LabelsResponse>) -> R,
+) -> Result<ReadResult<R>, ReadError> {
+    gather_labels(core, selection, query, |_| {}, merge).await
 }
 
 /// Reads label data from a quorum, and passes each response to `keep` as it arrives.
-async fn ask_labels<P: Peers, R: Send + 'static>(
-    core: &Arc<Core<P>>,
+async fn gather_labels<P: Peers, R: Send + 'static>(
+    core: &Arc<CoordinatorContext<P>>,
     selection: &Selection,
-    (question, ListBounds { limit, budget }): (LabelsQuestion, ListBounds<'_>),
-    keep: impl Fn(&mut LabelsAnswer) + Send + Sync + 'static,
-    merge: fn(Vec<LabelsAnswer>) -> R,
-) -> Result<ReadAnswer<R>, ReadError> {
-    let (tenant, members) = core.tenant(&selection.tenant);
-    let shards = tenant.read.ids().into_iter().collect();
+    (query, ListBounds { limit, budget }): (LabelsQuery, ListBounds<'_>),
+    keep: impl Fn(&mut LabelsResponse) + Send + Sync + 'static,
+    merge: fn(Vec<LabelsResponse>) -> R,
+) -> Result<ReadResult<R>, ReadError> {
+    let (tenant, members_version) = core.tenant(&selection.tenant);
+    let shards = tenant.read_shards.ids().into_iter().collect();
     let (peers, selection) = (Arc::clone(&core.peers), selection.clone());
-    let call = move |Ask { node, shards }, _, replies: mpsc::Sender<_>| {
+    let call = move |ReplicaCall { node, shards }, _, replies: mpsc::Sender<_>| {
         let peers = Arc::clone(&peers);
-        let (selection, question) = (selection.clone(), question.clone());
-        let request = LabelsRequest { selection, question, shards, members, limit };
+        let (selection, query) = (selection.clone(), query.clone());
+        let request = LabelsRequest { selection, query, shards, members_version, limit };
         Box::pin(async move { peers.labels(&node, request, replies).await }) as BoxFuture<'static, _>
     };
     let budget = Arc::clone(budget);
-    let charge: Box<Charge<LabelsAnswer>> = Box::new(move |answer| {
-        budget.grow(answer.footprint())?;
-        keep(answer);
+    let charge: Box<ChargeFn<LabelsResponse>> = Box::new(move |response| {
+        budget.grow(response.footprint())?;
+        keep(response);
         Ok(())
     });
-    let question = Question {
+    let query = QuorumRead {
         call: Arc::new(call),
         charge: Some(charge),
         combine: None,
         shards,
-        own: None,
-        moment: None,
+        local: None,
+        position: None,
     };
     let started = Instant::now();
-    let (answers, missing) = gather(core, &question, started).await?;
-    let items = answers.iter().map(|answer| answer.footprint().bytes / ITEM_BYTES).sum();
-    finish(core, started, missing, (items, move || merge(answers))).await
+    let (responses, missing) = gather(core, &query, started).await?;
+    let items = responses.iter().map(|response| response.footprint().bytes / ITEM_BYTES).sum();
+    finish(core, started, missing, (items, move || merge(responses))).await
 }
 
 /// Estimates the work of merging these series, in items.
-pub(super) fn items_of(series: &[SeriesColumns]) -> usize {
+pub(super) fn series_work_items(series: &[SeriesColumns]) -> usize {
     series.iter().map(|series| 1 + series.weight() / ITEM_SAMPLES).sum()
 }
 
@@ -197,7 +200,7 @@ pub(super) async fn compute<R: Send + 'static>(
     items: usize,
     work: impl FnOnce() -> R + Send + 'static,
 ) -> Result<R, ReadError> {
-    if items <= ITEMS_QUICK {
+    if items <= INLINE_ITEMS_MAX {
         return Ok(work());
     }
     tokio::task::spawn_blocking(work).await.map_err(|error| ReadError::Internal(error.to_string()))
@@ -205,11 +208,11 @@ pub(super) async fn compute<R: Send + 'static>(
 
 /// Records the metrics of a finished read and merges its responses. `items` estimates the work.
 pub(super) async fn finish<P: Peers, R: Send + 'static>(
-    core: &Core<P>,
+    core: &CoordinatorContext<P>,
     started: Instant,
     missing: Vec<MissingShard>,
     (items, merge): (usize, impl FnOnce() -> R + Send + 'static),
-) -> Result<ReadAnswer<R>, ReadError> {
+) -> Result<ReadResult<R>, ReadError> {
     core.metrics.reads.inc();
     core.metrics.read_duration.0.observe(started.elapsed().as_secs_f64());
     let completeness = if missing.is_empty() {
@@ -218,40 +221,40 @@ pub(super) async fn finish<P: Peers, R: Send + 'static>(
         core.metrics.incomplete_reads.inc();
         Completeness::Partial { missing }
     };
-    Ok(ReadAnswer { value: compute(items, merge).await?, completeness })
+    Ok(ReadResult { value: compute(items, merge).await?, completeness })
 }
 
 /// Calls replicas until every shard has its quorum, no replica is left, or the read times out.
 pub(super) async fn gather<P: Peers, T: Send + 'static>(
-    core: &Arc<Core<P>>,
-    question: &Question<'_, T>,
+    core: &Arc<CoordinatorContext<P>>,
+    query: &QuorumRead<'_, T>,
     started: Instant,
 ) -> Result<(Vec<T>, Vec<MissingShard>), ReadError> {
     let settings = &core.settings;
-    let hedge_at = started + core.pace.hedge_after(settings.hedge_delay);
+    let hedge_at = started + core.read_latency.hedge_after(settings.hedge_delay);
     let deadline = started + settings.read_timeout;
     let placement = core.placement.load();
     let mut progress = ReadProgress::new(&placement, &core.me, |node| core.peers.is_alive(node));
-    progress.leave_out(|shard| !question.shards.contains(&shard));
-    let (events, mut news) = mpsc::channel(REPLIES_WAITING_MAX);
+    progress.exclude_shards(|shard| !query.shards.contains(&shard));
+    let (events, mut event_receiver) = mpsc::channel(REPLIES_WAITING_MAX);
     let mut requests: JoinSet<()> = JoinSet::new();
-    let send = |requests: &mut JoinSet<()>, ask: Ask, round| {
-        let call = Arc::clone(&question.call);
-        let span = tracing::info_span!("ask", node = %ask.node, shards = ask.shards.len());
-        let asking = ask_replica(Arc::clone(core), call, (ask, round), events.clone());
-        requests.spawn(asking.instrument(span));
+    let send = |requests: &mut JoinSet<()>, replica_call: ReplicaCall, round| {
+        let call = Arc::clone(&query.call);
+        let span = tracing::info_span!("ask", node = %replica_call.node, shards = replica_call.shards.len());
+        let calling = call_replica(Arc::clone(core), call, (replica_call, round), events.clone());
+        requests.spawn(calling.instrument(span));
     };
     let mut hedged = false;
     let mut round = Round::First;
     loop {
-        for ask in progress.ask_needed() {
-            match question.own {
-                Some(own) if ask.node == core.me => {
-                    for (shard, epoch) in ask.shards {
-                        progress.answered(shard, epoch, &core.me, own(shard, epoch));
+        for replica_call in progress.needed_calls() {
+            match query.local {
+                Some(local) if replica_call.node == core.me => {
+                    for (shard, epoch) in replica_call.shards {
+                        progress.record_response(shard, epoch, &core.me, local(shard, epoch));
                     }
                 }
-                _ => send(&mut requests, ask, round),
+                _ => send(&mut requests, replica_call, round),
             }
         }
         round = Round::Later;
@@ -259,121 +262,124 @@ pub(super) async fn gather<P: Peers, T: Send + 'static>(
             break;
         }
         tokio::select! {
-            event = news.recv() => {
+            event = event_receiver.recv() => {
                 let event = event.expect("this function holds a sender");
-                take(core, question, &mut progress, event).await?;
+                handle_event(core, query, &mut progress, event).await?;
             }
             Some(ended) = requests.join_next() => {
                 ended.map_err(|error| ReadError::Internal(error.to_string()))?;
             }
             () = tokio::time::sleep_until(hedge_at), if !hedged => {
                 hedged = true;
-                let spare = progress.ask_spare();
+                let spare = progress.hedge_calls();
                 if !spare.is_empty() {
                     core.metrics.hedged_reads.inc();
                 }
-                for ask in spare {
-                    send(&mut requests, ask, round);
+                for replica_call in spare {
+                    send(&mut requests, replica_call, round);
                 }
             }
             () = tokio::time::sleep_until(deadline) => break,
         }
     }
-    if let Some(moment) = question.moment {
-        moment.note(progress.heard().clone());
+    if let Some(position) = query.position {
+        position.record_nodes(progress.responders().clone());
     }
     Ok(progress.finish(&format!("no answer within {:?}", settings.read_timeout)))
 }
 
 /// Calls one replica. If its placement is older, it receives this node's placement and is called once more.
-async fn ask_replica<P: Peers, T: Send + 'static>(
-    core: Arc<Core<P>>,
-    call: Arc<Call<T>>,
-    (Ask { node, shards }, round): (Ask, Round),
-    events: mpsc::Sender<Event<T>>,
+async fn call_replica<P: Peers, T: Send + 'static>(
+    core: Arc<CoordinatorContext<P>>,
+    call: Arc<CallFn<T>>,
+    (ReplicaCall { node, shards }, round): (ReplicaCall, Round),
+    events: mpsc::Sender<CallEvent<T>>,
 ) {
-    let asked = Instant::now();
-    let mut silent: HashMap<ShardId, Epoch> = shards.iter().copied().collect();
+    let started = Instant::now();
+    let mut unanswered: HashMap<ShardId, Epoch> = shards.iter().copied().collect();
     let mut wanted = shards;
     let mut pushed = false;
     let error = loop {
         let (replies, mut arriving) = mpsc::channel(REPLIES_WAITING_MAX);
-        let calling = call(Ask { node: node.clone(), shards: wanted }, round, replies);
+        let calling = call(ReplicaCall { node: node.clone(), shards: wanted }, round, replies);
         let forwarding = async {
             let mut behind = Vec::new();
             while let Some(arrived) = arriving.recv().await {
                 let mut replies = Vec::with_capacity(arrived.len());
                 for reply in arrived {
-                    let Some(epoch) = silent.get(&reply.shard).copied() else { continue };
-                    if !pushed && matches!(reply.result, Err(ShardRefusal::Behind)) {
+                    let Some(epoch) = unanswered.get(&reply.shard).copied() else { continue };
+                    if !pushed && matches!(reply.result, Err(ShardRejection::Behind)) {
                         behind.push((reply.shard, epoch));
                         continue;
                     }
-                    silent.remove(&reply.shard);
+                    unanswered.remove(&reply.shard);
                     replies.push((epoch, reply));
                 }
                 // The receiver is dropped once the read has enough responses.
-                let _ = events.send(Event::Replies { node: node.clone(), replies }).await;
+                let _ = events.send(CallEvent::Replies { node: node.clone(), replies }).await;
             }
             behind
         };
         let (result, behind) = tokio::join!(calling, forwarding);
         if behind.is_empty() {
             if result.is_ok() && node != core.me {
-                core.pace.answered(asked.elapsed());
+                core.read_latency.observe(started.elapsed());
             }
             break result.err();
         }
         pushed = true;
         if core.peers.push_placement(&node, &core.placement.load()).await.is_err() {
-            let refused = |(shard, epoch)| (epoch, ShardReply { shard, result: Err(ShardRefusal::Behind) });
-            silent.retain(|shard, _| !behind.iter().any(|(refused, _)| refused == shard));
-            let replies = behind.into_iter().map(refused).collect();
-            let _ = events.send(Event::Replies { node: node.clone(), replies }).await;
+            let rejected =
+                |(shard, epoch)| (epoch, ShardReply { shard, result: Err(ShardRejection::Behind) });
+            unanswered.retain(|shard, _| !behind.iter().any(|(rejected, _)| rejected == shard));
+            let replies = behind.into_iter().map(rejected).collect();
+            let _ = events.send(CallEvent::Replies { node: node.clone(), replies }).await;
             break result.err();
         }
         wanted = behind;
     };
-    let _ = events.send(Event::Ended { node, silent, error }).await;
+    let _ = events.send(CallEvent::Ended { node, unanswered, error }).await;
 }
 
 /// Passes a replica's responses to the progress, and adopts newer records from it.
-async fn take<P: Peers, T: Send + 'static>(
-    core: &Core<P>,
-    question: &Question<'_, T>,
+async fn handle_event<P: Peers, T: Send + 'static>(
+    core: &CoordinatorContext<P>,
+    query: &QuorumRead<'_, T>,
     progress: &mut ReadProgress<T>,
-    event: Event<T>,
+    event: CallEvent<T>,
 ) -> Result<(), ReadError> {
     match event {
-        Event::Replies { node, replies } => {
+        CallEvent::Replies { node, replies } => {
             for (epoch, reply) in replies {
-                take_one(core, question, progress, (&node, epoch, reply)).await?;
+                handle_reply(core, query, progress, (&node, epoch, reply)).await?;
             }
         }
-        Event::Ended { error: Some(PeerError::OverBudget(over)), .. } => return Err(over.into()),
-        Event::Ended { node, silent, error } => {
+        CallEvent::Ended { error: Some(PeerError::OverBudget(over)), .. } => return Err(over.into()),
+        CallEvent::Ended { node, unanswered, error } => {
             if let Some(error) = &error {
-                tracing::debug!(%node, %error, shards = silent.len(), "a replica did not answer a read");
+                tracing::debug!(%node, %error, shards = unanswered.len(), "a replica did not answer a read");
             }
-            let left_out = || "left the shard out of its answer".to_owned();
-            let reason = error.map_or_else(left_out, |error| error.to_string());
-            silent.into_iter().for_each(|(shard, epoch)| progress.failed(shard, epoch, &node, &reason));
+            let omitted = || "left the shard out of its answer".to_owned();
+            let reason = error.map_or_else(omitted, |error| error.to_string());
+            unanswered
+                .into_iter()
+                .for_each(|(shard, epoch)| progress.record_failure(shard, epoch, &node, &reason));
         }
     }
     Ok(())
 }
 
-async fn take_one<P: Peers, T: Send + 'static>(
-    core: &Core<P>,
-    question: &Question<'_, T>,
+async fn handle_reply<P: Peers, T: Send + 'static>(
+    core: &CoordinatorContext<P>,
+    query: &QuorumRead<'_, T>,
     progress: &mut ReadProgress<T>,
     (node, epoch, ShardReply { shard, result }): (&NodeId, Epoch, ShardReply<T>),
 ) -> Result<(), ReadError> {
     match result {
-        Ok(mut answer) => {
-            question.charge.as_ref().map_or(Ok(()), |charge| charge(&mut answer))?;
-            progress.answered(shard, epoch, node, answer);
-            if let Some(combine) = &question.combine
+        Ok(mut response) => {
+            query.charge.as_ref().map_or(Ok(()), |charge| charge(&mut response))?;
+            progress.record_response(shard, epoch, node, response);
+            if let Some(combine) = &query.combine
                 && let Some(several) = progress.take_several(shard)
             {
                 let combine = Arc::clone(combine);
@@ -381,18 +387,18 @@ async fn take_one<P: Peers, T: Send + 'static>(
                 progress.put_back(shard, one.map_err(|e| ReadError::Internal(e.to_string()))??);
             }
         }
-        Err(ShardRefusal::TooManySeries(reason)) => return Err(ReadError::TooManySeries { reason }),
-        Err(ShardRefusal::Stale(record)) => {
+        Err(ShardRejection::TooManySeries(reason)) => return Err(ReadError::TooManySeries { reason }),
+        Err(ShardRejection::Stale(record)) => {
             let failure = match core.adopt(shard, record.clone()).await {
                 Ok(_) => "the shard's record keeps changing".to_owned(),
                 Err(reason) => reason,
             };
             let is_alive = |node: &NodeId| core.peers.is_alive(node);
             if !progress.restart(shard, &record, &core.me, is_alive) {
-                progress.failed(shard, epoch, node, &failure);
+                progress.record_failure(shard, epoch, node, &failure);
             }
         }
-        Err(refusal) => progress.failed(shard, epoch, node, &refusal.to_string()),
+        Err(rejection) => progress.record_failure(shard, epoch, node, &rejection.to_string()),
     }
     Ok(())
 }

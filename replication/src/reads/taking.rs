@@ -16,7 +16,7 @@ use crate::{PeerError, Replies};
 
 /// Tracks the samples and memory of one selection against the query's budget.
 #[derive(Debug)]
-pub struct Taking {
+pub struct BudgetTracker {
     budget: Arc<SampleBudget>,
     /// The largest response so far for each shard.
     by_shard: Mutex<HashMap<ShardId, Footprint>>,
@@ -24,7 +24,7 @@ pub struct Taking {
 }
 
 /// Stops the replicas that are still sending when it is dropped.
-pub(crate) struct StopOnDrop(pub(crate) Arc<Taking>);
+pub(crate) struct StopOnDrop(pub(crate) Arc<BudgetTracker>);
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
@@ -35,22 +35,22 @@ impl Drop for StopOnDrop {
 /// Receives a replica's responses, shard by shard.
 #[derive(Clone, Debug)]
 pub struct SelectSink {
-    taking: Arc<Taking>,
+    budget_tracker: Arc<BudgetTracker>,
     replies: mpsc::Sender<Replies<Vec<SeriesColumns>>>,
 }
 
-impl Taking {
+impl BudgetTracker {
     pub(crate) fn new(budget: Arc<SampleBudget>) -> Self {
         Self { budget, by_shard: Mutex::default(), stopped: AtomicBool::new(false) }
     }
 
     /// Charges the budget for a shard's response that has grown to this size.
-    pub(crate) fn hold(&self, shard: ShardId, answer: Footprint) -> Result<(), OverBudget> {
+    pub(crate) fn charge(&self, shard: ShardId, footprint: Footprint) -> Result<(), OverBudget> {
         let mut by_shard = self.by_shard.lock();
         let held = by_shard.entry(shard).or_default();
         let more = Footprint {
-            samples: answer.samples.saturating_sub(held.samples),
-            bytes: answer.bytes.saturating_sub(held.bytes),
+            samples: footprint.samples.saturating_sub(held.samples),
+            bytes: footprint.bytes.saturating_sub(held.bytes),
         };
         *held += more;
         self.budget.grow(more)
@@ -63,8 +63,11 @@ impl Taking {
 }
 
 impl SelectSink {
-    pub(crate) fn new(taking: Arc<Taking>, replies: mpsc::Sender<Replies<Vec<SeriesColumns>>>) -> Self {
-        Self { taking, replies }
+    pub(crate) fn new(
+        budget_tracker: Arc<BudgetTracker>,
+        replies: mpsc::Sender<Replies<Vec<SeriesColumns>>>,
+    ) -> Self {
+        Self { budget_tracker, replies }
     }
 
     /// Charges the current size of a shard's response. Call it as the response grows.
@@ -73,12 +76,12 @@ impl SelectSink {
     ///
     /// [`PeerError::OverBudget`] if the query may not hold that much, and [`PeerError::Timeout`] if the query
     /// has ended. In both cases the caller must stop reading and drop its data.
-    pub fn hold(&self, shard: ShardId, answer: Footprint) -> Result<(), PeerError> {
-        if self.taking.stopped.load(Ordering::Relaxed) {
+    pub fn charge(&self, shard: ShardId, footprint: Footprint) -> Result<(), PeerError> {
+        if self.budget_tracker.stopped.load(Ordering::Relaxed) {
             return Err(PeerError::Timeout);
         }
-        self.taking.hold(shard, answer).map_err(|over| {
-            self.taking.stop();
+        self.budget_tracker.charge(shard, footprint).map_err(|over| {
+            self.budget_tracker.stop();
             PeerError::OverBudget(over)
         })
     }
@@ -98,27 +101,29 @@ impl SelectSink {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use saturn_model::Memory;
+    use saturn_model::MemoryPool;
 
     fn held(samples: usize) -> Footprint {
         Footprint { samples, bytes: 0 }
     }
 
     #[test]
-    fn copies_count_once_and_what_is_over_stops_everybody() {
-        let budget = Arc::new(SampleBudget::new(10, usize::MAX, &Memory::unlimited()));
-        let taking = Arc::new(Taking::new(Arc::clone(&budget)));
+    fn replicas_count_once_and_exceeding_the_budget_stops_all() {
+        let budget = Arc::new(SampleBudget::new(10, usize::MAX, &MemoryPool::unlimited()));
+        let budget_tracker = Arc::new(BudgetTracker::new(Arc::clone(&budget)));
         let (replies, _listening) = mpsc::channel(1);
-        let (one, other) =
-            (SelectSink::new(Arc::clone(&taking), replies.clone()), SelectSink::new(taking, replies));
+        let (one, other) = (
+            SelectSink::new(Arc::clone(&budget_tracker), replies.clone()),
+            SelectSink::new(budget_tracker, replies),
+        );
         for (shard, samples) in [(0, 3), (1, 4)] {
-            assert_eq!(one.hold(ShardId(shard), held(samples)), Ok(()));
-            assert_eq!(other.hold(ShardId(shard), held(samples - 1)), Ok(()));
+            assert_eq!(one.charge(ShardId(shard), held(samples)), Ok(()));
+            assert_eq!(other.charge(ShardId(shard), held(samples - 1)), Ok(()));
         }
         assert_eq!(budget.held(), 7);
-        assert_eq!(one.hold(ShardId(1), held(7)), Ok(()));
+        assert_eq!(one.charge(ShardId(1), held(7)), Ok(()));
         let over = OverBudget::Samples { samples_max: 10 };
-        assert_eq!(one.hold(ShardId(2), held(1)), Err(PeerError::OverBudget(over)));
-        assert_eq!(other.hold(ShardId(0), held(1)), Err(PeerError::Timeout));
+        assert_eq!(one.charge(ShardId(2), held(1)), Err(PeerError::OverBudget(over)));
+        assert_eq!(other.charge(ShardId(0), held(1)), Err(PeerError::Timeout));
     }
 }

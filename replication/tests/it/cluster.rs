@@ -8,16 +8,18 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_model::{
-    Cardinality, Fingerprint, Footprint, Known, Labels, Sample, Selection, SeriesColumns, ShardBatch,
+    Cardinality, Fingerprint, Footprint, Labels, Sample, Selection, SeriesColumns, ShardBatch, ShardHashes,
     ShardId, TenantId, TimestampMs,
 };
 use saturn_replication::{
-    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, Changes, Coordinator, LabelItems,
-    LabelSource, LabelsAnswer, LabelsQuestion, LabelsRequest, PeerError, Peers, PlacementHandle, Position,
-    Replies, SelectRequest, SelectSink, Settings, ShardRefusal, ShardReply, ShardWrite,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, Coordinator, CoordinatorSettings,
+    LabelItems, LabelSource, LabelsQuery, LabelsRequest, LabelsResponse, PeerError, Peers, PlacementHandle,
+    ReplicaChanges, ReplicaPosition, Replies, SelectRequest, SelectSink, ShardRejection, ShardReply,
+    ShardWrite,
 };
 use saturn_ring::{
-    Access, ClusterId, Epoch, Fence, Generation, NodeId, Placement, PlacementMember, ShardRecord, Zone, fence,
+    AccessKind, ClusterId, Epoch, FenceDecision, Generation, NodeId, Placement, PlacementMember, ShardRecord,
+    Zone, fence,
 };
 use tokio::sync::mpsc;
 use uuid::Uuid;
@@ -29,7 +31,7 @@ pub(crate) struct Replica {
     pub(crate) dead: bool,
     pub(crate) delay: Duration,
     /// Whether its own clients wait too long.
-    pub(crate) held_up: bool,
+    pub(crate) overloaded: bool,
     /// If set, the reply to every append.
     pub(crate) append_reply: Option<BatchReply>,
     /// Reads find more series than allowed.
@@ -77,24 +79,24 @@ pub(crate) fn placement_of(nodes: &[&str], rf: u8) -> Placement {
 }
 
 /// A coordinator on node "a", its replicas, and its metrics.
-pub(crate) struct World {
+pub(crate) struct TestEnv {
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) coordinator: Coordinator<Cluster>,
     pub(crate) placement: Arc<PlacementHandle>,
     registry: Registry,
 }
 
-impl World {
+impl TestEnv {
     pub(crate) fn new(nodes: &[&str], rf: u8) -> Self {
-        Self::with_settings(nodes, rf, Settings::default())
+        Self::with_settings(nodes, rf, CoordinatorSettings::default())
     }
 
-    pub(crate) fn with_settings(nodes: &[&str], rf: u8, settings: Settings) -> Self {
+    pub(crate) fn with_settings(nodes: &[&str], rf: u8, settings: CoordinatorSettings) -> Self {
         let placement = placement_of(nodes, rf);
         let replica = || Replica {
             dead: false,
             delay: Duration::from_millis(5),
-            held_up: false,
+            overloaded: false,
             append_reply: None,
             too_many: false,
             placement: Some(placement.clone()),
@@ -182,15 +184,15 @@ impl Cluster {
         &self,
         to: &NodeId,
         shards: &[(ShardId, Epoch)],
-        answer: impl Fn(&Replica, ShardId) -> T,
+        respond: impl Fn(&Replica, ShardId) -> T,
     ) -> Vec<ShardReply<T>> {
         let replicas = self.replicas.lock();
         let replica = &replicas[to];
         let reply = |(shard, epoch): &(ShardId, Epoch)| ShardReply {
             shard: *shard,
-            result: match replica.judge(to, (*shard, *epoch), Access::Read) {
-                Ok(()) if replica.too_many => Err(ShardRefusal::TooManySeries("over the limit".into())),
-                Ok(()) => Ok(answer(replica, *shard)),
+            result: match replica.check_fence(to, (*shard, *epoch), AccessKind::Read) {
+                Ok(()) if replica.too_many => Err(ShardRejection::TooManySeries("over the limit".into())),
+                Ok(()) => Ok(respond(replica, *shard)),
                 Err(refusal) => Err(refusal),
             },
         };
@@ -199,18 +201,18 @@ impl Cluster {
 }
 
 impl Replica {
-    fn judge(
+    fn check_fence(
         &self,
         me: &NodeId,
         (shard, epoch): (ShardId, Epoch),
-        access: Access,
-    ) -> Result<(), ShardRefusal> {
+        access: AccessKind,
+    ) -> Result<(), ShardRejection> {
         let record: Option<&ShardRecord> = self.placement.as_ref().and_then(|p| p.record(shard));
         match fence(record, me, epoch, access) {
-            Fence::Current => Ok(()),
-            Fence::Stale(record) => Err(ShardRefusal::Stale(record)),
-            Fence::Behind => Err(ShardRefusal::Behind),
-            Fence::NotOwner => Err(ShardRefusal::NotOwner),
+            FenceDecision::Current => Ok(()),
+            FenceDecision::Stale(record) => Err(ShardRejection::Stale(record)),
+            FenceDecision::Behind => Err(ShardRejection::Behind),
+            FenceDecision::NotOwner => Err(ShardRejection::NotOwner),
         }
     }
 
@@ -271,7 +273,7 @@ impl Peers for Cluster {
             if let Some(reply) = &replica.append_reply {
                 return reply.clone();
             }
-            match replica.judge(to, (fenced.batch.shard, fenced.epoch), Access::Write) {
+            match replica.check_fence(to, (fenced.batch.shard, fenced.epoch), AccessKind::Write) {
                 Ok(()) => replica.store(&fenced.batch),
                 Err(refusal) => refusal.into(),
             }
@@ -292,7 +294,7 @@ impl Peers for Cluster {
             let series: &[SeriesColumns] = reply.result.as_deref().unwrap_or_default();
             let mut held = Footprint::default();
             series.iter().for_each(|series| held += series.footprint());
-            sink.hold(reply.shard, held)?;
+            sink.charge(reply.shard, held)?;
             self.with(to.as_str(), |replica| replica.sent_shards += 1);
             sink.reply(vec![reply]).await;
         }
@@ -303,34 +305,34 @@ impl Peers for Cluster {
         &self,
         to: &NodeId,
         request: LabelsRequest,
-        replies: mpsc::Sender<Replies<LabelsAnswer>>,
+        replies: mpsc::Sender<Replies<LabelsResponse>>,
     ) -> Result<(), PeerError> {
         self.reach(to).await?;
-        self.with(to.as_str(), |replica| match &request.question {
-            LabelsQuestion::Digests(_) => replica.digests += 1,
-            LabelsQuestion::Same(_) => replica.comparisons += 1,
+        self.with(to.as_str(), |replica| match &request.query {
+            LabelsQuery::Digests(_) => replica.digests += 1,
+            LabelsQuery::CompareHashes(_) => replica.comparisons += 1,
             _ => {}
         });
         let answers = self.read(to, &request.shards, |replica, shard| {
             let sets = replica.series_of(shard).map(|(labels, _)| labels);
             let name = |(name, _): (&str, &str)| name.to_owned();
-            let texts = |texts: BTreeSet<String>| LabelsAnswer {
+            let texts = |texts: BTreeSet<String>| LabelsResponse {
                 truncated: texts.len() > request.limit,
-                items: LabelItems::Texts(texts.into_iter().take(request.limit).collect()),
+                items: LabelItems::Strings(texts.into_iter().take(request.limit).collect()),
             };
-            match &request.question {
-                LabelsQuestion::Names => texts(sets.flat_map(|labels| labels.iter().map(name)).collect()),
-                LabelsQuestion::ValuesOf(name) => {
+            match &request.query {
+                LabelsQuery::Names => texts(sets.flat_map(|labels| labels.iter().map(name)).collect()),
+                LabelsQuery::ValuesOf(name) => {
                     texts(sets.filter_map(|labels| labels.get(name)).map(str::to_owned).collect())
                 }
-                LabelsQuestion::Series => LabelsAnswer {
+                LabelsQuery::Series => LabelsResponse {
                     truncated: replica.series_of(shard).count() > request.limit,
                     items: LabelItems::Series(sets.take(request.limit).cloned().collect()),
                 },
-                LabelsQuestion::Exemplars => {
-                    LabelsAnswer { items: LabelItems::Exemplars(Vec::new()), truncated: false }
+                LabelsQuery::Exemplars => {
+                    LabelsResponse { items: LabelItems::Exemplars(Vec::new()), truncated: false }
                 }
-                LabelsQuestion::Digests(known) | LabelsQuestion::Same(known) => {
+                LabelsQuery::Digests(known) | LabelsQuery::CompareHashes(known) => {
                     let theirs = known.get(&shard).map(|known| &known.windows[..]).unwrap_or_default();
                     let own = replica.windows(shard);
                     let same = own.iter().zip(theirs).take_while(|(own, theirs)| own == theirs).count();
@@ -340,10 +342,10 @@ impl Peers for Cluster {
                     let digests =
                         later.map(|series| (fingerprint_of(&series.labels), series.digest(from_ms)));
                     let items = LabelItems::Digests { from_ms, series: digests.collect() };
-                    LabelsAnswer { items, truncated: false }
+                    LabelsResponse { items, truncated: false }
                 }
-                LabelsQuestion::Metadata | LabelsQuestion::MetadataOf(_) => {
-                    LabelsAnswer { items: LabelItems::Metadata(Vec::new()), truncated: false }
+                LabelsQuery::Metadata | LabelsQuery::MetadataOf(_) => {
+                    LabelsResponse { items: LabelItems::Metadata(Vec::new()), truncated: false }
                 }
             }
         });
@@ -370,7 +372,7 @@ impl Peers for Cluster {
                     reply.counted.series += series.len() as u64;
                     series.into_iter().flatten().for_each(|pair| *counts.entry(pair).or_default() += 1);
                 }
-                Err(refusal) => reply.refused.push((shard, refusal.to_string())),
+                Err(refusal) => reply.rejected.push((shard, refusal.to_string())),
             }
         }
         for ((name, value), count) in counts {
@@ -379,7 +381,7 @@ impl Peers for Cluster {
                 reply.counted.series_by_metric.push((value, count));
             }
         }
-        reply.counted.label_pairs.settle();
+        reply.counted.label_pairs.normalize();
         Ok(reply)
     }
 
@@ -387,13 +389,13 @@ impl Peers for Cluster {
         &self,
         to: &NodeId,
         _: &[TenantId],
-        since: Option<Position>,
-    ) -> Result<Changes, PeerError> {
+        since: Option<ReplicaPosition>,
+    ) -> Result<ReplicaChanges, PeerError> {
         self.reach(to).await?;
         let from =
             if since.is_some() { self.with(to.as_str(), |replica| replica.changed_from) } else { i64::MIN };
-        let now = Position { process: 1, at_us: 0, epochs: 0 };
-        Ok(Changes { now, from: TimestampMs(from) })
+        let now = ReplicaPosition { process: 1, at_us: 0, epochs: 0 };
+        Ok(ReplicaChanges { now, from: TimestampMs(from) })
     }
 
     async fn clean_tombstones(&self, to: &NodeId) -> Result<(), PeerError> {
@@ -409,12 +411,12 @@ impl Peers for Cluster {
         Ok(())
     }
 
-    fn is_held_up(&self, node: &NodeId) -> bool {
-        self.with(node.as_str(), |replica| replica.held_up)
+    fn is_overloaded(&self, node: &NodeId) -> bool {
+        self.with(node.as_str(), |replica| replica.overloaded)
     }
 
-    fn known(&self, shard: ShardId, _: &Selection) -> Known {
-        Known { windows: self.with("a", |replica| replica.windows(shard)), ..Known::default() }
+    fn local_hashes(&self, shard: ShardId, _: &Selection) -> ShardHashes {
+        ShardHashes { windows: self.with("a", |replica| replica.windows(shard)), ..ShardHashes::default() }
     }
 
     fn is_alive(&self, _: &NodeId) -> bool {
@@ -424,7 +426,7 @@ impl Peers for Cluster {
 
 /// The labels of a test request's series, and the number of lookups.
 pub(crate) struct TestLabels {
-    pub(crate) asked: AtomicU32,
+    pub(crate) lookups: AtomicU32,
     /// The memory that the request holds.
     pub(crate) bytes: usize,
 }
@@ -435,7 +437,7 @@ impl LabelSource for TestLabels {
     }
 
     fn labels(&self, series: u32) -> Labels {
-        self.asked.fetch_add(1, Ordering::SeqCst);
+        self.lookups.fetch_add(1, Ordering::SeqCst);
         labels_of(series)
     }
 }
@@ -457,7 +459,7 @@ pub(crate) fn request(count: u32, timestamp: i64, value: f64) -> (Vec<ShardWrite
         indexes.push(series);
     }
     let writes = shards.into_values().map(|(batch, series)| ShardWrite { batch: Arc::new(batch), series });
-    (writes.collect(), Arc::new(TestLabels { asked: AtomicU32::new(0), bytes: 0 }))
+    (writes.collect(), Arc::new(TestLabels { lookups: AtomicU32::new(0), bytes: 0 }))
 }
 
 pub(crate) fn everything() -> Selection {

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::marks::Marks;
+use crate::marks::Coverage;
 use crate::planted::Bug;
 use crate::world::run;
 
@@ -14,7 +14,7 @@ const TWICE_EVERY: u64 = 8;
 /// Seeds that once failed.
 const REGRESSIONS: &str = include_str!("regressions.txt");
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is not a number: {text}")))
 }
@@ -25,7 +25,7 @@ fn regressions() -> Vec<u64> {
 }
 
 /// Runs a seed, twice for some seeds. Returns the failure, if any, and the coverage.
-fn check(seed: u64) -> (Result<u64, String>, Marks) {
+fn check(seed: u64) -> (Result<u64, String>, Coverage) {
     let first = run(seed, None, false);
     let is_repeatable = !seed.is_multiple_of(TWICE_EVERY) || run(seed, None, false).hash == first.hash;
     let replay = format!("SATURN_SEED={seed} SATURN_TRACE=1 make simulate");
@@ -40,9 +40,9 @@ fn check(seed: u64) -> (Result<u64, String>, Marks) {
 }
 
 /// Runs seeds on `threads` threads, and fails with the first failing seeds.
-fn batch(seeds: &[u64], threads: usize) -> (u64, Marks) {
+fn batch(seeds: &[u64], threads: usize) -> (u64, Coverage) {
     let (next, events) = (AtomicU64::new(0), AtomicU64::new(0));
-    let (all, failures) = (Mutex::new(Marks::default()), Mutex::new(Vec::new()));
+    let (all, failures) = (Mutex::new(Coverage::default()), Mutex::new(Vec::new()));
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
@@ -67,16 +67,16 @@ fn batch(seeds: &[u64], threads: usize) -> (u64, Marks) {
 
 #[test]
 fn no_seed_loses_or_hides_a_write() {
-    if let Some(seed) = number("SATURN_SEED") {
-        let outcome = run(seed, None, number("SATURN_TRACE").is_some());
+    if let Some(seed) = env_number("SATURN_SEED") {
+        let outcome = run(seed, None, env_number("SATURN_TRACE").is_some());
         outcome.trace.iter().for_each(|line| report(line));
         assert_eq!(outcome.violation, None, "seed {seed}");
         return;
     }
-    let count = number("SATURN_SEEDS");
+    let count = env_number("SATURN_SEEDS");
     let mut seeds = regressions();
     seeds.extend(0..count.unwrap_or(SEEDS));
-    seeds.retain(|seed| *seed >= number("SATURN_FROM").unwrap_or(0));
+    seeds.retain(|seed| *seed >= env_number("SATURN_FROM").unwrap_or(0));
     let threads =
         if count.is_some() { std::thread::available_parallelism().map_or(1, usize::from) } else { 1 };
     let started = std::time::Instant::now();
@@ -97,8 +97,8 @@ fn report(text: &str) {
 }
 
 /// Fails unless one of `seeds` seeds detects the injected bug.
-fn find(bug: Bug, seeds: u64) {
-    let seeds = number("SATURN_SEEDS").unwrap_or(seeds);
+fn assert_detected(bug: Bug, seeds: u64) {
+    let seeds = env_number("SATURN_SEEDS").unwrap_or(seeds);
     let found = (0..seeds).find_map(|seed| Some((seed, run(seed, Some(bug), false).violation?)));
     assert!(found.is_some(), "{bug:?} is not found within {seeds} seeds");
     if let Some((seed, violation)) = found {
@@ -107,71 +107,71 @@ fn find(bug: Bug, seeds: u64) {
 }
 
 #[test]
-fn a_skipped_barrier_is_found() {
-    find(Bug::SkippedBarrier, 90);
+fn detects_skipped_barrier() {
+    assert_detected(Bug::SkippedBarrier, 90);
 }
 
 #[test]
-fn a_skipped_fence_is_found() {
-    find(Bug::SkippedFence, 20);
+fn detects_skipped_fence() {
+    assert_detected(Bug::SkippedFence, 20);
 }
 
 #[test]
-fn a_move_in_two_steps_is_found() {
-    find(Bug::TwoStepMove, 200);
+fn detects_two_step_move() {
+    assert_detected(Bug::TwoStepMove, 200);
 }
 
 #[test]
-fn any_two_of_four_is_found() {
-    find(Bug::AnyTwoOfFour, 20);
+fn detects_quorum_of_any_two_of_four() {
+    assert_detected(Bug::AnyTwoOfFour, 20);
 }
 
 #[test]
-fn a_source_without_a_fence_is_found() {
-    find(Bug::UnfencedSource, 20);
+fn detects_unfenced_source() {
+    assert_detected(Bug::UnfencedSource, 20);
 }
 
 #[test]
-fn requests_of_past_epochs_is_found() {
-    find(Bug::StaleEpochAccepted, 20);
+fn detects_accepted_stale_epoch() {
+    assert_detected(Bug::StaleEpochAccepted, 20);
 }
 
 #[test]
-fn a_source_that_does_not_settle_is_found() {
-    find(Bug::UnsettledSource, 60);
+fn detects_source_that_does_not_drain_appends() {
+    assert_detected(Bug::UndrainedSource, 60);
 }
 
 #[test]
-fn an_acknowledgement_before_the_disk_is_found() {
-    find(Bug::AckBeforeSync, 20);
+fn detects_acknowledgement_before_sync() {
+    assert_detected(Bug::AckBeforeSync, 20);
 }
 
 #[test]
-fn a_copy_deleted_while_it_comes_back_is_found() {
-    find(Bug::DropWithoutLook, 450);
+fn detects_copy_dropped_without_epoch_check() {
+    assert_detected(Bug::DropWithoutEpochCheck, 450);
 }
 
 #[test]
-fn a_read_of_a_copy_that_goes_meanwhile_is_found() {
-    find(Bug::ReadWithoutSecondLook, 90);
+fn detects_read_without_final_epoch_check() {
+    assert_detected(Bug::ReadWithoutFinalCheck, 90);
 }
 
 #[test]
-fn a_missed_deletion_is_found() {
-    find(Bug::DeletionMissed, 100);
+fn detects_missed_deletion() {
+    assert_detected(Bug::DeletionMissed, 100);
 }
 
 #[test]
-fn a_repair_that_brings_back_what_is_deleted_is_found() {
-    find(Bug::RepairWithoutLook, 200);
+fn detects_repair_that_resurrects_deleted_samples() {
+    assert_detected(Bug::RepairWithoutEpochCheck, 200);
 }
 
 #[test]
-fn a_group_that_stays_without_a_leader_is_found() {
-    find(Bug::VotesAskedForOnce, 50);
+fn detects_group_that_stays_leaderless() {
+    assert_detected(Bug::SingleCampaign, 50);
 }
 
 #[test]
-fn a_deletion_that_does_not_settle_is_found() {
-    find(Bug::UnsettledDeletion, 200);
+fn detects_deletion_that_does_not_drain_appends() {
+    assert_detected(Bug::UndrainedDeletion, 200);
 }

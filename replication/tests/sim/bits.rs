@@ -2,9 +2,9 @@
 
 /// A growable set of small integers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Bits(Vec<u64>);
+pub(crate) struct BitSet(Vec<u64>);
 
-impl Bits {
+impl BitSet {
     pub(crate) fn insert(&mut self, index: usize) {
         if self.0.len() <= index / 64 {
             self.0.resize(index / 64 + 1, 0);
@@ -35,7 +35,7 @@ impl Bits {
     }
 
     /// Returns the set of all numbers in `range`.
-    pub(crate) fn of(range: std::ops::Range<usize>) -> Self {
+    pub(crate) fn from_range(range: std::ops::Range<usize>) -> Self {
         let mut bits = Self::default();
         range.for_each(|index| bits.insert(index));
         bits

@@ -7,9 +7,9 @@ use saturn_model::ShardId;
 use saturn_ring::{ClusterId, Epoch, MoveStep, NodeId, Placement, RecordStep, ShardCommand, ShardRecord};
 use uuid::Uuid;
 
-use crate::bits::Bits;
+use crate::bits::BitSet;
 use crate::planted::Bug;
-use crate::world::{REST_BY, World, index_of};
+use crate::world::{CONVERGE_BY, World, index_of};
 
 /// Number of incomplete final reads after which the run fails.
 const FINAL_READS_MAX: u32 = 20;
@@ -18,7 +18,7 @@ const FINAL_READS_MAX: u32 = 20;
 #[derive(Default)]
 pub(crate) struct FinalReads {
     open: BTreeSet<usize>,
-    in_vain: u32,
+    failed: u32,
     begun: bool,
 }
 
@@ -31,13 +31,13 @@ impl World {
         let readers: Vec<usize> =
             record.readers().map(index_of).filter(|node| !self.nodes[*node].lost).collect();
         let acked = &self.clients.acked[index];
-        let held = |node: usize| -> &Bits { &self.nodes[node].durable[index] };
+        let held = |node: usize| -> &BitSet { &self.nodes[node].durable[index] };
         let quorum = record.quorum();
         let quorums = (0..1_u32 << readers.len()).filter(|set| set.count_ones() as usize == quorum);
         let found = quorums.into_iter().find_map(|set| {
             let asked = readers.iter().zip(0..).filter(|(_, bit)| set & 1 << bit != 0);
             let asked: Vec<usize> = asked.map(|(node, _)| *node).collect();
-            let copies: Vec<&Bits> = asked.iter().map(|node| held(*node)).collect();
+            let copies: Vec<&BitSet> = asked.iter().map(|node| held(*node)).collect();
             Some((acked.first_missing_in(&copies)?, asked))
         });
         if let Some((sample, nodes)) = found {
@@ -71,20 +71,20 @@ impl World {
             return self.check_deletion(shard, before, after);
         };
         if let RecordStep::Settle { .. } = step {
-            self.see(crate::marks::Mark::DeletionSettled);
+            self.cover(crate::marks::Mark::DeletionSettled);
             return self.check_deletion(shard, before, after);
         }
         if let RecordStep::Resize { slots } = step {
-            self.see(crate::marks::Mark::ShardResized);
+            self.cover(crate::marks::Mark::ShardResized);
             if before.resize(slots).as_ref() != Ok(after) {
                 self.fail(format!("shard {shard}: {after:?} does not follow {before:?}"));
             }
             return;
         }
         if before.slots.len() == 1 && matches!(step, RecordStep::Finish { .. }) {
-            self.see(crate::marks::Mark::SingleReplicaMoved);
+            self.cover(crate::marks::Mark::SingleReplicaMoved);
         }
-        self.see(match step {
+        self.cover(match step {
             RecordStep::Begin { .. } => crate::marks::Mark::MoveBegun,
             RecordStep::Activate { .. } => crate::marks::Mark::MoveActivated,
             RecordStep::Finish { .. } => crate::marks::Mark::MoveFinished,
@@ -115,7 +115,7 @@ impl World {
     }
 
     /// Checks whether all moves are done, and then that every member returns all acknowledged samples.
-    pub(crate) fn check_rest(&mut self) {
+    pub(crate) fn check_convergence(&mut self) {
         let placement = Placement {
             cluster: ClusterId(Uuid::from_u128(7)),
             version: self.cluster.version,
@@ -126,20 +126,20 @@ impl World {
             keys: Arc::clone(&self.cluster.keys),
         };
         let moving = placement.shards.iter().filter(|record| record.moving.is_some()).count();
-        let (desired, plan) = self.plans.of(&placement);
+        let (desired, plan) = self.plans.get(&placement);
         let is_planned = desired.is_some() && plan.is_empty() && placement.shards_to_resize().is_empty();
         let is_still = self.now > crate::world::HEAL_AT + 12 * crate::world::SECOND;
-        if moving > 0 || !is_planned || self.misses_a_disk() || !is_still {
-            if self.now > REST_BY && self.bug.is_some_and(|bug| bug != Bug::VotesAskedForOnce) {
+        if moving > 0 || !is_planned || self.has_lost_disk() || !is_still {
+            if self.now > CONVERGE_BY && self.bug.is_some_and(|bug| bug != Bug::SingleCampaign) {
                 // An injected bug must show up as lost or hidden samples.
-                self.at_rest = true;
-            } else if self.now > REST_BY {
+                self.converged = true;
+            } else if self.now > CONVERGE_BY {
                 self.fail(format!("{moving} moves go on and the plan is {plan:?}, long after all faults"));
             }
             return;
         }
         if self.final_reads.begun {
-            if self.now > REST_BY {
+            if self.now > CONVERGE_BY {
                 self.fail("the last reads do not end".into());
             }
             return;
@@ -157,11 +157,11 @@ impl World {
     pub(crate) fn final_read_ended(&mut self, node: usize, is_complete: bool) {
         if is_complete {
             self.final_reads.open.remove(&node);
-            self.at_rest = self.final_reads.open.is_empty();
+            self.converged = self.final_reads.open.is_empty();
             return;
         }
-        self.final_reads.in_vain += 1;
-        if self.final_reads.in_vain > FINAL_READS_MAX {
+        self.final_reads.failed += 1;
+        if self.final_reads.failed > FINAL_READS_MAX {
             self.fail(format!("n{node} cannot read everything although all is well"));
         } else {
             self.begin_read(node, true);

@@ -5,7 +5,7 @@
 use saturn_model::ShardId;
 use saturn_ring::Epoch;
 
-use crate::bits::Bits;
+use crate::bits::BitSet;
 use crate::marks::Mark;
 use crate::message::Sample;
 use crate::node::deletions::Deletions;
@@ -26,7 +26,7 @@ pub(crate) struct Clients {
     /// By shard, each sample's timestamp, from the clock of the node that first received it.
     pub(crate) times: Vec<Vec<i64>>,
     /// By shard, the acknowledged samples that no client has requested to delete.
-    pub(crate) acked: Vec<Bits>,
+    pub(crate) acked: Vec<BitSet>,
     pub(crate) deletions: Deletions,
 }
 
@@ -35,7 +35,7 @@ impl Clients {
         Self {
             writes: Vec::new(),
             times: vec![Vec::new(); shards],
-            acked: vec![Bits::default(); shards],
+            acked: vec![BitSet::default(); shards],
             deletions: Deletions::new(shards),
         }
     }
@@ -111,18 +111,18 @@ impl World {
         samples: &[(ShardId, Sample)],
         epochs: &[Epoch],
     ) {
-        self.see(Mark::WriteAcked);
-        self.note(node, "acks", write as u64, 0);
+        self.cover(Mark::WriteAcked);
+        self.trace_action(node, "acks", write as u64, 0);
         for ((shard, sample), epoch) in samples.iter().zip(epochs) {
             let index = usize::from(shard.0);
-            if !self.clients.deletions.asked[index].contains(*sample) {
+            if !self.clients.deletions.requested[index].contains(*sample) {
                 self.clients.acked[index].insert(*sample);
             }
             let record = self.raft.record(*shard);
             if *epoch < record.epoch {
-                self.marks.see(Mark::WriteAckedUnderPastEpoch);
+                self.marks.hit(Mark::WriteAckedUnderPastEpoch);
             } else if record.moving.is_some() {
-                self.marks.see(Mark::WriteAckedWhileMoving);
+                self.marks.hit(Mark::WriteAckedWhileMoving);
             }
             self.check_shard(*shard);
         }

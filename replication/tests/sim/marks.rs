@@ -31,22 +31,22 @@ marks! {
 
 /// The hit count of each mark.
 #[derive(Clone)]
-pub(crate) struct Marks(Vec<u64>);
+pub(crate) struct Coverage(Vec<u64>);
 
-impl fmt::Display for Marks {
+impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Mark::ALL.iter().try_for_each(|mark| write!(f, "{mark:?} {} ", self.count(*mark)))
     }
 }
 
-impl Default for Marks {
+impl Default for Coverage {
     fn default() -> Self {
         Self(vec![0; Mark::ALL.len()])
     }
 }
 
-impl Marks {
-    pub(crate) fn see(&mut self, mark: Mark) {
+impl Coverage {
+    pub(crate) fn hit(&mut self, mark: Mark) {
         self.0[mark as usize] += 1;
     }
 

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use saturn_model::ShardId;
 use saturn_ring::{Epoch, Placement, ShardCommand, ShardRecord};
 
-use crate::bits::Bits;
+use crate::bits::BitSet;
 
 /// A sample of a shard, by its number there.
 pub(crate) type Sample = usize;
@@ -51,7 +51,7 @@ impl Request {
 
 /// The reason why a replica rejected a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     Stale(ShardRecord),
     Behind,
     NotOwner,
@@ -61,9 +61,9 @@ pub(crate) enum Refusal {
 #[derive(Clone, Debug)]
 pub(crate) enum Response {
     /// One result per batch.
-    Appended(Vec<Result<(), Refusal>>),
+    Appended(Vec<Result<(), Rejection>>),
     /// One result per shard.
-    Selected(Vec<(ShardId, Result<Bits, Refusal>)>),
+    Selected(Vec<(ShardId, Result<BitSet, Rejection>)>),
     /// The pushed record or placement is on disk.
     Adopted,
     Placement(Rc<Placement>),
@@ -72,15 +72,15 @@ pub(crate) enum Response {
         words: Vec<u64>,
         is_last: bool,
     },
-    Digest(Bits),
-    Proposed(Proposed),
-    Refused,
+    Digest(BitSet),
+    Proposed(ProposalOutcome),
+    Rejected,
 }
 
 /// The outcome of a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Proposed {
-    Decided,
-    Refused,
+pub(crate) enum ProposalOutcome {
+    Committed,
+    Rejected,
     NotLeader,
 }

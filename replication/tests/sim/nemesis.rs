@@ -15,7 +15,7 @@ use crate::world::{Event, HEAL_AT, MS, Micros, SECOND, World, index_of};
 /// Maximum number of nodes in a run, including removed ones.
 const NODES_MAX: usize = 16;
 /// Interval between convergence checks.
-const LOOK_EVERY: Micros = 500 * MS;
+const CHECK_INTERVAL: Micros = 500 * MS;
 
 enum Fault {
     Crash,
@@ -43,8 +43,8 @@ impl World {
         let cluster = ClusterId(Uuid::from_u128(7));
         let placement = Placement::form(cluster, &members, self.params.shards, replication_factor);
         let placement = placement.expect("there are enough nodes");
-        self.raft.found(&placement.shards);
-        self.decide_members(MemberChange::Found { replication_factor, members }).expect("the first");
+        self.raft.bootstrap(&placement.shards);
+        self.decide_members(MemberChange::Bootstrap { replication_factor, members }).expect("the first");
         for index in 0..self.params.nodes {
             self.nodes.push(Node::new(index, zone(index % self.params.zones), placement.clone()));
         }
@@ -87,21 +87,21 @@ impl World {
         let Some(kind) = self.random.nemesis.pick(&kinds) else { return };
         let up = self.up_nodes();
         let Some(node) = self.random.nemesis.pick(&up).copied() else { return };
-        let lasts = self.random.nemesis.scale(50 * MS, 10 * SECOND);
+        let duration = self.random.nemesis.scale(50 * MS, 10 * SECOND);
         match kind {
             Fault::Crash => {
                 self.crash(node);
-                self.schedule(lasts, Event::Restart(node));
+                self.schedule(duration, Event::Restart(node));
             }
-            Fault::Partition => self.partition(lasts),
-            Fault::OneWay => self.cut_one_way(node, lasts),
+            Fault::Partition => self.partition(duration),
+            Fault::OneWay => self.cut_one_way(node, duration),
             Fault::Slow => {
-                self.see(Mark::NodeSlow);
-                self.slow.insert(node, self.now + lasts);
+                self.cover(Mark::NodeSlow);
+                self.slow.insert(node, self.now + duration);
             }
             Fault::LoseDisk => self.lose_disk(node),
             Fault::JumpClock => {
-                self.see(Mark::ClockJumped);
+                self.cover(Mark::ClockJumped);
                 let hour = 3_600_000;
                 self.nodes[node].clock_off_ms = self.random.nemesis.range(0, 2 * hour) as i64 - hour as i64;
             }
@@ -116,45 +116,45 @@ impl World {
         }
     }
 
-    fn cut_for(&mut self, pairs: Vec<(usize, usize)>, lasts: Micros) {
+    fn cut_for(&mut self, pairs: Vec<(usize, usize)>, duration: Micros) {
         self.cut.extend(pairs.iter().copied());
-        self.schedule(lasts, Event::Mend(pairs));
+        self.schedule(duration, Event::Reconnect(pairs));
     }
 
-    fn partition(&mut self, lasts: Micros) {
+    fn partition(&mut self, duration: Micros) {
         let sides: Vec<bool> = (0..self.nodes.len()).map(|_| self.random.nemesis.percent(50)).collect();
         let all = 0..sides.len();
         let pairs: Vec<(usize, usize)> = all
             .flat_map(|a| (0..sides.len()).map(move |b| (a, b)))
             .filter(|(a, b)| sides[*a] != sides[*b])
             .collect();
-        self.see(Mark::Partitioned);
-        self.remark(|| format!("partition {sides:?} for {lasts}"));
-        self.cut_for(pairs, lasts);
+        self.cover(Mark::Partitioned);
+        self.trace_message(|| format!("partition {sides:?} for {duration}"));
+        self.cut_for(pairs, duration);
     }
 
     /// Cuts one direction of one link, or all outgoing or all incoming messages of a node.
-    fn cut_one_way(&mut self, node: usize, lasts: Micros) {
+    fn cut_one_way(&mut self, node: usize, duration: Micros) {
         let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != node).collect();
         let pairs: Vec<(usize, usize)> = match self.random.nemesis.range(0, 2) {
             0 => self.random.nemesis.pick(&others).map(|other| (node, *other)).into_iter().collect(),
             1 => others.iter().map(|other| (node, *other)).collect(),
             _ => others.iter().map(|other| (*other, node)).collect(),
         };
-        self.see(Mark::CutOneWay);
-        self.remark(|| format!("one way {pairs:?} for {lasts}"));
-        self.cut_for(pairs, lasts);
+        self.cover(Mark::CutOneWay);
+        self.trace_message(|| format!("one way {pairs:?} for {duration}"));
+        self.cut_for(pairs, duration);
     }
 
-    pub(crate) fn mend(&mut self, pairs: &[(usize, usize)]) {
-        self.see(Mark::Healed);
+    pub(crate) fn reconnect(&mut self, pairs: &[(usize, usize)]) {
+        self.cover(Mark::Healed);
         for pair in pairs {
             self.cut.remove(pair);
         }
     }
 
     /// Whether a shard has a node whose disk is lost.
-    pub(crate) fn misses_a_disk(&self) -> bool {
+    pub(crate) fn has_lost_disk(&self) -> bool {
         let mut writers = self.raft.records().flat_map(|record| record.writers());
         writers.any(|id| self.nodes[index_of(id)].lost)
     }
@@ -163,19 +163,19 @@ impl World {
         let waits = self.nodes.iter().any(|other| {
             other.lost && self.cluster.member(&other.id).is_some_and(|m| m.standing == MemberStatus::Active)
         });
-        if self.misses_a_disk() || waits || self.nodes.len() >= NODES_MAX {
+        if self.has_lost_disk() || waits || self.nodes.len() >= NODES_MAX {
             return;
         }
-        self.see(Mark::NodeLost);
+        self.cover(Mark::NodeLost);
         let id = self.id(node);
         if self.raft.records().any(|record| record.moving.is_some() && record.is_writer(&id)) {
-            self.see(Mark::NodeLostWhileMoving);
+            self.cover(Mark::NodeLostWhileMoving);
         }
         self.crash(node);
-        self.note(node, "is lost", 0, 0);
+        self.trace_action(node, "is lost", 0, 0);
         let state = &mut self.nodes[node];
         state.lost = true;
-        state.durable.iter_mut().chain(&mut state.visible).for_each(crate::bits::Bits::clear);
+        state.durable.iter_mut().chain(&mut state.visible).for_each(crate::bits::BitSet::clear);
         for shard in (0..self.params.shards).map(ShardId) {
             self.check_shard(shard);
         }
@@ -186,14 +186,14 @@ impl World {
     /// Adds a node, which starts with the placement of an existing one.
     fn join(&mut self, zone: Zone) -> Option<usize> {
         let up = self.up_nodes();
-        let teacher = self.random.nemesis.pick(&up).copied()?;
-        let placement = (*self.nodes[teacher].placement.load()).clone();
+        let seed_node = self.random.nemesis.pick(&up).copied()?;
+        let placement = (*self.nodes[seed_node].placement.load()).clone();
         let index = self.nodes.len();
         let member = PlacementMember::new(node_id(index), generation(index), zone.clone());
         self.decide_members(MemberChange::Register(member)).expect("a new name");
         self.nodes.push(Node::new(index, zone, placement));
         self.restart(index);
-        self.see(Mark::NodeJoined);
+        self.cover(Mark::NodeJoined);
         Some(index)
     }
 
@@ -204,7 +204,7 @@ impl World {
         };
         let (old, new) = (self.id(node), self.id(new));
         if self.decide_members(MemberChange::Replace { old, new }).is_ok() {
-            self.see(Mark::NodeReplaced);
+            self.cover(Mark::NodeReplaced);
         }
     }
 
@@ -217,14 +217,14 @@ impl World {
         self.schedule(delay, Event::Change);
         if self.params.replication_changes && self.random.nemesis.percent(40) {
             let factor = *self.random.nemesis.pick(&[1, 3, 3, 5]).expect("there are some");
-            if self.decide_members(MemberChange::Replicate(factor)).is_ok() {
-                self.see(Mark::ReplicationChanged);
+            if self.decide_members(MemberChange::SetReplicationFactor(factor)).is_ok() {
+                self.cover(Mark::ReplicationChanged);
             }
             return;
         }
         let members = self.cluster.members.clone();
-        let of = |standing| -> Vec<NodeId> {
-            members.iter().filter(|m| m.standing == standing).map(|m| m.id.clone()).collect()
+        let of = |status| -> Vec<NodeId> {
+            members.iter().filter(|m| m.standing == status).map(|m| m.id.clone()).collect()
         };
         let (active, draining) = (of(MemberStatus::Active), of(MemberStatus::Draining));
         let has_room = self.nodes.len() < NODES_MAX - 2;
@@ -233,59 +233,59 @@ impl World {
                 let number = self.random.nemesis.index(self.params.zones);
                 self.join(zone(number));
             }
-            3..=4 => self.stand(&active, MemberStatus::Draining, Mark::NodeDrained),
-            5 => self.stand(&draining, MemberStatus::Active, Mark::NodeUndrained),
+            3..=4 => self.set_status(&active, MemberStatus::Draining, Mark::NodeDrained),
+            5 => self.set_status(&draining, MemberStatus::Active, Mark::NodeUndrained),
             6..=7 if has_room => {
                 let Some(old) = self.random.nemesis.pick(&active).cloned() else { return };
                 let Some(new) = self.join(self.nodes[index_of(&old)].zone.clone()) else { return };
                 let new = self.id(new);
                 if self.decide_members(MemberChange::Replace { old, new }).is_ok() {
-                    self.see(Mark::NodeReplaced);
+                    self.cover(Mark::NodeReplaced);
                 }
             }
             8 => {
                 let holds = |id: &NodeId| self.raft.records().any(|record| record.is_writer(id));
                 let empty: Vec<NodeId> = draining.into_iter().filter(|id| !holds(id)).collect();
                 let Some(id) = self.random.nemesis.pick(&empty).cloned() else { return };
-                if self.decide_members(MemberChange::Forget(id)).is_ok() {
-                    self.see(Mark::NodeForgotten);
+                if self.decide_members(MemberChange::Remove(id)).is_ok() {
+                    self.cover(Mark::NodeForgotten);
                 }
             }
             9 => {
                 let is_paused = !self.cluster.is_paused;
                 if self.decide_members(MemberChange::Pause(is_paused)).is_ok() && is_paused {
-                    self.see(Mark::MovesPaused);
+                    self.cover(Mark::MovesPaused);
                 }
             }
             _ => {}
         }
     }
 
-    fn stand(&mut self, among: &[NodeId], standing: MemberStatus, mark: Mark) {
+    fn set_status(&mut self, among: &[NodeId], status: MemberStatus, mark: Mark) {
         let Some(id) = self.random.nemesis.pick(among).cloned() else { return };
         if self.nodes[index_of(&id)].lost {
             return;
         }
-        if self.decide_members(MemberChange::Stand(id, standing)).is_ok() {
-            self.see(mark);
+        if self.decide_members(MemberChange::SetStatus(id, status)).is_ok() {
+            self.cover(mark);
         }
     }
 
     /// Ends all faults. From now on the cluster must converge.
     pub(crate) fn heal(&mut self) {
         self.healed = true;
-        self.remark(|| "all faults end".into());
+        self.trace_message(|| "all faults end".into());
         self.cut.clear();
         self.slow.clear();
         for node in 0..self.nodes.len() {
             self.restart(node);
         }
         self.decide_members(MemberChange::Pause(false)).expect("always allowed");
-        self.schedule(LOOK_EVERY, Event::Look);
+        self.schedule(CHECK_INTERVAL, Event::CheckConvergence);
     }
 
-    pub(crate) fn look(&mut self) {
-        self.schedule(LOOK_EVERY, Event::Look);
-        self.check_rest();
+    pub(crate) fn poll_convergence(&mut self) {
+        self.schedule(CHECK_INTERVAL, Event::CheckConvergence);
+        self.check_convergence();
     }
 }

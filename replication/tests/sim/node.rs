@@ -15,24 +15,24 @@ use std::sync::{Arc, Mutex};
 
 use saturn_model::ShardId;
 use saturn_replication::{MemberList, PlacementHandle};
-use saturn_ring::{Epoch, Generation, NodeId, Placement, ShardRecord, Shepherd, Zone};
+use saturn_ring::{Epoch, Generation, NodeId, Placement, RaftReconciler, ShardRecord, Zone};
 use uuid::Uuid;
 
-use crate::bits::Bits;
+use crate::bits::BitSet;
 use crate::marks::Mark;
 use crate::message::{Request, Response, Sample};
 use crate::node::coordinator::{ReadOp, WriteOp};
-use crate::node::deletions::Deleting;
-use crate::node::mover::{Cleaning, FenceJob, Mover};
+use crate::node::deletions::DeletionState;
+use crate::node::mover::{CleanupPass, FenceJob, Mover};
 use crate::node::raft::Proposal;
 use crate::node::repair::Repair;
-use crate::node::replica::{Admitted, Judged, Settling};
-use crate::node::view::View;
+use crate::node::replica::{AdmittedAppend, CheckedShard, WaitingStream};
+use crate::node::view::LivenessView;
 use crate::planted::Bug;
 use crate::world::{CallId, Event, MS, Micros, World};
 
 /// Interval between checks for moves to this node.
-pub(crate) const LOOK_EVERY: Micros = 250 * MS;
+pub(crate) const MOVE_CHECK_EVERY: Micros = 250 * MS;
 /// Interval between rebalancing passes of the member list's leader.
 pub(crate) const REBALANCE_EVERY: Micros = 500 * MS;
 /// Interval between reconciliation passes over a node's Raft groups.
@@ -42,13 +42,13 @@ const REPAIR_EVERY: Micros = 8_000 * MS;
 /// Time between two comparisons of the placement with some other node.
 pub(crate) const COMPARE_EVERY: Micros = 3_000 * MS;
 /// Timeout of calls between nodes.
-pub(crate) const CALL_LIMIT: Micros = 2_000 * MS;
+pub(crate) const CALL_TIMEOUT: Micros = 2_000 * MS;
 
 /// The continuation to run when a call returns or times out.
 #[derive(Clone, Debug)]
-pub(crate) enum Then {
-    Append { write: u64, items: Vec<Item> },
-    AppendAgain { write: u64, items: Vec<Item> },
+pub(crate) enum Continuation {
+    Append { write: u64, items: Vec<PendingBatch> },
+    AppendAgain { write: u64, items: Vec<PendingBatch> },
     Select { read: u64, shards: Vec<(ShardId, Epoch)>, pushed: bool },
     SelectAgain { read: u64, shards: Vec<(ShardId, Epoch)> },
     Fence { job: u64 },
@@ -61,7 +61,7 @@ pub(crate) enum Then {
 
 /// One batch on its way to one replica.
 #[derive(Clone, Debug)]
-pub(crate) struct Item {
+pub(crate) struct PendingBatch {
     pub(crate) index: usize,
     pub(crate) epoch: Epoch,
     pub(crate) pushed: bool,
@@ -70,9 +70,9 @@ pub(crate) struct Item {
 /// A scheduled action of a node.
 #[derive(Clone, Debug)]
 pub(crate) enum Timer {
-    CallLimit(CallId),
-    WriteLimit(u64),
-    ReadLimit(u64),
+    CallTimeout(CallId),
+    WriteTimeout(u64),
+    ReadTimeout(u64),
     Hedge(u64),
     AppendVisible(u64),
     AppendDurable(u64),
@@ -84,22 +84,22 @@ pub(crate) enum Timer {
     SelectDone {
         from: usize,
         call: CallId,
-        shards: Vec<Judged>,
+        shards: Vec<CheckedShard>,
     },
-    LookForMoves,
-    MoveOn(ShardId, u64),
+    CheckMoves,
+    RetryMove(ShardId, u64),
     Rebalance,
     Clean,
     Drop(ShardId, Epoch),
     Compare,
-    See,
+    Probe,
     Gossip,
     ProposeAgain(u64),
     Apply(ShardId, ShardRecord),
     Members(MemberList),
-    LookAtGroups,
+    ReconcileGroups,
     /// Another node was elected.
-    Led(ShardId, usize),
+    LeaderElected(ShardId, usize),
     Repair,
 }
 
@@ -117,35 +117,35 @@ pub(crate) struct Node {
     disk: Arc<Mutex<Placement>>,
     pub(crate) placement: PlacementHandle,
     /// By shard, the samples on its disk.
-    pub(crate) durable: Vec<Bits>,
+    pub(crate) durable: Vec<BitSet>,
     /// By shard, the samples that its reads return.
-    pub(crate) visible: Vec<Bits>,
+    pub(crate) visible: Vec<BitSet>,
     /// By shard, the last deletion that it has durably applied.
     pub(crate) deleted: Vec<Epoch>,
     /// The injected bug and the coverage marks of its deletion code.
-    pub(crate) deleting: Deleting,
+    pub(crate) deleting: DeletionState,
     /// Shards for which it is dropping settled deletions from the record.
     pub(crate) forgetting: BTreeSet<ShardId>,
     /// The highest epochs that it acted under, for the check.
     pub(crate) acted: Vec<Epoch>,
     /// The last id that it gave to an operation.
     pub(crate) serial: u64,
-    pub(crate) admitted: BTreeMap<u64, Admitted>,
-    pub(crate) settling: Vec<Settling>,
-    pub(crate) streams: BTreeMap<u64, Bits>,
-    pub(crate) calls: BTreeMap<CallId, (usize, Then)>,
+    pub(crate) admitted: BTreeMap<u64, AdmittedAppend>,
+    pub(crate) waiting_streams: Vec<WaitingStream>,
+    pub(crate) streams: BTreeMap<u64, BitSet>,
+    pub(crate) calls: BTreeMap<CallId, (usize, Continuation)>,
     pub(crate) writes: BTreeMap<u64, WriteOp>,
     pub(crate) reads: BTreeMap<u64, ReadOp>,
     pub(crate) movers: BTreeMap<ShardId, Mover>,
     pub(crate) fences: BTreeMap<u64, FenceJob>,
     pub(crate) proposals: BTreeMap<u64, Proposal>,
     pub(crate) rebalancing: usize,
-    pub(crate) cleaning: Option<Cleaning>,
+    pub(crate) cleaning: Option<CleanupPass>,
     pub(crate) repairs: BTreeMap<ShardId, Repair>,
-    pub(crate) shepherd: Shepherd,
+    pub(crate) reconciler: RaftReconciler,
     /// The groups in which it has campaigned.
-    pub(crate) has_asked: BTreeSet<ShardId>,
-    pub(crate) view: View,
+    pub(crate) has_campaigned: BTreeSet<ShardId>,
+    pub(crate) view: LivenessView,
 }
 
 fn open(disk: &Arc<Mutex<Placement>>) -> PlacementHandle {
@@ -180,15 +180,15 @@ impl Node {
             clock_off_ms: 0,
             placement: open(&disk),
             disk,
-            durable: vec![Bits::default(); shards],
-            visible: vec![Bits::default(); shards],
+            durable: vec![BitSet::default(); shards],
+            visible: vec![BitSet::default(); shards],
             deleted: vec![Epoch(0); shards],
-            deleting: Deleting::default(),
+            deleting: DeletionState::default(),
             forgetting: BTreeSet::new(),
             acted: vec![Epoch(0); shards],
             serial: 0,
             admitted: BTreeMap::new(),
-            settling: Vec::new(),
+            waiting_streams: Vec::new(),
             streams: BTreeMap::new(),
             calls: BTreeMap::new(),
             writes: BTreeMap::new(),
@@ -199,9 +199,9 @@ impl Node {
             rebalancing: 0,
             cleaning: None,
             repairs: BTreeMap::new(),
-            shepherd: Shepherd::default(),
-            has_asked: BTreeSet::new(),
-            view: View::default(),
+            reconciler: RaftReconciler::default(),
+            has_campaigned: BTreeSet::new(),
+            view: LivenessView::default(),
         }
     }
 
@@ -217,7 +217,7 @@ impl Node {
     /// Adopts a newer record, durably first.
     pub(crate) fn adopt(&mut self, shard: ShardId, record: ShardRecord) {
         self.placement.adopt(shard, record).expect("a decided record is valid");
-        self.delete_overdue();
+        self.apply_pending_deletions();
     }
 
     /// Adopts a newer placement, durably first.
@@ -227,7 +227,7 @@ impl Node {
             let placement = self.placement.load();
             self.deleted = placement.shards.iter().map(ShardRecord::deleted_through).collect();
         }
-        self.delete_overdue();
+        self.apply_pending_deletions();
     }
 
     pub(crate) fn store(&mut self, shard: ShardId, sample: Sample) {
@@ -236,9 +236,9 @@ impl Node {
     }
 
     /// Discards the state that a crash loses.
-    fn forget(&mut self) {
+    fn clear_volatile_state(&mut self) {
         self.admitted.clear();
-        self.settling.clear();
+        self.waiting_streams.clear();
         self.streams.clear();
         self.calls.clear();
         self.writes.clear();
@@ -250,7 +250,7 @@ impl Node {
         self.rebalancing = 0;
         self.cleaning = None;
         self.repairs.clear();
-        self.shepherd = Shepherd::default();
+        self.reconciler = RaftReconciler::default();
         self.visible.clone_from(&self.durable);
         self.placement = open(&self.disk);
     }
@@ -268,15 +268,15 @@ impl World {
         node.up = true;
         node.boot += 1;
         node.started = now;
-        node.forget();
-        self.note(index, "starts", 0, 0);
+        node.clear_volatile_state();
+        self.trace_action(index, "starts", 0, 0);
         self.start_view(index);
         let timers = [
-            (LOOK_EVERY, Timer::LookForMoves),
+            (MOVE_CHECK_EVERY, Timer::CheckMoves),
             (REBALANCE_EVERY, Timer::Rebalance),
             (self.params.clean_every, Timer::Clean),
             (COMPARE_EVERY, Timer::Compare),
-            (GROUPS_EVERY, Timer::LookAtGroups),
+            (GROUPS_EVERY, Timer::ReconcileGroups),
             (REPAIR_EVERY, Timer::Repair),
         ];
         for (every, timer) in timers {
@@ -291,18 +291,19 @@ impl World {
         if !self.nodes[index].up {
             return;
         }
-        self.note(index, "crashes", 0, 0);
-        self.see(Mark::NodeCrashed);
+        self.trace_action(index, "crashes", 0, 0);
+        self.cover(Mark::NodeCrashed);
         if !self.nodes[index].movers.is_empty() {
-            self.see(Mark::TargetCrashed);
+            self.cover(Mark::TargetCrashed);
         }
         if !self.nodes[index].streams.is_empty() {
-            self.see(Mark::SourceCrashed);
+            self.cover(Mark::SourceCrashed);
         }
-        let unsynced: Vec<Admitted> = std::mem::take(&mut self.nodes[index].admitted).into_values().collect();
+        let unsynced: Vec<AdmittedAppend> =
+            std::mem::take(&mut self.nodes[index].admitted).into_values().collect();
         for admitted in unsynced {
             if self.random.disk.percent(50) {
-                self.see(Mark::UnsyncedLost);
+                self.cover(Mark::UnsyncedLost);
                 continue;
             }
             for (shard, sample) in admitted.samples {
@@ -311,7 +312,7 @@ impl World {
         }
         let node = &mut self.nodes[index];
         node.up = false;
-        node.forget();
+        node.clear_volatile_state();
         node.view.stop();
         self.forget_leaders(index);
     }
@@ -319,24 +320,24 @@ impl World {
     /// Runs the action of a timer.
     pub(crate) fn fire(&mut self, node: usize, timer: Timer) {
         match timer {
-            Timer::CallLimit(call) => {
+            Timer::CallTimeout(call) => {
                 if self.nodes[node].calls.contains_key(&call) {
-                    self.note(node, "waits no longer", call, 0);
+                    self.trace_action(node, "waits no longer", call, 0);
                     self.resume(node, call, None);
                 }
             }
-            Timer::WriteLimit(write) => self.end_write(node, write),
-            Timer::ReadLimit(read) => self.end_read(node, read),
+            Timer::WriteTimeout(write) => self.end_write(node, write),
+            Timer::ReadTimeout(read) => self.end_read(node, read),
             Timer::Hedge(read) => self.hedge(node, read),
             Timer::AppendVisible(append) => self.append_visible(node, append),
             Timer::AppendDurable(append) => self.append_durable(node, append),
             Timer::Adopt { from, call, request } => self.adopt_pushed(node, (from, call), request),
             Timer::SelectDone { from, call, shards } => self.select_done(node, (from, call), shards),
-            Timer::LookForMoves => {
-                self.look_for_moves(node);
-                self.timer(node, LOOK_EVERY, Timer::LookForMoves);
+            Timer::CheckMoves => {
+                self.check_moves(node);
+                self.timer(node, MOVE_CHECK_EVERY, Timer::CheckMoves);
             }
-            Timer::MoveOn(shard, serial) => self.move_on(node, shard, serial),
+            Timer::RetryMove(shard, serial) => self.retry_move(node, shard, serial),
             Timer::Rebalance => {
                 self.rebalance(node);
                 self.forget_deletions(node);
@@ -350,22 +351,22 @@ impl World {
             Timer::Compare => {
                 let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != node).collect();
                 if let Some(other) = self.random.node.pick(&others).copied() {
-                    self.call(node, other, Request::PullPlacement, Then::Pull, CALL_LIMIT);
+                    self.call(node, other, Request::PullPlacement, Continuation::Pull, CALL_TIMEOUT);
                 }
                 self.timer(node, COMPARE_EVERY, Timer::Compare);
             }
-            Timer::See => self.see_others(node),
+            Timer::Probe => self.probe_nodes(node),
             Timer::Gossip => self.tick_gossip(node),
             Timer::ProposeAgain(proposal) => self.propose_again(node, proposal),
             Timer::Apply(shard, record) => {
-                self.note(node, "applies", u64::from(shard.0), record.epoch.0);
+                self.trace_action(node, "applies", u64::from(shard.0), record.epoch.0);
                 self.nodes[node].adopt(shard, record);
             }
-            Timer::LookAtGroups => {
-                self.look_at_groups(node);
-                self.timer(node, GROUPS_EVERY, Timer::LookAtGroups);
+            Timer::ReconcileGroups => {
+                self.reconcile_groups(node);
+                self.timer(node, GROUPS_EVERY, Timer::ReconcileGroups);
             }
-            Timer::Led(shard, leader) => self.led(node, shard, leader),
+            Timer::LeaderElected(shard, leader) => self.observe_leader(node, shard, leader),
             Timer::Repair => {
                 self.repair(node);
                 self.timer(node, REPAIR_EVERY, Timer::Repair);
@@ -379,24 +380,30 @@ impl World {
 
     /// Runs the continuation of a call that has returned or timed out.
     pub(crate) fn resume(&mut self, node: usize, call: CallId, response: Option<Response>) {
-        let Some((peer, then)) = self.nodes[node].calls.remove(&call) else { return };
-        match then {
-            Then::Append { write, items } => self.appended(node, peer, (write, items), response),
-            Then::AppendAgain { write, items } => self.append_again(node, peer, (write, items), response),
-            Then::Select { read, shards, pushed } => {
+        let Some((peer, continuation)) = self.nodes[node].calls.remove(&call) else { return };
+        match continuation {
+            Continuation::Append { write, items } => self.appended(node, peer, (write, items), response),
+            Continuation::AppendAgain { write, items } => {
+                self.append_again(node, peer, (write, items), response)
+            }
+            Continuation::Select { read, shards, pushed } => {
                 self.selected(node, peer, (read, shards, pushed), response);
             }
-            Then::SelectAgain { read, shards } => self.select_again(node, peer, (read, shards), response),
-            Then::Fence { job } => self.fenced(node, peer, job, response),
-            Then::Frame { shard, serial } => self.took_frame(node, (shard, serial), response),
-            Then::Digest { serial } => self.compared(node, serial, response),
-            Then::Repair { shard, serial } => self.compared_for_repair(node, (shard, serial), response),
-            Then::Pull => {
+            Continuation::SelectAgain { read, shards } => {
+                self.select_again(node, peer, (read, shards), response)
+            }
+            Continuation::Fence { job } => self.fenced(node, peer, job, response),
+            Continuation::Frame { shard, serial } => self.handle_frame(node, (shard, serial), response),
+            Continuation::Digest { serial } => self.compared(node, serial, response),
+            Continuation::Repair { shard, serial } => {
+                self.compared_for_repair(node, (shard, serial), response)
+            }
+            Continuation::Pull => {
                 if let Some(Response::Placement(theirs)) = response {
                     self.nodes[node].adopt_placement(&theirs);
                 }
             }
-            Then::Propose { proposal } => self.proposed(node, proposal, response),
+            Continuation::Propose { proposal } => self.proposed(node, proposal, response),
         }
     }
 

@@ -17,19 +17,19 @@ pub(crate) enum Bug {
     /// A replica stores writes of past epochs.
     StaleEpochAccepted,
     /// A source sends its data while appends of the past epoch are in flight.
-    UnsettledSource,
+    UndrainedSource,
     /// A replica acknowledges samples that are not on its disk.
     AckBeforeSync,
     /// A copy is deleted without checking that the record is unchanged since the comparison.
-    DropWithoutLook,
+    DropWithoutEpochCheck,
     /// A read that took long counts although the record has changed meanwhile.
-    ReadWithoutSecondLook,
+    ReadWithoutFinalCheck,
     /// A node that receives a whole placement adopts it without applying its deletions.
     DeletionMissed,
     /// A node deletes while previously admitted appends are in flight.
-    UnsettledDeletion,
+    UndrainedDeletion,
     /// A node copies missing samples although the shard's record has changed since its request.
-    RepairWithoutLook,
+    RepairWithoutEpochCheck,
     /// A voter that lost an election does not campaign again.
-    VotesAskedForOnce,
+    SingleCampaign,
 }

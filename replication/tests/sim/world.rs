@@ -10,11 +10,11 @@ use saturn_ring::{ClusterMeta, NodeId};
 
 use crate::checks::FinalReads;
 use crate::client::Clients;
-use crate::marks::{Mark, Marks};
+use crate::marks::{Coverage, Mark};
 use crate::message::{Request, Response};
 use crate::node::raft::{Commit, Raft};
-use crate::node::rebalance::Plans;
-use crate::node::{Node, Then, Timer};
+use crate::node::rebalance::PlanCache;
+use crate::node::{Continuation, Node, Timer};
 use crate::planted::Bug;
 use crate::random::{Params, Random, mix};
 
@@ -30,7 +30,7 @@ pub(crate) const HEAL_AT: Micros = 45 * SECOND;
 /// Minimum duration of a run.
 pub(crate) const END_AT: Micros = 60 * SECOND;
 /// The deadline for the cluster to converge.
-pub(crate) const REST_BY: Micros = HEAL_AT + 120 * SECOND;
+pub(crate) const CONVERGE_BY: Micros = HEAL_AT + 120 * SECOND;
 /// How long messages of a slow node take at most.
 const SLOW_MAX: Micros = 1_500 * MS;
 /// More events than any run has: a run that does not end is a failure.
@@ -73,9 +73,9 @@ pub(crate) enum Event {
     Replace(usize),
     Heal,
     /// A network partition ends.
-    Mend(Vec<(usize, usize)>),
+    Reconnect(Vec<(usize, usize)>),
     /// Checks whether the cluster has converged.
-    Look,
+    CheckConvergence,
 }
 
 /// The streams of randomness.
@@ -109,12 +109,12 @@ pub(crate) struct World {
     pub(crate) slow: BTreeMap<usize, Micros>,
     pub(crate) raft: Raft,
     pub(crate) cluster: ClusterMeta,
-    pub(crate) plans: Plans,
+    pub(crate) plans: PlanCache,
     pub(crate) clients: Clients,
-    pub(crate) marks: Marks,
+    pub(crate) marks: Coverage,
     pub(crate) calls: u64,
     pub(crate) healed: bool,
-    pub(crate) at_rest: bool,
+    pub(crate) converged: bool,
     pub(crate) final_reads: FinalReads,
     /// The first violation, which ends the run.
     pub(crate) violation: Option<String>,
@@ -125,16 +125,16 @@ pub(crate) struct World {
 }
 
 /// How a run ended.
-pub(crate) struct Outcome {
+pub(crate) struct RunOutcome {
     pub(crate) violation: Option<String>,
     pub(crate) hash: u64,
     pub(crate) events: u64,
-    pub(crate) marks: Marks,
+    pub(crate) marks: Coverage,
     pub(crate) trace: Vec<String>,
 }
 
 /// Runs a seed.
-pub(crate) fn run(seed: u64, bug: Option<Bug>, traced: bool) -> Outcome {
+pub(crate) fn run(seed: u64, bug: Option<Bug>, traced: bool) -> RunOutcome {
     let mut world = World::new(seed, bug, traced);
     let ran = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| world.run()));
     if ran.is_err() {
@@ -142,8 +142,8 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>, traced: bool) -> Outcome {
     }
     let params = format!("{:?}", world.params);
     let of_nodes: Vec<Mark> = world.nodes.iter_mut().flat_map(|node| node.deleting.marks.drain(..)).collect();
-    of_nodes.into_iter().for_each(|mark| world.see(mark));
-    Outcome {
+    of_nodes.into_iter().for_each(|mark| world.cover(mark));
+    RunOutcome {
         violation: world.violation.map(|text| format!("{text}\nat {} us, {params}", world.now)),
         hash: world.hash,
         events: world.events,
@@ -157,7 +157,7 @@ impl World {
         let mut params = Params::draw(seed);
         // The other bugs are found without deletions, which only make runs longer.
         if bug.is_some_and(|bug| {
-            !matches!(bug, Bug::DeletionMissed | Bug::UnsettledDeletion | Bug::RepairWithoutLook)
+            !matches!(bug, Bug::DeletionMissed | Bug::UndrainedDeletion | Bug::RepairWithoutEpochCheck)
         }) {
             params.delete_every = None;
         }
@@ -187,12 +187,12 @@ impl World {
             slow: BTreeMap::new(),
             raft: Raft::default(),
             cluster: ClusterMeta::default(),
-            plans: Plans::default(),
+            plans: PlanCache::default(),
             clients: Clients::new(shards),
-            marks: Marks::default(),
+            marks: Coverage::default(),
             calls: 0,
             healed: false,
-            at_rest: false,
+            converged: false,
             final_reads: FinalReads::default(),
             violation: None,
             hash: mix(seed),
@@ -204,16 +204,16 @@ impl World {
     }
 
     fn run(&mut self) {
-        while let Some(Reverse((at, _, place))) = self.queue.pop() {
-            let event = self.pending[place].take().expect("an event is there until it is due");
-            self.free.push(place);
+        while let Some(Reverse((at, _, index))) = self.queue.pop() {
+            let event = self.pending[index].take().expect("an event is there until it is due");
+            self.free.push(index);
             self.now = at;
             self.events += 1;
             if self.events > EVENTS_MAX {
                 self.fail("the run does not end".into());
             }
             self.handle(event);
-            if self.violation.is_some() || (self.at_rest && self.now >= END_AT) {
+            if self.violation.is_some() || (self.converged && self.now >= END_AT) {
                 return;
             }
         }
@@ -223,13 +223,13 @@ impl World {
         match event {
             Event::Request { from, to, call, request } => {
                 if self.nodes[to].up {
-                    self.note(to, "gets", call, request.code());
+                    self.trace_action(to, "gets", call, request.code());
                     self.serve(from, to, call, request);
                 }
             }
             Event::Response { to, call, response } => {
                 if self.nodes[to].up && self.nodes[to].calls.contains_key(&call) {
-                    self.note(to, "hears", call, 0);
+                    self.trace_action(to, "hears", call, 0);
                     self.resume(to, call, Some(response));
                 }
             }
@@ -249,19 +249,19 @@ impl World {
             Event::Restart(node) => self.restart(node),
             Event::Replace(node) => self.replace_lost(node),
             Event::Heal => self.heal(),
-            Event::Mend(pairs) => self.mend(&pairs),
-            Event::Look => self.look(),
+            Event::Reconnect(pairs) => self.reconnect(&pairs),
+            Event::CheckConvergence => self.poll_convergence(),
         }
     }
 
     pub(crate) fn schedule(&mut self, delay: Micros, event: Event) {
         self.scheduled += 1;
-        let place = self.free.pop().unwrap_or(self.pending.len());
-        if place == self.pending.len() {
+        let index = self.free.pop().unwrap_or(self.pending.len());
+        if index == self.pending.len() {
             self.pending.push(None);
         }
-        self.pending[place] = Some(event);
-        self.queue.push(Reverse((self.now + delay, self.scheduled, place)));
+        self.pending[index] = Some(event);
+        self.queue.push(Reverse((self.now + delay, self.scheduled, index)));
     }
 
     /// Schedules a timer for the current boot of a node.
@@ -271,7 +271,7 @@ impl World {
     }
 
     /// Adds an action to the trace and its hash.
-    pub(crate) fn note(&mut self, node: usize, what: &str, a: u64, b: u64) {
+    pub(crate) fn trace_action(&mut self, node: usize, what: &str, a: u64, b: u64) {
         let what_hash =
             what.bytes().fold(0_u64, |hash, byte| hash.wrapping_mul(31).wrapping_add(u64::from(byte)));
         let event = mix(self.now ^ (node as u64) << 48 ^ what_hash << 20).wrapping_add(mix(a) ^ b);
@@ -282,19 +282,19 @@ impl World {
     }
 
     /// Adds a message to the trace. The message is built only if tracing is enabled.
-    pub(crate) fn remark(&mut self, text: impl FnOnce() -> String) {
+    pub(crate) fn trace_message(&mut self, text: impl FnOnce() -> String) {
         let now = self.now;
         if let Some(trace) = &mut self.trace {
             trace.push(format!("{now:>11} {}", text()));
         }
     }
 
-    pub(crate) fn see(&mut self, mark: Mark) {
-        self.marks.see(mark);
+    pub(crate) fn cover(&mut self, mark: Mark) {
+        self.marks.hit(mark);
     }
 
     pub(crate) fn fail(&mut self, text: String) {
-        self.remark(|| format!("VIOLATION: {text}"));
+        self.trace_message(|| format!("VIOLATION: {text}"));
         self.violation.get_or_insert(text);
     }
 
@@ -313,7 +313,7 @@ impl World {
     }
 
     /// Returns whether two nodes can reach each other in both directions.
-    pub(crate) fn converse(&self, a: usize, b: usize) -> bool {
+    pub(crate) fn are_connected(&self, a: usize, b: usize) -> bool {
         self.nodes[a].up && self.reaches(a, b) && self.reaches(b, a)
     }
 
@@ -332,7 +332,7 @@ impl World {
             return;
         }
         let copies = if self.random.network.percent(duplicates) {
-            self.see(Mark::PacketDuplicated);
+            self.cover(Mark::PacketDuplicated);
             2
         } else {
             1
@@ -348,17 +348,24 @@ impl World {
     }
 
     /// Calls another node, or this one. The response or the timeout goes to [`World::resume`].
-    pub(crate) fn call(&mut self, from: usize, to: usize, request: Request, then: Then, limit: Micros) {
+    pub(crate) fn call(
+        &mut self,
+        from: usize,
+        to: usize,
+        request: Request,
+        continuation: Continuation,
+        limit: Micros,
+    ) {
         self.calls += 1;
         let call = self.calls;
-        self.note(from, "calls", call, to as u64);
-        self.nodes[from].calls.insert(call, (to, then));
-        self.timer(from, limit, Timer::CallLimit(call));
+        self.trace_action(from, "calls", call, to as u64);
+        self.nodes[from].calls.insert(call, (to, continuation));
+        self.timer(from, limit, Timer::CallTimeout(call));
         self.transmit(from, to, Event::Request { from, to, call, request });
     }
 
     /// Sends a request and ignores its response.
-    pub(crate) fn tell(&mut self, from: usize, to: usize, request: Request) {
+    pub(crate) fn notify(&mut self, from: usize, to: usize, request: Request) {
         self.calls += 1;
         let call = self.calls;
         self.transmit(from, to, Event::Request { from, to, call, request });

@@ -30,7 +30,7 @@ pub struct MembershipConfig {
 /// An action that the caller of [`crate::Membership`] must carry out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "a handful of actions a second, kept for microseconds")]
-pub enum Action {
+pub enum MembershipAction {
     /// Send a packet over UDP.
     Send {
         /// Destination address.
@@ -109,9 +109,9 @@ pub enum ConflictWinner {
 
 /// Counts of dropped packets, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Dropped([u64; DropReason::ALL.len()]);
+pub struct DroppedPackets([u64; DropReason::ALL.len()]);
 
-impl Dropped {
+impl DroppedPackets {
     /// Each reason with its count since start.
     pub fn iter(&self) -> impl Iterator<Item = (DropReason, u64)> {
         DropReason::ALL.into_iter().zip(self.0)
@@ -122,7 +122,7 @@ impl Dropped {
         self.0[reason as usize]
     }
 
-    pub(crate) fn count(&mut self, reason: DropReason) {
+    pub(crate) fn increment(&mut self, reason: DropReason) {
         self.0[reason as usize] += 1;
     }
 }

@@ -193,7 +193,7 @@ impl Encryptor {
 }
 
 /// An authenticated and decrypted packet.
-pub(crate) struct Opened {
+pub(crate) struct DecryptedPacket {
     /// The sender's cluster, if it has one.
     pub(crate) cluster: Option<ClusterId>,
     /// The plaintext.
@@ -205,7 +205,7 @@ pub(crate) struct Decryptor {
     keys: KeyRing,
     my_boot_nonce: [u8; BOOT_NONCE_BYTES],
     senders: HashMap<[u8; BOOT_NONCE_BYTES], ReplayWindow>,
-    opened: u64,
+    packets_decrypted: u64,
 }
 
 /// The counters seen from one sender: the highest, and which of the [`REPLAY_WINDOW`] up to it.
@@ -238,7 +238,7 @@ impl ReplayWindow {
 
 impl Decryptor {
     pub(crate) fn new(keys: KeyRing, my_boot_nonce: [u8; BOOT_NONCE_BYTES]) -> Self {
-        Self { keys, my_boot_nonce, senders: HashMap::new(), opened: 0 }
+        Self { keys, my_boot_nonce, senders: HashMap::new(), packets_decrypted: 0 }
     }
 
     /// Replaces the keys. Packets that were seen under the old keys still count as seen.
@@ -247,7 +247,7 @@ impl Decryptor {
     }
 
     /// Checks and decrypts `packet`.
-    pub(crate) fn decrypt(&mut self, packet: &[u8]) -> Result<Opened, DropReason> {
+    pub(crate) fn decrypt(&mut self, packet: &[u8]) -> Result<DecryptedPacket, DropReason> {
         if !(ENCRYPTION_BYTES..=PACKET_BYTES_MAX).contains(&packet.len()) {
             return Err(DropReason::Length);
         }
@@ -269,7 +269,7 @@ impl Decryptor {
             return Err(DropReason::Replayed);
         }
         let cluster = Uuid::from_bytes(std::array::from_fn(|i| header[CLUSTER_AT + i]));
-        Ok(Opened { cluster: (!cluster.is_nil()).then_some(ClusterId(cluster)), payload })
+        Ok(DecryptedPacket { cluster: (!cluster.is_nil()).then_some(ClusterId(cluster)), payload })
     }
 
     fn accept(&mut self, boot_nonce: [u8; BOOT_NONCE_BYTES], counter: u64) -> bool {
@@ -279,9 +279,9 @@ impl Decryptor {
                 self.senders.remove(&oldest);
             }
         }
-        self.opened += 1;
+        self.packets_decrypted += 1;
         let window = self.senders.entry(boot_nonce).or_default();
-        window.last_used = self.opened;
+        window.last_used = self.packets_decrypted;
         window.accept(counter)
     }
 }
@@ -308,12 +308,12 @@ mod tests {
         (Encryptor::new(&keys(&[SECRET]), [1; 16]), Decryptor::new(keys(&[SECRET]), [2; 16]))
     }
 
-    fn reason(result: Result<Opened, DropReason>) -> Option<DropReason> {
+    fn reason(result: Result<DecryptedPacket, DropReason>) -> Option<DropReason> {
         result.err()
     }
 
     #[test]
-    fn what_is_sealed_opens_once() {
+    fn packet_decrypts_only_once() {
         let (mut encryptor, mut decryptor) = pair();
         let cluster = ClusterId(Uuid::from_u128(7));
         let packet = encryptor.encrypt(Some(cluster), b"hello");
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rotation_loses_no_packet_and_forgets_none() {
+    fn key_rotation_loses_no_packet_and_keeps_replay_protection() {
         let (mut encryptor, mut decryptor) = pair();
         let first = encryptor.encrypt(None, b"x");
         decryptor.decrypt(&first).expect("first key");
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_reasons() {
+    fn dropped_packets_have_reasons() {
         let (mut encryptor, mut decryptor) = pair();
         let mut packet = encryptor.encrypt(None, b"x");
         packet[0] = 9;
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn the_memory_of_senders_is_bounded() {
+    fn number_of_tracked_senders_is_bounded() {
         let mut decryptor = Decryptor::new(keys(&[SECRET]), [0; 16]);
         for sender in 0..=SENDERS_MAX as u128 {
             assert!(decryptor.accept((sender + 1).to_le_bytes(), 1));

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_come_back() {
+    fn envelopes_round_trip() {
         let suspected = Body::Suspected(identity(), 300);
         for body in [Body::Swim(b"abc"), Body::Hello(identity()), Body::Outdated(identity()), suspected] {
             let durable = DurablePosition { segment: u64::MAX, offset: 9 };

@@ -84,7 +84,7 @@ pub(crate) struct Identity {
 
 impl Identity {
     /// Whether `self` replaces `other`, another identity of the same node.
-    pub(crate) fn beats(&self, other: &Self) -> bool {
+    pub(crate) fn supersedes(&self, other: &Self) -> bool {
         self > other
     }
 }
@@ -103,6 +103,6 @@ impl foca::Identity for Identity {
     }
 
     fn win_addr_conflict(&self, adversary: &Self) -> bool {
-        self.beats(adversary)
+        self.supersedes(adversary)
     }
 }

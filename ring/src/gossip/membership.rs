@@ -27,7 +27,9 @@ use foca::{AccumulatingRuntime, Foca, NoCustomBroadcast, OwnedNotification, Peri
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use crate::gossip::action::{Action, ConflictWinner, Dropped, MembershipConfig, MembershipEvent};
+use crate::gossip::action::{
+    ConflictWinner, DroppedPackets, MembershipAction, MembershipConfig, MembershipEvent,
+};
 use crate::gossip::encryption::{
     Decryptor, DropReason, ENCRYPTION_BYTES, Encryptor, KeyRing, PACKET_BYTES_MAX,
 };
@@ -60,11 +62,11 @@ const ANNOUNCE_EVERY: Duration = Duration::from_secs(10);
 type Timer = foca::Timer<Identity>;
 
 /// A member's state and the identity that it gossips under.
-struct Known {
+struct MemberEntry {
     identity: Identity,
     incarnation: foca::Incarnation,
     /// Whether the member was recently notified that it is suspected.
-    told: bool,
+    notified: bool,
     /// The highest durable WAL position that the member has reported.
     durable: Option<DurablePosition>,
     state: MemberState,
@@ -80,14 +82,14 @@ pub struct Membership {
     /// The cluster that this node belongs to; it is in every packet.
     cluster: Option<ClusterId>,
     /// The first cluster that contacted this node while it had none. All others are foreign from then on.
-    courted_by: Option<ClusterId>,
+    tentative_cluster: Option<ClusterId>,
     placement_version: u64,
     durable: DurablePosition,
     seeds: Vec<SocketAddr>,
-    members: BTreeMap<NodeId, Known>,
+    members: BTreeMap<NodeId, MemberEntry>,
     /// Due time, timer (foca orders those that are due together), sequence number.
     timers: BinaryHeap<Reverse<(Duration, Timer, u64)>>,
-    timers_made: u64,
+    timer_sequence: u64,
     /// Whether some member knows this node under its current identity. If not, foca pauses.
     connected: bool,
     hello_at: Duration,
@@ -95,7 +97,7 @@ pub struct Membership {
     rejoin_at: Option<(Duration, u64)>,
     rejoined_at: Option<Duration>,
     left: bool,
-    dropped: Dropped,
+    dropped: DroppedPackets,
     foreign_reported: Option<(ClusterId, Duration)>,
     conflict_reported: Option<(Member, Duration)>,
     /// The time from which this process defends its node id.
@@ -124,22 +126,22 @@ impl Membership {
             encryptor: Encryptor::new(&keys, boot_nonce),
             decryptor: Decryptor::new(keys, boot_nonce),
             cluster,
-            courted_by: None,
+            tentative_cluster: None,
             placement_version,
             durable: DurablePosition::default(),
             seeds,
             members: BTreeMap::from([(
                 me.id,
-                Known { identity, incarnation: 0, told: false, durable: None, state },
+                MemberEntry { identity, incarnation: 0, notified: false, durable: None, state },
             )]),
             timers: BinaryHeap::new(),
-            timers_made: 0,
+            timer_sequence: 0,
             connected: false,
             hello_at: now,
             rejoin_at: None,
             rejoined_at: None,
             left: false,
-            dropped: Dropped::default(),
+            dropped: DroppedPackets::default(),
             foreign_reported: None,
             conflict_reported: None,
             settled_at: now + SETTLED_AFTER,
@@ -148,7 +150,13 @@ impl Membership {
     }
 
     /// Handles a packet that arrived from `from`.
-    pub fn handle_packet(&mut self, now: Duration, from: SocketAddr, packet: &[u8], out: &mut Vec<Action>) {
+    pub fn handle_packet(
+        &mut self,
+        now: Duration,
+        from: SocketAddr,
+        packet: &[u8],
+        out: &mut Vec<MembershipAction>,
+    ) {
         if self.left {
             return;
         }
@@ -159,15 +167,15 @@ impl Membership {
                 DropReason::ForeignCluster | DropReason::NameConflict | DropReason::FromMyself
             );
             if self.dropped.get(reason) == 0 && !has_event {
-                out.push(Action::Event(MembershipEvent::PacketDropped { from, reason }));
+                out.push(MembershipAction::Event(MembershipEvent::PacketDropped { from, reason }));
             }
-            self.dropped.count(reason);
+            self.dropped.increment(reason);
         }
-        self.settle(now, out);
+        self.drain_runtime(now, out);
     }
 
     /// Runs the timers that are due at `now`.
-    pub fn handle_tick(&mut self, now: Duration, out: &mut Vec<Action>) {
+    pub fn handle_tick(&mut self, now: Duration, out: &mut Vec<MembershipAction>) {
         if self.left {
             return;
         }
@@ -181,9 +189,9 @@ impl Membership {
                 tracing::debug!(%error, "a gossip timer fired too late");
             }
         }
-        self.settle(now, out);
+        self.drain_runtime(now, out);
         if now >= self.hello_at {
-            self.say_hello(now, out);
+            self.send_hellos(now, out);
         }
     }
 
@@ -228,7 +236,7 @@ impl Membership {
 
     /// Announces to a few members that this node is leaving. Afterwards the node ignores all packets and
     /// sends none.
-    pub fn leave(&mut self, now: Duration, out: &mut Vec<Action>) {
+    pub fn leave(&mut self, now: Duration, out: &mut Vec<MembershipAction>) {
         if self.left {
             return;
         }
@@ -236,7 +244,7 @@ impl Membership {
         if let Err(error) = self.foca.leave_cluster(&mut self.runtime) {
             tracing::debug!(%error, "cannot tell the cluster that this node leaves");
         }
-        self.settle(now, out);
+        self.drain_runtime(now, out);
     }
 
     /// This node.
@@ -260,7 +268,7 @@ impl Membership {
     }
 
     /// Returns the counts of dropped packets.
-    pub fn dropped(&self) -> Dropped {
+    pub fn dropped(&self) -> DroppedPackets {
         self.dropped
     }
 
@@ -269,11 +277,11 @@ impl Membership {
         now: Duration,
         from: SocketAddr,
         packet: &[u8],
-        out: &mut Vec<Action>,
+        out: &mut Vec<MembershipAction>,
     ) -> Result<(), DropReason> {
-        let opened = self.decryptor.decrypt(packet)?;
-        self.check_cluster(now, from, opened.cluster, out)?;
-        let envelope = Envelope::decode(&opened.payload).ok_or(DropReason::Malformed)?;
+        let decrypted = self.decryptor.decrypt(packet)?;
+        self.check_cluster(now, from, decrypted.cluster, out)?;
+        let envelope = Envelope::decode(&decrypted.payload).ok_or(DropReason::Malformed)?;
         match envelope.body {
             Body::Swim(data) => {
                 self.receive_swim(now, data, (envelope.placement_version, envelope.durable), out)
@@ -289,11 +297,11 @@ impl Membership {
         now: Duration,
         from: SocketAddr,
         theirs: Option<ClusterId>,
-        out: &mut Vec<Action>,
+        out: &mut Vec<MembershipAction>,
     ) -> Result<(), DropReason> {
         // A sender without a cluster may be about to join this one.
         let Some(theirs) = theirs else { return Ok(()) };
-        let mine = self.cluster.unwrap_or_else(|| *self.courted_by.get_or_insert(theirs));
+        let mine = self.cluster.unwrap_or_else(|| *self.tentative_cluster.get_or_insert(theirs));
         if mine == theirs {
             return Ok(());
         }
@@ -301,7 +309,7 @@ impl Membership {
             self.foreign_reported.is_some_and(|(cluster, at)| cluster == theirs && now < at + REPORT_PAUSE);
         if !reported {
             self.foreign_reported = Some((theirs, now));
-            out.push(Action::Event(MembershipEvent::ForeignCluster { from, cluster: theirs }));
+            out.push(MembershipAction::Event(MembershipEvent::ForeignCluster { from, cluster: theirs }));
         }
         Err(DropReason::ForeignCluster)
     }
@@ -311,15 +319,15 @@ impl Membership {
         now: Duration,
         data: &[u8],
         (version, durable): (u64, DurablePosition),
-        out: &mut Vec<Action>,
+        out: &mut Vec<MembershipAction>,
     ) -> Result<(), DropReason> {
         let header = postcard::take_from_bytes::<foca::Header<Identity>>(data);
         let sender = header.map_err(|_| DropReason::Malformed)?.0.src;
         if sender.member.id == self.foca.identity().member.id {
-            return self.meet_namesake(now, sender, out);
+            return self.handle_duplicate_id(now, sender, out);
         }
         if let Some(known) = self.members.get(&sender.member.id)
-            && known.identity.beats(&sender)
+            && known.identity.supersedes(&sender)
         {
             let outdated = Body::Outdated(known.identity.clone());
             self.send(sender.member.gossip_addr, &outdated, out);
@@ -342,11 +350,11 @@ impl Membership {
             if known.durable < Some(durable) {
                 known.durable = Some(durable);
                 let (member, position) = (member.clone(), durable);
-                out.push(Action::Event(MembershipEvent::DurablePosition { member, position }));
+                out.push(MembershipAction::Event(MembershipEvent::DurablePosition { member, position }));
             }
             if known.state.placement_version != Some(version) {
                 known.state.placement_version = Some(version);
-                out.push(Action::Event(MembershipEvent::PlacementVersion { member, version }));
+                out.push(MembershipAction::Event(MembershipEvent::PlacementVersion { member, version }));
             }
         }
         Ok(())
@@ -358,14 +366,14 @@ impl Membership {
         &mut self,
         now: Duration,
         sender: Identity,
-        out: &mut Vec<Action>,
+        out: &mut Vec<MembershipAction>,
     ) -> Result<(), DropReason> {
         if sender.member.id == self.foca.identity().member.id {
-            return self.meet_namesake(now, sender, out);
+            return self.handle_duplicate_id(now, sender, out);
         }
         if let Some(known) = self.members.get(&sender.member.id) {
             let dead = known.identity == sender && known.state.liveness == Liveness::Down;
-            if dead || known.identity.beats(&sender) {
+            if dead || known.identity.supersedes(&sender) {
                 let outdated = Body::Outdated(known.identity.clone());
                 self.send(sender.member.gossip_addr, &outdated, out);
                 return Ok(());
@@ -377,21 +385,21 @@ impl Membership {
     }
 
     /// Handles a packet from another identity with this node's id.
-    fn meet_namesake(
+    fn handle_duplicate_id(
         &mut self,
         now: Duration,
         other: Identity,
-        out: &mut Vec<Action>,
+        out: &mut Vec<MembershipAction>,
     ) -> Result<(), DropReason> {
         let mine = self.foca.identity().clone();
-        if other.beats(&mine) {
+        if other.supersedes(&mine) {
             return self.receive_outdated(now, &other, out);
         }
         if other != mine {
             let to = other.member.gossip_addr;
             self.send(to, &Body::Outdated(mine.clone()), out);
         }
-        if is_same_home(&other, &mine) {
+        if is_same_instance(&other, &mine) {
             return Ok(());
         }
         self.report_conflict(now, other.member, ConflictWinner::Myself, out);
@@ -403,15 +411,15 @@ impl Membership {
         &mut self,
         now: Duration,
         known: &Identity,
-        out: &mut Vec<Action>,
+        out: &mut Vec<MembershipAction>,
     ) -> Result<(), DropReason> {
         let mine = self.foca.identity();
-        if known.member.id != mine.member.id || mine.beats(known) {
+        if known.member.id != mine.member.id || mine.supersedes(known) {
             return Ok(()); // Meant for another node, or outdated.
         }
-        if is_same_home(known, mine) {
+        if is_same_instance(known, mine) {
             // This is our own identity, declared dead; or that of our earlier process, whose clock was ahead.
-            self.plan_rejoin(now, known.boot.saturating_add(1));
+            self.schedule_rejoin(now, known.boot.saturating_add(1));
             return Ok(());
         }
         let winner = if now >= self.settled_at && self.defences < DEFENCES_MAX {
@@ -419,7 +427,7 @@ impl Membership {
             if self.rejoin_at.is_none() {
                 self.defences += 1;
             }
-            self.plan_rejoin(now, known.boot.saturating_add(1));
+            self.schedule_rejoin(now, known.boot.saturating_add(1));
             ConflictWinner::Myself
         } else {
             ConflictWinner::Other
@@ -438,16 +446,16 @@ impl Membership {
             return Ok(()); // Meant for another node, or outdated.
         }
         let suspect = foca::Member::new(suspect, incarnation, foca::State::Suspect);
-        let objected = self.foca.apply_many(std::iter::once(suspect), true, &mut self.runtime);
-        objected.map_err(|_| DropReason::Malformed)
+        let refuted = self.foca.apply_many(std::iter::once(suspect), true, &mut self.runtime);
+        refuted.map_err(|_| DropReason::Malformed)
     }
 
     /// Notifies suspected members of the suspicion, each at most once until the next [`Self::send_hellos`].
-    fn tell_suspects(&mut self, out: &mut Vec<Action>) {
+    fn notify_suspects(&mut self, out: &mut Vec<MembershipAction>) {
         let mut suspects = Vec::new();
         for known in self.members.values_mut() {
-            if known.state.liveness == Liveness::Suspect && !known.told {
-                known.told = true;
+            if known.state.liveness == Liveness::Suspect && !known.notified {
+                known.notified = true;
                 suspects.push((known.identity.clone(), known.incarnation));
             }
         }
@@ -462,7 +470,7 @@ impl Membership {
         now: Duration,
         other: Member,
         winner: ConflictWinner,
-        out: &mut Vec<Action>,
+        out: &mut Vec<MembershipAction>,
     ) {
         let reported = self
             .conflict_reported
@@ -470,17 +478,17 @@ impl Membership {
             .is_some_and(|(member, at)| *member == other && now < *at + REPORT_PAUSE);
         if !reported {
             self.conflict_reported = Some((other.clone(), now));
-            out.push(Action::Event(MembershipEvent::NameConflict { other, winner }));
+            out.push(MembershipAction::Event(MembershipEvent::NameConflict { other, winner }));
         }
     }
 
-    fn plan_rejoin(&mut self, now: Duration, boot: u64) {
+    fn schedule_rejoin(&mut self, now: Duration, boot: u64) {
         let earliest = self.rejoined_at.map_or(now, |at| now.max(at + REJOIN_PAUSE));
         let (at, planned) = self.rejoin_at.unwrap_or((earliest, boot));
         self.rejoin_at = Some((at, planned.max(boot)));
     }
 
-    fn rejoin(&mut self, now: Duration, boot: u64, out: &mut Vec<Action>) {
+    fn rejoin(&mut self, now: Duration, boot: u64, out: &mut Vec<MembershipAction>) {
         self.rejoined_at = Some(now);
         let identity = Identity { boot, member: self.foca.identity().member.clone() };
         if let Err(error) = self.foca.change_identity(identity, &mut self.runtime) {
@@ -488,7 +496,7 @@ impl Membership {
         }
         self.connected = false;
         self.hello_at = now;
-        out.push(Action::Event(MembershipEvent::Rejoining));
+        out.push(MembershipAction::Event(MembershipEvent::Rejoining));
     }
 
     fn announce(&mut self, to: Identity) {
@@ -499,7 +507,7 @@ impl Membership {
 
     /// Looks for members at the seeds' addresses. While no member talks to this node, it also tries the addresses
     /// of all members that it considers alive.
-    fn say_hello(&mut self, now: Duration, out: &mut Vec<Action>) {
+    fn send_hellos(&mut self, now: Duration, out: &mut Vec<MembershipAction>) {
         self.hello_at = now + if self.connected { HELLO_MISSING } else { HELLO_ALONE };
         let mut known: BTreeSet<SocketAddr> = BTreeSet::from([self.foca.identity().member.gossip_addr]);
         known.extend(self.foca.iter_members().map(|entry| entry.id().member.gossip_addr));
@@ -514,28 +522,28 @@ impl Membership {
         for to in to {
             self.send(to, &hello, out);
         }
-        self.members.values_mut().for_each(|known| known.told = false);
-        self.tell_suspects(out);
+        self.members.values_mut().for_each(|known| known.notified = false);
+        self.notify_suspects(out);
     }
 
-    fn send(&mut self, to: SocketAddr, body: &Body<'_>, out: &mut Vec<Action>) {
+    fn send(&mut self, to: SocketAddr, body: &Body<'_>, out: &mut Vec<MembershipAction>) {
         let (placement_version, durable) = (self.placement_version, self.durable);
         let payload = Envelope::encode(placement_version, durable, body);
-        out.push(Action::Send { to, packet: self.encryptor.encrypt(self.cluster, &payload) });
+        out.push(MembershipAction::Send { to, packet: self.encryptor.encrypt(self.cluster, &payload) });
     }
 
     /// Processes foca's pending notifications, packets and timers, and rejoins if that is due.
-    fn settle(&mut self, now: Duration, out: &mut Vec<Action>) {
+    fn drain_runtime(&mut self, now: Duration, out: &mut Vec<MembershipAction>) {
         loop {
             while let Some(notification) = self.runtime.to_notify() {
-                self.take_notification(now, notification, out);
+                self.handle_notification(now, notification, out);
             }
             while let Some((to, data)) = self.runtime.to_send() {
                 self.send(to.member.gossip_addr, &Body::Swim(&data), out);
             }
             while let Some((after, timer)) = self.runtime.to_schedule() {
-                self.timers_made += 1;
-                self.timers.push(Reverse((now + after, timer, self.timers_made)));
+                self.timer_sequence += 1;
+                self.timers.push(Reverse((now + after, timer, self.timer_sequence)));
             }
             match self.rejoin_at {
                 Some((at, boot)) if at <= now && !self.left => {
@@ -547,15 +555,15 @@ impl Membership {
         }
         self.refresh(now);
         if !self.left {
-            self.tell_suspects(out);
+            self.notify_suspects(out);
         }
     }
 
-    fn take_notification(
+    fn handle_notification(
         &mut self,
         now: Duration,
         notification: OwnedNotification<Identity>,
-        out: &mut Vec<Action>,
+        out: &mut Vec<MembershipAction>,
     ) {
         let event = match notification {
             OwnedNotification::MemberUp(identity) => MembershipEvent::Up(identity.member),
@@ -574,12 +582,12 @@ impl Membership {
             }
             OwnedNotification::Defunct => {
                 self.connected = false;
-                self.plan_rejoin(now, self.foca.identity().boot.saturating_add(1));
+                self.schedule_rejoin(now, self.foca.identity().boot.saturating_add(1));
                 return;
             }
             OwnedNotification::Rejoin(_) => return,
         };
-        out.push(Action::Event(event));
+        out.push(MembershipAction::Event(event));
     }
 
     /// Updates `members` from foca's list. Foca forgets dead members after a day, and so does this.
@@ -603,7 +611,7 @@ impl Membership {
                     if known.state.liveness != liveness {
                         known.state.liveness = liveness;
                         known.state.since = now;
-                        known.told = false;
+                        known.notified = false;
                     }
                 }
                 _ => {
@@ -611,7 +619,7 @@ impl Membership {
                     let state = MemberState { member, liveness, since: now, placement_version: None };
                     let incarnation = entry.incarnation();
                     let identity = identity.clone();
-                    let known = Known { identity, incarnation, told: false, durable: None, state };
+                    let known = MemberEntry { identity, incarnation, notified: false, durable: None, state };
                     self.members.insert(entry.id().member.id.clone(), known);
                 }
             }
@@ -629,7 +637,7 @@ impl Membership {
 
 /// Whether both identities belong to the same data directory at the same address, so that they cannot be two
 /// running processes.
-fn is_same_home(a: &Identity, b: &Identity) -> bool {
+fn is_same_instance(a: &Identity, b: &Identity) -> bool {
     a.member.generation == b.member.generation && a.member.gossip_addr == b.member.gossip_addr
 }
 

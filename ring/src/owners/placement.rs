@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::records::record::SLOTS_MAX;
-use crate::{ClusterId, Epoch, Generation, Keys, Member, NodeId, ShardRecord, Tenants, Zone};
+use crate::{ApiKeys, ClusterId, Epoch, Generation, Member, NodeId, ShardRecord, TenantConfigs, Zone};
 
 /// Number of virtual nodes that each node has on its zone's ring.
 const VNODES: usize = 256;
@@ -38,14 +38,15 @@ pub struct PlacementMember {
     pub zone: Zone,
     /// The node's share of data relative to the other nodes of its zone. The default is
     /// [`PlacementMember::WEIGHT`]; with 0 the node holds no shards.
-    #[serde(default = "usual_weight")]
+    #[serde(default = "default_weight")]
     pub weight: u32,
     /// Whether the node is active or draining.
     #[serde(default)]
     pub standing: MemberStatus,
     /// The node that this one replaces, and whose position on the zone's ring it takes.
     #[serde(default)]
-    pub stands_for: Option<NodeId>,
+    #[serde(rename = "stands_for")]
+    pub replaces: Option<NodeId>,
 }
 
 /// The status of a member, as set by the operator.
@@ -59,7 +60,7 @@ pub enum MemberStatus {
     Draining,
 }
 
-fn usual_weight() -> u32 {
+fn default_weight() -> u32 {
     PlacementMember::WEIGHT
 }
 
@@ -74,7 +75,7 @@ impl PlacementMember {
 
     /// Creates an active member with the default weight.
     pub fn new(id: NodeId, generation: Generation, zone: Zone) -> Self {
-        Self { id, generation, zone, weight: Self::WEIGHT, standing: MemberStatus::Active, stands_for: None }
+        Self { id, generation, zone, weight: Self::WEIGHT, standing: MemberStatus::Active, replaces: None }
     }
 }
 
@@ -93,10 +94,10 @@ pub struct Placement {
     pub shards: Vec<ShardRecord>,
     /// The tenant settings, from the same version as the member list.
     #[serde(default, with = "shared")]
-    pub tenants: Arc<Tenants>,
+    pub tenants: Arc<TenantConfigs>,
     /// The API keys, from the same version.
     #[serde(default, with = "shared")]
-    pub keys: Arc<Keys>,
+    pub keys: Arc<ApiKeys>,
 }
 
 /// Serde adapter that serialises an `Arc<T>` as a `T`.
@@ -175,9 +176,9 @@ impl Placement {
         }
         let mut zones = zone_rings(&active);
         let counts: Vec<Vec<usize>> =
-            (0..shards).map(|_| share_slots(&mut zones, replication_factor)).collect();
+            (0..shards).map(|_| allocate_zone_slots(&mut zones, replication_factor)).collect();
         let shards = (0..shards).zip(&counts).map(|(shard, counts)| {
-            let slots = zones.iter_mut().zip(counts).flat_map(|(zone, count)| zone.take(shard, *count));
+            let slots = zones.iter_mut().zip(counts).flat_map(|(zone, count)| zone.pick_nodes(shard, *count));
             ShardRecord::stable(Epoch::FIRST, slots.collect())
         });
         let shards = shards.collect();
@@ -214,8 +215,8 @@ impl Placement {
             return Err(PlacementError::Empty);
         }
         let mut ids = BTreeSet::new();
-        if let Some(twin) = self.members.iter().find(|member| !ids.insert(&member.id)) {
-            return Err(PlacementError::DuplicateMember { id: twin.id.clone() });
+        if let Some(duplicate) = self.members.iter().find(|member| !ids.insert(&member.id)) {
+            return Err(PlacementError::DuplicateMember { id: duplicate.id.clone() });
         }
         for (shard, record) in (0_u16..).map(ShardId).zip(&self.shards) {
             self.validate_record(shard, record)?;
@@ -250,7 +251,7 @@ fn check_record(record: &ShardRecord) -> Result<(), &'static str> {
 struct ZoneRing {
     nodes: Vec<NodeId>,
     weights: Vec<usize>,
-    ring: Ring<RingNode, FixedMixer>,
+    ring: Ring<RingNode, StableHasher>,
     /// Slots that the zone has to fill over all shards.
     slots: usize,
     /// Slots that each node fills already.
@@ -263,9 +264,9 @@ fn zone_rings(members: &[&PlacementMember]) -> Vec<ZoneRing> {
         zones.entry(&member.zone).or_default().push(member);
     }
     let rings = zones.into_values().map(|members| {
-        let mut builder = RingBuilder::new(FixedMixer::default()).vnodes(VNODES);
+        let mut builder = RingBuilder::new(StableHasher::default()).vnodes(VNODES);
         for (index, member) in members.iter().enumerate() {
-            let point = RingNode::new(member.stands_for.as_ref().unwrap_or(&member.id), index);
+            let point = RingNode::new(member.replaces.as_ref().unwrap_or(&member.id), index);
             let vnodes = VNODES * member.weight as usize / PlacementMember::WEIGHT as usize;
             builder = builder.weighted_node(point, vnodes.max(1));
         }
@@ -282,7 +283,7 @@ fn zone_rings(members: &[&PlacementMember]) -> Vec<ZoneRing> {
 
 /// Returns how many slots of the next shard each zone fills. Zones with the fewest slots per node go first.
 /// No zone gets a second slot before every zone has its first.
-fn share_slots(zones: &mut [ZoneRing], replication_factor: u8) -> Vec<usize> {
+fn allocate_zone_slots(zones: &mut [ZoneRing], replication_factor: u8) -> Vec<usize> {
     let mut counts = vec![0; zones.len()];
     for _ in 0..replication_factor {
         let with_room = (0..zones.len()).filter(|i| counts[*i] < zones[*i].nodes.len());
@@ -302,15 +303,15 @@ fn share_slots(zones: &mut [ZoneRing], replication_factor: u8) -> Vec<usize> {
 impl ZoneRing {
     /// Chooses `count` nodes for `shard`: in the ring's order those below the fair share, then those
     /// that reach it at most when it is rounded up, then the least loaded.
-    fn take(&mut self, shard: u16, count: usize) -> Vec<NodeId> {
+    fn pick_nodes(&mut self, shard: u16, count: usize) -> Vec<NodeId> {
         let weight: usize = self.weights.iter().sum();
         let shares: Vec<usize> = self.weights.iter().map(|own| self.slots * own).collect();
         let mut candidates: Vec<usize> =
             self.ring.replicas(u64::from(shard)).map(|point| point.index).take(self.nodes.len()).collect();
         // Two nodes have the same ring position if a replaced node holds shards again. The ring then yields
         // only one of them.
-        let without_place = (0..self.nodes.len()).filter(|index| !candidates.contains(index));
-        candidates.extend(without_place.collect::<Vec<_>>());
+        let missing_from_ring = (0..self.nodes.len()).filter(|index| !candidates.contains(index));
+        candidates.extend(missing_from_ring.collect::<Vec<_>>());
         let mut chosen: Vec<usize> = Vec::with_capacity(count);
         while chosen.len() < count {
             let free = || candidates.iter().copied().filter(|index| !chosen.contains(index));
@@ -351,9 +352,9 @@ const RING_SEED: u64 = 0x5361_7475_726e_2052; // "Saturn R"
 
 /// XXH3 over little-endian numbers: the same on every machine and in every release.
 #[derive(Clone, Default)]
-struct FixedMixer(u64);
+struct StableHasher(u64);
 
-impl BuildHasher for FixedMixer {
+impl BuildHasher for StableHasher {
     type Hasher = Self;
 
     fn build_hasher(&self) -> Self {
@@ -361,7 +362,7 @@ impl BuildHasher for FixedMixer {
     }
 }
 
-impl Hasher for FixedMixer {
+impl Hasher for StableHasher {
     fn write(&mut self, bytes: &[u8]) {
         self.0 = xxh3_64_with_seed(bytes, self.0);
     }
@@ -436,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn weights_and_standing_are_respected() {
+    fn weights_and_status_are_respected() {
         let mut members = nodes(9, 3);
         members[0].weight = 200;
         members[1].standing = MemberStatus::Draining;
@@ -446,11 +447,11 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_stands_for_another_gets_just_what_that_had() {
+    fn replacement_node_gets_exactly_the_replaced_nodes_shards() {
         let mut members = nodes(9, 3);
         let before = form(&members, 120, 3);
         let mut new = member("fresh", "zone-1");
-        new.stands_for = Some(members[4].id.clone());
+        new.replaces = Some(members[4].id.clone());
         members[4].standing = MemberStatus::Draining;
         members.push(new.clone());
         let after = form(&members, 120, 3);
@@ -461,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_placed_is_refused() {
+    fn impossible_placements_are_rejected() {
         let form = |members: &[PlacementMember], shards, rf| Placement::form(CLUSTER, members, shards, rf);
         let error = form(&nodes(2, 2), 8, 3).expect_err("two nodes");
         assert_eq!(error, PlacementError::TooFewNodes { nodes: 2, replication_factor: 3 });
@@ -472,7 +473,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_found() {
+    fn validation_detects_damage() {
         let damaged = |change: fn(&mut Placement)| {
             let members = nodes(6, 3);
             let mut placement = form(&members, 8, 3);
@@ -486,7 +487,7 @@ mod tests {
     }
 
     #[test]
-    fn a_placement_survives_its_encodings() {
+    fn placement_round_trips() {
         let placement = form(&nodes(5, 3), 16, 3);
         let bytes = postcard::to_allocvec(&placement).expect("serialises");
         assert_eq!(postcard::from_bytes::<Placement>(&bytes).expect("deserialises"), placement);
@@ -511,7 +512,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn placements_are_valid_balanced_and_order_free(
+        fn placements_are_valid_balanced_and_independent_of_order(
             count in 3_usize..=30, zones in 1_usize..=6, rf in 1_u8..=3, shards in 1_u16..=256, turn in 0_usize..30,
         ) {
             let mut members = nodes(count, zones.min(count));

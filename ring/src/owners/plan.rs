@@ -61,10 +61,10 @@ impl Placement {
 fn plan_shard(
     shard: ShardId,
     now: &ShardRecord,
-    then: &ShardRecord,
+    desired: &ShardRecord,
     zones: &BTreeMap<&NodeId, &Zone>,
 ) -> Vec<PlannedMove> {
-    let replication_factor = u8::try_from(then.slots.len()).unwrap_or(u8::MAX);
+    let replication_factor = u8::try_from(desired.slots.len()).unwrap_or(u8::MAX);
     let mut after = ShardRecord::stable(now.epoch, now.slots.clone());
     if let Some(moving) = &now.moving {
         after.slots[usize::from(moving.slot)].clone_from(&moving.to);
@@ -72,7 +72,7 @@ fn plan_shard(
     if let Some(slots) = after.resized(replication_factor) {
         after.slots = slots;
     }
-    let mut arriving: Vec<&NodeId> = then.slots.iter().cycle().take(after.slots.len()).collect();
+    let mut arriving: Vec<&NodeId> = desired.slots.iter().cycle().take(after.slots.len()).collect();
     let mut leaving: Vec<(u8, NodeId)> = Vec::new();
     for (slot, node) in (0_u8..).zip(&after.slots) {
         match arriving.iter().position(|wanted| *wanted == node) {
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_moves_without_need() {
+    fn balanced_placement_needs_no_moves() {
         assert_eq!(placement(&["a", "b", "c"], 3).plan().expect("enough nodes"), []);
     }
 
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_that_goes_hands_its_slots_to_the_others() {
+    fn draining_zone_hands_its_slots_to_other_zones() {
         let mut placement = placement(&["a", "b", "c"], 2);
         placement.members[0].standing = MemberStatus::Draining;
         placement.members[1].standing = MemberStatus::Draining;
@@ -193,7 +193,7 @@ mod tests {
         let mut placement = placement(&["a", "b", "c"], 1);
         placement.members.push(member("a9", "a"));
         placement.members[0].standing = MemberStatus::Draining;
-        placement.members[3].stands_for = Some(placement.members[0].id.clone());
+        placement.members[3].replaces = Some(placement.members[0].id.clone());
         assert_eq!(carry_out(&mut placement), 96);
         placement.members[0].standing = MemberStatus::Active;
         assert_eq!(carry_out(&mut placement), 48);

@@ -18,7 +18,7 @@ const RESIZED_MAX: usize = 16;
 
 /// A change that the rebalancer proposes for a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Rebalance {
+pub enum RebalanceAction {
     /// Move this slot to this node.
     Begin {
         /// The slot's index in the shard.
@@ -37,10 +37,10 @@ pub enum Rebalance {
 
 impl Placement {
     /// Returns the next batch of shards that can be resized to the replication factor.
-    pub fn shards_to_resize(&self) -> Vec<(ShardId, Rebalance)> {
+    pub fn shards_to_resize(&self) -> Vec<(ShardId, RebalanceAction)> {
         let records = (0..).map(ShardId).zip(&self.shards).filter(|(_, record)| record.moving.is_none());
         let resized = records.filter_map(|(shard, record)| {
-            Some((shard, Rebalance::Resize(record.resized(self.replication_factor)?)))
+            Some((shard, RebalanceAction::Resize(record.resized(self.replication_factor)?)))
         });
         resized.take(RESIZED_MAX).collect()
     }
@@ -51,7 +51,7 @@ impl Placement {
         &self,
         plan: &[PlannedMove],
         is_alive: impl Fn(&NodeId) -> bool,
-    ) -> Vec<(ShardId, Rebalance)> {
+    ) -> Vec<(ShardId, RebalanceAction)> {
         let mut incoming: BTreeMap<&NodeId, usize> = BTreeMap::new();
         for moving in self.shards.iter().filter_map(|record| record.moving.as_ref()) {
             *incoming.entry(&moving.to).or_default() += 1;
@@ -73,7 +73,7 @@ impl Placement {
             if chosen.insert(planned.shard) {
                 *to_node += 1;
                 under_way += 1;
-                let next = Rebalance::Begin { slot: planned.slot, to: planned.to.clone() };
+                let next = RebalanceAction::Begin { slot: planned.slot, to: planned.to.clone() };
                 begun.push((planned.shard, next));
             }
         }
@@ -84,20 +84,20 @@ impl Placement {
     /// placement.
     ///
     /// `desired` is the result of [`Placement::desired`].
-    pub fn moves_to_unstick(
+    pub fn resolve_stuck_moves(
         &self,
         desired: &Self,
         is_gone: impl Fn(&NodeId) -> bool,
-    ) -> Vec<(ShardId, Rebalance)> {
+    ) -> Vec<(ShardId, RebalanceAction)> {
         let records = (0..).map(ShardId).zip(self.shards.iter().zip(&desired.shards));
         let unstuck = records.filter_map(|(shard, (record, wanted))| {
             let moving = record.moving.as_ref()?;
             let is_gone = is_gone(&moving.to);
             match moving.step {
                 MoveStep::Begun if is_gone || !wanted.slots.contains(&moving.to) => {
-                    Some((shard, Rebalance::Abort))
+                    Some((shard, RebalanceAction::Abort))
                 }
-                MoveStep::Activated if is_gone => Some((shard, Rebalance::Finish)),
+                MoveStep::Activated if is_gone => Some((shard, RebalanceAction::Finish)),
                 MoveStep::Begun | MoveStep::Activated => None,
             }
         });
@@ -110,9 +110,9 @@ mod tests {
     use super::*;
     use crate::testing::{member, placement};
 
-    fn begin_all(placement: &mut Placement, steps: Vec<(ShardId, Rebalance)>) {
+    fn begin_all(placement: &mut Placement, steps: Vec<(ShardId, RebalanceAction)>) {
         for (shard, step) in steps {
-            let Rebalance::Begin { slot, to } = step else { panic!("{step:?}") };
+            let RebalanceAction::Begin { slot, to } = step else { panic!("{step:?}") };
             let record = &mut placement.shards[usize::from(shard.0)];
             *record = record.begin(slot, &to).expect("begins");
         }
@@ -124,8 +124,9 @@ mod tests {
         placement.members.push(member("a9", "a"));
         let plan = placement.plan().expect("enough nodes");
         let target = member("a9", "a").id;
-        let sent = |steps: &[(ShardId, Rebalance)]| {
-            let to_target = |step: &Rebalance| matches!(step, Rebalance::Begin { to, .. } if *to == target);
+        let sent = |steps: &[(ShardId, RebalanceAction)]| {
+            let to_target =
+                |step: &RebalanceAction| matches!(step, RebalanceAction::Begin { to, .. } if *to == target);
             steps.iter().filter(|(_, step)| to_target(step)).count()
         };
         let begun = placement.moves_to_begin(&plan, |_| true);
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_moves_to_a_node_that_is_down_and_what_moves_off_one_goes_first() {
+    fn no_moves_to_down_nodes_and_moves_from_them_go_first() {
         let mut placement = placement(&["a", "b", "c"], 3);
         placement.members.push(member("a9", "a"));
         let plan = placement.plan().expect("enough nodes");
@@ -174,7 +175,7 @@ mod tests {
         placement.members.push(member("a9", "a"));
         let plan = placement.plan().expect("enough nodes");
         let begun = placement.moves_to_begin(&plan, |node| node.as_str() != "a2");
-        let to_target = |(_, step): &&(ShardId, Rebalance)| matches!(step, Rebalance::Begin { to, .. } if to.as_str() == "a9");
+        let to_target = |(_, step): &&(ShardId, RebalanceAction)| matches!(step, RebalanceAction::Begin { to, .. } if to.as_str() == "a9");
         let shards: Vec<ShardId> = begun.iter().filter(to_target).map(|(shard, _)| *shard).collect();
         begin_all(&mut placement, begun);
         let record = &mut placement.shards[usize::from(shards[1].0)];
@@ -183,26 +184,26 @@ mod tests {
         (placement, shards[0], shards[1])
     }
 
-    fn unstuck(placement: &Placement, gone: &str) -> BTreeMap<ShardId, Rebalance> {
+    fn unstuck(placement: &Placement, gone: &str) -> BTreeMap<ShardId, RebalanceAction> {
         let desired = placement.desired().expect("enough nodes");
-        placement.moves_to_unstick(&desired, |node| node.as_str() == gone).into_iter().collect()
+        placement.resolve_stuck_moves(&desired, |node| node.as_str() == gone).into_iter().collect()
     }
 
     #[test]
-    fn a_move_to_a_lost_node_is_given_up_before_it_is_read_from_and_finished_after() {
+    fn move_to_lost_node_is_aborted_if_begun_and_finished_if_activated() {
         let (placement, begun, activated) = begun_and_activated();
         assert_eq!(unstuck(&placement, "nobody"), BTreeMap::new());
         let unstuck = unstuck(&placement, "a9");
-        assert_eq!(unstuck[&begun], Rebalance::Abort);
-        assert_eq!(unstuck[&activated], Rebalance::Finish);
+        assert_eq!(unstuck[&begun], RebalanceAction::Abort);
+        assert_eq!(unstuck[&activated], RebalanceAction::Finish);
     }
 
     #[test]
-    fn a_move_to_a_node_that_is_not_wanted_any_more_is_given_up_but_not_once_it_is_read_from() {
+    fn move_to_unwanted_node_is_aborted_unless_activated() {
         let (mut placement, begun, activated) = begun_and_activated();
         placement.members.retain(|known| known.id.as_str() != "a9");
         let unstuck = unstuck(&placement, "nobody");
-        assert_eq!(unstuck[&begun], Rebalance::Abort);
+        assert_eq!(unstuck[&begun], RebalanceAction::Abort);
         assert_eq!(unstuck.get(&activated), None);
     }
 }

@@ -27,7 +27,7 @@ pub struct Survivor {
 
 /// The plan for a recovered cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Recovery {
+pub struct RecoveryPlan {
     /// The id of the former cluster.
     pub former: ClusterId,
     /// Its first placement. Versions and epochs continue those of the former cluster, because the storage counts deletions by epoch.
@@ -46,7 +46,7 @@ pub struct Recovery {
     pub member_list_lacks_quorum: bool,
 }
 
-impl Recovery {
+impl RecoveryPlan {
     /// Plans the cluster `cluster`. Returns `None` if none of `survivors` is a member.
     pub fn plan(cluster: ClusterId, survivors: &[Survivor]) -> Option<Self> {
         let latest = survivors.iter().max_by_key(|survivor| survivor.placement.version)?;
@@ -144,8 +144,9 @@ mod tests {
         Survivor { id, generation, placement: placement.clone(), applied: BTreeMap::new() }
     }
 
-    fn plan(survivors: &[Survivor]) -> Recovery {
-        let recovery = Recovery::plan(ClusterId(Uuid::from_u128(77)), survivors).expect("there are members");
+    fn plan(survivors: &[Survivor]) -> RecoveryPlan {
+        let recovery =
+            RecoveryPlan::plan(ClusterId(Uuid::from_u128(77)), survivors).expect("there are members");
         recovery.placement.validate().expect("valid");
         recovery.placement.plan().expect("there are enough nodes for the replication factor");
         recovery

@@ -18,7 +18,7 @@ const ORDER_SEED: u64 = 0x5361_7475_726e_2053; // "Saturn S"
 /// A tenant's shuffle shard size: the number of shards that it uses. 0 means all shards, which is the
 /// default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Spread {
+pub struct ShuffleShardSize {
     /// The number of shards that receive writes.
     pub written: u16,
     /// The number of shards that queries read: at least as many as were ever written to, until those samples have
@@ -28,42 +28,42 @@ pub struct Spread {
 
 /// The set of shards that a tenant uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Subset {
+pub struct ShuffleShard {
     /// Number of shards in the cluster.
     shards: u16,
     /// The selected shards in the tenant's order, or `None` for all shards.
-    chosen: Option<Vec<ShardId>>,
+    selected: Option<Vec<ShardId>>,
 }
 
-impl Spread {
+impl ShuffleShardSize {
     /// Whether queries read at least the shards that writes use.
     pub fn is_valid(self) -> bool {
         self.read == 0 || (self.written != 0 && self.written <= self.read)
     }
 }
 
-impl Subset {
+impl ShuffleShard {
     /// Selects the tenant's first `size` shards in a cluster of `shards`. Selects all shards if `size` is 0
     /// or at least `shards`.
-    pub fn of(tenant: &TenantId, size: u16, shards: u16) -> Self {
+    pub fn for_tenant(tenant: &TenantId, size: u16, shards: u16) -> Self {
         if size == 0 || size >= shards {
-            return Self { shards, chosen: None };
+            return Self { shards, selected: None };
         }
         let mut order: Vec<(u64, ShardId)> =
             (0..shards).map(ShardId).map(|shard| (score(tenant, shard), shard)).collect();
         order.sort_unstable();
         Self {
             shards,
-            chosen: Some(order.into_iter().take(usize::from(size)).map(|(_, shard)| shard).collect()),
+            selected: Some(order.into_iter().take(usize::from(size)).map(|(_, shard)| shard).collect()),
         }
     }
 
     /// The shard of a series. If a subset grows by one shard, a fair share of the series moves to it, and the
     /// others stay. All series may move if the subset becomes, or was, all shards.
     pub fn shard_of(&self, fingerprint: Fingerprint) -> ShardId {
-        match &self.chosen {
+        match &self.selected {
             None => fingerprint.shard(self.shards),
-            Some(chosen) => chosen[jump(low_half(fingerprint), chosen.len())],
+            Some(selected) => selected[jump_hash(low_half(fingerprint), selected.len())],
         }
     }
 
@@ -74,7 +74,7 @@ impl Subset {
 
     /// Returns the number of shards in the set.
     pub fn len(&self) -> usize {
-        self.chosen.as_ref().map_or(usize::from(self.shards), Vec::len)
+        self.selected.as_ref().map_or(usize::from(self.shards), Vec::len)
     }
 
     /// Returns whether the set is empty, which happens only in a cluster without shards.
@@ -84,12 +84,12 @@ impl Subset {
 
     /// Returns whether the set contains `shard`.
     pub fn contains(&self, shard: ShardId) -> bool {
-        self.chosen.as_ref().map_or(shard.0 < self.shards, |chosen| chosen.contains(&shard))
+        self.selected.as_ref().map_or(shard.0 < self.shards, |selected| selected.contains(&shard))
     }
 
     /// Returns the shard ids in ascending order.
     pub fn ids(&self) -> Vec<ShardId> {
-        let mut ids = self.chosen.clone().unwrap_or_else(|| (0..self.shards).map(ShardId).collect());
+        let mut ids = self.selected.clone().unwrap_or_else(|| (0..self.shards).map(ShardId).collect());
         ids.sort_unstable();
         ids
     }
@@ -110,7 +110,7 @@ fn low_half(fingerprint: Fingerprint) -> u64 {
 }
 
 /// Jump consistent hash (Lamping and Veach, 2014): a bucket below `buckets`, which is not 0.
-fn jump(mut key: u64, buckets: usize) -> usize {
+fn jump_hash(mut key: u64, buckets: usize) -> usize {
     let (mut bucket, mut next) = (0_u64, 0_u64);
     while next < buckets as u64 {
         bucket = next;
@@ -132,14 +132,14 @@ mod tests {
         TenantId::new(name).expect("valid")
     }
 
-    fn ids(subset: &Subset) -> BTreeSet<u16> {
+    fn ids(subset: &ShuffleShard) -> BTreeSet<u16> {
         subset.ids().into_iter().map(|shard| shard.0).collect()
     }
 
     proptest! {
         #[test]
         fn a_larger_subset_contains_a_smaller_one(name in "[a-z0-9]{1,9}", shards in 1_u16..300, size in 1_u16..310) {
-            let of = |size| Subset::of(&tenant(&name), size, shards);
+            let of = |size| ShuffleShard::for_tenant(&tenant(&name), size, shards);
             let (small, large) = (of(size), of(size + 1));
             prop_assert!(ids(&small).is_subset(&ids(&large)));
             prop_assert_eq!(small.len(), usize::from(size.min(shards)));
@@ -151,11 +151,11 @@ mod tests {
 
         #[test]
         fn series_go_to_shards_of_the_subset(name in "[a-z0-9]{1,9}", fingerprint in any::<u128>(), size in 0_u16..20) {
-            let subset = Subset::of(&tenant(&name), size, 16);
+            let subset = ShuffleShard::for_tenant(&tenant(&name), size, 16);
             let fingerprint = Fingerprint(fingerprint);
             prop_assert!(subset.contains(subset.shard_of(fingerprint)));
             // A subset that grows moves series to its new shard only.
-            let grown = Subset::of(&tenant(&name), size + 1, 16);
+            let grown = ShuffleShard::for_tenant(&tenant(&name), size + 1, 16);
             if (1..15).contains(&size) && subset.shard_of(fingerprint) != grown.shard_of(fingerprint) {
                 prop_assert!(!subset.contains(grown.shard_of(fingerprint)));
             }
@@ -170,14 +170,14 @@ mod tests {
         let (shards, size, tenants) = (64, 8, 4000);
         let mut load = vec![0_usize; usize::from(shards)];
         for number in 0..tenants {
-            for shard in Subset::of(&tenant(&format!("tenant-{number}")), size, shards).ids() {
+            for shard in ShuffleShard::for_tenant(&tenant(&format!("tenant-{number}")), size, shards).ids() {
                 load[usize::from(shard.0)] += 1;
             }
         }
         // 500 each; the standard deviation is 21.
         assert!(load.iter().all(|count| (400..=600).contains(count)), "{load:?}");
 
-        let subset = Subset::of(&tenant("demo"), size, shards);
+        let subset = ShuffleShard::for_tenant(&tenant("demo"), size, shards);
         let mut series = BTreeMap::<ShardId, usize>::new();
         for number in 0..8000 {
             let fingerprint = Fingerprint::of(&tenant("demo"), &number.to_string());
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn two_tenants_seldom_share_most_of_their_shards() {
         let subsets: Vec<BTreeSet<u16>> =
-            (0..100).map(|n| ids(&Subset::of(&tenant(&format!("t{n}")), 4, 64))).collect();
+            (0..100).map(|n| ids(&ShuffleShard::for_tenant(&tenant(&format!("t{n}")), 4, 64))).collect();
         let shared = |a: &BTreeSet<u16>, b: &BTreeSet<u16>| a.intersection(b).count();
         let pairs = (0..100).flat_map(|a| (0..a).map(move |b| (a, b)));
         let much = pairs.filter(|(a, b)| shared(&subsets[*a], &subsets[*b]) >= 3).count();
@@ -200,10 +200,10 @@ mod tests {
     }
 
     #[test]
-    fn orders_and_places_are_pinned() {
+    fn shard_order_and_series_assignment_are_pinned() {
         // Series that were written must be found by every later version.
-        let of = |size| Subset::of(&tenant("demo"), size, 64);
-        let order: Vec<u16> = of(6).chosen.expect("not all").iter().map(|shard| shard.0).collect();
+        let of = |size| ShuffleShard::for_tenant(&tenant("demo"), size, 64);
+        let order: Vec<u16> = of(6).selected.expect("not all").iter().map(|shard| shard.0).collect();
         assert_eq!(order, PINNED_ORDER);
         let fingerprints = [0, 1, u128::MAX, 0x0123_4567_89ab_cdef << 3].map(Fingerprint);
         assert_eq!(fingerprints.map(|fingerprint| of(6).shard_of(fingerprint).0), PINNED_SHARDS);
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn reads_cover_writes() {
-        let spread = |written, read| Spread { written, read };
+        let spread = |written, read| ShuffleShardSize { written, read };
         for valid in [(0, 0), (5, 0), (5, 5), (5, 9)] {
             assert!(spread(valid.0, valid.1).is_valid(), "{valid:?}");
         }

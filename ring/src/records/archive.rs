@@ -70,7 +70,7 @@ pub struct ArchiveDeletion {
 
 impl ArchiveDeletion {
     /// The key prefix of tombstone entries in the shard store.
-    pub const ROWS: &str = "archive/deletions/";
+    pub const KEY_PREFIX: &str = "archive/deletions/";
 
     /// Its key in [`ArchiveIndex::deletions`].
     pub fn key(&self) -> String {
@@ -123,7 +123,7 @@ pub struct ArchiveCatalogue {
 
 impl ArchiveCatalogue {
     /// Returns the name prefix of a shard's catalogues. The last catalogue under it is the current one.
-    pub fn folder(shard: ShardId) -> String {
+    pub fn prefix(shard: ShardId) -> String {
         format!("shards/{:04}/catalogue", shard.0)
     }
 }
@@ -131,7 +131,7 @@ impl ArchiveCatalogue {
 impl ArchiveIndex {
     /// The key of the shard store entry that holds [`ArchiveIndex::listed`](#structfield.listed). Every group
     /// with an archive has this entry.
-    pub const LISTED_ROW: &str = "archive/listed";
+    pub const LISTED_KEY: &str = "archive/listed";
 
     /// Returns the revision of the latest change.
     pub fn revision(&self) -> u64 {
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_listed_may_go() {
+    fn only_catalogued_objects_allow_eviction() {
         let object = |name: &str, revision| ArchivedObject {
             name: name.into(),
             revision,

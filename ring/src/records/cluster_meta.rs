@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::records::keys;
 use crate::{
-    Generation, KeyChange, KeyError, Keys, MemberStatus, NodeId, Placement, PlacementMember, TenantChanges,
-    Tenants,
+    ApiKeys, Generation, KeyChange, KeyError, MemberStatus, NodeId, Placement, PlacementMember,
+    TenantChanges, TenantConfigs,
 };
 
 /// Number of changes of the member list that are kept.
@@ -32,13 +32,13 @@ pub struct ClusterMeta {
     pub history: VecDeque<ClusterChange>,
     /// The metadata version that all members support. Version 1 has no field for it.
     #[serde(skip)]
-    pub speaks: u32,
+    pub metadata_version: u32,
     /// The tenant settings, since metadata version 2.
     #[serde(skip)]
-    pub tenants: Arc<Tenants>,
+    pub tenants: Arc<TenantConfigs>,
     /// The API keys, since metadata version 3.
     #[serde(skip)]
-    pub keys: Arc<Keys>,
+    pub keys: Arc<ApiKeys>,
 }
 
 /// An entry in the history of the cluster metadata.
@@ -49,7 +49,8 @@ pub struct ClusterChange {
     /// The member list's version after the change.
     pub version: u64,
     /// Human-readable description.
-    pub what: String,
+    #[serde(rename = "what")]
+    pub description: String,
 }
 
 /// A proposed change of the cluster metadata, with its timestamp.
@@ -65,7 +66,8 @@ pub struct ClusterCommand {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
     /// The first member list. Changes nothing if there already is one.
-    Found {
+    #[serde(rename = "Found")]
+    Bootstrap {
         /// Number of slots of each shard.
         replication_factor: u8,
         /// The members.
@@ -74,7 +76,8 @@ pub enum MemberChange {
     /// A node joins, or a member reports a new zone or weight.
     Register(PlacementMember),
     /// A node is drained, or gets its share of shards again.
-    Stand(NodeId, MemberStatus),
+    #[serde(rename = "Stand")]
+    SetStatus(NodeId, MemberStatus),
     /// One node takes the place of another, which is drained.
     Replace {
         /// The node to drain.
@@ -83,7 +86,8 @@ pub enum MemberChange {
         new: NodeId,
     },
     /// Removes a node from the cluster.
-    Forget(NodeId),
+    #[serde(rename = "Forget")]
+    Remove(NodeId),
     /// Pauses or resumes rebalancing.
     Pause(bool),
     /// A member's disk lost acknowledged data, including its Raft logs. From now on it is another voter, and
@@ -97,10 +101,12 @@ pub enum MemberChange {
         generation: Generation,
     },
     /// Raises the metadata version, once all members support it. From then on that version may be written.
-    Speak(u32),
+    #[serde(rename = "Speak")]
+    SetMetadataVersion(u32),
     /// Initialises the tenant settings from the flags of a node. Changes nothing if they are already
     /// initialised.
-    DecideTenants(Tenants),
+    #[serde(rename = "DecideTenants")]
+    InitTenants(TenantConfigs),
     /// New settings of a tenant, or new defaults.
     SetTenant {
         /// The tenant, or `None` for the defaults.
@@ -110,13 +116,15 @@ pub enum MemberChange {
     },
     /// Enough nodes have this version of the member list, and so query the new shards of each tenant: writes may
     /// go there.
-    UseSpreads(u64),
+    #[serde(rename = "UseSpreads")]
+    ApplyShardSizes(u64),
     /// Queries stop reading shards in which a tenant's samples have expired.
     NarrowReads,
     /// The API key of this id is created or changed.
     ChangeKey(String, KeyChange),
     /// Changes the replication factor. Shards follow one by one.
-    Replicate(u8),
+    #[serde(rename = "Replicate")]
+    SetReplicationFactor(u8),
     /// New ingest settings of a tenant, or of all that have none.
     SetIngest(Option<TenantId>, String),
 }
@@ -149,7 +157,8 @@ pub enum MemberError {
     NotDrained(NodeId),
     /// A node cannot replace itself.
     #[error("{0} cannot replace itself")]
-    Itself(NodeId),
+    #[serde(rename = "Itself")]
+    SelfReplacement(NodeId),
     /// The change of an API key is invalid.
     #[error(transparent)]
     Key(#[from] KeyError),
@@ -170,10 +179,10 @@ impl ClusterMeta {
     /// If it is invalid; then nothing changes. Every replica returns the same error.
     pub fn apply(&mut self, command: ClusterCommand) -> Result<(), MemberError> {
         let ClusterCommand { at_ms, change } = command;
-        let Some(what) = self.change(at_ms, change)? else { return Ok(()) };
+        let Some(description) = self.change(at_ms, change)? else { return Ok(()) };
         self.version += 1;
         self.members.sort();
-        self.history.push_back(ClusterChange { at_ms, version: self.version, what });
+        self.history.push_back(ClusterChange { at_ms, version: self.version, description });
         while self.history.len() > HISTORY_MAX {
             self.history.pop_front();
         }
@@ -188,43 +197,43 @@ impl ClusterMeta {
     /// Applies a change. Returns its description, or `None` if nothing changed.
     fn change(&mut self, at_ms: i64, change: MemberChange) -> Result<Option<String>, MemberError> {
         match change {
-            MemberChange::Found { replication_factor, members } => {
+            MemberChange::Bootstrap { replication_factor, members } => {
                 if self.version > 0 {
                     return Ok(None);
                 }
-                let what = format!("formed with {} nodes", members.len());
+                let description = format!("formed with {} nodes", members.len());
                 (self.replication_factor, self.members) = (replication_factor, members);
-                Ok(Some(what))
+                Ok(Some(description))
             }
             MemberChange::Register(member) => self.register(member),
-            MemberChange::Stand(id, standing) => {
+            MemberChange::SetStatus(id, status) => {
                 let mut members = self.members.clone();
                 let member = find(&mut members, &id)?;
-                if member.standing == standing {
+                if member.standing == status {
                     return Ok(None);
                 }
-                member.standing = standing;
-                self.adopt(members)?;
-                let verb = if standing == MemberStatus::Draining { "drained" } else { "undrained" };
+                member.standing = status;
+                self.set_members(members)?;
+                let verb = if status == MemberStatus::Draining { "drained" } else { "undrained" };
                 Ok(Some(format!("{id} is {verb}")))
             }
             MemberChange::Replace { old, new } => {
                 if old == new {
-                    return Err(MemberError::Itself(old));
+                    return Err(MemberError::SelfReplacement(old));
                 }
                 let mut members = self.members.clone();
                 let leaving = find(&mut members, &old)?;
                 leaving.standing = MemberStatus::Draining;
-                let place = leaving.stands_for.clone().unwrap_or_else(|| old.clone());
+                let replaced = leaving.replaces.clone().unwrap_or_else(|| old.clone());
                 let zone = leaving.zone.clone();
                 let coming = find(&mut members, &new)?;
-                (coming.standing, coming.stands_for) = (MemberStatus::Active, Some(place));
+                (coming.standing, coming.replaces) = (MemberStatus::Active, Some(replaced));
                 let same_zone = coming.zone == zone;
-                self.adopt(members)?;
+                self.set_members(members)?;
                 let note = if same_zone { "" } else { ", from another zone" };
                 Ok(Some(format!("{old} was replaced by {new}{note}")))
             }
-            MemberChange::Forget(id) => {
+            MemberChange::Remove(id) => {
                 let mut members = self.members.clone();
                 if find(&mut members, &id)?.standing == MemberStatus::Active {
                     return Err(MemberError::NotDrained(id));
@@ -240,12 +249,12 @@ impl ClusterMeta {
                 self.is_paused = is_paused;
                 Ok(Some(if is_paused { "rebalancing is paused" } else { "rebalancing is resumed" }.into()))
             }
-            MemberChange::Speak(level) => {
-                if level <= self.speaks {
+            MemberChange::SetMetadataVersion(metadata_version) => {
+                if metadata_version <= self.metadata_version {
                     return Ok(None);
                 }
-                self.speaks = level;
-                Ok(Some(format!("all members use metadata level {level}")))
+                self.metadata_version = metadata_version;
+                Ok(Some(format!("all members use metadata level {metadata_version}")))
             }
             MemberChange::Renew { id, former, generation } => {
                 let member = find(&mut self.members, &id)?;
@@ -261,8 +270,8 @@ impl ClusterMeta {
             MemberChange::ChangeKey(id, change) => {
                 Ok(keys::change(Arc::make_mut(&mut self.keys), &id, change)?)
             }
-            MemberChange::Replicate(to) => self.replicate(to),
-            about_tenants => Ok(self.change_tenants(at_ms, about_tenants)),
+            MemberChange::SetReplicationFactor(to) => self.set_replication_factor(to),
+            tenant_change => Ok(self.change_tenants(at_ms, tenant_change)),
         }
     }
 
@@ -271,19 +280,19 @@ impl ClusterMeta {
         let version = self.version + 1;
         let tenants = Arc::make_mut(&mut self.tenants);
         match change {
-            MemberChange::DecideTenants(decided) if !tenants.is_decided() => {
+            MemberChange::InitTenants(decided) if !tenants.is_initialized() => {
                 *tenants = decided;
                 Some("the cluster now decides the tenant settings".into())
             }
             MemberChange::SetTenant { tenant, changes } => tenants.set(tenant.as_ref(), &changes, version),
             MemberChange::SetIngest(tenant, text) => tenants.set_ingest(tenant.as_ref(), text),
-            MemberChange::UseSpreads(widened) => tenants.use_spreads(widened, at_ms),
-            MemberChange::NarrowReads => tenants.narrow(at_ms),
+            MemberChange::ApplyShardSizes(widened) => tenants.apply_shard_sizes(widened, at_ms),
+            MemberChange::NarrowReads => tenants.narrow_reads(at_ms),
             _ => None,
         }
     }
 
-    fn replicate(&mut self, to: u8) -> Result<Option<String>, MemberError> {
+    fn set_replication_factor(&mut self, to: u8) -> Result<Option<String>, MemberError> {
         let from = self.replication_factor;
         if from == to {
             return Ok(None);
@@ -291,16 +300,16 @@ impl ClusterMeta {
         if [from, to].iter().any(|factor| !REPLICATION_FACTORS.contains(factor)) {
             return Err(MemberError::ReplicationFactor { from, to });
         }
-        Self::check_room(&self.members, to)?;
+        Self::check_enough_nodes(&self.members, to)?;
         self.replication_factor = to;
         Ok(Some(format!("the replication factor is {to} instead of {from}")))
     }
 
     fn register(&mut self, new: PlacementMember) -> Result<Option<String>, MemberError> {
         let Some(known) = self.members.iter_mut().find(|member| member.id == new.id) else {
-            let what = format!("{} of zone {} joined", new.id, new.zone);
+            let description = format!("{} of zone {} joined", new.id, new.zone);
             self.members.push(new);
-            return Ok(Some(what));
+            return Ok(Some(description));
         };
         if known.generation != new.generation {
             return Err(MemberError::OtherGeneration(new.id));
@@ -308,20 +317,20 @@ impl ClusterMeta {
         if (&known.zone, known.weight) == (&new.zone, new.weight) {
             return Ok(None);
         }
-        let what = format!("{} now has zone {} and weight {}", new.id, new.zone, new.weight);
+        let description = format!("{} now has zone {} and weight {}", new.id, new.zone, new.weight);
         (known.zone, known.weight) = (new.zone, new.weight);
-        Ok(Some(what))
+        Ok(Some(description))
     }
 
     /// Adopts a changed list if enough nodes remain.
-    fn adopt(&mut self, members: Vec<PlacementMember>) -> Result<(), MemberError> {
-        Self::check_room(&members, self.replication_factor)?;
+    fn set_members(&mut self, members: Vec<PlacementMember>) -> Result<(), MemberError> {
+        Self::check_enough_nodes(&members, self.replication_factor)?;
         self.members = members;
         Ok(())
     }
 
     /// Each replica of a shard needs a node of its own.
-    fn check_room(members: &[PlacementMember], replication_factor: u8) -> Result<(), MemberError> {
+    fn check_enough_nodes(members: &[PlacementMember], replication_factor: u8) -> Result<(), MemberError> {
         let left = members.iter().filter(|member| member.holds_shards()).count();
         let is_enough = left >= usize::from(replication_factor);
         is_enough.then_some(()).ok_or(MemberError::TooFewNodes { left, replication_factor })
@@ -340,16 +349,19 @@ impl Placement {
         let mut sorted: Vec<&PlacementMember> = members.iter().collect();
         sorted.sort_by_key(|member| (member.standing, &member.id));
         let mut metadata_voters: Vec<&PlacementMember> = Vec::new();
-        let seats = match sorted.iter().filter(|member| member.standing == MemberStatus::Active).count() {
-            0 => sorted.len().min(COUNCIL_MAX),
-            active => active.min(COUNCIL_MAX),
+        let voter_count = match sorted.iter().filter(|member| member.standing == MemberStatus::Active).count()
+        {
+            0 => sorted.len().min(METADATA_VOTERS_MAX),
+            active => active.min(METADATA_VOTERS_MAX),
         };
         // An even number tolerates no more failures than the odd one below.
-        let seats = if seats % 2 == 0 { seats.saturating_sub(1).max(1) } else { seats };
-        while metadata_voters.len() < seats {
-            let seated = |zone| metadata_voters.iter().filter(|member| member.zone == zone).count();
+        let voter_count =
+            if voter_count % 2 == 0 { voter_count.saturating_sub(1).max(1) } else { voter_count };
+        while metadata_voters.len() < voter_count {
+            let voters_in_zone = |zone| metadata_voters.iter().filter(|member| member.zone == zone).count();
             let free = sorted.iter().filter(|member| !metadata_voters.contains(member));
-            let next = free.min_by_key(|member| (member.standing, seated(member.zone.clone()), &member.id));
+            let next =
+                free.min_by_key(|member| (member.standing, voters_in_zone(member.zone.clone()), &member.id));
             metadata_voters.push(next.expect("there are at least as many members as seats"));
         }
         let mut ids: Vec<NodeId> = metadata_voters.into_iter().map(|member| member.id.clone()).collect();
@@ -359,7 +371,7 @@ impl Placement {
 }
 
 /// Maximum number of metadata voters: two of them may fail.
-const COUNCIL_MAX: usize = 5;
+const METADATA_VOTERS_MAX: usize = 5;
 
 #[cfg(test)]
 mod tests {
@@ -371,7 +383,7 @@ mod tests {
     fn cluster(members: &[(&str, &str)]) -> ClusterMeta {
         let mut meta = ClusterMeta::default();
         let members = members.iter().map(|(name, zone)| member(name, zone)).collect();
-        meta.apply(at(MemberChange::Found { replication_factor: 3, members })).expect("founds");
+        meta.apply(at(MemberChange::Bootstrap { replication_factor: 3, members })).expect("founds");
         meta
     }
 
@@ -380,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_whose_disk_lost_something_is_another_one() {
+    fn member_that_lost_data_gets_a_new_generation() {
         let mut meta = cluster(&[("a", "x"), ("b", "y"), ("c", "z")]);
         let generation = |number| Generation(Uuid::from_u128(number));
         let renew = |former, new| MemberChange::Renew {
@@ -400,37 +412,37 @@ mod tests {
     fn the_replication_factor_changes_if_there_are_nodes_for_it() {
         let mut meta = cluster(&[("a", "x"), ("b", "y"), ("c", "z")]);
         let too_few = MemberError::TooFewNodes { left: 3, replication_factor: 5 };
-        assert_eq!(meta.apply(at(MemberChange::Replicate(5))), Err(too_few));
+        assert_eq!(meta.apply(at(MemberChange::SetReplicationFactor(5))), Err(too_few));
         let even = MemberError::ReplicationFactor { from: 3, to: 2 };
-        assert_eq!(meta.apply(at(MemberChange::Replicate(2))), Err(even));
-        meta.apply(at(MemberChange::Replicate(3))).expect("nothing changes");
+        assert_eq!(meta.apply(at(MemberChange::SetReplicationFactor(2))), Err(even));
+        meta.apply(at(MemberChange::SetReplicationFactor(3))).expect("nothing changes");
         assert_eq!(meta.version, 1);
-        meta.apply(at(MemberChange::Replicate(1))).expect("possible");
+        meta.apply(at(MemberChange::SetReplicationFactor(1))).expect("possible");
         assert_eq!((meta.version, meta.replication_factor), (2, 1));
     }
 
     #[test]
-    fn members_come_and_go() {
+    fn members_join_drain_and_leave() {
         let mut meta = cluster(&[("a", "x"), ("b", "y"), ("c", "z")]);
         let mut apply = |change| meta.apply(at(change));
         let too_few = MemberError::TooFewNodes { left: 2, replication_factor: 3 };
-        assert_eq!(apply(MemberChange::Stand(node("a"), MemberStatus::Draining)), Err(too_few));
+        assert_eq!(apply(MemberChange::SetStatus(node("a"), MemberStatus::Draining)), Err(too_few));
         apply(MemberChange::Register(member("d", "x"))).expect("joins");
         apply(MemberChange::Register(member("d", "x"))).expect("says nothing new");
         let stranger = PlacementMember { generation: Generation(Uuid::max()), ..member("d", "x") };
         assert_eq!(apply(MemberChange::Register(stranger)), Err(MemberError::OtherGeneration(node("d"))));
-        assert_eq!(apply(MemberChange::Forget(node("a"))), Err(MemberError::NotDrained(node("a"))));
+        assert_eq!(apply(MemberChange::Remove(node("a"))), Err(MemberError::NotDrained(node("a"))));
         apply(MemberChange::Replace { old: node("a"), new: node("d") }).expect("replaces");
         assert_eq!(
-            apply(MemberChange::Stand(node("e"), MemberStatus::Active)),
+            apply(MemberChange::SetStatus(node("e"), MemberStatus::Active)),
             Err(MemberError::NoSuchMember(node("e")))
         );
-        apply(MemberChange::Forget(node("a"))).expect("forgets");
+        apply(MemberChange::Remove(node("a"))).expect("forgets");
         let moved = PlacementMember { weight: 50, ..member("b", "w") };
         apply(MemberChange::Register(moved)).expect("changes its zone");
         assert_eq!((meta.version, meta.members.len()), (5, 3));
-        assert_eq!(meta.member(&node("d")).expect("there").stands_for, Some(node("a")));
-        let words: Vec<&str> = meta.history.iter().map(|change| change.what.as_str()).collect();
+        assert_eq!(meta.member(&node("d")).expect("there").replaces, Some(node("a")));
+        let words: Vec<&str> = meta.history.iter().map(|change| change.description.as_str()).collect();
         assert_eq!(
             words,
             [

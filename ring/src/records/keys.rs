@@ -20,7 +20,7 @@ pub type SecretDigest = [u8; 32];
 /// A permission that a credential can grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Scope {
+pub enum AccessScope {
     /// Query samples and metadata.
     Read,
     /// Send samples.
@@ -31,7 +31,7 @@ pub enum Scope {
     Admin,
 }
 
-impl Scope {
+impl AccessScope {
     /// All scopes.
     pub const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Rules, Self::Admin];
 
@@ -46,7 +46,7 @@ impl Scope {
     }
 
     /// Returns the scope with this name.
-    pub fn named(name: &str) -> Option<Self> {
+    pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|scope| scope.name() == name)
     }
 }
@@ -55,7 +55,7 @@ impl Scope {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     /// The granted scopes.
-    pub scopes: BTreeSet<Scope>,
+    pub scopes: BTreeSet<AccessScope>,
     /// The tenants, or `None` for all tenants.
     pub tenants: Option<BTreeSet<TenantId>>,
 }
@@ -63,7 +63,7 @@ pub struct Grant {
 impl Grant {
     /// Returns a grant of all scopes for all tenants.
     pub fn everything() -> Self {
-        Self { scopes: Scope::ALL.into(), tenants: None }
+        Self { scopes: AccessScope::ALL.into(), tenants: None }
     }
 
     /// Whether it covers a tenant.
@@ -79,7 +79,7 @@ impl Grant {
 
 /// An API key as stored in the cluster metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Key {
+pub struct ApiKey {
     /// The operator's description of the key.
     pub name: String,
     /// The key's scopes and tenants.
@@ -97,9 +97,9 @@ pub struct Key {
     pub settings: BTreeMap<String, u64>,
 }
 
-impl Key {
+impl ApiKey {
     /// Returns the hashes of the secrets that are valid at `now_ms`.
-    pub fn accepted(&self, now_ms: i64) -> impl Iterator<Item = &SecretDigest> {
+    pub fn valid_digests(&self, now_ms: i64) -> impl Iterator<Item = &SecretDigest> {
         let is_valid = self.expires_ms.is_none_or(|expires| now_ms < expires);
         let former =
             self.former.as_ref().filter(|(_, until_ms)| now_ms < *until_ms).map(|(digest, _)| digest);
@@ -108,13 +108,13 @@ impl Key {
 }
 
 /// All keys by their ids.
-pub type Keys = BTreeMap<String, Key>;
+pub type ApiKeys = BTreeMap<String, ApiKey>;
 
 /// A change of one API key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeyChange {
     /// Creates the key.
-    Create(Key),
+    Create(ApiKey),
     /// Replaces the key's secret.
     Rotate {
         /// Hash of the new secret.
@@ -141,7 +141,7 @@ pub enum KeyError {
 
 /// Applies a change to the key of this id. Returns a description of it, if it changed something: a command can be
 /// committed twice.
-pub(crate) fn change(keys: &mut Keys, id: &str, change: KeyChange) -> Result<Option<String>, KeyError> {
+pub(crate) fn change(keys: &mut ApiKeys, id: &str, change: KeyChange) -> Result<Option<String>, KeyError> {
     match change {
         KeyChange::Create(key) => {
             if keys.get(id) == Some(&key) {
@@ -150,9 +150,9 @@ pub(crate) fn change(keys: &mut Keys, id: &str, change: KeyChange) -> Result<Opt
             if keys.len() >= KEYS_MAX {
                 return Err(KeyError::TooMany);
             }
-            let what = format!("key {id} ({}) was created", key.name);
+            let description = format!("key {id} ({}) was created", key.name);
             keys.insert(id.to_owned(), key);
-            Ok(Some(what))
+            Ok(Some(description))
         }
         KeyChange::Rotate { digest, former_until_ms } => {
             let key = keys.get_mut(id).ok_or_else(|| KeyError::NoSuchKey(id.to_owned()))?;
@@ -172,10 +172,10 @@ pub(crate) fn change(keys: &mut Keys, id: &str, change: KeyChange) -> Result<Opt
                 }
             }
             let text = |(name, value): (&String, &u64)| {
-                let setting = TenantSetting::of_keys(name);
+                let setting = TenantSetting::key_setting(name);
                 format!(
                     "{name}={}",
-                    setting.map_or_else(|| value.to_string(), |setting| setting.text(*value))
+                    setting.map_or_else(|| value.to_string(), |setting| setting.format_value(*value))
                 )
             };
             let all: Vec<String> = key.settings.iter().map(text).collect();
@@ -190,10 +190,10 @@ pub(crate) fn change(keys: &mut Keys, id: &str, change: KeyChange) -> Result<Opt
 mod tests {
     use super::*;
 
-    fn key() -> Key {
+    fn key() -> ApiKey {
         let tenants = Some(BTreeSet::from([TenantId::new("a").expect("valid")]));
-        let grant = Grant { scopes: [Scope::Read].into(), tenants };
-        Key {
+        let grant = Grant { scopes: [AccessScope::Read].into(), tenants };
+        ApiKey {
             name: "k".into(),
             grant,
             created_ms: 0,
@@ -205,15 +205,15 @@ mod tests {
     }
 
     #[test]
-    fn a_rotated_secret_is_accepted_for_a_while_and_a_revoked_key_never() {
-        let mut keys = Keys::new();
-        let mut apply = |what| change(&mut keys, "id", what).map(|_| keys.get("id").cloned());
+    fn rotated_secret_has_a_grace_period_and_revoked_key_has_none() {
+        let mut keys = ApiKeys::new();
+        let mut apply = |description| change(&mut keys, "id", description).map(|_| keys.get("id").cloned());
         apply(KeyChange::Create(key())).expect("created");
         let rotate = KeyChange::Rotate { digest: [2; 32], former_until_ms: 50 };
         // A command may be committed twice.
         apply(rotate.clone()).expect("rotated");
         let key = apply(rotate.clone()).expect("known").expect("there");
-        let accepted = |now| key.accepted(now).copied().collect::<Vec<_>>();
+        let accepted = |now| key.valid_digests(now).copied().collect::<Vec<_>>();
         assert_eq!(accepted(49), [[2; 32], [1; 32]]);
         assert_eq!(accepted(50), [[2; 32]]);
         assert_eq!(accepted(100), [[0; 32]; 0]);
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn settings_are_set_and_removed() {
-        let mut keys = Keys::from([("id".to_owned(), key())]);
+        let mut keys = ApiKeys::from([("id".to_owned(), key())]);
         let mut set = |value| {
             let changes = [("write_rate_max".to_owned(), value)].into();
             change(&mut keys, "id", KeyChange::Set(changes)).expect("known")
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_grant_is_for_its_tenants() {
+    fn grant_covers_only_its_tenants() {
         let other = TenantId::new("b").expect("valid");
         assert!(!key().grant.covers(&other) && Grant::everything().covers(&other));
     }

@@ -64,7 +64,7 @@ pub struct Deletion {
 
 /// The deletions that a node must apply before it acts on a record. See [`ShardRecord::pending_deletions`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Overdue {
+pub struct PendingDeletions {
     /// The epoch of the last deletion that the node will have applied afterwards.
     pub through: Epoch,
     /// Whether the node missed deletions that the record no longer lists. In that case it must drop its whole
@@ -151,7 +151,8 @@ pub enum MoveError {
     NotSettled,
     /// The new slots would change which sets of nodes form a quorum.
     #[error("with these slots, other nodes would form a quorum of the shard")]
-    OtherQuorums,
+    #[serde(rename = "OtherQuorums")]
+    QuorumsDiffer,
 }
 
 impl ShardRecord {
@@ -241,7 +242,7 @@ impl ShardRecord {
     /// # Errors
     ///
     /// The errors of the method for that step.
-    pub fn after(&self, step: &RecordStep) -> Result<Self, MoveError> {
+    pub fn apply_step(&self, step: &RecordStep) -> Result<Self, MoveError> {
         match step {
             RecordStep::Begin { slot, to } => self.begin(*slot, to),
             RecordStep::Activate { fenced, sources } => self.activate(fenced, sources),
@@ -318,7 +319,7 @@ impl ShardRecord {
             return Err(MoveError::Moving { slot, to });
         }
         if !has_same_quorums(&self.slots, slots) {
-            return Err(MoveError::OtherQuorums);
+            return Err(MoveError::QuorumsDiffer);
         }
         Ok(Self { epoch: self.epoch.next(), slots: slots.to_vec(), ..self.clone() })
     }
@@ -345,14 +346,14 @@ impl ShardRecord {
 
     /// Returns the deletions that `node` must apply to its copy before it acts on this record, given that it
     /// has applied those up to `done`.
-    pub fn overdue(&self, node: &NodeId, done: Epoch) -> Option<Overdue> {
+    pub fn pending_deletions(&self, node: &NodeId, done: Epoch) -> Option<PendingDeletions> {
         let through = self.deleted_through();
         if done >= through || !self.is_writer(node) {
             return None;
         }
         let missing = self.deletions.iter().filter(|deletion| deletion.epoch > done);
         let selections = missing.flat_map(|deletion| deletion.selections.iter().cloned()).collect();
-        Some(Overdue { through, missed: self.settled > done, selections })
+        Some(PendingDeletions { through, missed: self.settled > done, selections })
     }
 
     /// Adds a deletion. One that is already listed changes nothing.
@@ -422,7 +423,7 @@ fn has_same_quorums(now: &[NodeId], then: &[NodeId]) -> bool {
 
 /// The kind of a request to a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Access {
+pub enum AccessKind {
     /// The request appends samples.
     Write,
     /// The request reads samples.
@@ -431,7 +432,7 @@ pub enum Access {
 
 /// The result of checking a request's epoch against the node's record of the shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fence {
+pub enum FenceDecision {
     /// The epochs match: serve the request.
     Current,
     /// The request's epoch is lower than the record's: reject it, and return this newer record.
@@ -443,17 +444,17 @@ pub enum Fence {
 }
 
 /// Checks a request with `epoch` that reached `node`, whose own record of the shard is `mine`.
-pub fn fence(mine: Option<&ShardRecord>, node: &NodeId, epoch: Epoch, access: Access) -> Fence {
+pub fn fence(mine: Option<&ShardRecord>, node: &NodeId, epoch: Epoch, access: AccessKind) -> FenceDecision {
     match mine {
-        None => Fence::Behind,
-        Some(mine) if epoch < mine.epoch => Fence::Stale(mine.clone()),
-        Some(mine) if epoch > mine.epoch => Fence::Behind,
+        None => FenceDecision::Behind,
+        Some(mine) if epoch < mine.epoch => FenceDecision::Stale(mine.clone()),
+        Some(mine) if epoch > mine.epoch => FenceDecision::Behind,
         Some(mine) => {
             let serves = match access {
-                Access::Write => mine.is_writer(node),
-                Access::Read => mine.is_reader(node),
+                AccessKind::Write => mine.is_writer(node),
+                AccessKind::Read => mine.is_reader(node),
             };
-            if serves { Fence::Current } else { Fence::NotOwner }
+            if serves { FenceDecision::Current } else { FenceDecision::NotOwner }
         }
     }
 }
@@ -513,8 +514,8 @@ mod tests {
         {
             assert_eq!(record(now).resized(factor), None, "{now:?}");
         }
-        assert_eq!(record(&["a", "b", "c"]).resize(&slots(&["a"])), Err(MoveError::OtherQuorums));
-        assert_eq!(record(&["a"]).resize(&[]), Err(MoveError::OtherQuorums));
+        assert_eq!(record(&["a", "b", "c"]).resize(&slots(&["a"])), Err(MoveError::QuorumsDiffer));
+        assert_eq!(record(&["a"]).resize(&[]), Err(MoveError::QuorumsDiffer));
     }
 
     #[test]
@@ -528,7 +529,7 @@ mod tests {
     }
 
     #[test]
-    fn each_step_wants_its_evidence() {
+    fn each_step_requires_its_evidence() {
         let begun = record(&["a", "b", "c"]).begin(2, &node("d")).expect("begins");
         let too_few = MoveError::NotFenced { known: 1, needed: 2 };
         assert_eq!(begun.activate(&set(&["a", "d"]), &set(&["c"])), Err(too_few.clone()));
@@ -543,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_does_not_begin() {
+    fn invalid_moves_are_rejected() {
         let stable = record(&["a", "b", "c"]);
         assert_eq!(stable.begin(2, &node("c")), Err(MoveError::AlreadyOwner(node("c"))));
         assert_eq!(stable.begin(3, &node("d")), Err(MoveError::NoSuchSlot(3)));
@@ -578,7 +579,9 @@ mod tests {
         assert_eq!((settled.epoch, settled.deletions.len()), (Epoch(10), 0));
         assert_eq!((settled.settled, settled.deleted_through()), (Epoch(9), Epoch(9)));
         let overdue = |record: &ShardRecord, name, done| {
-            record.overdue(&node(name), Epoch(done)).map(|overdue| (overdue.through.0, overdue.missed))
+            record
+                .pending_deletions(&node(name), Epoch(done))
+                .map(|overdue| (overdue.through.0, overdue.missed))
         };
         assert_eq!(
             [0, 7, 8, 9].map(|done| overdue(&two, "d", done)),
@@ -591,7 +594,7 @@ mod tests {
     }
 
     #[test]
-    fn not_more_deletions_than_fit_a_record() {
+    fn number_of_pending_deletions_is_limited() {
         let mut full = record(&["a", "b", "c"]);
         for id in 0..DELETIONS_MAX {
             full = full.delete(Uuid::from_u128(id as u128), Vec::new()).expect("deletes");
@@ -605,24 +608,24 @@ mod tests {
     }
 
     #[test]
-    fn the_fence() {
+    fn fence_checks_epoch_and_ownership() {
         let begun = record(&["a", "b", "c"]).begin(2, &node("d")).expect("begins");
         let judge = |name, epoch, access| fence(Some(&begun), &node(name), Epoch(epoch), access);
-        assert_eq!(judge("a", 6, Access::Read), Fence::Current);
-        assert_eq!(judge("d", 6, Access::Write), Fence::Current);
-        assert_eq!(judge("d", 6, Access::Read), Fence::NotOwner);
-        assert_eq!(judge("e", 6, Access::Write), Fence::NotOwner);
-        assert_eq!(judge("a", 5, Access::Write), Fence::Stale(begun.clone()));
-        assert_eq!(judge("a", 7, Access::Read), Fence::Behind);
-        assert_eq!(fence(None, &node("a"), Epoch(1), Access::Read), Fence::Behind);
+        assert_eq!(judge("a", 6, AccessKind::Read), FenceDecision::Current);
+        assert_eq!(judge("d", 6, AccessKind::Write), FenceDecision::Current);
+        assert_eq!(judge("d", 6, AccessKind::Read), FenceDecision::NotOwner);
+        assert_eq!(judge("e", 6, AccessKind::Write), FenceDecision::NotOwner);
+        assert_eq!(judge("a", 5, AccessKind::Write), FenceDecision::Stale(begun.clone()));
+        assert_eq!(judge("a", 7, AccessKind::Read), FenceDecision::Behind);
+        assert_eq!(fence(None, &node("a"), Epoch(1), AccessKind::Read), FenceDecision::Behind);
         let active = begun.activate(&set(&["a", "b"]), &set(&["c"])).expect("activates");
-        assert_eq!(fence(Some(&active), &node("c"), Epoch(7), Access::Read), Fence::NotOwner);
-        assert_eq!(fence(Some(&active), &node("c"), Epoch(7), Access::Write), Fence::Current);
-        assert_eq!(fence(Some(&active), &node("d"), Epoch(7), Access::Read), Fence::Current);
+        assert_eq!(fence(Some(&active), &node("c"), Epoch(7), AccessKind::Read), FenceDecision::NotOwner);
+        assert_eq!(fence(Some(&active), &node("c"), Epoch(7), AccessKind::Write), FenceDecision::Current);
+        assert_eq!(fence(Some(&active), &node("d"), Epoch(7), AccessKind::Read), FenceDecision::Current);
     }
 
     #[test]
-    fn records_of_before_moves_existed_are_read() {
+    fn records_without_move_fields_are_read() {
         let old: ShardRecord = serde_json::from_str(r#"{"epoch":1,"slots":["a"]}"#).expect("reads");
         assert_eq!(old, ShardRecord::stable(Epoch(1), vec![node("a")]));
     }

@@ -51,7 +51,8 @@ pub struct RecordChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShardCommand {
     /// The first record. Changes nothing if there already is one.
-    Found(ShardRecord),
+    #[serde(rename = "Found")]
+    Bootstrap(ShardRecord),
     /// A step of a move.
     Step {
         /// Time of the proposal (Unix milliseconds), by the clock of the proposing node.
@@ -86,11 +87,11 @@ impl ShardMeta {
     /// If the command does not match the state, which then stays as it is. Every replica returns the same error.
     pub fn apply(&mut self, command: ShardCommand) -> Result<(), MoveError> {
         match command {
-            ShardCommand::Found(record) => {
+            ShardCommand::Bootstrap(record) => {
                 self.record.get_or_insert(record);
             }
             ShardCommand::Step { at_ms, epoch, step } => {
-                let record = self.record_at(epoch)?.after(&step)?;
+                let record = self.record_at(epoch)?.apply_step(&step)?;
                 self.record = Some(record.clone());
                 if matches!(step, RecordStep::Settle { .. }) {
                     return Ok(());
@@ -101,10 +102,10 @@ impl ShardMeta {
                 }
             }
             ShardCommand::Delete { id, selections } => {
-                let unfounded = MoveError::WrongEpoch { expected: Epoch::FIRST, actual: Epoch(0) };
-                let next = self.record.as_ref().ok_or(unfounded)?.delete(id, selections.clone())?;
+                let no_record = MoveError::WrongEpoch { expected: Epoch::FIRST, actual: Epoch(0) };
+                let next = self.record.as_ref().ok_or(no_record)?.delete(id, selections.clone())?;
                 for (window_ms, sealed) in &mut self.sealed {
-                    if selections.iter().any(|selection| concerns(selection, *window_ms)) {
+                    if selections.iter().any(|selection| overlaps_window(selection, *window_ms)) {
                         sealed.digest = None;
                     }
                 }
@@ -151,7 +152,7 @@ impl ShardMeta {
 }
 
 /// Returns whether a deletion overlaps the window that starts at `window_ms`.
-fn concerns(selection: &Selection, window_ms: i64) -> bool {
+fn overlaps_window(selection: &Selection, window_ms: i64) -> bool {
     selection.start.0 < window_ms.saturating_add(WINDOW_MS) && window_ms <= selection.end.0
 }
 
@@ -167,15 +168,15 @@ mod tests {
     }
 
     #[test]
-    fn a_move_from_command_to_command() {
+    fn commands_drive_a_move() {
         let mut meta = ShardMeta::default();
         let begin = || RecordStep::Begin { slot: 0, to: node("d") };
         let refused = meta.apply(step(1, begin()));
         assert_eq!(refused, Err(MoveError::WrongEpoch { expected: Epoch(1), actual: Epoch(0) }));
         let first = ShardRecord::stable(Epoch::FIRST, vec![node("a"), node("b"), node("c")]);
-        meta.apply(ShardCommand::Found(first.clone())).expect("founds");
+        meta.apply(ShardCommand::Bootstrap(first.clone())).expect("founds");
         let other = ShardRecord::stable(Epoch::FIRST, vec![node("x"), node("y"), node("z")]);
-        meta.apply(ShardCommand::Found(other)).expect("says nothing");
+        meta.apply(ShardCommand::Bootstrap(other)).expect("says nothing");
         assert_eq!(meta.record, Some(first));
         meta.apply(step(1, begin())).expect("begins");
         let twice = meta.apply(step(1, begin()));
@@ -192,7 +193,7 @@ mod tests {
     #[test]
     fn a_window_is_sealed_anew_when_its_content_changed() {
         let mut meta = ShardMeta::default();
-        meta.apply(ShardCommand::Found(ShardRecord::stable(Epoch(1), vec![node("a")]))).expect("founds");
+        meta.apply(ShardCommand::Bootstrap(ShardRecord::stable(Epoch(1), vec![node("a")]))).expect("founds");
         let mut seal = |digest| {
             let window_ms = 7_200_000;
             meta.apply(ShardCommand::Seal { epoch: Epoch(1), window_ms, digest: [digest; 32] })
@@ -205,7 +206,7 @@ mod tests {
     #[test]
     fn the_latest_sealed_windows_are_remembered() {
         let mut meta = ShardMeta::default();
-        meta.apply(ShardCommand::Found(ShardRecord::stable(Epoch(1), vec![node("a")]))).expect("founds");
+        meta.apply(ShardCommand::Bootstrap(ShardRecord::stable(Epoch(1), vec![node("a")]))).expect("founds");
         for number in 0..SEALED_MAX as i64 + 3 {
             let window_ms = number * WINDOW_MS;
             meta.apply(ShardCommand::Seal { epoch: Epoch(1), window_ms, digest: [1; 32] }).expect("seals");
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_is_an_epoch_of_its_own_and_opens_the_windows_that_it_concerns() {
+    fn deletion_creates_an_epoch_and_unseals_overlapping_windows() {
         let mut meta = ShardMeta::default();
         let delete = |start, end| ShardCommand::Delete {
             id: Uuid::from_u128(1),
@@ -228,7 +229,7 @@ mod tests {
             }],
         };
         meta.apply(delete(0, 1)).expect_err("nobody owns the shard yet");
-        meta.apply(ShardCommand::Found(ShardRecord::stable(Epoch(1), vec![node("a")]))).expect("founds");
+        meta.apply(ShardCommand::Bootstrap(ShardRecord::stable(Epoch(1), vec![node("a")]))).expect("founds");
         for window_ms in [0, WINDOW_MS, 2 * WINDOW_MS, 3 * WINDOW_MS] {
             meta.apply(ShardCommand::Seal { epoch: Epoch(1), window_ms, digest: [1; 32] }).expect("seals");
         }

@@ -4,21 +4,20 @@ use saturn_model::Limits;
 
 pub(super) const DAY_MS: u64 = 24 * 3_600_000;
 /// The value of a [`SettingUnit::Retention`] setting that means forever.
-pub const FOR_EVER: u64 = u64::MAX;
+pub const FOREVER: u64 = u64::MAX;
 
 /// Name of the setting for how long samples are kept.
 pub const RETENTION: &str = "retention";
 /// Name of the setting for the retention of the 30-minute downsampling tier.
-pub const RETENTION_HALF_HOURS: &str = "retention_half_hours";
+pub const RETENTION_30M: &str = "retention_half_hours";
 /// Name of the setting for the retention of the 6-hour downsampling tier.
-pub const RETENTION_QUARTER_DAYS: &str = "retention_quarter_days";
+pub const RETENTION_6H: &str = "retention_quarter_days";
 /// Name of the setting for the retention of the 5-minute downsampling tier.
-pub(super) const RETENTION_FIVE_MINUTES: &str = "retention_five_minutes";
+pub(super) const RETENTION_5M: &str = "retention_five_minutes";
 /// The retention settings. A tenant can also set them for some of its series, with a selector after the name:
 /// `retention{job="ledger"}`. If only `retention` is set, it also applies to the 30-minute and 6-hour tiers,
 /// and the 5-minute tier is off.
-pub(super) const KEPT: [&str; 4] =
-    [RETENTION, RETENTION_HALF_HOURS, RETENTION_QUARTER_DAYS, RETENTION_FIVE_MINUTES];
+pub(super) const RETENTION_SETTINGS: [&str; 4] = [RETENTION, RETENTION_30M, RETENTION_6H, RETENTION_5M];
 /// Name of the setting that says when a replica acknowledges a write.
 pub const DURABILITY: &str = "durability";
 /// Name of the setting for the number of shards.
@@ -28,27 +27,27 @@ pub const SUSPENDED: &str = "suspended";
 /// Name of the setting that says whether clients over their rate limit should retry.
 pub const DELAY_WRITES: &str = "delay_writes";
 /// Name of the setting that enables the Parquet export of the tenant's samples to the archive.
-pub const OPEN_TABLE: &str = "open_table";
+pub const PARQUET_EXPORT: &str = "open_table";
 /// The value of a [`SettingUnit::Count`] or [`SettingUnit::Bytes`] setting that means no limit, where the
 /// setting allows it.
 pub const UNLIMITED: u64 = u64::MAX;
 
 /// The unit of a setting's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unit {
+pub enum SettingUnit {
     /// A plain number.
     Count,
     /// Bytes.
     Bytes,
     /// Milliseconds.
-    Time,
+    Duration,
     /// Milliseconds, or [`FOREVER`].
-    Kept,
+    Retention,
     /// 0: acknowledge after fdatasync. 1: acknowledge after the write to the WAL, which is synced at an
     /// interval.
     Durability,
     /// 0: no; 1: yes.
-    Switch,
+    Boolean,
 }
 
 /// The definition of a setting of tenants or API keys.
@@ -57,7 +56,7 @@ pub struct TenantSetting {
     /// The setting's name.
     pub name: &'static str,
     /// The unit of its value.
-    pub unit: Unit,
+    pub unit: SettingUnit,
     /// The minimum value.
     pub min: u64,
     /// The maximum value.
@@ -70,35 +69,35 @@ pub struct TenantSetting {
 pub const TENANT_SETTINGS: &[TenantSetting] = &[
     TenantSetting {
         name: RETENTION,
-        unit: Unit::Kept,
+        unit: SettingUnit::Retention,
         min: 2 * 3_600_000,
         max: 876_000 * 3_600_000,
         help: "How long samples are kept, in whole days.",
     },
     TenantSetting {
-        name: RETENTION_FIVE_MINUTES,
-        unit: Unit::Kept,
+        name: RETENTION_5M,
+        unit: SettingUnit::Retention,
         min: 0,
         max: 876_000 * 3_600_000,
         help: "How long the edges of every five minutes are kept, for series with a sample every few seconds. 0s: not at all.",
     },
     TenantSetting {
-        name: RETENTION_HALF_HOURS,
-        unit: Unit::Kept,
+        name: RETENTION_30M,
+        unit: SettingUnit::Retention,
         min: 0,
         max: 876_000 * 3_600_000,
         help: "How long the edges of each half-hour are kept, for graphs of months. At least as long as retention.",
     },
     TenantSetting {
-        name: RETENTION_QUARTER_DAYS,
-        unit: Unit::Kept,
+        name: RETENTION_6H,
+        unit: SettingUnit::Retention,
         min: 0,
         max: 876_000 * 3_600_000,
         help: "How long the edges of each quarter of a day are kept, for graphs of years. At least as long as retention.",
     },
     TenantSetting {
         name: DURABILITY,
-        unit: Unit::Durability,
+        unit: SettingUnit::Durability,
         min: 0,
         max: 1,
         help: "When a replica acknowledges a write: fsync, after syncing its log to disk; interval, after \
@@ -106,21 +105,21 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
     },
     TenantSetting {
         name: SHARDS,
-        unit: Unit::Count,
+        unit: SettingUnit::Count,
         min: 0,
         max: 4096,
         help: "Number of shards that hold the series. 0: all shards.",
     },
     TenantSetting {
         name: SUSPENDED,
-        unit: Unit::Switch,
+        unit: SettingUnit::Boolean,
         min: 0,
         max: 1,
         help: "Whether the tenant's writes, queries and rules are refused. Its samples are kept.",
     },
     TenantSetting {
-        name: OPEN_TABLE,
-        unit: Unit::Switch,
+        name: PARQUET_EXPORT,
+        unit: SettingUnit::Boolean,
         min: 0,
         max: 1,
         help: "Whether the archive also has the samples by hours, as Parquet without encryption.",
@@ -129,84 +128,84 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
     WRITE_BURST,
     TenantSetting {
         name: DELAY_WRITES,
-        unit: Unit::Switch,
+        unit: SettingUnit::Boolean,
         min: 0,
         max: 1,
         help: "What a sender above write_rate_max is told. yes: to try again later; no: that the samples are refused.",
     },
     TenantSetting {
         name: "write_body_bytes_max",
-        unit: Unit::Bytes,
+        unit: SettingUnit::Bytes,
         min: 1024,
         max: 1 << 30,
         help: "Maximum size of a write request as it is sent, compressed.",
     },
     TenantSetting {
         name: "write_decoded_bytes_max",
-        unit: Unit::Bytes,
+        unit: SettingUnit::Bytes,
         min: 1024,
         max: 1 << 30,
         help: "Maximum size of a write request after decompression.",
     },
     TenantSetting {
         name: "labels_per_series_max",
-        unit: Unit::Count,
+        unit: SettingUnit::Count,
         min: 1,
         max: 1000,
         help: "Maximum number of labels of a series, including its name.",
     },
     TenantSetting {
         name: "label_name_bytes_max",
-        unit: Unit::Bytes,
+        unit: SettingUnit::Bytes,
         min: 1,
         max: 65_536,
         help: "Maximum length of a label name.",
     },
     TenantSetting {
         name: "label_value_bytes_max",
-        unit: Unit::Bytes,
+        unit: SettingUnit::Bytes,
         min: 1,
         max: 65_536,
         help: "Maximum length of a label value.",
     },
     TenantSetting {
         name: "past_max",
-        unit: Unit::Kept,
+        unit: SettingUnit::Retention,
         min: 60_000,
-        max: FOR_EVER,
+        max: FOREVER,
         help: "How old a sample may be when it arrives.",
     },
     TenantSetting {
         name: "future_max",
-        unit: Unit::Time,
+        unit: SettingUnit::Duration,
         min: 0,
         max: 7 * DAY_MS,
         help: "How far in the future the timestamp of a sample may be.",
     },
     TenantSetting {
         name: "series_max",
-        unit: Unit::Count,
+        unit: SettingUnit::Count,
         min: 0,
         max: UNLIMITED,
         help: "Maximum number of active series. Beyond it, new series are refused.",
     },
     TenantSetting {
         name: "series_per_metric_max",
-        unit: Unit::Count,
+        unit: SettingUnit::Count,
         min: 0,
         max: UNLIMITED,
         help: "Maximum number of active series with the same name.",
     },
     TenantSetting {
         name: "hosts_max",
-        unit: Unit::Count,
+        unit: SettingUnit::Count,
         min: 0,
         max: UNLIMITED,
         help: "Maximum number of hosts in the label instance of active series, without their ports.",
     },
     TenantSetting {
         name: "stored_bytes_max",
-        unit: Unit::Bytes,
+        unit: SettingUnit::Bytes,
         min: 0,
         max: UNLIMITED,
         help: "Maximum size of the tenant's samples on disk, counting one copy. Beyond it, writes are refused.",
@@ -214,49 +213,49 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
     QUERY_RATE,
     TenantSetting {
         name: "queries_running_max",
-        unit: Unit::Count,
+        unit: SettingUnit::Count,
         min: 1,
         max: UNLIMITED,
         help: "Maximum number of queries that run at the same time on each node. Others wait.",
     },
     TenantSetting {
         name: "query_bytes_max",
-        unit: Unit::Bytes,
+        unit: SettingUnit::Bytes,
         min: 1,
         max: 1 << 20,
         help: "Maximum length of a query.",
     },
     TenantSetting {
         name: "query_samples_max",
-        unit: Unit::Count,
+        unit: SettingUnit::Count,
         min: 1,
         max: 10_000_000_000,
         help: "Maximum number of samples that a query may hold in memory.",
     },
     TenantSetting {
         name: "query_memory_max",
-        unit: Unit::Bytes,
+        unit: SettingUnit::Bytes,
         min: 1 << 20,
         max: UNLIMITED,
         help: "Maximum memory that the series of a query may take.",
     },
     TenantSetting {
         name: "query_range_max",
-        unit: Unit::Kept,
+        unit: SettingUnit::Retention,
         min: 60_000,
-        max: FOR_EVER,
+        max: FOREVER,
         help: "Maximum time from the start to the end of a query.",
     },
     TenantSetting {
         name: "query_timeout",
-        unit: Unit::Time,
+        unit: SettingUnit::Duration,
         min: 1,
         max: 3_600_000,
         help: "Maximum run time of a query.",
     },
     TenantSetting {
         name: "query_series_max",
-        unit: Unit::Count,
+        unit: SettingUnit::Count,
         min: 1,
         max: 1_000_000_000,
         help: "Maximum number of series that a selector may match.",
@@ -265,21 +264,21 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
 
 const WRITE_RATE: TenantSetting = TenantSetting {
     name: "write_rate_max",
-    unit: Unit::Count,
+    unit: SettingUnit::Count,
     min: 1,
     max: UNLIMITED,
     help: "Maximum number of samples per second, over some time and on all nodes together.",
 };
 const WRITE_BURST: TenantSetting = TenantSetting {
     name: "write_burst_max",
-    unit: Unit::Count,
+    unit: SettingUnit::Count,
     min: 1,
     max: UNLIMITED,
     help: "Maximum number of samples above that rate, if there were fewer before.",
 };
 const QUERY_RATE: TenantSetting = TenantSetting {
     name: "query_rate_max",
-    unit: Unit::Count,
+    unit: SettingUnit::Count,
     min: 1,
     max: UNLIMITED,
     help: "Maximum number of queries and similar requests per second, on all nodes together.",
@@ -289,7 +288,7 @@ const QUERY_RATE: TenantSetting = TenantSetting {
 pub const KEY_SETTINGS: &[TenantSetting] = &[
     TenantSetting {
         name: CRITICAL,
-        unit: Unit::Switch,
+        unit: SettingUnit::Boolean,
         min: 0,
         max: 1,
         help: "Whether requests with this key come first when there are too many.",
@@ -303,55 +302,55 @@ pub const CRITICAL: &str = "critical";
 
 impl TenantSetting {
     /// Returns the tenant setting with this name, ignoring any selector.
-    pub fn named(name: &str) -> Option<&'static Self> {
-        let name = selector_of(name).map_or(name, |(name, _)| name);
+    pub fn by_name(name: &str) -> Option<&'static Self> {
+        let name = split_selector(name).map_or(name, |(name, _)| name);
         TENANT_SETTINGS.iter().find(|setting| setting.name == name)
     }
 
     /// Returns the API key setting with this name.
-    pub fn of_keys(name: &str) -> Option<&'static Self> {
+    pub fn key_setting(name: &str) -> Option<&'static Self> {
         KEY_SETTINGS.iter().find(|setting| setting.name == name)
     }
 
     /// Whether a value is within the bounds.
     pub fn accepts(&self, value: u64) -> bool {
-        (self.min..=self.max).contains(&value) || (self.unit == Unit::Kept && value == FOR_EVER)
+        (self.min..=self.max).contains(&value) || (self.unit == SettingUnit::Retention && value == FOREVER)
     }
 
     /// Formats a value as operators write it.
-    pub fn text(&self, value: u64) -> String {
+    pub fn format_value(&self, value: u64) -> String {
         match (self.unit, value) {
-            (Unit::Kept, FOR_EVER) => "forever".to_owned(),
-            (Unit::Kept | Unit::Time, _) => duration(value),
-            (Unit::Durability, 0) => "fsync".to_owned(),
-            (Unit::Durability, _) => "interval".to_owned(),
-            (Unit::Switch, _) => if value == 0 { "no" } else { "yes" }.to_owned(),
-            (Unit::Count | Unit::Bytes, UNLIMITED) => "unlimited".to_owned(),
-            (Unit::Count | Unit::Bytes, _) => value.to_string(),
+            (SettingUnit::Retention, FOREVER) => "forever".to_owned(),
+            (SettingUnit::Retention | SettingUnit::Duration, _) => format_duration(value),
+            (SettingUnit::Durability, 0) => "fsync".to_owned(),
+            (SettingUnit::Durability, _) => "interval".to_owned(),
+            (SettingUnit::Boolean, _) => if value == 0 { "no" } else { "yes" }.to_owned(),
+            (SettingUnit::Count | SettingUnit::Bytes, UNLIMITED) => "unlimited".to_owned(),
+            (SettingUnit::Count | SettingUnit::Bytes, _) => value.to_string(),
         }
     }
 
     /// Returns the built-in default.
-    pub(super) fn built_in(&self) -> u64 {
+    pub(super) fn built_in_default(&self) -> u64 {
         let mut limits = Limits::default();
         match limits.by_name().into_iter().find(|(name, _)| *name == self.name) {
             Some((_, limit)) => limit.get(),
             None if self.name == RETENTION => 30 * DAY_MS,
-            None if self.name == RETENTION_HALF_HOURS => 90 * DAY_MS,
-            None if self.name == RETENTION_QUARTER_DAYS => 730 * DAY_MS,
+            None if self.name == RETENTION_30M => 90 * DAY_MS,
+            None if self.name == RETENTION_6H => 730 * DAY_MS,
             None => 0,
         }
     }
 }
 
 /// Splits a per-series retention setting into its name and its selector. Returns `None` for other settings.
-pub fn selector_of(name: &str) -> Option<(&str, &str)> {
+pub fn split_selector(name: &str) -> Option<(&str, &str)> {
     let (setting, selector) = name.split_at(name.find('{')?);
-    KEPT.contains(&setting).then_some((setting, selector))
+    RETENTION_SETTINGS.contains(&setting).then_some((setting, selector))
 }
 
 /// Formats a duration in the largest unit that divides it.
-fn duration(ms: u64) -> String {
+fn format_duration(ms: u64) -> String {
     let units = [("d", DAY_MS), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
     match units.into_iter().find(|(_, length)| ms > 0 && ms.is_multiple_of(*length)) {
         Some((unit, length)) => format!("{}{unit}", ms / length),

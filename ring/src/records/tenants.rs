@@ -15,27 +15,30 @@ use saturn_model::{Limits, TenantId};
 use serde::{Deserialize, Serialize};
 
 use super::tenant_settings::{
-    DAY_MS, FOR_EVER, KEPT, RETENTION, RETENTION_FIVE_MINUTES, SHARDS, TenantSetting, selector_of,
+    DAY_MS, FOREVER, RETENTION, RETENTION_5M, RETENTION_SETTINGS, SHARDS, TenantSetting, split_selector,
 };
-use crate::Spread;
+use crate::ShuffleShardSize;
 
 /// Samples are certainly deleted this long after they expire, because retention drops whole days.
-const SURELY_GONE_MS: u64 = 2 * DAY_MS;
+const DELETION_MARGIN_MS: u64 = 2 * DAY_MS;
 
 /// The settings of all tenants: defaults and per-tenant overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tenants {
+pub struct TenantConfigs {
     /// The tenant of requests that do not name one. `None` until the tenant settings are initialised.
-    pub unnamed: Option<TenantId>,
+    #[serde(rename = "unnamed")]
+    pub default_tenant: Option<TenantId>,
     /// The default settings.
     pub default: TenantRecord,
     /// Per-tenant overrides.
     pub records: BTreeMap<TenantId, TenantRecord>,
     /// The version of the member list since which queries read all desired shards.
-    pub widened: u64,
+    #[serde(rename = "widened")]
+    pub widened_version: u64,
     /// The minimum member list version that a querying node must have. With an older one it might miss
     /// shards.
-    pub required: u64,
+    #[serde(rename = "required")]
+    pub required_version: u64,
 }
 
 /// The overrides of one tenant, or the defaults.
@@ -45,7 +48,8 @@ pub struct TenantRecord {
     /// Saturn are kept.
     pub settings: BTreeMap<String, u64>,
     /// The shuffle shard size, or `None` for the default.
-    pub spread: Option<TenantSpread>,
+    #[serde(rename = "spread")]
+    pub shard_size: Option<TenantShardSize>,
     /// Ingest settings as YAML, such as relabel rules. If empty, the default applies.
     #[serde(default)]
     pub ingest: String,
@@ -53,67 +57,70 @@ pub struct TenantRecord {
 
 /// The current and the desired shuffle shard size of a tenant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TenantSpread {
+pub struct TenantShardSize {
     /// The desired number of shards for writes, or `None` for the default.
-    pub wanted: Option<u16>,
+    #[serde(rename = "wanted")]
+    pub desired: Option<u16>,
     /// The sizes that are in effect.
-    pub now: Spread,
+    #[serde(rename = "now")]
+    pub current: ShuffleShardSize,
     /// Since when (Unix milliseconds) writes use fewer shards than queries.
     pub narrowed_ms: i64,
 }
 
-impl TenantSpread {
+impl TenantShardSize {
     /// Writes use the first number of shards, and queries the second.
     pub fn new(written: u16, read: u16) -> Self {
-        Self { wanted: Some(written), now: Spread { written, read }, narrowed_ms: 0 }
+        Self { desired: Some(written), current: ShuffleShardSize { written, read }, narrowed_ms: 0 }
     }
 }
 
 /// New values by setting name. `None` resets a setting to the default.
 pub type TenantChanges = BTreeMap<String, Option<u64>>;
 
-impl Tenants {
+impl TenantConfigs {
     /// Returns whether the cluster has initialised its tenant settings.
-    pub fn is_decided(&self) -> bool {
-        self.unnamed.is_some()
+    pub fn is_initialized(&self) -> bool {
+        self.default_tenant.is_some()
     }
 
     /// The value for a tenant, or the default.
     pub fn value(&self, tenant: Option<&TenantId>, setting: &TenantSetting) -> u64 {
-        let own = tenant.and_then(|tenant| self.set_value(Some(tenant), setting.name, ""));
-        let default = || self.set_value(None, setting.name, "");
-        own.or_else(default).unwrap_or_else(|| setting.built_in())
+        let own = tenant.and_then(|tenant| self.configured_value(Some(tenant), setting.name, ""));
+        let default = || self.configured_value(None, setting.name, "");
+        own.or_else(default).unwrap_or_else(|| setting.built_in_default())
     }
 
     /// Returns the explicitly configured value for a tenant (or the defaults) and a selector (empty for all
     /// series), including values implied by `retention`.
-    fn set_value(&self, tenant: Option<&TenantId>, name: &str, selector: &str) -> Option<u64> {
+    fn configured_value(&self, tenant: Option<&TenantId>, name: &str, selector: &str) -> Option<u64> {
         let own = |name: &str| self.own_value(tenant, &format!("{name}{selector}"));
-        let implied = |retention| if name == RETENTION_FIVE_MINUTES { 0 } else { retention };
-        own(name).or_else(|| own(RETENTION).filter(|_| KEPT.contains(&name)).map(implied))
+        let implied = |retention| if name == RETENTION_5M { 0 } else { retention };
+        own(name).or_else(|| own(RETENTION).filter(|_| RETENTION_SETTINGS.contains(&name)).map(implied))
     }
 
     /// Returns a tenant's retention of raw samples and of the 30-minute, 6-hour and 5-minute tiers, in
     /// milliseconds or [`FOREVER`].
-    pub fn kept(&self, tenant: Option<&TenantId>) -> [u64; 4] {
-        KEPT.map(|name| self.value(tenant, TenantSetting::named(name).expect("it is in the table")))
+    pub fn retentions(&self, tenant: Option<&TenantId>) -> [u64; 4] {
+        RETENTION_SETTINGS
+            .map(|name| self.value(tenant, TenantSetting::by_name(name).expect("it is in the table")))
     }
 
     /// Returns the per-series retention overrides as tenant, selector and retentions. If several selectors
     /// match a series, the longest raw retention applies, so it is sorted first.
-    pub fn kept_of_series(&self) -> Vec<(&TenantId, &str, [u64; 4])> {
+    pub fn series_retentions(&self) -> Vec<(&TenantId, &str, [u64; 4])> {
         let mut all = Vec::new();
         for (tenant, record) in &self.records {
-            let selectors = record.settings.keys().filter_map(|name| Some(selector_of(name)?.1));
+            let selectors = record.settings.keys().filter_map(|name| Some(split_selector(name)?.1));
             for selector in selectors.collect::<BTreeSet<_>>() {
-                let mut kept = self.kept(Some(tenant));
-                for (value, name) in kept.iter_mut().zip(KEPT) {
-                    *value = self.set_value(Some(tenant), name, selector).unwrap_or(*value);
+                let mut retention = self.retentions(Some(tenant));
+                for (value, name) in retention.iter_mut().zip(RETENTION_SETTINGS) {
+                    *value = self.configured_value(Some(tenant), name, selector).unwrap_or(*value);
                 }
-                all.push((tenant, selector, kept));
+                all.push((tenant, selector, retention));
             }
         }
-        all.sort_by_key(|(tenant, _, kept)| (*tenant, std::cmp::Reverse(*kept)));
+        all.sort_by_key(|(tenant, _, retention)| (*tenant, std::cmp::Reverse(*retention)));
         all
     }
 
@@ -124,7 +131,7 @@ impl Tenants {
             None => &self.default,
         };
         if name == SHARDS {
-            return record.spread?.wanted.map(u64::from);
+            return record.shard_size?.desired.map(u64::from);
         }
         record.settings.get(name).copied()
     }
@@ -144,13 +151,13 @@ impl Tenants {
         let is_new = record.ingest != text;
         record.ingest = text;
         self.records.retain(|_, record| *record != TenantRecord::default());
-        is_new.then(|| format!("{}: new ingest settings", whose(tenant)))
+        is_new.then(|| format!("{}: new ingest settings", describe_tenant(tenant)))
     }
 
     /// Returns a tenant's current shuffle shard size.
-    pub fn spread(&self, tenant: &TenantId) -> Spread {
-        let own = self.records.get(tenant).and_then(|record| record.spread);
-        own.or(self.default.spread).unwrap_or_default().now
+    pub fn shard_size(&self, tenant: &TenantId) -> ShuffleShardSize {
+        let own = self.records.get(tenant).and_then(|record| record.shard_size);
+        own.or(self.default.shard_size).unwrap_or_default().current
     }
 
     /// The limits of a tenant.
@@ -166,23 +173,23 @@ impl Tenants {
     fn limits_of(&self, tenant: Option<&TenantId>) -> Limits {
         let mut limits = Limits::default();
         for (name, limit) in limits.by_name() {
-            let setting = TenantSetting::named(name).expect("every limit has its setting");
+            let setting = TenantSetting::by_name(name).expect("every limit has its setting");
             limit.set(self.value(tenant, setting));
         }
         limits
     }
 
     /// Returns whether a [`SettingUnit::Boolean`] setting is enabled for a tenant.
-    pub fn is_on(&self, tenant: &TenantId, name: &str) -> bool {
-        let setting = TenantSetting::named(name).expect("it is in the table");
+    pub fn is_enabled(&self, tenant: &TenantId, name: &str) -> bool {
+        let setting = TenantSetting::by_name(name).expect("it is in the table");
         self.value(Some(tenant), setting) != 0
     }
 
     /// Returns a copy with the changes applied.
     #[must_use]
-    pub fn with(&self, tenant: Option<&TenantId>, changes: &TenantChanges) -> Self {
+    pub fn with_changes(&self, tenant: Option<&TenantId>, changes: &TenantChanges) -> Self {
         let mut changed = self.clone();
-        changed.set(tenant, changes, self.widened);
+        changed.set(tenant, changes, self.widened_version);
         changed
     }
 
@@ -195,7 +202,7 @@ impl Tenants {
         version: u64,
     ) -> Option<String> {
         let before = self.clone();
-        let default_spread = self.default.spread.unwrap_or_default();
+        let default_size = self.default.shard_size.unwrap_or_default();
         let record = match tenant {
             Some(tenant) => self.records.entry(tenant.clone()).or_default(),
             None => &mut self.default,
@@ -203,75 +210,75 @@ impl Tenants {
         for (name, value) in changes {
             match value {
                 _ if name == SHARDS => {
-                    let wanted = value.map(|value| u16::try_from(value).unwrap_or(u16::MAX));
-                    let follower = TenantSpread { wanted: None, ..default_spread };
-                    if wanted.is_some() || record.spread.is_some() {
-                        record.spread.get_or_insert(follower).wanted = wanted;
+                    let desired = value.map(|value| u16::try_from(value).unwrap_or(u16::MAX));
+                    let follower = TenantShardSize { desired: None, ..default_size };
+                    if desired.is_some() || record.shard_size.is_some() {
+                        record.shard_size.get_or_insert(follower).desired = desired;
                     }
                 }
                 Some(value) => _ = record.settings.insert(name.clone(), *value),
                 None => _ = record.settings.remove(name),
             }
         }
-        self.widen(version);
+        self.widen_reads(version);
         self.records.retain(|_, record| *record != TenantRecord::default());
         if *self == before {
             return None;
         }
-        let words = changes.iter().map(|(name, value)| match (TenantSetting::named(name), value) {
-            (Some(setting), Some(value)) => format!("{name}={}", setting.text(*value)),
+        let descriptions = changes.iter().map(|(name, value)| match (TenantSetting::by_name(name), value) {
+            (Some(setting), Some(value)) => format!("{name}={}", setting.format_value(*value)),
             (None, Some(value)) => format!("{name}={value}"),
             (_, None) => format!("{name} back to the default"),
         });
-        let whose = whose(tenant);
-        Some(format!("{whose}: {}", words.collect::<Vec<_>>().join(", ")))
+        let subject = describe_tenant(tenant);
+        Some(format!("{subject}: {}", descriptions.collect::<Vec<_>>().join(", ")))
     }
 
-    fn default_wanted(&self) -> u16 {
-        self.default.spread.and_then(|spread| spread.wanted).unwrap_or(0)
+    fn default_desired_size(&self) -> u16 {
+        self.default.shard_size.and_then(|size| size.desired).unwrap_or(0)
     }
 
-    fn spreads_mut(&mut self) -> impl Iterator<Item = &mut TenantSpread> {
-        let own = self.records.values_mut().filter_map(|record| record.spread.as_mut());
-        own.chain(self.default.spread.as_mut())
+    fn shard_sizes_mut(&mut self) -> impl Iterator<Item = &mut TenantShardSize> {
+        let own = self.records.values_mut().filter_map(|record| record.shard_size.as_mut());
+        own.chain(self.default.shard_size.as_mut())
     }
 
     /// Extends reads to all desired shards.
-    fn widen(&mut self, version: u64) {
-        let default = self.default_wanted();
+    fn widen_reads(&mut self, version: u64) {
+        let default = self.default_desired_size();
         let mut is_wider = false;
-        for spread in self.spreads_mut() {
-            let wanted = spread.wanted.unwrap_or(default);
-            let wider = widest(spread.now.read, wanted);
-            is_wider |= wider != spread.now.read;
-            spread.now.read = wider;
+        for size in self.shard_sizes_mut() {
+            let desired = size.desired.unwrap_or(default);
+            let wider = widest(size.current.read, desired);
+            is_wider |= wider != size.current.read;
+            size.current.read = wider;
         }
         if is_wider {
-            self.widened = version;
+            self.widened_version = version;
         }
     }
 
     /// Whether the number of shards of any tenant is still to change.
-    pub fn is_spreading(&self) -> bool {
-        let default = self.default_wanted();
-        let mut spreads = self.records.values().chain([&self.default]).filter_map(|record| record.spread);
-        spreads.any(|spread| spread.now.written != spread.wanted.unwrap_or(default))
+    pub fn has_pending_shard_sizes(&self) -> bool {
+        let default = self.default_desired_size();
+        let mut sizes = self.records.values().chain([&self.default]).filter_map(|record| record.shard_size);
+        sizes.any(|size| size.current.written != size.desired.unwrap_or(default))
     }
 
     /// Switches writes to the desired shards, once enough nodes have version `widened` and therefore query
     /// them.
-    pub(crate) fn use_spreads(&mut self, widened: u64, at_ms: i64) -> Option<String> {
-        if self.widened != widened || !self.is_spreading() {
+    pub(crate) fn apply_shard_sizes(&mut self, widened: u64, at_ms: i64) -> Option<String> {
+        if self.widened_version != widened || !self.has_pending_shard_sizes() {
             return None;
         }
-        self.required = widened;
-        let default = self.default_wanted();
-        for spread in self.spreads_mut() {
-            let wanted = spread.wanted.unwrap_or(default);
-            if wanted != spread.now.written && widest(wanted, spread.now.written) != wanted {
-                spread.narrowed_ms = at_ms;
+        self.required_version = widened;
+        let default = self.default_desired_size();
+        for size in self.shard_sizes_mut() {
+            let desired = size.desired.unwrap_or(default);
+            if desired != size.current.written && widest(desired, size.current.written) != desired {
+                size.narrowed_ms = at_ms;
             }
-            spread.now.written = wanted;
+            size.current.written = desired;
         }
         Some("series now go to the new number of shards".to_owned())
     }
@@ -279,31 +286,34 @@ impl Tenants {
     /// The tenants whose queries can read fewer shards, because their samples in the others have expired. `None`
     /// stands for the default.
     pub fn narrowable(&self, now_ms: i64) -> BTreeSet<Option<TenantId>> {
-        let of_series = self.kept_of_series();
+        let series_retentions = self.series_retentions();
         let longest = |tenant: Option<&TenantId>| {
-            let own = of_series.iter().filter(|(of, ..)| Some(*of) == tenant).flat_map(|(.., kept)| *kept);
-            self.kept(tenant).into_iter().chain(own).max().unwrap_or(FOR_EVER)
+            let own = series_retentions
+                .iter()
+                .filter(|(of, ..)| Some(*of) == tenant)
+                .flat_map(|(.., retention)| *retention);
+            self.retentions(tenant).into_iter().chain(own).max().unwrap_or(FOREVER)
         };
-        let is_due = |spread: &TenantSpread, kept: u64| {
-            let gone = kept.saturating_add(SURELY_GONE_MS);
-            let since = u64::try_from(now_ms.saturating_sub(spread.narrowed_ms)).unwrap_or(0);
-            spread.now.read != spread.now.written && kept != FOR_EVER && since > gone
+        let is_due = |size: &TenantShardSize, retention: u64| {
+            let gone = retention.saturating_add(DELETION_MARGIN_MS);
+            let since = u64::try_from(now_ms.saturating_sub(size.narrowed_ms)).unwrap_or(0);
+            size.current.read != size.current.written && retention != FOREVER && since > gone
         };
         let own = self.records.iter().filter(|(tenant, record)| {
-            record.spread.as_ref().is_some_and(|spread| is_due(spread, longest(Some(tenant))))
+            record.shard_size.as_ref().is_some_and(|size| is_due(size, longest(Some(tenant))))
         });
         // All tenants without their own number of shards use the default, however long their samples are kept.
-        let followers = self.records.iter().filter(|(_, record)| record.spread.is_none());
-        let kept = followers.map(|(tenant, _)| longest(Some(tenant))).chain([longest(None)]);
-        let kept = kept.max().unwrap_or(FOR_EVER);
-        let default = self.default.spread.as_ref().is_some_and(|spread| is_due(spread, kept));
+        let followers = self.records.iter().filter(|(_, record)| record.shard_size.is_none());
+        let retention = followers.map(|(tenant, _)| longest(Some(tenant))).chain([longest(None)]);
+        let retention = retention.max().unwrap_or(FOREVER);
+        let default = self.default.shard_size.as_ref().is_some_and(|size| is_due(size, retention));
         own.map(|(tenant, _)| Some(tenant.clone())).chain(default.then_some(None)).collect()
     }
 
     /// Lets queries read only the shards that writes use, if the others have no samples any more.
-    pub(crate) fn narrow(&mut self, at_ms: i64) -> Option<String> {
+    pub(crate) fn narrow_reads(&mut self, at_ms: i64) -> Option<String> {
         let due = self.narrowable(at_ms);
-        if due.is_empty() || self.is_spreading() {
+        if due.is_empty() || self.has_pending_shard_sizes() {
             return None;
         }
         for tenant in &due {
@@ -311,17 +321,17 @@ impl Tenants {
                 Some(tenant) => self.records.get_mut(tenant),
                 None => Some(&mut self.default),
             };
-            if let Some(spread) = record.and_then(|record| record.spread.as_mut()) {
-                spread.now.read = spread.now.written;
+            if let Some(size) = record.and_then(|record| record.shard_size.as_mut()) {
+                size.current.read = size.current.written;
             }
         }
         // A tenant whose size has converged to the default needs no override.
-        let default = self.default.spread.unwrap_or_default().now;
+        let default = self.default.shard_size.unwrap_or_default().current;
         for record in self.records.values_mut() {
-            let is_like_default = |spread: &TenantSpread| {
-                spread.wanted.is_none() && spread.now == default && default.read == default.written
+            let is_like_default = |size: &TenantShardSize| {
+                size.desired.is_none() && size.current == default && default.read == default.written
             };
-            record.spread = record.spread.filter(|spread| !is_like_default(spread));
+            record.shard_size = record.shard_size.filter(|size| !is_like_default(size));
         }
         self.records.retain(|_, record| *record != TenantRecord::default());
         Some(format!(
@@ -331,7 +341,7 @@ impl Tenants {
     }
 }
 
-fn whose(tenant: Option<&TenantId>) -> String {
+fn describe_tenant(tenant: Option<&TenantId>) -> String {
     tenant.map_or_else(|| "all tenants".to_owned(), |tenant| format!("tenant {tenant}"))
 }
 
@@ -345,7 +355,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{RETENTION_HALF_HOURS, RETENTION_QUARTER_DAYS, UNLIMITED};
+    use crate::{RETENTION_6H, RETENTION_30M, UNLIMITED};
 
     const NOW: i64 = 1_800_000_000_000;
     const DAY: i64 = 24 * 3_600_000;
@@ -354,27 +364,34 @@ mod tests {
         TenantId::new(name).expect("valid")
     }
 
-    fn set(tenants: &mut Tenants, whose: Option<&str>, name: &str, value: Option<u64>) -> Option<String> {
-        let version = tenants.widened + 1;
-        let whose = whose.map(tenant);
-        tenants.set(whose.as_ref(), &BTreeMap::from([(name.to_owned(), value)]), version)
+    fn set(
+        tenants: &mut TenantConfigs,
+        subject: Option<&str>,
+        name: &str,
+        value: Option<u64>,
+    ) -> Option<String> {
+        let version = tenants.widened_version + 1;
+        let subject = subject.map(tenant);
+        tenants.set(subject.as_ref(), &BTreeMap::from([(name.to_owned(), value)]), version)
     }
 
-    fn spread_of(tenants: &Tenants, name: &str) -> (u16, u16) {
-        let Spread { written, read } = tenants.spread(&tenant(name));
+    fn shard_size_of(tenants: &TenantConfigs, name: &str) -> (u16, u16) {
+        let ShuffleShardSize { written, read } = tenants.shard_size(&tenant(name));
         (written, read)
     }
 
     #[test]
-    fn what_a_tenant_lacks_it_has_from_the_default() {
-        let mut tenants = Tenants::default();
-        let retention = TenantSetting::named(RETENTION).expect("there");
-        let of = |tenants: &Tenants, name| retention.text(tenants.value(Some(&tenant(name)), retention));
+    fn unset_tenant_settings_fall_back_to_defaults() {
+        let mut tenants = TenantConfigs::default();
+        let retention = TenantSetting::by_name(RETENTION).expect("there");
+        let of = |tenants: &TenantConfigs, name| {
+            retention.format_value(tenants.value(Some(&tenant(name)), retention))
+        };
         assert_eq!(of(&tenants, "a"), "30d");
-        let words = set(&mut tenants, None, RETENTION, Some(30 * DAY_MS));
-        assert_eq!(words.as_deref(), Some("all tenants: retention=30d"));
+        let descriptions = set(&mut tenants, None, RETENTION, Some(30 * DAY_MS));
+        assert_eq!(descriptions.as_deref(), Some("all tenants: retention=30d"));
         assert_eq!(set(&mut tenants, None, RETENTION, Some(30 * DAY_MS)), None, "it is so already");
-        set(&mut tenants, Some("a"), RETENTION, Some(FOR_EVER));
+        set(&mut tenants, Some("a"), RETENTION, Some(FOREVER));
         assert_eq!((of(&tenants, "a"), of(&tenants, "b")), ("forever".into(), "30d".into()));
         set(&mut tenants, Some("a"), "labels_per_series_max", Some(7));
         assert_eq!(tenants.limits(&tenant("a")).labels_per_series_max, 7);
@@ -386,72 +403,88 @@ mod tests {
     }
 
     #[test]
-    fn a_few_samples_are_kept_for_longer_and_some_series_for_other_times() {
-        let (mut tenants, a) = (Tenants::default(), tenant("a"));
-        let days = |kept: [u64; 4]| kept.map(|ms| ms / DAY_MS);
-        assert_eq!(days(tenants.kept(Some(&a))), [30, 90, 730, 0]);
+    fn retention_differs_by_tier_and_selector() {
+        let (mut tenants, a) = (TenantConfigs::default(), tenant("a"));
+        let days = |retention: [u64; 4]| retention.map(|ms| ms / DAY_MS);
+        assert_eq!(days(tenants.retentions(Some(&a))), [30, 90, 730, 0]);
         set(&mut tenants, None, RETENTION, Some(10 * DAY_MS));
         assert_eq!(
-            days(tenants.kept(Some(&a))),
+            days(tenants.retentions(Some(&a))),
             [10, 10, 10, 0],
             "whoever sets a time means all that is kept"
         );
-        set(&mut tenants, None, RETENTION_QUARTER_DAYS, Some(900 * DAY_MS));
-        assert_eq!(days(tenants.kept(Some(&a))), [10, 10, 900, 0]);
+        set(&mut tenants, None, RETENTION_6H, Some(900 * DAY_MS));
+        assert_eq!(days(tenants.retentions(Some(&a))), [10, 10, 900, 0]);
         set(&mut tenants, Some("a"), RETENTION, Some(5 * DAY_MS));
-        assert_eq!(days(tenants.kept(Some(&a))), [5, 5, 5, 0]);
-        set(&mut tenants, Some("a"), RETENTION_HALF_HOURS, Some(6 * DAY_MS));
+        assert_eq!(days(tenants.retentions(Some(&a))), [5, 5, 5, 0]);
+        set(&mut tenants, Some("a"), RETENTION_30M, Some(6 * DAY_MS));
 
         set(&mut tenants, Some("a"), r#"retention{job="debug"}"#, Some(DAY_MS));
         set(&mut tenants, Some("a"), r#"retention_quarter_days{job="audit"}"#, Some(4000 * DAY_MS));
-        let of_series: Vec<_> =
-            tenants.kept_of_series().into_iter().map(|(_, selector, kept)| (selector, days(kept))).collect();
-        let wanted = [(r#"{job="audit"}"#, [5, 6, 4000, 0]), (r#"{job="debug"}"#, [1, 1, 1, 0])];
-        assert_eq!(of_series, wanted, "what is not set for series is that of the tenant");
-        assert!(TenantSetting::named("retention{}").is_some() && TenantSetting::named("shards{}").is_none());
+        let series_retentions: Vec<_> = tenants
+            .series_retentions()
+            .into_iter()
+            .map(|(_, selector, retention)| (selector, days(retention)))
+            .collect();
+        let desired = [(r#"{job="audit"}"#, [5, 6, 4000, 0]), (r#"{job="debug"}"#, [1, 1, 1, 0])];
+        assert_eq!(series_retentions, desired, "what is not set for series is that of the tenant");
+        assert!(
+            TenantSetting::by_name("retention{}").is_some() && TenantSetting::by_name("shards{}").is_none()
+        );
     }
 
     #[test]
-    fn no_limit_has_a_word() {
-        let setting = TenantSetting::named("series_max").expect("there");
-        assert!(setting.accepts(UNLIMITED) && setting.text(UNLIMITED) == "unlimited");
-        let setting = TenantSetting::named("past_max").expect("there");
-        assert_eq!(setting.text(setting.built_in()), "forever");
-        assert!(!TenantSetting::named("shards").expect("there").accepts(UNLIMITED));
+    fn unlimited_is_formatted_as_a_word() {
+        let setting = TenantSetting::by_name("series_max").expect("there");
+        assert!(setting.accepts(UNLIMITED) && setting.format_value(UNLIMITED) == "unlimited");
+        let setting = TenantSetting::by_name("past_max").expect("there");
+        assert_eq!(setting.format_value(setting.built_in_default()), "forever");
+        assert!(!TenantSetting::by_name("shards").expect("there").accepts(UNLIMITED));
     }
 
     #[test]
-    fn queries_ask_more_shards_before_series_go_there_and_for_as_long_as_they_are_kept() {
-        let mut tenants = Tenants { default: spread_over(8, 8), ..Tenants::default() };
+    fn reads_widen_before_writes_and_narrow_after_retention() {
+        let mut tenants = TenantConfigs { default: with_shard_size(8, 8), ..TenantConfigs::default() };
         set(&mut tenants, None, RETENTION, Some(15 * DAY_MS));
         set(&mut tenants, Some("a"), SHARDS, Some(16));
-        assert_eq!((spread_of(&tenants, "a"), spread_of(&tenants, "b")), ((8, 16), (8, 8)));
-        assert_eq!(tenants.use_spreads(tenants.widened + 1, NOW), None, "it was widened once more meanwhile");
-        tenants.use_spreads(tenants.widened, NOW).expect("is used");
-        assert_eq!((spread_of(&tenants, "a"), tenants.required), ((16, 16), tenants.widened));
+        assert_eq!((shard_size_of(&tenants, "a"), shard_size_of(&tenants, "b")), ((8, 16), (8, 8)));
+        assert_eq!(
+            tenants.apply_shard_sizes(tenants.widened_version + 1, NOW),
+            None,
+            "it was widened once more meanwhile"
+        );
+        tenants.apply_shard_sizes(tenants.widened_version, NOW).expect("is used");
+        assert_eq!(
+            (shard_size_of(&tenants, "a"), tenants.required_version),
+            ((16, 16), tenants.widened_version)
+        );
 
         set(&mut tenants, Some("a"), SHARDS, None);
-        assert_eq!(spread_of(&tenants, "a"), (16, 16));
-        tenants.use_spreads(tenants.widened, NOW).expect("is used");
-        assert_eq!(spread_of(&tenants, "a"), (8, 16), "its samples are still there");
+        assert_eq!(shard_size_of(&tenants, "a"), (16, 16));
+        tenants.apply_shard_sizes(tenants.widened_version, NOW).expect("is used");
+        assert_eq!(shard_size_of(&tenants, "a"), (8, 16), "its samples are still there");
         set(&mut tenants, None, SHARDS, Some(0));
-        assert_eq!((spread_of(&tenants, "a"), spread_of(&tenants, "b")), ((8, 0), (8, 0)), "it follows");
-        tenants.use_spreads(tenants.widened, NOW).expect("is used");
-        assert_eq!(spread_of(&tenants, "a"), (0, 0));
+        assert_eq!(
+            (shard_size_of(&tenants, "a"), shard_size_of(&tenants, "b")),
+            ((8, 0), (8, 0)),
+            "it follows"
+        );
+        tenants.apply_shard_sizes(tenants.widened_version, NOW).expect("is used");
+        assert_eq!(shard_size_of(&tenants, "a"), (0, 0));
 
         set(&mut tenants, Some("a"), SHARDS, Some(4));
-        tenants.use_spreads(tenants.widened, NOW).expect("is used");
-        assert_eq!(tenants.narrow(NOW + 16 * DAY), None);
-        tenants.narrow(NOW + 18 * DAY).expect("nothing is left in the others");
-        assert_eq!(spread_of(&tenants, "a"), (4, 4));
-        set(&mut tenants, Some("a"), RETENTION, Some(FOR_EVER));
+        tenants.apply_shard_sizes(tenants.widened_version, NOW).expect("is used");
+        assert_eq!(tenants.narrow_reads(NOW + 16 * DAY), None);
+        tenants.narrow_reads(NOW + 18 * DAY).expect("nothing is left in the others");
+        assert_eq!(shard_size_of(&tenants, "a"), (4, 4));
+        set(&mut tenants, Some("a"), RETENTION, Some(FOREVER));
         set(&mut tenants, Some("a"), SHARDS, Some(2));
-        tenants.use_spreads(tenants.widened, NOW).expect("is used");
-        assert_eq!(tenants.narrow(NOW + 9999 * DAY), None);
+        tenants.apply_shard_sizes(tenants.widened_version, NOW).expect("is used");
+        assert_eq!(tenants.narrow_reads(NOW + 9999 * DAY), None);
     }
 
-    fn spread_over(written: u16, read: u16) -> TenantRecord {
-        TenantRecord { spread: Some(TenantSpread::new(written, read)), ..TenantRecord::default() }
+    fn with_shard_size(written: u16, read: u16) -> TenantRecord {
+        TenantRecord { shard_size: Some(TenantShardSize::new(written, read)), ..TenantRecord::default() }
     }
 
     fn covers(read: u16, written: u16) -> bool {
@@ -463,23 +496,23 @@ mod tests {
         /// samples.
         #[test]
         fn queries_miss_nothing(steps in proptest::collection::vec((0_u8..4, 0_u8..3, 0_u16..5), 1..30)) {
-            let mut tenants = Tenants::default();
+            let mut tenants = TenantConfigs::default();
             let mut written: BTreeMap<&str, BTreeSet<u16>> = BTreeMap::new();
-            for (version, (kind, whose, shards)) in (1..).zip(steps) {
-                let whose = [None, Some("a"), Some("b")][usize::from(whose)];
+            for (version, (kind, subject, shards)) in (1..).zip(steps) {
+                let subject = [None, Some("a"), Some("b")][usize::from(subject)];
                 let value = (shards < 4).then_some(u64::from(shards));
                 let changes = BTreeMap::from([(SHARDS.to_owned(), value)]);
                 match kind {
-                    0 => _ = tenants.use_spreads(tenants.widened, NOW),
-                    _ => _ = tenants.set(whose.map(tenant).as_ref(), &changes, version),
+                    0 => _ = tenants.apply_shard_sizes(tenants.widened_version, NOW),
+                    _ => _ = tenants.set(subject.map(tenant).as_ref(), &changes, version),
                 }
                 for name in ["a", "b", "c"] {
-                    let (now, read) = spread_of(&tenants, name);
+                    let (now, read) = shard_size_of(&tenants, name);
                     written.entry(name).or_default().insert(now);
                     let all = written[name].iter().all(|written| covers(read, *written));
                     prop_assert!(all, "{name}: {written:?} in {tenants:?}");
                 }
-                prop_assert!(tenants.required <= tenants.widened);
+                prop_assert!(tenants.required_version <= tenants.widened_version);
             }
         }
     }

@@ -93,7 +93,7 @@ fn name(object: u8) -> String {
 }
 
 /// Converts the model's index to the production type.
-fn shipped(index: &Index) -> ArchiveIndex {
+fn to_archive_index(index: &Index) -> ArchiveIndex {
     let mut all = ArchiveIndex { listed: u64::from(index.listed), ..ArchiveIndex::default() };
     if let Some(object) = index.object.checked_sub(1) {
         let (revision, hash) = (u64::from(index.revision), u64::from(index.content));
@@ -105,7 +105,7 @@ fn shipped(index: &Index) -> ArchiveIndex {
     all
 }
 
-fn first() -> State {
+fn initial_state() -> State {
     State {
         held: [1; REPLICAS],
         acked: 1,
@@ -118,7 +118,7 @@ fn first() -> State {
     }
 }
 
-fn of_replicas(s: &State, next: &mut Vec<(State, String)>) {
+fn replica_transitions(s: &State, next: &mut Vec<(State, String)>) {
     // Two of three replicas acknowledge the late sample. A replica that has evicted the day does not accept
     // it.
     for missing in 0..REPLICAS {
@@ -141,8 +141,8 @@ fn of_replicas(s: &State, next: &mut Vec<(State, String)>) {
     }
 }
 
-fn of_retention(rules: Rules, s: &State, next: &mut Vec<(State, String)>) {
-    let mut known = shipped(&s.index);
+fn retention_transitions(rules: Rules, s: &State, next: &mut Vec<(State, String)>) {
+    let mut known = to_archive_index(&s.index);
     if !rules.listed_first {
         known.listed = known.revision();
     }
@@ -156,7 +156,7 @@ fn of_retention(rules: Rules, s: &State, next: &mut Vec<(State, String)>) {
     }
 }
 
-fn of_leaders(rules: Rules, s: &State, next: &mut Vec<(State, String)>) {
+fn leader_transitions(rules: Rules, s: &State, next: &mut Vec<(State, String)>) {
     if s.term < TERMS {
         for replica in 0..REPLICAS as u8 {
             let leader = Leader { replica, term: s.term + 1, index: s.index, uploaded: NONE };
@@ -193,7 +193,7 @@ fn of_leaders(rules: Rules, s: &State, next: &mut Vec<(State, String)>) {
             }
         }
         if leader.uploaded != NONE {
-            let revision = shipped(&leader.index).revision() as u8 + 1;
+            let revision = to_archive_index(&leader.index).revision() as u8 + 1;
             let replaced = leader.index.object.checked_sub(1).map_or(0, |object| 1 << object);
             let index = Index {
                 object: leader.uploaded + 1,
@@ -209,7 +209,7 @@ fn of_leaders(rules: Rules, s: &State, next: &mut Vec<(State, String)>) {
             }
             next.push((with(forgets, *s), format!("{who} forgets {}", leader.uploaded)));
         }
-        let known = shipped(&leader.index);
+        let known = to_archive_index(&leader.index);
         if known.is_unlisted() {
             let mut t = *s;
             let catalogue = &mut t.catalogues[known.revision() as usize];
@@ -237,7 +237,7 @@ fn of_leaders(rules: Rules, s: &State, next: &mut Vec<(State, String)>) {
 }
 
 /// Returns a violation unless all acknowledged samples can be read, and restored once no replica has them.
-fn verdict(s: &State) -> Option<&'static str> {
+fn violation(s: &State) -> Option<&'static str> {
     let held = s.held.iter().filter(|held| **held != NONE).fold(0, |all, held| all | held);
     let missing = s.acked & !held;
     let content = |object: u8| {
@@ -253,17 +253,17 @@ fn verdict(s: &State) -> Option<&'static str> {
 
 fn explore(rules: Rules) -> (usize, Option<String>) {
     let successors = |s: &State, next: &mut Vec<(State, String)>| {
-        of_replicas(s, next);
-        of_retention(rules, s, next);
-        of_leaders(rules, s, next);
+        replica_transitions(s, next);
+        retention_transitions(rules, s, next);
+        leader_transitions(rules, s, next);
     };
-    search::explore([first()], STATES_MAX, successors, verdict)
+    search::explore([initial_state()], STATES_MAX, successors, violation)
 }
 
 #[test]
-fn nothing_that_was_acknowledged_is_lost_to_the_archive() {
-    let (states, story) = explore(SHIPPED);
-    assert_eq!(story, None);
+fn archiving_loses_no_acknowledged_sample() {
+    let (states, trace) = explore(SHIPPED);
+    assert_eq!(trace, None);
     println!("{states} states");
     assert!(states > 10_000, "{states} states: the model stands still");
 }
@@ -278,8 +278,8 @@ fn each_rule_is_needed() {
         ("spare own term", Rules { spare_own_term: false, ..SHIPPED }),
         ("terms", Rules { terms: false, ..SHIPPED }),
     ] {
-        let (_, story) = explore(rules);
-        println!("without {rule}: {story:?}");
-        assert!(story.is_some(), "nothing is lost without the rule {rule}");
+        let (_, trace) = explore(rules);
+        println!("without {rule}: {trace:?}");
+        assert!(trace.is_some(), "nothing is lost without the rule {rule}");
     }
 }

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use saturn_ring::{
-    Action, Generation, KeyRing, Liveness, Member, Membership, MembershipConfig, MembershipEvent, NodeId,
-    PACKET_BYTES_MAX, Zone,
+    Generation, KeyRing, Liveness, Member, Membership, MembershipAction, MembershipConfig, MembershipEvent,
+    NodeId, PACKET_BYTES_MAX, Zone,
 };
 use uuid::Uuid;
 
@@ -31,7 +31,7 @@ pub(crate) struct Cluster {
     pub(crate) loss_percent: u64,
     /// Nodes on the far side of a partition.
     pub(crate) far_side: BTreeSet<SocketAddr>,
-    under_way: BTreeMap<(Duration, u64), Packet>,
+    in_flight: BTreeMap<(Duration, u64), Packet>,
     random: u64,
     boots: u64,
 }
@@ -64,7 +64,7 @@ impl Cluster {
             sent: Vec::new(),
             loss_percent: 0,
             far_side: BTreeSet::new(),
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             random: seed,
             boots: 1_000_000,
         }
@@ -122,11 +122,11 @@ impl Cluster {
         self.perform(packet.to, actions);
     }
 
-    pub(crate) fn perform(&mut self, at: SocketAddr, actions: Vec<Action>) {
+    pub(crate) fn perform(&mut self, at: SocketAddr, actions: Vec<MembershipAction>) {
         for action in actions {
             match action {
-                Action::Event(event) => self.events.push((at, event)),
-                Action::Send { to, packet } => {
+                MembershipAction::Event(event) => self.events.push((at, event)),
+                MembershipAction::Send { to, packet } => {
                     assert!(packet.len() <= PACKET_BYTES_MAX);
                     let packet = Packet { from: at, to, bytes: packet };
                     self.sent.push(packet.clone());
@@ -135,7 +135,7 @@ impl Cluster {
                     if !lost && !cut {
                         let delay = Duration::from_micros(100 + self.random() % 5_000);
                         let sequence = self.random();
-                        self.under_way.insert((self.now + delay, sequence), packet);
+                        self.in_flight.insert((self.now + delay, sequence), packet);
                     }
                 }
             }
@@ -147,7 +147,7 @@ impl Cluster {
         let end = self.now + time;
         loop {
             let tick = self.nodes.iter().map(|(at, node)| (node.next_tick(), *at)).min();
-            let arrival = self.under_way.keys().next().copied();
+            let arrival = self.in_flight.keys().next().copied();
             let next_tick = tick.map_or(Duration::MAX, |(due, _)| due);
             let next_arrival = arrival.map_or(Duration::MAX, |(due, _)| due);
             if next_tick.min(next_arrival) > end {
@@ -155,7 +155,7 @@ impl Cluster {
             }
             self.now = self.now.max(next_tick.min(next_arrival));
             if let Some(key) = arrival.filter(|_| next_arrival <= next_tick) {
-                let packet = self.under_way.remove(&key).expect("it was the next to arrive");
+                let packet = self.in_flight.remove(&key).expect("it was the next to arrive");
                 self.deliver(&packet);
             } else if let Some((_, at)) = tick {
                 let mut actions = Vec::new();
@@ -182,7 +182,7 @@ impl Cluster {
     }
 
     /// Whether every running node sees exactly the running nodes alive.
-    pub(crate) fn agrees(&self) -> bool {
+    pub(crate) fn has_converged(&self) -> bool {
         let running: Vec<&SocketAddr> = self.nodes.keys().collect();
         self.nodes.values().all(|node| {
             let mut alive: Vec<&SocketAddr> = node

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use saturn_model::{Selection, TenantId, TimestampMs};
-use saturn_ring::{Access, Epoch, Fence, NodeId, ShardRecord, fence};
+use saturn_ring::{AccessKind, Epoch, FenceDecision, NodeId, ShardRecord, fence};
 use uuid::Uuid;
 
 use crate::search::{self, NAMES, mask, node, nodes};
@@ -85,7 +85,7 @@ struct Step {
 struct Table {
     steps: Vec<Step>,
     /// For each record, its ancestors and itself, oldest first.
-    pasts: Vec<Vec<u8>>,
+    ancestors: Vec<Vec<u8>>,
 }
 
 fn deleted(record: &ShardRecord) -> ShardRecord {
@@ -128,7 +128,7 @@ impl Table {
             past
         };
         let pasts = (0..steps.len() as u8).map(past).collect();
-        Self { steps, pasts }
+        Self { steps, ancestors: pasts }
     }
 
     fn record(&self, at: u8) -> &ShardRecord {
@@ -136,7 +136,7 @@ impl Table {
     }
 
     fn follows(&self, later: u8, earlier: u8) -> bool {
-        self.pasts[usize::from(later)].contains(&earlier)
+        self.ancestors[usize::from(later)].contains(&earlier)
     }
 
     /// Returns the nodes that have this record or a later one.
@@ -152,14 +152,14 @@ impl Table {
 
     /// Returns the record that a node has after it serves a request under record `requested`, or `None` if it
     /// rejects the request.
-    fn serves(&self, held: u8, index: usize, asked: u8, access: Access) -> Option<u8> {
+    fn serves(&self, held: u8, index: usize, requested: u8, access: AccessKind) -> Option<u8> {
         let verdict =
-            |held: u8| fence(Some(self.record(held)), &node(index), self.record(asked).epoch, access);
+            |held: u8| fence(Some(self.record(held)), &node(index), self.record(requested).epoch, access);
         match verdict(held) {
-            Fence::Current => Some(held),
+            FenceDecision::Current => Some(held),
             // The node first receives the newer record.
-            Fence::Behind => (verdict(asked) == Fence::Current).then_some(asked),
-            Fence::Stale(_) | Fence::NotOwner => None,
+            FenceDecision::Behind => (verdict(requested) == FenceDecision::Current).then_some(requested),
+            FenceDecision::Stale(_) | FenceDecision::NotOwner => None,
         }
     }
 
@@ -174,7 +174,7 @@ impl Table {
             t.sources = if rules.same_record { 0 } else { s.sources };
         }
         let done = if s.done & bit != 0 { self.record(at).deleted_through() } else { Epoch(0) };
-        if self.record(at).overdue(&node(index), done).is_some() && rules.delete_first {
+        if self.record(at).pending_deletions(&node(index), done).is_some() && rules.delete_first {
             if rules.wait_for_appends && s.admitted & bit != 0 {
                 return None;
             }
@@ -186,7 +186,7 @@ impl Table {
 }
 
 fn successors(table: &Table, rules: Rules, s: &State, next: &mut Vec<(State, String)>) {
-    let past = &table.pasts[usize::from(s.record)];
+    let past = &table.ancestors[usize::from(s.record)];
     if s.write == NONE {
         for view in past {
             let pending = mask(table.record(*view).writers());
@@ -235,7 +235,7 @@ fn node_steps(table: &Table, rules: Rules, s: &State, index: usize, next: &mut V
     let (bit, name) = (1_u8 << index, NAMES[index]);
     if s.pending & bit != 0 {
         let refused = State { pending: s.pending & !bit, ..*s };
-        match table.serves(s.known[index], index, s.write, Access::Write) {
+        match table.serves(s.known[index], index, s.write, AccessKind::Write) {
             None => next.push((refused, format!("{name} refuses the write"))),
             Some(at) => {
                 next.extend(table.adopt(rules, &refused, index, at).map(|t| {
@@ -253,25 +253,25 @@ fn node_steps(table: &Table, rules: Rules, s: &State, index: usize, next: &mut V
         let adopted = table.adopt(rules, s, index, s.record);
         next.extend(adopted.map(|t| (t, format!("{name} adopts record {}", s.record))));
     }
-    let overdue = table.record(s.known[index]).overdue(&node(index), Epoch(0)).is_some();
+    let overdue = table.record(s.known[index]).pending_deletions(&node(index), Epoch(0)).is_some();
     if !rules.delete_first && overdue && s.done & bit == 0 {
         let t = State { holders: s.holders & !bit, done: s.done | bit, ..*s };
         next.push((t, format!("{name} deletes at last")));
     }
     if s.read != NONE && s.replies & bit == 0 && table.record(s.read).is_reader(&node(index)) {
-        let at = table.serves(s.known[index], index, s.read, Access::Read);
+        let at = table.serves(s.known[index], index, s.read, AccessKind::Read);
         let at = if rules.read_fence { at } else { Some(s.known[index]) };
         next.extend(at.and_then(|at| table.adopt(rules, s, index, at)).map(|t| {
             let found = t.found || t.holders & bit != 0;
             (State { replies: t.replies | bit, found, ..t }, format!("{name} answers the read"))
         }));
     }
-    take(table, rules, s, index, next);
+    copy_transitions(table, rules, s, index, next);
 }
 
 /// Adds the transitions in which D fetches from a node, or another replica repairs from it. The source waits
 /// for its admitted appends.
-fn take(table: &Table, rules: Rules, s: &State, from: usize, next: &mut Vec<(State, String)>) {
+fn copy_transitions(table: &Table, rules: Rules, s: &State, from: usize, next: &mut Vec<(State, String)>) {
     let bit = 1_u8 << from;
     for to in (0..4).filter(|to| *to != from) {
         let (mine, theirs) = (table.record(s.known[to]), table.record(s.known[from]));
@@ -314,7 +314,7 @@ fn explore(rules: Rules) -> (usize, Option<String>) {
 }
 
 #[test]
-fn what_was_deleted_is_not_read_again_whatever_moves_meanwhile() {
+fn deleted_sample_is_never_read_again_during_a_move() {
     let (states, counter_example) = explore(SHIPPED);
     assert_eq!(counter_example, None);
     assert!(states > 100_000, "only {states} states were explored");

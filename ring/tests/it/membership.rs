@@ -14,51 +14,51 @@ fn cluster_of(nodes: u16, seed: u64) -> Cluster {
     for node in 0..nodes {
         cluster.start(node);
     }
-    cluster.run_until(30, Cluster::agrees);
+    cluster.run_until(30, Cluster::has_converged);
     cluster
 }
 
 #[test]
-fn all_learn_each_other_within_seconds() {
+fn members_converge_within_seconds() {
     for (nodes, seed) in [(2, 1), (3, 2), (10, 3), (30, 4)] {
         let mut cluster = Cluster::new(seed);
         for node in 0..nodes {
             cluster.start(node);
         }
         // Thirty nodes that start together may need a third round of announcements, of ten seconds each.
-        let took = cluster.run_until(30, Cluster::agrees);
+        let took = cluster.run_until(30, Cluster::has_converged);
         println!("{nodes} nodes: {took:?}");
     }
 }
 
 #[test]
-fn all_learn_each_other_over_a_lossy_network() {
+fn members_converge_over_a_lossy_network() {
     for seed in 0..10 {
         let mut cluster = Cluster::new(seed);
         cluster.loss_percent = 20;
         for node in 0..10 {
             cluster.start(node);
         }
-        cluster.run_until(40, Cluster::agrees);
+        cluster.run_until(40, Cluster::has_converged);
     }
 }
 
 #[test]
-fn idle_members_say_little() {
+fn idle_members_send_few_packets() {
     let mut cluster = cluster_of(10, 5);
     cluster.run_secs(60);
     let before = cluster.sent.len();
     cluster.run_secs(60);
     let per_node_and_second = (cluster.sent.len() - before) / 600;
     assert!(per_node_and_second <= 3, "{per_node_and_second} packets per second and node");
-    assert!(cluster.agrees());
+    assert!(cluster.has_converged());
 }
 
 #[test]
 fn a_crash_is_noticed_and_stays_listed() {
     let mut cluster = cluster_of(5, 6);
     cluster.crash(3);
-    cluster.run_until(20, Cluster::agrees);
+    cluster.run_until(20, Cluster::has_converged);
     cluster.run_until(10, |cluster| {
         cluster.nodes.values().all(|node| {
             node.member(&id(3))
@@ -72,18 +72,18 @@ fn a_crash_is_noticed_and_stays_listed() {
 }
 
 #[test]
-fn a_restart_replaces_the_earlier_life_at_once() {
+fn restart_replaces_the_earlier_identity_at_once() {
     let mut cluster = cluster_of(5, 7);
     cluster.crash(3);
     cluster.start(3);
-    let took = cluster.run_until(5, Cluster::agrees);
+    let took = cluster.run_until(5, Cluster::has_converged);
     assert!(took.as_secs() < 3, "{took:?}");
     // And after it was declared dead.
     cluster.crash(4);
     cluster.run_secs(20);
     assert!(!cluster.node(0).is_alive(&id(4)));
     cluster.start(4);
-    cluster.run_until(5, Cluster::agrees);
+    cluster.run_until(5, Cluster::has_converged);
 }
 
 #[test]
@@ -94,19 +94,19 @@ fn a_node_may_come_back_at_another_address() {
     moved.gossip_addr = addr(44);
     let config = cluster.config(moved.clone());
     cluster.start_with(config);
-    cluster.run_until(5, Cluster::agrees);
+    cluster.run_until(5, Cluster::has_converged);
     assert_eq!(cluster.node(0).member(&id(4)).expect("listed").member, moved);
     assert_eq!(cluster.node(0).members().count(), 5);
 }
 
 #[test]
-fn a_clock_that_went_back_is_overtaken() {
+fn node_rejoins_after_its_clock_went_back() {
     let mut cluster = cluster_of(3, 9);
     cluster.crash(2);
     let mut config = cluster.config(member(2));
     config.boot = 5;
     cluster.start_with(config);
-    cluster.run_until(5, Cluster::agrees);
+    cluster.run_until(5, Cluster::has_converged);
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn a_partition_heals() {
         assert!(!cluster.node(1).is_alive(&id(4)));
         assert!(cluster.node(4).is_alive(&id(0)));
         cluster.far_side.clear();
-        cluster.run_until(40, Cluster::agrees);
+        cluster.run_until(40, Cluster::has_converged);
     }
 }
 
@@ -129,7 +129,7 @@ fn a_node_cut_off_alone_comes_back() {
     cluster.run_secs(60);
     assert_eq!(cluster.node(3).members().filter(|s| s.liveness == Liveness::Alive).count(), 1);
     cluster.far_side.clear();
-    cluster.run_until(15, Cluster::agrees);
+    cluster.run_until(15, Cluster::has_converged);
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_late_joiner_learns_all() {
     let mut cluster = cluster_of(12, 31);
     cluster.run_secs(300);
     cluster.start(12);
-    cluster.run_until(10, Cluster::agrees);
+    cluster.run_until(10, Cluster::has_converged);
 }
 
 #[test]
@@ -148,12 +148,12 @@ fn leaving_is_noticed_without_waiting() {
     cluster.node(3).leave(now, &mut actions);
     cluster.perform(addr(3), actions);
     cluster.crash(3);
-    let took = cluster.run_until(5, Cluster::agrees);
+    let took = cluster.run_until(5, Cluster::has_converged);
     assert!(took.as_secs() < 2, "{took:?}");
 }
 
 #[test]
-fn placement_versions_get_around() {
+fn placement_versions_propagate() {
     let mut cluster = cluster_of(5, 33);
     cluster.node(2).set_placement_version(7);
     cluster.run_until(30, |cluster| {
@@ -164,7 +164,7 @@ fn placement_versions_get_around() {
 }
 
 #[test]
-fn durable_positions_get_around_and_grow_only() {
+fn durable_positions_propagate_and_only_grow() {
     let mut cluster = cluster_of(3, 35);
     let at = |offset| DurablePosition { segment: 4, offset };
     let heard = |cluster: &Cluster, offset| {
@@ -185,14 +185,14 @@ fn durable_positions_get_around_and_grow_only() {
 }
 
 #[test]
-fn a_formed_cluster_takes_in_newcomers_and_keeps_strangers_out() {
+fn formed_cluster_admits_new_nodes_and_rejects_foreign_clusters() {
     let mut cluster = cluster_of(3, 34);
     let (ours, theirs) = (ClusterId(Uuid::from_u128(1)), ClusterId(Uuid::from_u128(2)));
     for node in 0..3 {
         cluster.node(node).set_cluster_id(ours);
     }
     cluster.start(3);
-    cluster.run_until(10, Cluster::agrees);
+    cluster.run_until(10, Cluster::has_converged);
     let mut stranger = cluster.config(member(9));
     stranger.cluster = Some(theirs);
     cluster.start_with(stranger);
@@ -205,7 +205,7 @@ fn a_formed_cluster_takes_in_newcomers_and_keeps_strangers_out() {
 }
 
 #[test]
-fn a_wrong_key_keeps_out() {
+fn node_with_wrong_key_cannot_join() {
     let mut cluster = cluster_of(3, 35);
     let mut config = cluster.config(member(9));
     config.keys = KeyRing::new(&[b"not the secret of this cluster"]).expect("valid");
@@ -219,7 +219,7 @@ fn a_wrong_key_keeps_out() {
 fn repeated_and_damaged_packets_change_nothing() {
     let mut cluster = cluster_of(4, 36);
     cluster.crash(3);
-    cluster.run_until(20, Cluster::agrees);
+    cluster.run_until(20, Cluster::has_converged);
     let members: Vec<_> = cluster.node(0).members().cloned().collect();
     let recorded: Vec<Packet> = cluster.sent.iter().filter(|packet| packet.to == addr(0)).cloned().collect();
     let (sent, before) = (cluster.sent.len(), cluster.node(0).dropped());
@@ -239,26 +239,26 @@ fn repeated_and_damaged_packets_change_nothing() {
 }
 
 #[test]
-fn packets_recorded_before_a_restart_do_not_bring_back_the_dead_for_long() {
+fn replayed_packets_do_not_revive_dead_members_for_long() {
     let mut cluster = cluster_of(4, 37);
     cluster.crash(3);
-    cluster.run_until(20, Cluster::agrees);
+    cluster.run_until(20, Cluster::has_converged);
     let recorded: Vec<Packet> = cluster.sent.iter().filter(|packet| packet.to == addr(0)).cloned().collect();
     cluster.crash(0);
     cluster.start(0);
-    cluster.run_until(10, Cluster::agrees);
+    cluster.run_until(10, Cluster::has_converged);
     for packet in &recorded {
         cluster.deliver(packet);
     }
-    cluster.run_until(30, Cluster::agrees);
+    cluster.run_until(30, Cluster::has_converged);
 }
 
 #[test]
-fn of_two_young_nodes_of_one_name_the_later_one_stays() {
+fn later_of_two_new_nodes_with_one_id_wins() {
     let mut cluster = cluster_of(4, 38);
     cluster.crash(3);
     cluster.start(3);
-    cluster.run_until(5, Cluster::agrees);
+    cluster.run_until(5, Cluster::has_converged);
     let mut twin = member(3);
     twin.gossip_addr = addr(33);
     let config = cluster.config(twin.clone());
@@ -277,7 +277,7 @@ fn of_two_young_nodes_of_one_name_the_later_one_stays() {
 /// A new process with a live node's id changes nothing, whether it has a copy of the data directory, a new
 /// one, or one that was offline for too long.
 #[test]
-fn a_node_that_lives_keeps_its_name_against_newcomers() {
+fn live_node_keeps_its_id_against_new_processes() {
     for (case, generation) in [(0, member(3).generation), (1, member(4).generation)] {
         let mut cluster = cluster_of(4, 39 + case);
         cluster.run_secs(20);
@@ -306,7 +306,7 @@ fn a_node_that_lives_keeps_its_name_against_newcomers() {
 }
 
 #[test]
-fn two_that_both_defend_a_name_come_to_an_end() {
+fn conflict_ends_when_both_nodes_defend_an_id() {
     let mut cluster = cluster_of(4, 41);
     cluster.far_side.insert(addr(33));
     let mut twin = member(3);
@@ -327,7 +327,7 @@ fn two_that_both_defend_a_name_come_to_an_end() {
 }
 
 #[test]
-fn the_first_packet_of_a_kind_that_is_dropped_is_told_of() {
+fn first_dropped_packet_of_each_reason_is_reported() {
     let mut cluster = cluster_of(3, 42);
     let packet = cluster.sent.iter().find(|packet| packet.to == addr(0)).cloned().expect("they talk");
     let mut damaged = packet.clone();
@@ -346,7 +346,7 @@ fn the_first_packet_of_a_kind_that_is_dropped_is_told_of() {
 }
 
 #[test]
-fn a_secret_is_rotated_node_by_node_and_nobody_is_lost() {
+fn rolling_secret_rotation_loses_no_member() {
     let new: &[u8] = b"the next secret of the simulated cluster";
     let mut cluster = cluster_of(4, 43);
     let before = cluster.events.len();
@@ -357,7 +357,7 @@ fn a_secret_is_rotated_node_by_node_and_nobody_is_lost() {
         }
     }
     cluster.run_secs(10);
-    assert!(cluster.agrees());
+    assert!(cluster.has_converged());
     let down =
         |(_, event): &&(_, MembershipEvent)| !matches!(event, MembershipEvent::PlacementVersion { .. });
     assert_eq!(cluster.events[before..].iter().find(down), None);
@@ -393,15 +393,15 @@ fn any_history_ends_in_agreement() {
                 cluster.start(node);
             }
         }
-        let took = cluster.run_until(90, Cluster::agrees);
+        let took = cluster.run_until(90, Cluster::has_converged);
         println!("seed {seed}: {took:?}");
         cluster.run_secs(30);
-        assert!(cluster.agrees(), "seed {seed}: {:#?}", cluster.views());
+        assert!(cluster.has_converged(), "seed {seed}: {:#?}", cluster.views());
     }
 }
 
 #[test]
-fn a_lossy_network_buries_nobody() {
+fn lossy_network_marks_no_member_down() {
     let mut cluster = cluster_of(10, 40);
     cluster.loss_percent = 5;
     let before = cluster.events.len();

@@ -4,7 +4,7 @@
 //! The model uses tables of the production records, fences, quorums and conditions. Each variant disables one
 //! rule, and shows that a counter-example appears without it.
 
-use saturn_ring::{Access, Epoch, Fence, NodeId, ShardRecord, fence};
+use saturn_ring::{AccessKind, Epoch, FenceDecision, NodeId, ShardRecord, fence};
 
 use crate::search::{self, NAMES, mask, node, nodes};
 
@@ -95,8 +95,8 @@ struct Table {
     writers: [u8; 5],
     readers: [u8; 5],
     /// Indexed by the node's record, the node, and the request's record.
-    write_refused: [[[bool; 5]; 4]; 5],
-    read_refused: [[[bool; 5]; 4]; 5],
+    write_rejected: [[[bool; 5]; 4]; 5],
+    read_rejected: [[[bool; 5]; 4]; 5],
 }
 
 impl Table {
@@ -115,7 +115,7 @@ impl Table {
                         let epoch: Epoch = records[asked].epoch;
                         let verdict = fence(Some(&records[held]), &node(index), epoch, access);
                         // A lagging node receives the newer record and then serves the request.
-                        !matches!(verdict, Fence::Current | Fence::Behind)
+                        !matches!(verdict, FenceDecision::Current | FenceDecision::Behind)
                     })
                 })
             })
@@ -126,8 +126,8 @@ impl Table {
             may_be_lost,
             writers: std::array::from_fn(|i| mask(records[i].writers())),
             readers: std::array::from_fn(|i| mask(records[i].readers())),
-            write_refused: refused(Access::Write),
-            read_refused: refused(Access::Read),
+            write_rejected: refused(AccessKind::Write),
+            read_rejected: refused(AccessKind::Read),
             records,
         }
     }
@@ -143,7 +143,7 @@ impl Table {
     }
 
     /// Returns whether responses from these nodes complete a read under this record.
-    fn is_answered(&self, record: usize, nodes: u8) -> bool {
+    fn is_read_complete(&self, record: usize, nodes: u8) -> bool {
         let record = &self.records[record];
         record.readers().filter(|reader| mask(std::iter::once(*reader)) & nodes != 0).count()
             >= record.quorum()
@@ -227,7 +227,7 @@ fn node_steps(table: &Table, rules: Rules, s: &State, index: usize, next: &mut V
     let learns = |state: &mut State, record: u8| state.known[index] = state.known[index].max(record);
     if s.pending & bit != 0 {
         let mut t = State { pending: s.pending & !bit, ..*s };
-        if rules.write_fence && table.write_refused[s.known[index] as usize][index][s.write as usize] {
+        if rules.write_fence && table.write_rejected[s.known[index] as usize][index][s.write as usize] {
             next.push((t, format!("{name} refuses the write")));
         } else {
             t.holders |= bit;
@@ -245,7 +245,7 @@ fn node_steps(table: &Table, rules: Rules, s: &State, index: usize, next: &mut V
     }
     let asked = s.read != NONE && table.readers[s.read as usize] & bit != 0;
     if asked && (s.misses | s.holders) & bit == 0 {
-        let refused = table.read_refused[s.known[index] as usize][index][s.read as usize];
+        let refused = table.read_rejected[s.known[index] as usize][index][s.read as usize];
         if !rules.read_fence || !refused {
             let mut t = State { misses: s.misses | bit, ..*s };
             if rules.read_fence {
@@ -286,7 +286,7 @@ fn explore(rules: Rules, of: Move) -> (usize, Option<String>) {
     };
     let verdict = |s: &State| {
         let lost = s.acked && s.holders & table.writers[s.record as usize] & !s.lost == 0;
-        let missed = s.acked && s.read != NONE && table.is_answered(s.read.into(), s.misses);
+        let missed = s.acked && s.read != NONE && table.is_read_complete(s.read.into(), s.misses);
         lost.then_some("LOST").or(missed.then_some("MISSED"))
     };
     search::explore([first], STATES_MAX, |state, next| successors(&table, rules, state, next), verdict)

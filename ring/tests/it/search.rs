@@ -11,7 +11,7 @@ use saturn_ring::NodeId;
 pub(crate) const NAMES: [&str; 4] = ["A", "B", "C", "D"];
 
 /// The preceding state and the event that led from it.
-type Before<S> = Option<(S, String)>;
+type Predecessor<S> = Option<(S, String)>;
 
 /// Returns the node with this index.
 pub(crate) fn node(index: usize) -> NodeId {
@@ -43,13 +43,13 @@ pub(crate) fn explore<S: Copy + Eq + Hash>(
     successors: impl Fn(&S, &mut Vec<(S, String)>),
     verdict: impl Fn(&S) -> Option<&'static str>,
 ) -> (usize, Option<String>) {
-    let mut seen: HashMap<S, Before<S>> = first.into_iter().map(|state| (state, None)).collect();
+    let mut seen: HashMap<S, Predecessor<S>> = first.into_iter().map(|state| (state, None)).collect();
     let mut queue: VecDeque<S> = seen.keys().copied().collect();
     let mut next = Vec::new();
     while let Some(state) = queue.pop_front() {
         assert!(seen.len() < states_max, "the search does not end");
         if let Some(what) = verdict(&state) {
-            return (seen.len(), Some(format!("{what}: {}", story(&seen, state))));
+            return (seen.len(), Some(format!("{what}: {}", trace(&seen, state))));
         }
         successors(&state, &mut next);
         for (after, step) in next.drain(..) {
@@ -62,7 +62,7 @@ pub(crate) fn explore<S: Copy + Eq + Hash>(
     (seen.len(), None)
 }
 
-fn story<S: Copy + Eq + Hash>(seen: &HashMap<S, Before<S>>, mut state: S) -> String {
+fn trace<S: Copy + Eq + Hash>(seen: &HashMap<S, Predecessor<S>>, mut state: S) -> String {
     let mut steps = Vec::new();
     while let Some((before, step)) = &seen[&state] {
         steps.push(step.as_str());

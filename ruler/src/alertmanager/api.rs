@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::matchers::LabelSet;
 use super::notifier::{Inhibitor, Notifier};
 use super::silences::{Silence, SilenceState};
-use super::state::{Alert, Change};
+use super::state::{StateChange, StoredAlert};
 
 mod posted;
 mod query;
@@ -20,7 +20,7 @@ pub use query::{get_alerts, get_groups, get_silence, get_silences};
 
 /// An API response. It must not be cached: send `Cache-Control: no-store`.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Reply {
+pub struct ApiResponse {
     /// The HTTP status.
     pub status: u16,
     /// The body as JSON, if there is one.
@@ -29,20 +29,20 @@ pub struct Reply {
 
 /// The response to a write request, with the changes to commit before it is sent.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Written {
+pub struct WriteResponse {
     /// The response to send.
-    pub reply: Reply,
+    pub response: ApiResponse,
     /// The state changes to commit.
-    pub changes: Vec<Change>,
+    pub changes: Vec<StateChange>,
 }
 
-impl Reply {
+impl ApiResponse {
     fn ok(body: Value) -> Self {
         Self { status: 200, body: Some(body) }
     }
 
     /// Status 400, for a request with invalid values.
-    fn bad(text: impl Into<String>) -> Self {
+    fn bad_request(text: impl Into<String>) -> Self {
         Self { status: 400, body: Some(Value::String(text.into())) }
     }
 
@@ -56,9 +56,9 @@ impl Reply {
     }
 }
 
-impl From<Reply> for Written {
-    fn from(reply: Reply) -> Self {
-        Self { reply, changes: Vec::new() }
+impl From<ApiResponse> for WriteResponse {
+    fn from(response: ApiResponse) -> Self {
+        Self { response, changes: Vec::new() }
     }
 }
 
@@ -74,8 +74,8 @@ pub struct ServerInfo {
 }
 
 /// `GET /api/v2/status`. Secrets in the configuration are redacted.
-pub fn get_status(notifier: &Notifier, server: &ServerInfo) -> Reply {
-    Reply::ok(json!({
+pub fn get_status(notifier: &Notifier, server: &ServerInfo) -> ApiResponse {
+    ApiResponse::ok(json!({
         "cluster": {"status": "ready", "peers": []},
         "config": {"original": notifier.config().to_yaml()},
         "uptime": format_time(server.started_at),
@@ -91,9 +91,9 @@ pub fn get_status(notifier: &Notifier, server: &ServerInfo) -> Reply {
 }
 
 /// `GET /api/v2/receivers`.
-pub fn get_receivers(notifier: &Notifier) -> Reply {
+pub fn get_receivers(notifier: &Notifier) -> ApiResponse {
     let receivers = notifier.config().receivers.iter();
-    Reply::ok(
+    ApiResponse::ok(
         receivers.map(|receiver| json!({"labels": {"name": receiver.name}, "name": receiver.name})).collect(),
     )
 }
@@ -134,8 +134,13 @@ struct Suppression {
 }
 
 impl Suppression {
-    fn find(notifier: &Notifier, inhibitor: &mut Inhibitor<'_>, alert: &Alert, now: TimestampMs) -> Self {
-        let silences = notifier.state().silences().filter(|silence| silence.silences(&alert.labels, now));
+    fn find(
+        notifier: &Notifier,
+        inhibitor: &mut Inhibitor<'_>,
+        alert: &StoredAlert,
+        now: TimestampMs,
+    ) -> Self {
+        let silences = notifier.state().silences().filter(|silence| silence.mutes(&alert.labels, now));
         let routes = notifier.routes().matching(&alert.labels);
         let mut muted_by: Vec<String> =
             routes.into_iter().flat_map(|route| notifier.muted_by(route, now)).collect();
@@ -152,14 +157,14 @@ impl Suppression {
         }
     }
 
-    fn is_any(&self) -> bool {
+    fn is_suppressed(&self) -> bool {
         !(self.silenced_by.is_empty() && self.inhibited_by.is_empty() && self.muted_by.is_empty())
     }
 }
 
-fn alert_json(alert: &Alert, suppression: &Suppression, receivers: &[&str]) -> Value {
+fn alert_json(alert: &StoredAlert, suppression: &Suppression, receivers: &[&str]) -> Value {
     let receivers: Vec<Value> = receivers.iter().map(|name| json!({ "name": name })).collect();
-    let mut shown = json!({
+    let mut json = json!({
         "annotations": alert.annotations,
         "endsAt": format_time(alert.ends_at),
         "fingerprint": fingerprint(&alert.labels),
@@ -169,13 +174,13 @@ fn alert_json(alert: &Alert, suppression: &Suppression, receivers: &[&str]) -> V
             "inhibitedBy": suppression.inhibited_by,
             "mutedBy": suppression.muted_by,
             "silencedBy": suppression.silenced_by,
-            "state": if suppression.is_any() { "suppressed" } else { "active" },
+            "state": if suppression.is_suppressed() { "suppressed" } else { "active" },
         },
         "updatedAt": format_time(alert.updated_at),
         "labels": alert.labels,
     });
     if !alert.generator_url.is_empty() {
-        shown["generatorURL"] = alert.generator_url.clone().into();
+        json["generatorURL"] = alert.generator_url.clone().into();
     }
-    shown
+    json
 }

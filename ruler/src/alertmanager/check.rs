@@ -7,22 +7,25 @@ use std::sync::Arc;
 use saturn_model::TimestampMs;
 use saturn_promql::format_duration;
 
-use super::config::{Channel, Config};
+use super::config::{AlertmanagerConfig, Channel};
 use super::matchers::LabelSet;
-use super::notifier::{Notifier, NotifierSettings, Outcome, PostedAlert};
-use super::payloads::{Context, render};
+use super::notifier::{DeliveryOutcome, Notifier, NotifierSettings, PostedAlert};
+use super::payloads::{RenderContext, render};
 use super::routing::{RouteNode, RouteTree};
-use super::state::{Delivery, Notified, Reason, Report, ReportedAlert, State, Target};
+use super::state::{
+    Delivery, GroupNotification, NotificationLogEntry, NotificationReason, NotificationTarget, NotifierState,
+    ReportedAlert,
+};
 
 /// Worst-case delay between the sample that crosses a threshold and the alert reaching the notifier.
-const BEFORE_NOTIFIER_MS: i64 = 19_000;
+const DETECTION_DELAY_MS: i64 = 19_000;
 /// Longest `group_wait` that causes no warning.
 const GROUP_WAIT_MS_SHORT: i64 = 5_000;
 /// Maximum number of simulation steps while waiting for a notification.
 const STEPS_MAX: usize = 20_000;
 
 /// Returns warnings about settings that are valid but may be unintended.
-pub fn warnings(config: &Config) -> Vec<String> {
+pub fn warnings(config: &AlertmanagerConfig) -> Vec<String> {
     let mut warnings = config.warnings().to_vec();
     let tree = RouteTree::new(config);
     let used: BTreeSet<&str> = tree.routes().iter().map(|route| route.receiver.as_str()).collect();
@@ -44,15 +47,15 @@ pub fn warnings(config: &Config) -> Vec<String> {
             "group_wait {}: a first notification can leave {} after the sample that breaks a threshold; with group_wait {} it \
              is {}",
             format_duration(*wait),
-            format_duration(BEFORE_NOTIFIER_MS + wait),
+            format_duration(DETECTION_DELAY_MS + wait),
             format_duration(GROUP_WAIT_MS_SHORT),
-            format_duration(BEFORE_NOTIFIER_MS + GROUP_WAIT_MS_SHORT),
+            format_duration(DETECTION_DELAY_MS + GROUP_WAIT_MS_SHORT),
         ));
     }
-    for (place, rule) in config.inhibit_rules.iter().enumerate() {
+    for (index, rule) in config.inhibit_rules.iter().enumerate() {
         if rule.source_matchers.is_empty() || rule.target_matchers.is_empty() {
             let name =
-                if rule.name.is_empty() { format!("{}", place + 1) } else { format!("{:?}", rule.name) };
+                if rule.name.is_empty() { format!("{}", index + 1) } else { format!("{:?}", rule.name) };
             warnings
                 .push(format!("inhibit rule {name} has no matchers on one side: every alert matches there"));
         }
@@ -77,16 +80,19 @@ fn repeat_warning(route: &RouteNode) -> Option<String> {
 }
 
 /// Expands every receiver's templates for an example alert and returns the errors.
-pub fn template_errors(config: &Config, context: Context<'_>) -> Vec<String> {
+pub fn template_errors(config: &AlertmanagerConfig, context: RenderContext<'_>) -> Vec<String> {
     let mut errors = Vec::new();
     for receiver in &config.receivers {
         for integration in &receiver.integrations {
-            if matches!(integration.channel, Channel::Other(_)) {
+            if matches!(integration.channel, Channel::Unsupported(_)) {
                 continue;
             }
             let kind = integration.channel.kind();
-            let target =
-                Target { receiver: receiver.name.clone(), kind: kind.to_owned(), index: integration.index };
+            let target = NotificationTarget {
+                receiver: receiver.name.clone(),
+                kind: kind.to_owned(),
+                index: integration.index,
+            };
             for resolved_at in [None, Some(context.now)] {
                 let delivery = example(target.clone(), context.now, resolved_at);
                 if let Err(error) = render(integration, &delivery, context) {
@@ -103,7 +109,7 @@ pub fn template_errors(config: &Config, context: Context<'_>) -> Vec<String> {
     errors
 }
 
-fn example(target: Target, now: TimestampMs, resolved_at: Option<TimestampMs>) -> Delivery {
+fn example(target: NotificationTarget, now: TimestampMs, resolved_at: Option<TimestampMs>) -> Delivery {
     let pairs = |pairs: &[(&str, &str)]| -> LabelSet {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     };
@@ -117,18 +123,26 @@ fn example(target: Target, now: TimestampMs, resolved_at: Option<TimestampMs>) -
         generator_url: "http://saturn.example.com/graph".to_owned(),
     };
     let group_key = "{}:{alertname=\"Example\"}".to_owned();
-    let report = Report {
+    let report = GroupNotification {
         group: group_key.clone(),
         group_labels: pairs(&[("alertname", "Example")]),
         route_labels: LabelSet::new(),
-        reason: if resolved_at.is_some() { Reason::AllResolved } else { Reason::First },
+        reason: if resolved_at.is_some() {
+            NotificationReason::AllResolved
+        } else {
+            NotificationReason::First
+        },
         alerts: vec![alert],
-        notified: Notified { group_key, target: target.clone(), ..Notified::default() },
+        log_entry: NotificationLogEntry {
+            group_key,
+            target: target.clone(),
+            ..NotificationLogEntry::default()
+        },
     };
     Delivery {
         id: "0".repeat(32),
         target,
-        reports: vec![report],
+        notifications: vec![report],
         attempts: 0,
         next_attempt: now,
         deadline: now,
@@ -137,68 +151,72 @@ fn example(target: Target, now: TimestampMs, resolved_at: Option<TimestampMs>) -
 
 /// An event in the simulated timeline of the example alerts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Moment {
+pub struct TimelineEvent {
     /// Time since the first alert fired.
     pub after_ms: i64,
     /// Description of the event.
-    pub what: String,
+    pub description: String,
 }
 
-impl fmt::Display for Moment {
+impl fmt::Display for TimelineEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:>8}  {}", format_duration(self.after_ms), self.what)
+        write!(f, "{:>8}  {}", format_duration(self.after_ms), self.description)
     }
 }
 
 /// Simulates the notifications for alerts with these labels: two alerts fire, stay active, and resolve. The
 /// simulation runs the real notifier on a virtual clock.
-pub fn timeline(config: &Arc<Config>, labels: &LabelSet, start: TimestampMs) -> Vec<Moment> {
+pub fn timeline(
+    config: &Arc<AlertmanagerConfig>,
+    labels: &LabelSet,
+    start: TimestampMs,
+) -> Vec<TimelineEvent> {
     let settings = NotifierSettings::default();
-    let notifier = Notifier::new(Arc::clone(config), settings, State::default());
-    let mut play = Play { notifier, start, now: start, moments: Vec::new() };
-    play.post(labels, 1, Event::Fires);
-    play.run_until(None);
-    play.now.0 += 1000;
-    play.post(labels, 2, Event::Fires);
-    play.run_until(Some(Reason::Repeat));
-    play.now.0 += 1000;
-    play.post(labels, 1, Event::Ends);
-    play.post(labels, 2, Event::Ends);
-    play.run_until(Some(Reason::AllResolved));
-    play.moments
+    let notifier = Notifier::new(Arc::clone(config), settings, NotifierState::default());
+    let mut simulation = Simulation { notifier, start, now: start, events: Vec::new() };
+    simulation.post(labels, 1, AlertEvent::Fires);
+    simulation.run_until(None);
+    simulation.now.0 += 1000;
+    simulation.post(labels, 2, AlertEvent::Fires);
+    simulation.run_until(Some(NotificationReason::Repeat));
+    simulation.now.0 += 1000;
+    simulation.post(labels, 1, AlertEvent::Resolves);
+    simulation.post(labels, 2, AlertEvent::Resolves);
+    simulation.run_until(Some(NotificationReason::AllResolved));
+    simulation.events
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Event {
+enum AlertEvent {
     Fires,
-    Ends,
+    Resolves,
 }
 
-struct Play {
+struct Simulation {
     notifier: Notifier,
     start: TimestampMs,
     now: TimestampMs,
-    moments: Vec<Moment>,
+    events: Vec<TimelineEvent>,
 }
 
-impl Play {
-    fn add(&mut self, what: String) {
-        self.moments.push(Moment { after_ms: self.now.0 - self.start.0, what });
+impl Simulation {
+    fn add(&mut self, description: String) {
+        self.events.push(TimelineEvent { after_ms: self.now.0 - self.start.0, description });
     }
 
-    fn post(&mut self, labels: &LabelSet, number: u32, event: Event) {
+    fn post(&mut self, labels: &LabelSet, number: u32, event: AlertEvent) {
         let mut labels = labels.clone();
         labels.insert("example".to_owned(), number.to_string());
         // The alert is posted only once, so it must not time out before the simulation ends.
-        let ends_at = if event == Event::Ends { self.now } else { TimestampMs(i64::MAX / 2) };
-        let starts_at = (event == Event::Fires).then_some(self.now);
+        let ends_at = if event == AlertEvent::Resolves { self.now } else { TimestampMs(i64::MAX / 2) };
+        let starts_at = (event == AlertEvent::Fires).then_some(self.now);
         let alert = PostedAlert { labels, ends_at: Some(ends_at), starts_at, ..PostedAlert::default() };
         self.notifier.apply(self.notifier.receive(self.now, [alert]));
-        self.add(format!("alert {number} {}", if event == Event::Fires { "fires" } else { "ends" }));
+        self.add(format!("alert {number} {}", if event == AlertEvent::Fires { "fires" } else { "ends" }));
     }
 
     /// Advances the clock until a notification is sent for `reason`, or for any reason if it is `None`.
-    fn run_until(&mut self, reason: Option<Reason>) {
+    fn run_until(&mut self, reason: Option<NotificationReason>) {
         for _ in 0..STEPS_MAX {
             let Some(wake) = self.notifier.next_wake() else {
                 return;
@@ -207,12 +225,12 @@ impl Play {
             self.notifier.apply(self.notifier.tick(self.now));
             let mut found = false;
             for delivery in self.notifier.take_deliveries(self.now) {
-                for report in &delivery.reports {
+                for report in &delivery.notifications {
                     found |= reason.is_none_or(|reason| reason == report.reason);
                     self.add(describe(&delivery.target, report));
                 }
-                let outcome = Outcome::Delivered { receipt: None };
-                self.notifier.apply(self.notifier.outcome(self.now, &delivery.id, &outcome));
+                let outcome = DeliveryOutcome::Delivered { receipt: None };
+                self.notifier.apply(self.notifier.record_outcome(self.now, &delivery.id, &outcome));
             }
             if found {
                 return;
@@ -221,7 +239,7 @@ impl Play {
     }
 }
 
-fn describe(target: &Target, report: &Report) -> String {
+fn describe(target: &NotificationTarget, report: &GroupNotification) -> String {
     let numbers = |resolved: bool| {
         let alerts = report.alerts.iter().filter(|alert| alert.resolved_at.is_some() == resolved);
         alerts.filter_map(|alert| alert.labels.get("example").cloned()).collect::<Vec<_>>().join(" ")

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use saturn_promql::quote;
 
 use super::intervals::NamedInterval;
-use super::yaml::{self, Decoder, Key};
+use super::yaml::{self, Decoder, KeyStatus};
 use crate::yaml::Node;
 
 mod common;
@@ -22,9 +22,9 @@ mod receivers;
 mod route;
 
 pub use super::yaml::InvalidConfig;
-pub use common::{BasicAuth, Credential, HttpClient, OAuth2, Secret, Tls};
-pub use global::Global;
-pub use others::Other;
+pub use common::{BasicAuth, Credential, HttpClientConfig, OAuth2, Secret, TlsConfig};
+pub use global::GlobalConfig;
+pub use others::UnsupportedChannel;
 pub use receivers::{
     Channel, Discord, Email, Integration, Opsgenie, PagerDuty, Receiver, Responder, Slack, SlackAction,
     SlackConfirm, SlackField, Teams, TeamsV2, Telegram, Threading, Webhook,
@@ -36,9 +36,9 @@ pub const CONFIG_BYTES_MAX: usize = 4 << 20;
 
 /// A parsed and validated Alertmanager configuration.
 #[derive(Clone, Debug)]
-pub struct Config {
+pub struct AlertmanagerConfig {
     /// Defaults for all receivers.
-    pub global: Global,
+    pub global: GlobalConfig,
     /// The root of the routing tree.
     pub route: Route,
     /// The inhibition rules.
@@ -54,13 +54,13 @@ pub struct Config {
     /// Warnings about syntax that a future Alertmanager version will interpret differently.
     warnings: Vec<String>,
     /// The document with `<secret>` in place of each secret.
-    shown: String,
+    redacted: String,
 }
 
 /// The top-level sections of a document, before validation.
 #[derive(Default)]
 struct Document {
-    global: Option<Global>,
+    global: Option<GlobalConfig>,
     route: Option<Route>,
     inhibit_rules: Vec<InhibitRule>,
     receivers: Vec<Receiver>,
@@ -69,9 +69,9 @@ struct Document {
     templates: Vec<String>,
 }
 
-impl Config {
+impl AlertmanagerConfig {
     /// Parses and validates a configuration as Alertmanager does.
-    pub fn read(text: &str) -> Result<Self, InvalidConfig> {
+    pub fn parse(text: &str) -> Result<Self, InvalidConfig> {
         if text.len() > CONFIG_BYTES_MAX {
             let size = text.len();
             return Err(InvalidConfig(format!(
@@ -117,19 +117,19 @@ impl Config {
             return Err("cannot have continue in root route".to_owned());
         }
         let intervals = mute_intervals.into_iter().chain(intervals).collect();
-        let shown = yaml::write_redacted(root, &decoder.secrets);
+        let redacted = yaml::write_redacted(root, &decoder.secrets);
         let (files, warnings) = (std::mem::take(&mut decoder.files), std::mem::take(&mut decoder.warnings));
-        Ok(Self { global, route, inhibit_rules, receivers, intervals, templates, files, warnings, shown })
+        Ok(Self { global, route, inhibit_rules, receivers, intervals, templates, files, warnings, redacted })
     }
 
     /// Returns one message for each unsupported feature in use: unsupported receiver types and references to
     /// files. The `templates` key is ignored, because all templates uploaded with the configuration apply.
-    pub fn refusals(&self) -> Vec<String> {
-        let mut refusals = Vec::new();
+    pub fn unsupported_features(&self) -> Vec<String> {
+        let mut errors = Vec::new();
         for receiver in &self.receivers {
             for integration in &receiver.integrations {
-                if let Channel::Other(Other { kind, .. }) = &integration.channel {
-                    refusals.push(format!(
+                if let Channel::Unsupported(UnsupportedChannel { kind, .. }) = &integration.channel {
+                    errors.push(format!(
                         "receiver {:?} uses {kind}_configs, which Saturn does not deliver: use webhook_configs, email_configs, \
                          slack_configs, pagerduty_configs, opsgenie_configs, msteams_configs, msteamsv2_configs, \
                          telegram_configs or discord_configs",
@@ -139,11 +139,11 @@ impl Config {
             }
         }
         for (key, line) in &self.files {
-            refusals.push(format!(
+            errors.push(format!(
                 "line {line}: {key} names a file: write the value itself into the configuration"
             ));
         }
-        refusals
+        errors
     }
 
     /// Warnings about deprecated syntax.
@@ -158,7 +158,7 @@ impl Config {
 
     /// The configuration as YAML, with `<secret>` in place of each secret.
     pub fn to_yaml(&self) -> &str {
-        &self.shown
+        &self.redacted
     }
 }
 
@@ -168,7 +168,7 @@ impl Document {
         decoder.fields(root, "config.plain", |decoder, key, value| {
             match key {
                 "global" if value.is_null() => {}
-                "global" => document.global = Some(Global::decode(decoder, value)?),
+                "global" => document.global = Some(GlobalConfig::decode(decoder, value)?),
                 "route" if value.is_null() => {}
                 "route" => document.route = Some(Route::decode(decoder, value)?),
                 "inhibit_rules" => {
@@ -178,7 +178,7 @@ impl Document {
                 "receivers" => {
                     document.receivers = decoder.list(value, "[]config.Receiver", Receiver::decode)?;
                 }
-                "templates" => document.templates = decoder.texts(value)?,
+                "templates" => document.templates = decoder.strings(value)?,
                 "mute_time_intervals" => {
                     document.mute_intervals =
                         decoder.list(value, "[]config.MuteTimeInterval", |decoder, item| {
@@ -192,9 +192,9 @@ impl Document {
                 }
                 // Configures the export of Alertmanager's own traces, which does not apply to Saturn.
                 "tracing" => {}
-                _ => return Ok(Key::Unknown),
+                _ => return Ok(KeyStatus::Unknown),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         Ok(document)
     }

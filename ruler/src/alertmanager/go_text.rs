@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_expressions() {
+    fn regex_errors_match_go() {
         for (pattern, want) in [
             ("(", "missing closing ): `^(?:()$`"),
             ("*", "missing argument to repetition operator: `*`"),

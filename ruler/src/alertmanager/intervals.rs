@@ -11,7 +11,7 @@ use jiff::civil::DateTime;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 use saturn_model::TimestampMs;
 
-use super::yaml::{self, Decoder, InvalidConfig, Key};
+use super::yaml::{self, Decoder, InvalidConfig, KeyStatus};
 use crate::yaml::Node;
 
 const WEEKDAYS: [&str; 7] = ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];
@@ -43,7 +43,7 @@ pub struct NamedInterval {
 type Range = (i64, i64);
 
 /// Parses one range of a field.
-type ReadRange = fn(&str) -> Result<Range, String>;
+type ParseRange = fn(&str) -> Result<Range, String>;
 
 /// A recurring time interval, defined by conditions on the date and time.
 #[derive(Clone, Debug, Default)]
@@ -63,17 +63,21 @@ impl NamedInterval {
         self.intervals.iter().any(|interval| interval.contains(time))
     }
 
-    pub(crate) fn decode(decoder: &mut Decoder, node: &Node, nameless: &str) -> Result<Self, String> {
+    pub(crate) fn decode(
+        decoder: &mut Decoder,
+        node: &Node,
+        missing_name_error: &str,
+    ) -> Result<Self, String> {
         let mut named = Self { name: String::new(), intervals: Vec::new() };
         let complete = decoder.fields(node, "config.plain", |decoder, key, value| {
             match key {
-                "name" => named.name = decoder.text(value),
+                "name" => named.name = decoder.string(value),
                 "time_intervals" => named.intervals = decode_list(decoder, value)?,
-                _ => return Ok(Key::Unknown),
+                _ => return Ok(KeyStatus::Unknown),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
-        if complete && named.name.is_empty() { Err(nameless.to_owned()) } else { Ok(named) }
+        if complete && named.name.is_empty() { Err(missing_name_error.to_owned()) } else { Ok(named) }
     }
 }
 
@@ -96,14 +100,14 @@ impl TimeInterval {
     fn decode(decoder: &mut Decoder, node: &Node) -> Result<Self, String> {
         let mut interval = Self::default();
         decoder.fields(node, "timeinterval.TimeInterval", |decoder, key, value| {
-            let (field, type_name, read): (_, _, ReadRange) = match key {
+            let (field, type_name, read): (_, _, ParseRange) = match key {
                 "times" => {
                     interval.times = Some(decoder.list(value, "[]timeinterval.TimeRange", time_range)?);
-                    return Ok(Key::Read);
+                    return Ok(KeyStatus::Decoded);
                 }
                 "location" => {
-                    interval.location = Some(time_zone(&decoder.text(value))?);
-                    return Ok(Key::Read);
+                    interval.location = Some(time_zone(&decoder.string(value))?);
+                    return Ok(KeyStatus::Decoded);
                 }
                 "weekdays" => (&mut interval.weekdays, "[]timeinterval.WeekdayRange", weekdays),
                 "days_of_month" => {
@@ -111,10 +115,10 @@ impl TimeInterval {
                 }
                 "months" => (&mut interval.months, "[]timeinterval.MonthRange", months),
                 "years" => (&mut interval.years, "[]timeinterval.YearRange", years),
-                _ => return Ok(Key::Unknown),
+                _ => return Ok(KeyStatus::Unknown),
             };
-            *field = Some(decoder.list(value, type_name, |decoder, item| read(&decoder.text(item)))?);
-            Ok(Key::Read)
+            *field = Some(decoder.list(value, type_name, |decoder, item| read(&decoder.string(item)))?);
+            Ok(KeyStatus::Decoded)
         })?;
         Ok(interval)
     }
@@ -164,11 +168,11 @@ fn time_range(decoder: &mut Decoder, node: &Node) -> Result<Range, String> {
     let (mut start, mut end) = (String::new(), String::new());
     let complete = decoder.fields(node, "timeinterval.yamlTimeRange", |decoder, key, value| {
         match key {
-            "start_time" => start = decoder.text(value),
-            "end_time" => end = decoder.text(value),
-            _ => return Ok(Key::Unknown),
+            "start_time" => start = decoder.string(value),
+            "end_time" => end = decoder.string(value),
+            _ => return Ok(KeyStatus::Unknown),
         }
-        Ok(Key::Read)
+        Ok(KeyStatus::Decoded)
     })?;
     if !complete {
         return Ok((0, 0));
@@ -215,13 +219,13 @@ fn number(text: &str) -> Result<i64, String> {
 }
 
 /// The zero-based index of a name in a list.
-fn place(names: &[&str], text: &str) -> Option<i64> {
+fn index_of(names: &[&str], text: &str) -> Option<i64> {
     names.iter().position(|name| *name == text).and_then(|at| i64::try_from(at).ok())
 }
 
 fn weekdays(text: &str) -> Result<Range, String> {
     let (first, last) =
-        range(text, |day| place(&WEEKDAYS, day).ok_or_else(|| format!("{day} is not a valid weekday")))?;
+        range(text, |day| index_of(&WEEKDAYS, day).ok_or_else(|| format!("{day} is not a valid weekday")))?;
     if first > last { Err("start day cannot be before end day".to_owned()) } else { Ok((first, last)) }
 }
 
@@ -242,8 +246,8 @@ fn days_of_month(text: &str) -> Result<Range, String> {
 }
 
 fn months(text: &str) -> Result<Range, String> {
-    let month = |text: &str| match place(&MONTHS, text) {
-        Some(place) => Ok(place + 1),
+    let month = |text: &str| match index_of(&MONTHS, text) {
+        Some(index) => Ok(index + 1),
         None => text.parse().map_err(|_| format!("{text} is not a valid month")),
     };
     let (first, last) = range(text, month)?;

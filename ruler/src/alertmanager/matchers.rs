@@ -22,7 +22,7 @@ pub type LabelSet = BTreeMap<String, String>;
 
 /// The matcher syntax to accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Syntax {
+pub enum MatcherSyntax {
     /// Only the classic syntax.
     Classic,
     /// Only the UTF-8 syntax.
@@ -33,7 +33,7 @@ pub enum Syntax {
 
 /// One condition on one label. A missing label counts as the empty value.
 #[derive(Clone, Serialize, Deserialize)]
-#[serde(try_from = "WrittenMatcher", into = "WrittenMatcher")]
+#[serde(try_from = "SerializedMatcher", into = "SerializedMatcher")]
 pub struct Matcher {
     name: String,
     op: MatchOp,
@@ -43,21 +43,21 @@ pub struct Matcher {
 
 /// The serialized form of a matcher.
 #[derive(Serialize, Deserialize)]
-struct WrittenMatcher {
+struct SerializedMatcher {
     name: String,
     op: MatchOp,
     value: String,
 }
 
-impl TryFrom<WrittenMatcher> for Matcher {
+impl TryFrom<SerializedMatcher> for Matcher {
     type Error = String;
 
-    fn try_from(written: WrittenMatcher) -> Result<Self, String> {
-        Self::new(written.name, written.op, written.value)
+    fn try_from(serialized: SerializedMatcher) -> Result<Self, String> {
+        Self::new(serialized.name, serialized.op, serialized.value)
     }
 }
 
-impl From<Matcher> for WrittenMatcher {
+impl From<Matcher> for SerializedMatcher {
     fn from(matcher: Matcher) -> Self {
         Self { name: matcher.name, op: matcher.op, value: matcher.value }
     }
@@ -140,16 +140,16 @@ impl fmt::Debug for Matcher {
 
 /// Formats matchers as in a group key: `{a="b",c=~"d"}`.
 pub(crate) fn format_matchers(matchers: &[Matcher]) -> String {
-    let written: Vec<String> = matchers.iter().map(Matcher::to_string).collect();
-    format!("{{{}}}", written.join(","))
+    let serialized: Vec<String> = matchers.iter().map(Matcher::to_string).collect();
+    format!("{{{}}}", serialized.join(","))
 }
 
 /// Parses matchers such as `a=b`, `a="b"` or `{a="b",c=~"d"}`. An empty list matches everything.
-pub fn parse_matchers(text: &str, syntax: Syntax) -> Result<Vec<Matcher>, String> {
+pub fn parse_matchers(text: &str, syntax: MatcherSyntax) -> Result<Vec<Matcher>, String> {
     match syntax {
-        Syntax::Classic => classic::parse(text),
-        Syntax::Utf8 => utf8::parse(text),
-        Syntax::Either => match (classic::parse(text), utf8::parse(text)) {
+        MatcherSyntax::Classic => classic::parse(text),
+        MatcherSyntax::Utf8 => utf8::parse(text),
+        MatcherSyntax::Either => match (classic::parse(text), utf8::parse(text)) {
             (Ok(classic), _) => Ok(classic),
             (Err(_), Ok(utf8)) => Ok(utf8),
             (Err(error), Err(_)) => Err(error),

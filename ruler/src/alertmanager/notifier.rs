@@ -17,12 +17,13 @@ use std::sync::Arc;
 
 use saturn_model::TimestampMs;
 
-use super::config::Config;
+use super::config::AlertmanagerConfig;
 use super::matchers::LabelSet;
 use super::routing::{RouteNode, RouteTree, format_labels};
 use super::state::{
-    Acknowledgement, Alert, AlertId, Change, Delivery, Draft, Group, Key, Notified, Record, State, Subject,
-    Target,
+    Acknowledgement, AcknowledgementSubject, AlertGroup, AlertId, Delivery, NotificationLogEntry,
+    NotificationTarget, NotifierKey, NotifierRecord, NotifierState, StateChange, StateTransaction,
+    StoredAlert,
 };
 
 mod flush;
@@ -31,15 +32,15 @@ mod silencing;
 
 pub(super) use flush::compare_labels;
 pub(super) use inhibition::Inhibitor;
-pub use silencing::{SILENCES_MAX, SilenceError, WantedSilence};
+pub use silencing::{SILENCES_MAX, SilenceError, SilenceRequest};
 
 /// Backoff after the first failed attempt. It grows by a factor of 1.5 with each attempt.
-const RETRY_PAUSE_MS: i64 = 500;
+const RETRY_BACKOFF_MS: i64 = 500;
 /// Maximum backoff between attempts.
-const RETRY_PAUSE_MS_MAX: i64 = 60_000;
+const RETRY_BACKOFF_MS_MAX: i64 = 60_000;
 
 /// Interval at which an expired notification log entry is checked again for deletion.
-const NOTIFIED_CHECK_MS: i64 = 3_600_000;
+const LOG_ENTRY_RECHECK_MS: i64 = 3_600_000;
 
 /// Per-tenant notifier settings that are not part of the Alertmanager configuration.
 #[derive(Clone, Debug)]
@@ -77,7 +78,7 @@ pub struct PostedAlert {
 
 /// The outcome of a delivery attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum DeliveryOutcome {
     /// The notification was delivered.
     Delivered {
         /// Data that later notifications of the group need, such as the ID of the posted message.
@@ -127,10 +128,10 @@ pub enum Outcome {
 /// ```
 #[derive(Debug)]
 pub struct Notifier {
-    config: Arc<Config>,
+    config: Arc<AlertmanagerConfig>,
     routes: RouteTree,
     settings: NotifierSettings,
-    state: State,
+    state: NotifierState,
     /// Ids of the deliveries that this node is sending. The set is empty after a failover.
     in_flight: BTreeSet<String>,
 }
@@ -138,19 +139,19 @@ pub struct Notifier {
 impl Notifier {
     /// Creates a notifier from committed records. If the configuration has changed, commit the changes from
     /// [`Notifier::regroup`].
-    pub fn new(config: Arc<Config>, settings: NotifierSettings, state: State) -> Self {
+    pub fn new(config: Arc<AlertmanagerConfig>, settings: NotifierSettings, state: NotifierState) -> Self {
         let routes = RouteTree::new(&config);
         Self { config, routes, settings, state, in_flight: BTreeSet::new() }
     }
 
     /// Replaces the configuration. Afterwards, commit the changes from [`Notifier::regroup`].
-    pub fn configure(&mut self, config: Arc<Config>, settings: NotifierSettings) {
+    pub fn configure(&mut self, config: Arc<AlertmanagerConfig>, settings: NotifierSettings) {
         self.routes = RouteTree::new(&config);
         (self.config, self.settings) = (config, settings);
     }
 
     /// The current configuration.
-    pub fn config(&self) -> &Config {
+    pub fn config(&self) -> &AlertmanagerConfig {
         &self.config
     }
 
@@ -160,17 +161,19 @@ impl Notifier {
     }
 
     /// The committed state.
-    pub fn state(&self) -> &State {
+    pub fn state(&self) -> &NotifierState {
         &self.state
     }
 
     /// Applies committed changes.
-    pub fn apply(&mut self, changes: impl IntoIterator<Item = Change>) {
+    pub fn apply(&mut self, changes: impl IntoIterator<Item = StateChange>) {
         for change in changes {
             match &change {
-                Change::Delete(Key::Delivery(id)) => drop(self.in_flight.remove(id)),
+                StateChange::Delete(NotifierKey::Delivery(id)) => drop(self.in_flight.remove(id)),
                 // A rewritten delivery means that its attempt has ended.
-                Change::Put(Record::Delivery(delivery)) => drop(self.in_flight.remove(&delivery.id)),
+                StateChange::Put(NotifierRecord::Delivery(delivery)) => {
+                    drop(self.in_flight.remove(&delivery.id))
+                }
                 _ => {}
             }
             self.state.apply(change);
@@ -180,8 +183,8 @@ impl Notifier {
     /// Returns when to call [`Notifier::tick`] and [`Notifier::take_deliveries`] next. A time in the past
     /// means immediately.
     pub fn next_wake(&self) -> Option<TimestampMs> {
-        let draft = Draft::new(&self.state);
-        let waiting = draft.deliveries().filter(|delivery| !self.in_flight.contains(&delivery.id));
+        let transaction = StateTransaction::new(&self.state);
+        let waiting = transaction.deliveries().filter(|delivery| !self.in_flight.contains(&delivery.id));
         let due = self.state.due().next().map(|(time, _)| *time);
         waiting.map(|delivery| delivery.next_attempt).chain(due).min()
     }
@@ -189,35 +192,41 @@ impl Notifier {
     /// Returns the committed deliveries that are due, each only once. The server must send each one and
     /// report its outcome, because the group is not flushed again until then.
     pub fn take_deliveries(&mut self, now: TimestampMs) -> Vec<Delivery> {
-        let draft = Draft::new(&self.state);
+        let transaction = StateTransaction::new(&self.state);
         let is_due =
             |delivery: &&Delivery| delivery.next_attempt <= now && !self.in_flight.contains(&delivery.id);
-        let due: Vec<Delivery> = draft.deliveries().filter(is_due).cloned().collect();
+        let due: Vec<Delivery> = transaction.deliveries().filter(is_due).cloned().collect();
         self.in_flight.extend(due.iter().map(|delivery| delivery.id.clone()));
         due
     }
 
     /// Flushes the groups that are due and deletes expired records.
-    pub fn tick(&self, now: TimestampMs) -> Vec<Change> {
-        let mut draft = Draft::new(&self.state);
+    pub fn tick(&self, now: TimestampMs) -> Vec<StateChange> {
+        let mut transaction = StateTransaction::new(&self.state);
         let mut flush = flush::Flush::new(self, now);
         for (_, key) in self.state.due().take_while(|(time, _)| *time <= now) {
             match key {
-                Key::Group(id) => flush.group(&mut draft, id),
-                Key::Notified(group_key, target) => forget(&mut draft, group_key, target, now),
-                _ => draft.delete(key.clone()),
+                NotifierKey::Group(id) => flush.flush_group(&mut transaction, id),
+                NotifierKey::LogEntry(group_key, target) => {
+                    expire_log_entry(&mut transaction, group_key, target, now)
+                }
+                _ => transaction.delete(key.clone()),
             }
         }
-        draft.into_changes()
+        transaction.into_changes()
     }
 
     /// Processes posted alerts, both firing and resolved.
-    pub fn receive(&self, now: TimestampMs, alerts: impl IntoIterator<Item = PostedAlert>) -> Vec<Change> {
-        let mut draft = Draft::new(&self.state);
+    pub fn receive(
+        &self,
+        now: TimestampMs,
+        alerts: impl IntoIterator<Item = PostedAlert>,
+    ) -> Vec<StateChange> {
+        let mut transaction = StateTransaction::new(&self.state);
         for posted in alerts {
             let id = crate::template::fingerprint(&posted.labels);
-            let new = self.read_posted(posted, now);
-            let old = draft.alert(id);
+            let new = self.alert_from_posted(posted, now);
+            let old = transaction.alert(id);
             let was_firing = old.is_some_and(|old| !old.is_resolved(now));
             let alert = merge(old, new, now);
             if alert.is_resolved(now) && alert.groups.is_empty() {
@@ -226,16 +235,16 @@ impl Notifier {
                 continue;
             }
             if !alert.is_resolved(now) && !was_firing {
-                draft.delete(Key::Acknowledgement(Subject::Alert(id)));
+                transaction.delete(NotifierKey::Acknowledgement(AcknowledgementSubject::Alert(id)));
             }
-            self.put_alert(&mut draft, alert, now);
+            self.put_alert(&mut transaction, alert, now);
         }
-        draft.into_changes()
+        transaction.into_changes()
     }
 
-    fn read_posted(&self, posted: PostedAlert, now: TimestampMs) -> Alert {
+    fn alert_from_posted(&self, posted: PostedAlert, now: TimestampMs) -> StoredAlert {
         let timeout = TimestampMs(now.0.saturating_add(self.config.global.resolve_timeout_ms));
-        Alert {
+        StoredAlert {
             labels: posted.labels,
             annotations: posted.annotations,
             starts_at: posted.starts_at.or(posted.ends_at).unwrap_or(now),
@@ -248,89 +257,99 @@ impl Notifier {
     }
 
     /// Stores an alert and, if it is firing, adds it to its groups.
-    fn put_alert(&self, draft: &mut Draft<'_>, mut alert: Alert, now: TimestampMs) {
+    fn put_alert(&self, transaction: &mut StateTransaction<'_>, mut alert: StoredAlert, now: TimestampMs) {
         if !alert.is_resolved(now) {
             for route in self.routes.matching(&alert.labels) {
-                let group = join_group(draft, route, &alert, now);
+                let group = join_group(transaction, route, &alert, now);
                 alert.groups.insert(group.id.clone());
-                draft.put(Record::Group(group));
+                transaction.put(NotifierRecord::Group(group));
             }
         }
-        draft.put(Record::Alert(alert));
+        transaction.put(NotifierRecord::Alert(alert));
     }
 
     /// Reassigns all alerts to the groups of the current configuration. The notification log is kept, so that
     /// no notification is sent twice.
-    pub fn regroup(&self, now: TimestampMs) -> Vec<Change> {
-        let mut draft = Draft::new(&self.state);
+    pub fn regroup(&self, now: TimestampMs) -> Vec<StateChange> {
+        let mut transaction = StateTransaction::new(&self.state);
         let mut kept = BTreeSet::new();
-        for record in self.state.rows() {
-            let Record::Alert(alert) = record else {
+        for record in self.state.records() {
+            let NotifierRecord::Alert(alert) = record else {
                 continue;
             };
             let mut alert = alert.clone();
             alert.groups.clear();
             for route in self.routes.matching(&alert.labels) {
-                let mut group = join_group(&draft, route, &alert, now);
+                let mut group = join_group(&transaction, route, &alert, now);
                 // A new receiver must not wait for the group interval that started with the previous
                 // receiver.
-                let interval_ms =
-                    if self.has_told(&draft, route, &group) { route.group_interval_ms } else { 0 };
+                let interval_ms = if self.all_integrations_notified(&transaction, route, &group) {
+                    route.group_interval_ms
+                } else {
+                    0
+                };
                 let latest = TimestampMs(now.0.saturating_add(interval_ms.max(route.group_wait_ms)));
                 group.next_flush = group.next_flush.min(latest);
                 alert.groups.insert(group.id.clone());
                 kept.insert(group.id.clone());
-                draft.put(Record::Group(group));
+                transaction.put(NotifierRecord::Group(group));
             }
-            draft.put(Record::Alert(alert));
+            transaction.put(NotifierRecord::Alert(alert));
         }
-        for record in self.state.rows() {
+        for record in self.state.records() {
             match record {
-                Record::Group(group) if !kept.contains(&group.id) => draft.delete(record.key()),
-                Record::Delivery(delivery) if self.integration(&delivery.target).is_none() => {
-                    finish(&mut draft, delivery, now, None);
+                NotifierRecord::Group(group) if !kept.contains(&group.id) => transaction.delete(record.key()),
+                NotifierRecord::Delivery(delivery) if self.integration(&delivery.target).is_none() => {
+                    finish_delivery(&mut transaction, delivery, now, None);
                 }
                 _ => {}
             }
         }
-        draft.into_changes()
+        transaction.into_changes()
     }
 
     /// Whether every integration of the route's receiver has been notified about the group.
-    fn has_told(&self, draft: &Draft<'_>, route: &RouteNode, group: &Group) -> bool {
-        let mut ways =
+    fn all_integrations_notified(
+        &self,
+        transaction: &StateTransaction<'_>,
+        route: &RouteNode,
+        group: &AlertGroup,
+    ) -> bool {
+        let mut integrations =
             self.config.receiver(&route.receiver).into_iter().flat_map(|receiver| &receiver.integrations);
-        ways.all(|way| {
-            let target = Target {
+        integrations.all(|integration| {
+            let target = NotificationTarget {
                 receiver: route.receiver.clone(),
-                kind: way.channel.kind().to_owned(),
-                index: way.index,
+                kind: integration.channel.kind().to_owned(),
+                index: integration.index,
             };
-            draft.notified(&group.key, &target).is_some()
+            transaction.log_entry(&group.key, &target).is_some()
         })
     }
 
     /// Records the outcome of a delivery attempt.
-    pub fn outcome(&self, now: TimestampMs, id: &str, outcome: &Outcome) -> Vec<Change> {
-        let mut draft = Draft::new(&self.state);
-        let Some(mut delivery) = draft.delivery(id).cloned() else {
+    pub fn record_outcome(&self, now: TimestampMs, id: &str, outcome: &DeliveryOutcome) -> Vec<StateChange> {
+        let mut transaction = StateTransaction::new(&self.state);
+        let Some(mut delivery) = transaction.delivery(id).cloned() else {
             return Vec::new();
         };
         match outcome {
-            Outcome::Delivered { receipt } => finish(&mut draft, &delivery, now, Some(receipt.as_ref())),
-            Outcome::Failed => finish(&mut draft, &delivery, now, None),
-            Outcome::Retry { after_ms } => {
-                let pause = retry_pause_ms(&delivery).max(after_ms.unwrap_or(0));
+            DeliveryOutcome::Delivered { receipt } => {
+                finish_delivery(&mut transaction, &delivery, now, Some(receipt.as_ref()))
+            }
+            DeliveryOutcome::Failed => finish_delivery(&mut transaction, &delivery, now, None),
+            DeliveryOutcome::Retry { after_ms } => {
+                let backoff = retry_backoff_ms(&delivery).max(after_ms.unwrap_or(0));
                 delivery.attempts += 1;
-                delivery.next_attempt = TimestampMs(now.0.saturating_add(pause));
+                delivery.next_attempt = TimestampMs(now.0.saturating_add(backoff));
                 if delivery.next_attempt < delivery.deadline {
-                    draft.put(Record::Delivery(delivery));
+                    transaction.put(NotifierRecord::Delivery(delivery));
                 } else {
-                    finish(&mut draft, &delivery, now, None);
+                    finish_delivery(&mut transaction, &delivery, now, None);
                 }
             }
         }
-        draft.into_changes()
+        transaction.into_changes()
     }
 
     /// Creates or updates a silence. Returns its id and the changes to commit. `new_id`, a UUID, is used if a
@@ -338,46 +357,51 @@ impl Notifier {
     pub fn set_silence(
         &self,
         now: TimestampMs,
-        wanted: &WantedSilence,
+        request: &SilenceRequest,
         new_id: &str,
-    ) -> Result<(String, Vec<Change>), SilenceError> {
-        silencing::set(&self.state, now, wanted, new_id)
+    ) -> Result<(String, Vec<StateChange>), SilenceError> {
+        silencing::set(&self.state, now, request, new_id)
     }
 
     /// Expires a silence.
-    pub fn expire_silence(&self, now: TimestampMs, id: &str) -> Result<Vec<Change>, SilenceError> {
+    pub fn expire_silence(&self, now: TimestampMs, id: &str) -> Result<Vec<StateChange>, SilenceError> {
         silencing::expire(&self.state, now, id)
     }
 
     /// Acknowledges a group or an alert, which suppresses repeat notifications until the acknowledgement
     /// ends. New alerts and resolutions are still reported. Returns `None` if the group does not exist or the
     /// alert is not firing.
-    pub fn acknowledge(&self, acknowledgement: Acknowledgement) -> Option<Vec<Change>> {
-        let mut draft = Draft::new(&self.state);
+    pub fn acknowledge(&self, acknowledgement: Acknowledgement) -> Option<Vec<StateChange>> {
+        let mut transaction = StateTransaction::new(&self.state);
         let exists = match &acknowledgement.subject {
-            Subject::Group(id) => draft.group(id).is_some(),
-            Subject::Alert(id) => {
-                draft.alert(*id).is_some_and(|alert| !alert.is_resolved(acknowledgement.at))
+            AcknowledgementSubject::Group(id) => transaction.group(id).is_some(),
+            AcknowledgementSubject::Alert(id) => {
+                transaction.alert(*id).is_some_and(|alert| !alert.is_resolved(acknowledgement.at))
             }
         };
-        draft.put(Record::Acknowledgement(acknowledgement));
-        exists.then(|| draft.into_changes())
+        transaction.put(NotifierRecord::Acknowledgement(acknowledgement));
+        exists.then(|| transaction.into_changes())
     }
 }
 
 /// Returns the group that an alert joins on a route. A new group waits for `group_wait`, unless the alert is
 /// already older than that.
-fn join_group(draft: &Draft<'_>, route: &RouteNode, alert: &Alert, now: TimestampMs) -> Group {
+fn join_group(
+    transaction: &StateTransaction<'_>,
+    route: &RouteNode,
+    alert: &StoredAlert,
+    now: TimestampMs,
+) -> AlertGroup {
     let labels = route.group_labels(&alert.labels);
     let id = format!("{}:{}", route.id, format_labels(&labels));
     let has_waited = alert.starts_at.0.saturating_add(route.group_wait_ms) < now.0;
-    let mut group = draft.group(&id).cloned().unwrap_or_else(|| Group {
+    let mut group = transaction.group(&id).cloned().unwrap_or_else(|| AlertGroup {
         key: route.group_key(&labels),
         route: route.id.clone(),
         labels,
         next_flush: TimestampMs(now.0.saturating_add(route.group_wait_ms)),
         id,
-        ..Group::default()
+        ..AlertGroup::default()
     });
     if has_waited && !group.flushed {
         group.next_flush = group.next_flush.min(now);
@@ -387,7 +411,7 @@ fn join_group(draft: &Draft<'_>, route: &RouteNode, alert: &Alert, now: Timestam
 
 /// Merges a posted alert with its stored version. If their time ranges overlap, they are one alert with the
 /// earlier start time.
-fn merge(old: Option<&Alert>, mut new: Alert, now: TimestampMs) -> Alert {
+fn merge(old: Option<&StoredAlert>, mut new: StoredAlert, now: TimestampMs) -> StoredAlert {
     let Some(old) = old else {
         return new;
     };
@@ -407,87 +431,101 @@ fn merge(old: Option<&Alert>, mut new: Alert, now: TimestampMs) -> Alert {
 
 /// The backoff before the next attempt, with 50% jitter either way so that retries do not reach a receiver
 /// all at once.
-fn retry_pause_ms(delivery: &Delivery) -> i64 {
-    let mut pause = RETRY_PAUSE_MS;
+fn retry_backoff_ms(delivery: &Delivery) -> i64 {
+    let mut backoff = RETRY_BACKOFF_MS;
     for _ in 0..delivery.attempts.min(20) {
-        pause = (pause * 3 / 2).min(RETRY_PAUSE_MS_MAX);
+        backoff = (backoff * 3 / 2).min(RETRY_BACKOFF_MS_MAX);
     }
     let seed = LabelSet::from([(delivery.id.clone(), delivery.attempts.to_string())]);
-    let spread = i64::try_from(crate::template::fingerprint(&seed) % 1001).unwrap_or(500);
-    pause / 2 + pause * spread / 1000
+    let jitter = i64::try_from(crate::template::fingerprint(&seed) % 1001).unwrap_or(500);
+    backoff / 2 + backoff * jitter / 1000
 }
 
 /// Completes a delivery. `delivered` is `None` if it failed, and otherwise holds the optional receipt.
-fn finish(draft: &mut Draft<'_>, delivery: &Delivery, now: TimestampMs, arrived: Option<Option<&String>>) {
-    draft.delete(Key::Delivery(delivery.id.clone()));
-    for report in &delivery.reports {
-        if let Some(receipt) = arrived {
-            let mut notified = report.notified.clone();
+fn finish_delivery(
+    transaction: &mut StateTransaction<'_>,
+    delivery: &Delivery,
+    now: TimestampMs,
+    delivered: Option<Option<&String>>,
+) {
+    transaction.delete(NotifierKey::Delivery(delivery.id.clone()));
+    for notification in &delivery.notifications {
+        if let Some(receipt) = delivered {
+            let mut log_entry = notification.log_entry.clone();
             if let Some(receipt) = receipt {
-                notified.receipt = Some(receipt.clone());
+                log_entry.receipt = Some(receipt.clone());
             }
-            log(draft, notified, now);
+            log_notification(transaction, log_entry, now);
         }
-        if let Some(mut group) = draft.group(&report.group).cloned() {
+        if let Some(mut group) = transaction.group(&notification.group).cloned() {
             group.deliveries.remove(&delivery.id);
-            group.failed |= arrived.is_none();
-            end_flush(draft, group);
+            group.failed |= delivered.is_none();
+            end_flush(transaction, group);
         }
     }
 }
 
 /// Writes an entry to the notification log.
-fn log(draft: &mut Draft<'_>, mut notified: Notified, now: TimestampMs) {
-    let lifetime = notified.expires_at.0 - notified.at.0;
-    notified.at = now;
-    notified.expires_at = TimestampMs(now.0.saturating_add(lifetime));
-    draft.put(Record::Notified(notified));
+fn log_notification(
+    transaction: &mut StateTransaction<'_>,
+    mut log_entry: NotificationLogEntry,
+    now: TimestampMs,
+) {
+    let lifetime = log_entry.expires_at.0 - log_entry.at.0;
+    log_entry.at = now;
+    log_entry.expires_at = TimestampMs(now.0.saturating_add(lifetime));
+    transaction.put(NotifierRecord::LogEntry(log_entry));
 }
 
 /// Deletes an expired notification log entry, unless its group still exists. A group may be silenced or
 /// acknowledged for a long time, and its resolution must reach the targets that were notified of it firing.
-fn forget(draft: &mut Draft<'_>, group_key: &str, target: &Target, now: TimestampMs) {
-    match draft.notified(group_key, target).cloned() {
-        Some(mut notified) if draft.group(&notified.group).is_some() => {
-            notified.expires_at = TimestampMs(now.0.saturating_add(NOTIFIED_CHECK_MS));
-            draft.put(Record::Notified(notified));
+fn expire_log_entry(
+    transaction: &mut StateTransaction<'_>,
+    group_key: &str,
+    target: &NotificationTarget,
+    now: TimestampMs,
+) {
+    match transaction.log_entry(group_key, target).cloned() {
+        Some(mut log_entry) if transaction.group(&log_entry.group).is_some() => {
+            log_entry.expires_at = TimestampMs(now.0.saturating_add(LOG_ENTRY_RECHECK_MS));
+            transaction.put(NotifierRecord::LogEntry(log_entry));
         }
-        _ => draft.delete(Key::Notified(group_key.to_owned(), target.clone())),
+        _ => transaction.delete(NotifierKey::LogEntry(group_key.to_owned(), target.clone())),
     }
 }
 
 /// Completes a flush once the group has no pending deliveries. Removes the alerts whose resolution was
 /// delivered to all targets, and deletes the group if it is then empty.
-fn end_flush(draft: &mut Draft<'_>, mut group: Group) {
+fn end_flush(transaction: &mut StateTransaction<'_>, mut group: AlertGroup) {
     if !group.deliveries.is_empty() {
-        draft.put(Record::Group(group));
+        transaction.put(NotifierRecord::Group(group));
         return;
     }
     let reported = std::mem::take(&mut group.reporting);
     if !std::mem::take(&mut group.failed) {
         for (id, ends_at) in reported {
             // An alert that was posted again in the meantime stays in the group.
-            if let Some(alert) = draft.alert(id).filter(|alert| alert.ends_at == ends_at) {
+            if let Some(alert) = transaction.alert(id).filter(|alert| alert.ends_at == ends_at) {
                 let mut alert = alert.clone();
                 alert.groups.remove(&group.id);
-                leave(draft, id, alert);
+                store_or_delete_alert(transaction, id, alert);
             }
         }
     }
-    if draft.members(&group.id).is_empty() {
-        draft.delete(Key::Acknowledgement(Subject::Group(group.id.clone())));
-        draft.delete(Key::Group(group.id));
+    if transaction.members(&group.id).is_empty() {
+        transaction.delete(NotifierKey::Acknowledgement(AcknowledgementSubject::Group(group.id.clone())));
+        transaction.delete(NotifierKey::Group(group.id));
     } else {
-        draft.put(Record::Group(group));
+        transaction.put(NotifierRecord::Group(group));
     }
 }
 
 /// Stores an alert that has left a group, or deletes it if it has no groups left.
-fn leave(draft: &mut Draft<'_>, id: AlertId, alert: Alert) {
+fn store_or_delete_alert(transaction: &mut StateTransaction<'_>, id: AlertId, alert: StoredAlert) {
     if alert.groups.is_empty() {
-        draft.delete(Key::Acknowledgement(Subject::Alert(id)));
-        draft.delete(Key::Alert(id));
+        transaction.delete(NotifierKey::Acknowledgement(AcknowledgementSubject::Alert(id)));
+        transaction.delete(NotifierKey::Alert(id));
     } else {
-        draft.put(Record::Alert(alert));
+        transaction.put(NotifierRecord::Alert(alert));
     }
 }

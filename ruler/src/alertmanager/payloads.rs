@@ -11,10 +11,10 @@ use saturn_model::TimestampMs;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
-use super::config::{Channel, Credential, HttpClient, Integration, Secret};
+use super::config::{Channel, Credential, HttpClientConfig, Integration, Secret};
 use super::state::{Delivery, ReportedAlert};
 use super::yaml;
-use crate::template::{Alert, Data, NotificationTemplates, TemplateError, json_of};
+use crate::template::{NotificationTemplates, TemplateAlert, TemplateData, TemplateError, to_go_json};
 
 mod answers;
 mod chats;
@@ -23,12 +23,12 @@ mod mail;
 mod slack;
 mod webhook;
 
-pub use answers::{Answer, Verdict, judge};
+pub use answers::{ReceiverResponse, ResponseVerdict, classify_response};
 pub use mail::Mail;
 
 /// A rendered notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Payload {
+pub enum NotificationPayload {
     /// HTTP requests to send in order, stopping at the first failure.
     Http(Vec<HttpRequest>),
     /// An email.
@@ -68,7 +68,7 @@ pub enum PayloadError {
 
 /// Inputs for rendering that do not come from the notification itself.
 #[derive(Clone, Copy, Debug)]
-pub struct Context<'a> {
+pub struct RenderContext<'a> {
     /// The tenant's templates.
     pub templates: &'a NotificationTemplates,
     /// The server's external URL, without a trailing slash.
@@ -83,18 +83,20 @@ pub struct Context<'a> {
 pub fn render(
     integration: &Integration,
     delivery: &Delivery,
-    context: Context<'_>,
-) -> Result<Payload, PayloadError> {
-    let Some(first) = delivery.reports.first() else {
+    context: RenderContext<'_>,
+) -> Result<NotificationPayload, PayloadError> {
+    let Some(first) = delivery.notifications.first() else {
         return Err(PayloadError::Invalid("the notification is empty".to_owned()));
     };
-    let data = data(delivery, context);
-    let group_key = first.notified.group_key.as_str();
+    let data = template_data(delivery, context);
+    let group_key = first.log_entry.group_key.as_str();
     let render =
-        Render { context, data: &data, delivery, group_key, receipt: first.notified.receipt.as_deref() };
+        Renderer { context, data: &data, delivery, group_key, receipt: first.log_entry.receipt.as_deref() };
     let http = integration.http();
     let requests = match &integration.channel {
-        Channel::Email(email) => return Ok(Payload::Mail(Box::new(mail::render(email, &render)?))),
+        Channel::Email(email) => {
+            return Ok(NotificationPayload::Mail(Box::new(mail::render(email, &render)?)));
+        }
         Channel::Webhook(webhook) => vec![webhook::render(webhook, &render)?],
         Channel::Slack(slack) => slack::render(slack, &render)?,
         Channel::PagerDuty(pagerduty) => vec![incidents::pagerduty(pagerduty, &render)?],
@@ -103,20 +105,22 @@ pub fn render(
         Channel::TeamsV2(teams) => vec![chats::teams_v2(teams, &render)?],
         Channel::Telegram(telegram) => vec![chats::telegram(telegram, &render)?],
         Channel::Discord(discord) => vec![chats::discord(discord, &render)?],
-        Channel::Other(other) => {
+        Channel::Unsupported(other) => {
             return Err(PayloadError::Invalid(format!("Saturn does not deliver to {}_configs", other.kind)));
         }
     };
-    Ok(Payload::Http(requests.into_iter().map(|request| request.finish(&http, &delivery.id)).collect()))
+    Ok(NotificationPayload::Http(
+        requests.into_iter().map(|request| request.with_common_headers(&http, &delivery.id)).collect(),
+    ))
 }
 
 /// Builds the template data. Combined notifications appear as one group with all their alerts.
-fn data(delivery: &Delivery, context: Context<'_>) -> Data {
-    let mut reports = delivery.reports.iter();
-    let Some(first) = reports.next() else {
-        return Data::default();
+fn template_data(delivery: &Delivery, context: RenderContext<'_>) -> TemplateData {
+    let mut notifications = delivery.notifications.iter();
+    let Some(first) = notifications.next() else {
+        return TemplateData::default();
     };
-    let mut data = Data {
+    let mut data = TemplateData {
         receiver: delivery.target.receiver.clone(),
         alerts: first.alerts.iter().map(alert).collect(),
         notification_reason: first.reason.as_str().to_owned(),
@@ -125,20 +129,20 @@ fn data(delivery: &Delivery, context: Context<'_>) -> Data {
         external_url: context.external_url.to_owned(),
         acknowledge_url: context.acknowledge_url.to_owned(),
     };
-    for report in reports {
-        data.alerts.extend(report.alerts.iter().map(alert));
-        data.group_labels.retain(|name, value| report.group_labels.get(name) == Some(value));
-        data.route_labels.retain(|name, value| report.route_labels.get(name) == Some(value));
+    for notification in notifications {
+        data.alerts.extend(notification.alerts.iter().map(alert));
+        data.group_labels.retain(|name, value| notification.group_labels.get(name) == Some(value));
+        data.route_labels.retain(|name, value| notification.route_labels.get(name) == Some(value));
     }
-    if delivery.reports.len() > 1 {
+    if delivery.notifications.len() > 1 {
         data.notification_reason =
-            format!("{} groups in one message: too many for one each", delivery.reports.len());
+            format!("{} groups in one message: too many for one each", delivery.notifications.len());
     }
     data
 }
 
-fn alert(reported: &ReportedAlert) -> Alert {
-    Alert {
+fn alert(reported: &ReportedAlert) -> TemplateAlert {
+    TemplateAlert {
         labels: reported.labels.clone(),
         annotations: reported.annotations.clone(),
         starts_at: reported.starts_at,
@@ -148,16 +152,16 @@ fn alert(reported: &ReportedAlert) -> Alert {
 }
 
 /// Expands the templates of a receiver for one delivery.
-struct Render<'a> {
-    context: Context<'a>,
-    data: &'a Data,
+struct Renderer<'a> {
+    context: RenderContext<'a>,
+    data: &'a TemplateData,
     delivery: &'a Delivery,
     group_key: &'a str,
     /// The receipt from the first message of the group.
     receipt: Option<&'a str>,
 }
 
-impl Render<'_> {
+impl Renderer<'_> {
     fn text(&self, field: &'static str, template: &str) -> Result<String, PayloadError> {
         if !template.contains("{{") {
             return Ok(template.to_owned());
@@ -219,7 +223,7 @@ impl Render<'_> {
 
 impl HttpRequest {
     fn post(url: Secret, body: &impl Serialize) -> Result<Self, PayloadError> {
-        let body = json_of(body)
+        let body = to_go_json(body)
             .map_err(|error| PayloadError::Invalid(format!("cannot write the body: {error}")))?;
         Ok(Self {
             method: "POST",
@@ -236,7 +240,7 @@ impl HttpRequest {
     }
 
     /// Adds the headers common to all requests. The idempotency key lets a receiver detect duplicates.
-    fn finish(mut self, http: &HttpClient, id: &str) -> Self {
+    fn with_common_headers(mut self, http: &HttpClientConfig, id: &str) -> Self {
         let mut add = |name: &str, value: Secret| self.headers.push((name.to_owned(), value));
         add("Content-Type", Secret::new("application/json"));
         add("Idempotency-Key", Secret::new(id));
@@ -255,7 +259,7 @@ impl HttpRequest {
 }
 
 /// Truncates a string to `characters_max` characters, ending in `…` if it was longer.
-fn shorten(text: String, characters_max: usize) -> String {
+fn truncate(text: String, characters_max: usize) -> String {
     if text.chars().count() <= characters_max {
         return text;
     }
@@ -263,6 +267,8 @@ fn shorten(text: String, characters_max: usize) -> String {
 }
 
 /// Collects the pairs with non-empty values into a JSON map.
-fn present<const N: usize>(pairs: [(&'static str, String); N]) -> BTreeMap<&'static str, serde_json::Value> {
+fn non_empty_fields<const N: usize>(
+    pairs: [(&'static str, String); N],
+) -> BTreeMap<&'static str, serde_json::Value> {
     pairs.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name, text.into())).collect()
 }

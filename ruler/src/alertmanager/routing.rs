@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use saturn_promql::quote;
 
-use super::config::{Config, Route};
+use super::config::{AlertmanagerConfig, Route};
 use super::matchers::{LabelSet, Matcher, format_matchers};
 
 /// All routes of a configuration, with inherited settings resolved. The root comes first.
@@ -45,7 +45,7 @@ pub struct RouteNode {
 
 impl RouteTree {
     /// Builds the routing tree of a configuration.
-    pub fn new(config: &Config) -> Self {
+    pub fn new(config: &AlertmanagerConfig) -> Self {
         let defaults = RouteNode {
             key: String::new(),
             id: String::new(),
@@ -90,9 +90,9 @@ impl RouteTree {
         node.labels.extend(route.labels.clone());
         let at = self.routes.len();
         self.routes.push(node.clone());
-        for (place, child) in route.routes.iter().enumerate() {
+        for (index, child) in route.routes.iter().enumerate() {
             let matchers = format_matchers(&child.matchers);
-            let (key, id) = (format!("{}/{matchers}", node.key), format!("{}/{matchers}/{place}", node.id));
+            let (key, id) = (format!("{}/{matchers}", node.key), format!("{}/{matchers}/{index}", node.id));
             let child = self.add(child, &node, key, id);
             self.routes[at].children.push(child);
         }
@@ -154,7 +154,6 @@ impl RouteNode {
 
 /// Formats labels as in a group key: `{a="1", b="2"}`.
 pub(crate) fn format_labels(labels: &LabelSet) -> String {
-    let written: Vec<String> =
-        labels.iter().map(|(name, value)| format!("{name}={}", quote(value))).collect();
-    format!("{{{}}}", written.join(", "))
+    let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={}", quote(value))).collect();
+    format!("{{{}}}", pairs.join(", "))
 }

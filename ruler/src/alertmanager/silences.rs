@@ -52,16 +52,16 @@ impl Silence {
     }
 
     /// Whether the silence is active and matches these labels.
-    pub fn silences(&self, labels: &LabelSet, now: TimestampMs) -> bool {
+    pub fn mutes(&self, labels: &LabelSet, now: TimestampMs) -> bool {
         self.state(now) == SilenceState::Active && self.matchers.iter().all(|matcher| matcher.matches(labels))
     }
 
-    pub(super) fn forgotten_at(&self) -> TimestampMs {
+    pub(super) fn retained_until(&self) -> TimestampMs {
         TimestampMs(self.ends_at.0.saturating_add(RETENTION_MS))
     }
 
     /// Whether the silence can be updated in place to `new`, which must not change its effect in the past.
-    pub(super) fn can_become(&self, new: &Self, now: TimestampMs) -> bool {
+    pub(super) fn can_update_to(&self, new: &Self, now: TimestampMs) -> bool {
         let in_time = match self.state(now) {
             // Clients send the start time back in whole seconds.
             SilenceState::Active => self.starts_at.0 / 1000 == new.starts_at.0 / 1000 && new.ends_at >= now,

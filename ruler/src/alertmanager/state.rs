@@ -16,7 +16,7 @@ pub type AlertId = u64;
 
 /// The most recently posted version of an alert.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Alert {
+pub struct StoredAlert {
     /// The labels that identify the alert.
     pub labels: LabelSet,
     /// The alert's annotations.
@@ -35,7 +35,7 @@ pub struct Alert {
     pub groups: BTreeSet<String>,
 }
 
-impl Alert {
+impl StoredAlert {
     /// Whether the alert is resolved at `now`.
     pub fn is_resolved(&self, now: TimestampMs) -> bool {
         self.ends_at <= now
@@ -44,7 +44,7 @@ impl Alert {
 
 /// An aggregation group: alerts that are notified together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Group {
+pub struct AlertGroup {
     /// The route id followed by the group labels.
     pub id: String,
     /// The group key that receivers see. Groups of two different routes may share it.
@@ -67,7 +67,7 @@ pub struct Group {
 
 /// Identifies one integration of a receiver, such as its first webhook: `webhook`, 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Target {
+pub struct NotificationTarget {
     /// The receiver's name.
     pub receiver: String,
     /// The integration type.
@@ -78,13 +78,13 @@ pub struct Target {
 
 /// An entry of the notification log: the last notification that a target received about a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Notified {
+pub struct NotificationLogEntry {
     /// The group's key.
     pub group_key: String,
     /// The group's id.
     pub group: String,
     /// The notified target.
-    pub target: Target,
+    pub target: NotificationTarget,
     /// The time of the notification.
     pub at: TimestampMs,
     /// The time at which the entry expires.
@@ -94,7 +94,8 @@ pub struct Notified {
     /// The alerts that were reported as resolved.
     pub resolved: BTreeSet<AlertId>,
     /// Alerts that an earlier notification reported as firing and that have since been silenced.
-    pub held: BTreeSet<AlertId>,
+    #[serde(rename = "held")]
+    pub silenced: BTreeSet<AlertId>,
     /// Data from the target's response that later notifications need, such as the ID of a message to update.
     pub receipt: Option<String>,
 }
@@ -102,7 +103,7 @@ pub struct Notified {
 /// The reason for sending a notification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Reason {
+pub enum NotificationReason {
     /// The target has not been notified about this group, or was last notified that all alerts resolved.
     First,
     /// An alert is firing that the target has not been notified about.
@@ -115,7 +116,7 @@ pub enum Reason {
     Repeat,
 }
 
-impl Reason {
+impl NotificationReason {
     /// The description that receivers see.
     pub fn as_str(self) -> &'static str {
         match self {
@@ -145,7 +146,7 @@ pub struct ReportedAlert {
 
 /// A notification about one group for one target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
+pub struct GroupNotification {
     /// The group's id.
     pub group: String,
     /// The group's labels.
@@ -153,11 +154,12 @@ pub struct Report {
     /// Labels of the route, for templates.
     pub route_labels: LabelSet,
     /// The reason for the notification.
-    pub reason: Reason,
+    pub reason: NotificationReason,
     /// The alerts to report.
     pub alerts: Vec<ReportedAlert>,
     /// The notification log entry to write after a successful delivery.
-    pub notified: Notified,
+    #[serde(rename = "notified")]
+    pub log_entry: NotificationLogEntry,
 }
 
 /// A pending delivery of notifications to a target.
@@ -166,9 +168,10 @@ pub struct Delivery {
     /// An id that is the same on every attempt and every node, so that receivers can detect duplicates.
     pub id: String,
     /// The target to notify.
-    pub target: Target,
+    pub target: NotificationTarget,
     /// The notifications: usually one, or several that were combined because of the rate limit.
-    pub reports: Vec<Report>,
+    #[serde(rename = "reports")]
+    pub notifications: Vec<GroupNotification>,
     /// The number of failed attempts.
     pub attempts: u32,
     /// The time of the next attempt.
@@ -180,7 +183,7 @@ pub struct Delivery {
 /// The group or alert that an acknowledgement applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Subject {
+pub enum AcknowledgementSubject {
     /// All alerts of the group with this id.
     Group(String),
     /// One alert.
@@ -191,7 +194,7 @@ pub enum Subject {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acknowledgement {
     /// The acknowledged group or alert.
-    pub subject: Subject,
+    pub subject: AcknowledgementSubject,
     /// The user who acknowledged it.
     pub by: String,
     /// The user's comment.
@@ -204,11 +207,12 @@ pub struct Acknowledgement {
 
 /// Token bucket that limits the notification rate of one target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Budget {
+pub struct RateLimitBucket {
     /// The rate-limited target.
-    pub target: Target,
+    pub target: NotificationTarget,
     /// The tokens left at `at`, in thousandths. A negative value means that notifications are waiting.
-    pub millis: i64,
+    #[serde(rename = "millis")]
+    pub millitokens: i64,
     /// The time of the last update.
     pub at: TimestampMs,
 }
@@ -216,27 +220,29 @@ pub struct Budget {
 /// One record of the notifier's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Record {
+pub enum NotifierRecord {
     /// An alert.
-    Alert(Alert),
+    Alert(StoredAlert),
     /// A silence.
     Silence(Silence),
     /// A group.
-    Group(Group),
+    Group(AlertGroup),
     /// A notification log entry.
-    Notified(Notified),
+    #[serde(rename = "notified")]
+    LogEntry(NotificationLogEntry),
     /// A pending delivery.
     Delivery(Delivery),
     /// An acknowledgement.
     Acknowledgement(Acknowledgement),
     /// A target's token bucket.
-    Budget(Budget),
+    #[serde(rename = "budget")]
+    RateLimit(RateLimitBucket),
 }
 
 /// The key of a [`NotifierRecord`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Key {
+pub enum NotifierKey {
     /// An alert's id.
     Alert(AlertId),
     /// A silence's id.
@@ -244,26 +250,32 @@ pub enum Key {
     /// A group's id.
     Group(String),
     /// The group key and target of a notification log entry.
-    Notified(String, Target),
+    #[serde(rename = "notified")]
+    LogEntry(String, NotificationTarget),
     /// A delivery's id.
     Delivery(String),
     /// The subject of an acknowledgement.
-    Acknowledgement(Subject),
+    Acknowledgement(AcknowledgementSubject),
     /// The target of a token bucket.
-    Budget(Target),
+    #[serde(rename = "budget")]
+    RateLimit(NotificationTarget),
 }
 
-impl Record {
+impl NotifierRecord {
     /// The key of this record.
-    pub fn key(&self) -> Key {
+    pub fn key(&self) -> NotifierKey {
         match self {
-            Self::Alert(alert) => Key::Alert(crate::template::fingerprint(&alert.labels)),
-            Self::Silence(silence) => Key::Silence(silence.id.clone()),
-            Self::Group(group) => Key::Group(group.id.clone()),
-            Self::Notified(notified) => Key::Notified(notified.group_key.clone(), notified.target.clone()),
-            Self::Delivery(delivery) => Key::Delivery(delivery.id.clone()),
-            Self::Acknowledgement(acknowledgement) => Key::Acknowledgement(acknowledgement.subject.clone()),
-            Self::Budget(budget) => Key::Budget(budget.target.clone()),
+            Self::Alert(alert) => NotifierKey::Alert(crate::template::fingerprint(&alert.labels)),
+            Self::Silence(silence) => NotifierKey::Silence(silence.id.clone()),
+            Self::Group(group) => NotifierKey::Group(group.id.clone()),
+            Self::LogEntry(log_entry) => {
+                NotifierKey::LogEntry(log_entry.group_key.clone(), log_entry.target.clone())
+            }
+            Self::Delivery(delivery) => NotifierKey::Delivery(delivery.id.clone()),
+            Self::Acknowledgement(acknowledgement) => {
+                NotifierKey::Acknowledgement(acknowledgement.subject.clone())
+            }
+            Self::RateLimit(bucket) => NotifierKey::RateLimit(bucket.target.clone()),
         }
     }
 
@@ -272,10 +284,10 @@ impl Record {
         match self {
             // A delivery ends only with an outcome. If it expired during a failover, it would be resent under
             // a new id.
-            Self::Alert(_) | Self::Budget(_) | Self::Delivery(_) => None,
-            Self::Silence(silence) => Some(silence.forgotten_at()),
+            Self::Alert(_) | Self::RateLimit(_) | Self::Delivery(_) => None,
+            Self::Silence(silence) => Some(silence.retained_until()),
             Self::Group(group) => group.deliveries.is_empty().then_some(group.next_flush),
-            Self::Notified(notified) => Some(notified.expires_at),
+            Self::LogEntry(log_entry) => Some(log_entry.expires_at),
             Self::Acknowledgement(acknowledgement) => Some(acknowledgement.until),
         }
     }
@@ -284,57 +296,57 @@ impl Record {
 /// A write or deletion of one record. The changes of one event are committed atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Change {
+pub enum StateChange {
     /// Inserts the record, or replaces the record with the same key.
-    Put(Record),
+    Put(NotifierRecord),
     /// Deletes the record.
-    Delete(Key),
+    Delete(NotifierKey),
 }
 
 /// All records of a notifier, with indexes derived from them.
 #[derive(Clone, Debug, Default)]
-pub struct State {
-    rows: BTreeMap<Key, Record>,
+pub struct NotifierState {
+    records: BTreeMap<NotifierKey, NotifierRecord>,
     members: BTreeMap<String, BTreeSet<AlertId>>,
-    due: BTreeSet<(TimestampMs, Key)>,
+    due: BTreeSet<(TimestampMs, NotifierKey)>,
 }
 
-impl State {
+impl NotifierState {
     /// Builds the state from stored records.
-    pub fn from_rows(rows: impl IntoIterator<Item = Record>) -> Self {
+    pub fn from_records(records: impl IntoIterator<Item = NotifierRecord>) -> Self {
         let mut state = Self::default();
-        rows.into_iter().for_each(|record| state.apply(Change::Put(record)));
+        records.into_iter().for_each(|record| state.apply(StateChange::Put(record)));
         state
     }
 
     /// Iterates over all records.
-    pub fn rows(&self) -> impl Iterator<Item = &Record> {
-        self.rows.values()
+    pub fn records(&self) -> impl Iterator<Item = &NotifierRecord> {
+        self.records.values()
     }
 
     /// Applies a committed change.
-    pub fn apply(&mut self, change: Change) {
+    pub fn apply(&mut self, change: StateChange) {
         let (key, record) = match change {
-            Change::Put(record) => (record.key(), Some(record)),
-            Change::Delete(key) => (key, None),
+            StateChange::Put(record) => (record.key(), Some(record)),
+            StateChange::Delete(key) => (key, None),
         };
         let old = match record {
             Some(record) => {
                 self.index(&key, &record);
-                self.rows.insert(key.clone(), record)
+                self.records.insert(key.clone(), record)
             }
-            None => self.rows.remove(&key),
+            None => self.records.remove(&key),
         };
         if let Some(old) = old {
             self.unindex(&key, &old);
         }
     }
 
-    fn index(&mut self, key: &Key, record: &Record) {
+    fn index(&mut self, key: &NotifierKey, record: &NotifierRecord) {
         if let Some(time) = record.due_at() {
             self.due.insert((time, key.clone()));
         }
-        if let (Key::Alert(id), Record::Alert(alert)) = (key, record) {
+        if let (NotifierKey::Alert(id), NotifierRecord::Alert(alert)) = (key, record) {
             for group in &alert.groups {
                 self.members.entry(group.clone()).or_default().insert(*id);
             }
@@ -342,15 +354,15 @@ impl State {
     }
 
     /// Removes the index entries of a replaced or deleted record, except those that its replacement also has.
-    fn unindex(&mut self, key: &Key, old: &Record) {
-        let new = self.rows.get(key);
+    fn unindex(&mut self, key: &NotifierKey, old: &NotifierRecord) {
+        let new = self.records.get(key);
         if let Some(time) = old.due_at()
-            && new.and_then(Record::due_at) != Some(time)
+            && new.and_then(NotifierRecord::due_at) != Some(time)
         {
             self.due.remove(&(time, key.clone()));
         }
-        if let (Key::Alert(id), Record::Alert(alert)) = (key, old) {
-            let kept = if let Some(Record::Alert(new)) = new { Some(&new.groups) } else { None };
+        if let (NotifierKey::Alert(id), NotifierRecord::Alert(alert)) = (key, old) {
+            let kept = if let Some(NotifierRecord::Alert(new)) = new { Some(&new.groups) } else { None };
             for group in alert.groups.iter().filter(|group| !kept.is_some_and(|kept| kept.contains(*group))) {
                 if let Some(members) = self.members.get_mut(group) {
                     members.remove(id);
@@ -364,20 +376,22 @@ impl State {
 
     /// All silences, including expired ones.
     pub(super) fn silences(&self) -> impl Iterator<Item = &Silence> {
-        let rows = self.rows.range(Key::Silence(String::new())..);
-        rows.map_while(|(_, record)| if let Record::Silence(silence) = record { Some(silence) } else { None })
+        let records = self.records.range(NotifierKey::Silence(String::new())..);
+        records.map_while(
+            |(_, record)| if let NotifierRecord::Silence(silence) = record { Some(silence) } else { None },
+        )
     }
 
     /// The keys of all records that have a due time, earliest first.
-    pub(super) fn due(&self) -> impl Iterator<Item = &(TimestampMs, Key)> {
+    pub(super) fn due(&self) -> impl Iterator<Item = &(TimestampMs, NotifierKey)> {
         self.due.iter()
     }
 
     /// The alerts that a group still has to report.
-    pub fn alerts_of(&self, group: &str) -> Vec<&Alert> {
-        let alerts = self.members(group).filter_map(|id| self.rows.get(&Key::Alert(id)));
+    pub fn alerts_of(&self, group: &str) -> Vec<&StoredAlert> {
+        let alerts = self.members(group).filter_map(|id| self.records.get(&NotifierKey::Alert(id)));
         alerts
-            .filter_map(|record| if let Record::Alert(alert) = record { Some(alert) } else { None })
+            .filter_map(|record| if let NotifierRecord::Alert(alert) = record { Some(alert) } else { None })
             .collect()
     }
 
@@ -388,28 +402,28 @@ impl State {
 
 /// Uncommitted changes, layered over the state that they will be applied to.
 #[derive(Debug)]
-pub(super) struct Draft<'a> {
-    state: &'a State,
-    changed: BTreeMap<Key, Option<Record>>,
+pub(super) struct StateTransaction<'a> {
+    state: &'a NotifierState,
+    changed: BTreeMap<NotifierKey, Option<NotifierRecord>>,
     /// Alerts that may have joined a group in this transaction, in addition to its committed members.
     joined: BTreeMap<String, BTreeSet<AlertId>>,
 }
 
-impl<'a> Draft<'a> {
-    pub(super) fn new(state: &'a State) -> Self {
+impl<'a> StateTransaction<'a> {
+    pub(super) fn new(state: &'a NotifierState) -> Self {
         Self { state, changed: BTreeMap::new(), joined: BTreeMap::new() }
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<&Record> {
+    pub(super) fn get(&self, key: &NotifierKey) -> Option<&NotifierRecord> {
         match self.changed.get(key) {
             Some(record) => record.as_ref(),
-            None => self.state.rows.get(key),
+            None => self.state.records.get(key),
         }
     }
 
-    pub(super) fn put(&mut self, record: Record) {
+    pub(super) fn put(&mut self, record: NotifierRecord) {
         let key = record.key();
-        if let (Key::Alert(id), Record::Alert(alert)) = (&key, &record) {
+        if let (NotifierKey::Alert(id), NotifierRecord::Alert(alert)) = (&key, &record) {
             for group in &alert.groups {
                 self.joined.entry(group.clone()).or_default().insert(*id);
             }
@@ -417,54 +431,67 @@ impl<'a> Draft<'a> {
         self.changed.insert(key, Some(record));
     }
 
-    pub(super) fn delete(&mut self, key: Key) {
+    pub(super) fn delete(&mut self, key: NotifierKey) {
         self.changed.insert(key, None);
     }
 
     /// All records, with the uncommitted changes applied.
-    pub(super) fn rows(&self) -> impl Iterator<Item = &Record> {
-        let unchanged = self.state.rows.iter().filter(|(key, _)| !self.changed.contains_key(key));
+    pub(super) fn records(&self) -> impl Iterator<Item = &NotifierRecord> {
+        let unchanged = self.state.records.iter().filter(|(key, _)| !self.changed.contains_key(key));
         unchanged.map(|(_, record)| record).chain(self.changed.values().flatten())
     }
 
-    pub(super) fn alert(&self, id: AlertId) -> Option<&Alert> {
-        if let Some(Record::Alert(alert)) = self.get(&Key::Alert(id)) { Some(alert) } else { None }
+    pub(super) fn alert(&self, id: AlertId) -> Option<&StoredAlert> {
+        if let Some(NotifierRecord::Alert(alert)) = self.get(&NotifierKey::Alert(id)) {
+            Some(alert)
+        } else {
+            None
+        }
     }
 
-    pub(super) fn group(&self, id: &str) -> Option<&Group> {
-        if let Some(Record::Group(group)) = self.get(&Key::Group(id.to_owned())) { Some(group) } else { None }
+    pub(super) fn group(&self, id: &str) -> Option<&AlertGroup> {
+        if let Some(NotifierRecord::Group(group)) = self.get(&NotifierKey::Group(id.to_owned())) {
+            Some(group)
+        } else {
+            None
+        }
     }
 
-    pub(super) fn notified(&self, group_key: &str, target: &Target) -> Option<&Notified> {
-        match self.get(&Key::Notified(group_key.to_owned(), target.clone())) {
-            Some(Record::Notified(notified)) => Some(notified),
+    pub(super) fn log_entry(
+        &self,
+        group_key: &str,
+        target: &NotificationTarget,
+    ) -> Option<&NotificationLogEntry> {
+        match self.get(&NotifierKey::LogEntry(group_key.to_owned(), target.clone())) {
+            Some(NotifierRecord::LogEntry(log_entry)) => Some(log_entry),
             _ => None,
         }
     }
 
     pub(super) fn delivery(&self, id: &str) -> Option<&Delivery> {
-        match self.get(&Key::Delivery(id.to_owned())) {
-            Some(Record::Delivery(delivery)) => Some(delivery),
+        match self.get(&NotifierKey::Delivery(id.to_owned())) {
+            Some(NotifierRecord::Delivery(delivery)) => Some(delivery),
             _ => None,
         }
     }
 
     /// The pending deliveries.
     pub(super) fn deliveries(&self) -> impl Iterator<Item = &Delivery> {
-        let first = Key::Delivery(String::new());
+        let first = NotifierKey::Delivery(String::new());
         let committed =
-            self.state.rows.range(&first..).take_while(|(key, _)| matches!(key, Key::Delivery(_)));
+            self.state.records.range(&first..).take_while(|(key, _)| matches!(key, NotifierKey::Delivery(_)));
         let committed =
             committed.filter(|(key, _)| !self.changed.contains_key(key)).map(|(_, record)| record);
-        let changed = self.changed.range(&first..).take_while(|(key, _)| matches!(key, Key::Delivery(_)));
+        let changed =
+            self.changed.range(&first..).take_while(|(key, _)| matches!(key, NotifierKey::Delivery(_)));
         committed.chain(changed.filter_map(|(_, record)| record.as_ref())).filter_map(|record| match record {
-            Record::Delivery(delivery) => Some(delivery),
+            NotifierRecord::Delivery(delivery) => Some(delivery),
             _ => None,
         })
     }
 
     /// The alerts that a group still has to report.
-    pub(super) fn members(&self, group: &str) -> Vec<(AlertId, &Alert)> {
+    pub(super) fn members(&self, group: &str) -> Vec<(AlertId, &StoredAlert)> {
         let mut ids: BTreeSet<AlertId> = self.state.members(group).collect();
         ids.extend(self.joined.get(group).into_iter().flatten());
         let alerts = ids.into_iter().filter_map(|id| Some((id, self.alert(id)?)));
@@ -472,12 +499,13 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the changes to commit. Unchanged records are omitted.
-    pub(super) fn into_changes(self) -> Vec<Change> {
+    pub(super) fn into_changes(self) -> Vec<StateChange> {
         let state = self.state;
-        let differs = |(key, record): &(Key, Option<Record>)| state.rows.get(key) != record.as_ref();
+        let differs =
+            |(key, record): &(NotifierKey, Option<NotifierRecord>)| state.records.get(key) != record.as_ref();
         let change = |(key, record)| match record {
-            Some(record) => Change::Put(record),
-            None => Change::Delete(key),
+            Some(record) => StateChange::Put(record),
+            None => StateChange::Delete(key),
         };
         self.changed.into_iter().filter(differs).map(change).collect()
     }

@@ -7,41 +7,41 @@ use std::collections::BTreeMap;
 use saturn_model::TimestampMs;
 
 use super::check::template_errors;
-use super::config::{Config, InvalidConfig};
-use super::payloads::Context;
-use super::yaml::{self, Decoder, Key};
+use super::config::{AlertmanagerConfig, InvalidConfig};
+use super::payloads::RenderContext;
+use super::yaml::{self, Decoder, KeyStatus};
 use crate::template::NotificationTemplates;
 
 /// A tenant's parsed and validated Alertmanager configuration. The server stores the original text.
 #[derive(Clone, Debug)]
-pub struct TenantConfig {
+pub struct TenantAlertmanagerConfig {
     /// The Alertmanager configuration.
-    pub config: Config,
+    pub config: AlertmanagerConfig,
     /// The templates, including the defaults.
     pub templates: NotificationTemplates,
 }
 
-impl TenantConfig {
+impl TenantAlertmanagerConfig {
     /// Parses an upload. In addition to Alertmanager's checks, all receivers must be supported, no key may
     /// refer to a file, and all templates must expand for an example alert.
-    pub fn read(text: &str, now: TimestampMs) -> Result<Self, InvalidConfig> {
+    pub fn parse(text: &str, now: TimestampMs) -> Result<Self, InvalidConfig> {
         let invalid = |error: String| InvalidConfig(format!("error validating Alertmanager config: {error}"));
-        let (files, config) = read_parts(text)
+        let (files, config) = decode_upload(text)
             .map_err(|error| InvalidConfig(format!("error unmarshalling Alertmanager config: {error}")))?;
         if config.trim().is_empty() {
             let error = "configuration provided is empty, if you'd like to remove your configuration please use the delete \
                          configuration endpoint";
             return Err(invalid(error.to_owned()));
         }
-        let config = Config::read(&config).map_err(|error| invalid(error.0))?;
-        let refusals = config.refusals();
-        if !refusals.is_empty() {
-            return Err(invalid(refusals.join("\n")));
+        let config = AlertmanagerConfig::parse(&config).map_err(|error| invalid(error.0))?;
+        let unsupported = config.unsupported_features();
+        if !unsupported.is_empty() {
+            return Err(invalid(unsupported.join("\n")));
         }
         let templates =
             NotificationTemplates::new(files.iter().map(|(name, text)| (name.as_str(), text.as_str())))
                 .map_err(|error| invalid(error.to_string()))?;
-        let context = Context {
+        let context = RenderContext {
             templates: &templates,
             external_url: "http://saturn.example.com",
             acknowledge_url: "http://saturn.example.com/link",
@@ -55,7 +55,7 @@ impl TenantConfig {
     }
 }
 
-fn read_parts(text: &str) -> Result<(BTreeMap<String, String>, String), String> {
+fn decode_upload(text: &str) -> Result<(BTreeMap<String, String>, String), String> {
     let (mut files, mut config) = (BTreeMap::new(), String::new());
     let Some(root) = yaml::parse(text)? else {
         return Ok((files, config));
@@ -63,11 +63,11 @@ fn read_parts(text: &str) -> Result<(BTreeMap<String, String>, String), String> 
     let mut decoder = Decoder::default();
     decoder.fields(&root, "alertmanager.UserConfig", |decoder, key, value| {
         match key {
-            "template_files" => files = decoder.text_map(value)?,
-            "alertmanager_config" => config = decoder.text(value),
-            _ => return Ok(Key::Unknown),
+            "template_files" => files = decoder.string_map(value)?,
+            "alertmanager_config" => config = decoder.string(value),
+            _ => return Ok(KeyStatus::Unknown),
         }
-        Ok(Key::Read)
+        Ok(KeyStatus::Decoded)
     })?;
     decoder.finish()?;
     Ok((files, config))

@@ -113,8 +113,8 @@ pub(crate) fn parse(text: &str) -> Result<Option<Node>, String> {
 
 /// Whether the callback of [`Decoder::fields`] recognised a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Key {
-    Read,
+pub(crate) enum KeyStatus {
+    Decoded,
     Unknown,
 }
 
@@ -140,7 +140,7 @@ impl Decoder {
     }
 
     /// Records a type error for a node.
-    pub(crate) fn wrong_type(&mut self, node: &Node, wanted: &str) {
+    pub(crate) fn wrong_type(&mut self, node: &Node, expected: &str) {
         let tag = match (&node.value, node.scalar()) {
             (Value::List(_), _) => "!!seq",
             (Value::Map(_), _) => "!!map",
@@ -151,7 +151,7 @@ impl Decoder {
             _ => "!!str",
         };
         let text = node.text();
-        let shown = match &node.value {
+        let displayed = match &node.value {
             Value::Scalar { .. } if self.secrets.contains(&node.id) => " `<secret>`".to_owned(),
             Value::Scalar { .. } if text.len() > 10 => {
                 format!(" `{}...`", text.chars().take(7).collect::<String>())
@@ -159,7 +159,7 @@ impl Decoder {
             Value::Scalar { .. } => format!(" `{text}`"),
             _ => String::new(),
         };
-        self.errors.push(format!("line {}: cannot unmarshal {tag}{shown} into {wanted}", node.at.line));
+        self.errors.push(format!("line {}: cannot unmarshal {tag}{displayed} into {expected}", node.at.line));
     }
 
     /// Calls `read` for each key and value of a map, in document order. Returns `true` if the map is present
@@ -168,7 +168,7 @@ impl Decoder {
         &mut self,
         node: &Node,
         type_name: &str,
-        mut read: impl FnMut(&mut Self, &str, &Node) -> Result<Key, String>,
+        mut read: impl FnMut(&mut Self, &str, &Node) -> Result<KeyStatus, String>,
     ) -> Result<bool, String> {
         let before = self.errors.len();
         let Value::Map(entries) = &node.value else {
@@ -183,7 +183,7 @@ impl Decoder {
             if !seen.insert(name) {
                 self.errors
                     .push(format!("line {}: field {name} already set in type {type_name}", key.at.line));
-            } else if read(self, name, value)? == Key::Unknown {
+            } else if read(self, name, value)? == KeyStatus::Unknown {
                 self.errors.push(format!("line {}: field {name} not found in type {type_name}", key.at.line));
             }
         }
@@ -209,7 +209,7 @@ impl Decoder {
     }
 
     /// Decodes a string. Numbers and booleans are accepted as strings.
-    pub(crate) fn text(&mut self, node: &Node) -> String {
+    pub(crate) fn string(&mut self, node: &Node) -> String {
         match (&node.value, node.scalar()) {
             (_, Some(Scalar::Null)) => String::new(),
             (Value::Scalar { text, .. }, _) => text.clone(),
@@ -220,15 +220,15 @@ impl Decoder {
         }
     }
 
-    pub(crate) fn texts(&mut self, node: &Node) -> Result<Vec<String>, String> {
-        self.list(node, "[]string", |decoder, item| Ok(decoder.text(item)))
+    pub(crate) fn strings(&mut self, node: &Node) -> Result<Vec<String>, String> {
+        self.list(node, "[]string", |decoder, item| Ok(decoder.string(item)))
     }
 
-    pub(crate) fn text_map(&mut self, node: &Node) -> Result<BTreeMap<String, String>, String> {
+    pub(crate) fn string_map(&mut self, node: &Node) -> Result<BTreeMap<String, String>, String> {
         let mut map = BTreeMap::new();
         self.fields(node, "map[string]string", |decoder, key, value| {
-            map.insert(key.to_owned(), decoder.text(value));
-            Ok(Key::Read)
+            map.insert(key.to_owned(), decoder.string(value));
+            Ok(KeyStatus::Decoded)
         })?;
         Ok(map)
     }
@@ -258,7 +258,7 @@ impl Decoder {
 
     /// Decodes a Prometheus duration as milliseconds.
     pub(crate) fn duration_ms(&mut self, node: &Node) -> Result<i64, String> {
-        let text = self.text(node);
+        let text = self.string(node);
         parse_duration(&text).map_err(|error| duration_error(&text, &error.to_string()))
     }
 }
@@ -268,8 +268,8 @@ fn duration_error(text: &str, otherwise: &str) -> String {
     let mut rest = text;
     while !rest.is_empty() {
         let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let (_, behind) = rest.split_at(digits);
-        let (unit, next) = behind.split_at(behind.find(|c: char| c.is_ascii_digit()).unwrap_or(behind.len()));
+        let (_, tail) = rest.split_at(digits);
+        let (unit, next) = tail.split_at(tail.find(|c: char| c.is_ascii_digit()).unwrap_or(tail.len()));
         if digits == 0 || unit.is_empty() {
             break;
         }
@@ -301,9 +301,13 @@ fn write_node(node: &Node, secrets: &BTreeSet<usize>, indent: usize, text: &mut 
     let margin = "  ".repeat(indent);
     match &node.value {
         Value::Scalar { text: value, plain } => {
-            let shown = if secrets.contains(&node.id) { "<secret>" } else { value };
+            let displayed = if secrets.contains(&node.id) { "<secret>" } else { value };
             let as_is = *plain && !secrets.contains(&node.id);
-            text.push_str(&if as_is { value.clone() } else { serde_json::Value::from(shown).to_string() });
+            text.push_str(&if as_is {
+                value.clone()
+            } else {
+                serde_json::Value::from(displayed).to_string()
+            });
             text.push('\n');
         }
         Value::List(items) if items.is_empty() => text.push_str("[]\n"),
@@ -311,9 +315,9 @@ fn write_node(node: &Node, secrets: &BTreeSet<usize>, indent: usize, text: &mut 
         Value::List(items) => {
             text.push('\n');
             for item in items {
-                let mut written = String::new();
-                write_node(item, secrets, indent + 1, &mut written);
-                text.push_str(&format!("{margin}- {}", written.trim_start()));
+                let mut nested = String::new();
+                write_node(item, secrets, indent + 1, &mut nested);
+                text.push_str(&format!("{margin}- {}", nested.trim_start()));
             }
         }
         Value::Map(entries) => {
@@ -321,10 +325,10 @@ fn write_node(node: &Node, secrets: &BTreeSet<usize>, indent: usize, text: &mut 
                 text.push('\n');
             }
             for (key, value) in entries {
-                let mut written = String::new();
-                write_node(value, secrets, indent + 1, &mut written);
-                let space = if written.starts_with('\n') { "" } else { " " };
-                text.push_str(&format!("{margin}{}:{space}{written}", write_key(key.text())));
+                let mut nested = String::new();
+                write_node(value, secrets, indent + 1, &mut nested);
+                let space = if nested.starts_with('\n') { "" } else { " " };
+                text.push_str(&format!("{margin}{}:{space}{nested}", write_key(key.text())));
             }
         }
     }

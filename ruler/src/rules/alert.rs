@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use saturn_model::{Labels, METRIC_NAME, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use super::group::Alerting;
+use super::group::AlertingOptions;
 use super::serial;
 
 /// How long a resolved alert is retained, so that Alertmanagers that were unreachable still learn of the
@@ -27,7 +27,7 @@ const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
 
 /// One alert of a rule.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Alert {
+pub struct RuleAlert {
     /// The labels that identify the alert.
     #[serde(with = "serial::labels")]
     pub labels: Labels,
@@ -54,7 +54,8 @@ pub enum AlertState {
         /// The evaluation time at which the alert started firing.
         since: TimestampMs,
         /// The time of the first evaluation without the condition, while `keep_firing_for` lasts.
-        kept_since: Option<TimestampMs>,
+        #[serde(rename = "kept_since")]
+        keep_firing_since: Option<TimestampMs>,
     },
     /// The alert fired, and its condition no longer holds.
     Resolved {
@@ -66,18 +67,18 @@ pub enum AlertState {
 }
 
 /// All alerts of a rule by label set, including resolved ones.
-pub type Alerts = BTreeMap<Labels, Alert>;
+pub type RuleAlerts = BTreeMap<Labels, RuleAlert>;
 
 /// A sample of an alerting rule's result, with the annotations expanded.
 #[derive(Clone, Debug)]
-pub(super) struct Finding {
+pub(super) struct AlertSample {
     pub(super) value: f64,
     pub(super) annotations: BTreeMap<String, String>,
 }
 
 impl AlertState {
     /// Prometheus's name for the state.
-    pub fn word(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Pending => "pending",
             Self::Firing { .. } => "firing",
@@ -91,10 +92,10 @@ impl AlertState {
     }
 }
 
-impl Alert {
-    fn new(labels: Labels, finding: Finding, slot: TimestampMs) -> Self {
-        let Finding { value, annotations } = finding;
-        Self { labels, annotations, value, active_at: slot, state: AlertState::Pending, sent_at: None }
+impl RuleAlert {
+    fn new(labels: Labels, sample: AlertSample, eval_time: TimestampMs) -> Self {
+        let AlertSample { value, annotations } = sample;
+        Self { labels, annotations, value, active_at: eval_time, state: AlertState::Pending, sent_at: None }
     }
 
     /// Restores the time for which an alert was active on another server, for a tenant that migrates from
@@ -103,7 +104,13 @@ impl Alert {
     ///
     /// The outage between the two servers does not count towards `for`. An alert that was not already firing
     /// does not fire within the first ten minutes.
-    pub fn restore(&mut self, rule: &Alerting, began: TimestampMs, last_seen: TimestampMs, now: TimestampMs) {
+    pub fn restore(
+        &mut self,
+        rule: &AlertingOptions,
+        began: TimestampMs,
+        last_seen: TimestampMs,
+        now: TimestampMs,
+    ) {
         let outage_ms = now.0 - last_seen.0;
         if rule.for_ms < RESTORED_FOR_MS_MIN || outage_ms > OUTAGE_MS_MAX || self.state != AlertState::Pending
         {
@@ -117,41 +124,46 @@ impl Alert {
     }
 
     /// Returns the alert's state after an evaluation, or `None` if the alert is dropped.
-    fn after(&self, finding: Option<Finding>, slot: TimestampMs, rule: &Alerting) -> Option<Self> {
+    fn transition(
+        &self,
+        sample: Option<AlertSample>,
+        eval_time: TimestampMs,
+        rule: &AlertingOptions,
+    ) -> Option<Self> {
         let mut next = self.clone();
-        match (self.state, finding) {
-            (AlertState::Resolved { .. }, Some(finding)) => {
-                next = Self::new(self.labels.clone(), finding, slot);
+        match (self.state, sample) {
+            (AlertState::Resolved { .. }, Some(sample)) => {
+                next = Self::new(self.labels.clone(), sample, eval_time);
             }
-            (state, Some(Finding { value, annotations })) => {
+            (state, Some(AlertSample { value, annotations })) => {
                 (next.value, next.annotations) = (value, annotations);
                 if let AlertState::Firing { since, .. } = state {
-                    next.state = AlertState::Firing { since, kept_since: None };
+                    next.state = AlertState::Firing { since, keep_firing_since: None };
                 }
             }
             (AlertState::Pending, None) => return None,
             (AlertState::Resolved { at, .. }, None) => {
-                return (slot.0 - at.0 <= RESOLVED_RETENTION_MS).then_some(next);
+                return (eval_time.0 - at.0 <= RESOLVED_RETENTION_MS).then_some(next);
             }
-            (AlertState::Firing { since, kept_since }, None) => {
-                let kept_since = kept_since.unwrap_or(slot);
-                if slot.0 - kept_since.0 >= rule.keep_firing_for_ms {
-                    next.state = AlertState::Resolved { fired_at: since, at: slot };
+            (AlertState::Firing { since, keep_firing_since }, None) => {
+                let keep_firing_since = keep_firing_since.unwrap_or(eval_time);
+                if eval_time.0 - keep_firing_since.0 >= rule.keep_firing_for_ms {
+                    next.state = AlertState::Resolved { fired_at: since, at: eval_time };
                     return Some(next);
                 }
-                next.state = AlertState::Firing { since, kept_since: Some(kept_since) };
+                next.state = AlertState::Firing { since, keep_firing_since: Some(keep_firing_since) };
             }
         }
-        next.hold(slot, rule.for_ms);
+        next.apply_for_duration(eval_time, rule.for_ms);
         Some(next)
     }
 
     /// Updates the state by comparing how long the alert has been active with the rule's current `for`.
-    fn hold(&mut self, slot: TimestampMs, for_ms: i64) {
-        let is_long_enough = slot.0 - self.active_at.0 >= for_ms;
+    fn apply_for_duration(&mut self, eval_time: TimestampMs, for_ms: i64) {
+        let is_long_enough = eval_time.0 - self.active_at.0 >= for_ms;
         match self.state {
             AlertState::Pending if is_long_enough => {
-                self.state = AlertState::Firing { since: slot, kept_since: None };
+                self.state = AlertState::Firing { since: eval_time, keep_firing_since: None };
             }
             // The rule's `for` has been increased.
             AlertState::Firing { .. } if !is_long_enough => {
@@ -164,25 +176,27 @@ impl Alert {
 
 /// Computes a rule's alerts after an evaluation, from its previous alerts and its query result.
 pub(super) fn advance(
-    before: &Alerts,
-    mut result: BTreeMap<Labels, Finding>,
-    slot: TimestampMs,
-    rule: &Alerting,
-) -> Alerts {
-    let mut after: Alerts = before
+    before: &RuleAlerts,
+    mut result: BTreeMap<Labels, AlertSample>,
+    eval_time: TimestampMs,
+    rule: &AlertingOptions,
+) -> RuleAlerts {
+    let mut after: RuleAlerts = before
         .iter()
-        .filter_map(|(labels, alert)| Some((labels.clone(), alert.after(result.remove(labels), slot, rule)?)))
+        .filter_map(|(labels, alert)| {
+            Some((labels.clone(), alert.transition(result.remove(labels), eval_time, rule)?))
+        })
         .collect();
-    for (labels, finding) in result {
-        let mut alert = Alert::new(labels.clone(), finding, slot);
-        alert.hold(slot, rule.for_ms);
+    for (labels, sample) in result {
+        let mut alert = RuleAlert::new(labels.clone(), sample, eval_time);
+        alert.apply_for_duration(eval_time, rule.for_ms);
         after.insert(labels, alert);
     }
     after
 }
 
 /// The `ALERTS` and `ALERTS_FOR_STATE` series of the active alerts, with their values.
-pub(super) fn alert_series(alerts: &Alerts) -> BTreeMap<Labels, f64> {
+pub(super) fn alert_series(alerts: &RuleAlerts) -> BTreeMap<Labels, f64> {
     let active = alerts.values().filter(|alert| alert.state.is_active());
     let series = active.flat_map(|alert| {
         let named = |name: &str| {
@@ -190,7 +204,7 @@ pub(super) fn alert_series(alerts: &Alerts) -> BTreeMap<Labels, f64> {
             labels.set(METRIC_NAME, name);
             labels
         };
-        let state = named(ALERTS).set("alertstate", alert.state.word()).build();
+        let state = named(ALERTS).set("alertstate", alert.state.as_str()).build();
         [(state, 1.0), (named(ALERTS_FOR_STATE).build(), whole_seconds(alert.active_at))]
     });
     series.collect()
@@ -210,16 +224,16 @@ mod tests {
     /// Returns the minute at which an alert fires that became active at minute 0, was last seen at
     /// `last_seen` and is restored at `now`.
     fn fires_at(for_minutes: i64, last_seen: i64, now: i64) -> i64 {
-        let rule = Alerting { for_ms: for_minutes * MINUTE_MS, ..Alerting::default() };
+        let rule = AlertingOptions { for_ms: for_minutes * MINUTE_MS, ..AlertingOptions::default() };
         let minute = |minute: i64| TimestampMs(minute * MINUTE_MS);
-        let finding = Finding { value: 1.0, annotations: BTreeMap::new() };
-        let mut alert = Alert::new(Labels::empty(), finding, minute(now));
+        let sample = AlertSample { value: 1.0, annotations: BTreeMap::new() };
+        let mut alert = RuleAlert::new(Labels::empty(), sample, minute(now));
         alert.restore(&rule, minute(0), minute(last_seen), minute(now));
         alert.active_at.0 / MINUTE_MS + for_minutes
     }
 
     #[test]
-    fn alerts_of_a_prometheus_go_on() {
+    fn alerts_are_restored_from_prometheus_series() {
         assert_eq!(fires_at(30, 40, 50), 30, "it had fired, and fires at once");
         assert_eq!(fires_at(30, 25, 50), 60, "five minutes were left: it gets ten");
         assert_eq!(fires_at(30, 10, 25), 45, "the outage of 15 minutes does not count");

@@ -9,9 +9,9 @@ use saturn_promql::parse_selector;
 use serde::{Deserialize, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
-use super::alert::{Alert, AlertState};
-use super::group::{Group, Rule, RuleKind};
-use super::state::{GroupState, Health, RuleState};
+use super::alert::{AlertState, RuleAlert};
+use super::group::{Rule, RuleGroup, RuleKind};
+use super::state::{GroupState, RuleHealth, RuleState};
 
 /// A rule group with its state and timings.
 #[derive(Clone, Copy, Debug)]
@@ -19,19 +19,20 @@ pub struct GroupView<'a> {
     /// The name of the group's file or namespace.
     pub file: &'a str,
     /// The group definition.
-    pub group: &'a Group,
+    pub group: &'a RuleGroup,
     /// The evaluation interval, which may be the server's default.
     pub interval_ms: i64,
     /// The group's state.
     pub state: &'a GroupState,
     /// The time and duration of each rule's last evaluation. May be empty on a node that did not evaluate the
     /// group.
-    pub timings: &'a [Timing],
+    pub timings: &'a [EvaluationTiming],
 }
 
 /// The start time and duration of an evaluation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Timing {
+#[serde(rename = "Timing")]
+pub struct EvaluationTiming {
     /// The start time.
     pub at: TimestampMs,
     /// The duration in seconds.
@@ -110,12 +111,12 @@ impl RulesFilter {
         Ok(filter)
     }
 
-    fn wants_group(&self, view: &GroupView<'_>) -> bool {
+    fn matches_group(&self, view: &GroupView<'_>) -> bool {
         let contains = |list: &[String], name: &str| list.is_empty() || list.iter().any(|one| one == name);
         contains(&self.groups, &view.group.name) && contains(&self.files, view.file)
     }
 
-    fn wants_rule(&self, group: &Group, rule: &Rule) -> bool {
+    fn matches_rule(&self, group: &RuleGroup, rule: &Rule) -> bool {
         let rule_type = match rule.kind {
             RuleKind::Recording => RuleType::Record,
             RuleKind::Alerting(_) => RuleType::Alert,
@@ -124,7 +125,7 @@ impl RulesFilter {
         let satisfies = |matchers: &Vec<Matcher>| {
             matchers.iter().all(|one| one.matches(labels.get(one.name()).copied().unwrap_or_default()))
         };
-        self.rule_type.is_none_or(|wanted| wanted == rule_type)
+        self.rule_type.is_none_or(|requested| requested == rule_type)
             && (self.names.is_empty() || self.names.contains(&rule.name))
             && (self.matchers.is_empty() || self.matchers.iter().any(satisfies))
     }
@@ -158,9 +159,10 @@ fn limit(name: &str, value: &str) -> Result<usize, InvalidParameter> {
 /// The response data of `GET /api/v1/rules`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct RulesAnswer {
+#[serde(rename = "RulesAnswer")]
+pub struct RulesResponse {
     /// The groups, sorted by file and name.
-    pub groups: Vec<GroupAnswer>,
+    pub groups: Vec<ApiRuleGroup>,
     /// The pagination token for the next request, if more groups follow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_next_token: Option<String>,
@@ -170,10 +172,11 @@ pub struct RulesAnswer {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Prometheus's API")]
-pub struct GroupAnswer {
+#[serde(rename = "GroupAnswer")]
+pub struct ApiRuleGroup {
     pub name: String,
     pub file: String,
-    pub rules: Vec<RuleAnswer>,
+    pub rules: Vec<ApiRule>,
     pub interval: Seconds,
     pub limit: usize,
     pub evaluation_time: f64,
@@ -184,9 +187,10 @@ pub struct GroupAnswer {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Prometheus's API")]
-pub struct RuleAnswer {
+#[serde(rename = "RuleAnswer")]
+pub struct ApiRule {
     #[serde(flatten)]
-    pub alerting: Option<AlertingAnswer>,
+    pub alerting: Option<ApiAlertingFields>,
     pub name: String,
     pub query: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -204,19 +208,21 @@ pub struct RuleAnswer {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Prometheus's API")]
-pub struct AlertingAnswer {
+#[serde(rename = "AlertingAnswer")]
+pub struct ApiAlertingFields {
     pub state: &'static str,
     pub duration: Seconds,
     pub keep_firing_for: Seconds,
     pub annotations: BTreeMap<String, String>,
-    pub alerts: Vec<AlertAnswer>,
+    pub alerts: Vec<ApiAlert>,
 }
 
 /// A pending or firing alert in an API response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Prometheus's API")]
-pub struct AlertAnswer {
+#[serde(rename = "AlertAnswer")]
+pub struct ApiAlert {
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
     pub state: &'static str,
@@ -228,9 +234,10 @@ pub struct AlertAnswer {
 
 /// The response data of `GET /api/v1/alerts`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct AlertsAnswer {
+#[serde(rename = "AlertsAnswer")]
+pub struct AlertsResponse {
     /// The pending and firing alerts.
-    pub alerts: Vec<AlertAnswer>,
+    pub alerts: Vec<ApiAlert>,
 }
 
 /// A duration in milliseconds that serializes as seconds, as an integer if it has no fraction.
@@ -248,77 +255,80 @@ impl Serialize for Seconds {
 }
 
 /// Builds the response to `GET /api/v1/rules`.
-pub fn rules_answer(groups: &[GroupView<'_>], filter: &RulesFilter) -> Result<RulesAnswer, InvalidParameter> {
-    let mut groups: Vec<&GroupView<'_>> = groups.iter().filter(|view| filter.wants_group(view)).collect();
+pub fn rules_response(
+    groups: &[GroupView<'_>],
+    filter: &RulesFilter,
+) -> Result<RulesResponse, InvalidParameter> {
+    let mut groups: Vec<&GroupView<'_>> = groups.iter().filter(|view| filter.matches_group(view)).collect();
     groups.sort_by_key(|view| (view.file, view.group.name.as_str()));
     if let Some(token) = &filter.token {
-        let start = groups.iter().position(|view| page_token(view) == *token);
+        let start = groups.iter().position(|view| pagination_token(view) == *token);
         let unknown =
             || InvalidParameter(format!("invalid group_next_token '{token}'. were rule groups changed?"));
         groups.drain(..start.ok_or_else(unknown)?);
     }
-    let mut answer = RulesAnswer::default();
+    let mut response = RulesResponse::default();
     for view in groups {
-        let group = group_answer(view, filter);
+        let group = api_group(view, filter);
         if group.rules.is_empty() {
             continue;
         }
-        if filter.group_limit == Some(answer.groups.len()) {
-            answer.group_next_token = Some(page_token(view));
+        if filter.group_limit == Some(response.groups.len()) {
+            response.group_next_token = Some(pagination_token(view));
             break;
         }
-        answer.groups.push(group);
+        response.groups.push(group);
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Builds the response to `GET /api/v1/alerts`.
-pub fn alerts_answer(groups: &[GroupView<'_>]) -> AlertsAnswer {
+pub fn alerts_response(groups: &[GroupView<'_>]) -> AlertsResponse {
     let rules = groups.iter().flat_map(|view| &view.state.rules);
-    AlertsAnswer { alerts: rules.flat_map(active_alerts).collect() }
+    AlertsResponse { alerts: rules.flat_map(active_alerts).collect() }
 }
 
 /// The pagination token for a response that starts with this group.
-fn page_token(view: &GroupView<'_>) -> String {
+fn pagination_token(view: &GroupView<'_>) -> String {
     let hash = Sha256::digest(format!("{};{}", view.file, view.group.name));
     hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn group_answer(view: &GroupView<'_>, filter: &RulesFilter) -> GroupAnswer {
+fn api_group(view: &GroupView<'_>, filter: &RulesFilter) -> ApiRuleGroup {
     let GroupView { group, state, .. } = view;
-    let timing = |place: usize| {
-        let at = state.last_slot.unwrap_or_default();
-        view.timings.get(place).copied().unwrap_or(Timing { at, seconds: 0.0 })
+    let timing = |index: usize| {
+        let at = state.last_evaluation.unwrap_or_default();
+        view.timings.get(index).copied().unwrap_or(EvaluationTiming { at, seconds: 0.0 })
     };
     let rules = group.rules.iter().zip(&state.rules).enumerate();
-    let rules = rules.filter(|(_, (rule, _))| filter.wants_rule(group, rule));
-    GroupAnswer {
+    let rules = rules.filter(|(_, (rule, _))| filter.matches_rule(group, rule));
+    ApiRuleGroup {
         name: group.name.clone(),
         file: view.file.into(),
         rules: rules
-            .map(|(place, (rule, state))| {
-                let mut answer = rule_answer(group, rule, state, timing(place));
-                if let Some(alerting) = answer.alerting.as_mut().filter(|_| filter.excludes_alerts) {
+            .map(|(index, (rule, state))| {
+                let mut response = api_rule(group, rule, state, timing(index));
+                if let Some(alerting) = response.alerting.as_mut().filter(|_| filter.excludes_alerts) {
                     alerting.alerts.clear();
                 }
-                answer
+                response
             })
             .collect(),
         interval: Seconds(view.interval_ms),
         limit: group.limit,
         evaluation_time: view.timings.iter().map(|timing| timing.seconds).sum(),
-        last_evaluation: time(state.last_slot, timing(0).at),
+        last_evaluation: time_or_zero(state.last_evaluation, timing(0).at),
     }
 }
 
-fn rule_answer(group: &Group, rule: &Rule, state: &RuleState, timing: Timing) -> RuleAnswer {
+fn api_rule(group: &RuleGroup, rule: &Rule, state: &RuleState, timing: EvaluationTiming) -> ApiRule {
     let owned = |labels: BTreeMap<&str, &str>| -> BTreeMap<String, String> {
         labels.into_iter().map(|(name, value)| (name.into(), value.into())).collect()
     };
     let labels = owned(group.labels_of(rule));
     let alerting = match &rule.kind {
         RuleKind::Recording => None,
-        RuleKind::Alerting(alerting) => Some(AlertingAnswer {
+        RuleKind::Alerting(alerting) => Some(ApiAlertingFields {
             state: rule_state(state),
             duration: Seconds(alerting.for_ms),
             keep_firing_for: Seconds(alerting.keep_firing_for_ms),
@@ -327,13 +337,13 @@ fn rule_answer(group: &Group, rule: &Rule, state: &RuleState, timing: Timing) ->
         }),
     };
     let (health, last_error) = match &state.health {
-        Health::New => ("unknown", None),
-        Health::Ok => ("ok", None),
-        Health::Failed(reason) => ("err", Some(reason.clone())),
-        Health::Incomplete { missing, .. } => ("unknown", Some(missing.clone())),
+        RuleHealth::New => ("unknown", None),
+        RuleHealth::Ok => ("ok", None),
+        RuleHealth::Failed(reason) => ("err", Some(reason.clone())),
+        RuleHealth::Incomplete { missing, .. } => ("unknown", Some(missing.clone())),
     };
-    let evaluated = (state.health != Health::New).then_some(timing.at);
-    RuleAnswer {
+    let evaluated = (state.health != RuleHealth::New).then_some(timing.at);
+    ApiRule {
         rule_type: if alerting.is_some() { "alerting" } else { "recording" },
         labels: Some(labels).filter(|labels| alerting.is_some() || !labels.is_empty()),
         alerting,
@@ -342,7 +352,7 @@ fn rule_answer(group: &Group, rule: &Rule, state: &RuleState, timing: Timing) ->
         health,
         last_error,
         evaluation_time: timing.seconds,
-        last_evaluation: time(evaluated, timing.at),
+        last_evaluation: time_or_zero(evaluated, timing.at),
     }
 }
 
@@ -353,36 +363,36 @@ fn rule_state(state: &RuleState) -> &'static str {
         "firing"
     } else if states().any(|state| state == AlertState::Pending) {
         "pending"
-    } else if state.health == Health::New {
+    } else if state.health == RuleHealth::New {
         "unknown"
     } else {
         "inactive"
     }
 }
 
-fn active_alerts(state: &RuleState) -> impl Iterator<Item = AlertAnswer> {
-    state.alerts.values().filter(|alert| alert.state.is_active()).map(alert_answer)
+fn active_alerts(state: &RuleState) -> impl Iterator<Item = ApiAlert> {
+    state.alerts.values().filter(|alert| alert.state.is_active()).map(api_alert)
 }
 
-fn alert_answer(alert: &Alert) -> AlertAnswer {
+fn api_alert(alert: &RuleAlert) -> ApiAlert {
     let pairs =
         |labels: &Labels| labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let kept_since = match alert.state {
-        AlertState::Firing { kept_since, .. } => kept_since,
+    let keep_firing_since = match alert.state {
+        AlertState::Firing { keep_firing_since, .. } => keep_firing_since,
         _ => None,
     };
-    AlertAnswer {
+    ApiAlert {
         labels: pairs(&alert.labels),
         annotations: alert.annotations.clone(),
-        state: alert.state.word(),
+        state: alert.state.as_str(),
         active_at: rfc3339(alert.active_at),
-        keep_firing_since: kept_since.map(rfc3339),
+        keep_firing_since: keep_firing_since.map(rfc3339),
         value: exponential(alert.value),
     }
 }
 
 /// Formats `at`, or Go's zero time (year 1) if `is_known` is `None`.
-fn time(is_known: Option<TimestampMs>, at: TimestampMs) -> String {
+fn time_or_zero(is_known: Option<TimestampMs>, at: TimestampMs) -> String {
     is_known.map_or_else(|| "0001-01-01T00:00:00Z".into(), |_| rfc3339(at))
 }
 

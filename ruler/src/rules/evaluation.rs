@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use saturn_model::{Labels, METRIC_NAME, TimestampMs};
 use saturn_promql::{SampleValue, Value, VectorSample};
 
-use super::alert::{Alerts, Finding, advance, alert_series};
-use super::group::{Alerting, Group, Rule, RuleKind};
-use super::state::{Changes, GroupState, Health, RuleState, stale_marker};
+use super::alert::{AlertSample, RuleAlerts, advance, alert_series};
+use super::group::{AlertingOptions, Rule, RuleGroup, RuleKind};
+use super::state::{GroupChanges, GroupState, RuleHealth, RuleState, stale_marker};
 use crate::template::{QueriedSample, RuleTemplates};
 
 /// Server settings that alert templates can access.
 #[derive(Clone, Copy, Debug)]
-pub struct Surroundings<'a> {
+pub struct ServerContext<'a> {
     /// The labels that the server adds to all its alerts.
     pub external_labels: &'a Labels,
     /// The server's external URL.
@@ -26,7 +26,7 @@ pub struct Surroundings<'a> {
 
 /// The next action that the caller must perform.
 #[derive(Debug)]
-pub enum Step<'a> {
+pub enum EvaluationStep<'a> {
     /// Run an instant query, and pass its result to [`GroupEvaluation::complete_query`].
     Query {
         /// The PromQL expression.
@@ -44,7 +44,7 @@ pub enum Step<'a> {
 
 /// The outcome of a rule's query.
 #[derive(Clone, Debug)]
-pub enum Answer {
+pub enum RuleQueryResult {
     /// The query succeeded with all data available.
     Complete(Value),
     /// Some data was unavailable. The string describes the missing data.
@@ -88,10 +88,10 @@ pub enum Answer {
 /// assert_eq!(state.last_evaluation, Some(TimestampMs(60_000)));
 /// ```
 #[derive(Debug)]
-pub struct Evaluation<'a> {
-    group: &'a Group,
-    surroundings: Surroundings<'a>,
-    slot: TimestampMs,
+pub struct GroupEvaluation<'a> {
+    group: &'a RuleGroup,
+    server: ServerContext<'a>,
+    eval_time: TimestampMs,
     /// The timestamp of queries and written samples: the evaluation time minus the query offset.
     time: TimestampMs,
     before: &'a GroupState,
@@ -100,7 +100,7 @@ pub struct Evaluation<'a> {
     rule: usize,
     stage: Stage,
     /// The results of the queries that the current rule's templates have run.
-    queried: BTreeMap<String, Result<Vec<QueriedSample>, String>>,
+    template_results: BTreeMap<String, Result<Vec<QueriedSample>, String>>,
 }
 
 /// The progress of the current rule.
@@ -109,33 +109,34 @@ enum Stage {
     /// The rule's query is next.
     Query,
     /// A template is waiting for the result of its own query.
-    TemplateQuery { text: String, result: Vec<VectorSample>, expanded: Vec<(Labels, Finding)> },
+    TemplateQuery { text: String, result: Vec<VectorSample>, expanded: Vec<(Labels, AlertSample)> },
     /// The rule's samples are waiting to be written.
     Write(Vec<VectorSample>),
 }
 
 /// The reason why a rule's evaluation produced no new state.
-enum Stop {
+enum RuleFailure {
     Failed(String),
     Incomplete(String),
 }
 
-impl<'a> Evaluation<'a> {
+impl<'a> GroupEvaluation<'a> {
     /// Starts an evaluation from the state of the previous one. `default_offset_ms` is the query offset for
     /// groups that do not set one.
     pub fn new(
-        group: &'a Group,
+        group: &'a RuleGroup,
         state: &'a GroupState,
-        slot: TimestampMs,
+        eval_time: TimestampMs,
         default_offset_ms: i64,
-        surroundings: Surroundings<'a>,
+        server: ServerContext<'a>,
     ) -> Self {
-        let time = TimestampMs(slot.0 - group.query_offset_ms.unwrap_or(default_offset_ms));
+        let time = TimestampMs(eval_time.0 - group.query_offset_ms.unwrap_or(default_offset_ms));
         let mut after = state.clone();
         after.rules.resize(group.rules.len(), RuleState::default());
-        let (rule, stage, queried) = (0, Stage::Query, BTreeMap::new());
-        let mut new = Self { group, surroundings, slot, time, before: state, after, rule, stage, queried };
-        new.end_abandoned();
+        let (rule, stage, template_results) = (0, Stage::Query, BTreeMap::new());
+        let mut new =
+            Self { group, server, eval_time, time, before: state, after, rule, stage, template_results };
+        new.mark_orphaned_series_stale();
         new
     }
 
@@ -146,92 +147,92 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Returns the next action to perform.
-    pub fn next(&self) -> Step<'_> {
+    pub fn next(&self) -> EvaluationStep<'_> {
         match (&self.stage, self.group.rules.get(self.rule)) {
-            (Stage::Write(samples), _) => Step::Write(samples),
-            (Stage::Query, Some(rule)) => Step::Query { text: &rule.query, time: self.time },
-            (Stage::TemplateQuery { text, .. }, _) => Step::Query { text, time: self.slot },
-            (Stage::Query, None) => Step::Done,
+            (Stage::Write(samples), _) => EvaluationStep::Write(samples),
+            (Stage::Query, Some(rule)) => EvaluationStep::Query { text: &rule.query, time: self.time },
+            (Stage::TemplateQuery { text, .. }, _) => EvaluationStep::Query { text, time: self.eval_time },
+            (Stage::Query, None) => EvaluationStep::Done,
         }
     }
 
     /// Supplies the result of the query that [`GroupEvaluation::next`] requested.
-    pub fn answer(&mut self, answer: Answer) {
+    pub fn complete_query(&mut self, query_result: RuleQueryResult) {
         let Some(rule) = self.group.rules.get(self.rule) else { return };
-        let outcome = match (std::mem::replace(&mut self.stage, Stage::Query), answer) {
-            (_, Answer::Incomplete(missing)) => Err(Stop::Incomplete(missing)),
-            (Stage::TemplateQuery { text, result, expanded }, answer) => {
-                let samples = match answer {
-                    Answer::Complete(value) => vector(value, self.slot).map(queried_samples),
-                    Answer::Incomplete(reason) | Answer::Failed(reason) => Err(reason),
+        let outcome = match (std::mem::replace(&mut self.stage, Stage::Query), query_result) {
+            (_, RuleQueryResult::Incomplete(missing)) => Err(RuleFailure::Incomplete(missing)),
+            (Stage::TemplateQuery { text, result, expanded }, query_result) => {
+                let samples = match query_result {
+                    RuleQueryResult::Complete(value) => vector(value, self.eval_time).map(queried_samples),
+                    RuleQueryResult::Incomplete(reason) | RuleQueryResult::Failed(reason) => Err(reason),
                 };
-                self.queried.insert(text, samples);
-                self.take_result(rule, result, expanded)
+                self.template_results.insert(text, samples);
+                self.process_result(rule, result, expanded)
             }
-            (_, Answer::Failed(reason)) => Err(Stop::Failed(reason)),
-            (_, Answer::Complete(value)) => vector(value, self.time)
-                .map_err(Stop::Failed)
-                .and_then(|result| self.take_result(rule, result, Vec::new())),
+            (_, RuleQueryResult::Failed(reason)) => Err(RuleFailure::Failed(reason)),
+            (_, RuleQueryResult::Complete(value)) => vector(value, self.time)
+                .map_err(RuleFailure::Failed)
+                .and_then(|result| self.process_result(rule, result, Vec::new())),
         };
         match outcome {
-            Ok(Stage::Write(samples)) if samples.is_empty() => self.written(Ok(())),
+            Ok(Stage::Write(samples)) if samples.is_empty() => self.complete_write(Ok(())),
             Ok(stage) => self.stage = stage,
-            Err(stop) => {
+            Err(failure) => {
                 let state = &mut self.after.rules[self.rule];
-                state.health = match stop {
-                    Stop::Failed(reason) => Health::Failed(reason),
-                    Stop::Incomplete(missing) => {
+                state.health = match failure {
+                    RuleFailure::Failed(reason) => RuleHealth::Failed(reason),
+                    RuleFailure::Incomplete(missing) => {
                         let since = match state.health {
-                            Health::Incomplete { since, .. } => since,
-                            _ => self.slot,
+                            RuleHealth::Incomplete { since, .. } => since,
+                            _ => self.eval_time,
                         };
-                        Health::Incomplete { since, missing }
+                        RuleHealth::Incomplete { since, missing }
                     }
                 };
-                self.go_on();
+                self.advance_to_next_rule();
             }
         }
     }
 
     /// Supplies the outcome of the write that [`GroupEvaluation::next`] requested. A store that rejects some
     /// samples still writes the others, and reports the reason as the error.
-    pub fn written(&mut self, outcome: Result<(), String>) {
+    pub fn complete_write(&mut self, outcome: Result<(), String>) {
         if let Some(state) = self.after.rules.get_mut(self.rule) {
-            state.health = outcome.map_or_else(Health::Failed, |()| Health::Ok);
+            state.health = outcome.map_or_else(RuleHealth::Failed, |()| RuleHealth::Ok);
         }
-        self.go_on();
+        self.advance_to_next_rule();
     }
 
     /// Marks a rule as failed because its deferred write failed.
-    pub fn not_written(&mut self, rule: usize, reason: String) {
+    pub fn fail_write(&mut self, rule: usize, reason: String) {
         if let Some(state) = self.after.rules.get_mut(rule) {
-            state.health = Health::Failed(reason);
+            state.health = RuleHealth::Failed(reason);
         }
     }
 
     /// Returns the new state and its changes from the previous state.
-    pub fn finish(mut self) -> (GroupState, Changes) {
-        self.after.last_slot = Some(self.slot);
-        let changes = self.after.changes_since(self.before, self.slot);
+    pub fn finish(mut self) -> (GroupState, GroupChanges) {
+        self.after.last_evaluation = Some(self.eval_time);
+        let changes = self.after.changes_since(self.before, self.eval_time);
         (self.after, changes)
     }
 
-    fn go_on(&mut self) {
+    fn advance_to_next_rule(&mut self) {
         self.rule += 1;
         self.stage = Stage::Query;
-        self.queried.clear();
-        self.end_abandoned();
+        self.template_results.clear();
+        self.mark_orphaned_series_stale();
     }
 
     /// After the last rule, writes stale markers for the series of removed rules, unless another rule now
     /// writes them.
-    fn end_abandoned(&mut self) {
-        if self.rule != self.group.rules.len() || self.after.abandoned.is_empty() {
+    fn mark_orphaned_series_stale(&mut self) {
+        if self.rule != self.group.rules.len() || self.after.orphaned_series.is_empty() {
             return;
         }
-        let written: BTreeSet<Labels> = self.after.rules.iter().flat_map(RuleState::written).collect();
-        let abandoned = std::mem::take(&mut self.after.abandoned).into_iter();
-        let ended = abandoned.filter(|labels| !written.contains(labels));
+        let written: BTreeSet<Labels> = self.after.rules.iter().flat_map(RuleState::written_series).collect();
+        let orphaned = std::mem::take(&mut self.after.orphaned_series).into_iter();
+        let ended = orphaned.filter(|labels| !written.contains(labels));
         let markers: Vec<_> = ended.map(|labels| stale_marker(labels, self.time)).collect();
         if !markers.is_empty() {
             self.stage = Stage::Write(markers);
@@ -239,28 +240,30 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Computes the rule's new state and its samples from its query result.
-    fn take_result(
+    fn process_result(
         &mut self,
         rule: &Rule,
         result: Vec<VectorSample>,
-        expanded: Vec<(Labels, Finding)>,
-    ) -> Result<Stage, Stop> {
+        expanded: Vec<(Labels, AlertSample)>,
+    ) -> Result<Stage, RuleFailure> {
         let mut samples = match &rule.kind {
             RuleKind::Recording => {
-                let samples = self.record(rule, result).map_err(Stop::Failed)?;
+                let samples = self.record(rule, result).map_err(RuleFailure::Failed)?;
                 self.after.rules[self.rule].series =
                     samples.iter().map(|sample| sample.labels.clone()).collect();
                 samples
             }
             RuleKind::Alerting(alerting) => match self.expand(rule, alerting, &result, expanded) {
-                Expanded::All(findings) => self.alert(alerting, findings).map_err(Stop::Failed)?,
-                Expanded::Until { text, expanded } => {
+                ExpansionProgress::Complete(alert_samples) => {
+                    self.update_alerts(alerting, alert_samples).map_err(RuleFailure::Failed)?
+                }
+                ExpansionProgress::NeedsQuery { text, expanded } => {
                     return Ok(Stage::TemplateQuery { text, result, expanded });
                 }
             },
         };
         let written: BTreeSet<&Labels> = samples.iter().map(|sample| &sample.labels).collect();
-        let before = self.before.rules.get(self.rule).map(RuleState::written).unwrap_or_default();
+        let before = self.before.rules.get(self.rule).map(RuleState::written_series).unwrap_or_default();
         let ended: Vec<Labels> = before.into_iter().filter(|labels| !written.contains(labels)).collect();
         samples.extend(ended.into_iter().map(|labels| stale_marker(labels, self.time)));
         Ok(Stage::Write(samples))
@@ -290,19 +293,19 @@ impl<'a> Evaluation<'a> {
     }
 
     /// Updates the alerts of a rule and returns their `ALERTS` and `ALERTS_FOR_STATE` samples.
-    fn alert(
+    fn update_alerts(
         &mut self,
-        rule: &Alerting,
-        findings: Vec<(Labels, Finding)>,
+        rule: &AlertingOptions,
+        alert_samples: Vec<(Labels, AlertSample)>,
     ) -> Result<Vec<VectorSample>, String> {
         let mut result = BTreeMap::new();
-        for (labels, finding) in findings {
-            if result.insert(labels, finding).is_some() {
+        for (labels, alert_sample) in alert_samples {
+            if result.insert(labels, alert_sample).is_some() {
                 let text = "vector contains metrics with the same labelset after applying alert labels";
                 return Err(text.into());
             }
         }
-        let after: Alerts = advance(&self.after.rules[self.rule].alerts, result, self.slot, rule);
+        let after: RuleAlerts = advance(&self.after.rules[self.rule].alerts, result, self.eval_time, rule);
         self.check_limit(after.values().filter(|alert| alert.state.is_active()).count(), "alerts")?;
         let sample =
             |(labels, value)| VectorSample { labels, timestamp: self.time, value: SampleValue::Float(value) };
@@ -311,10 +314,10 @@ impl<'a> Evaluation<'a> {
         Ok(samples)
     }
 
-    fn check_limit(&self, count: usize, what: &str) -> Result<(), String> {
+    fn check_limit(&self, count: usize, noun: &str) -> Result<(), String> {
         match self.group.limit {
             limit if limit > 0 && count > limit => {
-                Err(format!("exceeded limit of {limit} with {count} {what}"))
+                Err(format!("exceeded limit of {limit} with {count} {noun}"))
             }
             _ => Ok(()),
         }
@@ -325,20 +328,20 @@ impl<'a> Evaluation<'a> {
     fn expand(
         &self,
         rule: &Rule,
-        alerting: &Alerting,
+        alerting: &AlertingOptions,
         result: &[VectorSample],
-        mut expanded: Vec<(Labels, Finding)>,
-    ) -> Expanded {
+        mut expanded: Vec<(Labels, AlertSample)>,
+    ) -> ExpansionProgress {
         let needed = RefCell::new(None);
-        let query = |text: &str| match self.queried.get(text) {
-            Some(answer) => answer.clone(),
+        let query = |text: &str| match self.template_results.get(text) {
+            Some(query_result) => query_result.clone(),
             None => {
                 needed.borrow_mut().get_or_insert_with(|| text.to_owned());
                 Err("the query has not run yet".into())
             }
         };
-        let Surroundings { external_labels, external_url } = self.surroundings;
-        let templates = RuleTemplates { external_labels, external_url, now: self.slot, query: &query };
+        let ServerContext { external_labels, external_url } = self.server;
+        let templates = RuleTemplates { external_labels, external_url, now: self.eval_time, query: &query };
         let added = self.group.labels_of(rule);
         for sample in &result[expanded.len()..] {
             let value = float(&sample.value);
@@ -355,21 +358,21 @@ impl<'a> Evaluation<'a> {
             let texts = alerting.annotations.iter();
             let annotations = texts.map(|(name, text)| (name.clone(), expand(text))).collect();
             if let Some(text) = needed.take() {
-                return Expanded::Until { text, expanded };
+                return ExpansionProgress::NeedsQuery { text, expanded };
             }
-            expanded.push((labels.build(), Finding { value, annotations }));
+            expanded.push((labels.build(), AlertSample { value, annotations }));
         }
-        Expanded::All(expanded)
+        ExpansionProgress::Complete(expanded)
     }
 }
 
 /// The progress of expanding a rule's templates.
-enum Expanded {
-    All(Vec<(Labels, Finding)>),
+enum ExpansionProgress {
+    Complete(Vec<(Labels, AlertSample)>),
     /// Expansion stopped at a sample whose template needs the query `text`.
-    Until {
+    NeedsQuery {
         text: String,
-        expanded: Vec<(Labels, Finding)>,
+        expanded: Vec<(Labels, AlertSample)>,
     },
 }
 

@@ -6,13 +6,13 @@ use saturn_promql::ast::ExprKind;
 use saturn_promql::{SampleValue, VectorSample, format_duration, format_value, parse};
 use serde::{Serialize, Serializer};
 
-use super::alert::{Alert, AlertState};
-use super::group::{Alerting, Group, Rule, RuleKind};
-use super::state::{Health, RuleState};
+use super::alert::{AlertState, RuleAlert};
+use super::group::{AlertingOptions, Rule, RuleGroup, RuleKind};
+use super::state::{RuleHealth, RuleState};
 
 /// An alert's expression, split at its comparison so that values that fail the comparison can be shown.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Condition {
+pub struct AlertCondition {
     /// The left side of the comparison, as PromQL; the whole expression if it is not a comparison.
     pub operand: String,
     /// The operator and right side, such as `> 5`.
@@ -35,7 +35,7 @@ pub struct Explanation {
     pub reason: String,
 }
 
-impl Condition {
+impl AlertCondition {
     /// Extracts the condition of a rule.
     pub fn of(rule: &Rule) -> Self {
         let whole = || Self { operand: rule.query.clone(), comparison: None };
@@ -53,77 +53,83 @@ impl Condition {
     /// is the rule's state after the evaluation.
     pub fn explain(
         &self,
-        group: &Group,
+        group: &RuleGroup,
         rule: &Rule,
         operand: &[VectorSample],
         state: &RuleState,
-        slot: TimestampMs,
+        eval_time: TimestampMs,
     ) -> Vec<Explanation> {
         let added = group.labels_of(rule);
-        let stems_from = |alert: &Alert, series: &Labels| {
+        let stems_from = |alert: &RuleAlert, series: &Labels| {
             let mut kept =
                 series.iter().filter(|(name, _)| *name != METRIC_NAME && !added.contains_key(name));
             kept.all(|(name, value)| alert.labels.get(name) == Some(value))
         };
         let alerting = match &rule.kind {
             RuleKind::Alerting(alerting) => alerting.clone(),
-            RuleKind::Recording => Alerting::default(),
+            RuleKind::Recording => AlertingOptions::default(),
         };
-        let mut orphans: Vec<&Alert> =
+        let mut orphans: Vec<&RuleAlert> =
             state.alerts.values().filter(|alert| alert.state.is_active()).collect();
-        let mut found = Vec::new();
+        let mut explanations = Vec::new();
         for sample in operand {
             let alert = state.alerts.values().find(|alert| stems_from(alert, &sample.labels));
             orphans.retain(|orphan| alert.is_none_or(|alert| alert.labels != orphan.labels));
-            let value = text_of(&sample.value);
-            let reason = self.reason(alert, Some(&value), state, slot, &alerting);
-            let state = alert.map_or("inactive", |alert| alert.state.word());
-            found.push(Explanation {
-                slot,
+            let value = format_sample_value(&sample.value);
+            let reason = self.reason(alert, Some(&value), state, eval_time, &alerting);
+            let state = alert.map_or("inactive", |alert| alert.state.as_str());
+            explanations.push(Explanation {
+                slot: eval_time,
                 series: sample.labels.clone(),
                 value: Some(value),
                 state,
                 reason,
             });
         }
-        found.extend(orphans.into_iter().map(|alert| Explanation {
-            slot,
+        explanations.extend(orphans.into_iter().map(|alert| Explanation {
+            slot: eval_time,
             series: alert.labels.clone(),
             value: None,
-            state: alert.state.word(),
-            reason: self.reason(Some(alert), None, state, slot, &alerting),
+            state: alert.state.as_str(),
+            reason: self.reason(Some(alert), None, state, eval_time, &alerting),
         }));
-        if found.is_empty() {
-            let reason = self.reason(None, None, state, slot, &alerting);
+        if explanations.is_empty() {
+            let reason = self.reason(None, None, state, eval_time, &alerting);
             let series = Labels::empty();
-            found.push(Explanation { slot, series, value: None, state: "inactive", reason });
+            explanations.push(Explanation {
+                slot: eval_time,
+                series,
+                value: None,
+                state: "inactive",
+                reason,
+            });
         }
-        found
+        explanations
     }
 
     fn reason(
         &self,
-        alert: Option<&Alert>,
+        alert: Option<&RuleAlert>,
         value: Option<&str>,
         state: &RuleState,
-        slot: TimestampMs,
-        rule: &Alerting,
+        eval_time: TimestampMs,
+        rule: &AlertingOptions,
     ) -> String {
         match &state.health {
-            Health::Failed(reason) => return format!("the rule failed, so nothing changes: {reason}"),
-            Health::Incomplete { missing, .. } => {
+            RuleHealth::Failed(reason) => return format!("the rule failed, so nothing changes: {reason}"),
+            RuleHealth::Incomplete { missing, .. } => {
                 return format!("data is missing, so nothing changes: {missing}");
             }
-            Health::New | Health::Ok => {}
+            RuleHealth::New | RuleHealth::Ok => {}
         }
-        let since = |time: TimestampMs| format_duration(slot.0 - time.0);
+        let since = |time: TimestampMs| format_duration(eval_time.0 - time.0);
         match alert.map(|alert| (alert.state, alert.active_at)) {
             Some((AlertState::Pending, active_at)) => {
                 format!("true for {} of {}", since(active_at), format_duration(rule.for_ms))
             }
-            Some((AlertState::Firing { kept_since: Some(kept_since), .. }, _)) => {
+            Some((AlertState::Firing { keep_firing_since: Some(keep_firing_since), .. }, _)) => {
                 let limit = format_duration(rule.keep_firing_for_ms);
-                format!("no longer true for {} of keep_firing_for {limit}", since(kept_since))
+                format!("no longer true for {} of keep_firing_for {limit}", since(keep_firing_since))
             }
             Some((AlertState::Firing { .. }, active_at)) => format!("true for {}", since(active_at)),
             Some((AlertState::Resolved { .. }, _)) | None => match (value, &self.comparison) {
@@ -134,7 +140,7 @@ impl Condition {
     }
 }
 
-fn text_of(value: &SampleValue) -> String {
+fn format_sample_value(value: &SampleValue) -> String {
     match value {
         SampleValue::Float(value) => format_value(*value),
         SampleValue::Histogram(histogram) => {

@@ -10,7 +10,7 @@ use crate::yaml::Position;
 
 /// A group of rules that are evaluated sequentially on the same schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Group {
+pub struct RuleGroup {
     /// The name, which is unique within the file or namespace.
     pub name: String,
     /// The evaluation interval, if the group sets one.
@@ -59,12 +59,12 @@ pub enum RuleKind {
     /// Writes the result as a new metric.
     Recording,
     /// Creates an alert for each series of the result.
-    Alerting(Alerting),
+    Alerting(AlertingOptions),
 }
 
 /// Options that only alerting rules have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Alerting {
+pub struct AlertingOptions {
     /// How long the condition must hold before the alert fires.
     pub for_ms: i64,
     /// How long the alert keeps firing after the condition stops holding.
@@ -73,7 +73,7 @@ pub struct Alerting {
     pub annotations: BTreeMap<String, String>,
 }
 
-impl Group {
+impl RuleGroup {
     /// The labels that a rule adds to its result: its own, and those of the group that it does not set.
     pub fn labels_of<'a>(&'a self, rule: &'a Rule) -> BTreeMap<&'a str, &'a str> {
         let pairs = self.labels.iter().chain(&rule.labels);
@@ -87,7 +87,7 @@ impl Group {
 }
 
 /// Serializes groups by namespace as YAML, as the configuration API lists them.
-pub fn namespaces_to_yaml(namespaces: &BTreeMap<&str, Vec<&Group>>) -> String {
+pub fn namespaces_to_yaml(namespaces: &BTreeMap<&str, Vec<&RuleGroup>>) -> String {
     to_yaml(namespaces)
 }
 
@@ -99,7 +99,7 @@ fn to_yaml(value: &impl Serialize) -> String {
 
 /// The serialized form of a rule.
 #[derive(Serialize)]
-struct Written<'a> {
+struct SerializedRule<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     record: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -121,7 +121,7 @@ struct Written<'a> {
 
 impl Serialize for Rule {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut written = Written {
+        let mut serialized = SerializedRule {
             record: None,
             alert: None,
             expr: &self.expr,
@@ -131,16 +131,16 @@ impl Serialize for Rule {
             annotations: None,
         };
         match &self.kind {
-            RuleKind::Recording => written.record = Some(&self.name),
+            RuleKind::Recording => serialized.record = Some(&self.name),
             RuleKind::Alerting(alerting) => {
                 let set = |milliseconds: i64| (milliseconds != 0).then_some(milliseconds);
-                written.alert = Some(&self.name);
-                written.for_ms = set(alerting.for_ms);
-                written.keep_firing_for_ms = set(alerting.keep_firing_for_ms);
-                written.annotations = Some(&alerting.annotations).filter(|texts| !texts.is_empty());
+                serialized.alert = Some(&self.name);
+                serialized.for_ms = set(alerting.for_ms);
+                serialized.keep_firing_for_ms = set(alerting.keep_firing_for_ms);
+                serialized.annotations = Some(&alerting.annotations).filter(|texts| !texts.is_empty());
             }
         }
-        written.serialize(serializer)
+        serialized.serialize(serializer)
     }
 }
 

@@ -7,17 +7,18 @@ use saturn_promql::ast::{BinaryOp, Call, DurationSetting, Expr, ExprKind};
 use saturn_promql::{format_duration, parse};
 use serde::Serialize;
 
-use super::group::{Group, Rule, RuleKind};
+use super::group::{Rule, RuleGroup, RuleKind};
 use crate::yaml::Position;
 
 /// Functions that need at least two samples in their range.
-const OF_TWO_SAMPLES: [&str; 7] = ["rate", "increase", "irate", "delta", "idelta", "deriv", "predict_linear"];
+const TWO_SAMPLE_FUNCTIONS: [&str; 7] =
+    ["rate", "increase", "irate", "delta", "idelta", "deriv", "predict_linear"];
 /// Maximum edit distance at which a metric name counts as a typo of a recorded name.
 const TYPO_MAX: usize = 2;
 
 /// A lint warning about a rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Warning {
+pub struct LintWarning {
     /// The rule's position in its file.
     pub at: Position,
     /// The message, which names the rule and the problem.
@@ -26,29 +27,29 @@ pub struct Warning {
 
 /// A linter for rule groups, with the context that its checks need.
 #[derive(Clone, Debug)]
-pub struct Surveyed<'a> {
+pub struct RuleLinter<'a> {
     /// The scrape interval, which is also the evaluation interval of groups that do not set one.
     pub interval_ms: i64,
     /// The names of all recording rules, including those of other files.
     pub recorded: BTreeSet<&'a str>,
 }
 
-impl<'a> Surveyed<'a> {
+impl<'a> RuleLinter<'a> {
     /// Creates a linter that knows the recording rules of all `groups`.
-    pub fn new(groups: impl IntoIterator<Item = &'a Group>, interval_ms: i64) -> Self {
+    pub fn new(groups: impl IntoIterator<Item = &'a RuleGroup>, interval_ms: i64) -> Self {
         let rules = groups.into_iter().flat_map(|group| &group.rules);
         let recording = rules.filter(|rule| rule.kind == RuleKind::Recording);
         Self { interval_ms, recorded: recording.map(|rule| rule.name.as_str()).collect() }
     }
 
     /// Returns the warnings for the rules of a group.
-    pub fn lint(&self, group: &Group) -> Vec<Warning> {
+    pub fn lint(&self, group: &RuleGroup) -> Vec<LintWarning> {
         let mut warnings = Vec::new();
         for (number, rule) in (1..).zip(&group.rules) {
             let head = format!("group {:?}, rule {number}, {:?}", group.name, rule.name);
             let found = check_alert(group, rule, group.interval_ms.unwrap_or(self.interval_ms)).into_iter();
             let texts = found.chain(parse(&rule.expr).map(|expr| self.check_expr(&expr)).unwrap_or_default());
-            warnings.extend(texts.map(|text| Warning { at: rule.at, text: format!("{head}: {text}") }));
+            warnings.extend(texts.map(|text| LintWarning { at: rule.at, text: format!("{head}: {text}") }));
         }
         warnings
     }
@@ -80,13 +81,13 @@ impl<'a> Surveyed<'a> {
             return None;
         }
         let near = |other: &&&str| strsim::damerau_levenshtein(other, name) <= TYPO_MAX;
-        let meant = self.recorded.iter().find(near)?;
-        Some(format!("no rule records {name}; did you mean {meant}?"))
+        let suggestion = self.recorded.iter().find(near)?;
+        Some(format!("no rule records {name}; did you mean {suggestion}?"))
     }
 
     fn check_range(&self, call: &Call) -> Option<String> {
         let name = call.function.name;
-        let range_ms = range_ms(call).filter(|_| OF_TWO_SAMPLES.contains(&name))?;
+        let range_ms = range_ms(call).filter(|_| TWO_SAMPLE_FUNCTIONS.contains(&name))?;
         (range_ms < 2 * self.interval_ms).then(|| {
             let (range, interval) = (format_duration(range_ms), format_duration(self.interval_ms));
             let wanted = format_duration(4 * self.interval_ms);
@@ -98,7 +99,7 @@ impl<'a> Surveyed<'a> {
     }
 }
 
-fn check_alert(group: &Group, rule: &Rule, interval_ms: i64) -> Vec<String> {
+fn check_alert(group: &RuleGroup, rule: &Rule, interval_ms: i64) -> Vec<String> {
     let RuleKind::Alerting(alerting) = &rule.kind else { return Vec::new() };
     let mut found = Vec::new();
     for (name, _) in group.labels_of(rule).into_iter().filter(|(_, text)| prints_value(text)) {
@@ -183,46 +184,46 @@ mod tests {
             "groups:\n- name: g\n  interval: 1m\n  rules:\n  - {{record: 'job:errors:rate5m', expr: up}}\n  - {{{rule}}}\n"
         );
         let file = parse_rule_file(&text).expect("valid");
-        let surveyed = Surveyed::new(&file.groups, 15_000);
-        let found = surveyed.lint(&file.groups[0]).into_iter();
+        let linter = RuleLinter::new(&file.groups, 15_000);
+        let found = linter.lint(&file.groups[0]).into_iter();
         found.map(|warning| warning.text.rsplit_once("\": ").expect("a head").1.to_owned()).collect()
     }
 
-    fn is_warned(rule: &str, part: &str) {
+    fn assert_warns(rule: &str, part: &str) {
         let found = warnings(rule);
         assert!(found.len() == 1 && found[0].contains(part), "{rule}: {found:?}");
     }
 
     #[test]
-    fn values_in_labels() {
-        is_warned("alert: A, expr: up, labels: {v: '{{ $value | humanize }}'}", "annotation");
-        is_warned("alert: A, expr: up, for: 5m, labels: {v: '{{- .Value }}'}", "wait for `for` again");
+    fn warns_about_values_in_labels() {
+        assert_warns("alert: A, expr: up, labels: {v: '{{ $value | humanize }}'}", "annotation");
+        assert_warns("alert: A, expr: up, for: 5m, labels: {v: '{{- .Value }}'}", "wait for `for` again");
         let harmless = "alert: A, expr: up, labels: {v: '{{ if gt $value 5.0 }}page{{ end }}', w: $value}";
         assert_eq!(warnings(harmless), [""; 0]);
     }
 
     #[test]
-    fn for_shorter_than_the_interval() {
-        is_warned("alert: A, expr: up, for: 30s", "fires after 1m");
+    fn warns_about_for_shorter_than_the_interval() {
+        assert_warns("alert: A, expr: up, for: 30s", "fires after 1m");
         assert_eq!(warnings("alert: A, expr: up, for: 1m"), [""; 0]);
     }
 
     #[test]
-    fn names_that_almost_match() {
-        is_warned("alert: A, expr: 'job:error:rate5m > 1'", "did you mean job:errors:rate5m?");
+    fn warns_about_misspelt_recording_rule_names() {
+        assert_warns("alert: A, expr: 'job:error:rate5m > 1'", "did you mean job:errors:rate5m?");
         assert_eq!(warnings("alert: A, expr: 'job:errors:rate5m > job:latency:p99'"), [""; 0]);
     }
 
     #[test]
-    fn ranges_with_one_sample() {
-        is_warned("record: a, expr: 'sum(rate(x[20s]))'", "rate over 20s");
-        is_warned("alert: A, expr: 'anomaly_score(sum(rate(x[20s]))) > 1'", "rate over 20s");
+    fn warns_about_ranges_with_one_sample() {
+        assert_warns("record: a, expr: 'sum(rate(x[20s]))'", "rate over 20s");
+        assert_warns("alert: A, expr: 'anomaly_score(sum(rate(x[20s]))) > 1'", "rate over 20s");
         assert_eq!(warnings("record: a, expr: 'rate(x[30s]) + max_over_time(x[10s])'"), [""; 0]);
     }
 
     #[test]
-    fn forecasts_from_little_history() {
-        is_warned("alert: A, expr: 'predict_linear(x[1h], 4 * 3600) < 0'", "at least half the horizon");
+    fn warns_about_forecasts_from_short_ranges() {
+        assert_warns("alert: A, expr: 'predict_linear(x[1h], 4 * 3600) < 0'", "at least half the horizon");
         assert_eq!(warnings("alert: A, expr: 'predict_linear(x[2h], 4 * 3600) < 0'"), [""; 0]);
     }
 }

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use saturn_model::METRIC_NAME;
 use saturn_promql::{parse, parse_duration};
 
-use super::group::{Alerting, Group, Rule, RuleKind};
-use super::mistake::Mistake;
+use super::group::{AlertingOptions, Rule, RuleGroup, RuleKind};
+use super::mistake::RuleFileError;
 use crate::template::check_rule_template;
 use crate::yaml::{self, Document, Node, Position, Value};
 
@@ -35,58 +35,65 @@ pub struct RuleFile {
     /// The namespace of the groups, in files for mimirtool.
     pub namespace: Option<String>,
     /// The groups, in file order.
-    pub groups: Vec<Group>,
+    pub groups: Vec<RuleGroup>,
     /// The position of a second YAML document, which is ignored.
     pub ignored_from: Option<Position>,
 }
 
 /// Parses and validates a rule file.
-pub fn parse_rule_file(text: &str) -> Result<RuleFile, Vec<Mistake>> {
-    let document = read(text)?;
-    let mut reader = Reader::default();
-    let root =
-        document.root.as_ref().map(|root| reader.mapping(root, &["groups", "namespace"])).unwrap_or_default();
+pub fn parse_rule_file(text: &str) -> Result<RuleFile, Vec<RuleFileError>> {
+    let document = parse_yaml(text)?;
+    let mut decoder = Decoder::default();
+    let root = document
+        .root
+        .as_ref()
+        .map(|root| decoder.mapping(root, &["groups", "namespace"]))
+        .unwrap_or_default();
     let (root, mut namespace): (Vec<_>, Vec<_>) = root.into_iter().partition(|entry| entry.key == "groups");
-    let namespace = namespace.pop().map(|entry| reader.text(entry.value)).filter(|name| !name.is_empty());
-    let groups = root.into_iter().flat_map(|entry| reader.list(entry.value)).collect::<Vec<&Node>>();
-    let groups: Vec<GroupNode> = groups.into_iter().map(|node| reader.group(node)).collect();
-    if reader.mistakes.is_empty() {
-        check_groups(&groups, &mut reader.mistakes);
+    let namespace = namespace.pop().map(|entry| decoder.string(entry.value)).filter(|name| !name.is_empty());
+    let groups = root.into_iter().flat_map(|entry| decoder.list(entry.value)).collect::<Vec<&Node>>();
+    let groups: Vec<GroupNode> = groups.into_iter().map(|node| decoder.group(node)).collect();
+    if decoder.errors.is_empty() {
+        check_groups(&groups, &mut decoder.errors);
     }
-    match reader.mistakes.is_empty() {
+    match decoder.errors.is_empty() {
         true => {
             let groups = groups.into_iter().map(|node| node.group).collect();
             Ok(RuleFile { namespace, groups, ignored_from: document.ignored_from })
         }
-        false => Err(reader.mistakes),
+        false => Err(decoder.errors),
     }
 }
 
 /// Parses one group, as the configuration API accepts it. Unlike a group in a file, it must have a name and
 /// rules.
-pub fn parse_group(text: &str) -> Result<Group, Vec<Mistake>> {
-    let document = read(text)?;
-    let mut reader = Reader::default();
-    let node = document.root.as_ref().map(|root| reader.group(root)).unwrap_or_default();
-    if !reader.mistakes.is_empty() {
-        return Err(reader.mistakes);
+pub fn parse_group(text: &str) -> Result<RuleGroup, Vec<RuleFileError>> {
+    let document = parse_yaml(text)?;
+    let mut decoder = Decoder::default();
+    let node = document.root.as_ref().map(|root| decoder.group(root)).unwrap_or_default();
+    if !decoder.errors.is_empty() {
+        return Err(decoder.errors);
     }
     if node.group.name.is_empty() {
-        return Err(vec![Mistake::named_at(node.at, "rule group name must not be empty".into(), &[])]);
+        return Err(vec![RuleFileError::with_printed_positions(
+            node.at,
+            "rule group name must not be empty".into(),
+            &[],
+        )]);
     }
     if node.group.rules.is_empty() {
         let text = format!("rule group '{}' has no rules", node.group.name);
-        return Err(vec![Mistake::named_at(node.at, text, &[])]);
+        return Err(vec![RuleFileError::with_printed_positions(node.at, text, &[])]);
     }
     let groups = [node];
-    check_groups(&groups, &mut reader.mistakes);
+    check_groups(&groups, &mut decoder.errors);
     let [node] = groups;
-    if reader.mistakes.is_empty() { Ok(node.group) } else { Err(reader.mistakes) }
+    if decoder.errors.is_empty() { Ok(node.group) } else { Err(decoder.errors) }
 }
 
-fn read(text: &str) -> Result<Document, Vec<Mistake>> {
+fn parse_yaml(text: &str) -> Result<Document, Vec<RuleFileError>> {
     yaml::read(text, BYTES_MAX)
-        .map_err(|error| vec![Mistake::new(error.at, format!("invalid YAML: {}", error.text))])
+        .map_err(|error| vec![RuleFileError::new(error.at, format!("invalid YAML: {}", error.text))])
 }
 
 /// A key of a mapping, with its value.
@@ -100,7 +107,7 @@ struct Entry<'a> {
 #[derive(Default)]
 struct GroupNode {
     at: Position,
-    group: Group,
+    group: RuleGroup,
     /// One node for each rule of the group, in the same order.
     rules: Vec<RuleNode>,
 }
@@ -117,18 +124,18 @@ struct RuleNode {
     labels: BTreeMap<String, String>,
     annotations: BTreeMap<String, String>,
     /// The positions of the labels and annotations.
-    texts_at: BTreeMap<String, Position>,
+    label_positions: BTreeMap<String, Position>,
 }
 
 /// Decodes YAML nodes into values and collects structural errors.
 #[derive(Default)]
-struct Reader {
-    mistakes: Vec<Mistake>,
+struct Decoder {
+    errors: Vec<RuleFileError>,
 }
 
-impl Reader {
-    fn complain(&mut self, at: Position, text: impl Into<String>) {
-        self.mistakes.push(Mistake::new(at, text.into()));
+impl Decoder {
+    fn add_error(&mut self, at: Position, text: impl Into<String>) {
+        self.errors.push(RuleFileError::new(at, text.into()));
     }
 
     /// Returns the entries of a mapping, and reports keys that are not in `known`.
@@ -139,7 +146,7 @@ impl Reader {
             if !is_known {
                 let near = known.iter().find(|name| strsim::damerau_levenshtein(name, entry.key) <= 2);
                 let hint = near.map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
-                self.complain(entry.at, format!("unknown key {:?}{hint}", entry.key));
+                self.add_error(entry.at, format!("unknown key {:?}{hint}", entry.key));
             }
             is_known
         });
@@ -150,7 +157,7 @@ impl Reader {
     fn any_mapping<'a>(&mut self, node: &'a Node) -> Vec<Entry<'a>> {
         let Value::Map(pairs) = &node.value else {
             if !node.is_null() {
-                self.complain(node.at, "expected keys with values");
+                self.add_error(node.at, "expected keys with values");
             }
             return Vec::new();
         };
@@ -158,9 +165,9 @@ impl Reader {
         for (key, value) in pairs {
             let (at, name) = (key.at, if key.is_null() { "" } else { key.text() });
             if !matches!(key.value, Value::Scalar { .. }) {
-                self.complain(at, "a key must be a text");
+                self.add_error(at, "a key must be a text");
             } else if let Some(line) = seen.get(name) {
-                self.complain(at, format!("key {name:?} is already set at line {line}"));
+                self.add_error(at, format!("key {name:?} is already set at line {line}"));
             } else {
                 seen.insert(name, at.line);
                 entries.push(Entry { at, key: name, value });
@@ -174,26 +181,26 @@ impl Reader {
             Value::List(nodes) => nodes,
             _ if node.is_null() => &[],
             _ => {
-                self.complain(node.at, "expected a list");
+                self.add_error(node.at, "expected a list");
                 &[]
             }
         }
     }
 
-    fn text(&mut self, node: &Node) -> String {
+    fn string(&mut self, node: &Node) -> String {
         match &node.value {
             _ if node.is_null() => String::new(),
             Value::Scalar { text, .. } => text.clone(),
             _ => {
-                self.complain(node.at, "expected a text");
+                self.add_error(node.at, "expected a text");
                 String::new()
             }
         }
     }
 
-    fn texts(&mut self, node: &Node) -> BTreeMap<String, String> {
+    fn string_map(&mut self, node: &Node) -> BTreeMap<String, String> {
         let entries = self.any_mapping(node);
-        entries.into_iter().map(|entry| (entry.key.to_owned(), self.text(entry.value))).collect()
+        entries.into_iter().map(|entry| (entry.key.to_owned(), self.string(entry.value))).collect()
     }
 
     /// Decodes a duration as milliseconds. Returns `None` if the value is null or invalid.
@@ -202,15 +209,15 @@ impl Reader {
             return None;
         }
         let at = node.at;
-        let before = self.mistakes.len();
-        let text = self.text(node);
-        if self.mistakes.len() > before {
+        let before = self.errors.len();
+        let text = self.string(node);
+        if self.errors.len() > before {
             return None;
         }
         match parse_duration(&text) {
             Ok(milliseconds) => Some(milliseconds),
             Err(error) => {
-                self.mistakes.push(Mistake::named_at(at, error.to_string(), &[]));
+                self.errors.push(RuleFileError::with_printed_positions(at, error.to_string(), &[]));
                 None
             }
         }
@@ -222,11 +229,11 @@ impl Reader {
         if node.is_null() {
             return 0;
         }
-        let text = self.text(node);
+        let text = self.string(node);
         match text.parse::<i64>() {
             Ok(number) => usize::try_from(number).unwrap_or(0),
             Err(_) => {
-                self.complain(at, format!("expected a whole number, found {text:?}"));
+                self.add_error(at, format!("expected a whole number, found {text:?}"));
                 0
             }
         }
@@ -234,11 +241,11 @@ impl Reader {
 
     fn flag(&mut self, node: &Node) -> bool {
         let at = node.at;
-        match self.text(node).as_str() {
+        match self.string(node).as_str() {
             "true" => true,
             "false" | "" => false,
             other => {
-                self.complain(at, format!("expected true or false, found {other:?}"));
+                self.add_error(at, format!("expected true or false, found {other:?}"));
                 false
             }
         }
@@ -250,15 +257,16 @@ impl Reader {
         let mut old_offset = None;
         for Entry { key, value, .. } in self.mapping(node, &GROUP_KEYS) {
             match key {
-                "name" => group.name = self.text(value),
+                "name" => group.name = self.string(value),
                 "interval" => group.interval_ms = self.duration(value).filter(|interval| *interval > 0),
                 "query_offset" => group.query_offset_ms = self.duration(value),
                 // Mimir's former name for `query_offset`.
                 "evaluation_delay" => old_offset = self.duration(value),
                 "limit" => group.limit = self.limit(value),
-                "labels" => group.labels = self.texts(value),
+                "labels" => group.labels = self.string_map(value),
                 "source_tenants" => {
-                    group.source_tenants = self.list(value).iter().map(|tenant| self.text(tenant)).collect();
+                    group.source_tenants =
+                        self.list(value).iter().map(|tenant| self.string(tenant)).collect();
                 }
                 "align_evaluation_time_on_interval" => group.is_aligned = self.flag(value),
                 _ => read.rules = self.list(value).iter().map(|rule| self.rule(rule)).collect(),
@@ -274,17 +282,18 @@ impl Reader {
         for Entry { key, value, .. } in self.mapping(node, &RULE_KEYS) {
             let at = value.at;
             if let ("labels" | "annotations", Value::Map(entries)) = (key, &value.value) {
-                let places = entries.iter().map(|(name, text)| (format!("{key} {}", name.text()), text.at));
-                rule.texts_at.extend(places);
+                let positions =
+                    entries.iter().map(|(name, text)| (format!("{key} {}", name.text()), text.at));
+                rule.label_positions.extend(positions);
             }
             match key {
-                "record" => rule.record = (at, self.text(value)),
-                "alert" => rule.alert = (at, self.text(value)),
-                "expr" => rule.expr = (at, self.text(value)),
+                "record" => rule.record = (at, self.string(value)),
+                "alert" => rule.alert = (at, self.string(value)),
+                "expr" => rule.expr = (at, self.string(value)),
                 "for" => rule.for_ms = self.duration(value).unwrap_or(0),
                 "keep_firing_for" => rule.keep_firing_for_ms = self.duration(value).unwrap_or(0),
-                "labels" => rule.labels = self.texts(value),
-                _ => rule.annotations = self.texts(value),
+                "labels" => rule.labels = self.string_map(value),
+                _ => rule.annotations = self.string_map(value),
             }
         }
         rule
@@ -300,7 +309,7 @@ impl RuleNode {
         let kind = if self.alert.1.is_empty() {
             RuleKind::Recording
         } else {
-            RuleKind::Alerting(Alerting {
+            RuleKind::Alerting(AlertingOptions {
                 for_ms: self.for_ms,
                 keep_firing_for_ms: self.keep_firing_for_ms,
                 annotations: self.annotations.clone(),
@@ -320,7 +329,7 @@ impl RuleNode {
     /// Returns the rule's semantic errors, each with its position and the positions that Prometheus prints.
     fn check(&self) -> Vec<(Position, String, Vec<Position>)> {
         let mut found = Vec::new();
-        let mut at = |place: Position, text: String| found.push((place, text, vec![place]));
+        let mut at = |position: Position, text: String| found.push((position, text, vec![position]));
         let ((record_at, record), (alert_at, alert)) = (&self.record, &self.alert);
         let both = vec![*record_at, *alert_at];
         let (expr_at, expr) = &self.expr;
@@ -352,19 +361,24 @@ impl RuleNode {
             }
             _ => {}
         }
-        found.extend(self.check_texts().into_iter().map(|(place, text)| (place, text, Vec::new())));
+        found.extend(
+            self.check_labels_and_annotations()
+                .into_iter()
+                .map(|(position, text)| (position, text, Vec::new())),
+        );
         found
     }
 
     /// Returns the errors in the labels and annotations.
-    fn check_texts(&self) -> Vec<(Position, String)> {
-        let place =
-            |kind: &str, name: &str| self.texts_at.get(&format!("{kind} {name}")).copied().unwrap_or(self.at);
+    fn check_labels_and_annotations(&self) -> Vec<(Position, String)> {
+        let position = |kind: &str, name: &str| {
+            self.label_positions.get(&format!("{kind} {name}")).copied().unwrap_or(self.at)
+        };
         let labels = self.labels.keys().filter(|name| !is_label_name(name));
-        let labels = labels.map(|name| (place("labels", name), format!("invalid label name: {name}")));
+        let labels = labels.map(|name| (position("labels", name), format!("invalid label name: {name}")));
         let annotations = self.annotations.keys().filter(|name| name.is_empty());
-        let annotations =
-            annotations.map(|name| (place("annotations", name), format!("invalid annotation name: {name}")));
+        let annotations = annotations
+            .map(|name| (position("annotations", name), format!("invalid annotation name: {name}")));
         let mut found: Vec<_> = labels.chain(annotations).collect();
         if self.alert.1.is_empty() {
             return found;
@@ -374,7 +388,7 @@ impl RuleNode {
         {
             for (name, text) in texts {
                 if let Err(error) = check_rule_template(&self.alert.1, text) {
-                    found.push((place(key, name), format!("{kind} {name:?}: {error}")));
+                    found.push((position(key, name), format!("{kind} {name:?}: {error}")));
                 }
             }
         }
@@ -387,28 +401,36 @@ fn is_label_name(name: &str) -> bool {
 }
 
 /// Checks structurally valid groups for semantic errors.
-fn check_groups(groups: &[GroupNode], mistakes: &mut Vec<Mistake>) {
+fn check_groups(groups: &[GroupNode], errors: &mut Vec<RuleFileError>) {
     let mut names = BTreeSet::new();
     for GroupNode { at, group, rules } in groups {
         let name = &group.name;
         // Prometheus no longer has the group's position at this point, and prints 0:0.
         let nowhere = [Position::default()];
         if name.is_empty() {
-            mistakes.push(Mistake::named_at(*at, "Groupname must not be empty".into(), &nowhere));
+            errors.push(RuleFileError::with_printed_positions(
+                *at,
+                "Groupname must not be empty".into(),
+                &nowhere,
+            ));
         }
         if !names.insert(name) {
             let text = format!("groupname: \"{name}\" is repeated in the same file");
-            mistakes.push(Mistake::named_at(*at, text, &nowhere));
+            errors.push(RuleFileError::with_printed_positions(*at, text, &nowhere));
         }
         for label in group.labels.keys().filter(|label| !is_label_name(label)) {
-            mistakes.push(Mistake::named_at(*at, format!("invalid label name: {label}"), &[]));
+            errors.push(RuleFileError::with_printed_positions(
+                *at,
+                format!("invalid label name: {label}"),
+                &[],
+            ));
         }
         for (number, rule) in (1..).zip(rules) {
             let head = format!("group {name:?}, rule {number}, {:?}", rule.name());
             let found = rule.check().into_iter();
-            mistakes.extend(found.map(|(at, text, named)| {
-                let place = if at == Position::default() { rule.at } else { at };
-                Mistake::named_at(place, format!("{head}: {text}"), &named)
+            errors.extend(found.map(|(at, text, printed)| {
+                let position = if at == Position::default() { rule.at } else { at };
+                RuleFileError::with_printed_positions(position, format!("{head}: {text}"), &printed)
             }));
         }
     }

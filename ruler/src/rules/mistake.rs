@@ -11,32 +11,32 @@ use crate::yaml::Position;
 /// `at` is the position for users and editors. `Display` formats the error as Prometheus does, which prints
 /// zero, one or two positions depending on the kind of error.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Mistake {
+pub struct RuleFileError {
     /// The position of the error.
     pub at: Position,
     /// The message, which names the group and the rule.
     pub text: String,
     /// The positions that Prometheus prints.
     #[serde(skip)]
-    named: Vec<Position>,
+    printed_positions: Vec<Position>,
 }
 
-impl Mistake {
+impl RuleFileError {
     /// Creates an error whose position Prometheus also prints.
     pub(super) fn new(at: Position, text: String) -> Self {
-        Self { at, text, named: vec![at] }
+        Self { at, text, printed_positions: vec![at] }
     }
 
     /// Creates an error for which Prometheus prints other positions, or none.
-    pub(super) fn named_at(at: Position, text: String, named: &[Position]) -> Self {
-        Self { at, text, named: named.to_vec() }
+    pub(super) fn with_printed_positions(at: Position, text: String, printed: &[Position]) -> Self {
+        Self { at, text, printed_positions: printed.to_vec() }
     }
 }
 
-impl fmt::Display for Mistake {
+impl fmt::Display for RuleFileError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for place in &self.named {
-            write!(f, "{place}: ")?;
+        for position in &self.printed_positions {
+            write!(f, "{position}: ")?;
         }
         f.write_str(&self.text)
     }

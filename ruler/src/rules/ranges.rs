@@ -7,19 +7,19 @@ use std::sync::Arc;
 use saturn_model::{METRIC_NAME, MatchOp, SeriesColumns, TimestampMs};
 use saturn_promql::{SampleValue, VectorSample, parse};
 
-use super::group::Group;
+use super::group::RuleGroup;
 
 /// The metrics that alerting rules write.
-const OF_ALERTS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
+const ALERT_METRICS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
 /// Functions whose results differ between an instant query and a range query.
-const OF_RANGES: [&str; 4] = ["start()", "end()", "step()", "range()"];
+const RANGE_DEPENDENT_FUNCTIONS: [&str; 4] = ["start()", "end()", "step()", "range()"];
 
-impl Group {
+impl RuleGroup {
     /// The queries that can run for several evaluation times in advance, because they read no series that the
     /// group writes.
-    pub fn queries_ahead(&self) -> BTreeSet<&str> {
+    pub fn prefetchable_queries(&self) -> BTreeSet<&str> {
         let written: BTreeSet<&str> =
-            self.rules.iter().map(|rule| rule.name.as_str()).chain(OF_ALERTS).collect();
+            self.rules.iter().map(|rule| rule.name.as_str()).chain(ALERT_METRICS).collect();
         let reads_others = |query: &&str| {
             let Ok(expr) = parse(query) else { return false };
             let selectors = expr.selectors();
@@ -30,15 +30,15 @@ impl Group {
         };
         let queries = self.rules.iter().map(|rule| rule.query.as_str());
         queries
-            .filter(|query| !OF_RANGES.iter().any(|word| query.contains(word)))
+            .filter(|query| !RANGE_DEPENDENT_FUNCTIONS.iter().any(|word| query.contains(word)))
             .filter(reads_others)
             .collect()
     }
 }
 
 /// Splits the result of a range query into one instant vector per timestamp.
-pub fn instants(series: &[SeriesColumns]) -> BTreeMap<TimestampMs, Vec<VectorSample>> {
-    let mut answers: BTreeMap<TimestampMs, Vec<VectorSample>> = BTreeMap::new();
+pub fn split_by_timestamp(series: &[SeriesColumns]) -> BTreeMap<TimestampMs, Vec<VectorSample>> {
+    let mut vectors: BTreeMap<TimestampMs, Vec<VectorSample>> = BTreeMap::new();
     for one in series {
         let floats = one.timestamps.iter().zip(one.values.iter().map(|value| SampleValue::Float(*value)));
         let histograms = one.histograms.timestamps.iter();
@@ -47,10 +47,10 @@ pub fn instants(series: &[SeriesColumns]) -> BTreeMap<TimestampMs, Vec<VectorSam
         for (time, value) in floats.chain(histograms) {
             let timestamp = TimestampMs(*time);
             let sample = VectorSample { labels: one.labels.clone(), timestamp, value };
-            answers.entry(timestamp).or_default().push(sample);
+            vectors.entry(timestamp).or_default().push(sample);
         }
     }
-    answers
+    vectors
 }
 
 #[cfg(test)]
@@ -61,7 +61,7 @@ mod tests {
     use crate::rules::parse_group;
 
     #[test]
-    fn what_the_group_writes_cannot_be_read_before() {
+    fn queries_that_read_the_groups_output_are_not_prefetched() {
         let group = "
 name: g
 rules:
@@ -73,18 +73,18 @@ rules:
 - {alert: Constant, expr: vector(1)}
 - {alert: Both, expr: c > 0 and on() d}";
         let group = parse_group(group).expect("valid");
-        let ahead: Vec<&str> = group.queries_ahead().into_iter().collect();
+        let ahead: Vec<&str> = group.prefetchable_queries().into_iter().collect();
         assert_eq!(ahead, ["c > 0 and on () d", "sum(a)", "vector(1)"]);
     }
 
     #[test]
-    fn a_range_holds_the_answers_of_instants() {
+    fn range_result_is_split_into_instant_vectors() {
         let series = |name, times: &[i64]| {
             let labels = Labels::from_pairs([("s", name)]).expect("valid");
             SeriesColumns::floats(labels, times.to_vec(), times.iter().map(|time| *time as f64).collect())
         };
-        let answers = instants(&[series("x", &[1, 2]), series("y", &[2, 3])]);
-        let names = answers.iter().map(|(time, samples)| {
+        let vectors = split_by_timestamp(&[series("x", &[1, 2]), series("y", &[2, 3])]);
+        let names = vectors.iter().map(|(time, samples)| {
             let names: String = samples.iter().filter_map(|sample| sample.labels.get("s")).collect();
             (time.0, names)
         });

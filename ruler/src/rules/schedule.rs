@@ -3,7 +3,7 @@
 use saturn_model::{TenantId, TimestampMs};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::group::Group;
+use super::group::RuleGroup;
 
 /// Maximum age of the missed evaluations that are caught up after an outage.
 pub const CATCH_UP_MS_MAX: i64 = 3_600_000;
@@ -21,16 +21,16 @@ pub struct Schedule {
 
 /// Evaluation times that passed without an evaluation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Missed {
+pub struct MissedEvaluations {
     /// The evaluation times to catch up on, oldest first.
-    pub slots: Vec<TimestampMs>,
+    pub times: Vec<TimestampMs>,
     /// The first and last of the evaluation times that are too old to catch up on.
     pub gap: Option<(TimestampMs, TimestampMs)>,
 }
 
 impl Schedule {
     /// Returns the schedule of a group. `default_interval_ms` applies to groups that set no interval.
-    pub fn of(tenant: &TenantId, namespace: &str, group: &Group, default_interval_ms: i64) -> Self {
+    pub fn of(tenant: &TenantId, namespace: &str, group: &RuleGroup, default_interval_ms: i64) -> Self {
         let interval_ms = group.interval_ms.unwrap_or(default_interval_ms).max(1);
         if group.is_aligned {
             return Self { interval_ms, phase_ms: 0 };
@@ -52,12 +52,13 @@ impl Schedule {
     }
 
     /// The evaluations that were due after the last completed one, `last`, up to `now`.
-    pub fn missed(&self, last: TimestampMs, now: TimestampMs) -> Missed {
+    pub fn missed(&self, last: TimestampMs, now: TimestampMs) -> MissedEvaluations {
         let (first, end) = (self.next_after(last), self.at_or_before(now));
         let begin = first.max(self.next_after(TimestampMs(now.0 - CATCH_UP_MS_MAX)));
-        let slots = std::iter::successors(Some(begin), |slot| Some(TimestampMs(slot.0 + self.interval_ms)));
+        let times =
+            std::iter::successors(Some(begin), |eval_time| Some(TimestampMs(eval_time.0 + self.interval_ms)));
         let gap = (first < begin).then_some((first, TimestampMs(begin.0 - self.interval_ms)));
-        Missed { slots: slots.take_while(|slot| *slot <= end).collect(), gap }
+        MissedEvaluations { times: times.take_while(|eval_time| *eval_time <= end).collect(), gap }
     }
 }
 
@@ -67,25 +68,25 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn missed_slots_are_caught_up_with_for_an_hour() {
+    fn missed_evaluations_are_caught_up_for_an_hour() {
         let schedule = Schedule { interval_ms: 60_000, phase_ms: 5_000 };
         let minute = |n: i64| TimestampMs(n * 60_000 + 5_000);
-        assert_eq!(schedule.missed(minute(0), minute(0)), Missed::default());
+        assert_eq!(schedule.missed(minute(0), minute(0)), MissedEvaluations::default());
         assert_eq!(
             schedule.missed(minute(0), minute(2)),
-            Missed { slots: vec![minute(1), minute(2)], gap: None }
+            MissedEvaluations { times: vec![minute(1), minute(2)], gap: None }
         );
-        let Missed { slots, gap } = schedule.missed(minute(0), minute(100));
-        assert_eq!((slots.len(), slots[0], gap), (60, minute(41), Some((minute(1), minute(40)))));
+        let MissedEvaluations { times, gap } = schedule.missed(minute(0), minute(100));
+        assert_eq!((times.len(), times[0], gap), (60, minute(41), Some((minute(1), minute(40)))));
     }
 
     proptest! {
         #[test]
-        fn slots_follow_each_other(time in -1_000_000_i64..1_000_000, interval_ms in 1_i64..100_000, phase in 0_i64..100_000) {
+        fn evaluation_times_are_one_interval_apart(time in -1_000_000_i64..1_000_000, interval_ms in 1_i64..100_000, phase in 0_i64..100_000) {
             let schedule = Schedule { interval_ms, phase_ms: phase % interval_ms };
-            let (slot, next) = (schedule.at_or_before(TimestampMs(time)), schedule.next_after(TimestampMs(time)));
-            prop_assert!(slot.0 <= time && time < next.0 && next.0 - slot.0 == interval_ms);
-            prop_assert_eq!((slot.0 - schedule.phase_ms).rem_euclid(interval_ms), 0);
+            let (eval_time, next) = (schedule.at_or_before(TimestampMs(time)), schedule.next_after(TimestampMs(time)));
+            prop_assert!(eval_time.0 <= time && time < next.0 && next.0 - eval_time.0 == interval_ms);
+            prop_assert_eq!((eval_time.0 - schedule.phase_ms).rem_euclid(interval_ms), 0);
             prop_assert_eq!(schedule.at_or_before(next), next);
         }
     }

@@ -10,9 +10,9 @@ use jiff::Timestamp;
 use saturn_model::{Labels, TimestampMs};
 use serde::Serialize;
 
-use super::alert::{Alert, AlertState};
-use super::evaluation::Surroundings;
-use super::group::Group;
+use super::alert::{AlertState, RuleAlert};
+use super::evaluation::ServerContext;
+use super::group::RuleGroup;
 use super::state::GroupState;
 
 /// Maximum number of alerts in one request to an Alertmanager.
@@ -20,19 +20,19 @@ pub const ALERTS_PER_REQUEST_MAX: usize = 256;
 
 /// Options for sending a group's alerts.
 #[derive(Clone, Copy, Debug)]
-pub struct Sending<'a> {
+pub struct SendOptions<'a> {
     /// Time after which an alert is sent again.
     pub resend_delay_ms: i64,
     /// The group's evaluation interval.
     pub interval_ms: i64,
     /// The server's external labels and URL.
-    pub surroundings: Surroundings<'a>,
+    pub server: ServerContext<'a>,
 }
 
 /// An alert in the request format of Alertmanager's API v2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub struct PostedAlert {
+pub struct OutgoingAlert {
     /// The alert's labels, plus the external labels.
     pub labels: BTreeMap<String, String>,
     /// The alert's annotations.
@@ -47,7 +47,7 @@ pub struct PostedAlert {
     pub generator_url: String,
 }
 
-impl PostedAlert {
+impl OutgoingAlert {
     /// Creates an alert that does not come from a rule.
     pub fn new<const L: usize, const A: usize>(
         labels: [(&str, &str); L],
@@ -59,8 +59,8 @@ impl PostedAlert {
         Self {
             labels: labels.into_iter().map(owned).collect(),
             annotations: annotations.into_iter().map(owned).collect(),
-            starts_at: milliseconds(starts_at),
-            ends_at: milliseconds(ends_at),
+            starts_at: rfc3339_millis(starts_at),
+            ends_at: rfc3339_millis(ends_at),
             generator_url: String::new(),
         }
     }
@@ -71,30 +71,30 @@ impl PostedAlert {
 ///
 /// Call this after every evaluation, once its changes are committed.
 pub fn alerts_to_send(
-    group: &Group,
+    group: &RuleGroup,
     state: &mut GroupState,
-    slot: TimestampMs,
-    sending: &Sending<'_>,
-) -> Vec<PostedAlert> {
-    let expires_at = TimestampMs(slot.0 + 4 * sending.interval_ms.max(sending.resend_delay_ms));
+    eval_time: TimestampMs,
+    options: &SendOptions<'_>,
+) -> Vec<OutgoingAlert> {
+    let expires_at = TimestampMs(eval_time.0 + 4 * options.interval_ms.max(options.resend_delay_ms));
     let mut posted = Vec::new();
     for (rule, state) in group.rules.iter().zip(&mut state.rules) {
-        let generator_url = graph_url(sending.surroundings.external_url, &rule.query);
+        let generator_url = graph_url(options.server.external_url, &rule.query);
         for alert in state.alerts.values_mut() {
             let (starts_at, ends_at) = match alert.state {
                 AlertState::Pending => continue,
                 AlertState::Firing { since, .. } => (since, expires_at),
                 AlertState::Resolved { fired_at, at } => (fired_at, at),
             };
-            if !is_due(alert, slot, sending.resend_delay_ms) {
+            if !is_due(alert, eval_time, options.resend_delay_ms) {
                 continue;
             }
-            alert.sent_at = Some(slot);
-            posted.push(PostedAlert {
-                labels: with_external(&alert.labels, sending.surroundings.external_labels),
+            alert.sent_at = Some(eval_time);
+            posted.push(OutgoingAlert {
+                labels: with_external(&alert.labels, options.server.external_labels),
                 annotations: alert.annotations.clone(),
-                starts_at: milliseconds(starts_at),
-                ends_at: milliseconds(ends_at),
+                starts_at: rfc3339_millis(starts_at),
+                ends_at: rfc3339_millis(ends_at),
                 generator_url: generator_url.clone(),
             });
         }
@@ -102,10 +102,10 @@ pub fn alerts_to_send(
     posted
 }
 
-fn is_due(alert: &Alert, slot: TimestampMs, resend_delay_ms: i64) -> bool {
+fn is_due(alert: &RuleAlert, eval_time: TimestampMs, resend_delay_ms: i64) -> bool {
     let Some(sent_at) = alert.sent_at else { return true };
-    let is_news = matches!(alert.state, AlertState::Resolved { at, .. } if at > sent_at);
-    is_news || sent_at.0 + resend_delay_ms < slot.0
+    let newly_resolved = matches!(alert.state, AlertState::Resolved { at, .. } if at > sent_at);
+    newly_resolved || sent_at.0 + resend_delay_ms < eval_time.0
 }
 
 fn with_external(labels: &Labels, external: &Labels) -> BTreeMap<String, String> {
@@ -129,6 +129,6 @@ fn graph_url(external_url: &str, query: &str) -> String {
 }
 
 /// Formats a timestamp as RFC 3339 with milliseconds.
-fn milliseconds(time: TimestampMs) -> String {
+fn rfc3339_millis(time: TimestampMs) -> String {
     format!("{:.3}", Timestamp::from_millisecond(time.0).unwrap_or(Timestamp::UNIX_EPOCH))
 }

@@ -10,30 +10,32 @@ use saturn_model::{Labels, STALE_NAN_BITS, TimestampMs};
 use saturn_promql::{SampleValue, VectorSample};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::alert::{Alert, AlertState, Alerts, alert_series};
-use super::group::{Group, Rule, RuleKind};
+use super::alert::{AlertState, RuleAlert, RuleAlerts, alert_series};
+use super::group::{Rule, RuleGroup, RuleKind};
 use super::serial;
 
 /// The state of a rule group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupState {
     /// The time of the last evaluation.
-    pub last_slot: Option<TimestampMs>,
+    #[serde(rename = "last_slot")]
+    pub last_evaluation: Option<TimestampMs>,
     /// One state for each rule of the group, in the same order.
     pub rules: Vec<RuleState>,
     /// Series of removed rules. They get stale markers at the next evaluation.
     #[serde(with = "serial::label_sets")]
-    pub abandoned: BTreeSet<Labels>,
+    #[serde(rename = "abandoned")]
+    pub orphaned_series: BTreeSet<Labels>,
 }
 
 /// The state of a rule.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RuleState {
     /// The outcome of the rule's last evaluation.
-    pub health: Health,
+    pub health: RuleHealth,
     /// The rule's alerts.
     #[serde(serialize_with = "alerts_to_rows", deserialize_with = "alerts_from_rows")]
-    pub alerts: Alerts,
+    pub alerts: RuleAlerts,
     /// The series that a recording rule wrote in its last successful evaluation.
     #[serde(with = "serial::label_sets")]
     pub series: BTreeSet<Labels>,
@@ -41,7 +43,7 @@ pub struct RuleState {
 
 /// The outcome of a rule's last evaluation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Health {
+pub enum RuleHealth {
     /// The rule has not been evaluated yet.
     #[default]
     New,
@@ -60,15 +62,16 @@ pub enum Health {
 
 /// The changes that one evaluation made: one item for each alert, series and rule health that differs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Changes {
+pub struct GroupChanges {
     /// The evaluation time.
-    pub slot: TimestampMs,
+    #[serde(rename = "slot")]
+    pub eval_time: TimestampMs,
     /// The changed alerts, by rule and label set.
     pub alerts: Vec<AlertChange>,
     /// The series that recording rules started or stopped writing.
     pub series: Vec<SeriesChange>,
     /// The rules whose health changed, by index.
-    pub health: Vec<(usize, Health)>,
+    pub health: Vec<(usize, RuleHealth)>,
 }
 
 /// An alert that was created, changed its state, or was dropped.
@@ -82,7 +85,7 @@ pub struct AlertChange {
     /// The previous state; `None` if the alert is new.
     pub before: Option<AlertState>,
     /// The updated alert; `None` if it was dropped.
-    pub after: Option<Alert>,
+    pub after: Option<RuleAlert>,
 }
 
 /// A series that a recording rule started or stopped writing.
@@ -99,21 +102,21 @@ pub struct SeriesChange {
 
 impl RuleState {
     /// The series that the rule wrote in its last successful evaluation.
-    pub(super) fn written(&self) -> BTreeSet<Labels> {
+    pub(super) fn written_series(&self) -> BTreeSet<Labels> {
         alert_series(&self.alerts).into_keys().chain(self.series.iter().cloned()).collect()
     }
 }
 
 impl GroupState {
     /// The state of a group that has never been evaluated.
-    pub fn new(group: &Group) -> Self {
+    pub fn new(group: &RuleGroup) -> Self {
         Self { rules: vec![RuleState::default(); group.rules.len()], ..Self::default() }
     }
 
     /// Carries the state over to a changed group definition. Rules with the same name and labels keep their
     /// state; duplicates are paired in order.
-    pub fn hand_over(mut self, from: &Group, to: &Group) -> Self {
-        let key = |group: &Group, rule: &Rule| {
+    pub fn migrate(mut self, from: &RuleGroup, to: &RuleGroup) -> Self {
+        let key = |group: &RuleGroup, rule: &Rule| {
             let labels = group.labels_of(rule).into_iter();
             let labels: Vec<_> = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
             (rule.name.clone(), matches!(rule.kind, RuleKind::Recording), labels)
@@ -124,20 +127,22 @@ impl GroupState {
         }
         let next = |rule| states.get_mut(&key(to, rule)).and_then(VecDeque::pop_front).unwrap_or_default();
         self.rules = to.rules.iter().map(next).collect();
-        self.abandoned.extend(states.values().flatten().flat_map(RuleState::written));
+        self.orphaned_series.extend(states.values().flatten().flat_map(RuleState::written_series));
         self
     }
 
     /// Returns stale markers for all series of a deleted group. A renamed group writes the same series, so
     /// the caller should wait two intervals and skip the series that other groups write by then.
-    pub fn farewell(&self, time: TimestampMs) -> Vec<VectorSample> {
-        let series = self.rules.iter().flat_map(RuleState::written).chain(self.abandoned.iter().cloned());
+    pub fn stale_markers(&self, time: TimestampMs) -> Vec<VectorSample> {
+        let series =
+            self.rules.iter().flat_map(RuleState::written_series).chain(self.orphaned_series.iter().cloned());
         series.collect::<BTreeSet<Labels>>().into_iter().map(|labels| stale_marker(labels, time)).collect()
     }
 
     /// Computes the changes from the state before the evaluation.
-    pub(super) fn changes_since(&self, before: &Self, slot: TimestampMs) -> Changes {
-        let mut changes = Changes { slot, alerts: Vec::new(), series: Vec::new(), health: Vec::new() };
+    pub(super) fn changes_since(&self, before: &Self, eval_time: TimestampMs) -> GroupChanges {
+        let mut changes =
+            GroupChanges { eval_time, alerts: Vec::new(), series: Vec::new(), health: Vec::new() };
         for (rule, (old, new)) in before.rules.iter().zip(&self.rules).enumerate() {
             changes.alerts.extend(changed_alerts(rule, &old.alerts, &new.alerts));
             let change =
@@ -152,14 +157,14 @@ impl GroupState {
     }
 }
 
-impl Changes {
+impl GroupChanges {
     /// Whether only the evaluation time changed. The server does not need to commit that every time.
     pub fn is_empty(&self) -> bool {
         self.alerts.is_empty() && self.series.is_empty() && self.health.is_empty()
     }
 }
 
-fn changed_alerts(rule: usize, before: &Alerts, after: &Alerts) -> Vec<AlertChange> {
+fn changed_alerts(rule: usize, before: &RuleAlerts, after: &RuleAlerts) -> Vec<AlertChange> {
     let gone = before.iter().filter(|(labels, _)| !after.contains_key(*labels));
     let gone = gone.map(|(labels, alert)| (labels, Some(alert.state), None));
     let kept = after.iter().filter_map(|(labels, alert)| {
@@ -181,11 +186,11 @@ pub(super) fn stale_marker(labels: Labels, timestamp: TimestampMs) -> VectorSamp
     VectorSample { labels, timestamp, value: SampleValue::Float(f64::from_bits(STALE_NAN_BITS)) }
 }
 
-fn alerts_to_rows<S: Serializer>(alerts: &Alerts, to: S) -> Result<S::Ok, S::Error> {
+fn alerts_to_rows<S: Serializer>(alerts: &RuleAlerts, to: S) -> Result<S::Ok, S::Error> {
     to.collect_seq(alerts.values())
 }
 
-fn alerts_from_rows<'de, D: Deserializer<'de>>(from: D) -> Result<Alerts, D::Error> {
-    let alerts = Vec::<Alert>::deserialize(from)?;
+fn alerts_from_rows<'de, D: Deserializer<'de>>(from: D) -> Result<RuleAlerts, D::Error> {
+    let alerts = Vec::<RuleAlert>::deserialize(from)?;
     Ok(alerts.into_iter().map(|alert| (alert.labels.clone(), alert)).collect())
 }

@@ -122,7 +122,7 @@ pub fn parse_test_file(text: &str) -> Result<TestFile, String> {
         }
     }
     let order = &file.group_eval_order;
-    match order.iter().enumerate().find(|(place, name)| order[..*place].contains(name)) {
+    match order.iter().enumerate().find(|(index, name)| order[..*index].contains(name)) {
         Some((_, name)) => Err(format!("group name repeated in evaluation order: {name}")),
         None => Ok(file),
     }

@@ -7,7 +7,7 @@ use serde::ser::SerializeStruct;
 use serde::{Serialize, Serializer};
 
 /// Labels or annotations by name.
-pub type Pairs = BTreeMap<String, String>;
+pub type LabelPairs = BTreeMap<String, String>;
 
 /// Whether an alert, or any alert of a group, is still firing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -31,11 +31,11 @@ impl AlertStatus {
 
 /// One alert of a notification.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Alert {
+pub struct TemplateAlert {
     /// The labels that identify the alert.
-    pub labels: Pairs,
+    pub labels: LabelPairs,
     /// The alert's annotations.
-    pub annotations: Pairs,
+    pub annotations: LabelPairs,
     /// The time at which the alert started firing.
     pub starts_at: TimestampMs,
     /// The time at which the alert was resolved. `None` while it is firing, even if its client set an end
@@ -45,7 +45,7 @@ pub struct Alert {
     pub generator_url: String,
 }
 
-impl Alert {
+impl TemplateAlert {
     /// Whether the alert is firing or resolved.
     pub fn status(&self) -> AlertStatus {
         if self.resolved_at.is_some() { AlertStatus::Resolved } else { AlertStatus::Firing }
@@ -63,25 +63,25 @@ impl Alert {
 /// It serializes as the fields of a webhook body from `receiver` to `externalURL`, in that order, followed by
 /// `acknowledgeURL` if that is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Data {
+pub struct TemplateData {
     /// The receiver's name as configured. Templates and JSON get it with regex metacharacters escaped, as
     /// Alertmanager's own links expect.
     pub receiver: String,
     /// The group's alerts.
-    pub alerts: Vec<Alert>,
+    pub alerts: Vec<TemplateAlert>,
     /// The reason for the notification, such as `first notification`.
     pub notification_reason: String,
     /// The labels that the group's alerts are grouped by.
-    pub group_labels: Pairs,
+    pub group_labels: LabelPairs,
     /// The route's labels. Their values are templates, which `routeLabels` expands.
-    pub route_labels: Pairs,
+    pub route_labels: LabelPairs,
     /// The server's external URL, without a trailing slash.
     pub external_url: String,
     /// The acknowledgement link; empty if there is none.
     pub acknowledge_url: String,
 }
 
-impl Data {
+impl TemplateData {
     /// Firing if any alert fires.
     pub fn status(&self) -> AlertStatus {
         let firing = self.alerts.iter().any(|alert| alert.status() == AlertStatus::Firing);
@@ -89,12 +89,12 @@ impl Data {
     }
 
     /// The labels that all alerts share.
-    pub fn common_labels(&self) -> Pairs {
+    pub fn common_labels(&self) -> LabelPairs {
         common(self.alerts.iter().map(|alert| &alert.labels))
     }
 
     /// The annotations that all alerts share.
-    pub fn common_annotations(&self) -> Pairs {
+    pub fn common_annotations(&self) -> LabelPairs {
         common(self.alerts.iter().map(|alert| &alert.annotations))
     }
 
@@ -112,7 +112,7 @@ impl Data {
 }
 
 /// The pairs that are in all sets.
-fn common<'a>(mut sets: impl Iterator<Item = &'a Pairs>) -> Pairs {
+fn common<'a>(mut sets: impl Iterator<Item = &'a LabelPairs>) -> LabelPairs {
     let mut shared = sets.next().cloned().unwrap_or_default();
     for set in sets {
         shared.retain(|name, value| set.get(name) == Some(value));
@@ -121,7 +121,7 @@ fn common<'a>(mut sets: impl Iterator<Item = &'a Pairs>) -> Pairs {
 }
 
 /// Prometheus's fingerprint of a label set: FNV-1a over the sorted names and values.
-pub fn fingerprint(labels: &Pairs) -> u64 {
+pub fn fingerprint(labels: &LabelPairs) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     let mut add = |byte: u8| hash = (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
     for (name, value) in labels {
@@ -139,7 +139,7 @@ fn json_time(time: Option<TimestampMs>) -> String {
     time.map_or_else(|| "0001-01-01T00:00:00Z".into(), |time| time.to_string())
 }
 
-impl Serialize for Alert {
+impl Serialize for TemplateAlert {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut fields = serializer.serialize_struct("Alert", 7)?;
         fields.serialize_field("status", &self.status())?;
@@ -153,7 +153,7 @@ impl Serialize for Alert {
     }
 }
 
-impl Serialize for Data {
+impl Serialize for TemplateData {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut fields = serializer.serialize_struct("Data", 9)?;
         fields.serialize_field("receiver", &self.quoted_receiver())?;
@@ -174,7 +174,7 @@ impl Serialize for Data {
 
 /// Serializes JSON as Go does: without spaces, and with `<`, `>`, `&` and JavaScript's line separators
 /// escaped.
-pub fn json_of(value: &impl Serialize) -> Result<String, serde_json::Error> {
+pub fn to_go_json(value: &impl Serialize) -> Result<String, serde_json::Error> {
     let json = serde_json::to_string(value)?;
     let mut escaped = String::with_capacity(json.len());
     for c in json.chars() {

@@ -6,7 +6,7 @@ use std::fmt::Display;
 
 use saturn_promql::quote;
 
-use super::functions::{Function, Outside};
+use super::functions::{Environment, Function};
 use super::html::HtmlWriter;
 use super::print::{Buffer, print_action};
 use super::set::TemplateSet;
@@ -15,11 +15,11 @@ use super::value::Value;
 
 /// The templates, functions and environment that an expansion uses.
 #[derive(Clone, Copy)]
-pub(super) struct Setting<'t> {
+pub(super) struct ExecContext<'t> {
     pub(super) templates: &'t TemplateSet,
     /// The functions that are available in addition to Go's builtins.
     pub(super) functions: &'static [Function],
-    pub(super) outside: &'t dyn Outside,
+    pub(super) environment: &'t dyn Environment,
 }
 
 /// The output of an expansion: plain text, or HTML with contextual escaping.
@@ -75,35 +75,35 @@ fn functions(pipe: &Pipe) -> Vec<&str> {
 
 /// Executes a template with `data`. Errors match Go's, including the position and the failing node.
 pub(super) fn execute(
-    setting: Setting<'_>,
+    context: ExecContext<'_>,
     template: &Definition,
     data: &Value,
     output: &mut Output,
 ) -> Result<(), String> {
-    let mut frame = Frame::new(setting, template, data, output);
+    let mut frame = Frame::new(context, template, data, output);
     match frame.nodes(data, &template.nodes) {
-        Err(Stop::Error(error)) => Err(error),
+        Err(Interrupt::Error(error)) => Err(error),
         _ => Ok(()),
     }
 }
 
 /// The reason for leaving a list of nodes early.
-enum Stop {
+enum Interrupt {
     Error(String),
     Break,
     Continue,
 }
 
-type Result<T, E = Stop> = std::result::Result<T, E>;
+type Result<T, E = Interrupt> = std::result::Result<T, E>;
 
 /// The node and position that an error refers to.
 #[derive(Clone, Copy)]
-struct Place<'t> {
+struct ErrorLocation<'t> {
     position: usize,
     node: &'t dyn Display,
 }
 
-impl<'t> Place<'t> {
+impl<'t> ErrorLocation<'t> {
     fn operand(operand: &'t Operand) -> Self {
         match &operand.term {
             Term::Pipe(pipe) => Self::pipe(pipe),
@@ -118,34 +118,34 @@ impl<'t> Place<'t> {
 
 /// The stack frame of one template invocation.
 struct Frame<'t, 'o> {
-    setting: Setting<'t>,
+    context: ExecContext<'t>,
     template: &'t Definition,
     variables: Vec<(&'t str, Value)>,
-    place: Place<'t>,
+    location: ErrorLocation<'t>,
     output: &'o mut Output,
 }
 
 impl<'t, 'o> Frame<'t, 'o> {
-    fn new(setting: Setting<'t>, template: &'t Definition, data: &Value, output: &'o mut Output) -> Self {
+    fn new(context: ExecContext<'t>, template: &'t Definition, data: &Value, output: &'o mut Output) -> Self {
         let variables = vec![("$", data.clone())];
-        Self { setting, template, variables, place: Place { position: 0, node: &"" }, output }
+        Self { context, template, variables, location: ErrorLocation { position: 0, node: &"" }, output }
     }
 
     /// Returns an error at the current location.
     fn error<T>(&self, text: impl Display) -> Result<T> {
-        let location = self.template.source.location(self.place.position);
-        let (name, node) = (quote(&self.template.name), self.place.node);
-        Err(Stop::Error(format!("template: {location}: executing {name} at <{node}>: {text}")))
+        let location = self.template.source.location(self.location.position);
+        let (name, node) = (quote(&self.template.name), self.location.node);
+        Err(Interrupt::Error(format!("template: {location}: executing {name} at <{node}>: {text}")))
     }
 
-    fn at<T>(&self, result: Result<T, String>) -> Result<T> {
+    fn with_location<T>(&self, result: Result<T, String>) -> Result<T> {
         result.or_else(|error| self.error(error))
     }
 
     /// Runs `walk` one nesting level deeper. Fails if that exceeds the depth limit.
     fn nested<T>(&mut self, walk: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        let meter = self.setting.outside.meter();
-        self.at(meter.enter())?;
+        let meter = self.context.environment.meter();
+        self.with_location(meter.enter())?;
         let result = walk(self);
         meter.leave();
         result
@@ -153,26 +153,26 @@ impl<'t, 'o> Frame<'t, 'o> {
 
     fn nodes(&mut self, dot: &Value, nodes: &'t [Node]) -> Result<()> {
         for node in nodes {
-            self.at(self.setting.outside.meter().charge(1))?;
-            self.at(self.output.check())?;
+            self.with_location(self.context.environment.meter().charge(1))?;
+            self.with_location(self.output.check())?;
             match node {
-                Node::Text(text) => self.output.text(text).map_err(Stop::Error)?,
+                Node::Text(text) => self.output.text(text).map_err(Interrupt::Error)?,
                 Node::Action(pipe) => {
                     let value = self.pipe(dot, pipe)?;
                     if pipe.variables.is_empty() {
-                        self.place = Place::pipe(pipe);
+                        self.location = ErrorLocation::pipe(pipe);
                         let source = &self.template.source;
-                        self.output.value(&value, pipe, source).map_err(Stop::Error)?;
+                        self.output.value(&value, pipe, source).map_err(Interrupt::Error)?;
                     }
                 }
                 Node::Branch(Keyword::Range, branch) => self.nested(|frame| frame.range(dot, branch))?,
                 Node::Branch(keyword, branch) => self.nested(|frame| frame.branch(dot, *keyword, branch))?,
                 Node::Template { position, name, argument } => {
-                    self.place = Place { position: *position, node };
+                    self.location = ErrorLocation { position: *position, node };
                     self.nested(|frame| frame.template(dot, name, argument.as_ref()))?;
                 }
-                Node::Break => return Err(Stop::Break),
-                Node::Continue => return Err(Stop::Continue),
+                Node::Break => return Err(Interrupt::Break),
+                Node::Continue => return Err(Interrupt::Continue),
             }
         }
         Ok(())
@@ -181,7 +181,7 @@ impl<'t, 'o> Frame<'t, 'o> {
     fn branch(&mut self, dot: &Value, keyword: Keyword, branch: &'t Branch) -> Result<()> {
         let variables = self.variables.len();
         let value = self.pipe(dot, &branch.pipe)?;
-        let result = match (value.truth(), keyword) {
+        let result = match (value.is_truthy(), keyword) {
             (true, Keyword::With) => self.nodes(&value, &branch.body),
             (true, _) => self.nodes(dot, &branch.body),
             (false, _) => self.nodes(dot, &branch.otherwise),
@@ -191,16 +191,16 @@ impl<'t, 'o> Frame<'t, 'o> {
     }
 
     fn template(&mut self, dot: &Value, name: &str, argument: Option<&'t Pipe>) -> Result<()> {
-        let Some(template) = self.setting.templates.get(name) else {
+        let Some(template) = self.context.templates.get(name) else {
             let name = quote(name);
             if let Output::Html(_) = self.output {
-                let location = self.template.source.location(self.place.position);
-                return Err(Stop::Error(format!("html/template:{location}: no such template {name}")));
+                let location = self.template.source.location(self.location.position);
+                return Err(Interrupt::Error(format!("html/template:{location}: no such template {name}")));
             }
             return self.error(format!("template {name} not defined"));
         };
         let data = argument.map_or(Ok(Value::Missing), |pipe| self.pipe(dot, pipe))?;
-        Frame::new(self.setting, template, &data, self.output).nodes(&data, &template.nodes)
+        Frame::new(self.context, template, &data, self.output).nodes(&data, &template.nodes)
     }
 
     fn range(&mut self, dot: &Value, branch: &'t Branch) -> Result<()> {
@@ -209,9 +209,9 @@ impl<'t, 'o> Frame<'t, 'o> {
         let result = self.items(&value, branch);
         self.variables.truncate(variables);
         match result {
-            Ok(true) | Err(Stop::Break) => Ok(()),
+            Ok(true) | Err(Interrupt::Break) => Ok(()),
             Ok(false) => self.nodes(dot, &branch.otherwise),
-            Err(stop) => Err(stop),
+            Err(interrupt) => Err(interrupt),
         }
     }
 
@@ -256,7 +256,7 @@ impl<'t, 'o> Frame<'t, 'o> {
 
     /// Executes the body of a `range` for one item.
     fn item(&mut self, index: Value, item: Value, branch: &'t Branch) -> Result<()> {
-        self.at(self.setting.outside.meter().charge(1))?;
+        self.with_location(self.context.environment.meter().charge(1))?;
         // The pipeline has already declared the variables, with the whole collection as their value.
         match branch.pipe.variables.as_slice() {
             [] => {}
@@ -270,7 +270,7 @@ impl<'t, 'o> Frame<'t, 'o> {
         let result = self.nodes(&item, &branch.body);
         self.variables.truncate(variables);
         match result {
-            Err(Stop::Continue) => Ok(()),
+            Err(Interrupt::Continue) => Ok(()),
             result => result,
         }
     }
@@ -285,7 +285,7 @@ impl<'t, 'o> Frame<'t, 'o> {
 
     /// Evaluates a pipeline, and declares or assigns its variables.
     fn pipe(&mut self, dot: &Value, pipe: &'t Pipe) -> Result<Value> {
-        self.place = Place::pipe(pipe);
+        self.location = ErrorLocation::pipe(pipe);
         let mut last = None;
         for command in &pipe.commands {
             let value = self.command(dot, command, last)?;

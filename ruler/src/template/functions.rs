@@ -17,22 +17,22 @@ pub(super) struct Function {
     pub(super) name: &'static str,
     pub(super) fixed: &'static [Parameter],
     /// The type of the variadic arguments, if there are any.
-    pub(super) further: Option<Parameter>,
+    pub(super) variadic: Option<Parameter>,
     pub(super) call: Call,
 }
 
 /// The implementation of a function. The number and types of the arguments are already checked. A method's
 /// receiver comes first.
-type Call = fn(&dyn Outside, &[Value]) -> Result<Value, String>;
+type Call = fn(&dyn Environment, &[Value]) -> Result<Value, String>;
 
 /// Defines a function with a fixed number of arguments.
 const fn fixed(name: &'static str, fixed: &'static [Parameter], call: Call) -> Function {
-    Function { name, fixed, further: None, call }
+    Function { name, fixed, variadic: None, call }
 }
 
 /// Defines a variadic function.
-const fn open(name: &'static str, fixed: &'static [Parameter], further: Parameter, call: Call) -> Function {
-    Function { name, fixed, further: Some(further), call }
+const fn variadic(name: &'static str, fixed: &'static [Parameter], rest: Parameter, call: Call) -> Function {
+    Function { name, fixed, variadic: Some(rest), call }
 }
 
 /// The type of a parameter.
@@ -95,7 +95,7 @@ impl Parameter {
 }
 
 /// The environment that functions can access in addition to their arguments.
-pub(super) trait Outside {
+pub(super) trait Environment {
     /// The cost meter of the expansion.
     fn meter(&self) -> &Meter;
 

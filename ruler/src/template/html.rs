@@ -79,7 +79,7 @@ impl HtmlWriter {
             }
             if state.is_script_literal() {
                 output.extend_from_slice(&text[written..at]);
-                output.extend(without_script_tags(&text[at..end]));
+                output.extend(escape_script_tags(&text[at..end]));
                 written = end;
             }
             (self.context, at) = (next, end);
@@ -191,7 +191,7 @@ fn nudge(context: &mut Context) {
 
 /// Escapes script tags and comment openers inside a JavaScript literal, where a browser would still interpret
 /// them.
-fn without_script_tags(text: &[u8]) -> Vec<u8> {
+fn escape_script_tags(text: &[u8]) -> Vec<u8> {
     let mut output = Vec::with_capacity(text.len());
     for (at, &byte) in text.iter().enumerate() {
         let starts =

@@ -1,6 +1,6 @@
 //! Serializes template values as Go's `encoding/json` does.
 
-use super::data::json_of;
+use super::data::to_go_json;
 use super::print::{Buffer, format_float};
 use super::value::{StructKind, Value};
 
@@ -56,7 +56,7 @@ fn object<'a>(buffer: &mut Buffer, fields: impl Iterator<Item = (&'a str, &'a Va
 }
 
 fn quoted(text: &str) -> Result<String, String> {
-    json_of(&text).map_err(|error| error.to_string())
+    to_go_json(&text).map_err(|error| error.to_string())
 }
 
 /// The JSON name of a struct field. Fields of notification data start with a lowercase letter, and

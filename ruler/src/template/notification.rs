@@ -4,14 +4,14 @@ use std::cell::RefCell;
 
 use saturn_model::TimestampMs;
 
-use super::exec::{Output, Setting, execute};
-use super::functions::{Meter, Outside, builtins, notifications::FUNCTIONS};
+use super::exec::{ExecContext, Output, execute};
+use super::functions::{Environment, Meter, builtins, notifications::FUNCTIONS};
 use super::html::HtmlWriter;
 use super::print::Buffer;
 use super::set::TemplateSet;
 use super::time::Time;
 use super::value::{ListKind, MapKind, StructKind, Value};
-use super::{Alert, Data, Pairs, TemplateError};
+use super::{LabelPairs, TemplateAlert, TemplateData, TemplateError};
 
 /// The default templates of receivers. The `NOTICE` file in their directory states their origin.
 const DEFAULTS: [&str; 3] = [
@@ -59,20 +59,30 @@ impl NotificationTemplates {
     }
 
     /// Expands a receiver's template as plain text, without escaping.
-    pub fn expand_text(&self, text: &str, data: &Data, now: TimestampMs) -> Result<String, TemplateError> {
-        Notification::new(self, data, now).expand(text, Output::Text(Buffer::default()))
+    pub fn expand_text(
+        &self,
+        text: &str,
+        data: &TemplateData,
+        now: TimestampMs,
+    ) -> Result<String, TemplateError> {
+        NotificationEnvironment::new(self, data, now).expand(text, Output::Text(Buffer::default()))
     }
 
     /// Expands a receiver's template as HTML, with contextual escaping.
-    pub fn expand_html(&self, text: &str, data: &Data, now: TimestampMs) -> Result<String, TemplateError> {
-        Notification::new(self, data, now).expand(text, Output::Html(HtmlWriter::default()))
+    pub fn expand_html(
+        &self,
+        text: &str,
+        data: &TemplateData,
+        now: TimestampMs,
+    ) -> Result<String, TemplateError> {
+        NotificationEnvironment::new(self, data, now).expand(text, Output::Html(HtmlWriter::default()))
     }
 }
 
 /// The environment of one expansion, including nested expansions of route labels.
-struct Notification<'a> {
+struct NotificationEnvironment<'a> {
     templates: &'a NotificationTemplates,
-    data: &'a Data,
+    data: &'a TemplateData,
     value: Value,
     now: TimestampMs,
     meter: Meter,
@@ -80,8 +90,8 @@ struct Notification<'a> {
     open_labels: RefCell<Vec<String>>,
 }
 
-impl<'a> Notification<'a> {
-    fn new(templates: &'a NotificationTemplates, data: &'a Data, now: TimestampMs) -> Self {
+impl<'a> NotificationEnvironment<'a> {
+    fn new(templates: &'a NotificationTemplates, data: &'a TemplateData, now: TimestampMs) -> Self {
         let (meter, open_labels) = (Meter::default(), RefCell::default());
         Self { templates, data, value: data_value(data), now, meter, open_labels }
     }
@@ -89,14 +99,14 @@ impl<'a> Notification<'a> {
     fn expand(&self, text: &str, mut output: Output) -> Result<String, TemplateError> {
         let mut templates = self.templates.0.clone();
         let template = templates.add("", text, &is_function).map_err(TemplateError::Parse)?;
-        let setting = Setting { templates: &templates, functions: FUNCTIONS, outside: self };
-        execute(setting, &template, &self.value, &mut output)
+        let context = ExecContext { templates: &templates, functions: FUNCTIONS, environment: self };
+        execute(context, &template, &self.value, &mut output)
             .and_then(|()| output.finish())
             .map_err(TemplateError::Execute)
     }
 }
 
-impl Outside for Notification<'_> {
+impl Environment for NotificationEnvironment<'_> {
     fn meter(&self) -> &Meter {
         &self.meter
     }
@@ -137,11 +147,11 @@ fn is_function(name: &str) -> bool {
     FUNCTIONS.iter().chain(builtins::FUNCTIONS).any(|function| function.name == name)
 }
 
-fn labels(pairs: &Pairs) -> Value {
+fn labels(pairs: &LabelPairs) -> Value {
     Value::labels(MapKind::Labels, pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())))
 }
 
-fn data_value(data: &Data) -> Value {
+fn data_value(data: &TemplateData) -> Value {
     let fields = vec![
         ("Receiver", Value::text(data.quoted_receiver())),
         ("Status", Value::text(data.status().as_str())),
@@ -159,7 +169,7 @@ fn data_value(data: &Data) -> Value {
     Value::structure(StructKind::Data, fields)
 }
 
-fn alert_value(alert: &Alert) -> Value {
+fn alert_value(alert: &TemplateAlert) -> Value {
     let time = |time: TimestampMs| Value::Time(Time::from_milliseconds(time.0));
     let fields = vec![
         ("Status", Value::text(alert.status().as_str())),

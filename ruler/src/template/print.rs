@@ -88,7 +88,7 @@ pub(super) fn sprintln(values: &[Value]) -> Result<String, String> {
 }
 
 /// The result of the value's Go `String` method, if its type has one.
-pub(super) fn own_text(value: &Value) -> Option<String> {
+pub(super) fn string_method(value: &Value) -> Option<String> {
     let pairs = |pairs: &mut dyn Iterator<Item = (&str, &Value)>| {
         let mut buffer = Buffer::default();
         for (index, (name, value)) in pairs.enumerate() {
@@ -140,18 +140,19 @@ impl Printer<'_> {
                 _ => self.buffer.push(if flags.go_syntax { "interface {}(nil)" } else { "<nil>" }),
             };
         }
-        let has_own = !self.plain && !flags.go_syntax && matches!(flags.verb, 'v' | 's' | 'x' | 'X' | 'q');
-        if let Some(text) = own_text(value).filter(|_| has_own) {
-            return self.scalar(verbs::text(&text, flags), value, flags);
+        let uses_string_method =
+            !self.plain && !flags.go_syntax && matches!(flags.verb, 'v' | 's' | 'x' | 'X' | 'q');
+        if let Some(text) = string_method(value).filter(|_| uses_string_method) {
+            return self.scalar(verbs::string(&text, flags), value, flags);
         }
         match value {
             Value::Missing | Value::Nil => {}
-            Value::Bool(truth) => self.scalar(verbs::truth(*truth, flags), value, flags),
+            Value::Bool(truth) => self.scalar(verbs::boolean(*truth, flags), value, flags),
             Value::Integer(kind, number) => {
                 self.scalar(verbs::integer(*number, *kind == IntegerKind::Byte, flags), value, flags);
             }
             Value::Float(number) => self.scalar(verbs::float(*number, flags), value, flags),
-            Value::Text(_, text) => self.scalar(verbs::text(text, flags), value, flags),
+            Value::Text(_, text) => self.scalar(verbs::string(text, flags), value, flags),
             Value::Time(time) => self.buffer.push(&format!("{{{time}}}")),
             Value::List(list) => {
                 let items = list.items.iter().map(|item| (String::new(), item));

@@ -5,8 +5,8 @@ use std::cell::Cell;
 use saturn_model::{Labels, TimestampMs};
 
 use super::TemplateError;
-use super::exec::{Output, Setting, execute};
-use super::functions::{Meter, Outside, builtins, rules::FUNCTIONS};
+use super::exec::{ExecContext, Output, execute};
+use super::functions::{Environment, Meter, builtins, rules::FUNCTIONS};
 use super::limits::QUERIES_MAX;
 use super::print::Buffer;
 use super::set::TemplateSet;
@@ -79,23 +79,23 @@ impl RuleTemplates<'_> {
                 ("Value", Value::Float(value)),
             ],
         );
-        let evaluation = Evaluation { templates: self, meter: Meter::default(), queries: Cell::new(0) };
-        let setting = Setting { templates: &templates, functions: FUNCTIONS, outside: &evaluation };
+        let environment = RuleEnvironment { templates: self, meter: Meter::default(), queries: Cell::new(0) };
+        let context = ExecContext { templates: &templates, functions: FUNCTIONS, environment: &environment };
         let mut output = Output::Text(Buffer::default());
-        execute(setting, &template, &data, &mut output)
+        execute(context, &template, &data, &mut output)
             .and_then(|()| output.finish())
             .map_err(|error| TemplateError::Execute(format!("error executing template {name}: {error}")))
     }
 }
 
 /// The environment of one expansion.
-struct Evaluation<'a> {
+struct RuleEnvironment<'a> {
     templates: &'a RuleTemplates<'a>,
     meter: Meter,
     queries: Cell<usize>,
 }
 
-impl Outside for Evaluation<'_> {
+impl Environment for RuleEnvironment<'_> {
     fn meter(&self) -> &Meter {
         &self.meter
     }

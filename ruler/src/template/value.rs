@@ -62,7 +62,7 @@ pub(super) enum ListKind {
     /// A notification's alerts.
     Alerts,
     /// A filtered list of alerts.
-    SomeAlerts,
+    FilteredAlerts,
     /// Sorted label pairs.
     Pairs,
     /// The result of a query.
@@ -103,7 +103,7 @@ pub(super) enum StructKind {
 
 /// The basic kinds of values. Values of the same kind can be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Basic {
+pub(super) enum BasicKind {
     Bool,
     Integer,
     Byte,
@@ -131,7 +131,7 @@ impl Value {
 
     /// Creates a list. Fails if it is nested too deeply.
     pub(super) fn list(kind: ListKind, items: Vec<Value>) -> Result<Self, String> {
-        let depth = depth_around(items.iter())?;
+        let depth = container_depth(items.iter())?;
         Ok(Self::List(Rc::new(List { kind, items, depth })))
     }
 
@@ -147,7 +147,7 @@ impl Value {
 
     /// Creates a map. Fails if it is nested too deeply.
     pub(super) fn map(kind: MapKind, entries: BTreeMap<Rc<str>, Value>) -> Result<Self, String> {
-        let depth = depth_around(entries.values())?;
+        let depth = container_depth(entries.values())?;
         Ok(Self::Map(Rc::new(Map { kind, entries, depth })))
     }
 
@@ -166,7 +166,7 @@ impl Value {
     }
 
     /// Whether `if` treats the value as true, which means that it is not the zero value of its type.
-    pub(super) fn truth(&self) -> bool {
+    pub(super) fn is_truthy(&self) -> bool {
         match self {
             Self::Missing | Self::Nil => false,
             Self::Bool(value) => *value,
@@ -179,13 +179,13 @@ impl Value {
         }
     }
 
-    pub(super) fn basic(&self) -> Option<Basic> {
+    pub(super) fn basic(&self) -> Option<BasicKind> {
         match self {
-            Self::Bool(_) => Some(Basic::Bool),
-            Self::Integer(IntegerKind::Byte, _) => Some(Basic::Byte),
-            Self::Integer(..) => Some(Basic::Integer),
-            Self::Float(_) => Some(Basic::Float),
-            Self::Text(..) => Some(Basic::Text),
+            Self::Bool(_) => Some(BasicKind::Bool),
+            Self::Integer(IntegerKind::Byte, _) => Some(BasicKind::Byte),
+            Self::Integer(..) => Some(BasicKind::Integer),
+            Self::Float(_) => Some(BasicKind::Float),
+            Self::Text(..) => Some(BasicKind::Text),
             _ => None,
         }
     }
@@ -216,7 +216,7 @@ impl Value {
                 ListKind::Strings => "template.Strings",
                 ListKind::Values => "[]interface {}",
                 ListKind::Alerts => "template.Alerts",
-                ListKind::SomeAlerts => "[]template.Alert",
+                ListKind::FilteredAlerts => "[]template.Alert",
                 ListKind::Pairs => "template.Pairs",
                 ListKind::Samples => "template.queryResult",
             },
@@ -255,7 +255,7 @@ impl Struct {
 
 /// Computes the depth of a container of `values`. The limit prevents stack overflows when printing or
 /// dropping it.
-fn depth_around<'a>(values: impl Iterator<Item = &'a Value>) -> Result<usize, String> {
+fn container_depth<'a>(values: impl Iterator<Item = &'a Value>) -> Result<usize, String> {
     let depth = 1 + values.map(Value::depth).max().unwrap_or(0);
     if depth > VALUE_DEPTH_MAX {
         return Err(format!("lists and maps nest more than {VALUE_DEPTH_MAX} deep"));

@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use saturn_model::{Labels, STALE_NAN_BITS, TimestampMs, is_stale_nan};
-use saturn_promql::promqltest::{Store, parse_metric};
+use saturn_promql::promqltest::{TestStore, parse_metric};
 use saturn_promql::{SampleValue, VectorSample};
 use saturn_ruler::rules::{
-    Group, GroupState, GroupView, RulesFilter, Sending, Surroundings, alerts_answer, alerts_to_send,
-    parse_rule_file, rules_answer,
+    GroupState, GroupView, RuleGroup, RulesFilter, SendOptions, ServerContext, alerts_response,
+    alerts_to_send, parse_rule_file, rules_response,
 };
 use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
-use crate::driver::evaluate_slot;
+use crate::driver::evaluate_group;
 
 const RULES: &str = "
 groups:
@@ -43,67 +43,70 @@ const CROSSED_MS: i64 = 1_797_514_148_568;
 const CROSSED_AT: f64 = 2.7;
 
 /// The state and output after one evaluation.
-struct Moment {
+struct Snapshot {
     seconds: f64,
     states: Vec<GroupState>,
     written: Vec<VectorSample>,
     posted: Value,
 }
 
-fn groups() -> Vec<Group> {
+fn groups() -> Vec<RuleGroup> {
     parse_rule_file(RULES).expect("valid").groups
 }
 
-fn load(store: &mut Store, slot: i64, a: f64, b: f64) {
+fn load(store: &mut TestStore, eval_time: i64, a: f64, b: f64) {
     for (instance, value) in [("a", a), ("b", b)] {
         let labels =
             parse_metric(&format!("demo_load{{instance=\"{instance}\", job=\"toy\"}}")).expect("valid");
-        store.append(&labels, slot, &SampleValue::Float(value)).expect("one value a time");
+        store.append(&labels, eval_time, &SampleValue::Float(value)).expect("one value a time");
     }
 }
 
 /// Replays the run. Here, both groups are evaluated at the same times.
-fn run() -> Vec<Moment> {
-    let (groups, mut store) = (groups(), Store::default());
+fn run() -> Vec<Snapshot> {
+    let (groups, mut store) = (groups(), TestStore::default());
     let external_labels = Labels::from_pairs([("region", "eu")]).expect("valid");
     let surroundings =
-        Surroundings { external_labels: &external_labels, external_url: "http://prom.example.com" };
-    let sending = Sending { resend_delay_ms: 3000, interval_ms: 2000, surroundings };
+        ServerContext { external_labels: &external_labels, external_url: "http://prom.example.com" };
+    let sending = SendOptions { resend_delay_ms: 3000, interval_ms: 2000, server: surroundings };
     let mut states: Vec<GroupState> = groups.iter().map(GroupState::new).collect();
-    let mut moments = Vec::new();
+    let mut snapshots = Vec::new();
     for (step, seconds) in (-2_i32..=16).map(|step| (step, f64::from(step) * 2.0 + CROSSED_AT)) {
-        let slot = CROSSED_MS + i64::from(step) * 2000;
+        let eval_time = CROSSED_MS + i64::from(step) * 2000;
         match step {
-            ..0 => load(&mut store, slot, 0.0, 0.0),
-            0..6 => load(&mut store, slot, 6.0, 9.0),
-            _ => load(&mut store, slot, 1.0, f64::from_bits(STALE_NAN_BITS)),
+            ..0 => load(&mut store, eval_time, 0.0, 0.0),
+            0..6 => load(&mut store, eval_time, 6.0, 9.0),
+            _ => load(&mut store, eval_time, 1.0, f64::from_bits(STALE_NAN_BITS)),
         }
         let (mut written, mut posted) = (Vec::new(), Vec::new());
         for (group, state) in groups.iter().zip(&mut states) {
-            let (mut next, _, samples) = evaluate_slot(group, state, TimestampMs(slot), &mut store);
-            posted.extend(alerts_to_send(group, &mut next, TimestampMs(slot), &sending));
+            let (mut next, _, samples) = evaluate_group(group, state, TimestampMs(eval_time), &mut store);
+            posted.extend(alerts_to_send(group, &mut next, TimestampMs(eval_time), &sending));
             written.extend(samples);
             *state = next;
         }
-        moments.push(Moment { seconds, states: states.clone(), written, posted: json!(posted) });
+        snapshots.push(Snapshot { seconds, states: states.clone(), written, posted: json!(posted) });
     }
-    moments
+    snapshots
 }
 
 /// The last snapshot at or before a time of the recording.
-fn at(moments: &[Moment], seconds: f64) -> &Moment {
-    moments.iter().rfind(|moment| moment.seconds <= seconds).expect("the run begins before the recording")
+fn at(snapshots: &[Snapshot], seconds: f64) -> &Snapshot {
+    snapshots
+        .iter()
+        .rfind(|snapshot| snapshot.seconds <= seconds)
+        .expect("the run begins before the recording")
 }
 
-fn views<'a>(groups: &'a [Group], moment: &'a Moment) -> Vec<GroupView<'a>> {
-    let view = |(group, state): (&'a Group, &'a GroupState)| GroupView {
+fn views<'a>(groups: &'a [RuleGroup], snapshot: &'a Snapshot) -> Vec<GroupView<'a>> {
+    let view = |(group, state): (&'a RuleGroup, &'a GroupState)| GroupView {
         file: "rules.yml",
         group,
         interval_ms: group.interval_ms.expect("set"),
         state,
         timings: &[],
     };
-    groups.iter().zip(&moment.states).map(view).collect()
+    groups.iter().zip(&snapshot.states).map(view).collect()
 }
 
 /// Sorts lists of alerts, truncates timestamps to milliseconds, and removes machine-dependent values.
@@ -137,13 +140,13 @@ fn comparable(mut value: Value) -> Value {
 }
 
 #[test]
-fn conformance_the_rules_api_answers_alike() {
+fn conformance_rules_api() {
     let recorded = conformance::json("alerting/recorded/rules-api.json");
-    let (groups, moments) = (groups(), run());
+    let (groups, snapshots) = (groups(), run());
     let states = [("inactive", 0.0), ("pending", 3.0), ("firing", 11.0), ("keep_firing_for", 15.0)];
     for (name, seconds) in states {
         let answer =
-            rules_answer(&views(&groups, at(&moments, seconds)), &RulesFilter::default()).expect("valid");
+            rules_response(&views(&groups, at(&snapshots, seconds)), &RulesFilter::default()).expect("valid");
         let expected = comparable(recorded[name]["data"].clone());
         assert_eq!(comparable(json!(answer)), expected, "{name}");
     }
@@ -154,27 +157,31 @@ fn conformance_the_rules_api_answers_alike() {
 }
 
 #[test]
-fn conformance_the_alerts_api_answers_alike() {
+fn conformance_alerts_api() {
     let recorded = conformance::json("alerting/recorded/alerts-api.json");
-    let (groups, moments) = (groups(), run());
-    for moment in recorded.as_array().expect("a list") {
-        let seconds = moment["seconds"].as_f64().expect("a number");
-        let answer = alerts_answer(&views(&groups, at(&moments, seconds)));
-        assert_eq!(comparable(json!(answer)), comparable(moment["response"]["data"].clone()), "{seconds} s");
+    let (groups, snapshots) = (groups(), run());
+    for snapshot in recorded.as_array().expect("a list") {
+        let seconds = snapshot["seconds"].as_f64().expect("a number");
+        let answer = alerts_response(&views(&groups, at(&snapshots, seconds)));
+        assert_eq!(
+            comparable(json!(answer)),
+            comparable(snapshot["response"]["data"].clone()),
+            "{seconds} s"
+        );
     }
     conformance::assert_compared(recorded.as_array().map_or(0, Vec::len), 6);
 }
 
 #[test]
-fn conformance_the_same_series_are_written() {
+fn conformance_written_series() {
     let recorded = conformance::json("alerting/recorded/alert-series.json");
     let mut written: BTreeMap<String, Vec<(String, f64)>> = BTreeMap::new();
-    for moment in run() {
-        for sample in moment.written {
+    for snapshot in run() {
+        for sample in snapshot.written {
             let SampleValue::Float(value) = sample.value else { panic!("no histograms here") };
             if !is_stale_nan(value) {
                 let series = written.entry(sample.labels.to_string()).or_default();
-                series.push((format!("{:.1}", moment.seconds), value));
+                series.push((format!("{:.1}", snapshot.seconds), value));
             }
         }
     }
@@ -194,7 +201,7 @@ fn conformance_the_same_series_are_written() {
 }
 
 #[test]
-fn conformance_the_alertmanager_is_sent_the_same() {
+fn conformance_alerts_sent_to_alertmanager() {
     let recorded = conformance::json("alerting/recorded/alerts-posted.json");
     let mut expected: BTreeMap<String, Vec<Value>> = BTreeMap::new();
     for request in recorded.as_array().expect("a list") {
@@ -204,9 +211,9 @@ fn conformance_the_alertmanager_is_sent_the_same() {
     }
     // The recording ends partway through the requests of its last evaluation.
     expected.pop_last();
-    let sent = run().into_iter().filter(|moment| moment.posted != json!([]));
+    let sent = run().into_iter().filter(|snapshot| snapshot.posted != json!([]));
     let sent: BTreeMap<String, Value> =
-        sent.map(|moment| (format!("{:04.1}", moment.seconds), comparable(moment.posted))).collect();
+        sent.map(|snapshot| (format!("{:04.1}", snapshot.seconds), comparable(snapshot.posted))).collect();
     for (seconds, alerts) in &expected {
         assert_eq!(sent.get(seconds), Some(&comparable(json!(alerts))), "{seconds} s");
     }
@@ -216,12 +223,12 @@ fn conformance_the_alertmanager_is_sent_the_same() {
 }
 
 #[test]
-fn rules_are_filtered_and_paged() {
-    let (groups, moments) = (groups(), run());
-    let views = views(&groups, &moments[3]);
+fn rules_are_filtered_and_paginated() {
+    let (groups, snapshots) = (groups(), run());
+    let views = views(&groups, &snapshots[3]);
     let ask = |parameters: &[(&str, &str)]| {
         let filter = RulesFilter::from_parameters(parameters.iter().copied()).map_err(|e| e.to_string())?;
-        rules_answer(&views, &filter).map_err(|e| e.to_string())
+        rules_response(&views, &filter).map_err(|e| e.to_string())
     };
     let names = |parameters: &[(&str, &str)]| -> Vec<String> {
         let groups = ask(parameters).expect("valid").groups.into_iter();

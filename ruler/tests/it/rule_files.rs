@@ -1,12 +1,12 @@
 //! Tests of rule file parsing, including Prometheus's valid and invalid cases.
 
 use saturn_model::TimestampMs;
-use saturn_promql::promqltest::{Store, parse_metric, parse_series_values};
-use saturn_ruler::rules::{GroupState, Health, Mistake, parse_group, parse_rule_file};
+use saturn_promql::promqltest::{TestStore, parse_metric, parse_series_values};
+use saturn_ruler::rules::{GroupState, RuleFileError, RuleHealth, parse_group, parse_rule_file};
 use saturn_test_support::conformance;
 use serde_json::Value;
 
-use crate::driver::evaluate_slot;
+use crate::driver::evaluate_group;
 
 /// Returns a string field of a case, or an empty string if it is absent.
 fn text<'a>(case: &'a Value, field: &str) -> &'a str {
@@ -15,13 +15,13 @@ fn text<'a>(case: &'a Value, field: &str) -> &'a str {
 
 /// Whether an error is the expected one. Errors from Prometheus's YAML library are compared only by line
 /// number.
-fn is_expected(mistake: &Mistake, expected: &str) -> bool {
+fn is_expected(error: &RuleFileError, expected: &str) -> bool {
     if !expected.starts_with("yaml: ") {
-        return mistake.to_string() == expected;
+        return error.to_string() == expected;
     }
     // A syntax error starts with its line number, on which YAML libraries disagree.
     let is_syntax = expected.starts_with("yaml: line ");
-    is_syntax || expected.contains(&format!("  line {}: ", mistake.at.line))
+    is_syntax || expected.contains(&format!("  line {}: ", error.at.line))
 }
 
 #[test]
@@ -36,7 +36,7 @@ fn conformance_prometheus_cases() {
         let same = mistakes.len() == errors.len()
             && mistakes.iter().zip(&errors).all(|(mistake, error)| is_expected(mistake, error));
         if !same {
-            let found: Vec<String> = mistakes.iter().map(Mistake::to_string).collect();
+            let found: Vec<String> = mistakes.iter().map(RuleFileError::to_string).collect();
             failures.push(format!("{}: got {found:?}, want {errors:?}", text(case, "name")));
         }
     }
@@ -49,7 +49,7 @@ fn conformance_prometheus_evaluation_errors() {
     let cases = conformance::json("alerting/rule-errors.json");
     for case in cases["cases"].as_array().expect("a list") {
         let file = parse_rule_file(text(case, "rules")).expect("the rules load");
-        let mut store = Store::default();
+        let mut store = TestStore::default();
         for series in case["input_series"].as_array().expect("a list") {
             let labels = parse_metric(text(series, "series")).expect("a series");
             for (minute, value) in (0..).zip(parse_series_values(text(series, "values")).expect("values")) {
@@ -57,8 +57,8 @@ fn conformance_prometheus_evaluation_errors() {
             }
         }
         let group = &file.groups[0];
-        let (state, _, _) = evaluate_slot(group, &GroupState::new(group), TimestampMs(0), &mut store);
-        let expected = Health::Failed(text(case, "error").into());
+        let (state, _, _) = evaluate_group(group, &GroupState::new(group), TimestampMs(0), &mut store);
+        let expected = RuleHealth::Failed(text(case, "error").into());
         assert_eq!(state.rules[0].health, expected, "{}", text(case, "name"));
     }
     conformance::assert_compared(cases["cases"].as_array().map_or(0, Vec::len), 8);
@@ -66,14 +66,14 @@ fn conformance_prometheus_evaluation_errors() {
 
 /// All errors of a file are reported at once, each with its position.
 #[test]
-fn every_mistake_has_a_place() {
-    let places = |text: &str| -> Vec<String> {
-        let mistakes = parse_rule_file(text).expect_err("mistakes").into_iter();
-        mistakes.map(|mistake| format!("{} {}", mistake.at, mistake.text)).collect()
+fn every_error_has_a_position() {
+    let positions = |text: &str| -> Vec<String> {
+        let errors = parse_rule_file(text).expect_err("mistakes").into_iter();
+        errors.map(|error| format!("{} {}", error.at, error.text)).collect()
     };
     let form = "groups:\n- name: g\n  intervall: 5m\n  rules:\n  - alert: A\n    expr: up\n    for: 5 minutes\n    xyz: 1\n";
     assert_eq!(
-        places(form),
+        positions(form),
         [
             "3:3 unknown key \"intervall\"; did you mean \"interval\"?",
             "8:5 unknown key \"xyz\"",
@@ -82,7 +82,7 @@ fn every_mistake_has_a_place() {
     );
     let meaning = "groups:\n- name: g\n  rules:\n  - alert: A\n    expr: up ==\n    labels:\n      __name__: x\n  - expr: up\n";
     assert_eq!(
-        places(meaning),
+        positions(meaning),
         [
             "5:11 group \"g\", rule 1, \"A\": could not parse expression: 1:6: parse error: unexpected end of input",
             "7:17 group \"g\", rule 1, \"A\": invalid label name: __name__",
@@ -105,14 +105,14 @@ fn aliases_and_merge_keys() {
 
 /// Nine levels of ten aliases each would expand to a billion nodes.
 #[test]
-fn aliases_cannot_fill_the_memory() {
+fn alias_expansion_is_limited() {
     let mut text = "a0: &a0 [x, x, x, x, x, x, x, x, x, x]\n".to_owned();
     for level in 1..9 {
         let aliases = vec![format!("*a{}", level - 1); 10].join(", ");
         text += &format!("a{level}: &a{level} [{aliases}]\n");
     }
-    let mistakes = parse_rule_file(&text).expect_err("too large");
-    assert!(mistakes.iter().any(|mistake| mistake.text.contains("64 MiB")), "{mistakes:?}");
+    let errors = parse_rule_file(&text).expect_err("too large");
+    assert!(errors.iter().any(|error| error.text.contains("64 MiB")), "{errors:?}");
 }
 
 /// A group in canonical YAML form. The same group recorded from Cortex must serialize to it.
@@ -138,16 +138,16 @@ fn groups_are_written_as_yaml() {
 }
 
 #[test]
-fn conformance_a_group_of_cortex_is_written_as_the_same_yaml() {
+fn conformance_cortex_group_serializes_to_the_same_yaml() {
     let requests = conformance::json("alerting/recorded/ruler-config-api.json");
-    let mut answers = requests.as_array().expect("a list").iter().map(|request| text(request, "response"));
-    let answer = answers.find(|answer| answer.starts_with("name: g1")).expect("the one case");
-    assert_eq!(parse_group(answer).expect("a group").to_yaml(), GROUP_YAML);
+    let mut responses = requests.as_array().expect("a list").iter().map(|request| text(request, "response"));
+    let response = responses.find(|response| response.starts_with("name: g1")).expect("the one case");
+    assert_eq!(parse_group(response).expect("a group").to_yaml(), GROUP_YAML);
 }
 
 /// A serialized group parses back to the same group, whatever its strings contain.
 #[test]
-fn written_groups_read_back() {
+fn groups_round_trip_through_yaml() {
     let text = "name: 'true'\nquery_offset: 10s\nlimit: 5\nlabels: {a: '1', b: '', c: \"x\\ny: z # \\\"'\"}\nrules:\n- alert: '- x'\n  \
                 expr: |\n    up == 0\n      and on() vector(1)\n  for: 1h30m\n  annotations: {summary: '{{ $value }}  ', d: '~', e: 'no'}\n\
                 - record: 1e3\n  expr: 1\n";

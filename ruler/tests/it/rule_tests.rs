@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use saturn_ruler::rules::{Explain, Group, TestReport, parse_rule_file, parse_test_file};
+use saturn_ruler::rules::{Explain, RuleGroup, TestReport, parse_rule_file, parse_test_file};
 use saturn_test_support::conformance;
 
 /// Runs a test file with the rule files in its directory.
@@ -10,19 +10,20 @@ fn run(path: &Path, explain: Explain) -> Vec<TestReport> {
     let read =
         |path: &Path| std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
     let file = parse_test_file(&read(path)).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    let folder = path.parent().expect("a file is in a folder");
-    let files = file.rule_files.iter().map(|name| parse_rule_file(&read(&folder.join(name))).expect("valid"));
-    let groups: Vec<Group> = files.flat_map(|file| file.groups).collect();
+    let directory = path.parent().expect("a file is in a folder");
+    let files =
+        file.rule_files.iter().map(|name| parse_rule_file(&read(&directory.join(name))).expect("valid"));
+    let groups: Vec<RuleGroup> = files.flat_map(|file| file.groups).collect();
     file.run(&groups, explain)
 }
 
 #[test]
 fn conformance_prometheus_rule_tests() {
-    let folder = conformance::path("alerting");
+    let directory = conformance::path("alerting");
     let mut failures = Vec::new();
     let (mut tests, mut checks) = (0, 0);
-    for folder in [folder.join("rule-tests"), folder.join("rule-tests/upstream")] {
-        let entries = std::fs::read_dir(&folder).expect("the folder can be listed");
+    for directory in [directory.join("rule-tests"), directory.join("rule-tests/upstream")] {
+        let entries = std::fs::read_dir(&directory).expect("the folder can be listed");
         for path in entries.map(|entry| entry.expect("readable").path()) {
             let text = std::fs::read_to_string(&path).unwrap_or_default();
             if !text.lines().any(|line| line.starts_with("tests:")) {
@@ -96,7 +97,7 @@ fn an_unexpected_alert_is_explained() {
 }
 
 #[test]
-fn a_broken_test_file_is_refused_with_its_line() {
+fn invalid_test_file_is_rejected_with_its_line() {
     let error = parse_test_file("tests:\n- intervall: 1m\n").expect_err("unknown key");
     assert!(error.contains("intervall") && error.contains("line 2"), "{error}");
     let error = parse_test_file("group_eval_order: [a, b, a]\ntests: []\n").expect_err("twice");

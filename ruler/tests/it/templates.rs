@@ -6,13 +6,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use saturn_model::{Labels, TimestampMs};
-use saturn_ruler::template::{Alert, Data, NotificationTemplates, Pairs, QueriedSample, RuleTemplates};
+use saturn_ruler::template::{
+    LabelPairs, NotificationTemplates, QueriedSample, RuleTemplates, TemplateAlert, TemplateData,
+};
 use saturn_test_support::conformance;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-fn read<T: DeserializeOwned>(folder: &Path, file: &str) -> T {
-    let text = std::fs::read_to_string(folder.join(file)).expect("the file can be read");
+fn read<T: DeserializeOwned>(directory: &Path, file: &str) -> T {
+    let text = std::fs::read_to_string(directory.join(file)).expect("the file can be read");
     serde_json::from_str(&text).expect("the file has the form that its README says")
 }
 
@@ -48,7 +50,7 @@ struct Case {
     external_labels: Option<BTreeMap<String, String>>,
     external_url: Option<String>,
     time_ms: Option<i64>,
-    queries: Option<BTreeMap<String, Vec<Found>>>,
+    queries: Option<BTreeMap<String, Vec<RecordedSample>>>,
     // Fields of notification template cases.
     data: Option<String>,
     #[serde(default)]
@@ -58,7 +60,7 @@ struct Case {
 }
 
 #[derive(Deserialize)]
-struct Found {
+struct RecordedSample {
     labels: BTreeMap<String, String>,
     value: String,
 }
@@ -75,7 +77,7 @@ struct Common {
     external_labels: BTreeMap<String, String>,
     external_url: String,
     time_ms: i64,
-    queries: BTreeMap<String, Vec<Found>>,
+    queries: BTreeMap<String, Vec<RecordedSample>>,
 }
 
 fn labels(pairs: &BTreeMap<String, String>) -> Labels {
@@ -91,8 +93,10 @@ fn expand_rule(case: &Case, common: &Common) -> Result<String, String> {
     let queries = case.queries.as_ref().unwrap_or(&common.queries);
     let query = |expression: &str| {
         let found = queries.get(expression).ok_or_else(|| format!("no such query: {expression}"))?;
-        let sample =
-            |found: &Found| QueriedSample { labels: labels(&found.labels), value: number(&found.value) };
+        let sample = |found: &RecordedSample| QueriedSample {
+            labels: labels(&found.labels),
+            value: number(&found.value),
+        };
         Ok(found.iter().map(sample).collect())
     };
     let templates = RuleTemplates {
@@ -123,9 +127,9 @@ struct NotificationCases {
 #[serde(rename_all = "camelCase")]
 struct Dataset {
     receiver: String,
-    group_labels: Pairs,
+    group_labels: LabelPairs,
     #[serde(default)]
-    route_labels: Pairs,
+    route_labels: LabelPairs,
     #[serde(rename = "externalURL")]
     external_url: String,
     #[serde(default, rename = "notification_reason")]
@@ -138,9 +142,9 @@ struct Dataset {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct SentAlert {
-    labels: Pairs,
+    labels: LabelPairs,
     #[serde(default)]
-    annotations: Pairs,
+    annotations: LabelPairs,
     starts_at: jiff::Timestamp,
     ends_at: Option<jiff::Timestamp>,
     #[serde(rename = "generatorURL")]
@@ -148,23 +152,23 @@ struct SentAlert {
 }
 
 impl Dataset {
-    fn data(&self) -> Data {
+    fn data(&self) -> TemplateData {
         let time = |time: jiff::Timestamp| TimestampMs(time.as_millisecond());
-        let alert = |alert: &SentAlert| Alert {
+        let alert = |alert: &SentAlert| TemplateAlert {
             labels: alert.labels.clone(),
             annotations: alert.annotations.clone(),
             starts_at: time(alert.starts_at),
             resolved_at: alert.ends_at.map(time),
             generator_url: alert.generator_url.clone(),
         };
-        Data {
+        TemplateData {
             receiver: self.receiver.clone(),
             alerts: self.alerts.iter().map(alert).collect(),
             notification_reason: self.reason.clone(),
             group_labels: self.group_labels.clone(),
             route_labels: self.route_labels.clone(),
             external_url: self.external_url.clone(),
-            ..Data::default()
+            ..TemplateData::default()
         }
     }
 }
@@ -197,8 +201,8 @@ fn own_cases() {
     compare_notifications(Path::new("testdata"), "templates.json");
 }
 
-fn compare_notifications(folder: &Path, name: &str) -> usize {
-    let file: NotificationCases = read(folder, name);
+fn compare_notifications(directory: &Path, name: &str) -> usize {
+    let file: NotificationCases = read(directory, name);
     for (name, dataset) in &file.datasets {
         let built = serde_json::to_value(dataset.data()).expect("data has a JSON");
         assert_eq!(built, dataset.built_data, "{name}");

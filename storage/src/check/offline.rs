@@ -13,16 +13,16 @@ use std::path::{Path, PathBuf};
 use rustix::fs::FlockOperation;
 use saturn_model::{Labels, Matcher, ShardId, TenantId};
 
-use crate::check::{self, CheckReport, Damage, Watch};
+use crate::check::{self, CheckObserver, CheckReport, Corruption};
 use crate::error::StorageError;
-use crate::rocks::{Blocks, ChunkInfo, Meta, Rocks, TableBytes};
-use crate::segments::kept::Kind;
-use crate::segments::keys::{FORMAT_VERSION, INDEX_SERIES, KeptSegment, SegmentKey, SeriesKey, SeriesRow};
-use crate::wal::{self, AppendRecord, Replayed, Sink};
+use crate::rocks::{CacheHint, ChunkInfo, Meta, Rocks, TableBytes};
+use crate::segments::kept::Tier;
+use crate::segments::keys::{FORMAT_VERSION, INDEX_SERIES, SegmentKey, SeriesKey, SeriesRow, TierSegment};
+use crate::wal::{self, AppendRecord, ReplayResult, ReplaySink};
 
 /// Read-only handle to a data directory that no node has open.
 #[derive(Debug)]
-pub struct Offline {
+pub struct OfflineInspector {
     dir: PathBuf,
     rocks: Rocks,
     meta: Meta,
@@ -110,7 +110,7 @@ pub struct SeriesInfo {
 
 /// Summary of one append record in the WAL.
 #[derive(Clone, Debug, PartialEq)]
-pub struct LogRecord {
+pub struct WalRecordInfo {
     /// The shard.
     pub shard: ShardId,
     /// The tenant that owns the samples.
@@ -127,7 +127,7 @@ pub struct LogRecord {
     pub range_ms: Option<(i64, i64)>,
 }
 
-impl LogRecord {
+impl WalRecordInfo {
     fn of(record: &AppendRecord, bytes: usize) -> Self {
         let times = || record.timestamps.iter().chain(&record.histogram_timestamps).copied();
         Self {
@@ -143,16 +143,16 @@ impl LogRecord {
 }
 
 /// Replay sink that passes a summary of each WAL record to a function.
-struct Each<F>(F);
+struct CallbackSink<F>(F);
 
-impl<F: FnMut(LogRecord)> Sink for Each<F> {
+impl<F: FnMut(WalRecordInfo)> ReplaySink for CallbackSink<F> {
     fn record(&mut self, record: AppendRecord, bytes: usize) -> Result<(), String> {
-        (self.0)(LogRecord::of(&record, bytes));
+        (self.0)(WalRecordInfo::of(&record, bytes));
         Ok(())
     }
 }
 
-impl Offline {
+impl OfflineInspector {
     /// Opens `dir`, which is a node's data directory or its `storage` subdirectory.
     ///
     /// # Errors
@@ -191,14 +191,14 @@ impl Offline {
         let TableBytes { data, index, meta } = self.rocks.table_bytes()?;
         (stats.data_bytes, stats.index_bytes, stats.meta_bytes) = (data, index, meta);
         for file in self.rocks.data_files()? {
-            let is_its = |kept: &&KeptSegment| {
-                let key = kept.segment.key;
+            let belongs = |downsampled: &&TierSegment| {
+                let key = downsampled.segment.key;
                 (key.window, key.segment) == file.segment
             };
-            match self.meta.kept.iter().find(is_its).map(|kept| kept.kind) {
-                Some(Kind::FiveMinutes) => stats.five_minutes_bytes += file.bytes,
-                Some(Kind::HalfHours) => stats.half_hours_bytes += file.bytes,
-                Some(Kind::QuarterDays) => stats.quarter_days_bytes += file.bytes,
+            match self.meta.tier_data.iter().find(belongs).map(|downsampled| downsampled.tier) {
+                Some(Tier::FiveMinutes) => stats.five_minutes_bytes += file.bytes,
+                Some(Tier::ThirtyMinutes) => stats.half_hours_bytes += file.bytes,
+                Some(Tier::SixHours) => stats.quarter_days_bytes += file.bytes,
                 None => {}
             }
         }
@@ -209,7 +209,7 @@ impl Offline {
         let listed = wal::list_log_files(&wal_dir).map_err(|e| StorageError::io("list", &wal_dir, e))?;
         stats.wal_segments = listed.len() as u64;
         // Errors are ignored here, because `verify` reports WAL corruption.
-        let _ = self.log_records(|record| {
+        let _ = self.wal_records(|record| {
             stats.wal_records += 1;
             stats.wal_samples += record.samples;
             stats.wal_new_series += record.new_series;
@@ -252,15 +252,15 @@ impl Offline {
             Some(())
         })?;
         for (key, series) in &mut found {
-            let is_its = |segment: &&crate::segments::keys::Segment| {
-                segment.key.shard == series.shard && !segment.is_thinned
+            let belongs = |segment: &&crate::segments::keys::Segment| {
+                segment.key.shard == series.shard && !segment.is_downsampled
             };
-            let own = self.meta.segments.iter().filter(is_its);
+            let own = self.meta.segments.iter().filter(belongs);
             for segment in own.filter(|segment| segment.ordinals.contains(series.ordinal)) {
                 let mut chunks = Vec::new();
-                let mut reader = self.rocks.segment_reader(segment, Blocks::ReadOnce);
+                let mut reader = self.rocks.segment_reader(segment, CacheHint::ReadOnce);
                 let read = reader.describe(key, |chunk| chunks.push(chunk));
-                let chunks = read.map(|()| chunks).map_err(|error| check::text_of(&error));
+                let chunks = read.map(|()| chunks).map_err(|error| check::format_error(&error));
                 series.segments.push((SegmentInfo::of(segment), chunks));
             }
         }
@@ -271,8 +271,8 @@ impl Offline {
     ///
     /// # Errors
     /// `Corrupt` at the position where a startup would fail; the records before it were passed.
-    pub fn log_records(&self, each: impl FnMut(LogRecord)) -> Result<(), StorageError> {
-        wal::inspect(&self.dir.join("wal"), self.meta.replay_from, &mut Each(each)).map(|_| ())
+    pub fn wal_records(&self, each: impl FnMut(WalRecordInfo)) -> Result<(), StorageError> {
+        wal::inspect(&self.dir.join("wal"), self.meta.replay_from, &mut CallbackSink(each)).map(|_| ())
     }
 
     /// Reads everything in `dir` and reports any corruption. See [`OfflineInspector::open`] for `dir`.
@@ -285,15 +285,15 @@ impl Offline {
         let _lock = lock(&dir)?;
         let mut report = CheckReport::default();
         let rocks_dir = dir.join("rocks");
-        let checked =
-            Rocks::open_read_only(&rocks_dir).and_then(|rocks| check::check(&rocks, &Unhurried, &mut report));
-        let meta = checked.or_else(|error| note(&dir, error, &mut report).map(|()| None))?;
+        let checked = Rocks::open_read_only(&rocks_dir)
+            .and_then(|rocks| check::check(&rocks, &Unthrottled, &mut report));
+        let meta = checked.or_else(|error| report_corruption(&dir, error, &mut report).map(|()| None))?;
         // Without `meta`, the start of the WAL is unknown, but the existing files can still be read.
         let replay_from = match meta {
             Some(meta) => meta.replay_from,
             None => wal::list_log_files(&dir.join("wal")).unwrap_or_default().first().copied(),
         };
-        verify_log(&dir, replay_from, &mut report)?;
+        verify_wal(&dir, replay_from, &mut report)?;
         Ok(report)
     }
 }
@@ -313,10 +313,10 @@ impl SegmentInfo {
 }
 
 /// Observer for offline checks: it never throttles, and all segments stay live.
-struct Unhurried;
+struct Unthrottled;
 
-impl Watch for Unhurried {
-    fn read(&self, _bytes: u64) -> std::ops::ControlFlow<()> {
+impl CheckObserver for Unthrottled {
+    fn on_read(&self, _bytes: u64) -> std::ops::ControlFlow<()> {
         std::ops::ControlFlow::Continue(())
     }
 
@@ -325,33 +325,37 @@ impl Watch for Unhurried {
     }
 }
 
-fn verify_log(dir: &Path, replay_from: Option<u64>, report: &mut CheckReport) -> Result<(), StorageError> {
+fn verify_wal(dir: &Path, replay_from: Option<u64>, report: &mut CheckReport) -> Result<(), StorageError> {
     let (wal_dir, mut rows, mut bytes) = (dir.join("wal"), 0, 0);
     let read = wal::inspect(
         &wal_dir,
         replay_from,
-        &mut Each(|record: LogRecord| {
+        &mut CallbackSink(|record: WalRecordInfo| {
             rows += 1;
             bytes += record.bytes;
         }),
     );
     report.rows += rows;
     report.bytes += bytes;
-    let checked = read.and_then(|replayed: Replayed| {
+    let checked = read.and_then(|replayed: ReplayResult| {
         let from = replay_from.unwrap_or(wal::FIRST_LOG_FILE);
         wal::check_position(&dir.join("position"), &wal_dir, from, &replayed)
     });
-    checked.or_else(|error| note(dir, error, report))
+    checked.or_else(|error| report_corruption(dir, error, report))
 }
 
 /// Adds a corruption error to the report, and returns any other error.
-pub(crate) fn note(dir: &Path, error: StorageError, report: &mut CheckReport) -> Result<(), StorageError> {
+pub(crate) fn report_corruption(
+    dir: &Path,
+    error: StorageError,
+    report: &mut CheckReport,
+) -> Result<(), StorageError> {
     let StorageError::Corrupt { path, offset, reason } = error else {
         return Err(error);
     };
     let path = path.strip_prefix(dir).unwrap_or(&path);
-    let what = if offset > 0 { format!("byte {offset}: {reason}") } else { reason };
-    report.add(Damage { file: path.display().to_string(), what, ..Damage::default() });
+    let description = if offset > 0 { format!("byte {offset}: {reason}") } else { reason };
+    report.add(Corruption { file: path.display().to_string(), description, ..Corruption::default() });
     Ok(())
 }
 

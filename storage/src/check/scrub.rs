@@ -13,40 +13,40 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::check::offline;
-use crate::check::{self, CheckReport, Watch};
+use crate::check::{self, CheckObserver, CheckReport};
 use crate::engine::metrics::gauge;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::rocks::Rocks;
 use crate::segments::keys::SegmentKey;
 use crate::segments::{live, merge};
-use crate::wal::{self, AppendRecord, Sink};
+use crate::wal::{self, AppendRecord, ReplaySink};
 
 /// Maximum number of passes over the data if their results differ.
 const ATTEMPTS: u32 = 5;
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// Shortest wait for the rate limit; shorter waits are skipped.
-const LEAST_WAIT: Duration = Duration::from_millis(5);
+const WAIT_MIN: Duration = Duration::from_millis(5);
 /// Maximum number of corruptions that are logged individually.
 const LOGGED_MAX: usize = 20;
 
 /// The scrub's observer: limits the read rate, stops when the engine closes, and looks up which segments are
 /// live.
-struct Pace<'a> {
+struct ScrubThrottle<'a> {
     store: &'a Store,
     started: Instant,
     bytes: AtomicU64,
 }
 
-impl Watch for Pace<'_> {
-    fn read(&self, bytes: u64) -> ControlFlow<()> {
+impl CheckObserver for ScrubThrottle<'_> {
+    fn on_read(&self, bytes: u64) -> ControlFlow<()> {
         let bytes = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         let due = match self.store.options.scrub_bytes_per_second {
             Some(rate) => Duration::from_millis(bytes.saturating_mul(1000) / rate.get()),
             None => Duration::ZERO,
         };
         let ahead = due.saturating_sub(self.started.elapsed());
-        let wait = if ahead < LEAST_WAIT { Duration::ZERO } else { ahead };
+        let wait = if ahead < WAIT_MIN { Duration::ZERO } else { ahead };
         match self.store.maintenance_stop.wait(wait) {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
@@ -54,14 +54,15 @@ impl Watch for Pace<'_> {
     }
 
     fn is_live(&self, segment: SegmentKey) -> bool {
-        let shard = self.store.known_shard(segment.shard);
+        let shard = self.store.existing_shard(segment.shard);
         shard.is_some_and(|shard| {
-            let kept = shard.kept_segments().iter().any(|live| live.segment.key == segment);
-            kept || shard
-                .segments_and_tombstones()
-                .0
-                .iter()
-                .any(|live| live.key == segment && !live.is_thinned)
+            let downsampled = shard.tier_segments().iter().any(|live| live.segment.key == segment);
+            downsampled
+                || shard
+                    .segments_and_tombstones()
+                    .0
+                    .iter()
+                    .any(|live| live.key == segment && !live.is_downsampled)
         })
     }
 }
@@ -91,37 +92,37 @@ pub(crate) fn run_guarded(store: &Store) {
 /// See `Engine::scrub`.
 pub(crate) fn scrub(store: &Store) -> Result<CheckReport, StorageError> {
     let _one_at_a_time = store.scrubbing.lock();
-    let pace = Pace { store, started: Instant::now(), bytes: AtomicU64::new(0) };
+    let throttle = ScrubThrottle { store, started: Instant::now(), bytes: AtomicU64::new(0) };
     let dir = store.options.dir.join("rocks");
-    let report = read_everything(&dir, &pace)?;
+    let report = read_everything(&dir, &throttle)?;
     let metrics = &store.metrics;
     metrics.scrub_runs.inc();
     metrics.scrub_bytes.inc_by(report.bytes);
-    metrics.scrub_damage.set(gauge(report.damage.len() as u64 + report.more_damage));
-    for damage in &report.damage {
+    metrics.scrub_corruptions.set(gauge(report.corruptions.len() as u64 + report.unlisted_corruptions));
+    for damage in &report.corruptions {
         let (Some(shard), Some(number), Some((first_ms, _))) =
             (damage.shard, damage.segment, damage.range_ms)
         else {
             continue;
         };
         // Downsampled data can be rebuilt from the raw samples.
-        if !live::forget_kept(store, shard, number)? {
-            merge::leave_alone(store, shard, first_ms);
+        if !live::drop_corrupt_tier_segments(store, shard, number)? {
+            merge::quarantine_around(store, shard, first_ms);
         }
     }
-    if report.damage.iter().any(|damage| damage.file.starts_with("wal/")) {
+    if report.corruptions.iter().any(|damage| damage.file.starts_with("wal/")) {
         // The head holds everything that is in the WAL, so after a flush the WAL starts past the corruption.
         store.flush_signal.request();
     }
-    for damage in report.damage.iter().take(LOGGED_MAX) {
+    for damage in report.corruptions.iter().take(LOGGED_MAX) {
         tracing::error!(%damage, "stored data is damaged; repair it from another replica");
     }
     tracing::info!(
         segments = report.segments,
         samples = report.samples,
         bytes = report.bytes,
-        damage = report.damage.len() as u64 + report.more_damage,
-        seconds = pace.started.elapsed().as_secs_f64(),
+        damage = report.corruptions.len() as u64 + report.unlisted_corruptions,
+        seconds = throttle.started.elapsed().as_secs_f64(),
         "scrub done"
     );
     Ok(report)
@@ -129,79 +130,87 @@ pub(crate) fn scrub(store: &Store) -> Result<CheckReport, StorageError> {
 
 /// Reads all data until a pass is clean or two consecutive passes agree. RocksDB replaces index files and its
 /// own WAL during a pass, which can look like corruption.
-fn read_everything(dir: &Path, pace: &Pace<'_>) -> Result<CheckReport, StorageError> {
+fn read_everything(dir: &Path, throttle: &ScrubThrottle<'_>) -> Result<CheckReport, StorageError> {
     let mut before: Option<CheckReport> = None;
     for attempt in 1.. {
         let mut report = CheckReport::default();
         let opened = {
             // The view must contain all segments that its rows list as live, so no commit may happen while it
             // is opened.
-            let _no_commit = pace.store.next_segment.lock();
+            let _no_commit = throttle.store.next_segment.lock();
             Rocks::open_read_only(dir)
         };
-        let checked = opened.and_then(|rocks| check::check(&rocks, pace, &mut report));
+        let checked = opened.and_then(|rocks| check::check(&rocks, throttle, &mut report));
         let checked = checked.and_then(|meta| match meta {
-            Some(meta) => read_log(pace, meta.replay_from, &mut report),
+            Some(meta) => read_wal(throttle, meta.replay_from, &mut report),
             None => Ok(()),
         });
         match checked {
             Ok(()) => {}
             Err(error @ StorageError::Corrupt { .. }) => {
-                let what = check::text_of(&error);
-                report.add(check::Damage { file: "rocks".to_owned(), what, ..check::Damage::default() });
+                let description = check::format_error(&error);
+                report.add(check::Corruption {
+                    file: "rocks".to_owned(),
+                    description,
+                    ..check::Corruption::default()
+                });
             }
             Err(StorageError::Closed) => return Err(StorageError::Closed),
             Err(error) if attempt == ATTEMPTS => return Err(error),
             Err(_) => {
                 before = None;
-                pause(pace)?;
+                pause(throttle)?;
                 continue;
             }
         }
-        let is_confirmed = before.is_some_and(|before| before.damage == report.damage);
+        let is_confirmed = before.is_some_and(|before| before.corruptions == report.corruptions);
         if report.is_clean() || is_confirmed || attempt == ATTEMPTS {
             return Ok(report);
         }
         before = Some(report);
-        pause(pace)?;
+        pause(throttle)?;
     }
     unreachable!("the last attempt returns")
 }
 
 /// Reads the WAL that a startup would replay. Records that are being written look like a torn tail after a
 /// power cut, and are ignored. If a flush removes files meanwhile, another pass follows.
-fn read_log(pace: &Pace<'_>, replay_from: Option<u64>, report: &mut CheckReport) -> Result<(), StorageError> {
-    let dir = &pace.store.options.dir;
-    let mut records = Records { pace, read: 0, bytes: 0, closed: false };
+fn read_wal(
+    throttle: &ScrubThrottle<'_>,
+    replay_from: Option<u64>,
+    report: &mut CheckReport,
+) -> Result<(), StorageError> {
+    let dir = &throttle.store.options.dir;
+    let mut records = CountingSink { throttle, read: 0, bytes: 0, closed: false };
     let read = wal::inspect(&dir.join("wal"), replay_from, &mut records);
     report.rows += records.read;
     report.bytes += records.bytes;
     match read {
         _ if records.closed => Err(StorageError::Closed),
         Ok(_) => Ok(()),
-        Err(error) => offline::note(dir, error, report),
+        Err(error) => offline::report_corruption(dir, error, report),
     }
 }
 
 /// Replay sink that counts the WAL records.
-struct Records<'a> {
-    pace: &'a Pace<'a>,
+struct CountingSink<'a> {
+    throttle: &'a ScrubThrottle<'a>,
     read: u64,
     bytes: u64,
     closed: bool,
 }
 
-impl Sink for Records<'_> {
+impl ReplaySink for CountingSink<'_> {
     fn record(&mut self, _record: AppendRecord, bytes: usize) -> Result<(), String> {
         self.read += 1;
         self.bytes += bytes as u64;
-        self.closed = self.pace.read(bytes as u64).is_break();
+        self.closed = self.throttle.on_read(bytes as u64).is_break();
         if self.closed { Err("the engine is closed".into()) } else { Ok(()) }
     }
 }
 
-fn pause(pace: &Pace<'_>) -> Result<(), StorageError> {
-    match pace.store.maintenance_stop.wait(RETRY_AFTER) {
+fn pause(throttle: &ScrubThrottle<'_>) -> Result<(), StorageError> {
+    match throttle.store.maintenance_stop.wait(RETRY_AFTER) {
         true => Err(StorageError::Closed),
         false => Ok(()),
     }

@@ -193,7 +193,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn several_rice_codes_are_as_one_by_one(
+        fn batch_rice_decoding_equals_single_decoding(
             numbers in proptest::collection::vec(prop_oneof![8 => 0..200_usize, 1 => 0..5000_usize], 0..60),
             rest in 0..8_u32,
             cut in 0..400_usize,
@@ -218,7 +218,7 @@ mod tests {
         }
 
         #[test]
-        fn bits_survive(items in proptest::collection::vec((any::<u64>(), 0..=64_u32, 0..200_usize), 0..100)) {
+        fn bits_round_trip(items in proptest::collection::vec((any::<u64>(), 0..=64_u32, 0..200_usize), 0..100)) {
             let mut out = Vec::new();
             let mut writer = BitWriter::new(&mut out);
             for (value, width, ones) in &items {

@@ -10,7 +10,7 @@
 use saturn_model::varint::zigzag;
 
 use super::bitio::bit_length;
-use super::simd::Finish;
+use super::simd::FloatConversion;
 
 /// The largest exponent tried.
 pub(super) const EXPONENT_MAX: u8 = 15;
@@ -30,13 +30,13 @@ const NEAR_SAMPLE: usize = 8;
 
 /// Converts an integral value below 2^63 to an integer. The result is meaningless for other values.
 #[expect(clippy::cast_possible_truncation, reason = "whole and below 2^63, or the result is checked")]
-fn whole(value: f64) -> i64 {
+fn to_integer(value: f64) -> i64 {
     value as i64
 }
 
 /// Converts an integer to the nearest double.
 #[expect(clippy::cast_precision_loss, reason = "numbers from 2^53 on were checked to be exact")]
-pub(super) fn real(number: i64) -> f64 {
+pub(super) fn to_float(number: i64) -> f64 {
     number as f64
 }
 
@@ -46,13 +46,13 @@ pub(super) fn ordered(bits: i64) -> i64 {
 }
 
 /// The rank of a value in the order of all doubles.
-pub(super) fn place(value: f64) -> i64 {
+pub(super) fn rank(value: f64) -> i64 {
     ordered(value.to_bits().cast_signed())
 }
 
 /// The value with this rank; the inverse of [`rank`].
-pub(super) fn value_at(place: i64) -> f64 {
-    f64::from_bits(ordered(place).cast_unsigned())
+pub(super) fn value_at(rank: i64) -> f64 {
+    f64::from_bits(ordered(rank).cast_unsigned())
 }
 
 /// The scaling that converts integers to values.
@@ -68,17 +68,17 @@ impl Scale {
     /// The value of `number`.
     pub(super) fn value(self, number: i64) -> f64 {
         match self {
-            Self::Divide(exponent) => real(number) / POWERS[usize::from(exponent)],
-            Self::Multiply(exponent) => real(number) * FRACTIONS[usize::from(exponent)],
+            Self::Divide(exponent) => to_float(number) / POWERS[usize::from(exponent)],
+            Self::Multiply(exponent) => to_float(number) * FRACTIONS[usize::from(exponent)],
         }
     }
 
     /// The equivalent conversion for the decoder.
-    pub(super) fn finish(self) -> Finish {
+    pub(super) fn conversion(self) -> FloatConversion {
         match self {
-            Self::Divide(0) => Finish::Whole,
-            Self::Divide(exponent) => Finish::Divide(POWERS[usize::from(exponent)]),
-            Self::Multiply(exponent) => Finish::Multiply(FRACTIONS[usize::from(exponent)]),
+            Self::Divide(0) => FloatConversion::Whole,
+            Self::Divide(exponent) => FloatConversion::Divide(POWERS[usize::from(exponent)]),
+            Self::Multiply(exponent) => FloatConversion::Multiply(FRACTIONS[usize::from(exponent)]),
         }
     }
 
@@ -86,7 +86,7 @@ impl Scale {
     pub(super) fn near(self, value: f64) -> Option<i64> {
         let (Self::Divide(exponent) | Self::Multiply(exponent)) = self;
         let scaled = (value * POWERS[usize::from(exponent)]).round_ties_even();
-        (scaled.abs() < EXACT_LIMIT).then(|| whole(scaled))
+        (scaled.abs() < EXACT_LIMIT).then(|| to_integer(scaled))
     }
 }
 
@@ -97,12 +97,12 @@ pub(super) fn decimal(value: f64, exponent: u8) -> Option<i64> {
     if exponent == 0 {
         // The division would change nothing, but would take most of the time.
         let fits = value.abs() < WHOLE_LIMIT && value.round_ties_even() == value;
-        return (fits && !negative_zero).then(|| whole(value));
+        return (fits && !negative_zero).then(|| to_integer(value));
     }
     let power = POWERS[usize::from(exponent)];
     let scaled = (value * power).round_ties_even();
     let fits = scaled.abs() < EXACT_LIMIT && (scaled / power).to_bits() == value.to_bits();
-    (fits && !negative_zero).then(|| whole(scaled))
+    (fits && !negative_zero).then(|| to_integer(scaled))
 }
 
 /// The smallest exponent from `least` on with which `value` is decimal.
@@ -217,7 +217,7 @@ fn near_cost(values: &[f64], scale: Scale) -> Option<u64> {
         let (Some(before), Some(number)) = (scale.near(values[at]), scale.near(values[at + 1])) else {
             continue;
         };
-        let residual = place(values[at + 1]).wrapping_sub(place(scale.value(number)));
+        let residual = rank(values[at + 1]).wrapping_sub(rank(scale.value(number)));
         cost += u64::from(bit_length(zigzag(number - before)) + bit_length(zigzag(residual)));
         fitting += 1;
     }
@@ -245,7 +245,7 @@ pub(super) fn near_decimals(
         last = number.unwrap_or(last);
         numbers.push(last);
         if number.is_some() {
-            residuals.push(place(*value).wrapping_sub(place(scale.value(last))));
+            residuals.push(rank(*value).wrapping_sub(rank(scale.value(last))));
         } else {
             patches.push(index);
             residuals.push(0);
@@ -261,15 +261,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn places_are_ordered(a in any::<f64>(), b in any::<f64>()) {
-            prop_assert_eq!(value_at(place(a)).to_bits(), a.to_bits());
+        fn ranks_preserve_order(a in any::<f64>(), b in any::<f64>()) {
+            prop_assert_eq!(value_at(rank(a)).to_bits(), a.to_bits());
             if a < b {
-                prop_assert!(place(a) < place(b));
+                prop_assert!(rank(a) < rank(b));
             }
         }
 
         #[test]
-        fn decimals_come_back(number in -9_007_199_254_740_991_i64..=9_007_199_254_740_991, exponent in 0_u8..=15) {
+        fn decimals_round_trip(number in -9_007_199_254_740_991_i64..=9_007_199_254_740_991, exponent in 0_u8..=15) {
             let value = Scale::Divide(exponent).value(number);
             if let Some(found) = decimal(value, exponent) {
                 prop_assert_eq!(Scale::Divide(exponent).value(found).to_bits(), value.to_bits());
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn zero_with_a_sign_is_not_decimal() {
+    fn negative_zero_is_not_decimal() {
         assert_eq!(decimal(-0.0, 0), None);
         assert_eq!(decimal(0.0, 0), Some(0));
         assert_eq!(decimal(0.1 + 0.2, 15), None);

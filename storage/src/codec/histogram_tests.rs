@@ -123,7 +123,7 @@ fn any_histograms() -> impl Strategy<Value = Vec<Arc<Histogram>>> {
 
 proptest! {
     #[test]
-    fn histograms_survive(histograms in any_histograms()) {
+    fn histograms_round_trip(histograms in any_histograms()) {
         let chunk = encode(&histograms);
         prop_assert!(is_histograms(&chunk));
         let back = decode(&chunk).expect("own chunk");
@@ -132,7 +132,7 @@ proptest! {
     }
 
     #[test]
-    fn damage_is_refused_or_read(
+    fn corrupt_chunks_are_rejected_or_decoded(
         histograms in any_histograms(), at in any::<prop::sample::Index>(), with in any::<u8>(),
     ) {
         let mut chunk = encode(&histograms);
@@ -145,7 +145,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_never_panics(mut noise in proptest::collection::vec(any::<u8>(), 1..120)) {
+    fn random_bytes_never_panic(mut noise in proptest::collection::vec(any::<u8>(), 1..120)) {
         noise[0] = FORMAT_VERSION << VERSION_SHIFT | CLASS;
         let _ = decode(&noise);
     }

@@ -47,7 +47,7 @@ const NUMBERS_MAX: usize = 1 << 20;
 
 const CLASS: u8 = 6;
 const CLASS_MASK: u8 = 7;
-const COUNTS_LEFT_OUT: u8 = 0x08;
+const COUNTS_OMITTED: u8 = 0x08;
 const STALE: u8 = 0x10;
 
 /// The fields of a histogram other than its counts and its sum.
@@ -154,14 +154,14 @@ fn read_spans(reader: &mut Reader<'_>) -> Option<Vec<Span>> {
 
 /// Maps the buckets of a chunk's distinct layouts to columns.
 #[derive(Debug, Default)]
-struct Columns {
+struct BucketColumns {
     /// For each layout, the column of each of its buckets, in bucket order.
     of_layout: Vec<Vec<usize>>,
     /// Number of columns.
     len: usize,
 }
 
-impl Columns {
+impl BucketColumns {
     fn of(layouts: &[Layout]) -> Self {
         let mut columns: BTreeMap<Bucket, usize> = BTreeMap::new();
         for layout in layouts {
@@ -227,7 +227,7 @@ pub(crate) fn encode_histograms(
         histograms.iter().all(|h| !h.count.is_nan() && sum_of_buckets(h).to_bits() == h.count.to_bits());
     let stale = histograms.iter().any(|histogram| histogram.is_stale());
     let flag = |set: bool, bit: u8| if set { bit } else { 0 };
-    out.push(FORMAT_VERSION << VERSION_SHIFT | CLASS | flag(adds_up, COUNTS_LEFT_OUT) | flag(stale, STALE));
+    out.push(FORMAT_VERSION << VERSION_SHIFT | CLASS | flag(adds_up, COUNTS_OMITTED) | flag(stale, STALE));
     put_varint(out, count as u64);
     put_varint(out, layouts.len() as u64);
     layouts.iter().for_each(|layout| layout.put(out));
@@ -249,7 +249,7 @@ pub(crate) fn encode_histograms(
     }
     put_column(&column(|histogram| histogram.zero_count));
     put_column(&column(|histogram| histogram.sum));
-    let columns = Columns::of(&layouts);
+    let columns = BucketColumns::of(&layouts);
     let mut buckets = vec![Vec::new(); columns.len];
     for (histogram, layout) in histograms.iter().zip(&layout_of) {
         let counts = histogram.positive.counts().iter().chain(histogram.negative.counts());
@@ -268,7 +268,7 @@ pub(crate) fn decode_histograms(
 ) -> Option<()> {
     let mut reader = Reader::new(chunk);
     let kind = reader.u8()?;
-    if kind & !(COUNTS_LEFT_OUT | STALE) != FORMAT_VERSION << VERSION_SHIFT | CLASS {
+    if kind & !(COUNTS_OMITTED | STALE) != FORMAT_VERSION << VERSION_SHIFT | CLASS {
         return None;
     }
     let count = usize::try_from(reader.varint()?).ok().filter(|n| (1..=HISTOGRAMS_MAX).contains(n))?;
@@ -289,13 +289,13 @@ pub(crate) fn decode_histograms(
     if sizes[..count - 1].iter().sum::<usize>() >= NUMBERS_MAX {
         return None;
     }
-    let counts = match kind & COUNTS_LEFT_OUT {
+    let counts = match kind & COUNTS_OMITTED {
         0 => Some(read_column(&mut reader, count, scratch)?),
         _ => None,
     };
     let zero_counts = read_column(&mut reader, count, scratch)?;
     let sums = read_column(&mut reader, count, scratch)?;
-    let columns = Columns::of(&layouts);
+    let columns = BucketColumns::of(&layouts);
     let mut lens = vec![0; columns.len];
     for layout in &layout_of {
         columns.of_layout[*layout].iter().for_each(|column| lens[*column] += 1);

@@ -33,15 +33,15 @@ use saturn_model::varint::{unzigzag, zigzag};
 use saturn_model::{STALE_NAN_BITS, is_stale_nan};
 
 use super::bitio::bit_length;
-use super::decimal::{self, Scale, place, value_at};
+use super::decimal::{self, Scale, rank, value_at};
 
 /// Maximum number of samples in a head chunk.
-pub(crate) const HOT_SAMPLES_MAX: u16 = 240;
+pub(crate) const HEAD_CHUNK_SAMPLES_MAX: u16 = 240;
 /// Maximum size of a head chunk's buffer. Only values with random bits need this much.
-pub(crate) const HOT_BYTES_MAX: usize = 1024;
+pub(crate) const HEAD_CHUNK_BYTES_MAX: usize = 1024;
 
 /// The initial size of the buffer.
-const SLOT_MIN: usize = 32;
+const BUFFER_MIN: usize = 32;
 
 const RUN: u8 = 0x80;
 const RUN_END: u8 = 0xbf;
@@ -74,8 +74,8 @@ const EXPONENT_MAX: u8 = 12;
 
 /// A compressed run of ascending timestamps with values. It takes 64 bytes plus its buffer.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HotRun {
-    slot: Box<[u8]>,
+pub(crate) struct HeadChunk {
+    buffer: Box<[u8]>,
     /// The grid point of the last timestamp.
     grid: i64,
     /// The last value.
@@ -143,14 +143,14 @@ impl Operation {
 
 /// The value encoder's state after a sample. It is computed before the buffer has space for the sample.
 #[derive(Clone, Copy, Debug)]
-struct NextNumber {
+struct ValueState {
     number: i64,
     slope: i64,
     exponent: u8,
     flags: u8,
 }
 
-impl HotRun {
+impl HeadChunk {
     /// Number of samples.
     pub(crate) fn len(&self) -> usize {
         usize::from(self.count)
@@ -158,7 +158,7 @@ impl HotRun {
 
     /// Allocated size of the buffer in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.slot.len()
+        self.buffer.len()
     }
 
     /// Used bytes of the buffer.
@@ -176,7 +176,7 @@ impl HotRun {
         if self.count == 0 {
             return None;
         }
-        let mut first = self.slot.last_chunk().copied().unwrap_or_default();
+        let mut first = self.buffer.last_chunk().copied().unwrap_or_default();
         first.reverse();
         Some((i64::from_le_bytes(first), self.last_timestamp()))
     }
@@ -188,10 +188,10 @@ impl HotRun {
     /// Appends a sample. Returns `false` and changes nothing if the sample is not newer than the last one, or
     /// the chunk is full.
     pub(crate) fn append(&mut self, timestamp: i64, value: f64) -> bool {
-        if self.count >= HOT_SAMPLES_MAX {
+        if self.count >= HEAD_CHUNK_SAMPLES_MAX {
             return false;
         }
-        if self.repeats(timestamp, value) {
+        if self.try_repeat(timestamp, value) {
             return true;
         }
         let mut time = Operation::default();
@@ -200,14 +200,14 @@ impl HotRun {
         };
         let mut number = Operation::default();
         let next_number = self.plan_value(value, &mut number);
-        if !self.make_room(time.len + number.len) {
+        if !self.reserve(time.len + number.len) {
             return false;
         }
         self.push_value(number.bytes());
         self.push_time(time.bytes());
         (self.grid, self.interval, self.jitter) = next_time;
         self.bits = value.to_bits();
-        NextNumber { number: self.number, slope: self.slope, exponent: self.exponent, .. } = next_number;
+        ValueState { number: self.number, slope: self.slope, exponent: self.exponent, .. } = next_number;
         self.flags = next_number.flags & !(VALUE_RUN | TIME_RUN);
         self.flags |= if number.len == 0 || number.bytes() == [RUN] { VALUE_RUN } else { 0 };
         self.flags |= if time.len == 0 || time.bytes() == [RUN] { TIME_RUN } else { 0 };
@@ -218,7 +218,7 @@ impl HotRun {
     /// Increments the last operation of both streams, if that is enough to encode the sample. Returns whether
     /// it was.
     #[inline]
-    fn repeats(&mut self, timestamp: i64, value: f64) -> bool {
+    fn try_repeat(&mut self, timestamp: i64, value: f64) -> bool {
         let interval = i64::from(self.interval);
         let both = VALUE_RUN | TIME_RUN;
         if self.flags & both != both
@@ -228,12 +228,12 @@ impl HotRun {
             return false;
         }
         let values = usize::from(self.value_bytes) - 1;
-        let times = self.slot.len() - usize::from(self.time_bytes);
-        if self.slot[values] == RUN_END || self.slot[times] == RUN_END {
+        let times = self.buffer.len() - usize::from(self.time_bytes);
+        if self.buffer[values] == RUN_END || self.buffer[times] == RUN_END {
             return false;
         }
-        self.slot[values] += 1;
-        self.slot[times] += 1;
+        self.buffer[values] += 1;
+        self.buffer[times] += 1;
         self.grid = timestamp;
         self.count += 1;
         true
@@ -252,7 +252,7 @@ impl HotRun {
         let from_grid = i64::from(delta) + i64::from(self.jitter);
         let jitter = from_grid - interval;
         if jitter == 0 {
-            let last = self.slot[self.slot.len() - usize::from(self.time_bytes)];
+            let last = self.buffer[self.buffer.len() - usize::from(self.time_bytes)];
             if self.flags & TIME_RUN == 0 || last == RUN_END {
                 operation.put(&[RUN]);
             }
@@ -287,11 +287,11 @@ impl HotRun {
 
     /// Encodes the operation for `value`, which stays empty if the last operation only needs an increment.
     /// Returns the next state.
-    fn plan_value(&self, value: f64, operation: &mut Operation) -> NextNumber {
+    fn plan_value(&self, value: f64, operation: &mut Operation) -> ValueState {
         let Self { number, slope, exponent, flags, .. } = *self;
-        let mut next = NextNumber { number, slope, exponent, flags };
+        let mut next = ValueState { number, slope, exponent, flags };
         if value.to_bits() == self.bits {
-            let last = usize::from(self.value_bytes).checked_sub(1).map_or(RUN_END, |at| self.slot[at]);
+            let last = usize::from(self.value_bytes).checked_sub(1).map_or(RUN_END, |at| self.buffer[at]);
             if flags & VALUE_RUN == 0 || last == RUN_END {
                 operation.put(&[RUN]);
             }
@@ -301,8 +301,8 @@ impl HotRun {
             operation.put(&[STALE]);
             return next;
         }
-        let tired = flags >= MISSES_MAX && !self.count.is_multiple_of(RETRY);
-        let found = if tired { None } else { self.find_number(value) };
+        let skips_search = flags >= MISSES_MAX && !self.count.is_multiple_of(RETRY);
+        let found = if skips_search { None } else { self.find_number(value) };
         let Some((number, residual, exponent)) = found else {
             let xor = value.to_bits() ^ self.bits;
             let bytes = bit_length(xor).div_ceil(8) as usize;
@@ -354,22 +354,22 @@ impl HotRun {
     }
 
     /// Grows the buffer so that `more` bytes fit. Returns `false` if it would exceed the maximum size.
-    fn make_room(&mut self, more: usize) -> bool {
+    fn reserve(&mut self, more: usize) -> bool {
         let needed = self.bytes_used() + more;
-        let len = self.slot.len();
+        let len = self.buffer.len();
         if needed <= len {
             return true;
         }
-        if needed > HOT_BYTES_MAX {
+        if needed > HEAD_CHUNK_BYTES_MAX {
             return false;
         }
-        let grown = (len + (len / 2).max(SLOT_MIN)).next_multiple_of(16);
-        let mut slot = vec![0; grown.max(needed).min(HOT_BYTES_MAX)].into_boxed_slice();
+        let grown = (len + (len / 2).max(BUFFER_MIN)).next_multiple_of(16);
+        let mut buffer = vec![0; grown.max(needed).min(HEAD_CHUNK_BYTES_MAX)].into_boxed_slice();
         let (values, times) = (usize::from(self.value_bytes), usize::from(self.time_bytes));
-        slot[..values].copy_from_slice(&self.slot[..values]);
-        let at = slot.len() - times;
-        slot[at..].copy_from_slice(&self.slot[len - times..]);
-        self.slot = slot;
+        buffer[..values].copy_from_slice(&self.buffer[..values]);
+        let at = buffer.len() - times;
+        buffer[at..].copy_from_slice(&self.buffer[len - times..]);
+        self.buffer = buffer;
         true
     }
 
@@ -377,24 +377,24 @@ impl HotRun {
     fn push_value(&mut self, operation: &[u8]) {
         let at = usize::from(self.value_bytes);
         if operation.is_empty() {
-            self.slot[at - 1] += 1;
+            self.buffer[at - 1] += 1;
         }
         if let [byte] = operation {
-            self.slot[at] = *byte;
+            self.buffer[at] = *byte;
         } else {
-            self.slot[at..at + operation.len()].copy_from_slice(operation);
+            self.buffer[at..at + operation.len()].copy_from_slice(operation);
         }
         self.value_bytes += u16::try_from(operation.len()).expect("an operation has at most 16 bytes");
     }
 
     /// Appends a timestamp operation, or increments the last one if `operation` is empty.
     fn push_time(&mut self, operation: &[u8]) {
-        let end = self.slot.len() - usize::from(self.time_bytes);
+        let end = self.buffer.len() - usize::from(self.time_bytes);
         if operation.is_empty() {
-            self.slot[end] += 1;
+            self.buffer[end] += 1;
         }
         for (index, byte) in operation.iter().enumerate() {
-            self.slot[end - 1 - index] = *byte;
+            self.buffer[end - 1 - index] = *byte;
         }
         self.time_bytes += u16::try_from(operation.len()).expect("an operation has at most 16 bytes");
     }
@@ -408,7 +408,7 @@ impl HotRun {
     }
 
     fn decode_times(&self, timestamps: &mut Vec<i64>) {
-        let mut bytes = self.slot.iter().rev().copied();
+        let mut bytes = self.buffer.iter().rev().copied();
         let mut next = || bytes.next().unwrap_or(0);
         let end = timestamps.len() + self.len();
         if self.count == 0 {
@@ -454,10 +454,10 @@ impl HotRun {
     }
 
     fn decode_values(&self, values: &mut Vec<f64>) {
-        let mut bytes = self.slot.iter().copied();
+        let mut bytes = self.buffer.iter().copied();
         let mut next = || bytes.next().unwrap_or(0);
         let start = values.len();
-        let mut state = NextNumber { number: 0, slope: 0, exponent: 0, flags: 0 };
+        let mut state = ValueState { number: 0, slope: 0, exponent: 0, flags: 0 };
         let mut last = 0.0_f64;
         while values.len() - start < self.len() {
             let operation = next();
@@ -488,7 +488,7 @@ impl HotRun {
                     last = Scale::Divide(state.exponent).value(state.number);
                     if state.flags & WITH_RESIDUALS > 0 {
                         let residual = i64::from(i8::from_le_bytes([next()]));
-                        last = value_at(place(last).wrapping_add(residual));
+                        last = value_at(rank(last).wrapping_add(residual));
                     }
                 }
             }
@@ -497,7 +497,7 @@ impl HotRun {
     }
 }
 
-impl NextNumber {
+impl ValueState {
     /// Moves to another exponent.
     fn rescale(&mut self, exponent: u8) {
         let factor = power(exponent.saturating_sub(self.exponent));
@@ -527,7 +527,7 @@ fn power(exponent: u8) -> i64 {
 fn residual_of(value: f64, exponent: u8, near: impl Fn(&i64) -> bool) -> Option<(i64, i8)> {
     let scale = Scale::Divide(exponent);
     let number = scale.near(value).filter(near)?;
-    let residual = place(value).wrapping_sub(place(scale.value(number)));
+    let residual = rank(value).wrapping_sub(rank(scale.value(number)));
     Some((number, i8::try_from(residual).ok()?))
 }
 
@@ -557,8 +557,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_bit_comes_back((timestamps, values) in ascending(300).prop_flat_map(|t| (Just(t.clone()), column(t.len())))) {
-            let mut runs = vec![HotRun::default()];
+        fn every_bit_round_trips((timestamps, values) in ascending(300).prop_flat_map(|t| (Just(t.clone()), column(t.len())))) {
+            let mut runs = vec![HeadChunk::default()];
             for (timestamp, value) in timestamps.iter().zip(&values) {
                 let run = runs.last_mut().unwrap();
                 if let Some((last, _)) = run.last() {
@@ -566,15 +566,15 @@ mod tests {
                     prop_assert!(!run.append(last.saturating_sub(1), *value));
                 }
                 if !run.append(*timestamp, *value) {
-                    let mut run = HotRun::default();
+                    let mut run = HeadChunk::default();
                     prop_assert!(run.append(*timestamp, *value));
                     runs.push(run);
                 }
                 let run = runs.last().unwrap();
                 prop_assert_eq!(run.last().map(|(t, v)| (t, v.to_bits())), Some((*timestamp, value.to_bits())));
-                prop_assert!(run.bytes_used() <= run.bytes() && run.bytes() <= HOT_BYTES_MAX);
+                prop_assert!(run.bytes_used() <= run.bytes() && run.bytes() <= HEAD_CHUNK_BYTES_MAX);
             }
-            prop_assert_eq!(HotRun::default().bounds(), None);
+            prop_assert_eq!(HeadChunk::default().bounds(), None);
             let (mut t, mut v) = (Vec::new(), Vec::new());
             for run in &runs {
                 let from = t.len();
@@ -589,9 +589,9 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_a_cache_line_and_its_slot() {
-        assert_eq!(std::mem::size_of::<HotRun>(), 64);
-        let mut run = HotRun::default();
+    fn head_chunk_is_one_cache_line_plus_its_buffer() {
+        assert_eq!(std::mem::size_of::<HeadChunk>(), 64);
+        let mut run = HeadChunk::default();
         for i in 0..240 {
             assert!(run.append(1_700_000_000_000 + i * 15_000, 42.0));
         }

@@ -42,13 +42,13 @@ mod sparse;
 
 use saturn_model::varint::{put_varint, put_zigzag, unzigzag};
 
-use super::decimal::{real, value_at};
-use super::simd::{self, Finish};
+use super::decimal::{to_float, value_at};
+use super::simd::{self, FloatConversion};
 use crate::wire::Reader;
 use bitpack::BLOCK;
-use huffman::Code;
-use line::{Line, Order};
-use plan::{Buffers, Coder, Plan, fill_residuals, scale_down};
+use huffman::HuffmanCode;
+use line::{Order, Reconstructor};
+use plan::{Buffers, Coder, EncodingPlan, fill_residuals, scale_down};
 
 /// The number of residuals in one section.
 const SECTION: usize = 512;
@@ -72,12 +72,12 @@ pub(super) enum LastNumber {
 /// Appends the column.
 pub(super) fn encode(
     numbers: &[i64],
-    plan: &Plan,
+    plan: &EncodingPlan,
     last: LastNumber,
     buffers: &mut Buffers,
     out: &mut Vec<u8>,
 ) {
-    let Plan { order, coder, gcd, centre, .. } = *plan;
+    let EncodingPlan { order, coder, gcd, centre, .. } = *plan;
     let numbers_scaled = scale_down(numbers, gcd, &mut buffers.scaled);
     fill_residuals(numbers_scaled, order, centre, &mut buffers.residuals);
     let coder = if buffers.residuals.is_empty() { Coder::Zero } else { coder };
@@ -118,7 +118,7 @@ pub(super) fn encode(
 
 /// Appends the restart points, then all sections.
 fn encode_sections(
-    plan: &Plan,
+    plan: &EncodingPlan,
     residuals: &[u64],
     slope: i64,
     out: &mut Vec<u8>,
@@ -128,8 +128,8 @@ fn encode_sections(
         encode(residuals, out);
         return;
     }
-    let mut state = State::start(plan.order, slope);
-    let mut before = State { y: 0, slope: 0 };
+    let mut state = DecoderState::start(plan.order, slope);
+    let mut before = DecoderState { y: 0, slope: 0 };
     let mut body = Vec::with_capacity(residuals.len());
     for (index, section) in residuals.chunks(SECTION).enumerate() {
         let start = body.len();
@@ -165,12 +165,12 @@ fn straight_line(order: Order, slope: i64, centre: i64, count: usize) -> i64 {
 
 /// Decoder state: the last `y` and the last difference.
 #[derive(Clone, Copy, Debug)]
-struct State {
+struct DecoderState {
     y: i64,
     slope: i64,
 }
 
-impl State {
+impl DecoderState {
     /// The state after the leading numbers that have no residual.
     fn start(order: Order, slope: i64) -> Self {
         if order == Order::DeltasOfDeltas { Self { y: slope, slope } } else { Self { y: 0, slope: 0 } }
@@ -236,21 +236,21 @@ impl Header {
     }
 
     /// Returns a reconstructor that continues from `state`.
-    fn line(&self, state: State) -> Line {
+    fn reconstructor(&self, state: DecoderState) -> Reconstructor {
         let Self { order, first, gcd, centre, .. } = *self;
-        Line { order, first, gcd, centre, y: state.y, slope: state.slope }
+        Reconstructor { order, first, gcd, centre, y: state.y, slope: state.slope }
     }
 }
 
 /// The output type of decoding a column: integers or floats.
-pub(super) trait Target: Copy {
+pub(super) trait DecodeTarget: Copy {
     type Item: Copy + Default;
 
     /// Converts one number to an output item.
     fn item(self, number: i64) -> Self::Item;
 
     /// Converts residuals to output items, one per item of `out`.
-    fn restore(self, line: &mut Line, residuals: &[u64], out: &mut [Self::Item]);
+    fn restore(self, reconstructor: &mut Reconstructor, residuals: &[u64], out: &mut [Self::Item]);
 
     /// Whether two items are equal bit for bit.
     fn is_same(a: Self::Item, b: Self::Item) -> bool;
@@ -258,19 +258,19 @@ pub(super) trait Target: Copy {
 
 /// Decodes to plain integers.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Numbers;
+pub(super) struct Integers;
 
-impl Target for Numbers {
+impl DecodeTarget for Integers {
     type Item = i64;
 
     fn item(self, number: i64) -> i64 {
         number
     }
 
-    fn restore(self, line: &mut Line, residuals: &[u64], out: &mut [i64]) {
-        let done = simd::numbers(line, residuals, out);
+    fn restore(self, reconstructor: &mut Reconstructor, residuals: &[u64], out: &mut [i64]) {
+        let done = simd::numbers(reconstructor, residuals, out);
         let rest = &mut out[done..];
-        line.follow(&residuals[done..], |at, number| rest[at] = number);
+        reconstructor.reconstruct(&residuals[done..], |at, number| rest[at] = number);
     }
 
     fn is_same(a: i64, b: i64) -> bool {
@@ -279,25 +279,27 @@ impl Target for Numbers {
 }
 
 /// Decodes to floats by converting each integer.
-impl Target for Finish {
+impl DecodeTarget for FloatConversion {
     type Item = f64;
 
     fn item(self, number: i64) -> f64 {
         match self {
-            Self::Whole => real(number),
-            Self::Divide(power) => real(number) / power,
-            Self::Multiply(fraction) => real(number) * fraction,
-            Self::Place => value_at(number),
+            Self::Whole => to_float(number),
+            Self::Divide(power) => to_float(number) / power,
+            Self::Multiply(fraction) => to_float(number) * fraction,
+            Self::Rank => value_at(number),
         }
     }
 
-    fn restore(self, line: &mut Line, residuals: &[u64], out: &mut [f64]) {
-        let done = simd::values(line, self, residuals, out);
+    fn restore(self, reconstructor: &mut Reconstructor, residuals: &[u64], out: &mut [f64]) {
+        let done = simd::values(reconstructor, self, residuals, out);
         let (residuals, rest) = (&residuals[done..], &mut out[done..]);
         match self {
-            Self::Whole => line.follow(residuals, |at, number| rest[at] = real(number)),
-            Self::Divide(power) => line.follow(residuals, |at, number| rest[at] = real(number) / power),
-            _ => line.follow(residuals, |at, number| rest[at] = self.item(number)),
+            Self::Whole => reconstructor.reconstruct(residuals, |at, number| rest[at] = to_float(number)),
+            Self::Divide(power) => {
+                reconstructor.reconstruct(residuals, |at, number| rest[at] = to_float(number) / power)
+            }
+            _ => reconstructor.reconstruct(residuals, |at, number| rest[at] = self.item(number)),
         }
     }
 
@@ -309,7 +311,7 @@ impl Target for Finish {
 /// Appends the numbers at `range` of a column of `count` numbers to `out`. Returns `None` if the column is
 /// corrupt (including a missing last number), or if the range is out of bounds. The reader is positioned
 /// after the column only if the range reaches its end.
-pub(super) fn decode<T: Target>(
+pub(super) fn decode<T: DecodeTarget>(
     reader: &mut Reader<'_>,
     count: usize,
     range: std::ops::Range<usize>,
@@ -326,8 +328,12 @@ pub(super) fn decode<T: Target>(
     let residuals = count - head;
     let wanted = range.start.saturating_sub(head)..range.end.saturating_sub(head);
     let base = out.len();
-    let mut column =
-        Column { line: header.line(State::start(header.order, header.slope)), target, out, residuals };
+    let mut column = ColumnDecoder {
+        reconstructor: header.reconstructor(DecoderState::start(header.order, header.slope)),
+        target,
+        out,
+        residuals,
+    };
     let is_divided = matches!(header.coder, Coder::Packed | Coder::Huffman) && residuals > UNDIVIDED_MAX;
     if !is_divided || wanted.start < SECTION {
         column.out.push(target.item(header.first));
@@ -337,11 +343,11 @@ pub(super) fn decode<T: Target>(
     }
     let begun_at = match header.coder {
         Coder::Packed | Coder::Huffman if residuals == 0 => return None,
-        Coder::Zero => column.straight(),
+        Coder::Zero => column.zeros(),
         Coder::Sparse => column.sparse(reader)?,
         Coder::Packed => column.sections(&header, None, reader, wanted)?,
         Coder::Huffman => {
-            let decoder = Code::read(reader)?.decoder();
+            let decoder = HuffmanCode::read(reader)?.decoder();
             column.sections(&header, Some(&decoder), reader, wanted)?
         }
     };
@@ -373,28 +379,28 @@ pub(super) fn decode_exceptions(
     }
     *reader = after_header;
     let number = |residual: u64| header.number(unzigzag(residual).wrapping_add(header.centre));
-    let read = sparse::each_other(reader, count - 1, |at, residual| others(at + 1, number(residual)));
+    let read = sparse::each_nonzero(reader, count - 1, |at, residual| others(at + 1, number(residual)));
     Some(read.map(|()| number(0)))
 }
 
 /// A column being decoded.
-struct Column<'a, T: Target> {
-    line: Line,
+struct ColumnDecoder<'a, T: DecodeTarget> {
+    reconstructor: Reconstructor,
     target: T,
     out: &'a mut Vec<T::Item>,
     residuals: usize,
 }
 
-impl<T: Target> Column<'_, T> {
+impl<T: DecodeTarget> ColumnDecoder<'_, T> {
     fn restore(&mut self, residuals: &[u64]) {
         let start = self.out.len();
         self.out.resize(start + residuals.len(), T::Item::default());
-        self.target.restore(&mut self.line, residuals, &mut self.out[start..]);
+        self.target.restore(&mut self.reconstructor, residuals, &mut self.out[start..]);
     }
 
     /// Decodes a column whose residuals are all zero. Like the other coders, returns the index of the first
     /// appended number.
-    fn straight(&mut self) -> usize {
+    fn zeros(&mut self) -> usize {
         let zeros = [0; BLOCK];
         for start in (0..self.residuals).step_by(BLOCK) {
             self.restore(&zeros[..BLOCK.min(self.residuals - start)]);
@@ -404,7 +410,7 @@ impl<T: Target> Column<'_, T> {
 
     fn sparse(&mut self, reader: &mut Reader<'_>) -> Option<usize> {
         let mut numbers = vec![0; self.residuals];
-        sparse::each_other(reader, self.residuals, |place, number| numbers[place] = number)?;
+        sparse::each_nonzero(reader, self.residuals, |position, number| numbers[position] = number)?;
         self.restore(&numbers);
         Some(0)
     }
@@ -424,7 +430,7 @@ impl<T: Target> Column<'_, T> {
         }
         let from = wanted.start / SECTION;
         let (mut skipped, mut bytes) = (0_usize, 0_usize);
-        let mut restart = State { y: 0, slope: 0 };
+        let mut restart = DecoderState { y: 0, slope: 0 };
         for index in 0..self.residuals.div_ceil(SECTION) {
             let length = usize::try_from(reader.varint()?).ok()?;
             if index > 0 && header.order != Order::Values {
@@ -437,7 +443,7 @@ impl<T: Target> Column<'_, T> {
                 skipped = skipped.checked_add(length)?;
             }
             if index == from && index > 0 {
-                self.line = header.line(restart);
+                self.reconstructor = header.reconstructor(restart);
             }
             bytes = bytes.checked_add(length)?;
         }

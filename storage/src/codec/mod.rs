@@ -36,8 +36,8 @@ mod values;
 mod xor;
 
 pub(crate) use histograms::{decode_histograms, encode_histograms, is_histograms, next_chunk};
-pub(crate) use hot::HotRun;
-pub(crate) use thinned::{Thinned, ThinnedPart, decode_thinned};
+pub(crate) use hot::HeadChunk;
+pub(crate) use thinned::{DownsampledColumns, DownsampledPart, decode_downsampled};
 pub(crate) use timestamps::{decode_timestamps, encode_timestamps, summarize_timestamps};
 #[cfg(test)]
 use values::decode_values;
@@ -57,7 +57,7 @@ const VERSION_SHIFT: u32 = 6;
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Effort {
     /// Only bit packing and sparse coding. Used for downsampled data, which is small and read often.
-    Recent,
+    Fast,
     /// Also Huffman coding where it saves a tenth. Used for day segments.
     Dense,
 }
@@ -68,6 +68,6 @@ pub(crate) struct Scratch {
     buffers: ints::plan::Buffers,
     numbers: Vec<i64>,
     residuals: Vec<i64>,
-    places: Vec<i64>,
+    ranks: Vec<i64>,
     patches: Vec<usize>,
 }

@@ -15,11 +15,11 @@
     )
 )]
 
-use super::ints::line::Line;
+use super::ints::line::Reconstructor;
 
 /// The conversion from decoded integers to float values.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Finish {
+pub(super) enum FloatConversion {
     /// `m`
     Whole,
     /// `m / power`
@@ -27,7 +27,7 @@ pub(super) enum Finish {
     /// `m * fraction`
     Multiply(f64),
     /// The value with rank `m` in the order of all doubles.
-    Place,
+    Rank,
 }
 
 /// The largest width that [`unpack`] handles.
@@ -42,11 +42,16 @@ mod other {
         0
     }
 
-    pub(in super::super) fn numbers(_: &mut Line, _: &[u64], _: &mut [i64]) -> usize {
+    pub(in super::super) fn numbers(_: &mut Reconstructor, _: &[u64], _: &mut [i64]) -> usize {
         0
     }
 
-    pub(in super::super) fn values(_: &mut Line, _: Finish, _: &[u64], _: &mut [f64]) -> usize {
+    pub(in super::super) fn values(
+        _: &mut Reconstructor,
+        _: FloatConversion,
+        _: &[u64],
+        _: &mut [f64],
+    ) -> usize {
         0
     }
 }
@@ -63,7 +68,7 @@ mod x86 {
     use std::arch::x86_64::*;
 
     use super::super::ints::line::Order;
-    use super::{Finish, Line, WIDTH_MAX};
+    use super::{FloatConversion, Reconstructor, WIDTH_MAX};
 
     /// Unpacks `width` (1 to [`WIDTH_MAX`]) bits into each of `numbers`, as far as whole words can be loaded
     /// from `window`. Returns how many numbers were unpacked.
@@ -83,19 +88,23 @@ mod x86 {
 
     /// Reconstructs integers from residuals. Returns how many were done, a multiple of four, and advances
     /// `reconstructor` past them.
-    pub(in super::super) fn numbers(line: &mut Line, residuals: &[u64], out: &mut [i64]) -> usize {
+    pub(in super::super) fn numbers(
+        reconstructor: &mut Reconstructor,
+        residuals: &[u64],
+        out: &mut [i64],
+    ) -> usize {
         assert_eq!(residuals.len(), out.len());
         if !is_x86_feature_detected!("avx2") {
             return 0;
         }
         // SAFETY: the processor has AVX2, and both slices have this length; `i64` may have any bits.
-        unsafe { restore(line, residuals, out.as_mut_ptr().cast(), |number| number) }
+        unsafe { restore(reconstructor, residuals, out.as_mut_ptr().cast(), |number| number) }
     }
 
     /// Reconstructs float values from residuals, like [`numbers`].
     pub(in super::super) fn values(
-        line: &mut Line,
-        finish: Finish,
+        reconstructor: &mut Reconstructor,
+        conversion: FloatConversion,
         residuals: &[u64],
         out: &mut [f64],
     ) -> usize {
@@ -104,26 +113,31 @@ mod x86 {
             return 0;
         }
         // SAFETY: the processor has AVX2, and both slices have this length; `f64` may have any bits.
-        unsafe { values_avx2(line, finish, residuals, out.as_mut_ptr().cast()) }
+        unsafe { values_avx2(reconstructor, conversion, residuals, out.as_mut_ptr().cast()) }
     }
 
     /// # Safety
     /// `out` can be written for as many words as there are residuals.
     #[target_feature(enable = "avx2")]
-    unsafe fn values_avx2(line: &mut Line, finish: Finish, residuals: &[u64], out: *mut __m256i) -> usize {
+    unsafe fn values_avx2(
+        reconstructor: &mut Reconstructor,
+        conversion: FloatConversion,
+        residuals: &[u64],
+        out: *mut __m256i,
+    ) -> usize {
         // SAFETY: the caller guarantees the same condition.
         unsafe {
-            match finish {
-                Finish::Whole => restore(line, residuals, out, |m| bits(real(m))),
-                Finish::Divide(power) => {
+            match conversion {
+                FloatConversion::Whole => restore(reconstructor, residuals, out, |m| bits(to_float(m))),
+                FloatConversion::Divide(power) => {
                     let power = _mm256_set1_pd(power);
-                    restore(line, residuals, out, |m| bits(_mm256_div_pd(real(m), power)))
+                    restore(reconstructor, residuals, out, |m| bits(_mm256_div_pd(to_float(m), power)))
                 }
-                Finish::Multiply(fraction) => {
+                FloatConversion::Multiply(fraction) => {
                     let fraction = _mm256_set1_pd(fraction);
-                    restore(line, residuals, out, |m| bits(_mm256_mul_pd(real(m), fraction)))
+                    restore(reconstructor, residuals, out, |m| bits(_mm256_mul_pd(to_float(m), fraction)))
                 }
-                Finish::Place => restore(line, residuals, out, |m| {
+                FloatConversion::Rank => restore(reconstructor, residuals, out, |m| {
                     let negative = _mm256_cmpgt_epi64(_mm256_setzero_si256(), m);
                     _mm256_xor_si256(m, _mm256_srli_epi64::<1>(negative))
                 }),
@@ -206,10 +220,10 @@ mod x86 {
     #[target_feature(enable = "avx2")]
     #[inline]
     unsafe fn restore(
-        line: &mut Line,
+        reconstructor: &mut Reconstructor,
         residuals: &[u64],
         out: *mut __m256i,
-        finish: impl Fn(__m256i) -> __m256i,
+        conversion: impl Fn(__m256i) -> __m256i,
     ) -> usize {
         // Each case has its own loop, because otherwise every iteration would do the work of all cases.
         const VALUES: u8 = Order::Values as u8;
@@ -217,16 +231,16 @@ mod x86 {
         const DELTAS_OF_DELTAS: u8 = Order::DeltasOfDeltas as u8;
         // SAFETY: the caller guarantees the same condition.
         unsafe {
-            match (line.order, line.gcd) {
-                (Order::Values, 1) => restore_as::<VALUES, false>(line, residuals, out, finish),
-                (Order::Values, _) => restore_as::<VALUES, true>(line, residuals, out, finish),
-                (Order::Deltas, 1) => restore_as::<DELTAS, false>(line, residuals, out, finish),
-                (Order::Deltas, _) => restore_as::<DELTAS, true>(line, residuals, out, finish),
+            match (reconstructor.order, reconstructor.gcd) {
+                (Order::Values, 1) => restore_as::<VALUES, false>(reconstructor, residuals, out, conversion),
+                (Order::Values, _) => restore_as::<VALUES, true>(reconstructor, residuals, out, conversion),
+                (Order::Deltas, 1) => restore_as::<DELTAS, false>(reconstructor, residuals, out, conversion),
+                (Order::Deltas, _) => restore_as::<DELTAS, true>(reconstructor, residuals, out, conversion),
                 (Order::DeltasOfDeltas, 1) => {
-                    restore_as::<DELTAS_OF_DELTAS, false>(line, residuals, out, finish)
+                    restore_as::<DELTAS_OF_DELTAS, false>(reconstructor, residuals, out, conversion)
                 }
                 (Order::DeltasOfDeltas, _) => {
-                    restore_as::<DELTAS_OF_DELTAS, true>(line, residuals, out, finish)
+                    restore_as::<DELTAS_OF_DELTAS, true>(reconstructor, residuals, out, conversion)
                 }
             }
         }
@@ -237,17 +251,17 @@ mod x86 {
     #[target_feature(enable = "avx2")]
     #[inline]
     unsafe fn restore_as<const ORDER: u8, const SCALED: bool>(
-        line: &mut Line,
+        reconstructor: &mut Reconstructor,
         residuals: &[u64],
         out: *mut __m256i,
-        finish: impl Fn(__m256i) -> __m256i,
+        conversion: impl Fn(__m256i) -> __m256i,
     ) -> usize {
-        let centre = _mm256_set1_epi64x(line.centre);
-        let first = _mm256_set1_epi64x(line.first);
-        let gcd = _mm256_set1_epi64x(line.gcd.cast_signed());
+        let centre = _mm256_set1_epi64x(reconstructor.centre);
+        let first = _mm256_set1_epi64x(reconstructor.first);
+        let gcd = _mm256_set1_epi64x(reconstructor.gcd.cast_signed());
         let one = _mm256_set1_epi64x(1);
-        let mut slope = _mm256_set1_epi64x(line.slope);
-        let mut y = _mm256_set1_epi64x(line.y);
+        let mut slope = _mm256_set1_epi64x(reconstructor.slope);
+        let mut y = _mm256_set1_epi64x(reconstructor.y);
         let groups = residuals.chunks_exact(4);
         let done = residuals.len() - groups.remainder().len();
         for (at, group) in groups.enumerate() {
@@ -266,13 +280,13 @@ mod x86 {
                 sums(slopes, &mut y)
             };
             let scaled = if SCALED { product(scaled, gcd) } else { scaled };
-            let number = finish(_mm256_add_epi64(scaled, first));
+            let number = conversion(_mm256_add_epi64(scaled, first));
             // SAFETY: the caller guarantees a word in `out` for each residual.
             unsafe { _mm256_storeu_si256(out.wrapping_add(at), number) };
         }
         if done > 0 {
-            line.y = _mm256_extract_epi64::<3>(y);
-            line.slope = _mm256_extract_epi64::<3>(slope);
+            reconstructor.y = _mm256_extract_epi64::<3>(y);
+            reconstructor.slope = _mm256_extract_epi64::<3>(slope);
         }
         done
     }
@@ -307,7 +321,7 @@ mod x86 {
     /// the digits of two floats of known exponents, whose sum is rounded once.
     #[target_feature(enable = "avx2")]
     #[inline]
-    fn real(x: __m256i) -> __m256d {
+    fn to_float(x: __m256i) -> __m256d {
         // 3 * 2^67, 2^52, and the sum of both.
         let high_exponent = _mm256_set1_pd(442_721_857_769_029_238_784.0);
         let low_exponent = _mm256_castpd_si256(_mm256_set1_pd(4_503_599_627_370_496.0));
@@ -328,16 +342,16 @@ mod x86 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::ints::Target;
+    use super::super::ints::DecodeTarget;
     use super::super::ints::line::Order;
     use super::*;
     use proptest::prelude::*;
 
-    fn line() -> impl Strategy<Value = Line> {
+    fn reconstructor() -> impl Strategy<Value = Reconstructor> {
         let small = || prop_oneof![any::<i64>(), -50..50_i64, Just(0)];
         let gcd = prop_oneof![Just(1), 1..5000_u64, any::<u64>()];
         (0..3_usize, small(), gcd, small(), small(), small()).prop_map(
-            |(order, first, gcd, centre, y, slope)| Line {
+            |(order, first, gcd, centre, y, slope)| Reconstructor {
                 order: Order::ALL[order],
                 first,
                 gcd,
@@ -355,22 +369,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn vectors_give_what_the_scalar_loop_gives(line in line(), residuals in residuals(), exponent in 0..16_i32) {
+        fn simd_matches_the_scalar_loop(line in reconstructor(), residuals in residuals(), exponent in 0..16_i32) {
             let (mut fast, mut slow) = (line, line);
             let mut got = vec![0; residuals.len()];
             let done = numbers(&mut fast, &residuals, &mut got);
             let mut want = vec![0; done];
-            slow.follow(&residuals[..done], |at, number| want[at] = number);
+            slow.reconstruct(&residuals[..done], |at, number| want[at] = number);
             prop_assert_eq!(&got[..done], &want[..]);
             prop_assert_eq!(fast, slow);
 
             let power = 10_f64.powi(exponent);
-            for finish in [Finish::Whole, Finish::Divide(power), Finish::Multiply(1.0 / power), Finish::Place] {
+            for conversion in [FloatConversion::Whole, FloatConversion::Divide(power), FloatConversion::Multiply(1.0 / power), FloatConversion::Rank] {
                 let (mut fast, mut got) = (line, vec![0.0; residuals.len()]);
-                let done = values(&mut fast, finish, &residuals, &mut got);
+                let done = values(&mut fast, conversion, &residuals, &mut got);
                 let bits = |value: f64| value.to_bits();
                 let got: Vec<u64> = got[..done].iter().copied().map(bits).collect();
-                let want: Vec<u64> = want[..done].iter().map(|number| bits(finish.item(*number))).collect();
+                let want: Vec<u64> = want[..done].iter().map(|number| bits(conversion.item(*number))).collect();
                 prop_assert_eq!(got, want);
                 prop_assert_eq!(fast, slow);
             }

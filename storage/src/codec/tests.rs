@@ -4,7 +4,7 @@ use super::*;
 use proptest::prelude::*;
 use saturn_model::STALE_NAN_BITS;
 
-const EFFORTS: [Effort; 2] = [Effort::Recent, Effort::Dense];
+const EFFORTS: [Effort; 2] = [Effort::Fast, Effort::Dense];
 
 fn special() -> Vec<f64> {
     vec![
@@ -106,7 +106,7 @@ fn bits(values: &[f64]) -> Vec<u64> {
 }
 
 /// Encodes, decodes, compares, and checks the flags; returns the chunk.
-fn values_survive(values: &[f64], effort: Effort) -> Vec<u8> {
+fn check_values_round_trip(values: &[f64], effort: Effort) -> Vec<u8> {
     let mut scratch = Scratch::default();
     let mut chunk = Vec::new();
     encode_values(values, effort, &mut scratch, &mut chunk);
@@ -126,7 +126,7 @@ fn values_survive(values: &[f64], effort: Effort) -> Vec<u8> {
     chunk
 }
 
-fn timestamps_survive(timestamps: &[i64], origin: i64, effort: Effort) -> Vec<u8> {
+fn check_timestamps_round_trip(timestamps: &[i64], origin: i64, effort: Effort) -> Vec<u8> {
     let mut scratch = Scratch::default();
     let mut vector = Vec::new();
     encode_timestamps(timestamps, origin, effort, &mut scratch, &mut vector);
@@ -141,16 +141,16 @@ fn timestamps_survive(timestamps: &[i64], origin: i64, effort: Effort) -> Vec<u8
 
 proptest! {
     #[test]
-    fn every_bit_of_values_comes_back(
+    fn values_round_trip_bit_for_bit(
         values in prop_oneof![8 => 1..300_usize, 1 => 1000..2600_usize].prop_flat_map(column),
     ) {
         for effort in EFFORTS {
-            values_survive(&values, effort);
+            check_values_round_trip(&values, effort);
         }
     }
 
     #[test]
-    fn ranges_are_what_they_are_in_the_whole(
+    fn decoded_ranges_match_the_whole_chunk(
         values in (1..3000_usize).prop_flat_map(column),
         a in any::<proptest::sample::Index>(), b in any::<proptest::sample::Index>(),
     ) {
@@ -165,14 +165,14 @@ proptest! {
     }
 
     #[test]
-    fn every_timestamp_comes_back(timestamps in ascending(2000), origin in prop_oneof![Just(0), any::<i64>()]) {
+    fn timestamps_round_trip(timestamps in ascending(2000), origin in prop_oneof![Just(0), any::<i64>()]) {
         for effort in EFFORTS {
-            timestamps_survive(&timestamps, origin, effort);
+            check_timestamps_round_trip(&timestamps, origin, effort);
         }
     }
 
     #[test]
-    fn damaged_chunks_are_refused_or_read(
+    fn corrupt_chunks_are_rejected_or_decoded(
         values in prop_oneof![4 => 1..300_usize, 1 => 1000..2600_usize].prop_flat_map(column),
         at in any::<proptest::sample::Index>(), with in any::<u8>(),
     ) {
@@ -194,7 +194,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_vectors_are_refused_or_read(
+    fn corrupt_vectors_are_rejected_or_decoded(
         timestamps in ascending(1500), at in any::<proptest::sample::Index>(), with in any::<u8>(),
     ) {
         let (mut vector, mut scratch) = (Vec::new(), Scratch::default());
@@ -248,12 +248,12 @@ fn special_vectors() -> Vec<Vec<f64>> {
 }
 
 #[test]
-fn special_vectors_come_back() {
+fn special_vectors_round_trip() {
     for values in special_vectors() {
         for effort in EFFORTS {
-            values_survive(&values, effort);
+            check_values_round_trip(&values, effort);
             for value in &values {
-                values_survive(&[*value], effort);
+                check_values_round_trip(&[*value], effort);
             }
         }
     }
@@ -265,7 +265,8 @@ fn stale_markers_are_cheap() {
     let plain: Vec<f64> = (0..120).map(|i| f64::from(i * i % 50)).collect();
     let mut gone = plain.clone();
     (gone[40], gone[80]) = (stale, stale);
-    let more = values_survive(&gone, Effort::Recent).len() - values_survive(&plain, Effort::Recent).len();
+    let more = check_values_round_trip(&gone, Effort::Fast).len()
+        - check_values_round_trip(&plain, Effort::Fast).len();
     assert!(more <= 5, "{more} bytes for two stale markers");
 }
 
@@ -342,16 +343,16 @@ fn unhex(text: &str) -> Vec<u8> {
 /// One line per golden input: kind, name, effort, the bytes, and the samples' bits as hexadecimal numbers.
 fn golden_lines() -> Vec<String> {
     let mut lines = Vec::new();
-    for (effort, effort_name) in [(Effort::Recent, "recent"), (Effort::Dense, "dense")] {
+    for (effort, effort_name) in [(Effort::Fast, "recent"), (Effort::Dense, "dense")] {
         for (name, values) in golden_inputs() {
             let samples: Vec<String> = values.iter().map(|value| format!("{:x}", value.to_bits())).collect();
-            let chunk = hex(&values_survive(&values, effort));
+            let chunk = hex(&check_values_round_trip(&values, effort));
             lines.push(format!("values {name} {effort_name} {chunk} {}", samples.join(",")));
         }
         for (name, timestamps) in golden_vectors() {
             let samples: Vec<String> =
                 timestamps.iter().map(|t| format!("{:x}", t.cast_unsigned())).collect();
-            let vector = hex(&timestamps_survive(&timestamps, 1_700_000_000_000, effort));
+            let vector = hex(&check_timestamps_round_trip(&timestamps, 1_700_000_000_000, effort));
             lines.push(format!("timestamps {name} {effort_name} {vector} {}", samples.join(",")));
         }
     }

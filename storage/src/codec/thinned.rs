@@ -19,7 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use saturn_model::varint::put_varint;
-use saturn_model::{Figure, Histogram, LeftOut, SeriesColumns};
+use saturn_model::{GapAggregate, Histogram, OmittedSamples, SeriesColumns};
 
 use super::histograms::{decode_histograms, encode_histograms, is_histograms, next_chunk};
 use super::values::{decode_values, encode_values};
@@ -28,31 +28,31 @@ use crate::wire::Reader;
 
 const CLASS: u8 = 7;
 const VARIES: u8 = 0x08;
-const FALLS: u8 = 0x10;
-const LOSES: u8 = 0x20;
+const DECREASES: u8 = 0x10;
+const HAS_RESETS: u8 = 0x20;
 
 /// The aggregate columns, in the order of their flags.
-const COLUMNS: [(u8, Figure); 5] = [
-    (VARIES, Figure::Sum),
-    (VARIES, Figure::Changes),
-    (FALLS, Figure::Min),
-    (FALLS, Figure::Max),
-    (LOSES, Figure::Lost),
+const COLUMNS: [(u8, GapAggregate); 5] = [
+    (VARIES, GapAggregate::Sum),
+    (VARIES, GapAggregate::Changes),
+    (DECREASES, GapAggregate::Min),
+    (DECREASES, GapAggregate::Max),
+    (HAS_RESETS, GapAggregate::ResetCorrection),
 ];
 
 /// A range of samples in a downsampled chunk, with the timestamps of the whole chunk.
 #[derive(Clone, Debug)]
-pub(crate) struct ThinnedPart {
+pub(crate) struct DownsampledPart {
     pub(crate) timestamps: Arc<[i64]>,
     pub(crate) bytes: Arc<[u8]>,
     pub(crate) range: Range<usize>,
 }
 
-impl ThinnedPart {
+impl DownsampledPart {
     /// Returns the part of the chunk from `start` (inclusive) to `end` (exclusive).
     pub(crate) fn between(&self, start: i64, end: i64) -> Self {
-        let place = |limit: i64| self.timestamps.partition_point(|time| *time < limit);
-        Self { range: place(start)..place(end), ..self.clone() }
+        let position = |limit: i64| self.timestamps.partition_point(|time| *time < limit);
+        Self { range: position(start)..position(end), ..self.clone() }
     }
 
     /// Whether the chunk holds native histograms.
@@ -65,70 +65,70 @@ impl ThinnedPart {
 
 /// The downsampled data of a series in parallel columns. An aggregate column is empty if its flag is not set.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Thinned {
+pub(crate) struct DownsampledColumns {
     pub(crate) values: Vec<f64>,
     /// Native histograms, used instead of `values`.
     pub(crate) histograms: Vec<Arc<Histogram>>,
     /// The number of omitted samples before each retained sample.
-    pub(crate) left_out: Vec<u32>,
-    figures: [Vec<f64>; COLUMNS.len()],
-    histograms_fall: bool,
+    pub(crate) omitted: Vec<u32>,
+    aggregates: [Vec<f64>; COLUMNS.len()],
+    histograms_decrease: bool,
 }
 
-impl Thinned {
+impl DownsampledColumns {
     pub(crate) fn clear(&mut self) {
         self.values.clear();
         self.histograms.clear();
-        self.left_out.clear();
-        self.figures.iter_mut().for_each(Vec::clear);
-        self.histograms_fall = false;
+        self.omitted.clear();
+        self.aggregates.iter_mut().for_each(Vec::clear);
+        self.histograms_decrease = false;
     }
 
     /// The column of an aggregate, parallel to the values. Panics for an aggregate that is never stored.
-    pub(crate) fn column(&mut self, figure: Figure) -> &mut Vec<f64> {
-        let at = COLUMNS.iter().position(|(_, of)| *of == figure).expect("the figure has a column");
-        &mut self.figures[at]
+    pub(crate) fn column(&mut self, aggregate: GapAggregate) -> &mut Vec<f64> {
+        let at = COLUMNS.iter().position(|(_, of)| *of == aggregate).expect("the figure has a column");
+        &mut self.aggregates[at]
     }
 
     /// Replaces the content with the concatenation of chunk parts, either all floats or all histograms.
     /// Returns `None` if a part is corrupt.
-    pub(crate) fn join(
+    pub(crate) fn concatenate(
         &mut self,
-        parts: &[ThinnedPart],
+        parts: &[DownsampledPart],
         of_histograms: bool,
         scratch: &mut Scratch,
     ) -> Option<()> {
         self.clear();
         let flags = parts.iter().fold(0, |flags, part| flags | part.bytes.first().copied().unwrap_or(0));
-        self.histograms_fall = of_histograms && flags & FALLS > 0;
+        self.histograms_decrease = of_histograms && flags & DECREASES > 0;
         let mut columns = SeriesColumns::default();
-        for (at, (flag, figure)) in COLUMNS.into_iter().enumerate() {
+        for (at, (flag, aggregate)) in COLUMNS.into_iter().enumerate() {
             if at > 0 && (of_histograms || flags & flag == 0) {
                 continue;
             }
-            let mut figures = Vec::new();
-            for ThinnedPart { timestamps, bytes, range } in parts {
+            let mut aggregates = Vec::new();
+            for DownsampledPart { timestamps, bytes, range } in parts {
                 columns.clear_samples();
-                decode_thinned(bytes, timestamps, Some(figure), scratch, &mut columns)?;
-                let left_out = if of_histograms { &columns.histograms.left_out } else { &columns.left_out };
-                figures.extend_from_slice(left_out.figures.get(range.clone())?);
+                decode_downsampled(bytes, timestamps, Some(aggregate), scratch, &mut columns)?;
+                let omitted = if of_histograms { &columns.histograms.omitted } else { &columns.omitted };
+                aggregates.extend_from_slice(omitted.aggregates.get(range.clone())?);
                 if at == 0 {
-                    self.left_out.extend_from_slice(left_out.counts.get(range.clone())?);
+                    self.omitted.extend_from_slice(omitted.counts.get(range.clone())?);
                     self.values.extend_from_slice(columns.values.get(range.clone()).unwrap_or_default());
                     self.histograms
                         .extend(columns.histograms.values.get(range.clone()).into_iter().flatten().cloned());
                 }
             }
             if flags & flag > 0 && !of_histograms {
-                self.figures[at] = figures;
+                self.aggregates[at] = aggregates;
             }
         }
         Some(())
     }
 
     /// Records whether the histograms decrease too often for every decrease to be retained.
-    pub(crate) fn set_falls(&mut self, falls: bool) {
-        self.histograms_fall = falls;
+    pub(crate) fn set_histograms_decrease(&mut self, decreases: bool) {
+        self.histograms_decrease = decreases;
     }
 
     /// Returns how many of the samples from `from` on form the next chunk, at most `len`. A chunk never
@@ -138,7 +138,7 @@ impl Thinned {
             Some(histograms @ [_, ..]) => next_chunk(histograms).0.min(len),
             _ => len.min(self.values.len().saturating_sub(from)),
         };
-        let is_cut = |len: &usize| self.left_out.get(from + len).is_none_or(|count| *count == 0);
+        let is_cut = |len: &usize| self.omitted.get(from + len).is_none_or(|count| *count == 0);
         (1..=len).rev().find(is_cut).unwrap_or(len)
     }
 
@@ -151,10 +151,10 @@ impl Thinned {
         out: &mut Vec<u8>,
     ) {
         let to = from + len;
-        let left_out = &self.left_out[from..to];
-        let columns = COLUMNS.iter().zip(&self.figures).filter(|(_, column)| !column.is_empty());
-        let falls = if self.histograms_fall { FALLS } else { 0 };
-        let flags = columns.clone().fold(falls, |flags, ((flag, _), _)| flags | flag);
+        let omitted = &self.omitted[from..to];
+        let columns = COLUMNS.iter().zip(&self.aggregates).filter(|(_, column)| !column.is_empty());
+        let decreases = if self.histograms_decrease { DECREASES } else { 0 };
+        let flags = columns.clone().fold(decreases, |flags, ((flag, _), _)| flags | flag);
         out.push(FORMAT_VERSION << VERSION_SHIFT | CLASS | flags);
         let mut bytes = Vec::new();
         let mut put = |column: &[f64], histograms: &[Arc<Histogram>]| {
@@ -169,25 +169,25 @@ impl Thinned {
         };
         put(self.values.get(from..to).unwrap_or_default(), self.histograms.get(from..to).unwrap_or_default());
         for (_, column) in columns {
-            let known = column[from..to].iter().zip(left_out).filter(|(_, count)| **count > 0);
-            put(&known.map(|(figure, _)| *figure).collect::<Vec<f64>>(), &[]);
+            let known = column[from..to].iter().zip(omitted).filter(|(_, count)| **count > 0);
+            put(&known.map(|(aggregate, _)| *aggregate).collect::<Vec<f64>>(), &[]);
         }
-        left_out.iter().for_each(|count| put_varint(out, u64::from(*count)));
+        omitted.iter().for_each(|count| put_varint(out, u64::from(*count)));
     }
 }
 
 /// Decodes a chunk with the given timestamps and appends it to `columns`, with the `wanted` aggregate.
 /// Returns `None` if the chunk is corrupt.
-pub(crate) fn decode_thinned(
+pub(crate) fn decode_downsampled(
     chunk: &[u8],
     timestamps: &[i64],
-    wanted: Option<Figure>,
+    wanted: Option<GapAggregate>,
     scratch: &mut Scratch,
     columns: &mut SeriesColumns,
 ) -> Option<()> {
     let mut reader = Reader::new(chunk);
     let kind = reader.u8()?;
-    if kind & !(VARIES | FALLS | LOSES) != FORMAT_VERSION << VERSION_SHIFT | CLASS {
+    if kind & !(VARIES | DECREASES | HAS_RESETS) != FORMAT_VERSION << VERSION_SHIFT | CLASS {
         return None;
     }
     let mut column = || {
@@ -200,71 +200,73 @@ pub(crate) fn decode_thinned(
         let from = histograms.values.len();
         histograms.timestamps.extend_from_slice(timestamps);
         decode_histograms(samples, scratch, &mut histograms.values)?;
-        let unknown = || Figure::UNKNOWN;
-        let figure = |_: usize, _: u32| match wanted {
-            Some(Figure::Lost | Figure::Resets) if kind & FALLS == 0 => 0.0,
+        let unknown = || GapAggregate::UNKNOWN;
+        let aggregate = |_: usize, _: u32| match wanted {
+            Some(GapAggregate::ResetCorrection | GapAggregate::Resets) if kind & DECREASES == 0 => 0.0,
             _ => unknown(),
         };
         let len =
             (histograms.timestamps.len() == histograms.values.len()).then_some(histograms.values.len())?;
-        return read_left_out(reader, (from, len), &mut histograms.left_out, wanted.map(|_| figure));
+        return read_omitted(reader, (from, len), &mut histograms.omitted, wanted.map(|_| aggregate));
     }
     let values = &mut columns.values;
     let from = values.len();
     columns.timestamps.extend_from_slice(timestamps);
     decode_values(samples, scratch, values)?;
     let mut stored: Option<Vec<f64>> = None;
-    for (_, figure) in COLUMNS.into_iter().filter(|(flag, _)| kind & flag > 0) {
+    for (_, aggregate) in COLUMNS.into_iter().filter(|(flag, _)| kind & flag > 0) {
         let bytes = column()?;
-        if Some(figure) == wanted {
-            let figures = stored.insert(Vec::new());
+        if Some(aggregate) == wanted {
+            let aggregates = stored.insert(Vec::new());
             if !bytes.is_empty() {
-                decode_values(bytes, scratch, figures)?;
+                decode_values(bytes, scratch, aggregates)?;
             }
         }
     }
     let mut stored = stored.map(Vec::into_iter);
-    let figure = |at: usize, count: u32| match (&mut stored, wanted) {
-        (Some(stored), _) => stored.next().unwrap_or(Figure::UNKNOWN),
+    let aggregate = |at: usize, count: u32| match (&mut stored, wanted) {
+        (Some(stored), _) => stored.next().unwrap_or(GapAggregate::UNKNOWN),
         (None, Some(wanted)) if at > 0 => implied(wanted, kind, (values[at - 1], values[at]), count),
-        _ => Figure::UNKNOWN,
+        _ => GapAggregate::UNKNOWN,
     };
     let len = (columns.timestamps.len() == values.len()).then_some(values.len())?;
-    read_left_out(reader, (from, len), &mut columns.left_out, wanted.map(|_| figure))
+    read_omitted(reader, (from, len), &mut columns.omitted, wanted.map(|_| aggregate))
 }
 
 /// Reads the omitted counts of the samples from `from` to `len`, and adds their aggregates if one was
 /// requested.
-fn read_left_out(
+fn read_omitted(
     mut reader: Reader<'_>,
     (from, len): (usize, usize),
-    left_out: &mut LeftOut,
-    figure: Option<impl FnMut(usize, u32) -> f64>,
+    omitted: &mut OmittedSamples,
+    aggregate: Option<impl FnMut(usize, u32) -> f64>,
 ) -> Option<()> {
-    if left_out.counts.len() != from {
+    if omitted.counts.len() != from {
         return None;
     }
     for _ in from..len {
-        left_out.counts.push(u32::try_from(reader.varint()?).ok()?);
+        omitted.counts.push(u32::try_from(reader.varint()?).ok()?);
     }
-    if let Some(mut figure) = figure {
-        left_out.figures.resize(from, 0.0);
-        let counts = left_out.counts.iter().enumerate().skip(from);
-        left_out.figures.extend(counts.map(|(at, count)| if *count == 0 { 0.0 } else { figure(at, *count) }));
+    if let Some(mut aggregate) = aggregate {
+        omitted.aggregates.resize(from, 0.0);
+        let counts = omitted.counts.iter().enumerate().skip(from);
+        omitted
+            .aggregates
+            .extend(counts.map(|(at, count)| if *count == 0 { 0.0 } else { aggregate(at, *count) }));
     }
     reader.is_empty().then_some(())
 }
 
 /// Derives the aggregate of a gap from the samples around it, or returns the unknown marker.
-fn implied(figure: Figure, kind: u8, (before, after): (f64, f64), count: u32) -> f64 {
-    let never_falls = kind & FALLS == 0;
-    match figure {
-        Figure::Min if never_falls => before,
-        Figure::Max if never_falls => after,
-        Figure::Lost | Figure::Resets if never_falls => 0.0,
-        Figure::Sum if never_falls && before == after => f64::from(count) * before,
-        Figure::Changes if never_falls && before == after => 0.0,
-        _ => Figure::UNKNOWN,
+fn implied(aggregate: GapAggregate, kind: u8, (before, after): (f64, f64), count: u32) -> f64 {
+    let never_decreases = kind & DECREASES == 0;
+    match aggregate {
+        GapAggregate::Min if never_decreases => before,
+        GapAggregate::Max if never_decreases => after,
+        GapAggregate::ResetCorrection | GapAggregate::Resets if never_decreases => 0.0,
+        GapAggregate::Sum if never_decreases && before == after => f64::from(count) * before,
+        GapAggregate::Changes if never_decreases && before == after => 0.0,
+        _ => GapAggregate::UNKNOWN,
     }
 }
 
@@ -273,87 +275,88 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn thinned(samples: &[(f64, u32)], flags: u8) -> Thinned {
-        let mut thinned = Thinned::default();
-        thinned.values.extend(samples.iter().map(|(value, _)| value));
-        thinned.left_out.extend(samples.iter().map(|(_, count)| count));
+    fn downsampled_columns(samples: &[(f64, u32)], flags: u8) -> DownsampledColumns {
+        let mut downsampled = DownsampledColumns::default();
+        downsampled.values.extend(samples.iter().map(|(value, _)| value));
+        downsampled.omitted.extend(samples.iter().map(|(_, count)| count));
         // No samples are omitted before the first one.
-        thinned.left_out[0] = 0;
-        for (at, (_, figure)) in (0_u32..).zip(COLUMNS).filter(|(_, (flag, _))| flags & flag > 0) {
-            let figures =
-                samples.iter().zip(0_u32..).map(|((value, _), place)| value + f64::from(place + at));
-            thinned.column(figure).extend(figures);
+        downsampled.omitted[0] = 0;
+        for (at, (_, aggregate)) in (0_u32..).zip(COLUMNS).filter(|(_, (flag, _))| flags & flag > 0) {
+            let aggregates =
+                samples.iter().zip(0_u32..).map(|((value, _), position)| value + f64::from(position + at));
+            downsampled.column(aggregate).extend(aggregates);
         }
-        thinned
+        downsampled
     }
 
-    fn read(chunks: &[(Vec<u8>, usize)], wanted: Option<Figure>) -> Option<(Vec<f64>, LeftOut)> {
+    fn read(chunks: &[(Vec<u8>, usize)], wanted: Option<GapAggregate>) -> Option<(Vec<f64>, OmittedSamples)> {
         let mut columns = SeriesColumns::default();
         for (chunk, len) in chunks {
-            decode_thinned(chunk, &vec![0; *len], wanted, &mut Scratch::default(), &mut columns)?;
+            decode_downsampled(chunk, &vec![0; *len], wanted, &mut Scratch::default(), &mut columns)?;
         }
-        Some((columns.values, columns.left_out))
+        Some((columns.values, columns.omitted))
     }
 
     proptest! {
         #[test]
-        fn chunks_come_back_and_damage_is_refused_or_read(
+        fn chunks_round_trip_and_corrupt_ones_are_rejected_or_decoded(
             samples in proptest::collection::vec((-1e9..1e9, 0_u32..3), 1..40), flags in 0_u8..8, cut in 1_usize..50,
             at in any::<prop::sample::Index>(), with in any::<u8>(),
         ) {
-            let thinned = thinned(&samples, flags << 3);
+            let downsampled = downsampled_columns(&samples, flags << 3);
             let (mut chunks, mut from): (Vec<(Vec<u8>, usize)>, _) = (Vec::new(), 0);
             while from < samples.len() {
-                let (len, mut out) = (thinned.next_chunk(from, cut), Vec::new());
-                thinned.encode((from, len), Effort::Dense, &mut Scratch::default(), &mut out);
+                let (len, mut out) = (downsampled.next_chunk(from, cut), Vec::new());
+                downsampled.encode((from, len), Effort::Dense, &mut Scratch::default(), &mut out);
                 chunks.push((out, len));
                 from += len;
             }
-            for (at, (flag, figure)) in COLUMNS.into_iter().enumerate() {
-                let (values, left_out) = read(&chunks, Some(figure)).expect("own bytes");
-                prop_assert_eq!(&values, &thinned.values);
-                prop_assert_eq!(&left_out.counts, &thinned.left_out);
-                for (place, figure) in left_out.figures.iter().enumerate().filter(|_| flags << 3 & flag > 0) {
-                    let want = if thinned.left_out[place] == 0 { 0.0 } else { thinned.figures[at][place] };
-                    prop_assert_eq!(*figure, want);
+            for (at, (flag, aggregate)) in COLUMNS.into_iter().enumerate() {
+                let (values, omitted) = read(&chunks, Some(aggregate)).expect("own bytes");
+                prop_assert_eq!(&values, &downsampled.values);
+                prop_assert_eq!(&omitted.counts, &downsampled.omitted);
+                for (position, aggregate) in omitted.aggregates.iter().enumerate().filter(|_| flags << 3 & flag > 0) {
+                    let want = if downsampled.omitted[position] == 0 { 0.0 } else { downsampled.aggregates[at][position] };
+                    prop_assert_eq!(*aggregate, want);
                 }
             }
-            prop_assert!(read(&chunks, None).expect("own bytes").1.figures.is_empty());
-            let damaged = at.index(chunks[0].0.len());
-            chunks[0].0[damaged] = with;
-            for (_, figure) in COLUMNS {
-                let _ = read(&chunks, Some(figure));
+            prop_assert!(read(&chunks, None).expect("own bytes").1.aggregates.is_empty());
+            let corrupt = at.index(chunks[0].0.len());
+            chunks[0].0[corrupt] = with;
+            for (_, aggregate) in COLUMNS {
+                let _ = read(&chunks, Some(aggregate));
             }
         }
     }
 
     #[test]
-    fn floats_may_follow_histograms_that_fall() {
-        let mut reused = thinned(&[(5.0, 0), (5.0, 3)], 0);
-        reused.set_falls(true);
+    fn floats_may_follow_decreasing_histograms() {
+        let mut reused = downsampled_columns(&[(5.0, 0), (5.0, 3)], 0);
+        reused.set_histograms_decrease(true);
         reused.clear();
         reused.values.push(1.0);
-        reused.left_out.push(0);
+        reused.omitted.push(0);
         let mut out = Vec::new();
         reused.encode((0, 1), Effort::Dense, &mut Scratch::default(), &mut out);
-        assert_eq!(read(&[(out, 1)], Some(Figure::Sum)).expect("own bytes").0, [1.0]);
+        assert_eq!(read(&[(out, 1)], Some(GapAggregate::Sum)).expect("own bytes").0, [1.0]);
     }
 
     #[test]
-    fn what_follows_from_the_samples_around_is_not_stored() {
+    fn implied_aggregates_are_not_stored() {
         let chunk = |flags| {
             let mut out = Vec::new();
-            let thinned = thinned(&[(5.0, 0), (5.0, 3), (7.0, 2)], flags);
-            thinned.encode((0, 3), Effort::Dense, &mut Scratch::default(), &mut out);
+            let downsampled = downsampled_columns(&[(5.0, 0), (5.0, 3), (7.0, 2)], flags);
+            downsampled.encode((0, 3), Effort::Dense, &mut Scratch::default(), &mut out);
             vec![(out, 3)]
         };
-        let figures = |flags, figure| read(&chunk(flags), Some(figure)).expect("own bytes").1.figures;
-        assert_eq!(figures(0, Figure::Min), [0.0, 5.0, 5.0]);
-        assert_eq!(figures(0, Figure::Max), [0.0, 5.0, 7.0]);
-        assert_eq!(figures(0, Figure::Resets), [0.0; 3]);
-        let sums = figures(0, Figure::Sum);
-        assert_eq!((sums[1], Figure::is_unknown(sums[2])), (15.0, true));
-        assert!(Figure::is_unknown(figures(FALLS, Figure::Lost)[1]));
+        let aggregates =
+            |flags, aggregate| read(&chunk(flags), Some(aggregate)).expect("own bytes").1.aggregates;
+        assert_eq!(aggregates(0, GapAggregate::Min), [0.0, 5.0, 5.0]);
+        assert_eq!(aggregates(0, GapAggregate::Max), [0.0, 5.0, 7.0]);
+        assert_eq!(aggregates(0, GapAggregate::Resets), [0.0; 3]);
+        let sums = aggregates(0, GapAggregate::Sum);
+        assert_eq!((sums[1], GapAggregate::is_unknown(sums[2])), (15.0, true));
+        assert!(GapAggregate::is_unknown(aggregates(DECREASES, GapAggregate::ResetCorrection)[1]));
         // Files written by earlier versions must stay readable: these bytes must never change.
         assert_eq!(chunk(0)[0].0, [71, 8, 66, 3, 0, 50, 10, 2, 2, 0, 0, 3, 2]);
     }

@@ -20,8 +20,8 @@
 
 use saturn_model::varint::{put_varint, put_zigzag};
 
-use super::ints::plan::{Plan, choose_plan};
-use super::ints::{self, LastNumber, Numbers};
+use super::ints::plan::{EncodingPlan, choose_plan};
+use super::ints::{self, Integers, LastNumber};
 use super::{CHUNK_SAMPLES_MAX, Effort, FORMAT_VERSION, Scratch, VERSION_SHIFT};
 use crate::wire::Reader;
 
@@ -62,13 +62,13 @@ pub(crate) fn encode_timestamps(
     let Scratch { buffers, numbers: skips, residuals: jitter, .. } = scratch;
     let mut interval = sampled_interval(timestamps);
     fill_grid(timestamps, interval, skips, jitter);
-    let mut skip_plan = some_set(skips).then(|| choose_plan(skips, effort, buffers));
-    let mut jitter_plan = some_set(jitter).then(|| choose_plan(jitter, effort, buffers));
+    let mut skip_plan = any_nonzero(skips).then(|| choose_plan(skips, effort, buffers));
+    let mut jitter_plan = any_nonzero(jitter).then(|| choose_plan(jitter, effort, buffers));
     if let Some(plan) = &skip_plan {
-        let cost = |plan: &Option<Plan>| plan.as_ref().map_or(0, |plan| plan.cost);
+        let cost = |plan: &Option<EncodingPlan>| plan.as_ref().map_or(0, |plan| plan.cost);
         let grid_cost = plan.cost + cost(&jitter_plan);
         fill_grid(timestamps, 0, skips, jitter);
-        let irregular = some_set(jitter).then(|| choose_plan(jitter, effort, buffers));
+        let irregular = any_nonzero(jitter).then(|| choose_plan(jitter, effort, buffers));
         if cost(&irregular) < grid_cost {
             (interval, skip_plan, jitter_plan) = (0, None, irregular);
         } else {
@@ -113,7 +113,7 @@ fn fill_points(before: i64, interval: i64, points: &mut [i64]) {
 /// The distance of each of four points from the point before their group, in intervals.
 const LANES: [i64; 4] = [1, 2, 3, 4];
 
-fn some_set(numbers: &[i64]) -> bool {
+fn any_nonzero(numbers: &[i64]) -> bool {
     numbers.iter().any(|number| *number != 0)
 }
 
@@ -161,7 +161,7 @@ fn fill_grid(timestamps: &[i64], interval: i64, skips: &mut Vec<i64>, jitter: &m
     }
 }
 
-fn read_front(reader: &mut Reader<'_>, origin: i64) -> Option<(u8, i64, TimestampSummary)> {
+fn read_header(reader: &mut Reader<'_>, origin: i64) -> Option<(u8, i64, TimestampSummary)> {
     let kind = reader.u8()?;
     let count = usize::try_from(reader.varint()?).ok()?;
     let flags = kind & !(u8::MAX << VERSION_SHIFT);
@@ -179,7 +179,7 @@ fn read_front(reader: &mut Reader<'_>, origin: i64) -> Option<(u8, i64, Timestam
 /// Returns the count and the first and last timestamp, without decoding the others. Returns `None` if the
 /// header is corrupt.
 pub(crate) fn summarize_timestamps(vector: &[u8], origin: i64) -> Option<TimestampSummary> {
-    let (_, _, summary) = read_front(&mut Reader::new(vector), origin)?;
+    let (_, _, summary) = read_header(&mut Reader::new(vector), origin)?;
     Some(summary)
 }
 
@@ -191,7 +191,7 @@ pub(crate) fn decode_timestamps(
     timestamps: &mut Vec<i64>,
 ) -> Option<()> {
     let mut reader = Reader::new(vector);
-    let (flags, interval, summary) = read_front(&mut reader, origin)?;
+    let (flags, interval, summary) = read_header(&mut reader, origin)?;
     let TimestampSummary { count, first, last } = summary;
     let Scratch { numbers: skips, residuals: jitter, .. } = scratch;
     if flags & SKIPS > 0 {
@@ -200,7 +200,7 @@ pub(crate) fn decode_timestamps(
         // Skips are between timestamps.
         let between = count.checked_sub(1).filter(|between| *between > 0)?;
         skips.clear();
-        ints::decode(&mut column, between, 0..between, LastNumber::Omitted, Numbers, skips)?;
+        ints::decode(&mut column, between, 0..between, LastNumber::Omitted, Integers, skips)?;
         if !column.is_empty() {
             return None;
         }
@@ -222,7 +222,7 @@ pub(crate) fn decode_timestamps(
             Some(usual) if exception_count <= EXCEPTIONS_MAX => off = usual?,
             _ => {
                 (reader, exception_count) = (column, 0);
-                ints::decode(&mut reader, count, 0..count, LastNumber::Omitted, Numbers, jitter)?;
+                ints::decode(&mut reader, count, 0..count, LastNumber::Omitted, Integers, jitter)?;
             }
         }
     }

@@ -28,10 +28,10 @@ use saturn_model::varint::{put_varint, put_zigzag};
 use saturn_model::{STALE_NAN_BITS, is_stale_nan};
 
 use super::bitio::bit_length;
-use super::decimal::{self, Scale, place, value_at};
+use super::decimal::{self, Scale, rank, value_at};
 use super::ints::plan::choose_plan;
-use super::ints::{self, LastNumber, Numbers};
-use super::simd::Finish;
+use super::ints::{self, Integers, LastNumber};
+use super::simd::FloatConversion;
 use super::{CHUNK_SAMPLES_MAX, Effort, FORMAT_VERSION, Scratch, VERSION_SHIFT, xor};
 use crate::wire::Reader;
 
@@ -39,7 +39,7 @@ const CONSTANT: u8 = 0;
 const CONSTANT_DECIMAL: u8 = 1;
 const DECIMAL: u8 = 2;
 const NEAR_DECIMAL: u8 = 3;
-const PLACES: u8 = 4;
+const RANKS: u8 = 4;
 const XOR: u8 = 5;
 const CLASS_MASK: u8 = 7;
 
@@ -111,7 +111,7 @@ fn encode_constant(value: f64, out: &mut Vec<u8>) -> u8 {
 
 /// Encodes the values as decimals if all finite values are decimal, and otherwise in the cheapest class.
 fn encode_varying(values: &[f64], effort: Effort, scratch: &mut Scratch, out: &mut Vec<u8>) -> u8 {
-    let Scratch { buffers, numbers, residuals, places, patches } = scratch;
+    let Scratch { buffers, numbers, residuals, ranks, patches } = scratch;
     let patched = |patches: &[usize]| PATCH_COST * patches.len() as u64;
 
     let exponent = decimal::decimals(values, numbers, patches);
@@ -130,12 +130,12 @@ fn encode_varying(values: &[f64], effort: Effort, scratch: &mut Scratch, out: &m
         .map(|scale| (scale, choose_plan(numbers, effort, buffers), choose_plan(residuals, effort, buffers)));
     let near_cost = near.as_ref().map_or(u64::MAX, |(_, m, rest)| m.cost + rest.cost + patched(patches) + 16);
 
-    fill_places(values, places, patches);
-    let places_plan = choose_plan(places, effort, buffers);
-    let places_cost = places_plan.cost + patched(patches);
+    fill_ranks(values, ranks, patches);
+    let ranks_plan = choose_plan(ranks, effort, buffers);
+    let ranks_cost = ranks_plan.cost + patched(patches);
     let xor_cost = xor::cost(values) as u64 * 8 + 64;
 
-    let least = decimal_cost.min(near_cost).min(places_cost).min(xor_cost);
+    let least = decimal_cost.min(near_cost).min(ranks_cost).min(xor_cost);
     if let Some((exponent, plan)) = decimal.filter(|_| decimal_cost == least) {
         decimal::decimals_at(values, exponent, numbers, patches);
         put_scale(Scale::Divide(exponent), values, patches, out);
@@ -152,10 +152,10 @@ fn encode_varying(values: &[f64], effort: Effort, scratch: &mut Scratch, out: &m
         ints::encode(residuals, &residual_plan, LastNumber::Stored, buffers, out);
         return NEAR_DECIMAL;
     }
-    if places_cost == least {
+    if ranks_cost == least {
         put_scale(Scale::Divide(0), values, patches, out);
-        ints::encode(places, &places_plan, LastNumber::Stored, buffers, out);
-        return PLACES;
+        ints::encode(ranks, &ranks_plan, LastNumber::Stored, buffers, out);
+        return RANKS;
     }
     let last = values[values.len() - 1];
     out.extend_from_slice(&last.to_bits().to_le_bytes());
@@ -164,22 +164,22 @@ fn encode_varying(values: &[f64], effort: Effort, scratch: &mut Scratch, out: &m
 }
 
 /// Fills `ranks`. Values that are not finite are patched if they are at most a 16th of all values.
-fn fill_places(values: &[f64], places: &mut Vec<i64>, patches: &mut Vec<usize>) {
-    places.clear();
+fn fill_ranks(values: &[f64], ranks: &mut Vec<i64>, patches: &mut Vec<usize>) {
+    ranks.clear();
     patches.clear();
     let not_finite = values.iter().filter(|value| !value.is_finite()).count();
     if not_finite == 0 || not_finite * 16 > values.len() {
-        places.extend(values.iter().map(|value| place(*value)));
+        ranks.extend(values.iter().map(|value| rank(*value)));
         return;
     }
-    let mut last = values.iter().find(|value| value.is_finite()).map_or(0, |value| place(*value));
+    let mut last = values.iter().find(|value| value.is_finite()).map_or(0, |value| rank(*value));
     for (index, value) in values.iter().enumerate() {
         if value.is_finite() {
-            last = place(*value);
+            last = rank(*value);
         } else {
             patches.push(index);
         }
-        places.push(last);
+        ranks.push(last);
     }
 }
 
@@ -294,24 +294,31 @@ pub(crate) fn decode_value_range(
             let exponent = reader.u8().filter(|exponent| *exponent <= decimal::EXPONENT_MAX)?;
             values.resize(start + range.len(), Scale::Divide(exponent).value(reader.zigzag()?));
         }
-        DECIMAL | NEAR_DECIMAL | PLACES => {
+        DECIMAL | NEAR_DECIMAL | RANKS => {
             let (scale, patches) = Patches::read(&mut reader, count)?;
             if class == NEAR_DECIMAL {
                 let bytes = usize::try_from(reader.varint()?).ok()?;
                 let mut column = Reader::new(reader.take(bytes)?);
-                ints::decode(&mut column, count, range.clone(), LastNumber::Stored, scale.finish(), values)?;
+                ints::decode(
+                    &mut column,
+                    count,
+                    range.clone(),
+                    LastNumber::Stored,
+                    scale.conversion(),
+                    values,
+                )?;
                 scratch.residuals.clear();
                 let residuals = &mut scratch.residuals;
-                ints::decode(&mut reader, count, range.clone(), LastNumber::Stored, Numbers, residuals)?;
+                ints::decode(&mut reader, count, range.clone(), LastNumber::Stored, Integers, residuals)?;
                 for (value, residual) in values[start..].iter_mut().zip(residuals) {
-                    *value = value_at(place(*value).wrapping_add(*residual));
+                    *value = value_at(rank(*value).wrapping_add(*residual));
                 }
                 if at_end && !column.is_empty() {
                     return None;
                 }
             } else {
-                let finish = if class == DECIMAL { scale.finish() } else { Finish::Place };
-                ints::decode(&mut reader, count, range.clone(), LastNumber::Stored, finish, values)?;
+                let conversion = if class == DECIMAL { scale.conversion() } else { FloatConversion::Rank };
+                ints::decode(&mut reader, count, range.clone(), LastNumber::Stored, conversion, values)?;
             }
             patches.apply(&range, &mut values[start..])?;
         }

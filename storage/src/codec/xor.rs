@@ -24,12 +24,12 @@ fn section_length(count: usize) -> usize {
 
 /// The position and length of the most recently changed bits.
 #[derive(Clone, Copy, Debug, Default)]
-struct Window {
+struct BitWindow {
     trailing: u32,
     changed: u32,
 }
 
-impl Window {
+impl BitWindow {
     fn holds(self, xor: u64) -> bool {
         self.changed > 0
             && xor.trailing_zeros() >= self.trailing
@@ -47,14 +47,14 @@ pub(super) fn cost(values: &[f64]) -> usize {
     let mut bytes = 0;
     for section in values.chunks(section_length(values.len())) {
         let mut bits = 64;
-        let mut window = Window::default();
+        let mut window = BitWindow::default();
         for pair in section.windows(2) {
             let xor = pair[0].to_bits() ^ pair[1].to_bits();
             bits += match xor {
                 0 => 1,
                 _ if window.holds(xor) => 2 + window.changed as usize,
                 _ => {
-                    window = Window::of(xor);
+                    window = BitWindow::of(xor);
                     14 + window.changed as usize
                 }
             };
@@ -81,7 +81,7 @@ pub(super) fn encode(values: &[f64], out: &mut Vec<u8>) {
 fn encode_section(section: &[f64], out: &mut Vec<u8>) {
     let mut writer = BitWriter::new(out);
     writer.put(section[0].to_bits(), 64);
-    let mut window = Window::default();
+    let mut window = BitWindow::default();
     for pair in section.windows(2) {
         let xor = pair[0].to_bits() ^ pair[1].to_bits();
         if xor == 0 {
@@ -91,7 +91,7 @@ fn encode_section(section: &[f64], out: &mut Vec<u8>) {
         if window.holds(xor) {
             writer.put(0b01, 2);
         } else {
-            window = Window::of(xor);
+            window = BitWindow::of(xor);
             writer.put(0b11, 2);
             writer.put(u64::from(xor.leading_zeros()), 6);
             writer.put(u64::from(window.changed - 1), 6);
@@ -139,13 +139,13 @@ fn decode_section(
 ) -> Option<()> {
     let mut reader = BitReader::new(section);
     let mut bits = reader.get(64)?;
-    let mut window = Window::default();
+    let mut window = BitWindow::default();
     for index in 0..wanted.end {
         if index > 0 && reader.get(1)? == 1 {
             if reader.get(1)? == 1 {
                 let leading = u32::try_from(reader.get(6)?).ok()?;
                 let changed = u32::try_from(reader.get(6)?).ok()? + 1;
-                window = Window { trailing: (u64::BITS - leading).checked_sub(changed)?, changed };
+                window = BitWindow { trailing: (u64::BITS - leading).checked_sub(changed)?, changed };
             }
             if window.changed == 0 {
                 return None;
@@ -167,7 +167,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn values_and_ranges_survive(
+        fn values_and_ranges_round_trip(
             values in prop_oneof![1..100_usize, 1000..2600_usize].prop_flat_map(column),
             a in any::<proptest::sample::Index>(), b in any::<proptest::sample::Index>(),
         ) {

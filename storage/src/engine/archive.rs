@@ -16,7 +16,7 @@ pub(crate) const PAGE: u8 = b'p';
 pub(crate) const NAMES: u8 = b'n';
 
 /// The engine's view of the archive, for days whose raw samples have been dropped locally or are about to be.
-pub trait Archive: std::fmt::Debug + Send + Sync {
+pub trait ArchiveBackend: std::fmt::Debug + Send + Sync {
     /// A number that changes whenever the objects that a restore would read for a shard's time range change.
     fn revision(&self, shard: ShardId, range: Range<i64>) -> u64;
 
@@ -33,21 +33,21 @@ pub trait Archive: std::fmt::Debug + Send + Sync {
     fn pending_deletions(&self, shard: ShardId, day: TimestampMs) -> Option<Vec<Selection>>;
 
     /// The archive's retention period; `None` means forever.
-    fn kept(&self) -> Option<Duration>;
+    fn retention(&self) -> Option<Duration>;
 
     /// The early eviction boundary: raw samples of whole days before this time are dropped as soon as the
     /// archive has them, regardless of their retention.
-    fn release_before(&self, shard: ShardId) -> TimestampMs;
+    fn evict_before(&self, shard: ShardId) -> TimestampMs;
 
     /// Reads the rows that [`ArchivedDay::select`] chooses for each day, with their keys. Blocks.
     ///
     /// # Errors
     /// As with [`ArchiveBackend::objects`].
-    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<Rows>, String>;
+    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<ArchiveRows>, String>;
 }
 
 /// Compares days with the other replicas of the engine's shards.
-pub trait Replicas: std::fmt::Debug + Send + Sync {
+pub trait ReplicaAgreement: std::fmt::Debug + Send + Sync {
     /// Whether a quorum of the shard that includes this node has the same samples for a day. Blocks, but
     /// returns early once `is_stopping` is true.
     fn agree(&self, shard: ShardId, day: TimestampMs, is_stopping: &dyn Fn() -> bool) -> bool;
@@ -59,13 +59,13 @@ pub struct StoredObject {
     /// The first millisecond of its day or window.
     pub start: TimestampMs,
     /// The rows, ascending by key.
-    pub rows: Rows,
+    pub rows: ArchiveRows,
     /// The deletions since the object was written.
     pub deletions: Vec<Selection>,
 }
 
 /// Rows of an archived object, as key-value pairs.
-pub type Rows = Vec<(Vec<u8>, Vec<u8>)>;
+pub type ArchiveRows = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// A request for some series of one archived day.
 #[derive(Clone, Debug, PartialEq, Eq)]

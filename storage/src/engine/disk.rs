@@ -14,24 +14,24 @@ use crate::engine::metrics::Metrics;
 use crate::error::StorageError;
 
 /// How often the file system is queried.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the free space is recorded for the forecast.
-const NOTE_EVERY: Duration = Duration::from_secs(600);
+const RECORD_INTERVAL: Duration = Duration::from_secs(600);
 /// How far the forecast looks back: retention frees space once a day.
 const TREND: Duration = Duration::from_secs(24 * 3600);
 
 /// Free-space monitor for the file system of a data directory.
 #[derive(Debug)]
-pub(crate) struct Disk {
+pub(crate) struct DiskMonitor {
     dir: PathBuf,
     reserve: u64,
-    last: Mutex<Option<Answer>>,
+    last: Mutex<Option<FreeSpace>>,
     trend: Mutex<Trend>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Answer {
+struct FreeSpace {
     at: Instant,
     /// `u64::MAX` if unknown.
     free: u64,
@@ -39,14 +39,14 @@ struct Answer {
 
 /// The free space over the last day, oldest first.
 #[derive(Debug, Default)]
-struct Trend(VecDeque<Answer>);
+struct Trend(VecDeque<FreeSpace>);
 
 impl Trend {
     /// Seconds until only `reserve` is free, at the rate of the last day. Infinite if the disk is not filling
     /// up, and during the first day.
     #[expect(clippy::cast_precision_loss, reason = "a forecast")]
-    fn seconds_left(&mut self, now: Answer, reserve: u64) -> f64 {
-        if self.0.back().is_none_or(|last| now.at - last.at >= NOTE_EVERY) {
+    fn seconds_left(&mut self, now: FreeSpace, reserve: u64) -> f64 {
+        if self.0.back().is_none_or(|last| now.at - last.at >= RECORD_INTERVAL) {
             self.0.push_back(now);
         }
         while self.0.get(1).is_some_and(|next| now.at - next.at >= TREND) {
@@ -60,7 +60,7 @@ impl Trend {
     }
 }
 
-impl Disk {
+impl DiskMonitor {
     /// Creates a monitor that keeps `reserve` bytes free.
     pub(crate) fn new(dir: PathBuf, reserve: u64) -> Self {
         Self { dir, reserve, last: Mutex::new(None), trend: Mutex::default() }
@@ -80,22 +80,22 @@ impl Disk {
 
     /// The used percentage of the disk, as `df` reports it. Returns 0 if the file system cannot be queried.
     pub(crate) fn used_percent(&self) -> u64 {
-        rustix::fs::statvfs(&self.dir).map_or(0, |found| {
-            let used = found.f_blocks.saturating_sub(found.f_bfree);
-            used.saturating_mul(100).div_ceil(used.saturating_add(found.f_bavail).max(1))
+        rustix::fs::statvfs(&self.dir).map_or(0, |stats| {
+            let used = stats.f_blocks.saturating_sub(stats.f_bfree);
+            used.saturating_mul(100).div_ceil(used.saturating_add(stats.f_bavail).max(1))
         })
     }
 
     /// Free bytes, cached for `POLL_INTERVAL`.
     pub(crate) fn free(&self, metrics: &Metrics) -> u64 {
         let mut last = self.last.lock();
-        if let Some(answer) = last.filter(|answer| answer.at.elapsed() < ASK_EVERY) {
-            return answer.free;
+        if let Some(reading) = last.filter(|reading| reading.at.elapsed() < POLL_INTERVAL) {
+            return reading.free;
         }
         // If the file system cannot be queried, it does not count as full.
         let free = rustix::fs::statvfs(&self.dir)
-            .map_or(u64::MAX, |found| found.f_bavail.saturating_mul(found.f_frsize));
-        let was_full = last.is_some_and(|answer| answer.free < self.reserve);
+            .map_or(u64::MAX, |stats| stats.f_bavail.saturating_mul(stats.f_frsize));
+        let was_full = last.is_some_and(|reading| reading.free < self.reserve);
         let is_full = free < self.reserve;
         let (dir, reserve) = (self.dir.display(), self.reserve);
         match (was_full, is_full) {
@@ -107,11 +107,11 @@ impl Disk {
         }
         metrics.disk_full.set(i64::from(is_full));
         metrics.disk_free_bytes.set(i64::try_from(free).unwrap_or(i64::MAX));
-        let answer = Answer { at: Instant::now(), free };
+        let reading = FreeSpace { at: Instant::now(), free };
         if free != u64::MAX {
-            metrics.disk_until_full.set(self.trend.lock().seconds_left(answer, self.reserve));
+            metrics.disk_until_full.set(self.trend.lock().seconds_left(reading, self.reserve));
         }
-        *last = Some(answer);
+        *last = Some(reading);
         free
     }
 }
@@ -121,12 +121,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_forecast_sees_through_what_retention_frees_each_day() {
+    fn forecast_ignores_the_daily_retention_cycle() {
         let days_left = |free: fn(u64) -> u64, hours: u64| {
             let (mut trend, start) = (Trend::default(), Instant::now());
-            let answers =
-                (0..=hours).map(|hour| Answer { at: start + Duration::from_hours(hour), free: free(hour) });
-            answers.fold(0.0, |_, answer| trend.seconds_left(answer, 40)) / 86_400.0
+            let answers = (0..=hours)
+                .map(|hour| FreeSpace { at: start + Duration::from_hours(hour), free: free(hour) });
+            answers.fold(0.0, |_, reading| trend.seconds_left(reading, 40)) / 86_400.0
         };
         assert_eq!(days_left(|hour| 1000 - 10 * hour, 48), 2.0);
         for hours in [12, 47, 60] {

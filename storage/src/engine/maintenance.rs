@@ -10,17 +10,17 @@ use std::time::{Duration, Instant};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::segments::merge::{self, Step};
+use crate::segments::merge::{self, CompactionOutcome};
 use crate::segments::{expiry, join, live};
 
 /// How long a round waits for a requested flush before it checks again.
-const GIVE_WAY: Duration = Duration::from_millis(100);
+const FLUSH_YIELD: Duration = Duration::from_millis(100);
 
 /// The maintenance thread: runs a round at every interval until it is stopped.
 pub(crate) fn run_guarded(store: &Store) {
     let run = || {
         while !store.maintenance_stop.wait(store.options.maintenance_interval) {
-            match counted_round(store) {
+            match run_round(store) {
                 Ok(()) => {}
                 // The WAL has already logged the reason.
                 Err(StorageError::Failed { .. } | StorageError::Closed) => return,
@@ -38,13 +38,13 @@ pub(crate) fn run_guarded(store: &Store) {
 
 /// Runs one round and records its metrics, for the thread or for `Engine::compact`. Rounds do not overlap: a
 /// second one waits.
-pub(crate) fn counted_round(store: &Store) -> Result<(), StorageError> {
+pub(crate) fn run_round(store: &Store) -> Result<(), StorageError> {
     let _only_one = store.maintaining.lock();
     let started = Instant::now();
     let outcome = round(store);
     match &outcome {
         Err(StorageError::Failed { .. } | StorageError::Closed) => return outcome,
-        Err(_) => _ = store.metrics.merge_failures.inc(),
+        Err(_) => _ = store.metrics.compaction_failures.inc(),
         Ok(()) => {}
     }
     store.metrics.maintenance_runs.inc();
@@ -62,15 +62,15 @@ fn round(store: &Store) -> Result<(), StorageError> {
         store.flush_signal.request();
     }
     loop {
-        while store.flush_signal.is_wanted() {
-            if store.maintenance_stop.wait(GIVE_WAY) {
+        while store.flush_signal.is_requested() {
+            if store.maintenance_stop.wait(FLUSH_YIELD) {
                 return Ok(());
             }
         }
         if store.maintenance_stop.wait(Duration::ZERO) {
             return Ok(());
         }
-        if merge_or_join(store, now_ms)? == Step::Idle {
+        if compact_next(store, now_ms)? == CompactionOutcome::Idle {
             // Compactions may have separated expired series from the others.
             return expiry::expire(store, now_ms);
         }
@@ -81,20 +81,22 @@ fn round(store: &Store) -> Result<(), StorageError> {
 pub(crate) fn maintain(store: &Store, now_ms: i64) -> Result<(), StorageError> {
     store.sweep();
     expiry::expire(store, now_ms)?;
-    while merge_or_join(store, now_ms)? == Step::Done {}
+    while compact_next(store, now_ms)? == CompactionOutcome::Done {}
     expiry::expire(store, now_ms)
 }
 
 /// See `Engine::clean_tombstones`.
 pub(crate) fn clean(store: &Store) -> Result<(), StorageError> {
-    while merge::merge_hidden(store)? == Step::Done || join::join_one(store, None)? == Step::Done {}
-    live::sweep(store)
+    while merge::compact_tombstones(store)? == CompactionOutcome::Done
+        || join::compact_next_span(store, None)? == CompactionOutcome::Done
+    {}
+    live::remove_obsolete_files(store)
 }
 
 /// Runs one compaction. Tier segments are compacted only when no raw segments are due.
-fn merge_or_join(store: &Store, now_ms: i64) -> Result<Step, StorageError> {
-    match merge::merge_one(store, now_ms)? {
-        Step::Done => Ok(Step::Done),
-        Step::Idle => join::join_one(store, Some(now_ms)),
+fn compact_next(store: &Store, now_ms: i64) -> Result<CompactionOutcome, StorageError> {
+    match merge::compact_due(store, now_ms)? {
+        CompactionOutcome::Done => Ok(CompactionOutcome::Done),
+        CompactionOutcome::Idle => join::compact_next_span(store, Some(now_ms)),
     }
 }

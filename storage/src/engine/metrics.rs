@@ -13,7 +13,7 @@ pub(crate) struct Metrics {
     pub(crate) appended_samples: Counter,
     pub(crate) duplicate_samples: Counter,
     pub(crate) unknown_series: Counter,
-    pub(crate) refused_series: Counter,
+    pub(crate) rejected_series: Counter,
     pub(crate) dropped_exemplars: Counter,
     pub(crate) dropped_metadata: Counter,
     pub(crate) series: Gauge,
@@ -32,10 +32,10 @@ pub(crate) struct Metrics {
     pub(crate) flush_failures: Counter,
     pub(crate) imported_samples: Counter,
     pub(crate) imported_bytes: Counter,
-    pub(crate) merge_duration: Histogram,
-    pub(crate) merged_samples: Counter,
-    pub(crate) merged_bytes: Counter,
-    pub(crate) merge_failures: Counter,
+    pub(crate) compaction_duration: Histogram,
+    pub(crate) compacted_samples: Counter,
+    pub(crate) compacted_bytes: Counter,
+    pub(crate) compaction_failures: Counter,
     pub(crate) expired_segments: Counter,
     pub(crate) expired_series: Counter,
     pub(crate) retention_waiting: Gauge,
@@ -45,7 +45,7 @@ pub(crate) struct Metrics {
     pub(crate) archive_failures: Counter,
     pub(crate) scrub_runs: Counter,
     pub(crate) scrub_bytes: Counter,
-    pub(crate) scrub_damage: Gauge,
+    pub(crate) scrub_corruptions: Gauge,
     pub(crate) disk_full: Gauge,
     pub(crate) disk_free_bytes: Gauge,
     pub(crate) disk_until_full: Gauge<f64, AtomicU64>,
@@ -59,7 +59,7 @@ impl Metrics {
             appended_samples: Counter::default(),
             duplicate_samples: Counter::default(),
             unknown_series: Counter::default(),
-            refused_series: Counter::default(),
+            rejected_series: Counter::default(),
             dropped_exemplars: Counter::default(),
             dropped_metadata: Counter::default(),
             series: Gauge::default(),
@@ -78,10 +78,10 @@ impl Metrics {
             flush_failures: Counter::default(),
             imported_samples: Counter::default(),
             imported_bytes: Counter::default(),
-            merge_duration: Histogram::new(exponential_buckets(0.01, 2.0, 14)),
-            merged_samples: Counter::default(),
-            merged_bytes: Counter::default(),
-            merge_failures: Counter::default(),
+            compaction_duration: Histogram::new(exponential_buckets(0.01, 2.0, 14)),
+            compacted_samples: Counter::default(),
+            compacted_bytes: Counter::default(),
+            compaction_failures: Counter::default(),
             expired_segments: Counter::default(),
             expired_series: Counter::default(),
             retention_waiting: Gauge::default(),
@@ -91,7 +91,7 @@ impl Metrics {
             archive_failures: Counter::default(),
             scrub_runs: Counter::default(),
             scrub_bytes: Counter::default(),
-            scrub_damage: Gauge::default(),
+            scrub_corruptions: Gauge::default(),
             disk_full: Gauge::default(),
             disk_free_bytes: Gauge::default(),
             disk_until_full: Gauge::default(),
@@ -116,7 +116,11 @@ impl Metrics {
         counter("appended_samples", "Samples stored, without duplicates", &self.appended_samples);
         counter("duplicate_samples", "Samples whose timestamp was already stored", &self.duplicate_samples);
         counter("unknown_series", "Series that needed labels in another request", &self.unknown_series);
-        counter("refused_series", "New series refused because of --storage.max-series", &self.refused_series);
+        counter(
+            "refused_series",
+            "New series refused because of --storage.max-series",
+            &self.rejected_series,
+        );
         counter("dropped_exemplars", "Exemplars dropped for newer ones", &self.dropped_exemplars);
         counter(
             "dropped_metadata",
@@ -139,12 +143,12 @@ impl Metrics {
         counter("flush_failures", "Flushes that failed; they are tried again", &self.flush_failures);
         counter("imported_samples", "Samples imported from replicas or in bulk", &self.imported_samples);
         counter("imported_bytes", "Bytes of table files written by imports", &self.imported_bytes);
-        counter("merged_samples", "Samples written by merges", &self.merged_samples);
-        counter("merged_bytes", "Bytes of table files written by merges", &self.merged_bytes);
+        counter("merged_samples", "Samples written by merges", &self.compacted_samples);
+        counter("merged_bytes", "Bytes of table files written by merges", &self.compacted_bytes);
         counter(
             "merge_failures",
             "Failed merges and rounds of retention, which are tried again",
-            &self.merge_failures,
+            &self.compaction_failures,
         );
         counter(
             "expired_segments",
@@ -187,7 +191,7 @@ impl Metrics {
         gauge("disk_free_bytes", "Bytes that are free where the data directory is", &self.disk_free_bytes);
         gauge("disk_bytes", "Bytes of files with samples and labels, without the WAL", &self.disk_bytes);
         gauge("disk_samples", "Samples in these files", &self.disk_samples);
-        gauge("scrub_damage", "Damaged places found by the last scrub", &self.scrub_damage);
+        gauge("scrub_damage", "Damaged places found by the last scrub", &self.scrub_corruptions);
         let mut histogram = |name: &str, help: &str, histogram: &Histogram| {
             registry.register(format!("saturn_storage_{name}"), help, histogram.clone());
         };
@@ -199,7 +203,7 @@ impl Metrics {
             "Duration of one round of retention and merges",
             &self.maintenance_duration,
         );
-        histogram("merge_duration_seconds", "Duration of the merge of one window", &self.merge_duration);
+        histogram("merge_duration_seconds", "Duration of the merge of one window", &self.compaction_duration);
     }
 }
 

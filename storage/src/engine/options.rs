@@ -9,7 +9,7 @@ use saturn_model::TenantId;
 
 use crate::engine::clock::StorageClock;
 use crate::engine::durability::Durability;
-use crate::engine::steps::StepHook;
+use crate::engine::steps::FailpointHook;
 use crate::segments::retention::Retention;
 
 /// An option with a default and per-tenant overrides.
@@ -77,7 +77,7 @@ pub struct EngineOptions {
     /// Maximum number of table files that RocksDB keeps open.
     pub open_files_max: i32,
     /// Failpoint hook, for tests that make an operation fail.
-    pub steps: StepHook,
+    pub failpoints: FailpointHook,
 }
 
 impl EngineOptions {
@@ -106,7 +106,7 @@ impl EngineOptions {
             exemplars_per_shard_max: 2000,
             metadata_per_shard_max: 2000,
             open_files_max: 512,
-            steps: StepHook::default(),
+            failpoints: FailpointHook::default(),
         }
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct FlushSignal {
 
 #[derive(Debug, Default)]
 struct SignalState {
-    wanted: bool,
+    requested: bool,
     stopping: bool,
 }
 
@@ -30,20 +30,20 @@ impl FlushSignal {
     /// Requests a flush.
     pub(crate) fn request(&self) {
         let mut state = self.state.lock();
-        if !state.wanted {
-            state.wanted = true;
+        if !state.requested {
+            state.requested = true;
             self.changed.notify_one();
         }
     }
 
-    pub(crate) fn forget(&self) {
-        self.state.lock().wanted = false;
+    pub(crate) fn clear(&self) {
+        self.state.lock().requested = false;
     }
 
     /// Whether a flush or a stop has been requested.
-    pub(crate) fn is_wanted(&self) -> bool {
+    pub(crate) fn is_requested(&self) -> bool {
         let state = self.state.lock();
-        state.wanted || state.stopping
+        state.requested || state.stopping
     }
 
     /// Requests that the thread stops.
@@ -55,8 +55,8 @@ impl FlushSignal {
     pub(crate) fn wait(&self, at_most: Duration) -> Wake {
         let mut state = self.state.lock();
         let until = Instant::now() + at_most;
-        self.changed.wait_while_until(&mut state, |state| !state.wanted && !state.stopping, until);
-        state.wanted = false;
+        self.changed.wait_while_until(&mut state, |state| !state.requested && !state.stopping, until);
+        state.requested = false;
         if state.stopping { Wake::Stop } else { Wake::Flush }
     }
 
@@ -69,12 +69,12 @@ impl FlushSignal {
 
 /// Stops the maintenance and scrub threads.
 #[derive(Debug, Default)]
-pub(crate) struct Stop {
+pub(crate) struct StopSignal {
     stopping: Mutex<bool>,
     changed: Condvar,
 }
 
-impl Stop {
+impl StopSignal {
     /// Requests that the threads stop.
     pub(crate) fn stop(&self) {
         *self.stopping.lock() = true;

@@ -26,10 +26,10 @@ use crate::engine::options::EngineOptions;
 use crate::engine::store::{Store, create_dir, temporary_dir};
 use crate::error::StorageError;
 use crate::head::activity::Eviction;
-use crate::rocks::{Blocks, Meta, Rocks};
+use crate::rocks::{CacheHint, Meta, Rocks};
 use crate::segments::flush;
-use crate::segments::keys::{KeptSegment, Segment, Tombstone, Window};
-use crate::wal::{self, AppendRecord, FIRST_LOG_FILE, Sink, Wal, WalOptions};
+use crate::segments::keys::{Segment, TierSegment, Tombstone, Window};
+use crate::wal::{self, AppendRecord, FIRST_LOG_FILE, ReplaySink, Wal, WalOptions};
 
 /// Maximum number of replay workers.
 const WORKERS_MAX: usize = 8;
@@ -38,7 +38,7 @@ const RECORDS_WAITING_MAX: usize = 32;
 
 /// Opens an engine, and exposes the progress while it does.
 #[derive(Debug)]
-pub struct Opening {
+pub struct EngineOpener {
     options: EngineOptions,
     metrics: Arc<Metrics>,
     progress: OpenProgress,
@@ -65,7 +65,7 @@ const PHASES: [&str; 3] = ["opening the database", "reading the series", "replay
 #[repr(u8)]
 enum Phase {
     Series = 1,
-    Log = 2,
+    Wal = 2,
 }
 
 impl OpenProgress {
@@ -118,11 +118,11 @@ impl Engine {
     /// # Errors
     /// `InUse` if another process has it open, `Corrupt` if stored data is corrupt, `Unavailable` on IO errors.
     pub fn open(options: EngineOptions, registry: &mut Registry) -> Result<Self, StorageError> {
-        Opening::new(options, registry).open()
+        EngineOpener::new(options, registry).open()
     }
 }
 
-impl Opening {
+impl EngineOpener {
     /// Registers the engine's metrics. Does nothing else.
     pub fn new(options: EngineOptions, registry: &mut Registry) -> Self {
         let metrics = Arc::new(Metrics::new(registry));
@@ -148,7 +148,7 @@ impl Opening {
         }
         // Take the database's lock before changing any files.
         let rocks = Rocks::open(&rocks_dir, &options)?;
-        options.steps.pass("open: database opened")?;
+        options.failpoints.pass("open: database opened")?;
         clear(&temporary_dir(&options.dir))?;
         progress.enter(Phase::Series, 0);
         let meta = rocks.load_meta()?;
@@ -165,7 +165,7 @@ impl Opening {
         let position = store.options.dir.join("position");
         wal::check_position(&position, &wal_dir, replay_from, &replayed)?;
         let records = replayed.records;
-        store.all_shards().iter().for_each(|shard| shard.finish_restoring(store.idle()));
+        store.all_shards().iter().for_each(|shard| shard.finish_restoring(store.idle_threshold()));
         store.failpoint("open: log replayed")?;
         let wal_options = WalOptions {
             dir: wal_dir,
@@ -174,7 +174,7 @@ impl Opening {
             group_bytes_max: store.options.group_commit_bytes_max,
             queue_bytes_max: store.options.wal_queue_bytes_max,
             sync_interval: store.options.sync_interval,
-            steps: store.options.steps.clone(),
+            failpoints: store.options.failpoints.clone(),
         };
         store.start_wal(Wal::start(wal_options, replayed, Arc::clone(&store.metrics))?);
         store.failpoint("open: log started")?;
@@ -205,7 +205,7 @@ fn restore(store: &Store, meta: &Meta) -> Result<usize, StorageError> {
     for resident in &meta.resident {
         let shard = store.shard(resident.shard);
         let mut missing = resident.series.clone();
-        store.rocks.series_rows(shard.id, &resident.series, Blocks::ReadOnce, |row| {
+        store.rocks.series_rows(shard.id, &resident.series, CacheHint::ReadOnce, |row| {
             missing.remove(row.ordinal);
             shard.restore_series(row);
         })?;
@@ -215,7 +215,9 @@ fn restore(store: &Store, meta: &Meta) -> Result<usize, StorageError> {
         }
         shard.restore_ordinals(resident.ordinals);
     }
-    store.rocks.each_note(|key, value| store.shard(key.shard).notes.lock().restore(key, value))?;
+    store
+        .rocks
+        .each_auxiliary_row(|key, value| store.shard(key.shard).auxiliary.lock().restore(key, value))?;
     for (shard, through) in &meta.deleted {
         store.shard(*shard).set_deleted_through(*through);
     }
@@ -236,15 +238,15 @@ fn restore(store: &Store, meta: &Meta) -> Result<usize, StorageError> {
     for (shard, segments) in segments {
         store.shard(shard).restore_segments(segments);
     }
-    let mut kept: HashMap<ShardId, Vec<KeptSegment>> = HashMap::new();
-    for segment in &meta.kept {
-        kept.entry(segment.segment.key.shard).or_default().push(segment.clone());
+    let mut tier_data: HashMap<ShardId, Vec<TierSegment>> = HashMap::new();
+    for segment in &meta.tier_data {
+        tier_data.entry(segment.segment.key.shard).or_default().push(segment.clone());
     }
-    for (shard, kept) in kept {
-        store.shard(shard).restore_kept(kept);
+    for (shard, tier_data) in tier_data {
+        store.shard(shard).restore_tier_segments(tier_data);
     }
-    let with_file = meta.segments.iter().filter(|segment| !segment.is_thinned);
-    let all = with_file.chain(meta.kept.iter().map(|kept| &*kept.segment));
+    let with_file = meta.segments.iter().filter(|segment| !segment.is_downsampled);
+    let all = with_file.chain(meta.tier_data.iter().map(|tier_data| &*tier_data.segment));
     let live: BTreeSet<(Window, u64)> =
         all.map(|segment| (segment.key.window, segment.key.segment)).collect();
     store.rocks.remove_orphans(|window, number| live.contains(&(window, number)))
@@ -257,9 +259,9 @@ fn replay(
     initialised: &mut bool,
     replay_from: &mut u64,
     progress: &OpenProgress,
-) -> Result<wal::Replayed, StorageError> {
+) -> Result<wal::ReplayResult, StorageError> {
     let total = wal::bytes_from(dir, *replay_from).map_err(|e| StorageError::io("list", dir, e))?;
-    progress.enter(Phase::Log, total);
+    progress.enter(Phase::Wal, total);
     let known_flush = initialised.then_some(*replay_from);
     std::thread::scope(|scope| {
         let workers =
@@ -282,18 +284,18 @@ struct Replay<'a> {
     done: u64,
 }
 
-impl Sink for Replay<'_> {
+impl ReplaySink for Replay<'_> {
     fn record(&mut self, record: AppendRecord, bytes: usize) -> Result<(), String> {
         self.done += bytes as u64;
         self.progress.done(self.done);
         self.workers.apply(record)
     }
 
-    fn settle(&mut self) -> Result<(), String> {
-        self.workers.settle()
+    fn end_file(&mut self) -> Result<(), String> {
+        self.workers.wait_until_applied()
     }
 
-    fn make_room(&mut self, next: u64) -> Result<bool, StorageError> {
+    fn checkpoint(&mut self, next: u64) -> Result<bool, StorageError> {
         if self.progress.is_cancelled() {
             return Err(StorageError::Closed);
         }
@@ -310,22 +312,22 @@ impl Sink for Replay<'_> {
             "the head is full; flushing it before the replay continues"
         );
         let mut next_segment = self.store.next_segment.lock();
-        flush::move_to_disk(self.store, &mut next_segment, next, Eviction::Nobody)?;
+        flush::move_to_disk(self.store, &mut next_segment, next, Eviction::Disabled)?;
         *self.replay_from = next;
         Ok(true)
     }
 }
 
 /// A message to a replay worker.
-enum Order {
+enum WorkerMessage {
     Apply(AppendRecord),
     /// Asks the worker to reply once all earlier records are applied.
-    Settle(mpsc::SyncSender<()>),
+    Barrier(mpsc::SyncSender<()>),
 }
 
 /// Threads that apply records, by shard.
 struct Workers {
-    orders: Vec<mpsc::SyncSender<Order>>,
+    senders: Vec<mpsc::SyncSender<WorkerMessage>>,
     state: Arc<WorkersState>,
 }
 
@@ -333,48 +335,48 @@ struct Workers {
 struct WorkersState {
     failed: AtomicBool,
     /// Description of the first inconsistent record.
-    misfit: Mutex<Option<String>>,
+    first_error: Mutex<Option<String>>,
 }
 
 impl Workers {
     fn start<'scope>(scope: &'scope Scope<'scope, '_>, store: &'scope Store) -> std::io::Result<Self> {
         let count = std::thread::available_parallelism().map_or(1, NonZero::get).min(WORKERS_MAX);
         let state = Arc::new(WorkersState::default());
-        let mut orders = Vec::with_capacity(count);
+        let mut senders = Vec::with_capacity(count);
         for _ in 0..count {
             let (sender, receiver) = mpsc::sync_channel(RECORDS_WAITING_MAX);
             let state = Arc::clone(&state);
             let name = "saturn-replay".to_owned();
             std::thread::Builder::new().name(name).spawn_scoped(scope, move || {
-                for order in receiver {
-                    match order {
-                        Order::Apply(record) => state.apply(store, record),
-                        Order::Settle(done) => {
+                for message in receiver {
+                    match message {
+                        WorkerMessage::Apply(record) => state.apply(store, record),
+                        WorkerMessage::Barrier(done) => {
                             let _ = done.send(());
                         }
                     }
                 }
             })?;
-            orders.push(sender);
+            senders.push(sender);
         }
-        Ok(Self { orders, state })
+        Ok(Self { senders, state })
     }
 
     fn apply(&self, record: AppendRecord) -> Result<(), String> {
-        let worker = usize::from(record.shard.0) % self.orders.len();
+        let worker = usize::from(record.shard.0) % self.senders.len();
         // The send fails only if the worker panicked, and then the scope panics too.
-        let _ = self.orders[worker].send(Order::Apply(record));
+        let _ = self.senders[worker].send(WorkerMessage::Apply(record));
         self.state.check()
     }
 
     /// Waits until all records are applied.
-    fn settle(&self) -> Result<(), String> {
-        let (done, settled) = mpsc::sync_channel(self.orders.len());
-        for worker in &self.orders {
-            let _ = worker.send(Order::Settle(done.clone()));
+    fn wait_until_applied(&self) -> Result<(), String> {
+        let (done, replies) = mpsc::sync_channel(self.senders.len());
+        for worker in &self.senders {
+            let _ = worker.send(WorkerMessage::Barrier(done.clone()));
         }
         drop(done);
-        while settled.recv().is_ok() {}
+        while replies.recv().is_ok() {}
         self.state.check()
     }
 }
@@ -384,10 +386,10 @@ impl WorkersState {
         if self.failed.load(Ordering::Relaxed) {
             return;
         }
-        match store.shard(record.shard).replay(record, store.note_limits()) {
+        match store.shard(record.shard).replay(record, store.auxiliary_limits()) {
             Ok(appended) => store.count_replay(&appended),
-            Err(misfit) => {
-                self.misfit.lock().get_or_insert(misfit);
+            Err(error) => {
+                self.first_error.lock().get_or_insert(error);
                 self.failed.store(true, Ordering::Relaxed);
             }
         }
@@ -397,7 +399,7 @@ impl WorkersState {
         if !self.failed.load(Ordering::Relaxed) {
             return Ok(());
         }
-        Err(self.misfit.lock().clone().unwrap_or_default())
+        Err(self.first_error.lock().clone().unwrap_or_default())
     }
 }
 

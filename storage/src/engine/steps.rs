@@ -13,7 +13,7 @@ use crate::error::StorageError;
 /// All failpoints, in no particular order. The `open:` failpoints are passed while an engine is opened, and
 /// the `wal:` failpoints by the WAL thread and during the removal of WAL files. A failure at either kind is
 /// final for the engine.
-pub const STEPS: &[&str] = &[
+pub const FAILPOINTS: &[&str] = &[
     "open: database opened",
     "open: orphans removed",
     "open: log replayed",
@@ -48,9 +48,9 @@ type Hook = dyn Fn(&'static str) -> io::Result<()> + Send + Sync;
 
 /// A test's callback for failpoints. The default does nothing.
 #[derive(Clone, Default)]
-pub struct StepHook(Option<Arc<Hook>>);
+pub struct FailpointHook(Option<Arc<Hook>>);
 
-impl StepHook {
+impl FailpointHook {
     /// Calls `hook` at every failpoint. An error makes the operation fail there; the hook may also never
     /// return.
     pub fn new(hook: impl Fn(&'static str) -> io::Result<()> + Send + Sync + 'static) -> Self {
@@ -59,7 +59,7 @@ impl StepHook {
 
     /// Runs the hook for the failpoint `step`.
     pub(crate) fn reach(&self, step: &'static str) -> io::Result<()> {
-        debug_assert!(STEPS.contains(&step), "{step:?} is not in the list of steps");
+        debug_assert!(FAILPOINTS.contains(&step), "{step:?} is not in the list of steps");
         self.0.as_ref().map_or(Ok(()), |hook| hook(step))
     }
 
@@ -72,7 +72,7 @@ impl StepHook {
     }
 }
 
-impl fmt::Debug for StepHook {
+impl fmt::Debug for FailpointHook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(if self.0.is_some() { "StepHook(set)" } else { "StepHook(none)" })
     }

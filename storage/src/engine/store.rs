@@ -10,27 +10,27 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::{Mutex, RwLock};
 use saturn_model::{ShardBatch, ShardId};
 
-use crate::engine::archive::{Archive, Replicas};
-use crate::engine::changes::Changes;
-use crate::engine::disk::Disk;
+use crate::engine::archive::{ArchiveBackend, ReplicaAgreement};
+use crate::engine::changes::ChangeTracker;
+use crate::engine::disk::DiskMonitor;
 use crate::engine::durability::Durability;
 use crate::engine::metrics::{Metrics, gauge};
 use crate::engine::options::{EngineOptions, PerTenant};
-use crate::engine::signals::{FlushSignal, Stop};
+use crate::engine::signals::{FlushSignal, StopSignal};
 use crate::error::StorageError;
-use crate::exchange::known_days::{DayDigests, Verified};
-use crate::exchange::known_windows::KnownWindows;
+use crate::exchange::known_days::{DayDigestCache, VerificationCache};
+use crate::exchange::known_windows::WindowHashCache;
 
-use crate::head::activity::Idle;
+use crate::head::activity::IdleThreshold;
 use crate::head::index::Dictionary;
-use crate::head::refused::Refused;
+use crate::head::refused::RejectionTracker;
 use crate::head::room::{SeriesLimit, SeriesLimits};
-use crate::head::shard::{Appended, Shard};
-use crate::notes::NoteLimits;
+use crate::head::shard::{Shard, ShardAppendResult};
+use crate::notes::AuxiliaryLimits;
 use crate::rocks::{Meta, Rocks};
-use crate::segments::keys::{Scope, Segment, Window};
-use crate::segments::past::cache::PastCache;
-use crate::segments::retention::{Retention, Settled};
+use crate::segments::keys::{CompactionScope, Segment, Window};
+use crate::segments::past::cache::DiskIndexCache;
+use crate::segments::retention::{Retention, RetentionCheckpoint};
 use crate::wal::{self, Wal};
 
 /// Average head samples per series above which the head holds a backfill. This equals three samples a second
@@ -45,36 +45,36 @@ pub(crate) struct Store {
     /// The label pairs of all shards.
     pub(crate) dictionary: Arc<Dictionary>,
     /// Cached lookups of series that are not in memory.
-    pub(crate) past: PastCache,
+    pub(crate) disk_index_cache: DiskIndexCache,
     pub(crate) rocks: Rocks,
-    pub(crate) disk: Disk,
+    pub(crate) disk: DiskMonitor,
     /// Set once the WAL is replayed.
     wal: OnceLock<Wal>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) flush_signal: FlushSignal,
-    pub(crate) maintenance_stop: Stop,
+    pub(crate) maintenance_stop: StopSignal,
     /// Number of the next flush, compaction or tombstone. Every change to the list of live segments holds
     /// this lock.
     pub(crate) next_segment: Mutex<u64>,
     pub(crate) disk_segments: AtomicU64,
     /// Segments that are no longer live, but whose files may still be read.
-    pub(crate) graveyard: Mutex<Vec<Arc<Segment>>>,
+    pub(crate) obsolete_segments: Mutex<Vec<Arc<Segment>>>,
     /// Held by a compaction from planning to completion.
-    pub(crate) merging: Mutex<()>,
+    pub(crate) compacting: Mutex<()>,
     /// Held shared by imports of archived samples, and exclusively by a tier compaction. A compacted tier
     /// segment covers all days with lower numbers, so no import of such a day may be in progress.
     pub(crate) day_imports: RwLock<()>,
     /// Held by a round of maintenance.
     pub(crate) maintaining: Mutex<()>,
     /// Data that compactions skip, because it is corrupt or too dense.
-    pub(crate) quarantine: Mutex<HashSet<(ShardId, Scope)>>,
+    pub(crate) quarantine: Mutex<HashSet<(ShardId, CompactionScope)>>,
     /// The number of samples of dropped shards that remain in table files which other shards need, counted
     /// since the engine was opened.
-    pub(crate) dropped: Mutex<HashMap<Scope, u64>>,
+    pub(crate) dropped: Mutex<HashMap<CompactionScope, u64>>,
     /// Shards in which retention has nothing to do until they change or more samples expire.
-    pub(crate) settled: Mutex<HashMap<ShardId, Settled>>,
+    pub(crate) retention_checked: Mutex<HashMap<ShardId, RetentionCheckpoint>>,
     /// Days to compact again, because only some of their series have expired.
-    pub(crate) divided: Mutex<HashSet<(ShardId, Scope)>>,
+    pub(crate) needs_recompaction: Mutex<HashSet<(ShardId, CompactionScope)>>,
     /// The retention of all tenants.
     pub(crate) retention: RwLock<Arc<Retention>>,
     /// The durability level of each tenant.
@@ -82,20 +82,20 @@ pub(crate) struct Store {
     /// The series limits of each tenant.
     pub(crate) series_limits: RwLock<Arc<PerTenant<SeriesLimits>>>,
     /// Recent additions and removals of samples, per tenant.
-    pub(crate) changes: Changes,
+    pub(crate) changes: ChangeTracker,
     /// Hashes of windows that have not changed since they were read.
-    pub(crate) known_windows: KnownWindows,
+    pub(crate) window_hashes: WindowHashCache,
     /// The archive, which holds raw samples that were dropped locally.
-    pub(crate) archive: OnceLock<Arc<dyn Archive>>,
+    pub(crate) archive: OnceLock<Arc<dyn ArchiveBackend>>,
     /// The other replicas of this node's shards.
-    pub(crate) replicas: OnceLock<Arc<dyn Replicas>>,
+    pub(crate) replicas: OnceLock<Arc<dyn ReplicaAgreement>>,
     /// The results of comparisons with the archive and with the replicas.
-    pub(crate) verified: Verified,
-    pub(crate) day_digests: DayDigests,
+    pub(crate) verification: VerificationCache,
+    pub(crate) day_digests: DayDigestCache,
     /// Held by retention from its decision to downsample days until reads see that.
     pub(crate) downsampling: Mutex<()>,
     /// New series that were rejected recently.
-    pub(crate) refused: Refused,
+    pub(crate) rejected: RejectionTracker,
     /// Held by a running scrub.
     pub(crate) scrubbing: Mutex<()>,
     /// The number of samples in the head. Signed, because a flush may subtract samples before their append
@@ -109,19 +109,19 @@ impl Store {
     /// Creates a store without shards or WAL.
     pub(crate) fn new(options: EngineOptions, rocks: Rocks, metrics: Arc<Metrics>, meta: &Meta) -> Self {
         Self {
-            disk: Disk::new(options.dir.clone(), options.reserve_bytes),
-            past: PastCache::new(options.index_cache_bytes),
+            disk: DiskMonitor::new(options.dir.clone(), options.reserve_bytes),
+            disk_index_cache: DiskIndexCache::new(options.index_cache_bytes),
             retention: RwLock::new(Arc::new(options.retention.clone())),
             durability: RwLock::new(Arc::new(options.durability.clone())),
             series_limits: RwLock::default(),
-            changes: Changes::new(),
-            known_windows: KnownWindows::default(),
+            changes: ChangeTracker::new(),
+            window_hashes: WindowHashCache::default(),
             archive: OnceLock::new(),
             replicas: OnceLock::new(),
-            verified: Verified::default(),
-            day_digests: DayDigests::default(),
+            verification: VerificationCache::default(),
+            day_digests: DayDigestCache::default(),
             downsampling: Mutex::default(),
-            refused: Refused::default(),
+            rejected: RejectionTracker::default(),
             options,
             shards: RwLock::default(),
             dictionary: Arc::default(),
@@ -129,17 +129,17 @@ impl Store {
             wal: OnceLock::new(),
             metrics,
             flush_signal: FlushSignal::default(),
-            maintenance_stop: Stop::default(),
+            maintenance_stop: StopSignal::default(),
             next_segment: Mutex::new(meta.next_segment),
             disk_segments: AtomicU64::new(meta.segments.len() as u64),
-            graveyard: Mutex::default(),
-            merging: Mutex::default(),
+            obsolete_segments: Mutex::default(),
+            compacting: Mutex::default(),
             day_imports: RwLock::default(),
             maintaining: Mutex::default(),
             quarantine: Mutex::default(),
             dropped: Mutex::default(),
-            settled: Mutex::default(),
-            divided: Mutex::default(),
+            retention_checked: Mutex::default(),
+            needs_recompaction: Mutex::default(),
             scrubbing: Mutex::default(),
             head_samples: AtomicI64::new(0),
             head_bytes: AtomicI64::new(0),
@@ -169,7 +169,7 @@ impl Store {
         self.temporary_dir().join(format!("{number:08}-{:08x}.sst", window.0))
     }
 
-    pub(crate) fn known_shard(&self, shard: ShardId) -> Option<Arc<Shard>> {
+    pub(crate) fn existing_shard(&self, shard: ShardId) -> Option<Arc<Shard>> {
         self.shards.read().get(&shard).cloned()
     }
 
@@ -182,14 +182,14 @@ impl Store {
 
     /// A failpoint at which tests can make an operation fail; see `failpoints.rs`.
     pub(crate) fn failpoint(&self, step: &'static str) -> Result<(), StorageError> {
-        self.options.steps.pass(step)
+        self.options.failpoints.pass(step)
     }
 
     /// Returns the shard, creating it if needed.
     pub(crate) fn shard(&self, shard: ShardId) -> Arc<Shard> {
         let new = || Arc::new(Shard::new(shard, &self.dictionary));
         let added = || Arc::clone(self.shards.write().entry(shard).or_insert_with(new));
-        self.known_shard(shard).unwrap_or_else(added)
+        self.existing_shard(shard).unwrap_or_else(added)
     }
 
     pub(crate) fn samples_in_memory(&self) -> u64 {
@@ -225,36 +225,36 @@ impl Store {
         self.disk.check(&self.metrics)
     }
 
-    pub(crate) fn count_append(&self, appended: &Appended) {
+    pub(crate) fn count_append(&self, appended: &ShardAppendResult) {
         self.count_replay(appended);
         self.metrics.appended_samples.inc_by(appended.new_samples as u64);
         self.metrics.duplicate_samples.inc_by(appended.duplicates as u64);
         self.metrics.unknown_series.inc_by(appended.unknown.len() as u64);
-        let for_memory = appended.refused.iter().filter(|(_, limit)| *limit == SeriesLimit::Node);
-        self.metrics.refused_series.inc_by(for_memory.count() as u64);
+        let for_memory = appended.rejected.iter().filter(|(_, limit)| *limit == SeriesLimit::Node);
+        self.metrics.rejected_series.inc_by(for_memory.count() as u64);
         self.metrics.series.inc_by(gauge(appended.new_series as u64));
         self.metrics.dropped_exemplars.inc_by(appended.dropped.exemplars);
         self.metrics.dropped_metadata.inc_by(appended.dropped.metadata);
     }
 
-    pub(crate) fn note_limits(&self) -> NoteLimits {
-        NoteLimits {
+    pub(crate) fn auxiliary_limits(&self) -> AuxiliaryLimits {
+        AuxiliaryLimits {
             exemplars: self.options.exemplars_per_shard_max,
             metrics: self.options.metadata_per_shard_max,
         }
     }
 
     /// The current threshold for idle series.
-    pub(crate) fn idle(&self) -> Idle {
-        Idle { now_ms: self.options.clock.now_ms(), after: self.options.series_idle }
+    pub(crate) fn idle_threshold(&self) -> IdleThreshold {
+        IdleThreshold { now_ms: self.options.clock.now_ms(), after: self.options.series_idle }
     }
 
     /// Records the changes that these batches made. Batches of one tenant must be adjacent.
-    pub(crate) fn note_changes(&self, batches: &[Arc<ShardBatch>]) {
-        batches.iter().for_each(|batch| self.known_windows.note(batch));
+    pub(crate) fn record_changes(&self, batches: &[Arc<ShardBatch>]) {
+        batches.iter().for_each(|batch| self.window_hashes.invalidate_batch(batch));
         for same in batches.chunk_by(|a, b| a.tenant == b.tenant) {
             if let Some(earliest) = same.iter().filter_map(|batch| batch.earliest_ms()).min() {
-                self.changes.note(&same[0].tenant, earliest);
+                self.changes.record(&same[0].tenant, earliest);
             }
         }
     }
@@ -262,7 +262,7 @@ impl Store {
     /// Evicts idle series from memory and updates the gauges. Waits for a running flush.
     pub(crate) fn sweep(&self) {
         let _no_flush = self.next_segment.lock();
-        let idle = self.idle();
+        let idle = self.idle_threshold();
         let live = self.all_shards().iter().map(|shard| shard.sweep(idle)).sum();
         self.metrics.live_series.set(gauge(live));
         self.changes.sweep();
@@ -284,13 +284,13 @@ impl Store {
     }
 
     /// Accounts for the head growth that an append or a replayed record caused.
-    pub(crate) fn count_replay(&self, appended: &Appended) {
+    pub(crate) fn count_replay(&self, appended: &ShardAppendResult) {
         self.change_head_samples(appended.grown);
         self.change_head_bytes(appended.grown_bytes);
     }
 
     /// Accounts for samples and bytes that left the head.
-    pub(crate) fn forget_head(&self, samples: i64, bytes: i64) {
+    pub(crate) fn release_head(&self, samples: i64, bytes: i64) {
         self.change_head_samples(-samples);
         self.change_head_bytes(-bytes);
     }

@@ -23,19 +23,19 @@ use crate::error::StorageError;
 use crate::exchange::digest::series_hash;
 use crate::exchange::exported::EXPORT_CHUNK_BYTES_MAX;
 use crate::exchange::snapshot::{ExportChunk, ExportCursor, ExportedSeries, ShardSnapshot};
-use crate::notes::put_text;
-use crate::segments::kept::Kind;
+use crate::notes::put_string;
+use crate::segments::kept::Tier;
 use crate::segments::keys::{SeriesKey, Span, Window};
 use crate::segments::page::{FinishedPage, Page, PageWriter};
-use crate::segments::tiers::{Downsampled, KeptChunk};
+use crate::segments::tiers::{DownsampledChunk, DownsampledDay};
 use crate::segments::writer::{Samples, push_samples};
 use crate::wire::Reader;
 use union::{Union, UnionSeries, is_selected, key_of};
 
 /// The number of series in one row of names.
-const NAMES_TOGETHER: usize = if cfg!(test) { 3 } else { 1024 };
+const NAMES_PER_ROW: usize = if cfg!(test) { 3 } else { 1024 };
 /// The first byte of the key of a row of downsampled data.
-const KEPT: u8 = b'k';
+const DOWNSAMPLED: u8 = b'k';
 
 /// The kind of a row in an archived object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub enum ArchivedRow {
     /// Names of series.
     Names,
     /// Downsampled data of a day.
-    Kept,
+    Downsampled,
     /// A page of raw samples.
     Page,
 }
@@ -53,7 +53,7 @@ impl ArchivedRow {
     pub fn of(key: &[u8]) -> Option<Self> {
         match *key.first()? {
             NAMES => Some(Self::Names),
-            KEPT => Some(Self::Kept),
+            DOWNSAMPLED => Some(Self::Downsampled),
             PAGE => Some(Self::Page),
             _ => None,
         }
@@ -62,7 +62,7 @@ impl ArchivedRow {
 
 /// Statistics of the data that was written to an archived object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ArchivedSpan {
+pub struct ArchivedStats {
     /// Series with samples.
     pub series: u64,
     /// The number of raw samples.
@@ -75,11 +75,11 @@ pub struct ArchivedSpan {
 
 /// Generates consecutive keys for the rows of one kind.
 #[derive(Default)]
-struct Numbered {
+struct RowCounter {
     next: u32,
 }
 
-impl Numbered {
+impl RowCounter {
     fn key(&mut self, kind: u8) -> Vec<u8> {
         let key = [&[kind][..], &self.next.to_be_bytes()].concat();
         self.next += 1;
@@ -104,15 +104,15 @@ impl<'a> ShardSnapshot<'a> {
         (start, end): (TimestampMs, TimestampMs),
         replaced: &[StoredObject],
         mut put: impl FnMut(&[u8], &[u8]) -> Result<(), StorageError>,
-    ) -> Result<ArchivedSpan, StorageError> {
+    ) -> Result<ArchivedStats, StorageError> {
         let (_, span) = span_of(start, end)?;
         let (mut union, with_five_minutes) = self.union(start.0..=end.0 - 1, span == Span::Day, replaced)?;
         let mut pages =
             if span == Span::Day { PageWriter::with_whole_keys(start.0) } else { PageWriter::new(start.0) };
-        let mut archived = ArchivedSpan::default();
-        let (mut name_rows, mut kept_rows) = (Numbered::default(), Numbered::default());
+        let mut archived = ArchivedStats::default();
+        let (mut name_rows, mut tier_rows) = (RowCounter::default(), RowCounter::default());
         let (mut labels, mut tenant, mut named) = (Vec::new(), None, 0);
-        let (mut kept, mut kept_bytes): (Vec<ExportedSeries>, usize) = (Vec::new(), 0);
+        let (mut tier_data, mut tier_bytes): (Vec<ExportedSeries>, usize) = (Vec::new(), 0);
         while let Some(UnionSeries {
             key,
             tenant: own,
@@ -126,21 +126,24 @@ impl<'a> ShardSnapshot<'a> {
             archived.deleted += deleted;
             archived.downsampled_series += u64::from(downsampled.is_some());
             let of_day = match downsampled {
-                Some(downsampled) => downsampled.to_chunks().ok_or_else(|| damaged("downsampled data"))?,
+                Some(downsampled) => downsampled.to_chunks().ok_or_else(|| corrupt("downsampled data"))?,
                 None if span < Span::Day => Vec::new(),
                 None if has_five_minutes || with_five_minutes.contains(&key) => {
-                    Downsampled::chunks_of_raw(&columns, &Kind::ALL)
+                    DownsampledDay::chunks_of_raw(&columns, &Tier::ALL)
                 }
-                None => Downsampled::chunks_of_raw(&columns, &Kind::USUAL),
+                None => DownsampledDay::chunks_of_raw(&columns, &Tier::STANDARD),
             };
             if !of_day.is_empty() {
-                let size = |chunk: &KeptChunk| chunk.bytes.len() + 8 * chunk.timestamps.len();
-                kept_bytes += columns.labels.as_encoded().len() + of_day.iter().map(size).sum::<usize>();
+                let size = |chunk: &DownsampledChunk| chunk.bytes.len() + 8 * chunk.timestamps.len();
+                tier_bytes += columns.labels.as_encoded().len() + of_day.iter().map(size).sum::<usize>();
                 let columns = SeriesColumns { labels: columns.labels.clone(), ..SeriesColumns::default() };
-                kept.push(ExportedSeries { tenant: own.clone(), columns, kept: of_day });
-                if kept_bytes >= EXPORT_CHUNK_BYTES_MAX {
-                    put(&kept_rows.key(KEPT), &self.kept_row(start, std::mem::take(&mut kept)))?;
-                    kept_bytes = 0;
+                tier_data.push(ExportedSeries { tenant: own.clone(), columns, tier_data: of_day });
+                if tier_bytes >= EXPORT_CHUNK_BYTES_MAX {
+                    put(
+                        &tier_rows.key(DOWNSAMPLED),
+                        &self.downsampled_row(start, std::mem::take(&mut tier_data)),
+                    )?;
+                    tier_bytes = 0;
                 }
             }
             if columns.is_empty() {
@@ -148,11 +151,11 @@ impl<'a> ShardSnapshot<'a> {
             }
             archived.series += 1;
             archived.samples += columns.len() as u64;
-            put_text(&mut labels, if tenant.as_ref() == Some(&own) { "" } else { own.as_str() });
-            put_text(&mut labels, columns.labels.as_encoded());
+            put_string(&mut labels, if tenant.as_ref() == Some(&own) { "" } else { own.as_str() });
+            put_string(&mut labels, columns.labels.as_encoded());
             labels.extend_from_slice(&series_hash(key.fingerprint(), &columns).to_le_bytes());
             (tenant, named) = (Some(own), named + 1);
-            if named == NAMES_TOGETHER {
+            if named == NAMES_PER_ROW {
                 put(&name_rows.key(NAMES), &std::mem::take(&mut labels))?;
                 (tenant, named) = (None, 0);
             }
@@ -164,8 +167,8 @@ impl<'a> ShardSnapshot<'a> {
         if named > 0 {
             put(&name_rows.key(NAMES), &labels)?;
         }
-        if !kept.is_empty() {
-            put(&kept_rows.key(KEPT), &self.kept_row(start, kept))?;
+        if !tier_data.is_empty() {
+            put(&tier_rows.key(DOWNSAMPLED), &self.downsampled_row(start, tier_data))?;
         }
         Ok(archived)
     }
@@ -245,15 +248,15 @@ impl<'a> ShardSnapshot<'a> {
         })?;
         let export = self.of_windows(Vec::new());
         let open = export.open_span(first, range.clone(), is_day)?;
-        let finest = self.kept.iter().filter(|kept| {
-            kept.kind == Kind::FiveMinutes && kept.segment.touches(*range.start(), *range.end())
+        let finest = self.tier_data.iter().filter(|tier_data| {
+            tier_data.tier == Tier::FiveMinutes && tier_data.segment.touches(*range.start(), *range.end())
         });
-        let with_five_minutes =
-            open.keys_of(&finest.fold(RoaringBitmap::new(), |all, kept| all | &kept.segment.ordinals));
+        let with_five_minutes = open
+            .keys_of(&finest.fold(RoaringBitmap::new(), |all, tier_data| all | &tier_data.segment.ordinals));
         Ok((Union::new(export, open, (range, is_day), objects)?, with_five_minutes))
     }
 
-    fn kept_row(&self, start: TimestampMs, series: Vec<ExportedSeries>) -> Vec<u8> {
+    fn downsampled_row(&self, start: TimestampMs, series: Vec<ExportedSeries>) -> Vec<u8> {
         let next = ExportCursor::at(start).expect("a window begins there");
         ExportChunk { shard: self.shard, window_start: start, series, next }.to_bytes()
     }
@@ -319,8 +322,8 @@ impl<'r> ArchivedSeries<'r> {
         loop {
             if self.at == self.page.len() {
                 let Some(bytes) = self.pages.next().transpose()? else { break };
-                self.continues = self.page.len() > 0 && self.page.goes_on();
-                self.page.parse(&bytes).ok_or_else(|| damaged("a page of samples"))?;
+                self.continues = self.page.len() > 0 && self.page.continues_in_next();
+                self.page.parse(&bytes).ok_or_else(|| corrupt("a page of samples"))?;
                 self.at = 0;
             } else {
                 self.continues = self.at > 0 && self.page.continues(self.at);
@@ -328,14 +331,14 @@ impl<'r> ArchivedSeries<'r> {
             if !self.continues && !columns.is_empty() {
                 break;
             }
-            self.add(columns).ok_or_else(|| damaged("samples"))?;
+            self.add(columns).ok_or_else(|| corrupt("samples"))?;
             self.at += 1;
         }
         let Some(ArchivedName { tenant, labels, hash }) = self.names.get(self.next) else {
-            return if columns.is_empty() { Ok(None) } else { Err(damaged("the names of its series")) };
+            return if columns.is_empty() { Ok(None) } else { Err(corrupt("the names of its series")) };
         };
         if series_hash(Fingerprint::of(tenant, labels.as_encoded()), columns) != *hash {
-            return Err(damaged(&format!("the samples of {labels}")));
+            return Err(corrupt(&format!("the samples of {labels}")));
         }
         self.next += 1;
         Ok(Some(self.next - 1))
@@ -358,21 +361,21 @@ impl<'r> ArchivedSeries<'r> {
 pub(crate) fn read_names(row: &[u8]) -> Result<Vec<ArchivedName>, StorageError> {
     let (mut reader, mut names): (_, Vec<ArchivedName>) = (Reader::new(row), Vec::new());
     while !reader.is_empty() {
-        let name = read_name(&mut reader, names.last()).ok_or_else(|| damaged("the names of its series"))?;
+        let name = read_name(&mut reader, names.last()).ok_or_else(|| corrupt("the names of its series"))?;
         names.push(name);
     }
     Ok(names)
 }
 
 fn read_name(reader: &mut Reader<'_>, before: Option<&ArchivedName>) -> Option<ArchivedName> {
-    let tenant = match reader.text()? {
+    let tenant = match reader.string()? {
         "" => before?.tenant.clone(),
         name => TenantId::new(name).ok()?,
     };
-    Some(ArchivedName { tenant, labels: Labels::from_encoded(reader.text()?).ok()?, hash: reader.u64()? })
+    Some(ArchivedName { tenant, labels: Labels::from_encoded(reader.string()?).ok()?, hash: reader.u64()? })
 }
 
-fn damaged(what: &str) -> StorageError {
+fn corrupt(what: &str) -> StorageError {
     StorageError::Invalid { reason: format!("the archived object is damaged: cannot read {what}") }
 }
 
@@ -411,7 +414,7 @@ pub fn has_selected_series(
             Some(ArchivedRow::Names) => {
                 read_names(row)?.iter().any(|name| is_wanted(&name.tenant, &name.labels))
             }
-            Some(ArchivedRow::Kept) => ExportChunk::from_bytes(row)?
+            Some(ArchivedRow::Downsampled) => ExportChunk::from_bytes(row)?
                 .series
                 .iter()
                 .any(|series| is_wanted(&series.tenant, &series.columns.labels)),

@@ -8,7 +8,7 @@
 use std::collections::HashSet;
 
 use roaring::RoaringBitmap;
-use saturn_model::{Fingerprint, LeftOut, SeriesColumns, ShardId, TimestampMs};
+use saturn_model::{Fingerprint, OmittedSamples, SeriesColumns, ShardId, TimestampMs};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
@@ -17,35 +17,35 @@ use crate::exchange::digest::{scan_all, series_hash};
 use crate::exchange::hash::{SeriesHash, mix};
 use crate::exchange::known_days::DayDigest;
 use crate::head::shard::Shard;
-use crate::rocks::Blocks;
-use crate::segments::kept::Kind;
-use crate::segments::keys::{Scope, Span};
+use crate::rocks::CacheHint;
+use crate::segments::kept::Tier;
+use crate::segments::keys::{CompactionScope, Span};
 use crate::segments::{days, past};
 
 /// See `Engine::day_digest`.
-pub(crate) fn of(store: &Store, shard: ShardId, day: TimestampMs) -> Result<DayDigest, StorageError> {
+pub(crate) fn compute(store: &Store, shard: ShardId, day: TimestampMs) -> Result<DayDigest, StorageError> {
     let (window, span) = span_of(day, TimestampMs(day.0.saturating_add(Span::Day.ms())))?;
-    let (scope, Some(shard)) = (Scope { span, window }, store.known_shard(shard)) else {
+    let (scope, Some(shard)) = (CompactionScope { span, window }, store.existing_shard(shard)) else {
         return Ok(DayDigest::default());
     };
     let before = version(&shard, scope);
-    let known = store.day_digests.0.lock().get(&(shard.id, scope)).copied();
-    if let Some((_, digest)) = known.filter(|(version, _)| Some(*version) == before) {
+    let cached = store.day_digests.0.lock().get(&(shard.id, scope)).copied();
+    if let Some((_, digest)) = cached.filter(|(version, _)| Some(*version) == before) {
         return Ok(digest);
     }
     let downsampled = days::downsampled_of(&shard.segments_and_tombstones().0, window);
     let downsampled = downsampled.iter().fold(RoaringBitmap::new(), |all, day| all | &day.ordinals);
-    let downsampled = past::in_key_order(store, &shard, &downsampled, Blocks::ReadOnce)?;
+    let downsampled = past::in_key_order(store, &shard, &downsampled, CacheHint::ReadOnce)?;
     let downsampled: HashSet<Fingerprint> =
         downsampled.into_iter().map(|(key, _)| key.fingerprint()).collect();
     let mut scan = scan_all(store, shard.clone(), window.start()..=scope.end() - 1)?;
     let (mut digest, mut columns) = (DayDigest::default(), SeriesColumns::default());
     while let Some(series) = scan.next_into(&mut columns)? {
         let (hash, histograms) = (SeriesHash::of(series), &columns.histograms);
-        for (times, left_out) in
-            [(&columns.timestamps, &columns.left_out), (&histograms.timestamps, &histograms.left_out)]
+        for (times, omitted) in
+            [(&columns.timestamps, &columns.omitted), (&histograms.timestamps, &histograms.omitted)]
         {
-            digest.counts = digest.counts.wrapping_add(counts_hash(hash, times, left_out));
+            digest.counts = digest.counts.wrapping_add(counts_hash(hash, times, omitted));
         }
         if downsampled.contains(&series) {
             digest.downsampled = digest.downsampled.wrapping_add(hash.sample(0, 0));
@@ -59,15 +59,14 @@ pub(crate) fn of(store: &Store, shard: ShardId, day: TimestampMs) -> Result<DayD
     Ok(digest)
 }
 
-fn counts_hash(hash: SeriesHash, times: &[i64], left_out: &LeftOut) -> u64 {
+fn counts_hash(hash: SeriesHash, times: &[i64], omitted: &OmittedSamples) -> u64 {
     let (mut sum, mut from) = (0_u64, 0);
     while let Some(first) = times.get(from) {
-        let (_, end) = Kind::QuarterDays.shape().around(*first, *first);
+        let (_, end) = Tier::SixHours.layout().around(*first, *first);
         let to = from + times[from..].partition_point(|time| *time <= end);
-        let left_out: u64 =
-            left_out.counts.get(from..to).unwrap_or_default().iter().map(|count| u64::from(*count)).sum();
-        sum =
-            sum.wrapping_add(hash.sample(*first, hash.sample(times[to - 1], (to - from) as u64 + left_out)));
+        let omitted: u64 =
+            omitted.counts.get(from..to).unwrap_or_default().iter().map(|count| u64::from(*count)).sum();
+        sum = sum.wrapping_add(hash.sample(*first, hash.sample(times[to - 1], (to - from) as u64 + omitted)));
         from = to;
     }
     sum
@@ -75,14 +74,16 @@ fn counts_hash(hash: SeriesHash, times: &[i64], left_out: &LeftOut) -> u64 {
 
 /// A number that changes with everything that a read of the day sees. `None` while the day has samples in
 /// memory.
-fn version(shard: &Shard, day: Scope) -> Option<u64> {
+fn version(shard: &Shard, day: CompactionScope) -> Option<u64> {
     let head = shard.head.lock();
-    let of_day = || head.segments.iter().filter(|segment| Scope::of(Span::Day, segment) == day);
+    let of_day = || head.segments.iter().filter(|segment| CompactionScope::of(Span::Day, segment) == day);
     let tombstones =
-        head.tombstones.iter().filter(|tombstone| of_day().any(|segment| tombstone.concerns(segment)));
-    let kept = head.kept.iter().filter(|kept| of_day().any(|segment| kept.is_of(segment)));
-    let numbers =
-        tombstones.map(|tombstone| tombstone.number).chain(kept.map(|kept| kept.segment.key.segment));
+        head.tombstones.iter().filter(|tombstone| of_day().any(|segment| tombstone.affects(segment)));
+    let tier_data =
+        head.tier_data.iter().filter(|tier_data| of_day().any(|segment| tier_data.covers(segment)));
+    let numbers = tombstones
+        .map(|tombstone| tombstone.number)
+        .chain(tier_data.map(|tier_data| tier_data.segment.key.segment));
     let version =
         numbers.fold(days::version(&head.segments, day.range()), |version, number| mix(version ^ number));
     (!head.touches(&day.range())).then_some(version)

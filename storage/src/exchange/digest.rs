@@ -15,7 +15,7 @@ use crate::error::StorageError;
 use crate::exchange::hash::{SeriesHash, bucket_of, histogram_bits, mix};
 use crate::head::shard::Shard;
 use crate::read::Scan;
-use crate::rocks::Blocks;
+use crate::rocks::CacheHint;
 use crate::segments::keys::{WINDOW_MS, Window};
 use crate::segments::past;
 
@@ -32,7 +32,7 @@ pub(crate) fn digest(
 ) -> Result<Vec<[u64; BUCKETS]>, StorageError> {
     let slices = usize::try_from(WINDOW_MS / slice_ms).expect("a window has few slices");
     let mut digests = vec![[0_u64; BUCKETS]; slices];
-    let Some(shard) = store.known_shard(shard) else {
+    let Some(shard) = store.existing_shard(shard) else {
         return Ok(digests);
     };
     let range = window.start()..=window.end().min(until.0) - 1;
@@ -41,7 +41,7 @@ pub(crate) fn digest(
     }
     // If the whole window is read as one slice, its hash is cached as a by-product.
     let reading =
-        (slices == 1 && until.0 >= window.end()).then(|| store.known_windows.begin(shard.id, window));
+        (slices == 1 && until.0 >= window.end()).then(|| store.window_hashes.begin(shard.id, window));
     let slice_of = |timestamp: i64| {
         let slice = if slices == 1 { 0 } else { (timestamp - window.start()) / slice_ms };
         usize::try_from(slice).expect("only samples of the window are read")
@@ -56,7 +56,7 @@ pub(crate) fn digest(
         });
     }
     if let Some(reading) = reading {
-        store.known_windows.end(&reading, hash_of(&digests[0]));
+        store.window_hashes.end(&reading, hash_of(&digests[0]));
     }
     Ok(digests)
 }
@@ -69,12 +69,12 @@ pub(crate) fn scan_all(
 ) -> Result<Scan<'_>, StorageError> {
     let present = {
         let head = shard.head.lock();
-        let mut all = shard.index.read().known().clone();
+        let mut all = shard.index.read().ordinals().clone();
         head.segments.iter().for_each(|segment| all |= &segment.ordinals);
         head.present(&all, *range.start(), *range.end())
     };
-    let series = past::in_key_order(store, &shard, &present, Blocks::ReadOnce)?;
-    Ok(Scan::new(store, shard, series, range, Blocks::ReadOnce).without_labels())
+    let series = past::in_key_order(store, &shard, &present, CacheHint::ReadOnce)?;
+    Ok(Scan::new(store, shard, series, range, CacheHint::ReadOnce).without_labels())
 }
 
 /// Calls `each` with the timestamp and the hash of every sample.

@@ -25,16 +25,16 @@ use saturn_model::ShardId;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
-use crate::rocks::{DroppedRows, IndexWrite, Resident};
+use crate::rocks::{DroppedRows, IndexWrite, ResidentSeries};
 use crate::segments::day_rows::{self, Day};
 use crate::segments::flush;
-use crate::segments::keys::{KeptSegment, SeriesRow};
+use crate::segments::keys::{SeriesRow, TierSegment};
 use crate::segments::live;
 use crate::segments::merge;
 
 /// See `Engine::drop_shards`.
 pub(crate) fn drop_shards(store: &Store, ids: &[ShardId]) -> Result<(), StorageError> {
-    let shards: Vec<Arc<Shard>> = ids.iter().filter_map(|id| store.known_shard(*id)).collect();
+    let shards: Vec<Arc<Shard>> = ids.iter().filter_map(|id| store.existing_shard(*id)).collect();
     if shards.is_empty() {
         return Ok(());
     }
@@ -43,39 +43,42 @@ pub(crate) fn drop_shards(store: &Store, ids: &[ShardId]) -> Result<(), StorageE
     for shard in shards {
         drop_shard(store, &shard)?;
     }
-    live::sweep(store)
+    live::remove_obsolete_files(store)
 }
 
 /// Drops one shard. Call this after a flush, while still holding the flush's lock.
 fn drop_shard(store: &Store, shard: &Shard) -> Result<(), StorageError> {
     let id = shard.id;
     let (segments, tombstones) = shard.segments_and_tombstones();
-    let kept = shard.kept_segments();
+    let tier_data = shard.tier_segments();
     let days: BTreeSet<Day> = segments.iter().map(|segment| Day::of(segment.key.window)).collect();
-    let series = (SeriesRow::key(id, 0), day_rows::behind(&SeriesRow::key(id, u32::MAX)));
+    let series = (SeriesRow::key(id, 0), day_rows::prefix_end(&SeriesRow::key(id, u32::MAX)));
     let ranges = days.into_iter().map(|day| day.range(id)).chain([series]);
     let rows = DroppedRows {
         index: ranges.map(|(from, to)| IndexWrite::DeleteRange(from, to)).collect(),
         segments: segments
             .iter()
             .map(|segment| segment.key.to_row_key())
-            .chain(kept.iter().map(KeptSegment::row_key))
+            .chain(tier_data.iter().map(TierSegment::row_key))
             .collect(),
         tombstones: &tombstones,
-        resident: Resident { shard: id, ordinals: shard.next_ordinal(), series: RoaringBitmap::new() },
+        resident: ResidentSeries { shard: id, ordinals: shard.next_ordinal(), series: RoaringBitmap::new() },
     };
     store.rocks.commit_drop(rows)?;
     store.failpoint("drop: committed")?;
     let cleared = shard.clear();
-    store.known_windows.forget_all();
-    store.forget_head(cleared.samples, cleared.bytes);
+    store.window_hashes.invalidate_all();
+    store.release_head(cleared.samples, cleared.bytes);
     store.count_series();
     store.quarantine.lock().retain(|(shard, _)| *shard != id);
     store.disk_segments.fetch_sub(segments.len() as u64, Ordering::Relaxed);
-    merge::free_space_of(store, &segments);
+    merge::record_dropped(store, &segments);
     // Apart from reads, only these lists and the cleared shard's lists still refer to the segments.
-    drop((segments, kept));
-    let kept = Arc::unwrap_or_clone(cleared.kept).into_iter().map(|kept| kept.segment);
-    store.graveyard.lock().extend(Arc::unwrap_or_clone(cleared.segments).into_iter().chain(kept));
+    drop((segments, tier_data));
+    let tier_data = Arc::unwrap_or_clone(cleared.tier_data).into_iter().map(|tier_data| tier_data.segment);
+    store
+        .obsolete_segments
+        .lock()
+        .extend(Arc::unwrap_or_clone(cleared.segments).into_iter().chain(tier_data));
     Ok(())
 }

@@ -40,9 +40,9 @@ use saturn_model::{
 
 use crate::error::StorageError;
 use crate::exchange::snapshot::{ExportChunk, ExportCursor, ExportedSeries};
-use crate::notes::{ExportedNotes, put_exemplar, put_metadata, put_text, take_exemplar, take_metadata};
-use crate::segments::kept::Kind;
-use crate::segments::tiers::KeptChunk;
+use crate::notes::{ExportedAuxiliary, put_exemplar, put_metadata, put_string, take_exemplar, take_metadata};
+use crate::segments::kept::Tier;
+use crate::segments::tiers::DownsampledChunk;
 use crate::wire::Reader;
 
 /// Maximum size of an encoded chunk, if the requested size was at most [`EXPORT_CHUNK_BYTES_MAX`].
@@ -53,8 +53,8 @@ pub const EXPORT_CHUNK_BYTES_MAX: usize = 512 << 10;
 /// Largest payload, unpacked.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 const KIND_SAMPLES: u8 = b's';
-const KIND_KEPT: u8 = b'k';
-const KIND_NOTES: u8 = b'n';
+const KIND_DOWNSAMPLED: u8 = b'k';
+const KIND_AUXILIARY: u8 = b'n';
 /// Kind, size and checksum.
 const FRAME_BYTES: usize = 9;
 
@@ -66,23 +66,23 @@ impl ExportChunk {
         put_zigzag(&mut payload, self.window_start.0);
         payload.extend_from_slice(&self.next.to_bytes());
         let mut tenant = "";
-        let has_kept = self.series.iter().any(|series| !series.kept.is_empty());
+        let has_tier_data = self.series.iter().any(|series| !series.tier_data.is_empty());
         for series in &self.series {
             let own = series.tenant.as_str();
-            put_text(&mut payload, if own == tenant { "" } else { own });
+            put_string(&mut payload, if own == tenant { "" } else { own });
             tenant = own;
             let columns = &series.columns;
-            put_text(&mut payload, columns.labels.as_encoded());
+            put_string(&mut payload, columns.labels.as_encoded());
             put_times(&mut payload, self.window_start.0, &columns.timestamps);
             for value in &columns.values {
                 payload.extend_from_slice(&value.to_bits().to_le_bytes());
             }
             put_times(&mut payload, self.window_start.0, &columns.histograms.timestamps);
             columns.histograms.values.iter().for_each(|histogram| histogram.append_bytes(&mut payload));
-            if has_kept {
-                put_varint(&mut payload, series.kept.len() as u64);
+            if has_tier_data {
+                put_varint(&mut payload, series.tier_data.len() as u64);
             }
-            for KeptChunk { kind, timestamps, bytes } in &series.kept {
+            for DownsampledChunk { tier: kind, timestamps, bytes } in &series.tier_data {
                 payload.push(kind.to_byte());
                 put_times(&mut payload, self.window_start.0, timestamps);
                 put_varint(&mut payload, bytes.len() as u64);
@@ -90,7 +90,7 @@ impl ExportChunk {
             }
         }
         // Nodes of earlier versions know only `KIND_SAMPLES`.
-        pack(if has_kept { KIND_KEPT } else { KIND_SAMPLES }, &payload)
+        pack(if has_tier_data { KIND_DOWNSAMPLED } else { KIND_SAMPLES }, &payload)
     }
 
     /// Decodes a chunk. The importer checks whether its samples lie in its window.
@@ -98,30 +98,30 @@ impl ExportChunk {
     /// # Errors
     /// `Invalid` if the bytes are corrupt or exceed the size limit.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, StorageError> {
-        let kind = if bytes.first() == Some(&KIND_KEPT) { KIND_KEPT } else { KIND_SAMPLES };
+        let kind = if bytes.first() == Some(&KIND_DOWNSAMPLED) { KIND_DOWNSAMPLED } else { KIND_SAMPLES };
         let payload = unpack(kind, bytes)?;
-        read_chunk(&mut Reader::new(&payload), kind == KIND_KEPT)
+        read_chunk(&mut Reader::new(&payload), kind == KIND_DOWNSAMPLED)
             .ok_or_else(|| invalid("a chunk has invalid fields"))
     }
 }
 
-impl ExportedNotes {
+impl ExportedAuxiliary {
     /// Encodes the exemplars and metadata for [`ExportedAuxiliary::from_bytes`] on any node.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut payload = Vec::new();
         payload.extend_from_slice(&self.shard.0.to_le_bytes());
-        put_text(&mut payload, self.tenant.as_str());
+        put_string(&mut payload, self.tenant.as_str());
         put_varint(&mut payload, self.exemplars.len() as u64);
         for SeriesExemplars { labels, exemplars } in &self.exemplars {
-            put_text(&mut payload, labels.as_encoded());
+            put_string(&mut payload, labels.as_encoded());
             put_varint(&mut payload, exemplars.len() as u64);
             exemplars.iter().for_each(|exemplar| put_exemplar(&mut payload, exemplar));
         }
         for metadata in &self.metadata {
-            put_text(&mut payload, &metadata.metric);
+            put_string(&mut payload, &metadata.metric);
             put_metadata(&mut payload, metadata);
         }
-        pack(KIND_NOTES, &payload)
+        pack(KIND_AUXILIARY, &payload)
     }
 
     /// Decodes exported exemplars and metadata.
@@ -129,8 +129,8 @@ impl ExportedNotes {
     /// # Errors
     /// As [`ExportChunk::from_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, StorageError> {
-        let payload = unpack(KIND_NOTES, bytes)?;
-        read_notes(&mut Reader::new(&payload))
+        let payload = unpack(KIND_AUXILIARY, bytes)?;
+        read_auxiliary(&mut Reader::new(&payload))
             .ok_or_else(|| invalid("exemplars or metadata have invalid fields"))
     }
 }
@@ -194,17 +194,17 @@ fn read_times(reader: &mut Reader<'_>, window_start: i64) -> Option<Vec<i64>> {
     Some(timestamps)
 }
 
-fn read_chunk(reader: &mut Reader<'_>, has_kept: bool) -> Option<ExportChunk> {
+fn read_chunk(reader: &mut Reader<'_>, has_tier_data: bool) -> Option<ExportChunk> {
     let shard = ShardId(reader.u16()?);
     let window_start = TimestampMs(reader.zigzag()?);
     let next = ExportCursor::from_bytes(reader.take(ExportCursor::BYTES)?)?;
     let mut series: Vec<ExportedSeries> = Vec::new();
     while !reader.is_empty() {
-        let tenant = match (reader.text()?, series.last()) {
+        let tenant = match (reader.string()?, series.last()) {
             ("", before) => before?.tenant.clone(),
             (name, _) => TenantId::new(name).ok()?,
         };
-        let labels = Labels::from_encoded(reader.text()?).ok()?;
+        let labels = Labels::from_encoded(reader.string()?).ok()?;
         let timestamps = read_times(reader, window_start.0)?;
         let values: Option<Vec<f64>> =
             timestamps.iter().map(|_| Some(f64::from_bits(reader.u64()?))).collect();
@@ -218,34 +218,34 @@ fn read_chunk(reader: &mut Reader<'_>, has_kept: bool) -> Option<ExportChunk> {
         }
         *reader = Reader::new(rest);
         let columns = SeriesColumns { histograms, ..SeriesColumns::floats(labels, timestamps, values?) };
-        let kept: Option<Vec<KeptChunk>> = (0..if has_kept { reader.count()? } else { 0 })
+        let tier_data: Option<Vec<DownsampledChunk>> = (0..if has_tier_data { reader.count()? } else { 0 })
             .map(|_| {
-                let kind = Kind::from_byte(reader.u8()?)?;
+                let kind = Tier::from_byte(reader.u8()?)?;
                 let timestamps = read_times(reader, window_start.0)?;
                 let len = reader.count()?;
-                Some(KeptChunk { kind, timestamps, bytes: reader.take(len)?.to_vec() })
+                Some(DownsampledChunk { tier: kind, timestamps, bytes: reader.take(len)?.to_vec() })
             })
             .collect();
-        series.push(ExportedSeries { tenant, columns, kept: kept? });
+        series.push(ExportedSeries { tenant, columns, tier_data: tier_data? });
     }
     Some(ExportChunk { shard, window_start, series, next })
 }
 
-fn read_notes(reader: &mut Reader<'_>) -> Option<ExportedNotes> {
+fn read_auxiliary(reader: &mut Reader<'_>) -> Option<ExportedAuxiliary> {
     let shard = ShardId(reader.u16()?);
-    let tenant = TenantId::new(reader.text()?).ok()?;
+    let tenant = TenantId::new(reader.string()?).ok()?;
     let mut exemplars = Vec::new();
     for _ in 0..reader.count()? {
-        let labels = Labels::from_encoded(reader.text()?).ok()?;
+        let labels = Labels::from_encoded(reader.string()?).ok()?;
         let own: Option<Vec<_>> = (0..reader.count()?).map(|_| take_exemplar(reader)).collect();
         exemplars.push(SeriesExemplars { labels, exemplars: own? });
     }
     let mut metadata = Vec::new();
     while !reader.is_empty() {
-        let metric = reader.text()?;
+        let metric = reader.string()?;
         metadata.push(take_metadata(reader, metric)?);
     }
-    Some(ExportedNotes { shard, tenant, exemplars, metadata })
+    Some(ExportedAuxiliary { shard, tenant, exemplars, metadata })
 }
 
 #[cfg(test)]
@@ -267,15 +267,15 @@ mod tests {
         let floats = proptest::collection::vec((any::<i64>(), any::<u64>()), 0..9);
         let histograms = proptest::collection::vec((any::<i64>(), any::<u64>(), 0_i32..9), 0..4);
         let chunk = (0..2_u8, proptest::collection::vec(any::<i64>(), 0..5), any::<Vec<u8>>());
-        let kept = proptest::collection::vec(chunk, 0..2);
-        ("[ab]", "[a-zé]{1,9}", floats, histograms, kept).prop_map(
-            |(tenant, name, floats, histograms, kept)| {
-                let chunk = |(kind, timestamps, bytes): (u8, _, _)| KeptChunk {
-                    kind: Kind::from_byte(kind).expect("known"),
+        let tier_data = proptest::collection::vec(chunk, 0..2);
+        ("[ab]", "[a-zé]{1,9}", floats, histograms, tier_data).prop_map(
+            |(tenant, name, floats, histograms, tier_data)| {
+                let chunk = |(kind, timestamps, bytes): (u8, _, _)| DownsampledChunk {
+                    tier: Tier::from_byte(kind).expect("known"),
                     timestamps,
                     bytes,
                 };
-                let kept = kept.into_iter().map(chunk).collect();
+                let tier_data = tier_data.into_iter().map(chunk).collect();
                 let (timestamps, values) =
                     floats.into_iter().map(|(time, bits)| (time, f64::from_bits(bits))).unzip();
                 let mut columns = SeriesColumns::floats(labels(&name), timestamps, values);
@@ -286,7 +286,7 @@ mod tests {
                     columns.histograms.timestamps.push(time);
                     columns.histograms.values.push(Arc::new(histogram));
                 }
-                ExportedSeries { tenant: TenantId::new(&tenant).expect("valid"), columns, kept }
+                ExportedSeries { tenant: TenantId::new(&tenant).expect("valid"), columns, tier_data }
             },
         )
     }
@@ -301,11 +301,11 @@ mod tests {
         })
     }
 
-    fn notes() -> impl Strategy<Value = ExportedNotes> {
+    fn auxiliary() -> impl Strategy<Value = ExportedAuxiliary> {
         let exemplars = proptest::collection::vec((any::<i64>(), any::<u64>(), "[a-z]{0,9}"), 0..5);
         let of_series = proptest::collection::vec(("[a-z]{1,5}", exemplars), 0..4);
         let metadata = proptest::collection::vec(("[a-z]{1,5}", 0_u64..9, "\\PC{0,20}"), 0..4);
-        (any::<u16>(), of_series, metadata).prop_map(|(shard, of_series, metadata)| ExportedNotes {
+        (any::<u16>(), of_series, metadata).prop_map(|(shard, of_series, metadata)| ExportedAuxiliary {
             shard: ShardId(shard),
             tenant: TenantId::new("demo").expect("valid"),
             exemplars: of_series
@@ -333,12 +333,12 @@ mod tests {
     /// Formats all content of a chunk that must round-trip, with floats and histograms as bits.
     fn bits(chunk: &ExportChunk) -> String {
         let mut all = format!("{} {} {:?}", chunk.shard, chunk.window_start, chunk.next);
-        for ExportedSeries { tenant, columns, kept } in &chunk.series {
+        for ExportedSeries { tenant, columns, tier_data } in &chunk.series {
             let values: Vec<u64> = columns.values.iter().map(|value| value.to_bits()).collect();
             let mut histograms = Vec::new();
             columns.histograms.values.iter().for_each(|histogram| histogram.append_bytes(&mut histograms));
             all.push_str(&format!(
-                "\n{tenant} {} {:?} {values:?} {:?} {histograms:?} {kept:?}",
+                "\n{tenant} {} {:?} {values:?} {:?} {histograms:?} {tier_data:?}",
                 columns.labels, columns.timestamps, columns.histograms.timestamps
             ));
         }
@@ -347,47 +347,47 @@ mod tests {
 
     proptest! {
         #[test]
-        fn chunks_survive_and_damage_is_refused(chunk in chunk(), flip in any::<(usize, u8)>(), cut in 1_usize..9) {
+        fn chunks_round_trip_and_corrupt_ones_are_rejected(chunk in chunk(), flip in any::<(usize, u8)>(), cut in 1_usize..9) {
             let bytes = chunk.to_bytes();
             let back = ExportChunk::from_bytes(&bytes).expect("own bytes");
             prop_assert_eq!(bits(&back), bits(&chunk));
-            let mut damaged = bytes.clone();
-            damaged[flip.0 % bytes.len()] ^= flip.1.max(1);
-            prop_assert!(ExportChunk::from_bytes(&damaged).is_err());
+            let mut corrupt = bytes.clone();
+            corrupt[flip.0 % bytes.len()] ^= flip.1.max(1);
+            prop_assert!(ExportChunk::from_bytes(&corrupt).is_err());
             prop_assert!(ExportChunk::from_bytes(&bytes[..bytes.len() - cut]).is_err());
-            prop_assert!(ExportedNotes::from_bytes(&bytes).is_err());
+            prop_assert!(ExportedAuxiliary::from_bytes(&bytes).is_err());
         }
 
         #[test]
-        fn notes_survive(notes in notes()) {
+        fn exemplars_and_metadata_round_trip(notes in auxiliary()) {
             let bytes = notes.to_bytes();
-            prop_assert_eq!(ExportedNotes::from_bytes(&bytes).expect("own bytes"), notes);
+            prop_assert_eq!(ExportedAuxiliary::from_bytes(&bytes).expect("own bytes"), notes);
             prop_assert!(ExportChunk::from_bytes(&bytes).is_err());
         }
 
         /// The checksum only detects accidents, so reading the content must still be safe.
         #[test]
-        fn any_payload_is_refused_or_read(payload in proptest::collection::vec(any::<u8>(), 0..120)) {
+        fn any_payload_is_rejected_or_decoded(payload in proptest::collection::vec(any::<u8>(), 0..120)) {
             let _ = ExportChunk::from_bytes(&pack(KIND_SAMPLES, &payload));
-            let _ = ExportedNotes::from_bytes(&pack(KIND_NOTES, &payload));
+            let _ = ExportedAuxiliary::from_bytes(&pack(KIND_AUXILIARY, &payload));
         }
     }
 
     #[test]
-    fn what_is_too_large_is_refused_before_it_takes_memory() {
-        let refused = |bytes: &[u8]| ExportChunk::from_bytes(bytes).expect_err("refused").to_string();
+    fn oversized_chunks_are_rejected_before_allocation() {
+        let rejected = |bytes: &[u8]| ExportChunk::from_bytes(bytes).expect_err("refused").to_string();
         assert!(
-            refused(&vec![0; EXPORT_BYTES_MAX + 1])
+            rejected(&vec![0; EXPORT_BYTES_MAX + 1])
                 .contains("a chunk has 1048577 bytes, over the limit of 1048576")
         );
         let bomb = pack(KIND_SAMPLES, &vec![0; PAYLOAD_BYTES_MAX + 1]);
         assert!(bomb.len() < EXPORT_BYTES_MAX);
         assert!(
-            refused(&bomb).contains("4194305 bytes after decompression, over the limit of 4194304"),
+            rejected(&bomb).contains("4194305 bytes after decompression, over the limit of 4194304"),
             "{}",
-            refused(&bomb)
+            rejected(&bomb)
         );
-        assert!(refused(&[]).contains("0 bytes are too few for a chunk"));
+        assert!(rejected(&[]).contains("0 bytes are too few for a chunk"));
     }
 
     #[test]
@@ -396,7 +396,7 @@ mod tests {
         let next = ExportCursor::from_bytes(&[1; ExportCursor::BYTES]).expect("as long as it must be");
         let columns = SeriesColumns::floats(labels("up"), vec![7_200_005, 7_200_006], vec![1.0, 2.0]);
         let tenant = TenantId::new("t").expect("valid");
-        let series = vec![ExportedSeries { tenant, columns, kept: Vec::new() }];
+        let series = vec![ExportedSeries { tenant, columns, tier_data: Vec::new() }];
         let chunk = ExportChunk { shard: ShardId(3), window_start: TimestampMs(7_200_000), series, next };
         let mut want = vec![3, 0, 0x80, 0xf4, 0xee, 0x06];
         want.extend_from_slice(&[1; ExportCursor::BYTES]);

@@ -24,18 +24,18 @@ use saturn_model::{Fingerprint, SeriesColumns, SeriesExemplars, ShardId, Timesta
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::archived::{self, ArchivedName, ArchivedSeries};
-use crate::exchange::kept_chunks::{self, KeptSeries, ThinnedDay};
+use crate::exchange::kept_chunks::{self, DownsampledDayReader, DownsampledSeries};
 use crate::exchange::snapshot::{ExportChunk, ExportedSeries};
 use crate::head::shard::Shard;
-use crate::notes::Dropped;
-use crate::notes::ExportedNotes;
-use crate::rocks::{Blocks, IndexWrite};
+use crate::notes::DropCounts;
+use crate::notes::ExportedAuxiliary;
+use crate::rocks::{CacheHint, IndexWrite};
 use crate::segments::day_rows::{Day, DayRows};
 use crate::segments::days;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, SeriesRow, Span, Window};
 use crate::segments::live::{self, Replacement};
 use crate::segments::past;
-use crate::segments::tiers::{Downsampled, KeptChunk};
+use crate::segments::tiers::{DownsampledChunk, DownsampledDay};
 use crate::segments::writer::{LazyTable, Samples, SegmentWriter};
 
 /// Number of additional ordinals to reserve, because appends take some meanwhile.
@@ -59,7 +59,7 @@ pub struct Importer<'a> {
 
 /// Statistics of one import call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Imported {
+pub struct ImportStats {
     /// Imported samples, including duplicates of existing ones.
     pub samples: u64,
     /// Created segments: one for each window.
@@ -69,12 +69,12 @@ pub struct Imported {
 }
 
 /// A received series and its ordinal.
-struct Incoming {
+struct IncomingSeries {
     ordinal: u32,
     row: SeriesRow,
     samples: SeriesColumns,
     /// The downsampled data of the day that begins with the window.
-    kept: Vec<KeptChunk>,
+    tier_data: Vec<DownsampledChunk>,
 }
 
 /// See `Engine::importer`.
@@ -88,7 +88,7 @@ pub(crate) fn importer(
     let (segments, _) = shard.segments_and_tombstones();
     let mut ordinals = RoaringBitmap::new();
     segments.iter().for_each(|segment| ordinals |= &segment.ordinals);
-    let known = past::in_key_order(store, &shard, &ordinals, Blocks::ReadOnce)?;
+    let known = past::in_key_order(store, &shard, &ordinals, CacheHint::ReadOnce)?;
     let (mut ordinals, mut aliases) = (HashMap::new(), HashMap::<_, Vec<u32>>::new());
     for (key, ordinal) in known {
         if let Some(earlier) = ordinals.insert(key.fingerprint(), ordinal) {
@@ -105,13 +105,13 @@ impl Importer<'_> {
     /// # Errors
     /// `Invalid` if a chunk belongs to another shard or is inconsistent, `DiskFull`, `Failed` if the engine
     /// failed; `Unavailable` on IO errors, which may be retried. After an error, either all or nothing is stored.
-    pub fn ingest(&mut self, chunks: &[ExportChunk]) -> Result<Imported, StorageError> {
+    pub fn ingest(&mut self, chunks: &[ExportChunk]) -> Result<ImportStats, StorageError> {
         let store = self.store;
         store.wal().check()?;
         store.check_disk()?;
         let windows = self.sort(chunks)?;
         if windows.is_empty() {
-            return Ok(Imported::default());
+            return Ok(ImportStats::default());
         }
         let mut next_segment = store.next_segment.lock();
         self.check_deletions()?;
@@ -135,12 +135,12 @@ impl Importer<'_> {
                     days::without_series(&days::downsampled_of(&segments, *window), &replaced);
                 replacement.removed.extend(changed);
                 replacement.added.extend(left.into_iter().chain(of_day.segments));
-                replacement.kept_added.extend(of_day.kept);
+                replacement.tiers_added.extend(of_day.tier_data);
                 paths.extend(of_day.paths);
             }
         }
         if paths.is_empty() {
-            return Ok(Imported::default());
+            return Ok(ImportStats::default());
         }
         store.failpoint("import: pages written")?;
         store.rocks.ingest(paths)?;
@@ -148,23 +148,23 @@ impl Importer<'_> {
         let written = || replacement.added.iter().filter(|segment| segment.key.segment >= number);
         let (samples, segments) = (written().map(|segment| segment.samples).sum(), written().count() as u64);
         let last_ms = written().map(|segment| segment.last_ms).max().unwrap_or(i64::MIN);
-        let changes = vec![live::change(store, Arc::clone(&self.shard), replacement)];
+        let changes = vec![live::prepare_change(store, Arc::clone(&self.shard), replacement)];
         live::commit_with(store, &changes, rows(&self.shard, &windows))?;
         store.failpoint("import: committed")?;
         self.ordinals.extend(assigned);
-        self.shard.forget_lately(last_ms);
+        self.shard.invalidate_recent_writes(last_ms);
         live::apply(store, changes);
         for (window, series) in &windows {
-            if series.iter().any(|series| !series.kept.is_empty()) {
-                store.known_windows.forget_all();
+            if series.iter().any(|series| !series.tier_data.is_empty()) {
+                store.window_hashes.invalidate_all();
             }
-            store.known_windows.forget(self.shard.id, *window);
+            store.window_hashes.invalidate(self.shard.id, *window);
             for same in series.chunk_by(|a, b| a.row.tenant == b.row.tenant) {
-                store.changes.note(&same[0].row.tenant, window.start());
+                store.changes.record(&same[0].row.tenant, window.start());
             }
         }
         store.metrics.imported_samples.inc_by(samples);
-        Ok(Imported { samples, segments, new_series: (self.ordinals.len() - known_before) as u64 })
+        Ok(ImportStats { samples, segments, new_series: (self.ordinals.len() - known_before) as u64 })
     }
 
     /// Stores exemplars and metadata, within this node's limits. When this returns, they are durable and
@@ -173,7 +173,7 @@ impl Importer<'_> {
     /// # Errors
     /// `Invalid` if they belong to another shard, and nothing is stored; `Failed` if the engine failed;
     /// `Unavailable` on IO errors, which may be retried.
-    pub fn ingest_notes(&self, chunks: &[ExportedNotes]) -> Result<(), StorageError> {
+    pub fn ingest_auxiliary(&self, chunks: &[ExportedAuxiliary]) -> Result<(), StorageError> {
         let store = self.store;
         store.wal().check()?;
         store.check_disk()?;
@@ -187,26 +187,27 @@ impl Importer<'_> {
         // Exclude flushes, because they also write the changed rows.
         let _no_flush = store.next_segment.lock();
         self.check_deletions()?;
-        let (mut dropped, limits) = (Dropped::default(), store.note_limits());
+        let (mut dropped, limits) = (DropCounts::default(), store.auxiliary_limits());
         let changed = {
-            let mut notes = self.shard.notes.lock();
-            for ExportedNotes { tenant, exemplars, metadata, .. } in chunks {
+            let mut auxiliary = self.shard.auxiliary.lock();
+            for ExportedAuxiliary { tenant, exemplars, metadata, .. } in chunks {
                 for SeriesExemplars { labels, exemplars } in exemplars.iter().filter(|_| limits.exemplars > 0)
                 {
                     let series = (Fingerprint::of(tenant, labels.as_encoded()), labels);
                     for exemplar in exemplars {
-                        notes.add_exemplar(tenant, series, exemplar.clone(), limits, &mut dropped);
+                        auxiliary.add_exemplar(tenant, series, exemplar.clone(), limits, &mut dropped);
                     }
                 }
                 for metadata in metadata {
-                    notes.import_metadata(tenant, metadata.clone(), limits, &mut dropped);
+                    auxiliary.import_metadata(tenant, metadata.clone(), limits, &mut dropped);
                 }
             }
-            notes.take_changed(self.shard.id)
+            auxiliary.take_changed(self.shard.id)
         };
-        let committed = store.rocks.commit_notes(&changed).and_then(|()| store.failpoint("notes: committed"));
+        let committed =
+            store.rocks.commit_auxiliary(&changed).and_then(|()| store.failpoint("notes: committed"));
         if committed.is_err() {
-            self.shard.notes.lock().mark_changed(&changed);
+            self.shard.auxiliary.lock().mark_changed(&changed);
         }
         store.metrics.dropped_exemplars.inc_by(dropped.exemplars);
         store.metrics.dropped_metadata.inc_by(dropped.metadata);
@@ -224,7 +225,7 @@ impl Importer<'_> {
         (start, end): (TimestampMs, TimestampMs),
         names: &[Vec<u8>],
         pages: &mut dyn Iterator<Item = Result<Vec<u8>, StorageError>>,
-    ) -> Result<Imported, StorageError> {
+    ) -> Result<ImportStats, StorageError> {
         let store = self.store;
         store.wal().check()?;
         store.check_disk()?;
@@ -232,14 +233,14 @@ impl Importer<'_> {
         let mut archived = ArchivedSeries::new(start, names, pages)?;
         let named = |name: &ArchivedName| {
             let columns = SeriesColumns { labels: name.labels.clone(), ..SeriesColumns::default() };
-            (name.key(), ExportedSeries { tenant: name.tenant.clone(), columns, kept: Vec::new() })
+            (name.key(), ExportedSeries { tenant: name.tenant.clone(), columns, tier_data: Vec::new() })
         };
         let series: Vec<(SeriesKey, ExportedSeries)> = archived.names().iter().map(named).collect();
         if !series.is_sorted_by(|a, b| a.0 < b.0) {
             return Err(invalid("the archived object is damaged: its series are not in their order".into()));
         }
         let known_before = self.ordinals.len();
-        let _no_join = store.day_imports.read();
+        let _no_tier_compaction = store.day_imports.read();
         let (number, mut windows, assigned) = {
             let mut next_segment = store.next_segment.lock();
             let number = *next_segment;
@@ -253,17 +254,17 @@ impl Importer<'_> {
         let mut table = LazyTable::new(&store.rocks, store.table_path(window, number), window);
         let mut writer = SegmentWriter::new(&mut table, key, span);
         let mut columns = SeriesColumns::default();
-        while let Some(place) = archived.read(&mut columns)? {
-            if !fits(&columns, start.0..end.0) {
-                let labels = &windows[0].1[place].row.labels;
+        while let Some(position) = archived.read(&mut columns)? {
+            if !is_valid(&columns, start.0..end.0) {
+                let labels = &windows[0].1[position].row.labels;
                 return Err(invalid(format!(
                     "samples of {labels} are outside the time of the archived object"
                 )));
             }
-            let Incoming { ordinal, row, .. } = &windows[0].1[place];
+            let IncomingSeries { ordinal, row, .. } = &windows[0].1[position];
             writer.push(row.key_in_segments(), *ordinal, Samples::of(&columns))?;
         }
-        let Some(segment) = writer.finish()? else { return Ok(Imported::default()) };
+        let Some(segment) = writer.finish()? else { return Ok(ImportStats::default()) };
         let (path, bytes) = table.finish()?.expect("a segment has a row");
         store.metrics.imported_bytes.inc_by(bytes);
         let _no_commit = store.next_segment.lock();
@@ -274,26 +275,26 @@ impl Importer<'_> {
         self.ordinals.extend(assigned);
         let samples = segment.samples;
         self.shard.add_segment(Arc::new(segment));
-        store.known_windows.forget_all();
+        store.window_hashes.invalidate_all();
         for same in windows[0].1.chunk_by(|a, b| a.row.tenant == b.row.tenant) {
-            store.changes.note(&same[0].row.tenant, start.0);
+            store.changes.record(&same[0].row.tenant, start.0);
         }
         store.disk_segments.fetch_add(1, Ordering::Relaxed);
         store.metrics.imported_samples.inc_by(samples);
-        Ok(Imported { samples, segments: 1, new_series: (self.ordinals.len() - known_before) as u64 })
+        Ok(ImportStats { samples, segments: 1, new_series: (self.ordinals.len() - known_before) as u64 })
     }
 
     /// Checks that the source and this node have applied the same deletions. Call this while no deletion can
     /// run.
     fn check_deletions(&self) -> Result<(), StorageError> {
-        let (theirs, mine) = (self.deleted_through, self.shard.deleted_through());
-        if theirs == mine {
+        let (remote, local) = (self.deleted_through, self.shard.deleted_through());
+        if remote == local {
             return Ok(());
         }
         let shard = self.shard.id;
         let reason = format!(
-            "shard {shard} has applied its deletions up to {mine}, but the data to import up to \
-                 {theirs}"
+            "shard {shard} has applied its deletions up to {local}, but the data to import up to \
+                 {remote}"
         );
         Err(StorageError::Invalid { reason })
     }
@@ -313,8 +314,8 @@ impl Importer<'_> {
                 })?;
             for series in &chunk.series {
                 let (labels, columns) = (&series.columns.labels, &series.columns);
-                if !fits(columns, window.start()..window.end())
-                    || !series.kept.is_empty() && !kept_chunks::fit(&series.kept, window)
+                if !is_valid(columns, window.start()..window.end())
+                    || !series.tier_data.is_empty() && !kept_chunks::lie_in_day(&series.tier_data, window)
                 {
                     let start = window.start();
                     return Err(invalid(format!(
@@ -326,10 +327,10 @@ impl Importer<'_> {
                 let known = windows.entry(window).or_default().entry(key).or_insert_with(|| ExportedSeries {
                     tenant: series.tenant.clone(),
                     columns: SeriesColumns { labels: labels.clone(), ..SeriesColumns::default() },
-                    kept: Vec::new(),
+                    tier_data: Vec::new(),
                 });
-                if known.kept.is_empty() {
-                    known.kept.clone_from(&series.kept);
+                if known.tier_data.is_empty() {
+                    known.tier_data.clone_from(&series.tier_data);
                 }
                 known.columns.merge(&columns.timestamps, &columns.values);
                 let histograms = &columns.histograms;
@@ -337,7 +338,7 @@ impl Importer<'_> {
             }
         }
         windows.values_mut().for_each(|series| {
-            series.retain(|_, series| !series.columns.is_empty() || !series.kept.is_empty());
+            series.retain(|_, series| !series.columns.is_empty() || !series.tier_data.is_empty());
         });
         windows.retain(|_, series| !series.is_empty());
         Ok(windows)
@@ -350,7 +351,7 @@ impl Importer<'_> {
         &self,
         windows: BTreeMap<Window, BTreeMap<SeriesKey, ExportedSeries>>,
         next_segment: u64,
-    ) -> Result<(Vec<(Window, Vec<Incoming>)>, HashMap<Fingerprint, u32>), StorageError> {
+    ) -> Result<(Vec<(Window, Vec<IncomingSeries>)>, HashMap<Fingerprint, u32>), StorageError> {
         let mut assigned: HashMap<Fingerprint, u32> = HashMap::new();
         for key in windows.values().flat_map(BTreeMap::keys) {
             let fingerprint = key.fingerprint();
@@ -382,11 +383,11 @@ impl Importer<'_> {
         };
         let shard = self.shard.id;
         let incoming = |(key, series): (SeriesKey, ExportedSeries)| {
-            let ExportedSeries { tenant, columns, kept } = series;
+            let ExportedSeries { tenant, columns, tier_data } = series;
             let fingerprint = key.fingerprint();
             let ordinal = ordinal_of(fingerprint).expect("each series is known or new");
             let row = SeriesRow { shard, ordinal, fingerprint, tenant, labels: columns.labels.clone() };
-            Incoming { ordinal, row, samples: columns, kept }
+            IncomingSeries { ordinal, row, samples: columns, tier_data }
         };
         let windows =
             windows.into_iter().map(|(window, series)| (window, series.into_iter().map(incoming).collect()));
@@ -396,13 +397,13 @@ impl Importer<'_> {
 
 impl Importer<'_> {
     /// The ordinals under which the shard knows a series.
-    fn all_ordinals(&self, series: &Incoming) -> Vec<u32> {
+    fn all_ordinals(&self, series: &IncomingSeries) -> Vec<u32> {
         let aliases = self.aliases.get(&series.row.fingerprint).into_iter().flatten().copied();
         aliases.chain([series.ordinal]).chain(self.shard.ordinal_of(series.row.fingerprint)).collect()
     }
 
     /// Gives series the ordinal that they already have in a segment of the whole day, so that an overlap shows in the segments' ordinals.
-    fn use_ordinals_of_day(&self, day: Window, series: &mut [Incoming]) {
+    fn use_ordinals_of_day(&self, day: Window, series: &mut [IncomingSeries]) {
         let (segments, _) = self.shard.segments_and_tombstones();
         let of_day: Vec<_> = segments
             .iter()
@@ -423,32 +424,34 @@ impl Importer<'_> {
     fn with_own_downsampled(
         &self,
         day: Window,
-        series: &mut [Incoming],
-    ) -> Result<(Vec<KeptSeries>, RoaringBitmap), StorageError> {
+        series: &mut [IncomingSeries],
+    ) -> Result<(Vec<DownsampledSeries>, RoaringBitmap), StorageError> {
         let (mut new, mut replaced) = (Vec::new(), RoaringBitmap::new());
-        if series.iter().all(|series| series.kept.is_empty()) {
+        if series.iter().all(|series| series.tier_data.is_empty()) {
             return Ok((new, replaced));
         }
         self.use_ordinals_of_day(day, series);
-        let ((segments, tombstones), kept) =
-            (self.shard.segments_and_tombstones(), self.shard.kept_segments());
+        let ((segments, tombstones), tier_data) =
+            (self.shard.segments_and_tombstones(), self.shard.tier_segments());
         let own = days::downsampled_of(&segments, day);
-        let mut own: Vec<_> =
-            own.iter().map(|day| ThinnedDay::new(self.store, day, (&kept, &tombstones))).collect();
-        for series in series.iter().filter(|series| !series.kept.is_empty()) {
+        let mut own: Vec<_> = own
+            .iter()
+            .map(|day| DownsampledDayReader::new(self.store, day, (&tier_data, &tombstones)))
+            .collect();
+        for series in series.iter().filter(|series| !series.tier_data.is_empty()) {
             let (key, ordinals) = (series.row.key_in_segments(), self.all_ordinals(series));
-            let received = Downsampled::from_chunks(&series.kept)
+            let received = DownsampledDay::from_chunks(&series.tier_data)
                 .ok_or_else(|| invalid(format!("downsampled data of {} is damaged", series.row.labels)))?;
-            let mut kept =
+            let mut tier_data =
                 match own.iter_mut().find_map(|day| Some((day.ordinal_of(ordinals.iter().copied())?, day))) {
                     Some((ordinal, day)) => day.read(&key, ordinal)?,
-                    None => Downsampled::default(),
+                    None => DownsampledDay::default(),
                 };
-            let before = kept.count();
-            kept.add(received);
-            if kept.count() > before {
+            let before = tier_data.count();
+            tier_data.add(received);
+            if tier_data.count() > before {
                 replaced.extend(ordinals);
-                new.push(KeptSeries { key, ordinal: series.ordinal, kept });
+                new.push(DownsampledSeries { key, ordinal: series.ordinal, tier_data });
             }
         }
         Ok((new, replaced))
@@ -466,7 +469,7 @@ fn invalid(reason: String) -> StorageError {
 }
 
 /// Whether timestamps ascend and lie in the range, and the columns have equal lengths.
-fn fits(columns: &SeriesColumns, range: Range<i64>) -> bool {
+fn is_valid(columns: &SeriesColumns, range: Range<i64>) -> bool {
     let histograms = &columns.histograms;
     columns.timestamps.len() == columns.values.len()
         && histograms.timestamps.len() == histograms.values.len()
@@ -481,13 +484,15 @@ fn write(
     store: &Store,
     shard: &Shard,
     (window, number): (Window, u64),
-    series: &[Incoming],
+    series: &[IncomingSeries],
 ) -> Result<Option<(Arc<Segment>, std::path::PathBuf)>, StorageError> {
     let path = store.table_path(window, number);
     let mut table = LazyTable::new(&store.rocks, path, window);
     let key = SegmentKey { window, segment: number, shard: shard.id };
     let mut writer = SegmentWriter::new(&mut table, key, Span::Window);
-    for Incoming { ordinal, row, samples, .. } in series.iter().filter(|series| !series.samples.is_empty()) {
+    for IncomingSeries { ordinal, row, samples, .. } in
+        series.iter().filter(|series| !series.samples.is_empty())
+    {
         writer.push(row.key_in_segments(), *ordinal, Samples::of(samples))?;
     }
     let Some(segment) = writer.finish()? else { return Ok(None) };
@@ -497,7 +502,7 @@ fn write(
 }
 
 /// The additions to the index: rows of series that no segment has yet, and the days on which series are new.
-fn rows(shard: &Shard, windows: &[(Window, Vec<Incoming>)]) -> Vec<IndexWrite> {
+fn rows(shard: &Shard, windows: &[(Window, Vec<IncomingSeries>)]) -> Vec<IndexWrite> {
     let (live, _) = shard.segments_and_tombstones();
     let union = |segments: &mut dyn Iterator<Item = &Arc<Segment>>| {
         let mut ordinals = RoaringBitmap::new();
@@ -510,7 +515,7 @@ fn rows(shard: &Shard, windows: &[(Window, Vec<Incoming>)]) -> Vec<IndexWrite> {
     for (window, series) in windows {
         let day = Day::of(*window);
         let of_day = union(&mut live.iter().filter(|segment| Day::of(segment.key.window) == day));
-        for Incoming { ordinal, row, .. } in series {
+        for IncomingSeries { ordinal, row, .. } in series {
             if !with_row.contains(*ordinal) {
                 let (key, value) = row.to_row();
                 rows.push(IndexWrite::Put(key, value));

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use parking_lot::Mutex;
 use saturn_model::ShardId;
 
-use crate::segments::keys::Scope;
+use crate::segments::keys::CompactionScope;
 
 /// A digest of one day of a shard. Part of the protocol between replicas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,16 +27,16 @@ impl DayDigest {
 
 /// The last digest of each day, with the version of its data.
 #[derive(Debug, Default)]
-pub(crate) struct DayDigests(pub(super) Mutex<HashMap<(ShardId, Scope), (u64, DayDigest)>>);
+pub(crate) struct DayDigestCache(pub(super) Mutex<HashMap<(ShardId, CompactionScope), (u64, DayDigest)>>);
 
 /// The version of the segments, and the revision of the archive.
 type Versions = (u64, u64);
 
 /// The results of the checks since the engine was opened.
 #[derive(Debug, Default)]
-pub(crate) struct Verified {
+pub(crate) struct VerificationCache {
     /// Whether the archive had all samples.
-    pub(super) archived: Mutex<HashMap<(ShardId, Scope), (Versions, bool)>>,
+    pub(super) archived: Mutex<HashMap<(ShardId, CompactionScope), (Versions, bool)>>,
     /// The version of the segments on which the replicas agreed.
-    pub(super) agreed: Mutex<HashMap<(ShardId, Scope), u64>>,
+    pub(super) agreed: Mutex<HashMap<(ShardId, CompactionScope), u64>>,
 }

@@ -16,7 +16,7 @@ const WINDOWS_MAX: usize = 100_000;
 
 /// The cached hashes of all shards' windows. Any write to a window invalidates its hash.
 #[derive(Debug)]
-pub(crate) struct KnownWindows {
+pub(crate) struct WindowHashCache {
     /// All cached windows end before this time. Most samples are later, so they skip the lookup.
     end: AtomicI64,
     state: Mutex<State>,
@@ -24,12 +24,12 @@ pub(crate) struct KnownWindows {
 
 #[derive(Debug, Default)]
 struct State {
-    windows: BTreeMap<(Window, ShardId), Known>,
+    windows: BTreeMap<(Window, ShardId), CachedHash>,
     reads: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Known {
+enum CachedHash {
     /// The read with this number will supply the hash, unless the window changes meanwhile.
     Reading(u64),
     Hash(u64),
@@ -37,24 +37,24 @@ enum Known {
 
 /// Token for a read of a whole window that is in progress.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct WindowRead {
     key: (Window, ShardId),
     number: u64,
 }
 
-impl Default for KnownWindows {
+impl Default for WindowHashCache {
     fn default() -> Self {
         Self { end: AtomicI64::new(i64::MIN), state: Mutex::default() }
     }
 }
 
-impl KnownWindows {
+impl WindowHashCache {
     /// Registers a read. Call this before reading the window.
-    pub(crate) fn begin(&self, shard: ShardId, window: Window) -> Reading {
+    pub(crate) fn begin(&self, shard: ShardId, window: Window) -> WindowRead {
         let mut state = self.state.lock();
         state.reads += 1;
-        let reading = Reading { key: (window, shard), number: state.reads };
-        state.windows.insert(reading.key, Known::Reading(reading.number));
+        let reading = WindowRead { key: (window, shard), number: state.reads };
+        state.windows.insert(reading.key, CachedHash::Reading(reading.number));
         if state.windows.len() > WINDOWS_MAX {
             state.windows.pop_first();
         }
@@ -65,17 +65,17 @@ impl KnownWindows {
     }
 
     /// Stores the hash that a read computed, unless the window changed meanwhile.
-    pub(crate) fn end(&self, reading: &Reading, hash: u64) {
-        if let Some(known) = self.state.lock().windows.get_mut(&reading.key)
-            && *known == Known::Reading(reading.number)
+    pub(crate) fn end(&self, reading: &WindowRead, hash: u64) {
+        if let Some(cached) = self.state.lock().windows.get_mut(&reading.key)
+            && *cached == CachedHash::Reading(reading.number)
         {
-            *known = Known::Hash(hash);
+            *cached = CachedHash::Hash(hash);
         }
     }
 
     /// Invalidates the windows that a batch wrote to. Call this after reads see the samples and before they
     /// are acknowledged.
-    pub(crate) fn note(&self, batch: &ShardBatch) {
+    pub(crate) fn invalidate_batch(&self, batch: &ShardBatch) {
         let end = self.end.load(Ordering::Relaxed);
         let times = batch.timestamps.iter().chain(&batch.histograms.timestamps);
         let mut late = times.copied().filter(|time| *time < end).peekable();
@@ -92,12 +92,12 @@ impl KnownWindows {
     }
 
     /// Invalidates a window that received samples other than by an append.
-    pub(crate) fn forget(&self, shard: ShardId, window: Window) {
+    pub(crate) fn invalidate(&self, shard: ShardId, window: Window) {
         self.state.lock().windows.remove(&(window, shard));
     }
 
     /// Invalidates all windows.
-    pub(crate) fn forget_all(&self) {
+    pub(crate) fn invalidate_all(&self) {
         self.state.lock().windows.clear();
     }
 
@@ -106,12 +106,12 @@ impl KnownWindows {
     pub(crate) fn hashes(&self, shard: ShardId, (from_ms, to_ms): (i64, i64)) -> Vec<u64> {
         let Some((first, last)) = Window::of(from_ms).zip(Window::of(to_ms)) else { return Vec::new() };
         let state = self.state.lock();
-        let known =
+        let cached =
             (first.0..=last.0).map_while(|window| match state.windows.get(&(Window(window), shard)) {
-                Some(Known::Hash(hash)) => Some(*hash),
+                Some(CachedHash::Hash(hash)) => Some(*hash),
                 _ => None,
             });
-        known.collect()
+        cached.collect()
     }
 }
 
@@ -129,42 +129,42 @@ mod tests {
     }
 
     #[test]
-    fn a_window_is_known_until_it_changes() {
-        let (known, shard) = (KnownWindows::default(), ShardId(3));
+    fn hash_is_cached_until_the_window_changes() {
+        let (cached, shard) = (WindowHashCache::default(), ShardId(3));
         let window = |number: i64| Window::of(number * WINDOW_MS).expect("in range");
         for number in 10..15 {
-            let reading = known.begin(shard, window(number));
-            known.end(&reading, number.cast_unsigned());
+            let reading = cached.begin(shard, window(number));
+            cached.end(&reading, number.cast_unsigned());
         }
-        let from = |number: i64| known.hashes(shard, (number * WINDOW_MS + 5, i64::from(i32::MAX)));
+        let from = |number: i64| cached.hashes(shard, (number * WINDOW_MS + 5, i64::from(i32::MAX)));
         assert_eq!(from(10), [10, 11, 12, 13, 14]);
-        assert_eq!(known.hashes(shard, (10 * WINDOW_MS, 11 * WINDOW_MS)), [10, 11]);
-        assert!(from(9).is_empty() && known.hashes(ShardId(4), (10 * WINDOW_MS, 11 * WINDOW_MS)).is_empty());
+        assert_eq!(cached.hashes(shard, (10 * WINDOW_MS, 11 * WINDOW_MS)), [10, 11]);
+        assert!(from(9).is_empty() && cached.hashes(ShardId(4), (10 * WINDOW_MS, 11 * WINDOW_MS)).is_empty());
 
-        known.note(&batch(shard, &[15 * WINDOW_MS, 16 * WINDOW_MS]));
-        known.note(&batch(ShardId(4), &[12 * WINDOW_MS]));
+        cached.invalidate_batch(&batch(shard, &[15 * WINDOW_MS, 16 * WINDOW_MS]));
+        cached.invalidate_batch(&batch(ShardId(4), &[12 * WINDOW_MS]));
         assert_eq!(from(10).len(), 5, "nothing of these has changed");
-        known.note(&batch(shard, &[12 * WINDOW_MS, 20 * WINDOW_MS]));
+        cached.invalidate_batch(&batch(shard, &[12 * WINDOW_MS, 20 * WINDOW_MS]));
         assert_eq!((from(10), from(13)), (vec![10, 11], vec![13, 14]));
-        known.forget(shard, window(13));
+        cached.invalidate(shard, window(13));
         assert_eq!((from(13), from(14)), (vec![], vec![14]));
-        known.forget_all();
+        cached.invalidate_all();
         assert!(from(10).is_empty());
     }
 
     #[test]
-    fn what_changes_while_it_is_read_is_not_known() {
-        let (known, shard) = (KnownWindows::default(), ShardId(0));
+    fn window_that_changes_during_the_read_is_not_cached() {
+        let (cached, shard) = (WindowHashCache::default(), ShardId(0));
         let window = Window::of(0).expect("in range");
-        let hashes = || known.hashes(shard, (0, 1));
-        let reading = known.begin(shard, window);
-        known.note(&batch(shard, &[7]));
-        known.end(&reading, 1);
+        let hashes = || cached.hashes(shard, (0, 1));
+        let reading = cached.begin(shard, window);
+        cached.invalidate_batch(&batch(shard, &[7]));
+        cached.end(&reading, 1);
         assert!(hashes().is_empty());
-        let (reading, later) = (known.begin(shard, window), known.begin(shard, window));
-        known.end(&reading, 2);
+        let (reading, later) = (cached.begin(shard, window), cached.begin(shard, window));
+        cached.end(&reading, 2);
         assert!(hashes().is_empty(), "the later read decides");
-        known.end(&later, 3);
+        cached.end(&later, 3);
         assert_eq!(hashes(), [3]);
     }
 }

@@ -18,12 +18,12 @@ use saturn_model::{Labels, SeriesColumns, ShardId, TenantId, TimestampMs};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::exchange::kept_chunks::{self, ThinnedDay};
+use crate::exchange::kept_chunks::{self, DownsampledDayReader};
 use crate::head::copy::HeadCopy;
-use crate::rocks::{Blocks, RowsThen, SegmentReader};
-use crate::segments::keys::{KeptSegment, Segment, SeriesKey, Tombstone, WINDOW_MS, Window};
-use crate::segments::mask::Mask;
-use crate::segments::tiers::KeptChunk;
+use crate::rocks::{CacheHint, RowSnapshot, SegmentReader};
+use crate::segments::keys::{Segment, SeriesKey, TierSegment, Tombstone, WINDOW_MS, Window};
+use crate::segments::mask::TombstoneMask;
+use crate::segments::tiers::DownsampledChunk;
 use crate::wire::Reader;
 
 /// Bytes of one float sample in columns.
@@ -35,9 +35,9 @@ pub struct ShardSnapshot<'a> {
     pub(super) shard: ShardId,
     pub(super) segments: Arc<Vec<Arc<Segment>>>,
     tombstones: Arc<Vec<Arc<Tombstone>>>,
-    pub(super) kept: Arc<Vec<KeptSegment>>,
+    pub(super) tier_data: Arc<Vec<TierSegment>>,
     head: HeadCopy,
-    rows: RowsThen<'a>,
+    rows: RowSnapshot<'a>,
     log: LogPosition,
     /// For each window, the series that have in-memory samples in it.
     in_memory: BTreeMap<Window, Vec<(SeriesKey, u32)>>,
@@ -80,7 +80,7 @@ pub struct ExportedSeries {
     pub columns: SeriesColumns,
     /// The downsampled data of the whole day, if its raw samples are gone. It comes with the day's first
     /// window.
-    pub kept: Vec<KeptChunk>,
+    pub tier_data: Vec<DownsampledChunk>,
 }
 
 /// A piece of an export: samples of one window.
@@ -132,21 +132,21 @@ pub(crate) fn snapshot(store: &Store, shard: ShardId) -> ShardSnapshot<'_> {
     // Read the position before copying the head, so that everything in the WAL up to it is in the copy or
     // flushed.
     let log = store.wal().durable_position();
-    let (head, segments, tombstones) = match store.known_shard(shard) {
+    let (head, segments, tombstones) = match store.existing_shard(shard) {
         Some(known) => known.copy(),
         None => (HeadCopy::default(), Arc::default(), Arc::default()),
     };
-    let kept = store.known_shard(shard).map(|known| known.kept_segments()).unwrap_or_default();
+    let tier_data = store.existing_shard(shard).map(|known| known.tier_segments()).unwrap_or_default();
     let in_memory = windows_of(&head);
-    let rows = store.rocks.rows_now();
-    ShardSnapshot { store, shard, segments, tombstones, kept, head, rows, log, in_memory }
+    let rows = store.rocks.row_snapshot();
+    ShardSnapshot { store, shard, segments, tombstones, tier_data, head, rows, log, in_memory }
 }
 
 /// The windows in which these segments may have samples. A downsampled day counts as its first window.
 pub(crate) fn windows_on_disk(segments: &[Arc<Segment>]) -> BTreeSet<Window> {
     let mut windows = BTreeSet::new();
     for segment in segments {
-        if segment.is_thinned {
+        if segment.is_downsampled {
             windows.insert(segment.key.window);
             continue;
         }
@@ -209,7 +209,7 @@ impl<'a> ShardSnapshot<'a> {
         scope: ExportScope,
         from: Option<ExportCursor>,
         chunk_bytes: usize,
-    ) -> Result<Export<'_, 'a>, StorageError> {
+    ) -> Result<ShardExport<'_, 'a>, StorageError> {
         let mut windows = self.windows();
         if let ExportScope::Window(start) = scope {
             if start.0.rem_euclid(WINDOW_MS) != 0 {
@@ -222,13 +222,21 @@ impl<'a> ShardSnapshot<'a> {
             windows.retain(|window| window.0 >= from.window.start());
         }
         windows.reverse();
-        Ok(Export { from, chunk_bytes, ..self.of_windows(windows) })
+        Ok(ShardExport { from, chunk_bytes, ..self.of_windows(windows) })
     }
 
     /// Creates an export of `windows`, which are in reverse order.
-    pub(super) fn of_windows(&self, windows: Vec<TimestampMs>) -> Export<'_, 'a> {
+    pub(super) fn of_windows(&self, windows: Vec<TimestampMs>) -> ShardExport<'_, 'a> {
         let times = i64::MIN..=i64::MAX;
-        Export { snapshot: self, windows, from: None, times, chunk_bytes: 0, window: None, failed: false }
+        ShardExport {
+            snapshot: self,
+            windows,
+            from: None,
+            times,
+            chunk_bytes: 0,
+            window: None,
+            failed: false,
+        }
     }
 }
 
@@ -243,7 +251,7 @@ impl std::fmt::Debug for ShardSnapshot<'_> {
 }
 
 /// Iterator over the chunks of an export: see [`ShardSnapshot::export`].
-pub struct Export<'s, 'a> {
+pub struct ShardExport<'s, 'a> {
     snapshot: &'s ShardSnapshot<'a>,
     /// The remaining windows, in reverse order.
     windows: Vec<TimestampMs>,
@@ -264,8 +272,8 @@ pub(super) struct OpenWindow<'a> {
     /// The series in segment order, with one entry per ordinal.
     series: Vec<(SeriesKey, u32)>,
     at: usize,
-    sources: Vec<(Arc<Segment>, Mask, SegmentReader<'a>)>,
-    thinned: Vec<ThinnedDay<'a>>,
+    sources: Vec<(Arc<Segment>, TombstoneMask, SegmentReader<'a>)>,
+    downsampled_days: Vec<DownsampledDayReader<'a>>,
     /// The remainder of a series that did not fit into the previous chunk.
     rest: Option<(SeriesKey, ExportedSeries)>,
 }
@@ -277,7 +285,7 @@ impl OpenWindow<'_> {
     }
 }
 
-impl Iterator for Export<'_, '_> {
+impl Iterator for ShardExport<'_, '_> {
     type Item = Result<ExportChunk, StorageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -290,7 +298,7 @@ impl Iterator for Export<'_, '_> {
     }
 }
 
-impl<'a> Export<'_, 'a> {
+impl<'a> ShardExport<'_, 'a> {
     /// Restricts the export to samples in this time range.
     #[must_use]
     pub fn within(self, times: RangeInclusive<i64>) -> Self {
@@ -333,23 +341,24 @@ impl<'a> Export<'_, 'a> {
         let days = snapshot
             .segments
             .iter()
-            .filter(|day| with_downsampled && day.is_thinned && day.key.window == window);
+            .filter(|day| with_downsampled && day.is_downsampled && day.key.window == window);
         let days: Vec<_> = days.collect();
         days.iter().for_each(|day| ordinals |= &day.ordinals);
-        let lists = (&snapshot.kept[..], &snapshot.tombstones[..]);
-        let thinned = days.into_iter().map(|day| ThinnedDay::new(snapshot.store, day, lists)).collect();
+        let lists = (&snapshot.tier_data[..], &snapshot.tombstones[..]);
+        let downsampled_days =
+            days.into_iter().map(|day| DownsampledDayReader::new(snapshot.store, day, lists)).collect();
         for segment in
-            snapshot.segments.iter().filter(|s| !s.is_thinned && s.touches(*range.start(), *range.end()))
+            snapshot.segments.iter().filter(|s| !s.is_downsampled && s.touches(*range.start(), *range.end()))
         {
-            let reader = snapshot.store.rocks.segment_reader(segment, Blocks::ReadOnce);
+            let reader = snapshot.store.rocks.segment_reader(segment, CacheHint::ReadOnce);
             ordinals |= &segment.ordinals;
-            sources.push((Arc::clone(segment), Mask::new(&snapshot.tombstones, segment), reader));
+            sources.push((Arc::clone(segment), TombstoneMask::new(&snapshot.tombstones, segment), reader));
         }
         let touches = |window: &Window| window.start() <= *range.end() && *range.start() < window.end();
         let in_memory = snapshot.in_memory.iter().filter(|(window, _)| touches(window));
         let mut series: Vec<(SeriesKey, u32)> = in_memory.flat_map(|(_, series)| series).copied().collect();
         let mut found = RoaringBitmap::new();
-        snapshot.store.rocks.series_rows_then(&snapshot.rows, snapshot.shard, &ordinals, |row| {
+        snapshot.store.rocks.series_rows_at(&snapshot.rows, snapshot.shard, &ordinals, |row| {
             found.insert(row.ordinal);
             series.push((row.key_in_segments(), row.ordinal));
         })?;
@@ -364,7 +373,7 @@ impl<'a> Export<'_, 'a> {
         if let Some(from) = self.from.filter(|from| from.window == window) {
             series.retain(|(key, _)| *key >= from.series);
         }
-        Ok(OpenWindow { window, range, series, at: 0, sources, thinned, rest: None })
+        Ok(OpenWindow { window, range, series, at: 0, sources, downsampled_days, rest: None })
     }
 
     /// Builds the next chunk of the window. Returns `None` at the end of the window.
@@ -380,19 +389,23 @@ impl<'a> Export<'_, 'a> {
                     None => break,
                 },
             };
-            let room = (self.chunk_bytes - bytes).max(SAMPLE_BYTES);
+            let capacity = (self.chunk_bytes - bytes).max(SAMPLE_BYTES);
             bytes += series.columns.labels.as_encoded().len();
-            let rest = split(&mut series.columns, room);
+            let rest = split(&mut series.columns, capacity);
             bytes += size_of(&series.columns);
-            bytes +=
-                series.kept.iter().map(|kept| kept.bytes.len() + 8 * kept.timestamps.len()).sum::<usize>();
+            bytes += series
+                .tier_data
+                .iter()
+                .map(|tier_data| tier_data.bytes.len() + 8 * tier_data.timestamps.len())
+                .sum::<usize>();
             let end = ExportCursor { window: window.window, series: key, from_ms: window.window.end() };
             next = Some(match rest {
                 None => end,
                 Some(rest) => {
                     let from_ms = first_time(&rest);
                     let tenant = series.tenant.clone();
-                    window.rest = Some((key, ExportedSeries { tenant, columns: rest, kept: Vec::new() }));
+                    window.rest =
+                        Some((key, ExportedSeries { tenant, columns: rest, tier_data: Vec::new() }));
                     ExportCursor { from_ms, ..end }
                 }
             });
@@ -428,19 +441,23 @@ impl<'a> Export<'_, 'a> {
                 snapshot.head.add(*ordinal, &range, &mut columns);
             }
             let all = || ordinals.iter().map(|(_, ordinal)| *ordinal);
-            let kept = match window.thinned.iter_mut().find_map(|day| Some((day.ordinal_of(all())?, day))) {
+            let tier_data = match window
+                .downsampled_days
+                .iter_mut()
+                .find_map(|day| Some((day.ordinal_of(all())?, day)))
+            {
                 Some((ordinal, day)) => day
                     .read(&key, ordinal)?
                     .to_chunks()
-                    .ok_or_else(|| kept_chunks::damaged(snapshot.store, snapshot.shard))?,
+                    .ok_or_else(|| kept_chunks::corrupt(snapshot.store, snapshot.shard))?,
                 None => Vec::new(),
             };
-            if columns.is_empty() && kept.is_empty() {
+            if columns.is_empty() && tier_data.is_empty() {
                 continue;
             }
             let (tenant, labels) = self.name(ordinals)?;
             columns.labels = labels;
-            return Ok(Some((key, ExportedSeries { tenant, columns, kept })));
+            return Ok(Some((key, ExportedSeries { tenant, columns, tier_data })));
         }
         Ok(None)
     }
@@ -453,7 +470,7 @@ impl<'a> Export<'_, 'a> {
         }
         let ordinals: RoaringBitmap = ordinals.iter().map(|(_, ordinal)| *ordinal).collect();
         let mut name = None;
-        snapshot.store.rocks.series_rows_then(&snapshot.rows, snapshot.shard, &ordinals, |row| {
+        snapshot.store.rocks.series_rows_at(&snapshot.rows, snapshot.shard, &ordinals, |row| {
             name = Some((row.tenant, row.labels));
         })?;
         Ok(name.expect("its row was there when the window was opened, and the rows do not change"))

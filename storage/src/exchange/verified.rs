@@ -13,30 +13,45 @@ use crate::error::StorageError;
 use crate::exchange::snapshot::snapshot;
 use crate::head::shard::Shard;
 use crate::segments::days;
-use crate::segments::keys::{Scope, Segment};
+use crate::segments::keys::{CompactionScope, Segment};
 
 /// Whether the archive is known to have the raw samples of a scope, or would not retain them.
-pub(crate) fn is_archived(store: &Store, shard: ShardId, scope: Scope, segments: &[Arc<Segment>]) -> bool {
-    let Some(archive) = store.archive.get().filter(|_| is_wanted(store, scope)) else { return true };
+pub(crate) fn is_archived(
+    store: &Store,
+    shard: ShardId,
+    scope: CompactionScope,
+    segments: &[Arc<Segment>],
+) -> bool {
+    let Some(archive) = store.archive.get().filter(|_| is_within_archive_retention(store, scope)) else {
+        return true;
+    };
     let versions = (days::version(segments, scope.range()), archive.revision(shard, scope.range()));
-    store.verified.archived.lock().get(&(shard, scope)) == Some(&(versions, true))
+    store.verification.archived.lock().get(&(shard, scope)) == Some(&(versions, true))
 }
 
 /// Whether the archive's own retention covers a scope.
-fn is_wanted(store: &Store, scope: Scope) -> bool {
+fn is_within_archive_retention(store: &Store, scope: CompactionScope) -> bool {
     let age_ms = store.options.clock.now_ms().saturating_sub(scope.end());
-    let kept = store.archive.get().and_then(|archive| archive.kept());
-    kept.is_none_or(|kept| i128::from(age_ms) < i128::try_from(kept.as_millis()).unwrap_or(i128::MAX))
+    let retention = store.archive.get().and_then(|archive| archive.retention());
+    retention.is_none_or(|retention| {
+        i128::from(age_ms) < i128::try_from(retention.as_millis()).unwrap_or(i128::MAX)
+    })
 }
 
 /// Reads the archive's objects of a scope back, unless nothing has changed since the last check. Returns
 /// whether they have all samples. Blocks.
-pub(crate) fn check_archive(store: &Store, shard: &Shard, scope: Scope) -> Result<bool, StorageError> {
-    let Some(archive) = store.archive.get().filter(|_| is_wanted(store, scope)) else { return Ok(true) };
+pub(crate) fn check_archive(
+    store: &Store,
+    shard: &Shard,
+    scope: CompactionScope,
+) -> Result<bool, StorageError> {
+    let Some(archive) = store.archive.get().filter(|_| is_within_archive_retention(store, scope)) else {
+        return Ok(true);
+    };
     let revision = archive.revision(shard.id, scope.range());
     let versions = (days::version(&shard.segments_and_tombstones().0, scope.range()), revision);
-    let known = store.verified.archived.lock().get(&(shard.id, scope)).copied();
-    if let Some((_, is_complete)) = known.filter(|(checked, _)| *checked == versions) {
+    let cached = store.verification.archived.lock().get(&(shard.id, scope)).copied();
+    if let Some((_, is_complete)) = cached.filter(|(checked, _)| *checked == versions) {
         return Ok(is_complete);
     }
     let snapshot = snapshot(store, shard.id);
@@ -75,7 +90,7 @@ pub(crate) fn check_archive(store: &Store, shard: &Shard, scope: Scope) -> Resul
     let versions = (days::version(&snapshot.segments, scope.range()), revision);
     // Samples in memory are not part of the version, so the next round must check again.
     if is_complete || !shard.head.lock().touches(&scope.range()) {
-        store.verified.archived.lock().insert((shard.id, scope), (versions, is_complete));
+        store.verification.archived.lock().insert((shard.id, scope), (versions, is_complete));
     } else {
         store.flush_signal.request();
     }
@@ -88,13 +103,18 @@ pub(crate) fn lacks_deletions(store: &Store, shard: &Shard) -> bool {
 }
 
 /// Whether the replicas are known to agree on a day.
-pub(crate) fn is_agreed(store: &Store, shard: ShardId, day: Scope, segments: &[Arc<Segment>]) -> bool {
+pub(crate) fn is_agreed(
+    store: &Store,
+    shard: ShardId,
+    day: CompactionScope,
+    segments: &[Arc<Segment>],
+) -> bool {
     store.replicas.get().is_none()
-        || store.verified.agreed.lock().get(&(shard, day)) == Some(&days::version(segments, day.range()))
+        || store.verification.agreed.lock().get(&(shard, day)) == Some(&days::version(segments, day.range()))
 }
 
 /// Compares a day with the replicas, unless they have already agreed on its current version. Blocks.
-pub(crate) fn check_replicas(store: &Store, shard: &Shard, day: Scope) -> bool {
+pub(crate) fn check_replicas(store: &Store, shard: &Shard, day: CompactionScope) -> bool {
     let (segments, _) = shard.segments_and_tombstones();
     let Some(replicas) = store.replicas.get().filter(|_| !is_agreed(store, shard.id, day, &segments)) else {
         return true;
@@ -102,7 +122,7 @@ pub(crate) fn check_replicas(store: &Store, shard: &Shard, day: Scope) -> bool {
     let agree =
         replicas.agree(shard.id, TimestampMs(day.window.start()), &|| store.maintenance_stop.is_stopping());
     if agree {
-        store.verified.agreed.lock().insert((shard.id, day), days::version(&segments, day.range()));
+        store.verification.agreed.lock().insert((shard.id, day), days::version(&segments, day.range()));
     }
     agree
 }

@@ -11,13 +11,13 @@ use roaring::RoaringBitmap;
 /// A series with a sample of at most this age is live.
 pub(crate) const LIVE_FOR_MS: i64 = 5 * 60_000;
 /// Maximum length of a time bucket.
-const PART_MS_MAX: i64 = 60_000;
+const BUCKET_MS_MAX: i64 = 60_000;
 /// The idle time is divided into at least this many buckets.
-const PARTS_MIN: i64 = 8;
+const BUCKETS_MIN: i64 = 8;
 
 /// The threshold that defines which series are idle.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Idle {
+pub(crate) struct IdleThreshold {
     /// The current time, in milliseconds since the Unix epoch.
     pub(crate) now_ms: i64,
     /// A series is idle after this long without a sample.
@@ -28,21 +28,21 @@ pub(crate) struct Idle {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Eviction {
     /// No series, because WAL records that are still to be replayed refer to series by ordinal.
-    Nobody,
+    Disabled,
     /// The idle series.
-    Of(Idle),
+    Idle(IdleThreshold),
 }
 
 /// The series of one shard, bucketed by the time of their latest sample.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
     /// The buckets, keyed by their last millisecond since the Unix epoch.
-    parts: BTreeMap<i64, RoaringBitmap>,
+    buckets: BTreeMap<i64, RoaringBitmap>,
     /// The time of the last call to `record`.
-    noted_ms: Option<i64>,
+    recorded_ms: Option<i64>,
 }
 
-impl Idle {
+impl IdleThreshold {
     fn after_ms(self) -> i64 {
         i64::try_from(self.after.as_millis()).unwrap_or(i64::MAX)
     }
@@ -51,34 +51,34 @@ impl Idle {
 impl Activity {
     /// Records series with the timestamps of their latest samples. All samples arrived since the last call,
     /// so old samples that a client delivers late count as of that call.
-    pub(crate) fn note(&mut self, series: impl Iterator<Item = (u32, i64)>, idle: Idle) {
+    pub(crate) fn record(&mut self, series: impl Iterator<Item = (u32, i64)>, idle: IdleThreshold) {
         let now_ms = idle.now_ms;
-        let part_ms = (idle.after_ms() / PARTS_MIN).clamp(1, PART_MS_MAX);
-        let earliest = self.noted_ms.map_or(now_ms, |noted| noted.min(now_ms));
+        let bucket_ms = (idle.after_ms() / BUCKETS_MIN).clamp(1, BUCKET_MS_MAX);
+        let earliest = self.recorded_ms.map_or(now_ms, |recorded| recorded.min(now_ms));
         for (ordinal, latest_ms) in series {
-            let part = latest_ms.clamp(earliest, now_ms).div_euclid(part_ms);
-            self.parts.entry((part + 1) * part_ms - 1).or_default().insert(ordinal);
+            let bucket = latest_ms.clamp(earliest, now_ms).div_euclid(bucket_ms);
+            self.buckets.entry((bucket + 1) * bucket_ms - 1).or_default().insert(ordinal);
         }
-        self.parts.values_mut().for_each(|series| _ = series.optimize());
-        self.noted_ms = Some(now_ms);
+        self.buckets.values_mut().for_each(|series| _ = series.optimize());
+        self.recorded_ms = Some(now_ms);
     }
 
     /// Removes the series that are not idle from `series`.
-    pub(crate) fn leave_idle(&self, series: &mut RoaringBitmap, idle: Idle) {
+    pub(crate) fn retain_idle(&self, series: &mut RoaringBitmap, idle: IdleThreshold) {
         let old = idle.now_ms.saturating_sub(idle.after_ms());
-        self.parts.range(old.saturating_add(1)..).for_each(|(_, active)| *series -= active);
+        self.buckets.range(old.saturating_add(1)..).for_each(|(_, active)| *series -= active);
     }
 
     /// Drops the buckets that are too old to keep a series active or live.
-    pub(crate) fn forget_old(&mut self, idle: Idle) {
+    pub(crate) fn drop_old_buckets(&mut self, idle: IdleThreshold) {
         let old = idle.now_ms.saturating_sub(idle.after_ms().max(LIVE_FOR_MS));
-        self.parts = self.parts.split_off(&old.saturating_add(1));
+        self.buckets = self.buckets.split_off(&old.saturating_add(1));
     }
 
     /// Series with a recent sample, as far as it was flushed.
     pub(crate) fn live(&self, now_ms: i64) -> RoaringBitmap {
         let mut live = RoaringBitmap::new();
-        self.parts.range(now_ms.saturating_sub(LIVE_FOR_MS)..).for_each(|(_, series)| live |= series);
+        self.buckets.range(now_ms.saturating_sub(LIVE_FOR_MS)..).for_each(|(_, series)| live |= series);
         live
     }
 }
@@ -89,37 +89,37 @@ mod tests {
 
     const MINUTE: i64 = 60_000;
 
-    fn hour(now_ms: i64) -> Idle {
-        Idle { now_ms, after: Duration::from_secs(3600) }
+    fn hour(now_ms: i64) -> IdleThreshold {
+        IdleThreshold { now_ms, after: Duration::from_secs(3600) }
     }
 
-    fn idle_of_four(activity: &mut Activity, idle: Idle) -> Vec<u32> {
+    fn idle_of_four(activity: &mut Activity, idle: IdleThreshold) -> Vec<u32> {
         let mut series = RoaringBitmap::from_iter(0..4);
-        activity.forget_old(idle);
-        activity.leave_idle(&mut series, idle);
+        activity.drop_old_buckets(idle);
+        activity.retain_idle(&mut series, idle);
         series.iter().collect()
     }
 
     #[test]
     fn a_series_is_idle_an_hour_after_its_latest_sample() {
         let (mut activity, start) = (Activity::default(), 1000 * MINUTE);
-        activity.note([].into_iter(), hour(start - 30 * MINUTE));
+        activity.record([].into_iter(), hour(start - 30 * MINUTE));
         let series = [(0, start), (1, start - 29 * MINUTE), (2, start + MINUTE)];
-        activity.note(series.into_iter(), hour(start));
+        activity.record(series.into_iter(), hour(start));
         assert_eq!(idle_of_four(&mut activity, hour(start)), [3]);
         assert_eq!(activity.live(start).iter().collect::<Vec<_>>(), [0, 2]);
         assert_eq!(idle_of_four(&mut activity, hour(start + 32 * MINUTE)), [1, 3]);
         // An old sample that arrived only now.
-        activity.note([(1, 0)].into_iter(), hour(start + 35 * MINUTE));
+        activity.record([(1, 0)].into_iter(), hour(start + 35 * MINUTE));
         assert_eq!(idle_of_four(&mut activity, hour(start + 59 * MINUTE)), [3]);
         assert_eq!(idle_of_four(&mut activity, hour(start + 62 * MINUTE)), [0, 1, 2, 3]);
-        assert!(activity.parts.is_empty());
+        assert!(activity.buckets.is_empty());
     }
 
     #[test]
-    fn without_time_all_series_are_idle() {
-        let (mut activity, idle) = (Activity::default(), Idle { now_ms: 7, after: Duration::ZERO });
-        activity.note([(1, 5), (2, 7)].into_iter(), idle);
+    fn with_zero_idle_time_all_series_are_idle() {
+        let (mut activity, idle) = (Activity::default(), IdleThreshold { now_ms: 7, after: Duration::ZERO });
+        activity.record([(1, 5), (2, 7)].into_iter(), idle);
         assert_eq!(idle_of_four(&mut activity, idle), [0, 1, 2, 3]);
     }
 }

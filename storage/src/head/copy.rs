@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use saturn_model::{Labels, SeriesColumns, TenantId};
 
-use crate::head::histograms::HistogramRuns;
+use crate::head::histograms::HistogramBuffers;
 use crate::head::samples::HeadSamples;
 use crate::segments::keys::SeriesKey;
 
@@ -13,7 +13,7 @@ use crate::segments::keys::SeriesKey;
 #[derive(Debug, Default)]
 pub(crate) struct HeadCopy {
     pub(crate) samples: HeadSamples,
-    pub(crate) histograms: HistogramRuns,
+    pub(crate) histograms: HistogramBuffers,
     /// The tenant, key and labels of each series that has samples in the copy.
     pub(crate) series: HashMap<u32, (TenantId, SeriesKey, Labels)>,
 }
@@ -22,9 +22,9 @@ impl HeadCopy {
     /// Adds the samples of a series in the range to `columns`.
     pub(crate) fn add(&self, ordinal: u32, range: &RangeInclusive<i64>, columns: &mut SeriesColumns) {
         let (start, end) = (*range.start(), *range.end());
-        if let Some(run) = self.samples.run(ordinal) {
+        if let Some(buffer) = self.samples.buffer(ordinal) {
             let (mut timestamps, mut values) = (Vec::new(), Vec::new());
-            run.read(start, end, &mut timestamps, &mut values);
+            buffer.read(start, end, &mut timestamps, &mut values);
             columns.merge(&timestamps, &values);
         }
         let (timestamps, values) = self.histograms.range(ordinal, start, end);

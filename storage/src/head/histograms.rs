@@ -20,15 +20,15 @@ fn weight(histogram: &Histogram) -> usize {
 
 /// The histograms of one series: strictly ascending timestamps, and parallel values.
 #[derive(Clone, Debug, Default)]
-struct HistogramRun {
+struct HistogramBuffer {
     timestamps: Vec<i64>,
     values: Vec<Arc<Histogram>>,
 }
 
 /// Histograms by ordinal of their series.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HistogramRuns {
-    runs: BTreeMap<u32, HistogramRun>,
+pub(crate) struct HistogramBuffers {
+    buffers: BTreeMap<u32, HistogramBuffer>,
     /// Sum of the weights of all histograms.
     weight: usize,
 }
@@ -36,11 +36,11 @@ pub(crate) struct HistogramRuns {
 /// The histograms in memory: those that a flush is writing, and newer ones.
 #[derive(Debug, Default)]
 pub(crate) struct HistogramHead {
-    current: HistogramRuns,
-    flushing: Option<Arc<HistogramRuns>>,
+    current: HistogramBuffers,
+    flushing: Option<Arc<HistogramBuffers>>,
 }
 
-impl HistogramRun {
+impl HistogramBuffer {
     fn weight(&self) -> usize {
         self.values.iter().map(|histogram| weight(histogram)).sum()
     }
@@ -73,36 +73,36 @@ impl HistogramRun {
     }
 }
 
-impl HistogramRuns {
+impl HistogramBuffers {
     /// Adds histograms of a series, in any order. Returns the number of new timestamps.
     fn append(&mut self, ordinal: u32, timestamps: &[i64], values: &[Arc<Histogram>]) -> usize {
         if timestamps.is_empty() {
             return 0;
         }
-        let run = self.runs.entry(ordinal).or_default();
-        let before = run.timestamps.len();
-        let newer = timestamps.is_sorted_by(|a, b| a < b) && run.timestamps.last() < timestamps.first();
+        let buffer = self.buffers.entry(ordinal).or_default();
+        let before = buffer.timestamps.len();
+        let newer = timestamps.is_sorted_by(|a, b| a < b) && buffer.timestamps.last() < timestamps.first();
         if newer {
-            run.timestamps.extend_from_slice(timestamps);
-            run.values.extend_from_slice(values);
+            buffer.timestamps.extend_from_slice(timestamps);
+            buffer.values.extend_from_slice(values);
             self.weight += values.iter().map(|histogram| weight(histogram)).sum::<usize>();
         } else {
-            self.weight -= run.weight();
+            self.weight -= buffer.weight();
             let mut order: Vec<usize> = (0..timestamps.len()).collect();
             order.sort_by_key(|at| timestamps[*at]);
-            let mut sorted = HistogramRun::default();
+            let mut sorted = HistogramBuffer::default();
             for at in order {
                 sorted.insert(timestamps[at], &values[at]);
             }
-            run.merge(&sorted);
-            self.weight += run.weight();
+            buffer.merge(&sorted);
+            self.weight += buffer.weight();
         }
-        run.timestamps.len() - before
+        buffer.timestamps.len() - before
     }
 
     fn merge(&mut self, other: &Self) {
-        for (ordinal, run) in &other.runs {
-            self.append(*ordinal, &run.timestamps, &run.values);
+        for (ordinal, buffer) in &other.buffers {
+            self.append(*ordinal, &buffer.timestamps, &buffer.values);
         }
     }
 
@@ -112,17 +112,17 @@ impl HistogramRuns {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.runs.is_empty()
+        self.buffers.is_empty()
     }
 
     /// The histograms of a series from `start` to `end`, both inclusive.
     pub(crate) fn range(&self, ordinal: u32, start: i64, end: i64) -> (&[i64], &[Arc<Histogram>]) {
-        self.runs.get(&ordinal).map_or((&[], &[]), |run| run.range(start, end))
+        self.buffers.get(&ordinal).map_or((&[], &[]), |buffer| buffer.range(start, end))
     }
 
     /// The series, and the times of their histograms.
     pub(crate) fn times(&self) -> impl Iterator<Item = (u32, &[i64])> {
-        self.runs.iter().map(|(ordinal, run)| (*ordinal, run.timestamps.as_slice()))
+        self.buffers.iter().map(|(ordinal, buffer)| (*ordinal, buffer.timestamps.as_slice()))
     }
 }
 
@@ -144,7 +144,7 @@ impl HistogramHead {
 
     /// Whether the series has no histograms waiting for a flush.
     pub(crate) fn lacks(&self, ordinal: u32) -> bool {
-        !self.current.runs.contains_key(&ordinal)
+        !self.current.buffers.contains_key(&ordinal)
     }
 
     /// The series with histograms waiting for a flush, each with its latest timestamp.
@@ -153,12 +153,12 @@ impl HistogramHead {
     }
 
     /// Copies the histograms that are waiting for a flush.
-    pub(crate) fn copy(&self) -> HistogramRuns {
+    pub(crate) fn copy(&self) -> HistogramBuffers {
         self.current.clone()
     }
 
     /// Sets all histograms aside for a flush.
-    pub(crate) fn begin_flush(&mut self) -> Arc<HistogramRuns> {
+    pub(crate) fn begin_flush(&mut self) -> Arc<HistogramBuffers> {
         let taken = Arc::new(std::mem::take(&mut self.current));
         self.flushing = Some(Arc::clone(&taken));
         taken
@@ -176,28 +176,28 @@ impl HistogramHead {
         }
     }
 
-    fn parts(&self) -> impl Iterator<Item = &HistogramRuns> {
+    fn parts(&self) -> impl Iterator<Item = &HistogramBuffers> {
         self.flushing.as_deref().into_iter().chain([&self.current])
     }
 
     /// Whether the series has a histogram from `start` to `end`, both inclusive.
     pub(crate) fn touches(&self, ordinal: u32, start: i64, end: i64) -> bool {
-        self.parts().any(|runs| !runs.range(ordinal, start, end).0.is_empty())
+        self.parts().any(|buffers| !buffers.range(ordinal, start, end).0.is_empty())
     }
 
     /// The first and last timestamp of a series, separately for the histograms being flushed and for newer
     /// ones.
     pub(crate) fn bounds(&self, ordinal: u32) -> impl Iterator<Item = (i64, i64)> {
-        self.parts().filter_map(move |runs| {
-            let timestamps = runs.range(ordinal, i64::MIN, i64::MAX).0;
+        self.parts().filter_map(move |buffers| {
+            let timestamps = buffers.range(ordinal, i64::MIN, i64::MAX).0;
             Some((*timestamps.first()?, *timestamps.last()?))
         })
     }
 
     /// Adds the histograms of a series from `start` to `end`, both inclusive.
     pub(crate) fn add_range(&self, ordinal: u32, start: i64, end: i64, columns: &mut SeriesColumns) {
-        for runs in self.parts() {
-            let (timestamps, values) = runs.range(ordinal, start, end);
+        for buffers in self.parts() {
+            let (timestamps, values) = buffers.range(ordinal, start, end);
             columns.merge_histograms(timestamps, values);
         }
     }
@@ -216,7 +216,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn memory_is_a_map_whatever_flushes_do(
+        fn head_behaves_like_a_map_across_flushes(
             steps in proptest::collection::vec(
                 (proptest::collection::vec((0_i64..40, any::<u8>()), 0..9), 0_u8..6), 1..12,
             ),
@@ -246,7 +246,7 @@ mod tests {
                     model.range(5..=30).map(|(time, count)| (*time, f64::from(*count))).collect();
                 prop_assert_eq!(got, want);
                 prop_assert_eq!(head.touches(3, 5, 30), model.range(5..=30).next().is_some());
-                let weights: usize = head.current.runs.values().map(HistogramRun::weight).sum();
+                let weights: usize = head.current.buffers.values().map(HistogramBuffer::weight).sum();
                 prop_assert_eq!(head.weight(), weights);
             }
             prop_assert!(new >= model.len());

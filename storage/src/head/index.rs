@@ -30,7 +30,7 @@ pub(crate) use tenant::TenantIndex;
 pub(crate) struct Index {
     dictionary: Arc<Dictionary>,
     records: Records,
-    known: RoaringBitmap,
+    ordinals: RoaringBitmap,
     tenants: Vec<TenantIndex>,
     /// The position of each tenant in `tenants`.
     positions: HashMap<TenantId, u32>,
@@ -68,12 +68,12 @@ impl Series<'_> {
 
 /// A cursor for looking up several series; see [`Index::lookups`].
 #[derive(Debug)]
-pub(crate) struct LookUps<'a> {
+pub(crate) struct Lookups<'a> {
     index: &'a Index,
     cursor: Cursor<'a>,
 }
 
-impl LookUps<'_> {
+impl Lookups<'_> {
     /// The sort key of a series within segments, if it is in the index.
     pub(crate) fn key(&mut self, ordinal: u32) -> Option<SeriesKey> {
         let record = self.cursor.find(ordinal)?;
@@ -90,7 +90,7 @@ impl LookUps<'_> {
 fn key_of(tenant: &TenantIndex, record: &Record) -> SeriesKey {
     let key = |metric: &str| SeriesKey::new(metric, record.fingerprint());
     match record.metric {
-        Some(at) => tenant.symbols.with_texts(record.pairs[at as usize], |_, metric| key(metric)),
+        Some(at) => tenant.symbols.with_strings(record.pairs[at as usize], |_, metric| key(metric)),
         None => key(""),
     }
 }
@@ -119,13 +119,13 @@ impl Index {
     }
 
     /// Returns a cursor for lookups, which are cheapest in ascending order.
-    pub(crate) fn look_ups(&self) -> LookUps<'_> {
-        LookUps { index: self, cursor: self.records.cursor() }
+    pub(crate) fn lookups(&self) -> Lookups<'_> {
+        Lookups { index: self, cursor: self.records.cursor() }
     }
 
     /// The ordinals of all series in the index.
-    pub(crate) fn known(&self) -> &RoaringBitmap {
-        &self.known
+    pub(crate) fn ordinals(&self) -> &RoaringBitmap {
+        &self.ordinals
     }
 
     /// The number of series in the index.
@@ -136,9 +136,9 @@ impl Index {
     /// Returns the keys and ordinals of these series in segment order. Series that are not in the index are
     /// omitted.
     pub(crate) fn in_key_order(&self, ordinals: impl Iterator<Item = u32>) -> Vec<(SeriesKey, u32)> {
-        let mut look_ups = self.look_ups();
+        let mut lookups = self.lookups();
         let mut keys: Vec<(SeriesKey, u32)> =
-            ordinals.filter_map(|ordinal| Some((look_ups.key(ordinal)?, ordinal))).collect();
+            ordinals.filter_map(|ordinal| Some((lookups.key(ordinal)?, ordinal))).collect();
         keys.sort_unstable();
         keys
     }
@@ -172,25 +172,25 @@ impl Index {
         at.symbols.intern(labels, &mut pairs);
         let metric = at.symbols.metric_position(&pairs).and_then(|at| u32::try_from(at).ok());
         at.add(ordinal, &pairs);
-        self.known.insert(ordinal);
+        self.ordinals.insert(ordinal);
         self.records.push(&Record { ordinal, tenant, fingerprint: fingerprint.0, metric, pairs });
     }
 
     /// Removes series from the index.
-    pub(crate) fn remove(&mut self, gone: &RoaringBitmap) {
+    pub(crate) fn remove(&mut self, removed: &RoaringBitmap) {
         let mut pairs = vec![Vec::new(); self.tenants.len()];
-        self.records.remove(gone, |record| pairs[record.tenant as usize].extend_from_slice(&record.pairs));
-        self.known -= gone;
+        self.records.remove(removed, |record| pairs[record.tenant as usize].extend_from_slice(&record.pairs));
+        self.ordinals -= removed;
         for (tenant, pairs) in self.tenants.iter_mut().zip(pairs) {
-            if !tenant.all().is_disjoint(gone) {
-                tenant.remove(gone, pairs);
+            if !tenant.all().is_disjoint(removed) {
+                tenant.remove(removed, pairs);
             }
         }
     }
 
     /// Minimizes the memory use of the bitmaps and postings.
     pub(crate) fn optimize(&mut self) {
-        self.known.optimize();
+        self.ordinals.optimize();
         for tenant in &mut self.tenants {
             tenant.optimize();
         }
@@ -228,6 +228,6 @@ impl Index {
     /// Approximate memory use in bytes, excluding the dictionary.
     pub(crate) fn bytes(&self) -> usize {
         let tenants: usize = self.tenants.iter().map(TenantIndex::bytes).sum();
-        self.records.bytes() + self.known.serialized_size() + tenants
+        self.records.bytes() + self.ordinals.serialized_size() + tenants
     }
 }

@@ -14,16 +14,16 @@ use saturn_model::{
 use crate::engine::options::ReadLimits;
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::head::downsampling::Downsampling;
+use crate::head::downsampling::DownsamplingWatermark;
 use crate::head::shard::Shard;
 use crate::read;
 use crate::segments::keys::{Span, Window};
 
 /// A batch without the samples that cannot be stored.
 #[derive(Debug)]
-pub(crate) struct Screened {
+pub(crate) struct ScreenedBatch {
     pub(crate) batch: Arc<ShardBatch>,
-    pub(crate) as_of: Downsampling,
+    pub(crate) as_of: DownsamplingWatermark,
     /// Indexes of the series with rejected samples.
     pub(crate) rejected: Vec<u32>,
     /// Indexes of series that cannot be screened without their labels.
@@ -31,14 +31,18 @@ pub(crate) struct Screened {
 }
 
 /// Screens a batch against the downsampled data of its series. Blocks.
-pub(crate) fn screen(store: &Store, shard: &Shard, batch: Arc<ShardBatch>) -> Result<Screened, StorageError> {
+pub(crate) fn screen(
+    store: &Store,
+    shard: &Shard,
+    batch: Arc<ShardBatch>,
+) -> Result<ScreenedBatch, StorageError> {
     let (as_of, segments) = {
         let _not_under_way = store.downsampling.lock();
         let head = shard.head.lock();
         (head.downsampling, Arc::clone(&head.segments))
     };
     let downsampled: HashSet<Window> =
-        segments.iter().filter(|day| day.is_thinned).map(|day| day.key.window).collect();
+        segments.iter().filter(|day| day.is_downsampled).map(|day| day.key.window).collect();
     let day_of = |time: i64| {
         Window::of(time).map(|window| Span::Day.first_window(window)).filter(|day| downsampled.contains(day))
     };
@@ -68,7 +72,7 @@ pub(crate) fn screen(store: &Store, shard: &Shard, batch: Arc<ShardBatch>) -> Re
     }
     drop(histograms);
     let batch = if dropped.is_empty() { batch } else { Arc::new(without(&batch, &dropped)) };
-    Ok(Screened { batch, as_of, rejected, unknown })
+    Ok(ScreenedBatch { batch, as_of, rejected, unknown })
 }
 
 fn labels_of(shard: &Shard, batch: &ShardBatch, (index, fingerprint): (u32, Fingerprint)) -> Option<Labels> {
@@ -98,11 +102,11 @@ fn read_day(
 
 fn is_in_gap(stored: &SeriesColumns, time: i64) -> bool {
     let histograms = &stored.histograms;
-    [(&stored.timestamps, &stored.left_out), (&histograms.timestamps, &histograms.left_out)].into_iter().any(
-        |(times, left_out)| {
+    [(&stored.timestamps, &stored.omitted), (&histograms.timestamps, &histograms.omitted)].into_iter().any(
+        |(times, omitted)| {
             times
                 .binary_search(&time)
-                .is_err_and(|next| left_out.counts.get(next).is_some_and(|count| *count > 0))
+                .is_err_and(|next| omitted.counts.get(next).is_some_and(|count| *count > 0))
         },
     )
 }

@@ -16,7 +16,7 @@ const ENDS_EARLIER_S: [i64; 3] = [0, 3, 15];
 
 /// Cumulative hash sums of one shard's recently appended samples.
 #[derive(Debug)]
-pub(crate) struct Lately {
+pub(crate) struct RecentWrites {
     /// The first second for which the sums are valid.
     from: i64,
     /// Seconds in ascending order, each with the sum of all hashes up to and including it.
@@ -27,9 +27,9 @@ pub(crate) struct Lately {
 
 /// Sums of the sample hashes of one batch, by second.
 #[derive(Debug, Default)]
-pub(crate) struct Sums(Vec<(i64, u64)>);
+pub(crate) struct BatchSums(Vec<(i64, u64)>);
 
-impl Sums {
+impl BatchSums {
     pub(crate) fn add(&mut self, timestamp: i64, hash: u64) {
         match self.0.last_mut() {
             Some((second, sum)) if *second == second_of(timestamp) => *sum = sum.wrapping_add(hash),
@@ -38,7 +38,7 @@ impl Sums {
     }
 }
 
-impl Default for Lately {
+impl Default for RecentWrites {
     /// The state of a shard that has never received a sample.
     fn default() -> Self {
         Self { from: i64::MIN, sums: VecDeque::new(), before: 0 }
@@ -49,9 +49,9 @@ fn second_of(time_ms: i64) -> i64 {
     time_ms.div_euclid(SECOND_MS)
 }
 
-impl Lately {
+impl RecentWrites {
     /// Adds the sums of an appended batch.
-    pub(crate) fn add(&mut self, sums: &Sums) {
+    pub(crate) fn add(&mut self, sums: &BatchSums) {
         sums.0.iter().for_each(|(second, sum)| self.add_to(*second, *sum));
     }
 
@@ -59,36 +59,36 @@ impl Lately {
         if second < self.from {
             return;
         }
-        let at = self.sums.partition_point(|(known, _)| *known < second);
-        if self.sums.get(at).is_none_or(|(known, _)| *known != second) {
+        let at = self.sums.partition_point(|(tracked, _)| *tracked < second);
+        if self.sums.get(at).is_none_or(|(tracked, _)| *tracked != second) {
             let before = self.up_to(at);
             self.sums.insert(at, (second, before));
         }
         // Most samples are recent, so this range is short.
         self.sums.range_mut(at..).for_each(|(_, all)| *all = all.wrapping_add(sum));
         if self.sums.len() > SECONDS_MAX {
-            self.forget_first();
+            self.drop_first();
         }
     }
 
     /// Invalidates the sums up to `until_ms`, after samples changed other than by an append.
-    pub(crate) fn forget(&mut self, until_ms: i64) {
+    pub(crate) fn invalidate(&mut self, until_ms: i64) {
         let second = second_of(until_ms);
         while self.sums.front().is_some_and(|(first, _)| *first <= second) {
-            self.forget_first();
+            self.drop_first();
         }
         self.from = self.from.max(second.saturating_add(1));
     }
 
     /// Invalidates the sums after a deletion of existing samples up to `until_ms`. Seconds after the newest
     /// sample stay valid.
-    pub(crate) fn forget_present(&mut self, until_ms: i64) {
+    pub(crate) fn invalidate_deleted(&mut self, until_ms: i64) {
         if let Some((newest, _)) = self.sums.back() {
-            self.forget(until_ms.min(newest * SECOND_MS));
+            self.invalidate(until_ms.min(newest * SECOND_MS));
         }
     }
 
-    fn forget_first(&mut self) {
+    fn drop_first(&mut self) {
         if let Some((second, sum)) = self.sums.pop_front() {
             (self.from, self.before) = (self.from.max(second + 1), sum);
         }
@@ -101,7 +101,8 @@ impl Lately {
         if start < self.from {
             return Vec::new();
         }
-        let sum_before = |second: i64| self.up_to(self.sums.partition_point(|(known, _)| *known < second));
+        let sum_before =
+            |second: i64| self.up_to(self.sums.partition_point(|(tracked, _)| *tracked < second));
         let before = sum_before(start);
         ends(start_ms, end_ms).map(|end| sum_before(end).wrapping_sub(before)).collect()
     }
@@ -132,36 +133,36 @@ mod tests {
     use super::*;
 
     /// Builds the sums of samples given as (timestamp in milliseconds, hash).
-    fn lately(samples: &[(i64, u64)]) -> Lately {
-        let (mut lately, mut sums) = (Lately::default(), Sums::default());
+    fn recent_writes(samples: &[(i64, u64)]) -> RecentWrites {
+        let (mut recent, mut sums) = (RecentWrites::default(), BatchSums::default());
         samples.iter().for_each(|(time, hash)| sums.add(*time, *hash));
-        lately.add(&sums);
-        lately
+        recent.add(&sums);
+        recent
     }
 
     const RANGE: (i64, i64) = (1000, 60_500);
 
-    fn same(one: &Lately, other: &Lately) -> Option<i64> {
+    fn same(one: &RecentWrites, other: &RecentWrites) -> Option<i64> {
         same_before(RANGE, &one.between(RANGE.0, RANGE.1), &other.between(RANGE.0, RANGE.1))
     }
 
     #[test]
     fn the_order_of_arrival_does_not_matter() {
-        let one = lately(&[(1500, 3), (2500, 4), (2600, 5), (60_700, 6)]);
-        let other = lately(&[(60_700, 6), (2600, 5), (1500, 3), (2500, 4)]);
+        let one = recent_writes(&[(1500, 3), (2500, 4), (2600, 5), (60_700, 6)]);
+        let other = recent_writes(&[(60_700, 6), (2600, 5), (1500, 3), (2500, 4)]);
         assert_eq!(same(&one, &other), Some(61_000));
         assert_eq!(one.between(1000, 2999), [12]);
         assert_eq!(one.between(2000, 2999), [9]);
-        let before = lately(&[(500, 9), (1500, 3), (2500, 4), (2600, 5), (60_700, 6)]);
+        let before = recent_writes(&[(500, 9), (1500, 3), (2500, 4), (2600, 5), (60_700, 6)]);
         assert_eq!(same(&one, &before), Some(61_000), "what is earlier does not matter");
     }
 
     #[test]
-    fn what_only_one_has_is_found() {
+    fn sample_on_only_one_replica_is_detected() {
         let samples = [(1500, 3), (20_500, 4), (40_500, 5)];
         let lacks = |time: i64| {
-            let one = lately(&[&samples[..], &[(time, 7)]].concat());
-            (same(&one, &lately(&samples)), same(&lately(&samples), &one))
+            let one = recent_writes(&[&samples[..], &[(time, 7)]].concat());
+            (same(&one, &recent_writes(&samples)), same(&recent_writes(&samples), &one))
         };
         assert_eq!(lacks(60_400), (Some(58_000), Some(58_000)));
         assert_eq!(lacks(57_000), (Some(46_000), Some(46_000)));
@@ -171,26 +172,26 @@ mod tests {
     }
 
     #[test]
-    fn what_came_otherwise_ends_what_is_known() {
-        let mut lately = lately(&[(1500, 3), (2500, 4)]);
-        lately.forget(1999);
-        lately.add_to(1, 5);
-        assert!(lately.between(1999, 9000).is_empty());
-        assert_eq!(lately.between(2000, 2000), [4]);
-        lately.forget(500);
-        assert_eq!(lately.between(2000, 2000), [4]);
-        lately.forget_present(i64::MAX);
-        assert!(lately.between(2000, 2000).is_empty());
-        assert_eq!(lately.between(3000, 3000), [0]);
-        lately.forget(i64::MAX);
-        assert!(lately.between(i64::MAX - 1, i64::MAX).is_empty());
+    fn other_changes_invalidate_the_sums() {
+        let mut recent = recent_writes(&[(1500, 3), (2500, 4)]);
+        recent.invalidate(1999);
+        recent.add_to(1, 5);
+        assert!(recent.between(1999, 9000).is_empty());
+        assert_eq!(recent.between(2000, 2000), [4]);
+        recent.invalidate(500);
+        assert_eq!(recent.between(2000, 2000), [4]);
+        recent.invalidate_deleted(i64::MAX);
+        assert!(recent.between(2000, 2000).is_empty());
+        assert_eq!(recent.between(3000, 3000), [0]);
+        recent.invalidate(i64::MAX);
+        assert!(recent.between(i64::MAX - 1, i64::MAX).is_empty());
     }
 
     #[test]
-    fn only_the_latest_seconds_are_known() {
+    fn only_the_latest_seconds_are_tracked() {
         let samples: Vec<_> = (0..2000).map(|second| (second * 1000, 1)).collect();
-        let lately = lately(&samples);
-        assert!(lately.between(900_000, 999_000).is_empty());
-        assert_eq!(lately.between(1_000_000, 1_999_000), [1000, 997, 985]);
+        let recent = recent_writes(&samples);
+        assert!(recent.between(900_000, 999_000).is_empty());
+        assert_eq!(recent.between(1_000_000, 1_999_000), [1000, 997, 985]);
     }
 }

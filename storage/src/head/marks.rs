@@ -4,19 +4,19 @@
 use std::collections::VecDeque;
 
 /// Time between two checkpoints. The history holds one day of them.
-const MARK_EVERY_MS: i64 = 300_000;
-const MARKS_MAX: usize = 288;
+const CHECKPOINT_INTERVAL_MS: i64 = 300_000;
+const CHECKPOINTS_MAX: usize = 288;
 
 /// Checkpoints of the next ordinal at several times (Unix milliseconds), ascending.
 #[derive(Debug, Default)]
-pub(crate) struct Marks(VecDeque<(i64, u32)>);
+pub(crate) struct OrdinalHistory(VecDeque<(i64, u32)>);
 
-impl Marks {
+impl OrdinalHistory {
     /// Records a checkpoint, if one is due.
     pub(crate) fn add(&mut self, now_ms: i64, next_ordinal: u32) {
-        if self.0.back().is_none_or(|(at, _)| now_ms - at >= MARK_EVERY_MS) {
+        if self.0.back().is_none_or(|(at, _)| now_ms - at >= CHECKPOINT_INTERVAL_MS) {
             self.0.push_back((now_ms, next_ordinal));
-            if self.0.len() > MARKS_MAX {
+            if self.0.len() > CHECKPOINTS_MAX {
                 self.0.pop_front();
             }
         }
@@ -35,15 +35,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_day_is_remembered() {
-        let mut marks = Marks::default();
-        assert_eq!(marks.first_after(5), 0);
+    fn history_covers_one_day() {
+        let mut history = OrdinalHistory::default();
+        assert_eq!(history.first_after(5), 0);
         for minute in 0..3000 {
-            marks.add(i64::from(minute) * 60_000, minute);
+            history.add(i64::from(minute) * 60_000, minute);
         }
-        assert_eq!(marks.0.len(), MARKS_MAX);
-        assert_eq!(marks.first_after(2900 * 60_000), 2900);
-        assert_eq!(marks.first_after(2904 * 60_000), 2900);
-        assert_eq!(marks.first_after(0), 1560, "a day before the last");
+        assert_eq!(history.0.len(), CHECKPOINTS_MAX);
+        assert_eq!(history.first_after(2900 * 60_000), 2900);
+        assert_eq!(history.first_after(2904 * 60_000), 2900);
+        assert_eq!(history.first_after(0), 1560, "a day before the last");
     }
 }

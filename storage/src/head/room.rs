@@ -41,20 +41,20 @@ pub enum SeriesLimit {
 
 /// The series of a batch that are not stored, by their indexes.
 #[derive(Debug, Default)]
-pub(crate) struct Unstored {
+pub(crate) struct UnstoredSeries {
     /// Unknown series that arrived without labels.
     pub(crate) unknown: Vec<u32>,
     /// New series that a limit rejected.
-    pub(crate) refused: Vec<(u32, SeriesLimit)>,
+    pub(crate) rejected: Vec<(u32, SeriesLimit)>,
 }
 
 /// The remaining quota of a shard for the new series of one batch.
-pub(crate) struct Room<'index, 'batch> {
+pub(crate) struct SeriesQuota<'index, 'batch> {
     /// Whether the node accepts no new series at all.
     is_full: bool,
     limits: SeriesLimits,
     /// The tenant's existing series in the shard.
-    known: Option<&'index TenantIndex>,
+    existing: Option<&'index TenantIndex>,
     /// New series of this batch.
     new: u64,
     /// Series by metric, with those of this batch.
@@ -63,27 +63,28 @@ pub(crate) struct Room<'index, 'batch> {
     hosts: HashSet<&'batch str>,
 }
 
-impl<'index, 'batch> Room<'index, 'batch> {
-    pub(crate) fn new(is_full: bool, limits: SeriesLimits, known: Option<&'index TenantIndex>) -> Self {
-        Self { is_full, limits, known, new: 0, by_metric: HashMap::new(), hosts: HashSet::new() }
+impl<'index, 'batch> SeriesQuota<'index, 'batch> {
+    pub(crate) fn new(is_full: bool, limits: SeriesLimits, existing: Option<&'index TenantIndex>) -> Self {
+        Self { is_full, limits, existing, new: 0, by_metric: HashMap::new(), hosts: HashSet::new() }
     }
 
     /// Admits a new series, or returns the limit that rejects it.
-    pub(crate) fn take(&mut self, labels: &'batch Labels) -> Result<(), SeriesLimit> {
+    pub(crate) fn admit(&mut self, labels: &'batch Labels) -> Result<(), SeriesLimit> {
         if self.is_full {
             return Err(SeriesLimit::Node);
         }
-        let (limits, known) = (self.limits, self.known);
-        if known.map_or(0, |known| known.all().len()) + self.new >= limits.series {
+        let (limits, existing) = (self.limits, self.existing);
+        if existing.map_or(0, |existing| existing.all().len()) + self.new >= limits.series {
             return Err(SeriesLimit::Tenant);
         }
         let host = labels.get(INSTANCE).map(host_of).filter(|host| !self.hosts.contains(host));
-        let others = host.and_then(|host| known.map_or(Some(0), |known| known.symbols.hosts_without(host)));
+        let others =
+            host.and_then(|host| existing.map_or(Some(0), |existing| existing.symbols.hosts_without(host)));
         if others.is_some_and(|others| others + self.hosts.len() as u64 >= limits.hosts) {
             return Err(SeriesLimit::Hosts);
         }
         let metric = labels.metric_name();
-        let before = || known.map_or(0, |known| known.count(METRIC_NAME, metric));
+        let before = || existing.map_or(0, |existing| existing.count(METRIC_NAME, metric));
         let of_metric = self.by_metric.entry(metric).or_insert_with(before);
         if *of_metric >= limits.per_metric {
             return Err(SeriesLimit::Metric);
@@ -110,14 +111,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_there_and_what_comes_count_together() {
+    fn existing_and_new_series_count_together() {
         let tenant = TenantId::new("t").expect("valid");
         let mut index = Index::new(&Arc::default());
         let position = index.tenant_position(&tenant);
         for n in 0..3 {
             index.add(position, n, Fingerprint(u128::from(n)), &labels("a", "one:1", n));
         }
-        let room = |limits| Room::new(false, limits, index.tenant(&tenant));
+        let quota = |limits| SeriesQuota::new(false, limits, index.tenant(&tenant));
         let new = [
             labels("a", "one:2", 5),
             labels("a", "two:1", 6),
@@ -125,8 +126,8 @@ mod tests {
             labels("b", "three:1", 8),
         ];
         let taken = |limits: SeriesLimits| {
-            let mut room = room(limits);
-            new.each_ref().map(|labels| room.take(labels).err())
+            let mut quota = quota(limits);
+            new.each_ref().map(|labels| quota.admit(labels).err())
         };
         let none = SeriesLimits::default();
         assert_eq!(taken(none), [None; 4]);
@@ -137,7 +138,7 @@ mod tests {
         let over = Some(SeriesLimit::Hosts);
         assert_eq!(taken(SeriesLimits { hosts: 2, ..none }), [None, None, None, over]);
         assert_eq!(taken(SeriesLimits { hosts: 1, ..none }), [None, over, over, over]);
-        let mut full = Room::new(true, none, None);
-        assert_eq!(full.take(&new[0]), Err(SeriesLimit::Node));
+        let mut full = SeriesQuota::new(true, none, None);
+        assert_eq!(full.admit(&new[0]), Err(SeriesLimit::Node));
     }
 }

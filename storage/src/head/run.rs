@@ -7,7 +7,7 @@
 
 use saturn_model::{merge_columns, resolve};
 
-use crate::codec::HotRun;
+use crate::codec::HeadChunk;
 
 /// Out-of-order samples are merged into the chunks once there are this many. This bounds the cost of
 /// inserting one.
@@ -15,38 +15,38 @@ const LATE_MAX: usize = 240;
 
 /// The in-memory samples of one series. It takes 72 bytes plus the buffers of its chunks.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Run {
+pub(crate) struct SeriesBuffer {
     /// The open chunk. It is empty only if the series has no samples.
-    hot: HotRun,
+    open: HeadChunk,
     /// Sealed chunks and out-of-order samples, which few series have.
-    more: Option<Box<More>>,
+    overflow: Option<Box<Overflow>>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct More {
+struct Overflow {
     /// The chunks before the open one, ascending.
-    sealed: Vec<HotRun>,
+    sealed: Vec<HeadChunk>,
     /// Out-of-order samples, ascending by timestamp.
     late: Vec<(i64, f64)>,
 }
 
-impl Run {
+impl SeriesBuffer {
     /// Bytes on the heap.
     pub(crate) fn heap_bytes(&self) -> usize {
-        let more = self.more.as_ref().map_or(0, |more| {
-            let sealed: usize = more.sealed.iter().map(HotRun::bytes).sum();
-            size_of::<More>()
-                + more.sealed.capacity() * size_of::<HotRun>()
+        let more = self.overflow.as_ref().map_or(0, |more| {
+            let sealed: usize = more.sealed.iter().map(HeadChunk::bytes).sum();
+            size_of::<Overflow>()
+                + more.sealed.capacity() * size_of::<HeadChunk>()
                 + sealed
                 + more.late.capacity() * size_of::<(i64, f64)>()
         });
-        self.hot.bytes() + more
+        self.open.bytes() + more
     }
 
     /// Times of the oldest and the newest sample.
     pub(crate) fn bounds(&self) -> Option<(i64, i64)> {
-        let (_, last) = self.hot.bounds()?;
-        let oldest = self.sealed().first().unwrap_or(&self.hot).bounds()?.0;
+        let (_, last) = self.open.bounds()?;
+        let oldest = self.sealed().first().unwrap_or(&self.open).bounds()?.0;
         let late = self.late().first().map_or(oldest, |(t, _)| *t);
         Some((oldest.min(late), last))
     }
@@ -55,7 +55,7 @@ impl Run {
     /// lies there.
     pub(crate) fn touches(&self, start: i64, end: i64) -> bool {
         // Most reads need the newest samples, so check those first; the others are elsewhere in memory.
-        touches(&self.hot, start, end)
+        touches(&self.open, start, end)
             || !self.sealed_within(start, end).is_empty()
             || !self.late_within(start, end).is_empty()
     }
@@ -68,9 +68,9 @@ impl Run {
     /// Appends the samples from `start` to `end`, both inclusive, to the columns: times ascending.
     pub(crate) fn read(&self, start: i64, end: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
         let from = timestamps.len();
-        let reaches_back = self.hot.bounds().is_none_or(|(first, _)| start < first);
+        let reaches_back = self.open.bounds().is_none_or(|(first, _)| start < first);
         let sealed = if reaches_back { self.sealed_within(start, end) } else { &[] };
-        for chunk in sealed.iter().chain(touches(&self.hot, start, end).then_some(&self.hot)) {
+        for chunk in sealed.iter().chain(touches(&self.open, start, end).then_some(&self.open)) {
             chunk.decode_into(timestamps, values);
         }
         // Only the first and the last of these chunks can reach beyond the range.
@@ -91,13 +91,13 @@ impl Run {
         }
     }
 
-    fn sealed(&self) -> &[HotRun] {
-        self.more.as_ref().map_or(&[], |more| &more.sealed)
+    fn sealed(&self) -> &[HeadChunk] {
+        self.overflow.as_ref().map_or(&[], |more| &more.sealed)
     }
 
     /// The sealed chunks that overlap a range. This uses binary search, because a backfill creates thousands
     /// and a flush calls this for each window.
-    fn sealed_within(&self, start: i64, end: i64) -> &[HotRun] {
+    fn sealed_within(&self, start: i64, end: i64) -> &[HeadChunk] {
         let sealed = self.sealed();
         let from = sealed.partition_point(|chunk| chunk.bounds().is_some_and(|(_, last)| last < start));
         let to = sealed.partition_point(|chunk| chunk.bounds().is_some_and(|(first, _)| first <= end));
@@ -105,7 +105,7 @@ impl Run {
     }
 
     fn late(&self) -> &[(i64, f64)] {
-        self.more.as_ref().map_or(&[], |more| &more.late)
+        self.overflow.as_ref().map_or(&[], |more| &more.late)
     }
 
     fn late_within(&self, start: i64, end: i64) -> &[(i64, f64)] {
@@ -118,16 +118,16 @@ impl Run {
     /// Adds a sample. Returns whether its timestamp is new.
     #[inline]
     fn insert(&mut self, timestamp: i64, value: f64) -> bool {
-        self.hot.append(timestamp, value) || self.insert_slowly(timestamp, value)
+        self.open.append(timestamp, value) || self.insert_slowly(timestamp, value)
     }
 
     /// Adds a sample that the open chunk does not accept.
     fn insert_slowly(&mut self, timestamp: i64, value: f64) -> bool {
-        let (newest, last) = self.hot.last().expect("an empty chunk takes every sample");
+        let (newest, last) = self.open.last().expect("an empty chunk takes every sample");
         if timestamp > newest {
-            let full = std::mem::take(&mut self.hot);
-            self.more.get_or_insert_default().sealed.push(full);
-            assert!(self.hot.append(timestamp, value), "an empty chunk takes every sample");
+            let full = std::mem::take(&mut self.open);
+            self.overflow.get_or_insert_default().sealed.push(full);
+            assert!(self.open.append(timestamp, value), "an empty chunk takes every sample");
             return true;
         }
         // A fast path for repeated requests.
@@ -137,7 +137,7 @@ impl Run {
         if let Some(found) = self.change_in_chunk(timestamp, value) {
             return found;
         }
-        let late = &mut self.more.get_or_insert_default().late;
+        let late = &mut self.overflow.get_or_insert_default().late;
         match late.binary_search_by_key(&timestamp, |(t, _)| *t) {
             Ok(at) => {
                 late[at].1 = resolve(late[at].1, value);
@@ -154,9 +154,9 @@ impl Run {
     /// If a chunk already has the timestamp, resolves the conflict there and returns `Some(false)`, because
     /// the timestamp is not new.
     fn change_in_chunk(&mut self, timestamp: i64, value: f64) -> Option<bool> {
-        let ends_before = |chunk: &HotRun| chunk.bounds().is_some_and(|(_, last)| last < timestamp);
+        let ends_before = |chunk: &HeadChunk| chunk.bounds().is_some_and(|(_, last)| last < timestamp);
         let at = self.sealed().partition_point(ends_before);
-        let chunk = self.sealed().get(at).unwrap_or(&self.hot);
+        let chunk = self.sealed().get(at).unwrap_or(&self.open);
         if !touches(chunk, timestamp, timestamp) {
             return None;
         }
@@ -175,7 +175,7 @@ impl Run {
 
     /// Merges each out-of-order sample into the chunk that covers its timestamp, or the next chunk.
     fn merge_late(&mut self) {
-        let late = self.more.as_mut().map(|more| std::mem::take(&mut more.late)).unwrap_or_default();
+        let late = self.overflow.as_mut().map(|more| std::mem::take(&mut more.late)).unwrap_or_default();
         let mut late = late.as_slice();
         let mut merged = Vec::new();
         for chunk in self.take_chunks() {
@@ -206,28 +206,29 @@ impl Run {
         self.put_chunks(merged);
     }
 
-    fn take_chunks(&mut self) -> Vec<HotRun> {
-        let mut chunks = self.more.as_mut().map(|more| std::mem::take(&mut more.sealed)).unwrap_or_default();
-        chunks.push(std::mem::take(&mut self.hot));
+    fn take_chunks(&mut self) -> Vec<HeadChunk> {
+        let mut chunks =
+            self.overflow.as_mut().map(|more| std::mem::take(&mut more.sealed)).unwrap_or_default();
+        chunks.push(std::mem::take(&mut self.open));
         chunks
     }
 
-    fn put_chunks(&mut self, mut chunks: Vec<HotRun>) {
-        self.hot = chunks.pop().expect("there is always the growing chunk");
-        if !chunks.is_empty() || self.more.is_some() {
-            self.more.get_or_insert_default().sealed = chunks;
+    fn put_chunks(&mut self, mut chunks: Vec<HeadChunk>) {
+        self.open = chunks.pop().expect("there is always the growing chunk");
+        if !chunks.is_empty() || self.overflow.is_some() {
+            self.overflow.get_or_insert_default().sealed = chunks;
         }
     }
 }
 
-fn touches(chunk: &HotRun, start: i64, end: i64) -> bool {
+fn touches(chunk: &HeadChunk, start: i64, end: i64) -> bool {
     chunk.bounds().is_some_and(|(first, last)| first <= end && start <= last)
 }
 
 /// Encodes ascending samples as chunks.
-fn encode(timestamps: &[i64], values: &[f64]) -> Vec<HotRun> {
+fn encode(timestamps: &[i64], values: &[f64]) -> Vec<HeadChunk> {
     let mut chunks = Vec::new();
-    let mut chunk = HotRun::default();
+    let mut chunk = HeadChunk::default();
     for (timestamp, value) in timestamps.iter().zip(values) {
         if !chunk.append(*timestamp, *value) {
             chunks.push(std::mem::take(&mut chunk));
@@ -276,9 +277,9 @@ mod tests {
         samples.into_iter().map(|(t, v)| (t, v.to_bits())).collect()
     }
 
-    fn read(run: &Run, start: i64, end: i64) -> Vec<(i64, u64)> {
+    fn read(buffer: &SeriesBuffer, start: i64, end: i64) -> Vec<(i64, u64)> {
         let (mut timestamps, mut values) = (vec![7], vec![7.0]);
-        run.read(start, end, &mut timestamps, &mut values);
+        buffer.read(start, end, &mut timestamps, &mut values);
         assert_eq!((timestamps[0], values[0]), (7, 7.0));
         bits(timestamps.into_iter().zip(values).skip(1))
     }
@@ -297,28 +298,28 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_run_is_a_map(
+        fn buffer_behaves_like_a_map(
             batches in proptest::collection::vec(batch(), 0..6),
             ranges in proptest::collection::vec((0_i64..2000, 0_i64..2000), 4),
         ) {
             let mut model = Model::new();
-            let mut run = Run::default();
+            let mut buffer = SeriesBuffer::default();
             for batch in batches {
                 let known = model.len();
                 put(&mut model, &batch);
                 let (times, values) = columns(&batch);
-                prop_assert_eq!(run.append(&times, &values), model.len() - known);
-                prop_assert_eq!(run.append(&times, &values), 0, "a repeated batch changes nothing");
+                prop_assert_eq!(buffer.append(&times, &values), model.len() - known);
+                prop_assert_eq!(buffer.append(&times, &values), 0, "a repeated batch changes nothing");
             }
-            prop_assert_eq!(read(&run, i64::MIN, i64::MAX), bits(model.clone()));
+            prop_assert_eq!(read(&buffer, i64::MIN, i64::MAX), bits(model.clone()));
             let bounds = model.first_key_value().map(|(t, _)| *t).zip(model.last_key_value().map(|(t, _)| *t));
-            prop_assert_eq!(run.bounds(), bounds);
+            prop_assert_eq!(buffer.bounds(), bounds);
             for (start, len) in ranges {
                 for scale in [1, 15_000] {
                     let (start, end) = (start * scale, (start + len) * scale);
                     let want = bits(model.range(start..=end).map(|(t, v)| (*t, *v)));
-                    prop_assert!(want.is_empty() || run.touches(start, end));
-                    prop_assert_eq!(read(&run, start, end), want);
+                    prop_assert!(want.is_empty() || buffer.touches(start, end));
+                    prop_assert_eq!(read(&buffer, start, end), want);
                 }
             }
         }
@@ -326,35 +327,35 @@ mod tests {
 
     #[test]
     fn ranges_include_both_ends() {
-        let mut run = Run::default();
-        run.append(&[10, 20, 30], &[1.0, 2.0, 3.0]);
-        let times = |start, end| read(&run, start, end).iter().map(|(t, _)| *t).collect::<Vec<_>>();
+        let mut buffer = SeriesBuffer::default();
+        buffer.append(&[10, 20, 30], &[1.0, 2.0, 3.0]);
+        let times = |start, end| read(&buffer, start, end).iter().map(|(t, _)| *t).collect::<Vec<_>>();
         assert_eq!(times(10, 20), [10, 20]);
         assert_eq!(times(11, 19), [0_i64; 0]);
         assert_eq!(times(30, 10), [0_i64; 0]);
-        assert!(!run.touches(0, 9) && !run.touches(31, 40) && run.touches(30, 30));
+        assert!(!buffer.touches(0, 9) && !buffer.touches(31, 40) && buffer.touches(30, 30));
     }
 
     #[test]
-    fn a_range_of_a_long_run_has_only_its_own_chunks() {
+    fn range_of_a_long_series_reads_only_its_own_chunks() {
         let times: Vec<i64> = (0..100_000).map(|i| i * 15_000).collect();
-        let mut run = Run::default();
-        run.append(&times, &vec![1.0; times.len()]);
-        assert!(run.sealed().len() > 100);
-        for pair in run.sealed().windows(2) {
+        let mut buffer = SeriesBuffer::default();
+        buffer.append(&times, &vec![1.0; times.len()]);
+        assert!(buffer.sealed().len() > 100);
+        for pair in buffer.sealed().windows(2) {
             let [(first, last), (next, _)] = [0, 1].map(|at| pair[at].bounds().expect("it has samples"));
-            let count = |start, end| run.sealed_within(start, end).len();
+            let count = |start, end| buffer.sealed_within(start, end).len();
             assert_eq!([count(first, last), count(last, next), count(last + 1, next - 1)], [1, 2, 0]);
         }
     }
 
     #[test]
     fn a_series_in_order_costs_its_record_and_few_bytes() {
-        let mut run = Run::default();
+        let mut buffer = SeriesBuffer::default();
         for i in 0..120_i32 {
-            run.append(&[1_700_000_000_000 + i64::from(i) * 15_000], &[f64::from(i * 10)]);
+            buffer.append(&[1_700_000_000_000 + i64::from(i) * 15_000], &[f64::from(i * 10)]);
         }
-        assert_eq!(size_of::<Run>(), 72);
-        assert!(run.more.is_none() && run.heap_bytes() <= 192, "{} bytes", run.heap_bytes());
+        assert_eq!(size_of::<SeriesBuffer>(), 72);
+        assert!(buffer.overflow.is_none() && buffer.heap_bytes() <= 192, "{} bytes", buffer.heap_bytes());
     }
 }

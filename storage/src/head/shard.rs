@@ -19,23 +19,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use roaring::RoaringBitmap;
-use saturn_model::{Fingerprint, Histogram, InOrder, Labels, ShardBatch, ShardId, TenantId};
+use saturn_model::{Fingerprint, Histogram, InsertionOrderMap, Labels, ShardBatch, ShardId, TenantId};
 
 use crate::error::StorageError;
-use crate::head::activity::{Activity, Eviction, Idle, LIVE_FOR_MS};
+use crate::head::activity::{Activity, Eviction, IdleThreshold, LIVE_FOR_MS};
 use crate::head::copy::HeadCopy;
-use crate::head::downsampling::Downsampling;
-use crate::head::histograms::{HistogramHead, HistogramRuns};
+use crate::head::downsampling::DownsamplingWatermark;
+use crate::head::histograms::{HistogramBuffers, HistogramHead};
 use crate::head::index::{Dictionary, Index};
-use crate::head::lately::Lately;
-use crate::head::marks::Marks;
-use crate::head::room::{Room, SeriesLimit, SeriesLimits, Unstored};
-use crate::head::run::Run;
+use crate::head::lately::RecentWrites;
+use crate::head::marks::OrdinalHistory;
+use crate::head::room::{SeriesLimit, SeriesLimits, SeriesQuota, UnstoredSeries};
+use crate::head::run::SeriesBuffer;
 use crate::head::samples::HeadSamples;
-use crate::notes::{Dropped, NoteLimits, NoteRow, Notes};
-use crate::segments::keys::{KeptSegment, Segment, SegmentKey, SeriesRow, Tombstone};
+use crate::notes::{AuxiliaryLimits, AuxiliaryRow, AuxiliaryStore, DropCounts};
+use crate::segments::keys::{Segment, SegmentKey, SeriesRow, TierSegment, Tombstone};
 use crate::segments::mask::visible_ordinals;
-use crate::wal::{AppendRecord, Plan, Wal};
+use crate::wal::{AppendPlan, AppendRecord, Wal};
 
 /// A virtual shard's data on this node.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub(crate) struct Shard {
     pub(crate) id: ShardId,
     pub(crate) head: Mutex<Head>,
     pub(crate) index: RwLock<Index>,
-    pub(crate) notes: Mutex<Notes>,
+    pub(crate) auxiliary: Mutex<AuxiliaryStore>,
     /// The number of the last agreed deletion that this node has applied; 0 means none.
     deleted_through: AtomicU64,
 }
@@ -52,7 +52,7 @@ pub(crate) struct Shard {
 #[derive(Debug, Default)]
 pub(crate) struct Head {
     /// The series in memory, by their fingerprints.
-    known: InOrder<SeriesRef>,
+    series_refs: InsertionOrderMap<SeriesRef>,
     pub(crate) samples: HeadSamples,
     /// The samples that a flush is writing. Reads still include them.
     pub(crate) flushing: Option<Arc<HeadSamples>>,
@@ -61,7 +61,7 @@ pub(crate) struct Head {
     /// Live flushed segments, ascending by window and flush.
     pub(crate) segments: Arc<Vec<Arc<Segment>>>,
     /// The live tier segments, which hold the downsampled data of live days, in [order](TierSegment::order).
-    pub(crate) kept: Arc<Vec<KeptSegment>>,
+    pub(crate) tier_data: Arc<Vec<TierSegment>>,
     /// Tombstones that affect any live segment.
     pub(crate) tombstones: Arc<Vec<Arc<Tombstone>>>,
     /// Series below this ordinal have their row in the database, or have been removed.
@@ -74,9 +74,9 @@ pub(crate) struct Head {
     /// The ordinal of the next series.
     next_ordinal: u32,
     /// The value of `next_ordinal` at earlier times.
-    marks: Marks,
-    lately: Lately,
-    pub(crate) downsampling: Downsampling,
+    ordinal_history: OrdinalHistory,
+    recent_writes: RecentWrites,
+    pub(crate) downsampling: DownsamplingWatermark,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -91,10 +91,10 @@ const WEIGHT_BYTES: i64 = 16;
 
 /// The result of an append to one shard.
 #[derive(Debug, Default)]
-pub(crate) struct Appended {
+pub(crate) struct ShardAppendResult {
     pub(crate) unknown: Vec<u32>,
     /// New series that a limit rejected.
-    pub(crate) refused: Vec<(u32, SeriesLimit)>,
+    pub(crate) rejected: Vec<(u32, SeriesLimit)>,
     /// Whether a record was enqueued and must become durable before the acknowledgement.
     pub(crate) logged: bool,
     pub(crate) new_series: usize,
@@ -105,14 +105,14 @@ pub(crate) struct Appended {
     pub(crate) grown: i64,
     /// Growth of the head in bytes. May be negative.
     pub(crate) grown_bytes: i64,
-    pub(crate) dropped: Dropped,
+    pub(crate) dropped: DropCounts,
 }
 
 /// The data that a flush has set aside from a shard's head.
 #[derive(Debug)]
-pub(crate) struct Taken {
+pub(crate) struct FrozenHead {
     pub(crate) samples: Arc<HeadSamples>,
-    pub(crate) histograms: Arc<HistogramRuns>,
+    pub(crate) histograms: Arc<HistogramBuffers>,
     /// Series whose row is not in the database yet.
     pub(crate) new_series: Vec<SeriesRow>,
     /// Ordinals below this have their row once these are written.
@@ -122,21 +122,21 @@ pub(crate) struct Taken {
     /// The evicted series. Their rows are removed unless a segment has samples of them.
     pub(crate) evicted: RoaringBitmap,
     /// Exemplars and metadata that changed.
-    pub(crate) notes: Vec<NoteRow>,
+    pub(crate) auxiliary: Vec<AuxiliaryRow>,
 }
 
 /// The data that was removed when a shard was cleared.
 #[derive(Debug)]
-pub(crate) struct Cleared {
+pub(crate) struct ClearedShard {
     pub(crate) segments: Arc<Vec<Arc<Segment>>>,
-    pub(crate) kept: Arc<Vec<KeptSegment>>,
+    pub(crate) tier_data: Arc<Vec<TierSegment>>,
     /// As with [`FrozenHead::samples`].
     pub(crate) samples: i64,
     /// As with [`FrozenHead::bytes`].
     pub(crate) bytes: i64,
 }
 
-impl Taken {
+impl FrozenHead {
     /// The number of frozen samples in memory accounting, counting histograms by their weight.
     pub(crate) fn samples(&self) -> i64 {
         to_i64(self.samples.len() + self.histograms.weight())
@@ -155,7 +155,7 @@ impl Shard {
             id,
             head: Mutex::default(),
             index,
-            notes: Mutex::default(),
+            auxiliary: Mutex::default(),
             deleted_through: AtomicU64::default(),
         }
     }
@@ -174,32 +174,33 @@ impl Shard {
     /// if the batch must be screened first (`late_writes.rs`).
     pub(crate) fn append(
         &self,
-        (batch, screened): (&ShardBatch, Option<Downsampling>),
+        (batch, screened): (&ShardBatch, Option<DownsamplingWatermark>),
         wal: &Wal,
-        limits: NoteLimits,
+        limits: AuxiliaryLimits,
         (is_full, series): (bool, SeriesLimits),
-    ) -> Result<Option<Appended>, StorageError> {
+    ) -> Result<Option<ShardAppendResult>, StorageError> {
         let mut head = self.head.lock();
-        if head.downsampling.concerns(batch) && screened != Some(head.downsampling) {
+        if head.downsampling.affects(batch) && screened != Some(head.downsampling) {
             return Ok(None);
         }
         let (mut plan, unstored, sums) = {
             let index = self.index.read();
-            let mut room = Room::new(is_full, series, index.tenant(&batch.tenant));
-            head.plan(batch, index.position_of(&batch.tenant), &mut room)?
+            let mut quota = SeriesQuota::new(is_full, series, index.tenant(&batch.tenant));
+            head.plan(batch, index.position_of(&batch.tenant), &mut quota)?
         };
-        let Unstored { unknown, refused } = unstored;
-        self.plan_notes(&head, batch, limits, &mut plan);
+        let UnstoredSeries { unknown, rejected } = unstored;
+        self.plan_auxiliary(&head, batch, limits, &mut plan);
         if plan.is_empty() {
             // Exemplars or metadata that are already in memory may not be durable in the WAL yet.
-            let logged = batch.has_notes();
-            return Ok(Some(Appended { unknown, refused, logged, ..Appended::default() }));
+            let logged = batch.has_auxiliary_data();
+            return Ok(Some(ShardAppendResult { unknown, rejected, logged, ..ShardAppendResult::default() }));
         }
         let record = plan.encode().ok_or_else(|| StorageError::Invalid {
             reason: format!("a batch of {} samples is too large for the log", batch.sample_count()),
         })?;
         wal.enqueue(record)?;
-        let mut appended = Appended { unknown, refused, logged: true, ..Appended::default() };
+        let mut appended =
+            ShardAppendResult { unknown, rejected, logged: true, ..ShardAppendResult::default() };
         let before = head.bytes();
         if !plan.new_series.is_empty() {
             let new = plan.new_series.iter().map(|(fingerprint, labels)| (*fingerprint, (*labels).clone()));
@@ -219,45 +220,55 @@ impl Shard {
             appended.duplicates += range.len() - new;
         }
         appended.grown_bytes = head.bytes() - before;
-        head.lately.add(&sums);
-        let mut notes = self.notes.lock();
+        head.recent_writes.add(&sums);
+        let mut auxiliary = self.auxiliary.lock();
         for (series, labels, exemplar) in plan.exemplars {
             let exemplar = exemplar.clone();
-            notes.add_exemplar(&batch.tenant, (series, &labels), exemplar, limits, &mut appended.dropped);
+            auxiliary.add_exemplar(&batch.tenant, (series, &labels), exemplar, limits, &mut appended.dropped);
         }
         for metadata in plan.metadata {
-            notes.add_metadata(&batch.tenant, metadata.clone(), limits, &mut appended.dropped);
+            auxiliary.add_metadata(&batch.tenant, metadata.clone(), limits, &mut appended.dropped);
         }
         Ok(Some(appended))
     }
 
     /// Adds the batch's new exemplars and metadata to the plan. Exemplars are only added for series that
     /// exist or that the plan creates.
-    fn plan_notes<'a>(&self, head: &Head, batch: &'a ShardBatch, limits: NoteLimits, plan: &mut Plan<'a>) {
-        if !batch.has_notes() {
+    fn plan_auxiliary<'a>(
+        &self,
+        head: &Head,
+        batch: &'a ShardBatch,
+        limits: AuxiliaryLimits,
+        plan: &mut AppendPlan<'a>,
+    ) {
+        if !batch.has_auxiliary_data() {
             return;
         }
-        let (index, notes) = (self.index.read(), self.notes.lock());
+        let (index, auxiliary) = (self.index.read(), self.auxiliary.lock());
         for (at, exemplar) in batch.exemplars.iter().filter(|_| limits.exemplars > 0) {
             let series = batch.fingerprints[*at as usize];
-            if notes.has_exemplar(&batch.tenant, series, exemplar) {
+            if auxiliary.has_exemplar(&batch.tenant, series, exemplar) {
                 continue;
             }
-            let known = head.known.get(series.0).and_then(|known| index.get(known.ordinal));
+            let known = head.series_refs.get(series.0).and_then(|known| index.get(known.ordinal));
             let labels = known.map(|known| known.labels()).or_else(|| {
                 let new = plan.new_series.iter().find(|(fingerprint, _)| *fingerprint == series);
                 new.map(|(_, labels)| (*labels).clone())
             });
             plan.exemplars.extend(labels.map(|labels| (series, labels, exemplar)));
         }
-        let new = batch.metadata.iter().filter(|metadata| !notes.has_metadata(&batch.tenant, metadata));
+        let new = batch.metadata.iter().filter(|metadata| !auxiliary.has_metadata(&batch.tenant, metadata));
         plan.metadata.extend(new);
     }
 
     /// Applies a WAL record at startup. The error describes an inconsistency.
-    pub(crate) fn replay(&self, record: AppendRecord, limits: NoteLimits) -> Result<Appended, String> {
+    pub(crate) fn replay(
+        &self,
+        record: AppendRecord,
+        limits: AuxiliaryLimits,
+    ) -> Result<ShardAppendResult, String> {
         let mut head = self.head.lock();
-        self.replay_notes(&record, limits);
+        self.replay_auxiliary(&record, limits);
         let (next, first) = (head.next_ordinal, record.first_new);
         if !record.new_series.is_empty() {
             // A gap is possible where a power cut lost series whose ordinals a flush had already reserved.
@@ -276,7 +287,7 @@ impl Shard {
         }
         let new = record.new_series.into_iter().skip(repeated);
         let new_series = self.add_series(&mut head, &record.tenant, new);
-        let mut appended = Appended { new_series, ..Appended::default() };
+        let mut appended = ShardAppendResult { new_series, ..ShardAppendResult::default() };
         let before = head.bytes();
         let mut at = 0;
         for (ordinal, count) in record.series {
@@ -285,7 +296,7 @@ impl Shard {
             if ordinal >= head.next_ordinal {
                 return Err(format!("unknown series {ordinal} of shard {}", self.id));
             }
-            if !self.index.read().known().contains(ordinal) {
+            if !self.index.read().ordinals().contains(ordinal) {
                 continue;
             }
             appended.new_samples += head.samples.append(ordinal, timestamps, values);
@@ -308,19 +319,25 @@ impl Shard {
         Ok(appended)
     }
 
-    fn replay_notes(&self, record: &AppendRecord, limits: NoteLimits) {
-        let Some(logged) = &record.notes else { return };
-        let mut notes = self.notes.lock();
+    fn replay_auxiliary(&self, record: &AppendRecord, limits: AuxiliaryLimits) {
+        let Some(logged) = &record.auxiliary else { return };
+        let mut auxiliary = self.auxiliary.lock();
         // Drops were already counted when the record was first applied.
-        let mut dropped = Dropped::default();
+        let mut dropped = DropCounts::default();
         for (series, labels, exemplars) in &logged.exemplars {
             for exemplar in exemplars {
-                notes.add_exemplar(&record.tenant, (*series, labels), exemplar.clone(), limits, &mut dropped);
+                auxiliary.add_exemplar(
+                    &record.tenant,
+                    (*series, labels),
+                    exemplar.clone(),
+                    limits,
+                    &mut dropped,
+                );
             }
         }
         for metadata in &logged.metadata {
-            if !notes.has_metadata(&record.tenant, metadata) {
-                notes.add_metadata(&record.tenant, metadata.clone(), limits, &mut dropped);
+            if !auxiliary.has_metadata(&record.tenant, metadata) {
+                auxiliary.add_metadata(&record.tenant, metadata.clone(), limits, &mut dropped);
             }
         }
     }
@@ -345,17 +362,17 @@ impl Shard {
     }
 
     /// Completes startup after the WAL replay. All series in memory count as active from now.
-    pub(crate) fn finish_restoring(&self, idle: Idle) {
+    pub(crate) fn finish_restoring(&self, idle: IdleThreshold) {
         let mut head = self.head.lock();
         let reserved = head.reserved;
         Self::skip_to(&mut head, reserved);
         let index = self.index.read();
-        head.activity.note(index.known().iter().map(|ordinal| (ordinal, idle.now_ms)), idle);
+        head.activity.record(index.ordinals().iter().map(|ordinal| (ordinal, idle.now_ms)), idle);
         let next = head.next_ordinal;
-        head.marks.add(idle.now_ms, next);
+        head.ordinal_history.add(idle.now_ms, next);
         let on_disk = head.segments.iter().map(|segment| segment.last_ms).max();
         if let Some(newest) = head.latest().map(|(_, at)| at).max().max(on_disk) {
-            head.lately.forget(newest);
+            head.recent_writes.invalidate(newest);
         }
     }
 
@@ -369,16 +386,16 @@ impl Shard {
     }
 
     /// Restores the live tier segments at startup.
-    pub(crate) fn restore_kept(&self, mut kept: Vec<KeptSegment>) {
-        kept.sort_unstable_by_key(KeptSegment::order);
-        self.head.lock().kept = Arc::new(kept);
+    pub(crate) fn restore_tier_segments(&self, mut tier_data: Vec<TierSegment>) {
+        tier_data.sort_unstable_by_key(TierSegment::order);
+        self.head.lock().tier_data = Arc::new(tier_data);
     }
 
     /// Restores the live segments at startup.
     pub(crate) fn restore_segments(&self, mut segments: Vec<Arc<Segment>>) {
         segments.sort_unstable_by_key(|segment| segment.key);
         let mut head = self.head.lock();
-        head.downsampling.note(&segments);
+        head.downsampling.observe(&segments);
         head.segments = Arc::new(segments);
     }
 
@@ -394,7 +411,7 @@ impl Shard {
         for (fingerprint, labels) in series {
             let ordinal = head.next_ordinal;
             head.next_ordinal = ordinal.checked_add(1).expect("ordinals were checked when they were given");
-            head.known.insert(fingerprint.0, SeriesRef { ordinal, tenant });
+            head.series_refs.insert(fingerprint.0, SeriesRef { ordinal, tenant });
             index.add(tenant, ordinal, fingerprint, &labels);
         }
         (head.next_ordinal - before) as usize
@@ -403,11 +420,11 @@ impl Shard {
     /// Sets the head aside for a flush. Returns `None` if there is nothing to flush.
     ///
     /// Idle series are evicted; see [`Shard::sweep`].
-    pub(crate) fn begin_flush(&self, eviction: Eviction) -> Option<Taken> {
+    pub(crate) fn begin_flush(&self, eviction: Eviction) -> Option<FrozenHead> {
         let mut head = self.head.lock();
         let mut index = self.index.write();
-        if let Eviction::Of(idle) = eviction {
-            head.note_activity(idle);
+        if let Eviction::Idle(idle) = eviction {
+            head.record_activity(idle);
             head.evict(&mut index, idle);
         }
         let new_series: Vec<SeriesRow> = (head.persisted..head.next_ordinal)
@@ -421,26 +438,26 @@ impl Shard {
             })
             .collect();
         let nothing = head.samples.is_empty() && head.histograms.is_empty();
-        let notes = self.notes.lock().take_changed(self.id);
-        if nothing && new_series.is_empty() && head.evicted.is_empty() && notes.is_empty() {
+        let auxiliary = self.auxiliary.lock().take_changed(self.id);
+        if nothing && new_series.is_empty() && head.evicted.is_empty() && auxiliary.is_empty() {
             return None;
         }
-        let next = HeadSamples::as_large_as(&head.samples);
+        let next = HeadSamples::with_capacity_of(&head.samples);
         let samples = Arc::new(std::mem::replace(&mut head.samples, next));
         head.flushing = Some(Arc::clone(&samples));
         let histograms = head.histograms.begin_flush();
-        let (resident, evicted) = (index.known().clone(), head.evicted.clone());
+        let (resident, evicted) = (index.ordinals().clone(), head.evicted.clone());
         let ordinals = head.next_ordinal;
-        Some(Taken { samples, histograms, new_series, ordinals, resident, evicted, notes })
+        Some(FrozenHead { samples, histograms, new_series, ordinals, resident, evicted, auxiliary })
     }
 
     /// Evicts idle series and series without samples from memory, except those with unflushed samples. A
     /// series that comes back gets a new ordinal; reads and compactions join both by their fingerprint. No
     /// flush may be running. Returns the number of series that had a sample in the last minutes.
-    pub(crate) fn sweep(&self, idle: Idle) -> u64 {
+    pub(crate) fn sweep(&self, idle: IdleThreshold) -> u64 {
         let mut head = self.head.lock();
         let next = head.next_ordinal;
-        head.marks.add(idle.now_ms, next);
+        head.ordinal_history.add(idle.now_ms, next);
         head.evict(&mut self.index.write(), idle);
         let mut live = head.activity.live(idle.now_ms);
         live.extend(
@@ -454,7 +471,7 @@ impl Shard {
     pub(crate) fn evict_deleted(&self, series: &RoaringBitmap) -> bool {
         let mut head = self.head.lock();
         let mut index = self.index.write();
-        let known = series & index.known();
+        let known = series & index.ordinals();
         let gone = &known - head.present(&known, i64::MIN, i64::MAX);
         let is_any = !gone.is_empty();
         head.remove_series(&mut index, gone);
@@ -462,12 +479,12 @@ impl Shard {
     }
 
     /// Completes a durable flush: its segments replace the frozen head, atomically for readers.
-    pub(crate) fn finish_flush(&self, taken: &Taken, segments: Vec<Arc<Segment>>) {
+    pub(crate) fn finish_flush(&self, frozen: &FrozenHead, segments: Vec<Arc<Segment>>) {
         let mut head = self.head.lock();
         head.flushing = None;
         head.histograms.finish_flush();
-        head.persisted = head.persisted.max(taken.ordinals);
-        head.evicted -= &taken.evicted;
+        head.persisted = head.persisted.max(frozen.ordinals);
+        head.evicted -= &frozen.evicted;
         let live = Arc::make_mut(&mut head.segments);
         live.extend(segments);
         live.sort_unstable_by_key(|segment| segment.key);
@@ -477,15 +494,15 @@ impl Shard {
 
     /// Merges the frozen head back after a failed flush. Returns by how many samples and bytes the merged
     /// head is smaller than its two parts were together.
-    pub(crate) fn abort_flush(&self, taken: &Taken) -> (i64, i64) {
+    pub(crate) fn abort_flush(&self, frozen: &FrozenHead) -> (i64, i64) {
         let mut head = self.head.lock();
-        self.notes.lock().mark_changed(&taken.notes);
+        self.auxiliary.lock().mark_changed(&frozen.auxiliary);
         head.flushing = None;
-        let samples = head.samples.len() + taken.samples.len();
-        let bytes = head.samples.bytes() + taken.samples.bytes();
-        head.samples.merge(&taken.samples);
+        let samples = head.samples.len() + frozen.samples.len();
+        let bytes = head.samples.bytes() + frozen.samples.bytes();
+        head.samples.merge(&frozen.samples);
         let repeated = to_i64(samples - head.samples.len());
-        let weight = to_i64(head.histograms.weight() + taken.histograms.weight());
+        let weight = to_i64(head.histograms.weight() + frozen.histograms.weight());
         head.histograms.abort_flush();
         let lighter = weight - to_i64(head.histograms.weight());
         let smaller = to_i64(bytes) - to_i64(head.samples.bytes());
@@ -510,13 +527,13 @@ impl Shard {
 
     /// The ordinal of a series in memory.
     pub(crate) fn ordinal_of(&self, fingerprint: Fingerprint) -> Option<u32> {
-        self.head.lock().known.get(fingerprint.0).map(|known| known.ordinal)
+        self.head.lock().series_refs.get(fingerprint.0).map(|known| known.ordinal)
     }
 
     /// The approximate ordinal of the first series created after `time_ms`, or after the shard was opened if
     /// that is later.
     pub(crate) fn first_after(&self, time_ms: i64) -> u32 {
-        self.head.lock().marks.first_after(time_ms)
+        self.head.lock().ordinal_history.first_after(time_ms)
     }
 
     /// The ordinal that the next series gets.
@@ -536,7 +553,7 @@ impl Shard {
     /// Makes an imported segment visible to reads.
     pub(crate) fn add_segment(&self, segment: Arc<Segment>) {
         let mut head = self.head.lock();
-        head.lately.forget(segment.last_ms);
+        head.recent_writes.invalidate(segment.last_ms);
         let live = Arc::make_mut(&mut head.segments);
         live.push(segment);
         live.sort_unstable_by_key(|segment| segment.key);
@@ -544,34 +561,34 @@ impl Shard {
 
     /// Invalidates the sums of recent writes up to `last_ms`, because samples are being added other than by
     /// an append.
-    pub(crate) fn forget_lately(&self, last_ms: i64) {
-        self.head.lock().lately.forget(last_ms);
+    pub(crate) fn invalidate_recent_writes(&self, last_ms: i64) {
+        self.head.lock().recent_writes.invalidate(last_ms);
     }
 
     /// The sums of recent writes; see [`RecentWrites::between`].
-    pub(crate) fn lately(&self, start_ms: i64, end_ms: i64) -> Vec<u64> {
-        self.head.lock().lately.between(start_ms, end_ms)
+    pub(crate) fn recent_sums(&self, start_ms: i64, end_ms: i64) -> Vec<u64> {
+        self.head.lock().recent_writes.between(start_ms, end_ms)
     }
 
     /// Removes all data of the shard, but keeps its ordinal counters. No flush may be running.
-    pub(crate) fn clear(&self) -> Cleared {
+    pub(crate) fn clear(&self) -> ClearedShard {
         let mut head = self.head.lock();
         let mut index = self.index.write();
-        let known = index.known().clone();
+        let known = index.ordinals().clone();
         index.remove(&known);
-        *self.notes.lock() = Notes::default();
+        *self.auxiliary.lock() = AuxiliaryStore::default();
         let samples = to_i64(head.samples.len() + head.histograms.weight());
         let bytes = head.bytes();
         let (next_ordinal, reserved) = (head.next_ordinal, head.reserved);
         let before = std::mem::take(&mut *head);
         *head = Head { persisted: next_ordinal, next_ordinal, reserved, ..Head::default() };
-        Cleared { segments: before.segments, kept: before.kept, samples, bytes }
+        ClearedShard { segments: before.segments, tier_data: before.tier_data, samples, bytes }
     }
 
     /// Whether there are series or samples.
     pub(crate) fn holds_anything(&self) -> bool {
         let head = self.head.lock();
-        let is_empty = head.known.is_empty() && head.flushing.is_none() && head.segments.is_empty();
+        let is_empty = head.series_refs.is_empty() && head.flushing.is_none() && head.segments.is_empty();
         !is_empty || self.index.read().len() > 0
     }
 
@@ -585,13 +602,13 @@ impl Shard {
     /// Adds a tombstone, which hides its samples from all later reads.
     pub(crate) fn add_tombstone(&self, tombstone: Arc<Tombstone>) {
         let mut head = self.head.lock();
-        head.lately.forget_present(tombstone.last_ms);
+        head.recent_writes.invalidate_deleted(tombstone.last_ms);
         Arc::make_mut(&mut head.tombstones).push(tombstone);
     }
 
     /// The live tier segments.
-    pub(crate) fn kept_segments(&self) -> Arc<Vec<KeptSegment>> {
-        Arc::clone(&self.head.lock().kept)
+    pub(crate) fn tier_segments(&self) -> Arc<Vec<TierSegment>> {
+        Arc::clone(&self.head.lock().tier_data)
     }
 
     /// Replaces segments, tier segments and tombstones, atomically for readers. Returns the removed segments,
@@ -599,22 +616,22 @@ impl Shard {
     pub(crate) fn replace_segments(
         &self,
         (removed, added): (&[SegmentKey], Vec<Arc<Segment>>),
-        (kept_removed, kept_added): (&[KeptSegment], Vec<KeptSegment>),
+        (tiers_removed, tiers_added): (&[TierSegment], Vec<TierSegment>),
         tombstones: Vec<Arc<Tombstone>>,
     ) -> Vec<Arc<Segment>> {
         let mut head = self.head.lock();
-        if !kept_removed.is_empty() || !kept_added.is_empty() {
-            KeptSegment::replace(Arc::make_mut(&mut head.kept), kept_removed, kept_added);
+        if !tiers_removed.is_empty() || !tiers_added.is_empty() {
+            TierSegment::replace(Arc::make_mut(&mut head.tier_data), tiers_removed, tiers_added);
         }
         head.tombstones = Arc::new(tombstones);
-        head.downsampling.note(&added);
+        head.downsampling.observe(&added);
         let live = Arc::make_mut(&mut head.segments);
         let gone: Vec<_> = live.extract_if(.., |segment| removed.contains(&segment.key)).collect();
-        let is_merged = !added.is_empty();
+        let is_compacted = !added.is_empty();
         live.extend(added);
         live.sort_unstable_by_key(|segment| segment.key);
-        if !is_merged {
-            gone.iter().for_each(|segment| head.lately.forget(segment.last_ms));
+        if !is_compacted {
+            gone.iter().for_each(|segment| head.recent_writes.invalidate(segment.last_ms));
         }
         gone
     }
@@ -622,12 +639,12 @@ impl Shard {
     /// The series whose rows must stay: those in memory, and those evicted since the last successful flush.
     pub(crate) fn needs_rows(&self) -> RoaringBitmap {
         let head = self.head.lock();
-        &head.evicted | self.index.read().known()
+        &head.evicted | self.index.read().ordinals()
     }
 
     /// Statistics of the given in-memory series, or of all of the tenant's: the series count, the number of
     /// in-memory chunks, and the timestamps of the first and the last in-memory sample.
-    pub(crate) fn figures(
+    pub(crate) fn head_stats(
         &self,
         tenant: &TenantId,
         series: Option<&RoaringBitmap>,
@@ -639,8 +656,8 @@ impl Shard {
         let mut chunks = 0;
         let mut times: Option<(i64, i64)> = None;
         for ordinal in series {
-            let runs = head.runs(ordinal).filter_map(Run::bounds);
-            for (first, last) in runs.chain(head.histograms.bounds(ordinal)) {
+            let buffers = head.buffers(ordinal).filter_map(SeriesBuffer::bounds);
+            for (first, last) in buffers.chain(head.histograms.bounds(ordinal)) {
                 chunks += 1;
                 times = Some(times.map_or((first, last), |(a, b)| (a.min(first), b.max(last))));
             }
@@ -649,12 +666,12 @@ impl Shard {
     }
 
     /// Whether a flush has series or samples to write, or series to evict.
-    pub(crate) fn needs_flush(&self, idle: Idle) -> bool {
+    pub(crate) fn needs_flush(&self, idle: IdleThreshold) -> bool {
         let head = self.head.lock();
         head.persisted < head.next_ordinal
             || !head.samples.is_empty()
             || !head.histograms.is_empty()
-            || self.notes.lock().is_changed()
+            || self.auxiliary.lock().is_changed()
             || !head.evicted.is_empty()
             || !head.idle_series(&self.index.read(), idle).is_empty()
     }
@@ -668,7 +685,7 @@ impl Head {
 
     /// Whether the series has unflushed samples.
     fn has_samples(&self, ordinal: u32) -> bool {
-        self.samples.run(ordinal).is_some() || !self.histograms.lacks(ordinal)
+        self.samples.buffer(ordinal).is_some() || !self.histograms.lacks(ordinal)
     }
 
     /// Whether there may be unflushed samples in a time range.
@@ -678,41 +695,41 @@ impl Head {
             .iter()
             .map(|samples| &**samples)
             .chain([&self.samples])
-            .any(|samples| samples.iter().any(|(_, run)| run.touches(start, end)))
+            .any(|samples| samples.iter().any(|(_, buffer)| buffer.touches(start, end)))
             || self.histograms.latest().any(|(ordinal, _)| self.histograms.touches(ordinal, start, end))
     }
 
     /// The series with unflushed samples, each with its latest timestamp. A series with both floats and
     /// histograms appears twice.
     fn latest(&self) -> impl Iterator<Item = (u32, i64)> {
-        let floats = self.samples.iter().filter_map(|(ordinal, run)| Some((ordinal, run.bounds()?.1)));
+        let floats = self.samples.iter().filter_map(|(ordinal, buffer)| Some((ordinal, buffer.bounds()?.1)));
         floats.chain(self.histograms.latest())
     }
 
-    fn note_activity(&mut self, idle: Idle) {
+    fn record_activity(&mut self, idle: IdleThreshold) {
         let mut activity = std::mem::take(&mut self.activity);
-        activity.note(self.latest(), idle);
+        activity.record(self.latest(), idle);
         self.activity = activity;
     }
 
     /// The idle series that have no unflushed samples.
-    fn idle_series(&self, index: &Index, idle: Idle) -> RoaringBitmap {
-        let mut series = index.known().clone();
-        self.activity.leave_idle(&mut series, idle);
+    fn idle_series(&self, index: &Index, idle: IdleThreshold) -> RoaringBitmap {
+        let mut series = index.ordinals().clone();
+        self.activity.retain_idle(&mut series, idle);
         series.retain(|ordinal| !self.has_samples(ordinal));
         series
     }
 
-    fn evict(&mut self, index: &mut Index, idle: Idle) {
+    fn evict(&mut self, index: &mut Index, idle: IdleThreshold) {
         let gone = self.idle_series(index, idle);
-        self.activity.forget_old(idle);
+        self.activity.drop_old_buckets(idle);
         self.remove_series(index, gone);
     }
 
     fn remove_series(&mut self, index: &mut Index, gone: RoaringBitmap) {
         if !gone.is_empty() {
             index.remove(&gone);
-            self.known.retain(|known| !gone.contains(known.ordinal));
+            self.series_refs.retain(|known| !gone.contains(known.ordinal));
         }
         self.evicted |= gone;
     }
@@ -723,7 +740,7 @@ impl Head {
         ordinal: u32,
         timestamps: &[i64],
         values: &[Arc<Histogram>],
-        appended: &mut Appended,
+        appended: &mut ShardAppendResult,
     ) -> usize {
         let before = to_i64(self.histograms.weight());
         let new = self.histograms.append(ordinal, timestamps, values);
@@ -740,7 +757,7 @@ impl Head {
         }
         let missing = wanted - &present;
         for ordinal in missing {
-            let in_floats = self.runs(ordinal).any(|run| run.touches(start, end));
+            let in_floats = self.buffers(ordinal).any(|buffer| buffer.touches(start, end));
             if in_floats || self.histograms.touches(ordinal, start, end) {
                 present.insert(ordinal);
             }
@@ -749,9 +766,9 @@ impl Head {
     }
 
     /// The in-memory buffers of a series: the one that is being flushed, then the current one.
-    pub(crate) fn runs(&self, ordinal: u32) -> impl Iterator<Item = &Run> {
-        let flushing = self.flushing.as_ref().and_then(|samples| samples.run(ordinal));
-        flushing.into_iter().chain(self.samples.run(ordinal))
+    pub(crate) fn buffers(&self, ordinal: u32) -> impl Iterator<Item = &SeriesBuffer> {
+        let flushing = self.flushing.as_ref().and_then(|samples| samples.buffer(ordinal));
+        flushing.into_iter().chain(self.samples.buffer(ordinal))
     }
 }
 

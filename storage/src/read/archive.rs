@@ -6,27 +6,27 @@ use std::sync::Arc;
 
 use saturn_model::{Selection, SeriesColumns, TimestampMs};
 
-use crate::engine::archive::{ArchivedDay, Rows};
+use crate::engine::archive::{ArchiveRows, ArchivedDay};
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::archived::{ArchivedName, ArchivedRow, read_names};
 use crate::rocks::SegmentReader;
 use crate::segments::keys::{SeriesKey, Tombstone};
-use crate::segments::mask::Mask;
+use crate::segments::mask::TombstoneMask;
 use crate::segments::past;
 
-use super::{Look, Scan, Source};
+use super::{ReadHints, Scan, SegmentSource};
 
 /// The number of series whose pages are fetched together, for all days at once.
-const SERIES_TOGETHER: usize = 512;
+const SERIES_PER_FETCH: usize = 512;
 
 /// See `Engine::needs_archive`.
 pub(crate) fn needs_archive(store: &Store, selection: &Selection) -> bool {
     store.archive.get().is_some()
-        && Look::of(selection.windows).is_at_all()
+        && ReadHints::of(selection.windows).needs_raw_samples()
         && store.all_shards().iter().any(|shard| {
             let (segments, _) = shard.segments_and_tombstones();
-            segments.iter().any(|day| day.is_thinned && day.touches(selection.start.0, selection.end.0))
+            segments.iter().any(|day| day.is_downsampled && day.touches(selection.start.0, selection.end.0))
         })
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn needs_archive(store: &Store, selection: &Selection) -> bool {
 pub(super) struct ArchivedSource<'a> {
     reader: SegmentReader<'a>,
     /// Includes the deletions that were not yet applied to the object.
-    mask: Mask,
+    mask: TombstoneMask,
     /// The series of the pages, if these have shortened keys.
     named: Option<HashSet<SeriesKey>>,
 }
@@ -48,7 +48,7 @@ impl ArchivedSource<'_> {
         range: &RangeInclusive<i64>,
         columns: &mut SeriesColumns,
     ) -> Result<(), StorageError> {
-        if self.named.as_ref().is_none_or(|named| named.contains(key)) && self.reader.finds(key)? {
+        if self.named.as_ref().is_none_or(|named| named.contains(key)) && self.reader.contains(key)? {
             self.reader.read(key, ordinal, range, &self.mask, columns)?;
         }
         Ok(())
@@ -58,8 +58,8 @@ impl ArchivedSource<'_> {
 impl<'a> Scan<'a> {
     fn open_archived(
         &self,
-        source: &Source<'a>,
-        rows: Rows,
+        source: &SegmentSource<'a>,
+        rows: ArchiveRows,
         deletions: Vec<Selection>,
     ) -> Result<ArchivedSource<'a>, StorageError> {
         let segment = &source.segment;
@@ -71,33 +71,35 @@ impl<'a> Scan<'a> {
             Ok(Arc::new(Tombstone { shard, number: u64::MAX, first_ms, last_ms, ordinals }))
         };
         let tombstones = deletions.into_iter().map(tombstone).collect::<Result<Vec<_>, StorageError>>()?;
-        let (names, pages): (Rows, Rows) =
+        let (names, pages): (ArchiveRows, ArchiveRows) =
             rows.into_iter().partition(|(key, _)| ArchivedRow::of(key) == Some(ArchivedRow::Names));
         let mut named: Option<HashSet<SeriesKey>> = None;
         for (_, row) in &names {
             named.get_or_insert_default().extend(read_names(row)?.iter().map(ArchivedName::key));
         }
         let reader = self.store.rocks.archived_reader(segment, Arc::new(pages));
-        Ok(ArchivedSource { reader, mask: source.mask.and(tombstones), named })
+        Ok(ArchivedSource { reader, mask: source.mask.with_tombstones(tombstones), named })
     }
 
     /// Fetches the archived pages of the next batch of series. If the archive is unavailable, the local
     /// downsampled data is read instead, and the result reports the missing time range.
     pub(super) fn fetch_archived(&mut self) -> Result<(), StorageError> {
-        let Some(archive) = self.store.archive.get().filter(|_| self.look.is_at_all()) else { return Ok(()) };
+        let Some(archive) = self.store.archive.get().filter(|_| self.hints.needs_raw_samples()) else {
+            return Ok(());
+        };
         if self.at < self.fetched_to {
             return Ok(());
         }
-        let next = &self.series[self.at..self.series.len().min(self.at + SERIES_TOGETHER)];
+        let next = &self.series[self.at..self.series.len().min(self.at + SERIES_PER_FETCH)];
         let mut next_end = self.at + next.len();
         // All ordinals of a series belong together.
         next_end +=
             self.series[next_end..].iter().take_while(|(key, _)| *key == self.series[next_end - 1].0).count();
         let next = &self.series[self.at..next_end];
         self.fetched_to = next_end;
-        let (mut places, mut days) = (Vec::new(), Vec::new());
-        for (place, source) in
-            self.sources.iter_mut().enumerate().filter(|(_, source)| source.segment.is_thinned)
+        let (mut positions, mut days) = (Vec::new(), Vec::new());
+        for (position, source) in
+            self.sources.iter_mut().enumerate().filter(|(_, source)| source.segment.is_downsampled)
         {
             (source.archived, source.is_unread) = (None, false);
             let segment = &source.segment;
@@ -108,7 +110,7 @@ impl<'a> Scan<'a> {
             if let Some(deletions) =
                 archive.pending_deletions(self.shard.id, day).filter(|_| !series.is_empty())
             {
-                places.push((place, deletions));
+                positions.push((position, deletions));
                 days.push(ArchivedDay { day, series });
             }
         }
@@ -117,13 +119,13 @@ impl<'a> Scan<'a> {
         }
         match archive.pages(self.shard.id, &days) {
             Ok(pages) => {
-                for ((place, deletions), rows) in places.into_iter().zip(pages) {
-                    self.sources[place].archived =
-                        Some(self.open_archived(&self.sources[place], rows, deletions)?);
+                for ((position, deletions), rows) in positions.into_iter().zip(pages) {
+                    self.sources[position].archived =
+                        Some(self.open_archived(&self.sources[position], rows, deletions)?);
                 }
             }
             Err(error) => {
-                places.into_iter().for_each(|(place, _)| self.sources[place].is_unread = true);
+                positions.into_iter().for_each(|(position, _)| self.sources[position].is_unread = true);
                 self.store.metrics.archive_failures.inc();
                 tracing::debug!(
                     error,

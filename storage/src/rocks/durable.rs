@@ -29,9 +29,9 @@ const BYTES: usize = 20;
 
 /// The counter of one database's synced writes.
 #[derive(Debug)]
-pub(super) struct Writes {
+pub(super) struct WriteCounter {
     /// The number in the file when the database was opened; 0 if there was none.
-    noted: u64,
+    saved: u64,
     state: Mutex<State>,
 }
 
@@ -46,28 +46,28 @@ struct State {
 
 /// Returns an error if a new database would be created in place of an old one. RocksDB would do that if
 /// `CURRENT` is missing.
-pub(super) fn refuse_a_new_database(path: &Path) -> Result<(), StorageError> {
+pub(super) fn reject_recreation(path: &Path) -> Result<(), StorageError> {
     let current = path.join("CURRENT");
     let has_log = || {
         let entries = fs::read_dir(path.with_file_name("wal")).into_iter().flatten();
         entries.flatten().any(|entry| entry.file_name().to_string_lossy().ends_with(".wal"))
     };
-    if current.exists() || !(note_path(path).exists() || has_log()) {
+    if current.exists() || !(counter_path(path).exists() || has_log()) {
         return Ok(());
     }
     let reason = "the file is missing, so the database cannot be opened".to_owned();
     Err(StorageError::Corrupt { path: current, offset: 0, reason })
 }
 
-fn note_path(database: &Path) -> PathBuf {
+fn counter_path(database: &Path) -> PathBuf {
     database.with_file_name("durable")
 }
 
-impl Writes {
+impl WriteCounter {
     /// Opens the counter of the database in `path`. Its file is next to the database's directory.
     pub(super) fn open(path: &Path) -> Result<Self, StorageError> {
         let mut writes = Self::open_read_only(path);
-        let path = note_path(path);
+        let path = counter_path(path);
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
         writes.state.get_mut().file = Some(file.map_err(|e| StorageError::io("open", &path, e))?);
         Ok(writes)
@@ -75,19 +75,19 @@ impl Writes {
 
     /// Like [`WriteCounter::open`], for a database that is never written.
     pub(super) fn open_read_only(path: &Path) -> Self {
-        let path = note_path(path);
-        let noted = fs::read(&path).ok().and_then(|bytes| decode(&bytes)).unwrap_or(0);
-        Self { noted, state: Mutex::new(State { last: 0, file: None, path }) }
+        let path = counter_path(path);
+        let saved = fs::read(&path).ok().and_then(|bytes| decode(&bytes)).unwrap_or(0);
+        Self { saved, state: Mutex::new(State { last: 0, file: None, path }) }
     }
 
     /// Compares the saved number with the database's own, and continues from there. The error describes the
     /// difference.
     pub(super) fn check(&self, last: u64) -> Result<(), String> {
-        if last < self.noted {
+        if last < self.saved {
             return Err(format!(
                 "the database ends at write {last}, but {} writes were synced: the end of its log or \
                  manifest is missing",
-                self.noted
+                self.saved
             ));
         }
         self.state.lock().last = last;
@@ -95,7 +95,7 @@ impl Writes {
     }
 
     /// Passes the next number to `write`, and saves it if the write succeeds.
-    pub(super) fn number(
+    pub(super) fn with_next_number(
         &self,
         write: impl FnOnce(u64) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
@@ -103,19 +103,19 @@ impl Writes {
         let number = state.last + 1;
         write(number)?;
         state.last = number;
-        state.warn_of(|file| file.write_all_at(&encode(number), 0));
+        state.warn_on_error(|file| file.write_all_at(&encode(number), 0));
         Ok(())
     }
 
     /// Syncs the file.
     pub(super) fn sync(&self) {
-        self.state.lock().warn_of(File::sync_all);
+        self.state.lock().warn_on_error(File::sync_all);
     }
 }
 
 impl State {
     /// Runs `act` on the file and only logs its errors, because the file is just a safeguard.
-    fn warn_of(&self, act: impl FnOnce(&File) -> io::Result<()>) {
+    fn warn_on_error(&self, act: impl FnOnce(&File) -> io::Result<()>) {
         if let Some(Err(error)) = self.file.as_ref().map(act) {
             let file = self.path.display();
             tracing::warn!(%file, %error, "cannot save the number of the last synced write of the database");
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn notes_survive_and_damage_says_nothing() {
+    fn counter_round_trips_and_corruption_is_ignored() {
         let bytes = encode(1 << 40);
         assert_eq!((bytes.len(), decode(&bytes)), (BYTES, Some(1 << 40)));
         for at in 0..BYTES {
@@ -156,10 +156,10 @@ mod tests {
     }
 
     #[test]
-    fn a_number_behind_the_note_is_refused_and_failed_writes_are_not_noted() {
+    fn number_below_the_saved_one_is_rejected_and_failed_writes_are_not_saved() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let path = dir.path().join("rocks");
-        let writes = Writes::open(&path).expect("opened");
+        let writes = WriteCounter::open(&path).expect("opened");
         writes.check(0).expect("new");
         let expect = |expected: u64| {
             move |number: u64| {
@@ -167,16 +167,16 @@ mod tests {
                 Ok(())
             }
         };
-        writes.number(expect(1)).expect("written");
-        writes.number(|_| Err(StorageError::Closed)).expect_err("failed");
-        writes.number(expect(2)).expect("written");
-        let again = Writes::open_read_only(&path);
+        writes.with_next_number(expect(1)).expect("written");
+        writes.with_next_number(|_| Err(StorageError::Closed)).expect_err("failed");
+        writes.with_next_number(expect(2)).expect("written");
+        let again = WriteCounter::open_read_only(&path);
         again.check(2).expect("all there");
         again.check(3).expect("the note lags");
         let text = again.check(1).expect_err("one is lost");
         assert!(text.contains("write 1") && text.contains("2 writes were synced"), "{text}");
         // Check a database that was never opened, and one that was removed.
-        refuse_a_new_database(&dir.path().join("elsewhere/rocks")).expect("new");
-        assert!(matches!(refuse_a_new_database(&path), Err(StorageError::Corrupt { .. })));
+        reject_recreation(&dir.path().join("elsewhere/rocks")).expect("new");
+        assert!(matches!(reject_recreation(&path), Err(StorageError::Corrupt { .. })));
     }
 }

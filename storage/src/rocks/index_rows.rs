@@ -6,7 +6,7 @@ use rocksdb::{
 };
 use saturn_model::ShardId;
 
-use super::{Blocks, INDEX, Rocks, read_options};
+use super::{CacheHint, INDEX, Rocks, read_options};
 use crate::error::StorageError;
 use crate::segments::day_rows;
 use crate::segments::keys::SeriesRow;
@@ -29,7 +29,7 @@ pub(crate) enum IndexWrite {
 }
 
 /// A RocksDB snapshot of the rows.
-pub(crate) struct RowsThen<'a>(SnapshotWithThreadMode<'a, DB>);
+pub(crate) struct RowSnapshot<'a>(SnapshotWithThreadMode<'a, DB>);
 
 /// The merge operator of the family.
 pub(super) fn merge_rows(_key: &[u8], existing: Option<&[u8]>, operands: &MergeOperands) -> Option<Vec<u8>> {
@@ -69,7 +69,7 @@ impl Rocks {
     pub(crate) fn day_row(&self, key: &[u8]) -> Result<RoaringBitmap, StorageError> {
         let row = self.db.get_pinned_cf_opt(self.family(INDEX), key, &read_options());
         match row.map_err(|e| self.error("read", e))? {
-            Some(value) => day_rows::decode(&value).ok_or_else(|| self.damaged(INDEX, key)),
+            Some(value) => day_rows::decode(&value).ok_or_else(|| self.corrupt_row(INDEX, key)),
             None => Ok(RoaringBitmap::new()),
         }
     }
@@ -88,7 +88,7 @@ impl Rocks {
         for row in self.db.iterator_cf_opt(self.family(INDEX), options, IteratorMode::Start) {
             let (key, value) = row.map_err(|e| self.error("read", e))?;
             let decode = || day_rows::decode(&value);
-            if !each(&key, &decode).ok_or_else(|| self.damaged(INDEX, &key))? {
+            if !each(&key, &decode).ok_or_else(|| self.corrupt_row(INDEX, &key))? {
                 break;
             }
         }
@@ -100,29 +100,29 @@ impl Rocks {
         &self,
         shard: ShardId,
         ordinals: &RoaringBitmap,
-        blocks: Blocks,
+        blocks: CacheHint,
         each: impl FnMut(SeriesRow),
     ) -> Result<(), StorageError> {
         let mut options = read_options();
-        options.fill_cache(blocks == Blocks::ReadAgain);
+        options.fill_cache(blocks == CacheHint::ReadAgain);
         self.read_series_rows(options, shard, ordinals, each)
     }
 
     /// Takes a snapshot of the rows, which later writes do not affect.
-    pub(crate) fn rows_now(&self) -> RowsThen<'_> {
-        RowsThen(self.db.snapshot())
+    pub(crate) fn row_snapshot(&self) -> RowSnapshot<'_> {
+        RowSnapshot(self.db.snapshot())
     }
 
     /// Like [`Rocks::series_rows`], but reads from a snapshot.
-    pub(crate) fn series_rows_then(
+    pub(crate) fn series_rows_at(
         &self,
-        then: &RowsThen<'_>,
+        snapshot: &RowSnapshot<'_>,
         shard: ShardId,
         ordinals: &RoaringBitmap,
         each: impl FnMut(SeriesRow),
     ) -> Result<(), StorageError> {
         let mut options = read_options();
-        options.set_snapshot(&then.0);
+        options.set_snapshot(&snapshot.0);
         options.fill_cache(false);
         self.read_series_rows(options, shard, ordinals, each)
     }
@@ -138,7 +138,7 @@ impl Rocks {
             return Ok(());
         };
         options.set_iterate_lower_bound(SeriesRow::key(shard, first));
-        options.set_iterate_upper_bound(day_rows::behind(&SeriesRow::key(shard, last)));
+        options.set_iterate_upper_bound(day_rows::prefix_end(&SeriesRow::key(shard, last)));
         let mut rows = self.db.raw_iterator_cf_opt(self.family(INDEX), options);
         rows.seek_to_first();
         let mut steps = 0;
@@ -157,7 +157,7 @@ impl Rocks {
                 break;
             };
             if key == wanted.as_slice() {
-                each(SeriesRow::from_row(key, value).ok_or_else(|| self.damaged(INDEX, key))?);
+                each(SeriesRow::from_row(key, value).ok_or_else(|| self.corrupt_row(INDEX, key))?);
             }
         }
         rows.status().map_err(|e| self.error("read", e))
@@ -183,7 +183,7 @@ mod tests {
     use crate::engine::options::EngineOptions;
 
     #[test]
-    fn the_cache_keeps_nothing_of_files_that_are_gone() {
+    fn cache_keeps_no_blocks_of_removed_files() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let rocks = Rocks::open(&dir.path().join("db"), &EngineOptions::new(dir.path())).expect("opened");
         let mut cached = Vec::new();

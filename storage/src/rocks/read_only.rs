@@ -8,7 +8,9 @@ use std::sync::atomic::AtomicBool;
 
 use rocksdb::{Cache, DB};
 
-use super::{DATA, FAMILIES, INDEX, Rocks, Writes, data_options, database_options, families, read_error};
+use super::{
+    DATA, FAMILIES, INDEX, Rocks, WriteCounter, data_options, database_options, families, read_error,
+};
 use crate::error::StorageError;
 use crate::segments::keys::{SegmentKey, Window};
 
@@ -41,8 +43,8 @@ impl Rocks {
         let mut options = database_options(OPEN_FILES_MAX);
         options.create_if_missing(false);
         options.create_missing_column_families(false);
-        let there = DB::list_cf(&options, path).map_err(|e| read_error(path, "open", e))?;
-        if let Some(missing) = FAMILIES.iter().find(|family| !there.iter().any(|name| name == *family)) {
+        let existing = DB::list_cf(&options, path).map_err(|e| read_error(path, "open", e))?;
+        if let Some(missing) = FAMILIES.iter().find(|family| !existing.iter().any(|name| name == *family)) {
             return Err(StorageError::Invalid {
                 reason: format!(
                     "{} was written by an older version of saturn and has no {missing:?}: start and stop \
@@ -53,7 +55,7 @@ impl Rocks {
         }
         let db = DB::open_cf_descriptors_read_only(&options, path, families(&cache), false)
             .map_err(|e| read_error(path, "open", e))?;
-        let writes = Writes::open_read_only(path);
+        let writes = WriteCounter::open_read_only(path);
         let (data_options, has_failed) = (data_options(&cache), AtomicBool::new(false));
         Ok(Self { db, cache, writes, data_options, path: path.into(), has_failed })
     }
@@ -68,7 +70,7 @@ impl Rocks {
             };
             // A file has rows of one window and one number only.
             let (first, _, _) =
-                SegmentKey::from_data_key(&start).ok_or_else(|| self.damaged(DATA, &start))?;
+                SegmentKey::from_data_key(&start).ok_or_else(|| self.corrupt_row(DATA, &start))?;
             let name = file.name.trim_start_matches('/').to_owned();
             let bytes = file.size as u64;
             found.push(DataFile { name, segment: (first.window, first.segment), bytes });

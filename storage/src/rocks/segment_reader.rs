@@ -5,14 +5,14 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use rocksdb::DBRawIterator;
-use saturn_model::{Figure, Histogram, SeriesColumns};
+use saturn_model::{GapAggregate, Histogram, SeriesColumns};
 
 use super::{DATA, Rocks, hex, read_options};
-use crate::codec::{self, ThinnedPart};
-use crate::engine::archive::Rows as ArchivedRows;
+use crate::codec::{self, DownsampledPart};
+use crate::engine::archive::ArchiveRows as ArchivedRows;
 use crate::error::StorageError;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span};
-use crate::segments::mask::Mask;
+use crate::segments::mask::TombstoneMask;
 use crate::segments::page::Page;
 
 /// Maximum number of pages to step over before seeking. A step costs a fraction of a seek.
@@ -24,8 +24,8 @@ pub(crate) struct SegmentReader<'a> {
     segment: SegmentKey,
     /// The first millisecond after the segment's span.
     end: i64,
-    rows: Rows<'a>,
-    place: Place,
+    rows: PageSource<'a>,
+    position: CursorPosition,
     page: Page,
     values: Vec<f64>,
     histograms: Vec<Arc<Histogram>>,
@@ -33,7 +33,7 @@ pub(crate) struct SegmentReader<'a> {
 }
 
 /// The source of a reader's pages.
-enum Rows<'a> {
+enum PageSource<'a> {
     Table(DBRawIterator<'a>),
     Archive(ArchivedPages),
 }
@@ -45,15 +45,16 @@ struct ArchivedPages {
 }
 
 /// Length of the key suffix that `data` and the archive have in common: series and part.
-const PLACE_BYTES: usize = SeriesKey::BYTES + 2;
+const KEY_SUFFIX_BYTES: usize = SeriesKey::BYTES + 2;
 
-impl Rows<'_> {
+impl PageSource<'_> {
     fn seek(&mut self, key: &[u8]) {
         match self {
             Self::Table(rows) => rows.seek(key),
             Self::Archive(rows) => {
-                let wanted = &key[key.len() - PLACE_BYTES..];
-                rows.at = rows.pages.partition_point(|(page, _)| &page[page.len() - PLACE_BYTES..] < wanted);
+                let wanted = &key[key.len() - KEY_SUFFIX_BYTES..];
+                rows.at =
+                    rows.pages.partition_point(|(page, _)| &page[page.len() - KEY_SUFFIX_BYTES..] < wanted);
             }
         }
     }
@@ -104,7 +105,7 @@ pub struct ChunkInfo {
 
 /// Whether the blocks that a read loads go into the block cache.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Blocks {
+pub(crate) enum CacheHint {
     /// The blocks are likely to be read again soon, so they are cached.
     ReadAgain,
     /// The blocks are not cached, so they displace nothing.
@@ -113,7 +114,7 @@ pub(crate) enum Blocks {
 
 /// The position of the cursor.
 #[derive(Clone, Copy, PartialEq)]
-enum Place {
+enum CursorPosition {
     BeforeFirst,
     /// At this chunk of the parsed page; may be one past the last.
     Chunk(usize),
@@ -122,26 +123,26 @@ enum Place {
 
 impl Rocks {
     /// A reader of one segment.
-    pub(crate) fn segment_reader(&self, segment: &Segment, blocks: Blocks) -> SegmentReader<'_> {
+    pub(crate) fn segment_reader(&self, segment: &Segment, cache_hint: CacheHint) -> SegmentReader<'_> {
         let mut options = read_options();
-        options.fill_cache(blocks == Blocks::ReadAgain);
+        options.fill_cache(cache_hint == CacheHint::ReadAgain);
         options.set_iterate_lower_bound(segment.key.data_prefix());
         options.set_iterate_upper_bound(segment.key.data_end());
-        self.reader_of(segment, Rows::Table(self.db.raw_iterator_cf_opt(self.family(DATA), options)))
+        self.reader_of(segment, PageSource::Table(self.db.raw_iterator_cf_opt(self.family(DATA), options)))
     }
 
     /// A reader of some archived pages of a segment (`exchange/archived.rs`). The pages must be ascending.
     pub(crate) fn archived_reader(&self, segment: &Segment, pages: Arc<ArchivedRows>) -> SegmentReader<'_> {
-        self.reader_of(segment, Rows::Archive(ArchivedPages { pages, at: 0 }))
+        self.reader_of(segment, PageSource::Archive(ArchivedPages { pages, at: 0 }))
     }
 
-    fn reader_of<'a>(&'a self, segment: &Segment, rows: Rows<'a>) -> SegmentReader<'a> {
+    fn reader_of<'a>(&'a self, segment: &Segment, rows: PageSource<'a>) -> SegmentReader<'a> {
         SegmentReader {
             rocks: self,
             segment: segment.key,
             end: segment.end(),
             rows,
-            place: Place::BeforeFirst,
+            position: CursorPosition::BeforeFirst,
             page: Page::new(segment.key.window.start()),
             values: Vec::new(),
             histograms: Vec::new(),
@@ -158,7 +159,7 @@ impl SegmentReader<'_> {
         series: &SeriesKey,
         ordinal: u32,
         range: &RangeInclusive<i64>,
-        mask: &Mask,
+        mask: &TombstoneMask,
         columns: &mut SeriesColumns,
     ) -> Result<(), StorageError> {
         let masked = mask.hides_some_of(ordinal).then_some((mask, ordinal));
@@ -167,27 +168,27 @@ impl SegmentReader<'_> {
 
     /// Whether a page has `series`, or one with the same shortened key. Series must be looked up in ascending
     /// order.
-    pub(crate) fn finds(&mut self, series: &SeriesKey) -> Result<bool, StorageError> {
+    pub(crate) fn contains(&mut self, series: &SeriesKey) -> Result<bool, StorageError> {
         Ok(self.find(series)?.is_some())
     }
 
     /// Adds the downsampled data of `series` for at least the days of `range`, with the requested aggregate.
     /// Has the same preconditions as [`SegmentReader::read`].
-    pub(crate) fn read_kept(
+    pub(crate) fn read_downsampled(
         &mut self,
         (series, range): (&SeriesKey, &RangeInclusive<i64>),
-        figure: Option<Figure>,
+        aggregate: Option<GapAggregate>,
         columns: &mut SeriesColumns,
     ) -> Result<(), StorageError> {
         let day = Span::Day.ms();
         let (from, to) = (range.start().saturating_sub(day), range.end().saturating_add(day));
         self.each_chunk(series, |reader, at| {
-            let damaged = |reader: &Self| reader.damaged("kept samples are damaged");
-            let (first, last) = reader.page.bounds(at).ok_or_else(|| damaged(reader))?;
+            let corrupt = |reader: &Self| reader.corrupt("kept samples are damaged");
+            let (first, last) = reader.page.bounds(at).ok_or_else(|| corrupt(reader))?;
             if last < from || to < first {
                 return Ok(());
             }
-            reader.page.decode_thinned(at, figure, columns).ok_or_else(|| damaged(reader))
+            reader.page.decode_downsampled(at, aggregate, columns).ok_or_else(|| corrupt(reader))
         })
     }
 
@@ -196,13 +197,13 @@ impl SegmentReader<'_> {
     pub(crate) fn copy_chunks(
         &mut self,
         series: &SeriesKey,
-        mut each: impl FnMut(ThinnedPart),
+        mut each: impl FnMut(DownsampledPart),
     ) -> Result<(), StorageError> {
         self.each_chunk(series, |reader, at| {
             let timestamps: Option<Arc<[i64]>> = reader.page.times(at).map(Into::into);
-            let timestamps = timestamps.ok_or_else(|| reader.damaged("times are damaged"))?;
+            let timestamps = timestamps.ok_or_else(|| reader.corrupt("times are damaged"))?;
             let range = 0..timestamps.len();
-            each(ThinnedPart { timestamps, bytes: reader.page.value_bytes(at).into(), range });
+            each(DownsampledPart { timestamps, bytes: reader.page.value_bytes(at).into(), range });
             Ok(())
         })
     }
@@ -215,23 +216,23 @@ impl SegmentReader<'_> {
     ) -> Result<(), StorageError> {
         let Some(mut at) = self.find(series)? else {
             // Skipping the series would lose data silently.
-            return Err(self.damaged("a series is missing"));
+            return Err(self.corrupt("a series is missing"));
         };
         loop {
             each(self, at)?;
             at += 1;
-            self.place = Place::Chunk(at);
+            self.position = CursorPosition::Chunk(at);
             if at < self.page.len() {
                 if !self.page.continues(at) {
                     return Ok(());
                 }
                 continue;
             }
-            if !self.page.goes_on() {
+            if !self.page.continues_in_next() {
                 return Ok(());
             }
             if !self.step()? || self.page.compare(0, series) != Ordering::Equal {
-                return Err(self.damaged("a part of a series is missing"));
+                return Err(self.corrupt("a part of a series is missing"));
             }
             at = 0;
         }
@@ -258,11 +259,11 @@ impl SegmentReader<'_> {
         let bytes = self.page.value_bytes(at);
         let value_bytes = bytes.len();
         let codec = if self.page.has_histograms(at) { Some("histograms") } else { codec::class_name(bytes) };
-        let codec = codec.ok_or_else(|| self.damaged("values are damaged"))?;
+        let codec = codec.ok_or_else(|| self.corrupt("values are damaged"))?;
         let times =
             self.page.times(at).map(|times| (times.len(), times.first().copied(), times.last().copied()));
         let Some((samples, Some(first), Some(last))) = times else {
-            return Err(self.damaged("times are damaged"));
+            return Err(self.corrupt("times are damaged"));
         };
         Ok(ChunkInfo { codec, samples, first_ms: first, last_ms: last, value_bytes })
     }
@@ -272,16 +273,16 @@ impl SegmentReader<'_> {
         &mut self,
         at: usize,
         range: &RangeInclusive<i64>,
-        mask: Option<(&Mask, u32)>,
+        mask: Option<(&TombstoneMask, u32)>,
         columns: &mut SeriesColumns,
     ) -> Result<(), StorageError> {
         match self.page.bounds(at) {
             Some((first, last)) if last < *range.start() || *range.end() < first => return Ok(()),
             Some(_) => {}
-            None => return Err(self.damaged("times are damaged")),
+            None => return Err(self.corrupt("times are damaged")),
         }
         let Some(times) = self.page.times(at) else {
-            return Err(self.damaged("times are damaged"));
+            return Err(self.corrupt("times are damaged"));
         };
         let from = times.partition_point(|t| t < range.start());
         let to = times.partition_point(|t| t <= range.end()).max(from);
@@ -294,7 +295,7 @@ impl SegmentReader<'_> {
             self.histograms.clear();
             let decoded = self.page.decode_histograms(at, &mut self.histograms);
             if decoded.is_none() || self.histograms.len() != count {
-                return Err(self.damaged("histograms are damaged"));
+                return Err(self.corrupt("histograms are damaged"));
             }
             let times = &self.page.times(at).expect("they were just decoded")[from..to];
             let histograms = &self.histograms[from..to];
@@ -312,14 +313,14 @@ impl SegmentReader<'_> {
             columns.timestamps.extend_from_slice(&times[from..to]);
             let decoded = self.page.decode_values(at, from..to, &mut columns.values);
             if decoded.is_none() || columns.values.len() != columns.timestamps.len() {
-                return Err(self.damaged("values are damaged"));
+                return Err(self.corrupt("values are damaged"));
             }
             return Ok(());
         }
         self.values.clear();
         let decoded = self.page.decode_values(at, from..to, &mut self.values);
         if decoded.is_none() || self.values.len() != to - from {
-            return Err(self.damaged("values are damaged"));
+            return Err(self.corrupt("values are damaged"));
         }
         let times = &self.page.times(at).expect("they were just decoded")[from..to];
         match mask {
@@ -335,14 +336,14 @@ impl SegmentReader<'_> {
             if let Some(found) = self.find_in_page(series) {
                 return Ok(found);
             }
-            if !matches!(self.place, Place::Chunk(_)) || !self.step()? {
+            if !matches!(self.position, CursorPosition::Chunk(_)) || !self.step()? {
                 break;
             }
         }
         if let Some(found) = self.find_in_page(series) {
             return Ok(found);
         }
-        if self.place == Place::End {
+        if self.position == CursorPosition::End {
             return Ok(None);
         }
         // Seek forwards, because `seek_for_prev` would read the following file, which may be corrupt.
@@ -354,7 +355,7 @@ impl SegmentReader<'_> {
     /// Searches the current page. Returns `None` if the series can only be in a later page, and `Some(None)`
     /// if it does not exist.
     fn find_in_page(&mut self, series: &SeriesKey) -> Option<Option<usize>> {
-        let Place::Chunk(from) = self.place else {
+        let CursorPosition::Chunk(from) = self.position else {
             return None;
         };
         for at in from..self.page.len() {
@@ -375,20 +376,20 @@ impl SegmentReader<'_> {
 
     fn load(&mut self) -> Result<bool, StorageError> {
         let Some(bytes) = self.rows.value() else {
-            self.place = Place::End;
+            self.position = CursorPosition::End;
             let read = self.rows.status();
-            return read.map(|()| false).map_err(|e| self.damaged(&e.into_string()));
+            return read.map(|()| false).map_err(|e| self.corrupt(&e.into_string()));
         };
         self.bytes_read += bytes.len() as u64;
         if self.page.parse(bytes).is_none() {
-            self.place = Place::End;
-            return Err(self.damaged("a page is damaged"));
+            self.position = CursorPosition::End;
+            return Err(self.corrupt("a page is damaged"));
         }
-        self.place = Place::Chunk(0);
+        self.position = CursorPosition::Chunk(0);
         Ok(true)
     }
 
-    fn damaged(&self, what: &str) -> StorageError {
+    fn corrupt(&self, what: &str) -> StorageError {
         let SegmentKey { window, segment, shard } = self.segment;
         let page = self.rows.key().map(hex).unwrap_or_default();
         self.rocks.inconsistent(format!(

@@ -9,16 +9,16 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
 use crate::segments::past;
-use crate::segments::retention::{Ladder, Retention};
+use crate::segments::retention::{Retention, RetentionPolicy};
 
 /// The retention policy of each series in a shard.
-pub(crate) struct Classes {
+pub(crate) struct RetentionClasses {
     /// The series of each non-default policy. The sets are disjoint.
-    own: Vec<(Ladder, RoaringBitmap)>,
-    default: Ladder,
+    overrides: Vec<(RetentionPolicy, RoaringBitmap)>,
+    default: RetentionPolicy,
 }
 
-impl Classes {
+impl RetentionClasses {
     /// Classifies the series with samples from `start` to `end`. The index is queried day by day, so short
     /// ranges are cheap.
     pub(crate) fn of(
@@ -27,40 +27,40 @@ impl Classes {
         retention: &Retention,
         (start, end): (i64, i64),
     ) -> Result<Self, StorageError> {
-        let of_tenants = retention.tenants.iter().map(|(tenant, ladder)| (tenant, &[][..], ladder));
-        let of_series = retention.series.iter().map(|of| (&of.tenant, &of.matchers[..], &of.ladder));
-        let (mut own, mut known) = (Vec::new(), RoaringBitmap::new());
-        for (tenant, matchers, ladder) in of_series.chain(of_tenants) {
+        let of_tenants = retention.tenants.iter().map(|(tenant, policy)| (tenant, &[][..], policy));
+        let of_series = retention.series.iter().map(|of| (&of.tenant, &of.matchers[..], &of.policy));
+        let (mut overrides, mut classified) = (Vec::new(), RoaringBitmap::new());
+        for (tenant, matchers, policy) in of_series.chain(of_tenants) {
             let (start, end) = (TimestampMs(start), TimestampMs(end));
             let (tenant, matchers) = (tenant.clone(), matchers.to_vec());
             let series =
                 past::matching(store, shard, &Selection { tenant, matchers, start, end, windows: None })?;
-            let series = series - &known;
-            known |= &series;
-            own.push((*ladder, series));
+            let series = series - &classified;
+            classified |= &series;
+            overrides.push((*policy, series));
         }
-        Ok(Self { own, default: retention.default })
+        Ok(Self { overrides, default: retention.default })
     }
 
     /// The retention policy of a series.
-    pub(crate) fn ladder(&self, ordinal: u32) -> Ladder {
-        let own = self.own.iter().find(|(_, series)| series.contains(ordinal));
-        own.map_or(self.default, |(ladder, _)| *ladder)
+    pub(crate) fn policy(&self, ordinal: u32) -> RetentionPolicy {
+        let overrides = self.overrides.iter().find(|(_, series)| series.contains(ordinal));
+        overrides.map_or(self.default, |(policy, _)| *policy)
     }
 
     /// The distinct retention policies of these series.
-    pub(crate) fn ladders(&self, series: &RoaringBitmap) -> BTreeSet<Ladder> {
-        let (mut ladders, mut others) = (BTreeSet::new(), series.len());
-        for (ladder, own) in &self.own {
-            let count = own.intersection_len(series);
+    pub(crate) fn policies(&self, series: &RoaringBitmap) -> BTreeSet<RetentionPolicy> {
+        let (mut policies, mut others) = (BTreeSet::new(), series.len());
+        for (policy, overrides) in &self.overrides {
+            let count = overrides.intersection_len(series);
             others -= count;
             if count > 0 {
-                ladders.insert(*ladder);
+                policies.insert(*policy);
             }
         }
         if others > 0 {
-            ladders.insert(self.default);
+            policies.insert(self.default);
         }
-        ladders
+        policies
     }
 }

@@ -126,7 +126,7 @@ impl DayRows {
 }
 
 /// The first key after all keys that begin with `prefix`, which must not be all 255s.
-pub(crate) fn behind(prefix: &[u8]) -> Vec<u8> {
+pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let mut end = prefix.to_vec();
     while end.pop_if(|last| *last == u8::MAX).is_some() {}
     if let Some(last) = end.last_mut() {
@@ -171,7 +171,7 @@ mod tests {
             for (name, value) in &pairs {
                 prop_assert_eq!(rows.read_pair(&rows.pair(name, value)), Some((name.clone(), value.clone())));
                 prop_assert!(rows.pair(name, value).starts_with(&rows.pair(name, "")));
-                prop_assert!(rows.pair(name, value) < behind(&rows.pair(name, "")));
+                prop_assert!(rows.pair(name, value) < prefix_end(&rows.pair(name, "")));
                 let (from, to) = Day(day).range(ShardId(shard));
                 prop_assert!(from < rows.pair(name, value) && rows.pair(name, value) < to && rows.all() < to);
             }
@@ -202,7 +202,7 @@ mod tests {
         }
 
         #[test]
-        fn damaged_rows_are_refused_or_read(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
+        fn corrupt_rows_are_rejected_or_decoded(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
             let rows = DayRows::new(Day(0), ShardId(0), &TenantId::new("t").expect("valid"));
             let _ = rows.read_pair(&[rows.pairs(), bytes.clone()].concat());
             let _ = decode(&bytes);
@@ -210,8 +210,8 @@ mod tests {
     }
 
     #[test]
-    fn behind_is_behind() {
-        assert_eq!(behind(b"ab"), b"ac");
-        assert_eq!(behind(&[7, 255, 255]), [8]);
+    fn prefix_end_follows_all_keys_with_the_prefix() {
+        assert_eq!(prefix_end(b"ab"), b"ac");
+        assert_eq!(prefix_end(&[7, 255, 255]), [8]);
     }
 }

@@ -12,7 +12,7 @@ use saturn_model::TimestampMs;
 
 use crate::exchange::hash::mix;
 use crate::exchange::snapshot::windows_on_disk;
-use crate::segments::keys::{KeptSegment, Scope, Segment, SegmentKey, Span, Window};
+use crate::segments::keys::{CompactionScope, Segment, SegmentKey, Span, TierSegment, Window};
 
 /// The state of one day of a shard on a node's disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,21 +32,22 @@ pub struct DayState {
 }
 
 /// The segments of each day. `segments` are in the order of their keys.
-pub(crate) fn by_day(segments: &[Arc<Segment>]) -> impl Iterator<Item = (Scope, &[Arc<Segment>])> {
-    let days = segments.chunk_by(|a, b| Scope::of(Span::Day, a) == Scope::of(Span::Day, b));
-    days.map(|day| (Scope::of(Span::Day, &day[0]), day))
+pub(crate) fn by_day(segments: &[Arc<Segment>]) -> impl Iterator<Item = (CompactionScope, &[Arc<Segment>])> {
+    let days =
+        segments.chunk_by(|a, b| CompactionScope::of(Span::Day, a) == CompactionScope::of(Span::Day, b));
+    days.map(|day| (CompactionScope::of(Span::Day, &day[0]), day))
 }
 
-pub(crate) fn states(segments: &[Arc<Segment>], kept: &[KeptSegment]) -> Vec<DayState> {
-    let state = |(scope, day): (Scope, &[Arc<Segment>])| {
-        let raw: Vec<Arc<Segment>> = day.iter().filter(|segment| !segment.is_thinned).cloned().collect();
+pub(crate) fn states(segments: &[Arc<Segment>], tier_data: &[TierSegment]) -> Vec<DayState> {
+    let state = |(scope, day): (CompactionScope, &[Arc<Segment>])| {
+        let raw: Vec<Arc<Segment>> = day.iter().filter(|segment| !segment.is_downsampled).cloned().collect();
         let windows = windows_on_disk(&raw).into_iter();
         DayState {
             start: TimestampMs(scope.window.start()),
             raw_windows: windows
                 .map(|window| (TimestampMs(window.start()), version(&raw, window.start()..window.end())))
                 .collect(),
-            is_compacted: is_compacted(day, kept),
+            is_compacted: is_compacted(day, tier_data),
             is_downsampled: raw.len() < day.len(),
             version: version(day, scope.range()),
         }
@@ -61,33 +62,33 @@ pub(crate) fn version(segments: &[Arc<Segment>], range: Range<i64>) -> u64 {
 }
 
 /// See [`DayState::is_compacted`].
-pub(crate) fn is_compacted(day: &[Arc<Segment>], kept: &[KeptSegment]) -> bool {
-    day.iter().all(|segment| segment.span == Span::Day) && !has_unsettled_days(day, kept)
+pub(crate) fn is_compacted(day: &[Arc<Segment>], tier_data: &[TierSegment]) -> bool {
+    day.iter().all(|segment| segment.span == Span::Day) && !has_uncompacted_imports(day, tier_data)
 }
 
 /// Whether an import left a raw day segment that lacks downsampled data, or whose series are also in a
 /// downsampled segment.
-pub(crate) fn has_unsettled_days(day: &[Arc<Segment>], kept: &[KeptSegment]) -> bool {
-    let downsampled = || day.iter().filter(|segment| segment.is_thinned);
-    day.iter().filter(|segment| segment.span == Span::Day && !segment.is_thinned).any(|raw| {
-        !KeptSegment::are_there(kept, raw)
+pub(crate) fn has_uncompacted_imports(day: &[Arc<Segment>], tier_data: &[TierSegment]) -> bool {
+    let downsampled = || day.iter().filter(|segment| segment.is_downsampled);
+    day.iter().filter(|segment| segment.span == Span::Day && !segment.is_downsampled).any(|raw| {
+        !TierSegment::has_standard_tiers(tier_data, raw)
             || downsampled().any(|other| !other.ordinals.is_disjoint(&raw.ordinals))
     })
 }
 
 /// Whether a downsampled day has received raw samples since its last compaction.
-pub(crate) fn has_late_samples(day: &[Arc<Segment>], kept: &[KeptSegment]) -> bool {
-    day.iter().any(|segment| segment.is_thinned) && !is_compacted(day, kept)
+pub(crate) fn has_late_samples(day: &[Arc<Segment>], tier_data: &[TierSegment]) -> bool {
+    day.iter().any(|segment| segment.is_downsampled) && !is_compacted(day, tier_data)
 }
 
 /// Removes series from downsampled segments. Returns the keys of the segments that change, and their
 /// replacements.
 pub(crate) fn without_series(
     downsampled: &[Arc<Segment>],
-    gone: &RoaringBitmap,
+    removed: &RoaringBitmap,
 ) -> (Vec<SegmentKey>, Vec<Arc<Segment>>) {
-    let changed = || downsampled.iter().filter(|day| !day.ordinals.is_disjoint(gone));
-    let left = changed().map(|day| Segment { ordinals: &day.ordinals - gone, ..Segment::clone(day) });
+    let changed = || downsampled.iter().filter(|day| !day.ordinals.is_disjoint(removed));
+    let left = changed().map(|day| Segment { ordinals: &day.ordinals - removed, ..Segment::clone(day) });
     (
         changed().map(|day| day.key).collect(),
         left.filter(|day| !day.ordinals.is_empty()).map(Arc::new).collect(),
@@ -96,5 +97,5 @@ pub(crate) fn without_series(
 
 /// The segments of a day that have only downsampled data left.
 pub(crate) fn downsampled_of(segments: &[Arc<Segment>], day: Window) -> Vec<Arc<Segment>> {
-    segments.iter().filter(|segment| segment.is_thinned && segment.key.window == day).cloned().collect()
+    segments.iter().filter(|segment| segment.is_downsampled && segment.key.window == day).cloned().collect()
 }

@@ -28,91 +28,100 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::verified;
 use crate::head::shard::Shard;
-use crate::segments::classes::Classes;
+use crate::segments::classes::RetentionClasses;
 use crate::segments::days;
-use crate::segments::keys::{KeptSegment, Scope, Segment, SegmentKey, Span, Window};
-use crate::segments::live::{Replacement, SegmentChange, apply, change, commit, sweep};
-use crate::segments::retention::{Cutoffs, Ladder, Retention, Settled};
+use crate::segments::keys::{CompactionScope, Segment, SegmentKey, Span, TierSegment, Window};
+use crate::segments::live::{
+    Replacement, SegmentChange, apply, commit, prepare_change, remove_obsolete_files,
+};
+use crate::segments::retention::{Cutoffs, Retention, RetentionCheckpoint, RetentionPolicy};
 
 /// The scopes of shards that are waiting for verification, and whether that includes the agreement of the
 /// replicas.
-type Unchecked = BTreeMap<(ShardId, Scope), bool>;
+type PendingChecks = BTreeMap<(ShardId, CompactionScope), bool>;
 
 /// Drops the data that has expired at `now_ms`.
 pub(crate) fn expire(store: &Store, now_ms: i64) -> Result<(), StorageError> {
-    let mut unchecked = Unchecked::new();
-    drop_expired(store, now_ms, &mut unchecked)?;
+    let mut pending = PendingChecks::new();
+    drop_expired(store, now_ms, &mut pending)?;
     // Late samples are merged into a downsampled day once the archive has them.
     for shard in store.all_shards() {
-        let ((segments, _), kept) = (shard.segments_and_tombstones(), shard.kept_segments());
-        for (scope, _) in days::by_day(&segments).filter(|(_, day)| days::has_late_samples(day, &kept)) {
-            unchecked.entry((shard.id, scope)).or_default();
+        let ((segments, _), retained) = (shard.segments_and_tombstones(), shard.tier_segments());
+        for (scope, _) in days::by_day(&segments).filter(|(_, day)| days::has_late_samples(day, &retained)) {
+            pending.entry((shard.id, scope)).or_default();
         }
     }
     let mut has_passed = false;
-    for ((shard, scope), needs_replicas) in unchecked {
-        let Some(shard) = store.known_shard(shard).filter(|_| !store.maintenance_stop.is_stopping()) else {
+    for ((shard, scope), needs_replicas) in pending {
+        let Some(shard) = store.existing_shard(shard).filter(|_| !store.maintenance_stop.is_stopping())
+        else {
             continue;
         };
         let is_agreed = !needs_replicas || verified::check_replicas(store, &shard, scope);
         has_passed |= is_agreed && verified::check_archive(store, &shard, scope)?;
     }
-    if has_passed { drop_expired(store, now_ms, &mut Unchecked::new()) } else { Ok(()) }
+    if has_passed { drop_expired(store, now_ms, &mut PendingChecks::new()) } else { Ok(()) }
 }
 
-fn drop_expired(store: &Store, now_ms: i64, unchecked: &mut Unchecked) -> Result<(), StorageError> {
+fn drop_expired(store: &Store, now_ms: i64, pending: &mut PendingChecks) -> Result<(), StorageError> {
     let retention = store.retention();
     let _no_commit = store.next_segment.lock();
-    if retention.is_for_ever() && store.archive.get().is_none() {
+    if retention.is_unlimited() && store.archive.get().is_none() {
         store.metrics.retention_waiting.set(0);
-        return sweep(store);
+        return remove_obsolete_files(store);
     }
-    let shards = unsettled(store, &retention, now_ms);
-    let expired = drop_segments(store, &retention, &shards, (now_ms, unchecked));
+    let shards = shards_to_check(store, &retention, now_ms);
+    let expired = drop_segments(store, &retention, &shards, (now_ms, pending));
     if expired.is_err() {
-        store.settled.lock().clear();
+        store.retention_checked.lock().clear();
     }
     if !matches!(expired, Ok(0)) {
-        store.changes.note_everything();
-        store.known_windows.forget_all();
+        store.changes.invalidate_all();
+        store.window_hashes.invalidate_all();
     }
     let dropped = expired?;
     if dropped > 0 {
         tracing::info!(segments = dropped, "retention dropped old samples");
     }
-    sweep(store)
+    remove_obsolete_files(store)
 }
 
 /// The expiry cutoffs of a shard, for each retention policy.
 fn all_cutoffs(store: &Store, shard: &Shard, retention: &Retention, now_ms: i64) -> Vec<Cutoffs> {
-    let ladders = retention.ladders();
-    ladders.iter().map(|ladder| cutoffs(store, shard, retention, (ladder, now_ms))).collect()
+    let policies = retention.policies();
+    policies.iter().map(|policy| cutoffs(store, shard, retention, (policy, now_ms))).collect()
 }
 
 /// The cutoffs of one policy in a shard. Early eviction applies only if the archive's retention is at least
 /// as long as the local one.
-fn cutoffs(store: &Store, shard: &Shard, retention: &Retention, (ladder, now_ms): (&Ladder, i64)) -> Cutoffs {
-    let cutoffs = retention.cutoffs(ladder, now_ms);
-    let is_long_enough = |kept| ladder.samples.is_some_and(|wanted| wanted <= kept);
-    match store.archive.get().filter(|archive| archive.kept().is_none_or(is_long_enough)) {
+fn cutoffs(
+    store: &Store,
+    shard: &Shard,
+    retention: &Retention,
+    (policy, now_ms): (&RetentionPolicy, i64),
+) -> Cutoffs {
+    let cutoffs = retention.cutoffs(policy, now_ms);
+    let is_long_enough = |retained| policy.samples.is_some_and(|wanted| wanted <= retained);
+    match store.archive.get().filter(|archive| archive.retention().is_none_or(is_long_enough)) {
         Some(archive) => {
-            Cutoffs { samples: cutoffs.samples.max(archive.release_before(shard.id).0), ..cutoffs }
+            Cutoffs { samples: cutoffs.samples.max(archive.evict_before(shard.id).0), ..cutoffs }
         }
         None => cutoffs,
     }
 }
 
 /// The shards in which data may have expired since the last round.
-pub(crate) fn unsettled(store: &Store, retention: &Retention, now_ms: i64) -> Vec<Arc<Shard>> {
-    let ladders = retention.ladders();
-    let cutoffs: BTreeSet<Cutoffs> = ladders.iter().map(|ladder| retention.cutoffs(ladder, now_ms)).collect();
-    let mut settled = store.settled.lock();
+pub(crate) fn shards_to_check(store: &Store, retention: &Retention, now_ms: i64) -> Vec<Arc<Shard>> {
+    let policies = retention.policies();
+    let cutoffs: BTreeSet<Cutoffs> =
+        policies.iter().map(|policy| retention.cutoffs(policy, now_ms)).collect();
+    let mut checked = store.retention_checked.lock();
     let mut shards = store.all_shards();
     shards.retain(|shard| {
         let segments = Arc::downgrade(&shard.segments_and_tombstones().0);
-        let is_same = |was: &Settled| was.cutoffs == cutoffs && was.segments.ptr_eq(&segments);
-        let is_known = settled.get(&shard.id).is_some_and(is_same);
-        settled.insert(shard.id, Settled { segments, cutoffs: cutoffs.clone() });
+        let is_same = |was: &RetentionCheckpoint| was.cutoffs == cutoffs && was.segments.ptr_eq(&segments);
+        let is_known = checked.get(&shard.id).is_some_and(is_same);
+        checked.insert(shard.id, RetentionCheckpoint { segments, cutoffs: cutoffs.clone() });
         !is_known
     });
     shards
@@ -123,16 +132,16 @@ fn drop_segments(
     store: &Store,
     retention: &Retention,
     shards: &[Arc<Shard>],
-    (now_ms, unchecked): (i64, &mut Unchecked),
+    (now_ms, pending): (i64, &mut PendingChecks),
 ) -> Result<u64, StorageError> {
     let _screening_waits = store.downsampling.lock();
     let (mut changes, mut waiting) = (Vec::new(), 0);
     for shard in shards {
-        let (change, of_shard) = drop_of_shard(store, retention, shard, (now_ms, unchecked))?;
+        let (change, of_shard) = drop_of_shard(store, retention, shard, (now_ms, pending))?;
         changes.extend(change);
         if of_shard > 0 {
             // The next round must check this shard again.
-            store.settled.lock().remove(&shard.id);
+            store.retention_checked.lock().remove(&shard.id);
             waiting += of_shard;
         }
     }
@@ -143,7 +152,7 @@ fn drop_segments(
     commit(store, &changes)?;
     store.failpoint("retention: committed")?;
     let dropped =
-        changes.iter().map(|change| (change.removed.len() + change.kept_removed.len()) as u64).sum();
+        changes.iter().map(|change| (change.removed.len() + change.tiers_removed.len()) as u64).sum();
     store.metrics.expired_series.inc_by(changes.iter().map(series_that_leave_early).sum());
     apply(store, changes);
     store.metrics.expired_segments.inc_by(dropped);
@@ -154,12 +163,13 @@ fn drop_segments(
 fn series_that_leave_early(change: &SegmentChange) -> u64 {
     let (segments, _) = change.shard.segments_and_tombstones();
     let removed: BTreeSet<&SegmentKey> = change.removed.iter().collect();
-    let (gone, kept): (Vec<_>, Vec<_>) = segments
+    let (dropped_segments, retained): (Vec<_>, Vec<_>) = segments
         .iter()
-        .filter(|segment| !segment.is_thinned)
+        .filter(|segment| !segment.is_downsampled)
         .partition(|segment| removed.contains(&segment.key));
-    let windows: BTreeSet<Window> = kept.iter().map(|segment| segment.key.window).collect();
-    gone.iter()
+    let windows: BTreeSet<Window> = retained.iter().map(|segment| segment.key.window).collect();
+    dropped_segments
+        .iter()
         .filter(|segment| windows.contains(&segment.key.window))
         .map(|segment| segment.ordinals.len())
         .sum()
@@ -171,40 +181,44 @@ fn drop_of_shard(
     store: &Store,
     retention: &Retention,
     shard: &Arc<Shard>,
-    (now_ms, unchecked): (i64, &mut Unchecked),
+    (now_ms, pending): (i64, &mut PendingChecks),
 ) -> Result<(Option<SegmentChange>, i64), StorageError> {
     let (segments, _) = shard.segments_and_tombstones();
-    let kept = shard.kept_segments();
+    let retained = shard.tier_segments();
     // Find the data that would have expired under the shortest retention policy.
     let all_cutoffs = all_cutoffs(store, shard, retention, now_ms);
-    let may_go = |segment: &Segment, cutoff: &dyn Fn(&Cutoffs) -> i64| {
+    let may_expire = |segment: &Segment, cutoff: &dyn Fn(&Cutoffs) -> i64| {
         all_cutoffs.iter().any(|cutoffs| segment.end() <= cutoff(cutoffs))
     };
     let old_samples = segments.iter().filter(|segment| {
-        may_go(segment, &|cutoffs| if segment.is_thinned { cutoffs.everything } else { cutoffs.samples })
+        may_expire(segment, &|cutoffs| {
+            if segment.is_downsampled { cutoffs.everything } else { cutoffs.samples }
+        })
     });
-    let old_kept = kept.iter().filter(|kept| may_go(&kept.segment, &|cutoffs| cutoffs.of(kept.kind)));
+    let old_tiers = retained
+        .iter()
+        .filter(|retained| may_expire(&retained.segment, &|cutoffs| cutoffs.of(retained.tier)));
     let mut times: Option<(i64, i64)> = None;
-    for segment in old_samples.chain(old_kept.map(|kept| &kept.segment)) {
+    for segment in old_samples.chain(old_tiers.map(|retained| &retained.segment)) {
         let (first, last) = times.unwrap_or((i64::MAX, i64::MIN));
         times = Some((first.min(segment.key.window.start()), last.max(segment.end())));
     }
     let Some(times) = times else { return Ok((None, 0)) };
-    let classes = Classes::of(store, shard, retention, times)?;
+    let classes = RetentionClasses::of(store, shard, retention, times)?;
     let longest = retention.longest_span();
-    let cutoffs_of = |ladder: &Ladder| match longest {
-        Span::Day => cutoffs(store, shard, retention, (ladder, now_ms)),
-        _ => retention.cutoffs(ladder, now_ms),
+    let cutoffs_of = |policy: &RetentionPolicy| match longest {
+        Span::Day => cutoffs(store, shard, retention, (policy, now_ms)),
+        _ => retention.cutoffs(policy, now_ms),
     };
-    let (mut removed, mut thinned): (Vec<SegmentKey>, Vec<Arc<Segment>>) = (Vec::new(), Vec::new());
-    let (mut waiting, mut divided) = (Vec::new(), Vec::new());
+    let (mut removed, mut downsampled): (Vec<SegmentKey>, Vec<Arc<Segment>>) = (Vec::new(), Vec::new());
+    let (mut waiting, mut to_recompact) = (Vec::new(), Vec::new());
     for (day, of_day) in days::by_day(&segments) {
         for segment in of_day.iter().filter(|segment| segment.end() <= times.1) {
-            let scope = Scope::of(longest.max(segment.span), segment);
-            let cutoffs: Vec<Cutoffs> = classes.ladders(&segment.ordinals).iter().map(cutoffs_of).collect();
+            let scope = CompactionScope::of(longest.max(segment.span), segment);
+            let cutoffs: Vec<Cutoffs> = classes.policies(&segment.ordinals).iter().map(cutoffs_of).collect();
             let expired = cutoffs.iter().filter(|cutoffs| segment.end() <= cutoffs.samples).count();
             let is_all_expired = cutoffs.iter().all(|cutoffs| segment.end() <= cutoffs.everything);
-            if segment.is_thinned || expired == 0 && !is_all_expired {
+            if segment.is_downsampled || expired == 0 && !is_all_expired {
                 removed.extend(is_all_expired.then_some(segment.key));
                 continue;
             }
@@ -214,43 +228,50 @@ fn drop_of_shard(
                     removed.push(segment.key);
                     continue;
                 }
-                unchecked.entry((shard.id, scope)).or_default();
-            } else if expired < cutoffs.len() || !days::is_compacted(of_day, &kept) {
+                pending.entry((shard.id, scope)).or_default();
+            } else if expired < cutoffs.len() || !days::is_compacted(of_day, &retained) {
                 // A compaction separates the series by their retention, and includes the late samples that would otherwise end up in gaps.
-                divided.extend((segment.span == longest).then_some((shard.id, scope)));
+                to_recompact.extend((segment.span == longest).then_some((shard.id, scope)));
             } else if !is_archived() || !verified::is_agreed(store, shard.id, day, &segments) {
-                unchecked.insert((shard.id, day), true);
+                pending.insert((shard.id, day), true);
             } else if close_for_appends(store, shard, day) {
                 removed.push(segment.key);
-                thinned.push(Arc::new(Segment { is_thinned: true, samples: 0, ..Segment::clone(segment) }));
+                downsampled.push(Arc::new(Segment {
+                    is_downsampled: true,
+                    samples: 0,
+                    ..Segment::clone(segment)
+                }));
                 continue;
             }
             waiting.push(segment.key.window.start());
         }
     }
-    store.divided.lock().extend(divided);
-    let is_old = |kept: &&KeptSegment| {
-        let is_old = |ladder: &Ladder| kept.segment.end() <= retention.cutoffs(ladder, now_ms).of(kept.kind);
+    store.needs_recompaction.lock().extend(to_recompact);
+    let is_old = |retained: &&TierSegment| {
+        let is_old = |policy: &RetentionPolicy| {
+            retained.segment.end() <= retention.cutoffs(policy, now_ms).of(retained.tier)
+        };
         // A waiting day needs its downsampled data: without it, the day would be compacted repeatedly and
         // never be archived.
-        let span = kept.segment.key.window.start()..kept.segment.end();
+        let span = retained.segment.key.window.start()..retained.segment.end();
         span.end <= times.1
             && !waiting.iter().any(|start| span.contains(start))
-            && !kept.segment.ordinals.is_empty()
-            && classes.ladders(&kept.segment.ordinals).iter().all(is_old)
+            && !retained.segment.ordinals.is_empty()
+            && classes.policies(&retained.segment.ordinals).iter().all(is_old)
     };
-    let old: Vec<KeptSegment> = kept.iter().filter(is_old).cloned().collect();
+    let old: Vec<TierSegment> = retained.iter().filter(is_old).cloned().collect();
     let waiting = i64::try_from(waiting.len()).unwrap_or(i64::MAX);
     if removed.is_empty() && old.is_empty() {
         return Ok((None, waiting));
     }
-    let replacement = Replacement { removed, added: thinned, kept_removed: old, kept_added: Vec::new() };
-    Ok((Some(change(store, Arc::clone(shard), replacement)), waiting))
+    let replacement =
+        Replacement { removed, added: downsampled, tiers_removed: old, tiers_added: Vec::new() };
+    Ok((Some(prepare_change(store, Arc::clone(shard), replacement)), waiting))
 }
 
 /// Starts screening appends into a day. Returns `false` if the day has samples in memory, which must be
 /// flushed and compacted first.
-fn close_for_appends(store: &Store, shard: &Shard, day: Scope) -> bool {
+fn close_for_appends(store: &Store, shard: &Shard, day: CompactionScope) -> bool {
     let mut head = shard.head.lock();
     if head.touches(&day.range()) {
         store.flush_signal.request();

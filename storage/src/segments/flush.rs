@@ -29,20 +29,20 @@ use crate::engine::signals::Wake;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::activity::Eviction;
-use crate::head::shard::{Shard, Taken};
-use crate::rocks::Resident;
+use crate::head::shard::{FrozenHead, Shard};
+use crate::rocks::ResidentSeries;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, Window};
 use crate::segments::past;
 use crate::segments::writer::{LazyTable, Samples, SegmentWriter};
 
 /// The flush thread: flushes on request and at the interval, until it is stopped.
 pub(crate) fn run_guarded(store: &Store) {
-    let run = || {
+    let buffer = || {
         while store.flush_signal.wait(store.options.flush_interval) == Wake::Flush {
             match flush(store) {
                 // Requests made meanwhile were for samples that are flushed now.
                 Ok(()) => {
-                    store.flush_signal.forget();
+                    store.flush_signal.clear();
                     store.request_flush_if_due();
                 }
                 Err(StorageError::Failed { .. } | StorageError::Closed) => return,
@@ -53,7 +53,7 @@ pub(crate) fn run_guarded(store: &Store) {
             }
         }
     };
-    if std::panic::catch_unwind(AssertUnwindSafe(run)).is_err() {
+    if std::panic::catch_unwind(AssertUnwindSafe(buffer)).is_err() {
         store.wal().fail(io::Error::other("the flush thread panicked"));
     }
 }
@@ -61,7 +61,7 @@ pub(crate) fn run_guarded(store: &Store) {
 /// Flushes all shards. One flush runs at a time; a second one waits for the first.
 pub(crate) fn flush(store: &Store) -> Result<(), StorageError> {
     let mut next_segment = store.next_segment.lock();
-    if store.all_shards().iter().any(|shard| shard.needs_flush(store.idle())) {
+    if store.all_shards().iter().any(|shard| shard.needs_flush(store.idle_threshold())) {
         return flush_locked(store, &mut next_segment);
     }
     store.wal().check()
@@ -73,7 +73,7 @@ pub(crate) fn flush_locked(store: &Store, next_segment: &mut u64) -> Result<(), 
     store.wal().check()?;
     let replay_from = store.wal().rotate()?;
     store.failpoint("flush: log rotated")?;
-    move_to_disk(store, next_segment, replay_from, Eviction::Of(store.idle()))?;
+    move_to_disk(store, next_segment, replay_from, Eviction::Idle(store.idle_threshold()))?;
     if let Err(error) = store.wal().remove_below(replay_from) {
         // The samples are now stored twice; the next flush or startup removes the files.
         tracing::warn!(
@@ -96,30 +96,30 @@ pub(crate) fn move_to_disk(
     // The shards are listed only now, because a new shard may have records in the part of the WAL that is
     // removed.
     let shards = store.all_shards();
-    let taken: Vec<(Arc<Shard>, Taken)> = shards
+    let frozen: Vec<(Arc<Shard>, FrozenHead)> = shards
         .into_iter()
-        .filter_map(|shard| shard.begin_flush(eviction).map(|taken| (shard, taken)))
+        .filter_map(|shard| shard.begin_flush(eviction).map(|frozen| (shard, frozen)))
         .collect();
     let number = *next_segment;
     *next_segment += 1;
-    match write(store, &taken, number, replay_from) {
+    match write(store, &frozen, number, replay_from) {
         Ok(written) => {
-            for (shard, taken) in &taken {
+            for (shard, frozen) in &frozen {
                 let own = written.segments.iter().filter(|s| s.key.shard == shard.id).cloned().collect();
-                shard.finish_flush(taken, own);
+                shard.finish_flush(frozen, own);
             }
             store.disk_segments.fetch_add(written.segments.len() as u64, Ordering::Relaxed);
-            for (_, taken) in &taken {
-                store.forget_head(taken.samples(), taken.bytes());
+            for (_, frozen) in &frozen {
+                store.release_head(frozen.samples(), frozen.bytes());
             }
             store.count_series();
             store.metrics.flushed_samples.inc_by(written.samples);
             store.metrics.flushed_bytes.inc_by(written.bytes);
         }
         Err(error) => {
-            for (shard, taken) in &taken {
-                let (samples, bytes) = shard.abort_flush(taken);
-                store.forget_head(samples, bytes);
+            for (shard, frozen) in &frozen {
+                let (samples, bytes) = shard.abort_flush(frozen);
+                store.release_head(samples, bytes);
             }
             store.metrics.flush_failures.inc();
             return Err(error);
@@ -130,7 +130,7 @@ pub(crate) fn move_to_disk(
 }
 
 #[derive(Debug)]
-struct Written {
+struct FlushResult {
     segments: Vec<Arc<Segment>>,
     samples: u64,
     bytes: u64,
@@ -139,17 +139,17 @@ struct Written {
 /// Writes the series rows and table files, and commits them (steps 3 to 5).
 fn write(
     store: &Store,
-    taken: &[(Arc<Shard>, Taken)],
+    frozen: &[(Arc<Shard>, FrozenHead)],
     number: u64,
     replay_from: u64,
-) -> Result<Written, StorageError> {
-    let rows = taken.iter().flat_map(|(_, taken)| taken.new_series.iter().cloned());
-    let ordinals = taken.iter().map(|(shard, taken)| (shard.id, taken.ordinals));
+) -> Result<FlushResult, StorageError> {
+    let rows = frozen.iter().flat_map(|(_, frozen)| frozen.new_series.iter().cloned());
+    let ordinals = frozen.iter().map(|(shard, frozen)| (shard.id, frozen.ordinals));
     store.rocks.write_series(rows, ordinals, number + 1)?;
     store.failpoint("flush: rows written")?;
-    let tables = write_tables(store, taken, number)?;
+    let tables = write_tables(store, frozen, number)?;
     store.failpoint("flush: pages written")?;
-    for (shard, _) in taken {
+    for (shard, _) in frozen {
         store.rocks.write_index(past::rows_added(shard, &tables.segments).into_iter())?;
     }
     store.failpoint("flush: days written")?;
@@ -157,17 +157,18 @@ fn write(
         store.rocks.ingest(tables.paths)?;
     }
     store.failpoint("flush: ingested")?;
-    let evicted = taken.iter().flat_map(|(shard, taken)| past::rows_evicted(shard, &taken.evicted)).collect();
+    let evicted =
+        frozen.iter().flat_map(|(shard, frozen)| past::rows_evicted(shard, &frozen.evicted)).collect();
     let segments = tables.segments.iter().map(|segment| &**segment);
-    let notes = taken.iter().flat_map(|(_, taken)| &taken.notes);
-    store.rocks.commit(segments, taken.iter().map(resident), (evicted, notes), replay_from)?;
+    let auxiliary = frozen.iter().flat_map(|(_, frozen)| &frozen.auxiliary);
+    store.rocks.commit(segments, frozen.iter().map(resident), (evicted, auxiliary), replay_from)?;
     store.failpoint("flush: committed")?;
     let samples = tables.segments.iter().map(|segment| segment.samples).sum();
-    Ok(Written { segments: tables.segments, samples, bytes: tables.bytes })
+    Ok(FlushResult { segments: tables.segments, samples, bytes: tables.bytes })
 }
 
-fn resident((shard, taken): &(Arc<Shard>, Taken)) -> Resident {
-    Resident { shard: shard.id, ordinals: taken.ordinals, series: taken.resident.clone() }
+fn resident((shard, frozen): &(Arc<Shard>, FrozenHead)) -> ResidentSeries {
+    ResidentSeries { shard: shard.id, ordinals: frozen.ordinals, series: frozen.resident.clone() }
 }
 
 /// The samples of one series that lie in one window. Sorts by its position in the table.
@@ -181,16 +182,16 @@ struct Piece {
 }
 
 /// Splits the samples of every series at window boundaries.
-fn cut(taken: &[(Arc<Shard>, Taken)]) -> Vec<Piece> {
+fn split_by_window(frozen: &[(Arc<Shard>, FrozenHead)]) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());
-    for (position, (shard, taken)) in taken.iter().enumerate() {
+    for (position, (shard, frozen)) in frozen.iter().enumerate() {
         let index = shard.index.read();
-        let mut look_ups = index.look_ups();
-        for (ordinal, run) in taken.samples.iter() {
-            let series = look_ups.key(ordinal).expect("a series with samples in memory stays");
+        let mut lookups = index.lookups();
+        for (ordinal, buffer) in frozen.samples.iter() {
+            let series = lookups.key(ordinal).expect("a series with samples in memory stays");
             let piece = |window| Piece { window, shard: position, series, ordinal };
-            let (first, last) = run.bounds().expect("a run in memory has samples");
+            let (first, last) = buffer.bounds().expect("a run in memory has samples");
             let (first, last) = (window_of(first), window_of(last));
             pieces.push(piece(first));
             if first == last {
@@ -198,11 +199,11 @@ fn cut(taken: &[(Arc<Shard>, Taken)]) -> Vec<Piece> {
             }
             timestamps.clear();
             values.clear();
-            run.read(first.end(), i64::MAX, &mut timestamps, &mut values);
+            buffer.read(first.end(), i64::MAX, &mut timestamps, &mut values);
             let same_window = |a: &i64, b: &i64| window_of(*a) == window_of(*b);
             pieces.extend(timestamps.chunk_by(same_window).map(|times| piece(window_of(times[0]))));
         }
-        for (ordinal, timestamps) in taken.histograms.times() {
+        for (ordinal, timestamps) in frozen.histograms.times() {
             let series = index.get(ordinal).expect("a series with samples in memory stays").key();
             let piece = |window| Piece { window, shard: position, series, ordinal };
             let same_window = |a: &i64, b: &i64| window_of(*a) == window_of(*b);
@@ -228,32 +229,36 @@ struct Tables {
 }
 
 /// Writes one table file per window.
-fn write_tables(store: &Store, taken: &[(Arc<Shard>, Taken)], number: u64) -> Result<Tables, StorageError> {
+fn write_tables(
+    store: &Store,
+    frozen: &[(Arc<Shard>, FrozenHead)],
+    number: u64,
+) -> Result<Tables, StorageError> {
     let mut tables = Tables::default();
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());
-    for pieces in cut(taken).chunk_by(|a, b| a.window == b.window) {
+    for pieces in split_by_window(frozen).chunk_by(|a, b| a.window == b.window) {
         let window = pieces[0].window;
         let path = store.table_path(window, number);
         let mut table = LazyTable::new(&store.rocks, path, window);
         for pieces in pieces.chunk_by(|a, b| a.shard == b.shard) {
-            let (shard, taken) = &taken[pieces[0].shard];
+            let (shard, frozen) = &frozen[pieces[0].shard];
             let key = SegmentKey { window, segment: number, shard: shard.id };
             let mut writer = SegmentWriter::new(&mut table, key, Span::Window);
             for Piece { series, ordinal, .. } in pieces {
                 let (start, end) = (window.start(), window.end() - 1);
                 timestamps.clear();
                 values.clear();
-                if let Some(run) = taken.samples.run(*ordinal) {
-                    run.read(start, end, &mut timestamps, &mut values);
+                if let Some(buffer) = frozen.samples.buffer(*ordinal) {
+                    buffer.read(start, end, &mut timestamps, &mut values);
                 }
-                let histograms = taken.histograms.range(*ordinal, start, end);
-                let mut settled = SeriesColumns::default();
+                let histograms = frozen.histograms.range(*ordinal, start, end);
+                let mut resolved = SeriesColumns::default();
                 let samples = if timestamps.is_empty() || histograms.0.is_empty() {
                     Samples { floats: (&timestamps, &values), histograms }
                 } else {
-                    settled.merge(&timestamps, &values);
-                    settled.merge_histograms(histograms.0, histograms.1);
-                    Samples::of(&settled)
+                    resolved.merge(&timestamps, &values);
+                    resolved.merge_histograms(histograms.0, histograms.1);
+                    Samples::of(&resolved)
                 };
                 writer.push(*series, *ordinal, samples)?;
             }

@@ -11,38 +11,41 @@ use saturn_model::SeriesColumns;
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::exchange::kept_chunks::{self, KeptSeries, ThinnedDay, Written};
+use crate::exchange::kept_chunks::{self, DownsampledDayReader, DownsampledSeries, WrittenSegments};
 use crate::head::shard::Shard;
-use crate::rocks::Blocks;
+use crate::rocks::CacheHint;
 use crate::segments::keys::{Segment, SeriesKey, Tombstone, Window};
 use crate::segments::past;
-use crate::segments::tiers::Combined;
+use crate::segments::tiers::CombinedDay;
 
 /// Merges late samples into the downsampled series of one shard and day.
-pub(crate) struct Fold<'a> {
+pub(crate) struct LateSampleMerger<'a> {
     store: &'a Store,
     shard: &'a Shard,
-    days: Vec<ThinnedDay<'a>>,
+    days: Vec<DownsampledDayReader<'a>>,
     ordinals: HashMap<SeriesKey, Vec<u32>>,
     /// The series that leave their downsampled segments.
     replaced: RoaringBitmap,
-    folded: Vec<KeptSeries>,
+    merged: Vec<DownsampledSeries>,
 }
 
-impl<'a> Fold<'a> {
+impl<'a> LateSampleMerger<'a> {
     pub(crate) fn new(
         store: &'a Store,
         shard: &'a Shard,
         downsampled: &[Arc<Segment>],
         tombstones: &[Arc<Tombstone>],
     ) -> Result<Self, StorageError> {
-        let (kept, mut ordinals) = (shard.kept_segments(), HashMap::<_, Vec<u32>>::new());
+        let (tier_data, mut ordinals) = (shard.tier_segments(), HashMap::<_, Vec<u32>>::new());
         let all = downsampled.iter().fold(RoaringBitmap::new(), |all, day| all | &day.ordinals);
-        for (key, ordinal) in past::in_key_order(store, shard, &all, Blocks::ReadOnce)? {
+        for (key, ordinal) in past::in_key_order(store, shard, &all, CacheHint::ReadOnce)? {
             ordinals.entry(key).or_default().push(ordinal);
         }
-        let days = downsampled.iter().map(|day| ThinnedDay::new(store, day, (&kept, tombstones))).collect();
-        Ok(Self { store, shard, days, ordinals, replaced: RoaringBitmap::new(), folded: Vec::new() })
+        let days = downsampled
+            .iter()
+            .map(|day| DownsampledDayReader::new(store, day, (&tier_data, tombstones)))
+            .collect();
+        Ok(Self { store, shard, days, ordinals, replaced: RoaringBitmap::new(), merged: Vec::new() })
     }
 
     /// Replaces the raw samples of a series with those that belong in the day's raw segment. Series must come
@@ -51,16 +54,16 @@ impl<'a> Fold<'a> {
         let Some(ordinals) = self.ordinals.get(&key).filter(|_| !raw.is_empty()) else { return Ok(()) };
         let own = self.days.iter_mut().find_map(|day| Some((day.ordinal_of(ordinals.iter().copied())?, day)));
         let Some((ordinal, day)) = own else { return Ok(()) };
-        let described = past::describe(self.store, self.shard, &RoaringBitmap::from_iter([ordinal]))?;
+        let described = past::labels_of(self.store, self.shard, &RoaringBitmap::from_iter([ordinal]))?;
         raw.labels = described.into_iter().next().map(|series| series.labels).unwrap_or_default();
         match day
             .read(&key, ordinal)?
             .with_raw(raw)
-            .ok_or_else(|| kept_chunks::damaged(self.store, self.shard.id))?
+            .ok_or_else(|| kept_chunks::corrupt(self.store, self.shard.id))?
         {
-            Combined::Raw(all) => *raw = all,
-            Combined::Downsampled(kept) => {
-                self.folded.push(KeptSeries { key, ordinal, kept });
+            CombinedDay::Raw(all) => *raw = all,
+            CombinedDay::Downsampled(tier_data) => {
+                self.merged.push(DownsampledSeries { key, ordinal, tier_data });
                 raw.clear_samples();
             }
         }
@@ -69,10 +72,13 @@ impl<'a> Fold<'a> {
     }
 
     /// Writes the new downsampled data. Returns it, and the series whose earlier data it replaces.
-    pub(crate) fn finish(self, place: (Window, u64)) -> Result<(Written, RoaringBitmap), StorageError> {
-        let written = match &self.folded[..] {
-            [] => Written::default(),
-            folded => kept_chunks::write(self.store, self.shard, place, folded)?,
+    pub(crate) fn finish(
+        self,
+        segment_id: (Window, u64),
+    ) -> Result<(WrittenSegments, RoaringBitmap), StorageError> {
+        let written = match &self.merged[..] {
+            [] => WrittenSegments::default(),
+            merged => kept_chunks::write(self.store, self.shard, segment_id, merged)?,
         };
         Ok((written, self.replaced))
     }

@@ -46,7 +46,7 @@ use roaring::RoaringBitmap;
 pub(crate) use saturn_model::WINDOW_MS;
 use saturn_model::{Fingerprint, Labels, ShardId, TenantId};
 
-use crate::segments::kept::Kind;
+use crate::segments::kept::Tier;
 use crate::wire::Reader;
 
 /// Version of everything in the data directory.
@@ -61,14 +61,14 @@ pub(crate) const META_NEXT_SEGMENT: &[u8] = b"n";
 pub(crate) const META_REPLAY_FROM: &[u8] = b"w";
 pub(crate) const META_WRITES: &[u8] = b"q";
 pub(crate) const META_SEGMENT: u8 = b'g';
-pub(crate) const META_KEPT: u8 = b'k';
+pub(crate) const META_TIER_SEGMENT: u8 = b'k';
 pub(crate) const META_TOMBSTONE: u8 = b't';
 pub(crate) const META_DELETED: u8 = b'd';
 pub(crate) const META_ORDINALS: u8 = b'o';
 pub(crate) const META_RESIDENT: u8 = b'r';
 pub(crate) const INDEX_SERIES: u8 = b's';
 /// Flag in the span byte of a downsampled segment.
-const THINNED: u8 = 0x80;
+const DOWNSAMPLED: u8 = 0x80;
 
 /// A 2 h window, numbered so that unsigned order is the order of time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -183,7 +183,7 @@ impl SeriesKey {
     }
 
     /// The length of the common prefix of two keys.
-    pub(crate) fn common(&self, other: &Self) -> usize {
+    pub(crate) fn common_prefix_len(&self, other: &Self) -> usize {
         self.0.iter().zip(&other.0).take_while(|(a, b)| a == b).count()
     }
 }
@@ -202,7 +202,7 @@ pub(crate) struct Tombstone {
 
 impl Tombstone {
     /// Whether the tombstone may hide samples of the segment.
-    pub(crate) fn concerns(&self, segment: &Segment) -> bool {
+    pub(crate) fn affects(&self, segment: &Segment) -> bool {
         segment.key.segment < self.number
             && segment.touches(self.first_ms, self.last_ms)
             && !self.ordinals.is_disjoint(&segment.ordinals)
@@ -254,14 +254,14 @@ pub(crate) struct Segment {
     pub(crate) ordinals: RoaringBitmap,
     /// Whether the raw samples have been dropped and only downsampled data remains. The segment then has no
     /// rows in `data`.
-    pub(crate) is_thinned: bool,
+    pub(crate) is_downsampled: bool,
 }
 
 /// A live segment with one tier's downsampled data for one day or 32 days. It is written by the compaction of
 /// the day's segment or later, and has a higher number.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct KeptSegment {
-    pub(crate) kind: Kind,
+pub(crate) struct TierSegment {
+    pub(crate) tier: Tier,
     pub(crate) segment: Arc<Segment>,
 }
 
@@ -340,7 +340,7 @@ impl Segment {
         value.extend_from_slice(&self.first_ms.to_le_bytes());
         value.extend_from_slice(&self.last_ms.to_le_bytes());
         self.ordinals.serialize_into(&mut value).expect("writing to memory does not fail");
-        value.push(self.span.to_byte() | if self.is_thinned { THINNED } else { 0 });
+        value.push(self.span.to_byte() | if self.is_downsampled { DOWNSAMPLED } else { 0 });
         (key, value)
     }
 
@@ -354,16 +354,16 @@ impl Segment {
         let (samples, first_ms, last_ms) = (reader.u64()?, reader.i64()?, reader.i64()?);
         let mut rest = reader.rest();
         let ordinals = RoaringBitmap::deserialize_from(&mut rest).ok()?;
-        let is_thinned = rest.first().is_some_and(|span| span & THINNED > 0);
-        let span = rest.iter().map(|span| span & !THINNED).collect::<Vec<u8>>();
+        let is_downsampled = rest.first().is_some_and(|span| span & DOWNSAMPLED > 0);
+        let span = rest.iter().map(|span| span & !DOWNSAMPLED).collect::<Vec<u8>>();
         let span = Span::from_bytes(&span)?;
-        Some(Self { key, span, samples, first_ms, last_ms, ordinals, is_thinned })
+        Some(Self { key, span, samples, first_ms, last_ms, ordinals, is_downsampled })
     }
 }
 
-impl KeptSegment {
+impl TierSegment {
     pub(crate) fn row_key(&self) -> Vec<u8> {
-        [[META_KEPT, self.kind.to_byte()].as_slice(), &self.segment.key.data_prefix()].concat()
+        [[META_TIER_SEGMENT, self.tier.to_byte()].as_slice(), &self.segment.key.data_prefix()].concat()
     }
 
     pub(crate) fn to_row(&self) -> (Vec<u8>, Vec<u8>) {
@@ -371,58 +371,62 @@ impl KeptSegment {
     }
 
     /// The sort key of tier segments.
-    pub(crate) fn order(&self) -> (Kind, Window, u64) {
-        (self.kind, self.segment.key.window, self.segment.key.segment)
+    pub(crate) fn order(&self) -> (Tier, Window, u64) {
+        (self.tier, self.segment.key.window, self.segment.key.segment)
     }
 
     /// Removes some segments from a sorted list, and adds others.
     pub(crate) fn replace(list: &mut Vec<Self>, removed: &[Self], added: Vec<Self>) {
-        list.retain(|kept| !removed.contains(kept));
+        list.retain(|tier_data| !removed.contains(tier_data));
         list.extend(added);
         list.sort_unstable_by_key(Self::order);
     }
 
     /// Whether this segment holds the downsampled data of a day segment: it was written with it, or by a
     /// later tier compaction.
-    pub(crate) fn is_of(&self, day: &Segment) -> bool {
+    pub(crate) fn covers(&self, day: &Segment) -> bool {
         let SegmentKey { window, segment: number, .. } = self.segment.key;
-        let is_its = match self.segment.span {
+        let belongs = match self.segment.span {
             Span::Days32 => number > day.key.segment,
-            _ => number == self.kind.number(day.key.segment),
+            _ => number == self.tier.number(day.key.segment),
         };
-        is_its && day.span == Span::Day && self.segment.span.first_window(day.key.window) == window
+        belongs && day.span == Span::Day && self.segment.span.first_window(day.key.window) == window
     }
 
     /// The segments of one tier that cover a day segment. A series is in at most one of them. `tier_data`
     /// must be in [order](Self::order).
-    pub(crate) fn of_day<'a>(kept: &'a [Self], kind: Kind, day: &Segment) -> impl Iterator<Item = &'a Self> {
+    pub(crate) fn of_day<'a>(
+        tier_data: &'a [Self],
+        kind: Tier,
+        day: &Segment,
+    ) -> impl Iterator<Item = &'a Self> {
         let of_span = |span: Span| {
             let window = span.first_window(day.key.window);
-            let from = kept.partition_point(|kept| kept.order() < (kind, window, 0));
-            kept[from..]
+            let from = tier_data.partition_point(|tier_data| tier_data.order() < (kind, window, 0));
+            tier_data[from..]
                 .iter()
-                .take_while(move |kept| (kept.kind, kept.segment.key.window) == (kind, window))
-                .filter(move |kept| kept.segment.span == span && kept.is_of(day))
+                .take_while(move |tier_data| (tier_data.tier, tier_data.segment.key.window) == (kind, window))
+                .filter(move |tier_data| tier_data.segment.span == span && tier_data.covers(day))
         };
         of_span(Span::Days32).chain(of_span(Span::Day))
     }
 
     /// Whether this segment has samples of a downsampled day that a tombstone hides.
     pub(crate) fn is_hidden_by(&self, tombstone: &Tombstone, day: &Segment) -> bool {
-        self.is_of(day)
+        self.covers(day)
             && self.segment.key.segment < tombstone.number
             && !self.segment.ordinals.is_disjoint(&tombstone.ordinals)
     }
 
     /// Whether a day segment has downsampled data in all standard tiers.
-    pub(crate) fn are_there(kept: &[Self], day: &Segment) -> bool {
-        Kind::USUAL.iter().all(|kind| Self::of_day(kept, *kind, day).next().is_some())
+    pub(crate) fn has_standard_tiers(tier_data: &[Self], day: &Segment) -> bool {
+        Tier::STANDARD.iter().all(|kind| Self::of_day(tier_data, *kind, day).next().is_some())
     }
 
     pub(crate) fn from_row(key: &[u8], value: &[u8]) -> Option<Self> {
-        let [META_KEPT, kind, prefix @ ..] = key else { return None };
+        let [META_TIER_SEGMENT, kind, prefix @ ..] = key else { return None };
         let segment = Segment::from_row(&[[META_SEGMENT].as_slice(), prefix].concat(), value)?;
-        Some(Self { kind: Kind::from_byte(*kind)?, segment: Arc::new(segment) })
+        Some(Self { tier: Tier::from_byte(*kind)?, segment: Arc::new(segment) })
     }
 }
 
@@ -469,13 +473,13 @@ impl SeriesRow {
 
 /// The time range that a compaction combines into one segment per shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Scope {
+pub(crate) struct CompactionScope {
     pub(crate) span: Span,
     /// The first window.
     pub(crate) window: Window,
 }
 
-impl Scope {
+impl CompactionScope {
     pub(crate) fn of(span: Span, segment: &Segment) -> Self {
         Self { span, window: span.first_window(segment.key.window) }
     }
@@ -490,7 +494,7 @@ impl Scope {
         self.window.start()..self.end()
     }
 
-    pub(crate) fn holds(self, segment: &Segment) -> bool {
+    pub(crate) fn contains(self, segment: &Segment) -> bool {
         segment.span <= self.span && self == Self::of(self.span, segment)
     }
 }
@@ -518,7 +522,7 @@ mod tests {
         }
 
         #[test]
-        fn windows_hold_their_times(t in -1_000_000_000_000_000_i64..1_000_000_000_000_000) {
+        fn windows_contain_their_timestamps(t in -1_000_000_000_000_000_i64..1_000_000_000_000_000) {
             let window = Window::of(t).expect("in range");
             prop_assert!((window.end() - WINDOW_MS..window.end()).contains(&t));
             prop_assert!(Window::of(t + WINDOW_MS).expect("in range") > window);
@@ -530,7 +534,7 @@ mod tests {
         }
 
         #[test]
-        fn rows_survive(
+        fn rows_round_trip(
             shard in any::<u16>(), ordinal in any::<u32>(), value in "\\PC{1,40}",
             ordinals in proptest::collection::btree_set(any::<u32>(), 0..50),
         ) {
@@ -545,26 +549,26 @@ mod tests {
                 key: SegmentKey { window: Window(7), segment: 9, shard: ShardId(shard) },
                 span: [Span::Window, Span::HalfDay, Span::Day][usize::from(shard % 3)],
                 samples: 3, first_ms: -4, last_ms: 5, ordinals: ordinals.into_iter().collect(),
-                is_thinned: shard % 2 == 1,
+                is_downsampled: shard % 2 == 1,
             };
             let (key, value) = segment.to_row();
-            if segment.span == Span::Window && !segment.is_thinned {
+            if segment.span == Span::Window && !segment.is_downsampled {
                 // As version 3 wrote it.
                 prop_assert_eq!(Segment::from_row(&key, &value[..value.len() - 1]), Some(segment.clone()));
             }
             let tombstone = Tombstone {
                 shard: ShardId(shard), number: 8, first_ms: i64::MIN, last_ms: 5, ordinals: segment.ordinals.clone(),
             };
-            let kept = KeptSegment { kind: Kind::ALL[usize::from(shard % 2)], segment: Arc::new(segment.clone()) };
-            let row = kept.to_row();
-            prop_assert_eq!(KeptSegment::from_row(&row.0, &row.1), Some(kept));
+            let tier_data = TierSegment { tier: Tier::ALL[usize::from(shard % 2)], segment: Arc::new(segment.clone()) };
+            let row = tier_data.to_row();
+            prop_assert_eq!(TierSegment::from_row(&row.0, &row.1), Some(tier_data));
             prop_assert_eq!(Segment::from_row(&key, &value), Some(segment));
             let (key, value) = tombstone.to_row();
             prop_assert_eq!(Tombstone::from_row(&key, &value), Some(tombstone));
         }
 
         #[test]
-        fn damaged_rows_are_refused_or_read(
+        fn corrupt_rows_are_rejected_or_decoded(
             key in proptest::collection::vec(any::<u8>(), 0..16),
             value in proptest::collection::vec(any::<u8>(), 0..60),
         ) {

@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use roaring::RoaringBitmap;
 
-use crate::segments::kept::Shape;
+use crate::segments::kept::TierLayout;
 use crate::segments::keys::{Segment, Tombstone};
 
 /// The tombstones that hide samples of one segment.
 #[derive(Debug)]
-pub(crate) struct Mask(Vec<Arc<Tombstone>>);
+pub(crate) struct TombstoneMask(Vec<Arc<Tombstone>>);
 
-impl Mask {
+impl TombstoneMask {
     pub(crate) fn new(tombstones: &[Arc<Tombstone>], segment: &Segment) -> Self {
-        Self(tombstones.iter().filter(|tombstone| tombstone.concerns(segment)).cloned().collect())
+        Self(tombstones.iter().filter(|tombstone| tombstone.affects(segment)).cloned().collect())
     }
 
     /// Returns a copy of the mask with additional tombstones.
-    pub(crate) fn and(&self, others: impl IntoIterator<Item = Arc<Tombstone>>) -> Self {
+    pub(crate) fn with_tombstones(&self, others: impl IntoIterator<Item = Arc<Tombstone>>) -> Self {
         Self(self.0.iter().cloned().chain(others).collect())
     }
 
@@ -57,11 +57,11 @@ impl Mask {
         &self,
         ordinal: u32,
         timestamps: &[i64],
-        shape: Shape,
+        layout: TierLayout,
     ) -> Vec<Range<usize>> {
         let mut left = Vec::from([Range { start: 0, end: timestamps.len() }]);
         for tombstone in self.0.iter().filter(|tombstone| tombstone.ordinals.contains(ordinal)) {
-            let (first_ms, last_ms) = shape.around(tombstone.first_ms, tombstone.last_ms);
+            let (first_ms, last_ms) = layout.around(tombstone.first_ms, tombstone.last_ms);
             let from = timestamps.partition_point(|t| *t < first_ms);
             let to = timestamps.partition_point(|t| *t <= last_ms).max(from);
             left = left.into_iter().flat_map(|piece| without(piece, from..to)).collect();
@@ -72,10 +72,10 @@ impl Mask {
 }
 
 /// The parts of `piece` before and after `removed`.
-fn without(piece: Range<usize>, gone: Range<usize>) -> impl Iterator<Item = Range<usize>> {
-    let before = piece.start..piece.end.min(gone.start);
-    let after = piece.start.max(gone.end)..piece.end;
-    let parts = if gone.is_empty() { [piece, 0..0] } else { [before, after] };
+fn without(piece: Range<usize>, removed: Range<usize>) -> impl Iterator<Item = Range<usize>> {
+    let before = piece.start..piece.end.min(removed.start);
+    let after = piece.start.max(removed.end)..piece.end;
+    let parts = if removed.is_empty() { [piece, 0..0] } else { [before, after] };
     parts.into_iter().filter(|part| !part.is_empty())
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn visible_ordinals(
 ) -> RoaringBitmap {
     let (start, end) = (start.max(segment.first_ms), end.min(segment.last_ms));
     let mut visible = segment.ordinals.clone();
-    for tombstone in tombstones.iter().filter(|tombstone| tombstone.concerns(segment)) {
+    for tombstone in tombstones.iter().filter(|tombstone| tombstone.affects(segment)) {
         if tombstone.first_ms <= start && end <= tombstone.last_ms {
             visible -= &tombstone.ordinals;
         }
@@ -113,7 +113,7 @@ mod tests {
             let values = vec![1.0; times.len()];
             let key = SegmentKey { window: Window(0), segment: 5, shard: ShardId(1) };
             let ordinals = RoaringBitmap::from_iter([3]);
-            let segment = Segment { key, span: Span::Window, samples: 1, first_ms: times[0], last_ms: 60, ordinals, is_thinned: false };
+            let segment = Segment { key, span: Span::Window, samples: 1, first_ms: times[0], last_ms: 60, ordinals, is_downsampled: false };
             let tombstones: Vec<Arc<Tombstone>> = ranges.iter().map(|(from, len, own)| Arc::new(Tombstone {
                 shard: ShardId(1), number: 6, first_ms: *from, last_ms: from + len,
                 ordinals: RoaringBitmap::from_iter([if *own { 3 } else { 4 }]),
@@ -121,7 +121,7 @@ mod tests {
             let hidden = |t: i64| ranges.iter().any(|(from, len, own)| *own && (*from..=from + len).contains(&t));
             let want: Vec<i64> = times.iter().copied().filter(|t| !hidden(*t)).collect();
             let mut got = Vec::new();
-            Mask::new(&tombstones, &segment).visible(3, &times, &values, |t, _| got.extend_from_slice(t));
+            TombstoneMask::new(&tombstones, &segment).visible(3, &times, &values, |t, _| got.extend_from_slice(t));
             prop_assert_eq!(&got, &want);
             if !visible_ordinals(&segment, &tombstones, 0, 100).contains(3) {
                 prop_assert!(want.is_empty());

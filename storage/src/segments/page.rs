@@ -27,10 +27,10 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use saturn_model::varint::put_varint;
-use saturn_model::{Figure, Histogram, SeriesColumns};
+use saturn_model::{GapAggregate, Histogram, SeriesColumns};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use crate::codec::{self, Effort, Scratch, Thinned};
+use crate::codec::{self, DownsampledColumns, Effort, Scratch};
 use crate::segments::keys::SeriesKey;
 use crate::wire::Reader;
 
@@ -45,7 +45,7 @@ pub(crate) const PAGE_SAMPLES_MAX: usize = 64 * 1024;
 const FORMAT: u8 = 1;
 /// Flag in the format byte: the last series continues in the next page. Without it, a reader would have to
 /// read that page and could hit corruption in another series.
-const GOES_ON: u8 = 128;
+const CONTINUES: u8 = 128;
 /// In the directory: the same series as the chunk before.
 const SAME_SERIES: u8 = 255;
 
@@ -58,9 +58,9 @@ pub(crate) struct PageWriter {
     /// The timestamp that all others are relative to.
     origin: i64,
     scratch: Scratch,
-    slots: Vec<Slot>,
+    chunks: Vec<ChunkEntry>,
     samples: usize,
-    known_times: KnownTimes,
+    timestamp_cache: TimestampCache,
     /// The page's time vectors.
     vectors: Vec<TimesKey>,
     values: Vec<u8>,
@@ -72,10 +72,10 @@ pub(crate) struct PageWriter {
 /// Cache of the encoded timestamp vectors of earlier pages. The series of a scrape share their timestamps but
 /// are far apart in a segment, where adjacent series have the same metric and different hosts.
 #[derive(Debug)]
-struct KnownTimes {
+struct TimestampCache {
     /// Random hash seed, so that a client cannot craft timestamps that collide with another tenant's.
     seed: u64,
-    places: HashMap<TimesKey, Range<usize>>,
+    ranges: HashMap<TimesKey, Range<usize>>,
     bytes: Vec<u8>,
 }
 
@@ -84,27 +84,27 @@ struct KnownTimes {
 struct TimesKey(u128);
 
 /// Limits of the cache. The vectors of one page may exceed them.
-const KNOWN_VECTORS_MAX: usize = if cfg!(test) { 20 } else { 100_000 };
-const KNOWN_BYTES_MAX: usize = 8 << 20;
+const CACHED_VECTORS_MAX: usize = if cfg!(test) { 20 } else { 100_000 };
+const CACHED_BYTES_MAX: usize = 8 << 20;
 
-impl Default for KnownTimes {
+impl Default for TimestampCache {
     fn default() -> Self {
-        Self { seed: RandomState::new().hash_one(()), places: HashMap::new(), bytes: Vec::new() }
+        Self { seed: RandomState::new().hash_one(()), ranges: HashMap::new(), bytes: Vec::new() }
     }
 }
 
-impl KnownTimes {
+impl TimestampCache {
     /// Clears the cache if it has reached a limit.
-    fn make_room(&mut self) {
-        if self.places.len() >= KNOWN_VECTORS_MAX || self.bytes.len() >= KNOWN_BYTES_MAX {
-            self.places.clear();
+    fn clear_if_full(&mut self) {
+        if self.ranges.len() >= CACHED_VECTORS_MAX || self.bytes.len() >= CACHED_BYTES_MAX {
+            self.ranges.clear();
             self.bytes.clear();
         }
     }
 
     fn encode(&mut self, timestamps: &[i64], origin: i64, scratch: &mut Scratch) -> TimesKey {
         let key = TimesKey(xxh3_128_with_seed(bytemuck::cast_slice(timestamps), self.seed));
-        self.places.entry(key).or_insert_with(|| {
+        self.ranges.entry(key).or_insert_with(|| {
             let from = self.bytes.len();
             codec::encode_timestamps(timestamps, origin, EFFORT, scratch, &mut self.bytes);
             from..self.bytes.len()
@@ -113,12 +113,12 @@ impl KnownTimes {
     }
 
     fn get(&self, key: TimesKey) -> &[u8] {
-        &self.bytes[self.places[&key].clone()]
+        &self.bytes[self.ranges[&key].clone()]
     }
 }
 
 #[derive(Debug)]
-struct Slot {
+struct ChunkEntry {
     series: SeriesKey,
     part: u16,
     vector: usize,
@@ -175,65 +175,65 @@ impl PageWriter {
     }
 
     /// Adds a chunk of downsampled data with these timestamps, starting at index `from`.
-    pub(crate) fn push_thinned(
+    pub(crate) fn push_downsampled(
         &mut self,
         (series, part): (SeriesKey, u16),
         timestamps: &[i64],
-        (thinned, from): (&Thinned, usize),
+        (downsampled, from): (&DownsampledColumns, usize),
     ) -> Option<FinishedPage> {
         let finished = self.begin(series, part, timestamps);
-        thinned.encode((from, timestamps.len()), Effort::Recent, &mut self.scratch, &mut self.values);
+        downsampled.encode((from, timestamps.len()), Effort::Fast, &mut self.scratch, &mut self.values);
         self.end(timestamps.len());
         finished
     }
 
     /// Begins a chunk, whose values follow. Returns the previous page if it is complete.
     fn begin(&mut self, series: SeriesKey, part: u16, timestamps: &[i64]) -> Option<FinishedPage> {
-        let is_full = self.slots.len() == PAGE_CHUNKS_MAX || self.samples >= PAGE_SAMPLES_MAX;
+        let is_full = self.chunks.len() == PAGE_CHUNKS_MAX || self.samples >= PAGE_SAMPLES_MAX;
         let finished = if is_full { self.finish(Some(series)) } else { None };
         if self.vectors.is_empty() {
-            self.known_times.make_room();
+            self.timestamp_cache.clear_if_full();
         }
-        let times = self.known_times.encode(timestamps, self.origin, &mut self.scratch);
+        let times = self.timestamp_cache.encode(timestamps, self.origin, &mut self.scratch);
         let vector = self.vectors.iter().rposition(|vector| *vector == times).unwrap_or_else(|| {
             self.vectors.push(times);
             self.vectors.len() - 1
         });
         let value_bytes = self.values.len();
-        self.slots.push(Slot { series, part, vector, value_bytes });
+        self.chunks.push(ChunkEntry { series, part, vector, value_bytes });
         finished
     }
 
     /// Ends the current chunk, after its values were written.
     fn end(&mut self, samples: usize) {
-        let slot = self.slots.last_mut().expect("a chunk was begun");
-        slot.value_bytes = self.values.len() - slot.value_bytes;
+        let entry = self.chunks.last_mut().expect("a chunk was begun");
+        entry.value_bytes = self.values.len() - entry.value_bytes;
         self.samples += samples;
     }
 
     /// Completes the page, if there is one. `next` is the following series in the segment; `None` ends the
     /// segment, and another may begin.
     pub(crate) fn finish(&mut self, next: Option<SeriesKey>) -> Option<FinishedPage> {
-        let last = self.slots.last()?;
+        let last = self.chunks.last()?;
         let (series, part) = (last.series, last.part);
-        let goes_on = Some(series) == next;
-        let mut bytes = vec![if goes_on { FORMAT | GOES_ON } else { FORMAT }];
-        put_varint(&mut bytes, self.slots.len() as u64);
+        let continues_in_next = Some(series) == next;
+        let mut bytes = vec![if continues_in_next { FORMAT | CONTINUES } else { FORMAT }];
+        put_varint(&mut bytes, self.chunks.len() as u64);
         self.put_directory(next, &mut bytes);
         put_varint(&mut bytes, self.vectors.len() as u64);
         for vector in &self.vectors {
-            put_varint(&mut bytes, self.known_times.get(*vector).len() as u64);
+            put_varint(&mut bytes, self.timestamp_cache.get(*vector).len() as u64);
         }
-        for slot in &self.slots {
-            put_varint(&mut bytes, slot.vector as u64);
-            put_varint(&mut bytes, slot.value_bytes as u64);
+        for entry in &self.chunks {
+            put_varint(&mut bytes, entry.vector as u64);
+            put_varint(&mut bytes, entry.value_bytes as u64);
         }
         for vector in &self.vectors {
-            bytes.extend_from_slice(self.known_times.get(*vector));
+            bytes.extend_from_slice(self.timestamp_cache.get(*vector));
         }
         bytes.extend_from_slice(&self.values);
         self.before = next.and(Some(series));
-        self.slots.clear();
+        self.chunks.clear();
         self.samples = 0;
         self.vectors.clear();
         self.values.clear();
@@ -242,21 +242,22 @@ impl PageWriter {
 
     fn put_directory(&self, next: Option<SeriesKey>, out: &mut Vec<u8>) {
         let mut before = self.before;
-        for (at, slot) in self.slots.iter().enumerate() {
-            if at > 0 && before == Some(slot.series) {
+        for (at, entry) in self.chunks.iter().enumerate() {
+            if at > 0 && before == Some(entry.series) {
                 out.push(SAME_SERIES);
                 continue;
             }
-            let after = self.slots[at..].iter().map(|s| s.series).find(|series| *series != slot.series);
-            let common = |other: Option<SeriesKey>| other.map_or(0, |other| slot.series.common(&other));
+            let after = self.chunks[at..].iter().map(|s| s.series).find(|series| *series != entry.series);
+            let common =
+                |other: Option<SeriesKey>| other.map_or(0, |other| entry.series.common_prefix_len(&other));
             let distinct = common(before).max(common(after.or(next))) + 1;
             let needed = if self.has_whole_keys { SeriesKey::BYTES } else { distinct };
             let shared = if at == 0 { 0 } else { common(before) };
-            let own = &slot.series.0[shared..needed.min(SeriesKey::BYTES)];
+            let own = &entry.series.0[shared..needed.min(SeriesKey::BYTES)];
             out.push(byte(shared));
             out.push(byte(own.len()));
             out.extend_from_slice(own);
-            before = Some(slot.series);
+            before = Some(entry.series);
         }
     }
 }
@@ -271,8 +272,8 @@ pub(crate) struct Page {
     origin: i64,
     scratch: Scratch,
     bytes: Vec<u8>,
-    goes_on: bool,
-    slots: Vec<ReadSlot>,
+    continues_in_next: bool,
+    chunks: Vec<ParsedChunk>,
     /// The position of each timestamp vector in `bytes`.
     vectors: Vec<Range<usize>>,
     /// The vectors that have been decoded so far; the others are empty.
@@ -280,7 +281,7 @@ pub(crate) struct Page {
 }
 
 #[derive(Debug)]
-struct ReadSlot {
+struct ParsedChunk {
     /// The first bytes of the series' key; the rest is zero.
     prefix: [u8; SeriesKey::BYTES],
     prefix_len: usize,
@@ -300,23 +301,23 @@ impl Page {
     pub(crate) fn parse(&mut self, bytes: &[u8]) -> Option<()> {
         self.bytes.clear();
         self.bytes.extend_from_slice(bytes);
-        self.slots.clear();
+        self.chunks.clear();
         self.vectors.clear();
         for times in &mut self.times {
             times.clear();
         }
         let mut reader = Reader::new(bytes);
         let format = reader.u8()?;
-        if format & !GOES_ON != FORMAT {
+        if format & !CONTINUES != FORMAT {
             return None;
         }
-        self.goes_on = format & GOES_ON > 0;
-        let chunks = limited(&mut reader)?;
+        self.continues_in_next = format & CONTINUES > 0;
+        let chunks = read_count(&mut reader)?;
         for _ in 0..chunks {
-            let slot = read_slot(&mut reader, self.slots.last())?;
-            self.slots.push(slot);
+            let entry = read_directory_entry(&mut reader, self.chunks.last())?;
+            self.chunks.push(entry);
         }
-        let vectors = limited(&mut reader)?;
+        let vectors = read_count(&mut reader)?;
         let mut time_bytes = 0;
         for _ in 0..vectors {
             let len = reader.count()?;
@@ -324,10 +325,10 @@ impl Page {
             time_bytes += len;
         }
         let mut value_bytes = 0;
-        for slot in &mut self.slots {
-            slot.vector = usize::try_from(reader.varint()?).ok().filter(|at| *at < vectors)?;
+        for entry in &mut self.chunks {
+            entry.vector = usize::try_from(reader.varint()?).ok().filter(|at| *at < vectors)?;
             let len = reader.count()?;
-            slot.values = value_bytes..value_bytes + len;
+            entry.values = value_bytes..value_bytes + len;
             value_bytes += len;
         }
         let rest = reader.rest().len();
@@ -339,8 +340,8 @@ impl Page {
             *vector = vector.start + times_at..vector.end + times_at;
         }
         let values_at = times_at + time_bytes;
-        for slot in &mut self.slots {
-            slot.values = slot.values.start + values_at..slot.values.end + values_at;
+        for entry in &mut self.chunks {
+            entry.values = entry.values.start + values_at..entry.values.end + values_at;
         }
         if self.times.len() < vectors {
             self.times.resize_with(vectors, Vec::new);
@@ -350,29 +351,29 @@ impl Page {
 
     /// Number of chunks.
     pub(crate) fn len(&self) -> usize {
-        self.slots.len()
+        self.chunks.len()
     }
 
     /// Whether the next page begins with the next part of the last series.
-    pub(crate) fn goes_on(&self) -> bool {
-        self.goes_on
+    pub(crate) fn continues_in_next(&self) -> bool {
+        self.continues_in_next
     }
 
     /// Compares the series of chunk `at` with `series`. Equality is only certain if the segment has `series`.
     pub(crate) fn compare(&self, at: usize, series: &SeriesKey) -> Ordering {
-        let slot = &self.slots[at];
-        slot.prefix[..slot.prefix_len].cmp(&series.0[..slot.prefix_len])
+        let entry = &self.chunks[at];
+        entry.prefix[..entry.prefix_len].cmp(&series.0[..entry.prefix_len])
     }
 
     /// Whether chunk `at` belongs to the same series as the previous chunk in this page.
     pub(crate) fn continues(&self, at: usize) -> bool {
-        self.slots[at].continues
+        self.chunks[at].continues
     }
 
     /// The first and last timestamp of chunk `at`, without decoding the others. Returns `None` if they are
     /// corrupt.
     pub(crate) fn bounds(&self, at: usize) -> Option<(i64, i64)> {
-        let vector = self.slots[at].vector;
+        let vector = self.chunks[at].vector;
         if let ([first, ..], [.., last]) = (&*self.times[vector], &*self.times[vector]) {
             return Some((*first, *last));
         }
@@ -382,7 +383,7 @@ impl Page {
 
     /// The timestamps of chunk `at`. Returns `None` if they are corrupt.
     pub(crate) fn times(&mut self, at: usize) -> Option<&[i64]> {
-        let vector = self.slots[at].vector;
+        let vector = self.chunks[at].vector;
         let times = &mut self.times[vector];
         if times.is_empty() {
             let bytes = &self.bytes[self.vectors[vector].clone()];
@@ -398,30 +399,31 @@ impl Page {
         range: Range<usize>,
         values: &mut Vec<f64>,
     ) -> Option<()> {
-        let chunk = &self.bytes[self.slots[at].values.clone()];
+        let chunk = &self.bytes[self.chunks[at].values.clone()];
         codec::decode_value_range(chunk, range, &mut self.scratch, values)
     }
 
     /// Appends the downsampled chunk `at`, with the `wanted` aggregate. Returns `None` if it is corrupt.
-    pub(crate) fn decode_thinned(
+    pub(crate) fn decode_downsampled(
         &mut self,
         at: usize,
-        wanted: Option<Figure>,
+        wanted: Option<GapAggregate>,
         columns: &mut SeriesColumns,
     ) -> Option<()> {
         self.times(at)?;
-        let (chunk, times) = (&self.bytes[self.slots[at].values.clone()], &self.times[self.slots[at].vector]);
-        codec::decode_thinned(chunk, times, wanted, &mut self.scratch, columns)
+        let (chunk, times) =
+            (&self.bytes[self.chunks[at].values.clone()], &self.times[self.chunks[at].vector]);
+        codec::decode_downsampled(chunk, times, wanted, &mut self.scratch, columns)
     }
 
     /// The encoded values of chunk `at`.
     pub(crate) fn value_bytes(&self, at: usize) -> &[u8] {
-        &self.bytes[self.slots[at].values.clone()]
+        &self.bytes[self.chunks[at].values.clone()]
     }
 
     /// Whether chunk `at` holds native histograms.
     pub(crate) fn has_histograms(&self, at: usize) -> bool {
-        codec::is_histograms(&self.bytes[self.slots[at].values.clone()])
+        codec::is_histograms(&self.bytes[self.chunks[at].values.clone()])
     }
 
     /// Appends all histograms of chunk `at`. Returns `None` if they are corrupt.
@@ -430,35 +432,40 @@ impl Page {
         at: usize,
         histograms: &mut Vec<Arc<Histogram>>,
     ) -> Option<()> {
-        let chunk = &self.bytes[self.slots[at].values.clone()];
+        let chunk = &self.bytes[self.chunks[at].values.clone()];
         codec::decode_histograms(chunk, &mut self.scratch, histograms)
     }
 }
 
-fn limited(reader: &mut Reader<'_>) -> Option<usize> {
+fn read_count(reader: &mut Reader<'_>) -> Option<usize> {
     reader.count().filter(|count| (1..=PAGE_CHUNKS_MAX).contains(count))
 }
 
-fn read_slot(reader: &mut Reader<'_>, before: Option<&ReadSlot>) -> Option<ReadSlot> {
-    let mut slot =
-        ReadSlot { prefix: [0; SeriesKey::BYTES], prefix_len: 0, continues: false, vector: 0, values: 0..0 };
+fn read_directory_entry(reader: &mut Reader<'_>, before: Option<&ParsedChunk>) -> Option<ParsedChunk> {
+    let mut entry = ParsedChunk {
+        prefix: [0; SeriesKey::BYTES],
+        prefix_len: 0,
+        continues: false,
+        vector: 0,
+        values: 0..0,
+    };
     let shared = reader.u8()?;
     if shared == SAME_SERIES {
         let before = before?;
-        (slot.prefix, slot.prefix_len, slot.continues) = (before.prefix, before.prefix_len, true);
-        return Some(slot);
+        (entry.prefix, entry.prefix_len, entry.continues) = (before.prefix, before.prefix_len, true);
+        return Some(entry);
     }
     let shared = usize::from(shared);
     let own = usize::from(reader.u8()?);
-    slot.prefix_len = shared + own;
-    if slot.prefix_len > SeriesKey::BYTES || own == 0 {
+    entry.prefix_len = shared + own;
+    if entry.prefix_len > SeriesKey::BYTES || own == 0 {
         return None;
     }
     if shared > 0 {
-        slot.prefix[..shared].copy_from_slice(before?.prefix.get(..shared)?);
+        entry.prefix[..shared].copy_from_slice(before?.prefix.get(..shared)?);
     }
-    slot.prefix[shared..slot.prefix_len].copy_from_slice(reader.take(own)?);
-    Some(slot)
+    entry.prefix[shared..entry.prefix_len].copy_from_slice(reader.take(own)?);
+    Some(entry)
 }
 
 #[cfg(test)]
@@ -507,7 +514,7 @@ mod tests {
                 page.parse(&finished.bytes).expect("own page");
                 let end = read + page.len();
                 prop_assert_eq!(finished.series, series[end - 1]);
-                prop_assert_eq!(page.goes_on(), end < series.len() && series[end] == series[end - 1]);
+                prop_assert_eq!(page.continues_in_next(), end < series.len() && series[end] == series[end - 1]);
                 for at in 0..page.len() {
                     let (key, (timestamps, values)) = chunks.iter().nth(read).expect("as many as written");
                     prop_assert_eq!(page.continues(at), at > 0 && series[read] == series[read - 1]);
@@ -526,7 +533,7 @@ mod tests {
         }
 
         #[test]
-        fn damage_never_panics(chunks in chunks(), at in any::<prop::sample::Index>(), with in any::<u8>()) {
+        fn corruption_never_panics(chunks in chunks(), at in any::<prop::sample::Index>(), with in any::<u8>()) {
             let mut bytes = pages(&chunks).swap_remove(0).bytes;
             let mut page = Page::default();
             let at = at.index(bytes.len());

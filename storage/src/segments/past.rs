@@ -17,17 +17,17 @@ use saturn_model::{Labels, MatchOp, Matcher, Selection, ShardId, TenantId};
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
-use crate::rocks::{Blocks, IndexWrite};
+use crate::rocks::{CacheHint, IndexWrite};
 use crate::segments::day_rows::{self, Day, DayRows};
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, SeriesRow};
-use crate::segments::past::cache::Question;
+use crate::segments::past::cache::MatcherCacheKey;
 
 /// Up to this many candidate series are checked individually, instead of scanning all values of a label.
 const CANDIDATES_MAX: u64 = 64;
 
 /// The labels of a series, and its sort key in segments.
 #[derive(Clone, Debug)]
-pub(crate) struct Described {
+pub(crate) struct SeriesLabels {
     pub(crate) ordinal: u32,
     pub(crate) key: SeriesKey,
     pub(crate) labels: Labels,
@@ -35,7 +35,7 @@ pub(crate) struct Described {
 
 /// The series of one day that exist only on disk.
 #[derive(Debug)]
-pub(crate) struct Absent {
+pub(crate) struct DiskSeries {
     day: Day,
     version: u64,
     pub(crate) ordinals: RoaringBitmap,
@@ -54,36 +54,36 @@ pub(crate) fn matching(
     // The order matters: a series that is evicted in between is found twice, and one that was evicted before
     // is found through its rows.
     let mut found = shard.index.read().matching(&selection.tenant, &selection.matchers);
-    for absent in absent_of(shard, selection.start.0, selection.end.0) {
-        found |= absent.matching(store, shard.id, &selection.tenant, &selection.matchers)?;
+    for on_disk in disk_series(shard, selection.start.0, selection.end.0) {
+        found |= on_disk.matching(store, shard.id, &selection.tenant, &selection.matchers)?;
     }
     Ok(found)
 }
 
 /// The shard's series with flushed samples from `start` to `end` that are not in memory, by day.
-pub(crate) fn absent_of(shard: &Shard, start: i64, end: i64) -> Vec<Absent> {
+pub(crate) fn disk_series(shard: &Shard, start: i64, end: i64) -> Vec<DiskSeries> {
     let head = shard.head.lock();
-    absent(&head.segments, shard.index.read().known(), start, end)
+    group_by_day(&head.segments, shard.index.read().ordinals(), start, end)
 }
 
-fn absent(segments: &[Arc<Segment>], known: &RoaringBitmap, start: i64, end: i64) -> Vec<Absent> {
-    let mut days: BTreeMap<Day, Absent> = BTreeMap::new();
+fn group_by_day(segments: &[Arc<Segment>], known: &RoaringBitmap, start: i64, end: i64) -> Vec<DiskSeries> {
+    let mut days: BTreeMap<Day, DiskSeries> = BTreeMap::new();
     for segment in segments.iter().filter(|segment| segment.touches(start, end)) {
         if !segment.ordinals.is_subset(known) {
             let day = Day::of(segment.key.window);
-            let absent = Absent { day, version: 0, ordinals: RoaringBitmap::new() };
-            days.entry(day).or_insert(absent).ordinals |= &segment.ordinals - known;
+            let on_disk = DiskSeries { day, version: 0, ordinals: RoaringBitmap::new() };
+            days.entry(day).or_insert(on_disk).ordinals |= &segment.ordinals - known;
         }
     }
     for segment in segments {
-        if let Some(absent) = days.get_mut(&Day::of(segment.key.window)) {
-            absent.version = absent.version.max(segment.key.segment);
+        if let Some(on_disk) = days.get_mut(&Day::of(segment.key.window)) {
+            on_disk.version = on_disk.version.max(segment.key.segment);
         }
     }
     days.into_values().collect()
 }
 
-impl Absent {
+impl DiskSeries {
     /// The series that satisfy all matchers.
     pub(crate) fn matching(
         &self,
@@ -98,7 +98,7 @@ impl Absent {
         let mut found = self.ordinals.clone();
         if ordered.first().is_none_or(|matcher| matcher.matches_empty()) {
             // No matcher excludes other tenants' series, so restrict the result to the tenant.
-            found &= &*self.remembered(store, &rows, None)?;
+            found &= &*self.cached_selection(store, &rows, None)?;
         }
         for matcher in ordered {
             if found.is_empty() {
@@ -108,7 +108,7 @@ impl Absent {
                 found = filter(store, (shard, tenant), &found, matcher)?;
                 continue;
             }
-            let selected = self.remembered(store, &rows, Some(matcher))?;
+            let selected = self.cached_selection(store, &rows, Some(matcher))?;
             if matcher.matches_empty() {
                 found -= &*selected;
             } else {
@@ -121,7 +121,7 @@ impl Absent {
     /// The series with a value that the matcher accepts, cached. For a matcher that also accepts series
     /// without the label, returns the series with a value that it rejects. Without a matcher, returns all
     /// series of the tenant.
-    fn remembered(
+    fn cached_selection(
         &self,
         store: &Store,
         rows: &DayRows,
@@ -130,8 +130,9 @@ impl Absent {
         let (name, op, value) = matcher
             .map_or(("", MatchOp::Equal, ""), |matcher| (matcher.name(), matcher.op(), matcher.value()));
         let version = self.version;
-        let question = Question { rows: rows.clone(), version, name: name.into(), op, value: value.into() };
-        if let Some(known) = store.past.0.lock().get(&question) {
+        let cache_key =
+            MatcherCacheKey { rows: rows.clone(), version, name: name.into(), op, value: value.into() };
+        if let Some(known) = store.disk_index_cache.0.lock().get(&cache_key) {
             return Ok(Arc::clone(known));
         }
         let mut found = match matcher {
@@ -141,7 +142,7 @@ impl Absent {
         found.optimize();
         let found = Arc::new(found);
         let bytes = found.serialized_size() + name.len() + value.len() + 256;
-        store.past.0.lock().insert(question, Arc::clone(&found), bytes);
+        store.disk_index_cache.0.lock().insert(cache_key, Arc::clone(&found), bytes);
         Ok(found)
     }
 
@@ -155,21 +156,21 @@ impl Absent {
         names: &mut BTreeSet<String>,
     ) -> Result<(), StorageError> {
         let mut from = rows.pairs();
-        let end = day_rows::behind(&from);
+        let end = day_rows::prefix_end(&from);
         while names.len() <= max {
             // Scan the values of one label until one occurs, then skip to the next label.
             let mut next = None;
             store.rocks.each_day_row(&from, &end, |key, ordinals| {
                 let (name, _) = rows.read_pair(key)?;
                 if names.contains(&name) || !ordinals()?.is_disjoint(series) {
-                    next = Some(day_rows::behind(&rows.pair(&name, "")));
+                    next = Some(day_rows::prefix_end(&rows.pair(&name, "")));
                     names.insert(name);
                     return Some(false);
                 }
                 Some(true)
             })?;
             match next {
-                Some(behind) => from = behind,
+                Some(after) => from = after,
                 None => break,
             }
         }
@@ -186,7 +187,7 @@ impl Absent {
         values: &mut BTreeSet<String>,
     ) -> Result<(), StorageError> {
         let from = rows.pair(name, "");
-        store.rocks.each_day_row(&from, &day_rows::behind(&from), |key, ordinals| {
+        store.rocks.each_day_row(&from, &day_rows::prefix_end(&from), |key, ordinals| {
             if !ordinals()?.is_disjoint(series) {
                 values.insert(rows.read_pair(key)?.1);
             }
@@ -216,7 +217,7 @@ fn read_matcher(store: &Store, rows: &DayRows, matcher: &Matcher) -> Result<Roar
     }
     let from = rows.pair(name, matcher.prefix().unwrap_or_default());
     let value_at = rows.pair(name, "").len();
-    store.rocks.each_day_row(&from, &day_rows::behind(&from), |key, ordinals| {
+    store.rocks.each_day_row(&from, &day_rows::prefix_end(&from), |key, ordinals| {
         let value = std::str::from_utf8(key.get(value_at..)?).ok()?;
         if matcher.matches(value) == wanted {
             found |= ordinals()?;
@@ -234,7 +235,7 @@ fn filter(
     matcher: &Matcher,
 ) -> Result<RoaringBitmap, StorageError> {
     let mut found = RoaringBitmap::new();
-    store.rocks.series_rows(shard, candidates, Blocks::ReadAgain, |row| {
+    store.rocks.series_rows(shard, candidates, CacheHint::ReadAgain, |row| {
         if row.tenant == *tenant && matcher.matches(row.labels.get(matcher.name()).unwrap_or_default()) {
             found.insert(row.ordinal);
         }
@@ -244,33 +245,37 @@ fn filter(
 
 /// The labels of these series, from memory or disk, ascending by ordinal. Series that retention or a
 /// compaction has removed meanwhile are omitted.
-pub(crate) fn describe(
+pub(crate) fn labels_of(
     store: &Store,
     shard: &Shard,
     ordinals: &RoaringBitmap,
-) -> Result<Vec<Described>, StorageError> {
-    let mut described = Vec::with_capacity(usize::try_from(ordinals.len()).unwrap_or(0));
+) -> Result<Vec<SeriesLabels>, StorageError> {
+    let mut series_labels = Vec::with_capacity(usize::try_from(ordinals.len()).unwrap_or(0));
     let missing = {
         let index = shard.index.read();
         index.each(ordinals, |series| {
-            described.push(Described {
+            series_labels.push(SeriesLabels {
                 ordinal: series.ordinal(),
                 key: series.key(),
                 labels: series.labels(),
             });
         });
-        ordinals - index.known()
+        ordinals - index.ordinals()
     };
     if missing.is_empty() {
-        return Ok(described);
+        return Ok(series_labels);
     }
     let mut read = RoaringBitmap::new();
-    each_row(store, shard, &missing, Blocks::ReadAgain, |row| {
+    each_row(store, shard, &missing, CacheHint::ReadAgain, |row| {
         read.insert(row.ordinal);
-        described.push(Described { ordinal: row.ordinal, key: row.key_in_segments(), labels: row.labels });
+        series_labels.push(SeriesLabels {
+            ordinal: row.ordinal,
+            key: row.key_in_segments(),
+            labels: row.labels,
+        });
     })?;
-    described.sort_unstable_by_key(|series| series.ordinal);
-    Ok(described)
+    series_labels.sort_unstable_by_key(|series| series.ordinal);
+    Ok(series_labels)
 }
 
 /// The keys and ordinals of these series in segment order. A series that was evicted and came back has one
@@ -279,14 +284,14 @@ pub(crate) fn in_key_order(
     store: &Store,
     shard: &Shard,
     ordinals: &RoaringBitmap,
-    blocks: Blocks,
+    cache_hint: CacheHint,
 ) -> Result<Vec<(SeriesKey, u32)>, StorageError> {
     let (mut keys, missing) = {
         let index = shard.index.read();
-        (index.in_key_order(ordinals.iter()), ordinals - index.known())
+        (index.in_key_order(ordinals.iter()), ordinals - index.ordinals())
     };
     if !missing.is_empty() {
-        each_row(store, shard, &missing, blocks, |row| keys.push((row.key_in_segments(), row.ordinal)))?;
+        each_row(store, shard, &missing, cache_hint, |row| keys.push((row.key_in_segments(), row.ordinal)))?;
         keys.sort_unstable();
     }
     Ok(keys)
@@ -297,11 +302,11 @@ fn each_row(
     store: &Store,
     shard: &Shard,
     ordinals: &RoaringBitmap,
-    blocks: Blocks,
+    cache_hint: CacheHint,
     mut each: impl FnMut(SeriesRow),
 ) -> Result<(), StorageError> {
     let mut found = RoaringBitmap::new();
-    store.rocks.series_rows(shard.id, ordinals, blocks, |row| {
+    store.rocks.series_rows(shard.id, ordinals, cache_hint, |row| {
         found.insert(row.ordinal);
         each(row);
     })?;
@@ -365,8 +370,8 @@ pub(crate) fn rows_removed(
     let (live, _) = shard.segments_and_tombstones();
     let (mut gone, mut left) = (RoaringBitmap::new(), RoaringBitmap::new());
     for segment in live.iter() {
-        let goes = removed.contains(&segment.key);
-        *if goes { &mut gone } else { &mut left } |= &segment.ordinals;
+        let is_removed = removed.contains(&segment.key);
+        *if is_removed { &mut gone } else { &mut left } |= &segment.ordinals;
     }
     added.iter().for_each(|segment| left |= &segment.ordinals);
     gone -= left;
@@ -377,8 +382,8 @@ pub(crate) fn rows_removed(
         let of_day = |segment: &&Arc<Segment>| Day::of(segment.key.window) == day;
         let (mut gone, mut left) = (RoaringBitmap::new(), RoaringBitmap::new());
         for segment in live.iter().filter(of_day) {
-            let goes = removed.contains(&segment.key);
-            *if goes { &mut gone } else { &mut left } |= &segment.ordinals;
+            let is_removed = removed.contains(&segment.key);
+            *if is_removed { &mut gone } else { &mut left } |= &segment.ordinals;
         }
         for segment in added.iter().filter(of_day) {
             left |= &segment.ordinals;
@@ -413,9 +418,9 @@ fn subtract(
     let missing = {
         let index = shard.index.read();
         index.each(gone, |series| add(series.ordinal(), series.tenant(), &series.labels()));
-        gone - index.known()
+        gone - index.ordinals()
     };
-    each_row(store, shard, &missing, Blocks::ReadOnce, |row| add(row.ordinal, &row.tenant, &row.labels))?;
+    each_row(store, shard, &missing, CacheHint::ReadOnce, |row| add(row.ordinal, &row.tenant, &row.labels))?;
     for (key, gone) in affected {
         let left = store.rocks.day_row(&key)? - gone;
         let empty = left.is_empty();
@@ -449,7 +454,7 @@ mod verify {
                 live |= series;
                 store
                     .rocks
-                    .series_rows(shard.id, series, Blocks::ReadOnce, |row| {
+                    .series_rows(shard.id, series, CacheHint::ReadOnce, |row| {
                         let keys = DayRows::new(*day, shard.id, &row.tenant);
                         for key in row.labels.iter().map(|(n, v)| keys.pair(n, v)).chain([keys.all()]) {
                             assert!(
@@ -464,7 +469,7 @@ mod verify {
             let everything = RoaringBitmap::from_iter(0..100_000);
             store
                 .rocks
-                .series_rows(shard.id, &everything, Blocks::ReadOnce, |row| {
+                .series_rows(shard.id, &everything, CacheHint::ReadOnce, |row| {
                     rows.insert(row.ordinal);
                 })
                 .expect("read");

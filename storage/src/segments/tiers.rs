@@ -9,39 +9,43 @@ use std::ops::Range;
 
 use saturn_model::{SampleTimes, SeriesColumns, union_pieces};
 
-use crate::codec::{Effort, Scratch, ThinnedPart};
-use crate::segments::kept::{Kept, Kind};
-use crate::segments::writer::KEPT_SAMPLES_MAX;
+use crate::codec::{DownsampledPart, Effort, Scratch};
+use crate::segments::kept::{DownsampledSamples, Tier};
+use crate::segments::writer::DOWNSAMPLED_CHUNK_SAMPLES_MAX;
 
-const FINEST_FIRST: [Kind; 3] = [Kind::FiveMinutes, Kind::HalfHours, Kind::QuarterDays];
+const FINEST_FIRST: [Tier; 3] = [Tier::FiveMinutes, Tier::ThirtyMinutes, Tier::SixHours];
 /// Late samples are stored without downsampling while the finest tier stays below this weight. A day of a
 /// series must fit into one frame of an export.
-const UNTHINNED_WEIGHT_MAX: usize = 8192;
+const RAW_WEIGHT_MAX: usize = 8192;
 
 /// An encoded chunk of one tier's downsampled data for a series and day.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeptChunk {
-    pub(crate) kind: Kind,
+pub struct DownsampledChunk {
+    pub(crate) tier: Tier,
     /// Milliseconds, ascending.
     pub(crate) timestamps: Vec<i64>,
     /// The encoded values, omitted counts and aggregates.
     pub(crate) bytes: Vec<u8>,
 }
 
-impl KeptChunk {
-    pub(crate) fn to_part(&self) -> ThinnedPart {
+impl DownsampledChunk {
+    pub(crate) fn to_part(&self) -> DownsampledPart {
         let (timestamps, bytes) = (self.timestamps.as_slice().into(), self.bytes.as_slice().into());
-        ThinnedPart { timestamps, bytes, range: 0..self.timestamps.len() }
+        DownsampledPart { timestamps, bytes, range: 0..self.timestamps.len() }
     }
 }
 
-fn chunks_of(kind: Kind, kept: &Kept) -> Vec<KeptChunk> {
+fn chunks_of(tier_id: Tier, samples: &DownsampledSamples) -> Vec<DownsampledChunk> {
     let (mut chunks, mut from) = (Vec::new(), 0);
-    while from < kept.timestamps.len() {
-        let len = kept.thinned.next_chunk(from, KEPT_SAMPLES_MAX);
+    while from < samples.timestamps.len() {
+        let len = samples.columns.next_chunk(from, DOWNSAMPLED_CHUNK_SAMPLES_MAX);
         let mut bytes = Vec::new();
-        kept.thinned.encode((from, len), Effort::Recent, &mut Scratch::default(), &mut bytes);
-        chunks.push(KeptChunk { kind, timestamps: kept.timestamps[from..from + len].to_vec(), bytes });
+        samples.columns.encode((from, len), Effort::Fast, &mut Scratch::default(), &mut bytes);
+        chunks.push(DownsampledChunk {
+            tier: tier_id,
+            timestamps: samples.timestamps[from..from + len].to_vec(),
+            bytes,
+        });
         from += len;
     }
     chunks
@@ -49,31 +53,31 @@ fn chunks_of(kind: Kind, kept: &Kept) -> Vec<KeptChunk> {
 
 /// The floats, or the histograms, of one tier.
 #[derive(Clone, Debug, Default)]
-struct Tier {
-    parts: Vec<ThinnedPart>,
+struct TierSamples {
+    parts: Vec<DownsampledPart>,
     times: Vec<i64>,
     /// The number of omitted samples before each retained sample.
     counts: Vec<u32>,
 }
 
-impl Tier {
+impl TierSamples {
     /// Decodes the timestamps and counts of the parts. Returns `None` if a part is corrupt.
-    fn decode(parts: Vec<ThinnedPart>) -> Option<Self> {
+    fn decode(parts: Vec<DownsampledPart>) -> Option<Self> {
         let tier = Self { parts, ..Self::default() };
-        let Kept { timestamps, thinned, .. } = tier.joined()?;
-        Some(Self { times: timestamps, counts: thinned.left_out, ..tier })
+        let DownsampledSamples { timestamps, columns: downsampled_columns, .. } = tier.concatenated()?;
+        Some(Self { times: timestamps, counts: downsampled_columns.omitted, ..tier })
     }
 
-    fn joined(&self) -> Option<Kept> {
-        let mut kept = Kept::default();
-        kept.join(&self.parts, self.parts.first().is_some_and(ThinnedPart::has_histograms))?;
-        Some(kept)
+    fn concatenated(&self) -> Option<DownsampledSamples> {
+        let mut samples = DownsampledSamples::default();
+        samples.concatenate(&self.parts, self.parts.first().is_some_and(DownsampledPart::has_histograms))?;
+        Some(samples)
     }
 
-    fn push_kept(&mut self, kind: Kind, kept: &Kept) {
-        self.parts.extend(chunks_of(kind, kept).iter().map(KeptChunk::to_part));
-        self.times.extend_from_slice(&kept.timestamps);
-        self.counts.extend_from_slice(&kept.thinned.left_out);
+    fn push_downsampled(&mut self, tier_id: Tier, samples: &DownsampledSamples) {
+        self.parts.extend(chunks_of(tier_id, samples).iter().map(DownsampledChunk::to_part));
+        self.times.extend_from_slice(&samples.timestamps);
+        self.counts.extend_from_slice(&samples.columns.omitted);
     }
 
     fn push_piece(&mut self, from: &Self, piece: Range<usize>) {
@@ -82,7 +86,7 @@ impl Tier {
             let (start, end) = (piece.start.max(offset), piece.end.min(offset + part.range.len()));
             if start < end {
                 let range = part.range.start + start - offset..part.range.start + end - offset;
-                self.parts.push(ThinnedPart { range, ..part.clone() });
+                self.parts.push(DownsampledPart { range, ..part.clone() });
             }
             offset += part.range.len();
         }
@@ -116,10 +120,10 @@ impl Tier {
 
 /// The tiers of floats, or of histograms, in the order of [`FINEST_FIRST`]. An expired tier is `None`.
 #[derive(Clone, Debug, Default)]
-struct Tiers([Option<Tier>; 3]);
+struct TierSet([Option<TierSamples>; 3]);
 
-impl Tiers {
-    fn finest(&self) -> Option<(usize, &Tier)> {
+impl TierSet {
+    fn finest(&self) -> Option<(usize, &TierSamples)> {
         self.0.iter().enumerate().find_map(|(at, tier)| Some((at, tier.as_ref()?)))
     }
 
@@ -161,83 +165,85 @@ impl Tiers {
 /// The downsampled data of a series and day. Methods that return an `Option` return `None` if the data is
 /// corrupt.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Downsampled {
+pub(crate) struct DownsampledDay {
     /// The tiers of the floats, and those of the histograms.
-    types: [Tiers; 2],
+    types: [TierSet; 2],
 }
 
 /// The result of combining the raw samples of a series and day with its downsampled data.
 #[derive(Debug)]
-pub(crate) enum Combined {
+pub(crate) enum CombinedDay {
     /// No gaps remain, so the series is raw again.
     Raw(SeriesColumns),
-    Downsampled(Downsampled),
+    Downsampled(DownsampledDay),
 }
 
-impl Downsampled {
+impl DownsampledDay {
     /// Builds the data from chunk parts, which must ascend within each tier and sample type.
-    pub(crate) fn from_parts(parts: impl IntoIterator<Item = (Kind, ThinnedPart)>) -> Option<Self> {
-        let mut sorted: [[Vec<ThinnedPart>; 3]; 2] = Default::default();
-        for (kind, part) in parts {
-            let at = FINEST_FIRST.iter().position(|own| *own == kind)?;
+    pub(crate) fn from_parts(parts: impl IntoIterator<Item = (Tier, DownsampledPart)>) -> Option<Self> {
+        let mut sorted: [[Vec<DownsampledPart>; 3]; 2] = Default::default();
+        for (tier_id, part) in parts {
+            let at = FINEST_FIRST.iter().position(|own| *own == tier_id)?;
             sorted[usize::from(part.has_histograms())][at].push(part);
         }
         let mut downsampled = Self::default();
         let tiers = downsampled.types.iter_mut().flat_map(|tiers| &mut tiers.0);
         for (tier, parts) in tiers.zip(sorted.into_iter().flatten()).filter(|(_, parts)| !parts.is_empty()) {
-            *tier = Some(Tier::decode(parts)?);
+            *tier = Some(TierSamples::decode(parts)?);
         }
-        downsampled.types.iter_mut().for_each(Tiers::complete);
+        downsampled.types.iter_mut().for_each(TierSet::complete);
         Some(downsampled)
     }
 
-    pub(crate) fn from_chunks(chunks: &[KeptChunk]) -> Option<Self> {
-        Self::from_parts(chunks.iter().map(|chunk| (chunk.kind, chunk.to_part())))
+    pub(crate) fn from_chunks(chunks: &[DownsampledChunk]) -> Option<Self> {
+        Self::from_parts(chunks.iter().map(|chunk| (chunk.tier, chunk.to_part())))
     }
 
     /// Downsamples raw samples into chunks, as a compaction does.
-    pub(crate) fn chunks_of_raw(raw: &SeriesColumns, kinds: &[Kind]) -> Vec<KeptChunk> {
+    pub(crate) fn chunks_of_raw(raw: &SeriesColumns, tier_ids: &[Tier]) -> Vec<DownsampledChunk> {
         let lens = [raw.timestamps.len(), raw.histograms.timestamps.len()];
-        let of_kind = |kind: &Kind| {
-            [0, 1].map(|of_type| chunks_of(*kind, &thin(raw, (of_type, 0..lens[of_type]), Some(*kind))))
+        let of_tier = |tier_id: &Tier| {
+            [0, 1].map(|of_type| {
+                chunks_of(*tier_id, &downsample(raw, (of_type, 0..lens[of_type]), Some(*tier_id)))
+            })
         };
-        kinds.iter().flat_map(of_kind).flatten().collect()
+        tier_ids.iter().flat_map(of_tier).flatten().collect()
     }
 
-    pub(crate) fn to_chunks(&self) -> Option<Vec<KeptChunk>> {
+    pub(crate) fn to_chunks(&self) -> Option<Vec<DownsampledChunk>> {
         let mut chunks = Vec::new();
-        for kind in Kind::ALL {
-            for tier in self.tiers(kind) {
-                chunks.extend(chunks_of(kind, &tier.joined()?));
+        for tier_id in Tier::ALL {
+            for tier in self.tiers(tier_id) {
+                chunks.extend(chunks_of(tier_id, &tier.concatenated()?));
             }
         }
         Some(chunks)
     }
 
     /// The parts of one tier: floats, then histograms.
-    pub(crate) fn parts(&self, kind: Kind) -> impl Iterator<Item = &ThinnedPart> {
-        self.tiers(kind).flat_map(|tier| &tier.parts)
+    pub(crate) fn parts(&self, tier_id: Tier) -> impl Iterator<Item = &DownsampledPart> {
+        self.tiers(tier_id).flat_map(|tier| &tier.parts)
     }
 
-    fn tiers(&self, kind: Kind) -> impl Iterator<Item = &Tier> {
-        let at = FINEST_FIRST.iter().position(|own| *own == kind);
+    fn tiers(&self, tier_id: Tier) -> impl Iterator<Item = &TierSamples> {
+        let at = FINEST_FIRST.iter().position(|own| *own == tier_id);
         self.types.iter().filter_map(move |tiers| tiers.0[at?].as_ref())
     }
 
-    pub(crate) fn has(&self, kind: Kind) -> bool {
-        self.tiers(kind).next().is_some()
+    pub(crate) fn has(&self, tier_id: Tier) -> bool {
+        self.tiers(tier_id).next().is_some()
     }
 
     /// The number of raw samples that the data represents.
     pub(crate) fn count(&self) -> u64 {
-        self.types.iter().map(Tiers::count).sum()
+        self.types.iter().map(TierSet::count).sum()
     }
 
     /// Removes the periods of the finest tier that a time range touches.
     pub(crate) fn delete(&mut self, first_ms: i64, last_ms: i64) {
         for tiers in &mut self.types {
-            for (tier, kind) in tiers.0.iter_mut().zip(FINEST_FIRST) {
-                *tier = tier.take().map(|tier| tier.without(kind.shape().around(first_ms, last_ms)));
+            for (tier, tier_id) in tiers.0.iter_mut().zip(FINEST_FIRST) {
+                *tier = tier.take().map(|tier| tier.without(tier_id.layout().around(first_ms, last_ms)));
             }
             tiers.complete();
         }
@@ -249,46 +255,49 @@ impl Downsampled {
     }
 
     /// Adds raw samples. Those that lie in a gap count as duplicates, unless they fill it.
-    pub(crate) fn with_raw(mut self, raw: &SeriesColumns) -> Option<Combined> {
+    pub(crate) fn with_raw(mut self, raw: &SeriesColumns) -> Option<CombinedDay> {
         let mut all = self.finest_columns()?;
-        let is_light = all.weight() + raw.weight() <= UNTHINNED_WEIGHT_MAX;
+        let is_light = all.weight() + raw.weight() <= RAW_WEIGHT_MAX;
         all.merge_downsampled(raw);
         if !all.has_gaps() {
             all.labels.clone_from(&raw.labels);
-            return Some(Combined::Raw(all));
+            return Some(CombinedDay::Raw(all));
         }
-        let kinds = FINEST_FIRST.map(|kind| Some(kind).filter(|kind| self.has(*kind)));
-        let finest = kinds.into_iter().flatten().next();
+        let tier_ids = FINEST_FIRST.map(|tier_id| Some(tier_id).filter(|tier_id| self.has(*tier_id)));
+        let finest = tier_ids.into_iter().flatten().next();
         for (of_type, times) in [&raw.timestamps, &raw.histograms.timestamps].into_iter().enumerate() {
             let known =
                 self.types[of_type].finest().map_or((&[][..], &[][..]), |(_, tier)| tier.sample_times());
             let pieces = union_pieces([known, (times, &[])]);
             let new: Vec<_> =
                 pieces.into_iter().filter(|(version, _)| *version == 1).map(|(_, piece)| piece).collect();
-            let tier = |kind: Kind| {
-                let (mut tier, thinning) =
-                    (Tier::default(), Some(kind).filter(|kind| !is_light || Some(*kind) != finest));
-                new.iter()
-                    .for_each(|piece| tier.push_kept(kind, &thin(raw, (of_type, piece.clone()), thinning)));
+            let tier = |tier_id: Tier| {
+                let (mut tier, downsampling) = (
+                    TierSamples::default(),
+                    Some(tier_id).filter(|tier_id| !is_light || Some(*tier_id) != finest),
+                );
+                new.iter().for_each(|piece| {
+                    tier.push_downsampled(tier_id, &downsample(raw, (of_type, piece.clone()), downsampling))
+                });
                 tier
             };
             if !new.is_empty() {
-                self.types[of_type].add(Tiers(kinds.map(|kind| kind.map(tier))));
+                self.types[of_type].add(TierSet(tier_ids.map(|tier_id| tier_id.map(tier))));
             }
         }
-        Some(Combined::Downsampled(self))
+        Some(CombinedDay::Downsampled(self))
     }
 
     fn finest_columns(&self) -> Option<SeriesColumns> {
         let mut columns = SeriesColumns::default();
         if let Some((_, floats)) = self.types[0].finest() {
-            (columns.timestamps, columns.left_out.counts) = (floats.times.clone(), floats.counts.clone());
-            columns.values = floats.joined()?.thinned.values;
+            (columns.timestamps, columns.omitted.counts) = (floats.times.clone(), floats.counts.clone());
+            columns.values = floats.concatenated()?.columns.values;
         }
         if let Some((_, tier)) = self.types[1].finest() {
             let histograms = &mut columns.histograms;
-            (histograms.timestamps, histograms.left_out.counts) = (tier.times.clone(), tier.counts.clone());
-            histograms.values = tier.joined()?.thinned.histograms;
+            (histograms.timestamps, histograms.omitted.counts) = (tier.times.clone(), tier.counts.clone());
+            histograms.values = tier.concatenated()?.columns.histograms;
         }
         Some(columns)
     }
@@ -296,21 +305,30 @@ impl Downsampled {
 
 /// Downsamples some of the floats (type 0) or histograms of a series. Without a tier, all of them are
 /// retained.
-fn thin(raw: &SeriesColumns, (of_type, piece): (usize, Range<usize>), kind: Option<Kind>) -> Kept {
-    let (mut kept, histograms) = (Kept::default(), &raw.histograms);
+fn downsample(
+    raw: &SeriesColumns,
+    (of_type, piece): (usize, Range<usize>),
+    tier_id: Option<Tier>,
+) -> DownsampledSamples {
+    let (mut samples, histograms) = (DownsampledSamples::default(), &raw.histograms);
     let times = &[&raw.timestamps, &histograms.timestamps][of_type][piece.clone()];
-    match (kind, of_type) {
-        (Some(kind), 0) => {
-            kept.replace(kind.shape(), is_counter_name(raw.labels.metric_name()), times, &raw.values[piece])
+    match (tier_id, of_type) {
+        (Some(tier_id), 0) => samples.downsample(
+            tier_id.layout(),
+            is_counter_name(raw.labels.metric_name()),
+            times,
+            &raw.values[piece],
+        ),
+        (Some(tier_id), _) => {
+            samples.downsample_histograms(tier_id.layout(), times, &histograms.values[piece])
         }
-        (Some(kind), _) => kept.replace_histograms(kind.shape(), times, &histograms.values[piece]),
-        (None, 0) => kept.thinned.values = raw.values[piece].to_vec(),
-        (None, _) => kept.thinned.histograms = histograms.values[piece].to_vec(),
+        (None, 0) => samples.columns.values = raw.values[piece].to_vec(),
+        (None, _) => samples.columns.histograms = histograms.values[piece].to_vec(),
     }
-    if kind.is_none() {
-        (kept.timestamps, kept.thinned.left_out) = (times.to_vec(), vec![0; times.len()]);
+    if tier_id.is_none() {
+        (samples.timestamps, samples.columns.omitted) = (times.to_vec(), vec![0; times.len()]);
     }
-    kept
+    samples
 }
 
 /// Whether a metric is named like a counter.

@@ -42,7 +42,7 @@ pub struct AgreedDeletions {
 }
 
 /// The selections to delete in one shard.
-struct Order {
+struct ShardDeletion {
     shard: Arc<Shard>,
     selections: Vec<Selection>,
 }
@@ -50,69 +50,85 @@ struct Order {
 /// See `Engine::delete_series`.
 pub(crate) fn delete(store: &Store, selection: &Selection) -> Result<u64, StorageError> {
     let shards = store.all_shards().into_iter();
-    let orders = shards.map(|shard| Order { shard, selections: vec![selection.clone()] }).collect();
-    carry_out(store, orders, &[])
+    let deletions =
+        shards.map(|shard| ShardDeletion { shard, selections: vec![selection.clone()] }).collect();
+    apply_deletions(store, deletions, &[])
 }
 
 /// See `Engine::delete_agreed`.
 pub(crate) fn delete_agreed(store: &Store, agreed: Vec<AgreedDeletions>) -> Result<u64, StorageError> {
-    let deleted: Vec<(ShardId, u64)> = agreed.iter().map(|order| (order.shard, order.through)).collect();
-    let order = |AgreedDeletions { shard, selections, .. }| Order { shard: store.shard(shard), selections };
-    carry_out(store, agreed.into_iter().map(order).collect(), &deleted)
+    let deleted: Vec<(ShardId, u64)> =
+        agreed.iter().map(|deletion| (deletion.shard, deletion.through)).collect();
+    let deletion =
+        |AgreedDeletions { shard, selections, .. }| ShardDeletion { shard: store.shard(shard), selections };
+    apply_deletions(store, agreed.into_iter().map(deletion).collect(), &deleted)
 }
 
 /// Applies deletions. `deleted` lists the agreed deletions that this completes.
-fn carry_out(store: &Store, orders: Vec<Order>, deleted: &[(ShardId, u64)]) -> Result<u64, StorageError> {
-    for Selection { start, end, .. } in orders.iter().flat_map(|order| &order.selections) {
+fn apply_deletions(
+    store: &Store,
+    deletions: Vec<ShardDeletion>,
+    deleted: &[(ShardId, u64)],
+) -> Result<u64, StorageError> {
+    for Selection { start, end, .. } in deletions.iter().flat_map(|deletion| &deletion.selections) {
         if start > end {
             return Err(StorageError::Invalid { reason: format!("the range {start} to {end} is empty") });
         }
     }
     let mut next_segment = store.next_segment.lock();
-    let mut concerns = false;
-    for Order { shard, selections } in &orders {
+    let mut matches_any = false;
+    for ShardDeletion { shard, selections } in &deletions {
         for selection in selections {
-            concerns |= shard.notes.lock().delete_exemplars(selection) > 0;
-            concerns |= !past::matching(store, shard, selection)?.is_empty();
+            matches_any |= shard.auxiliary.lock().delete_exemplars(selection) > 0;
+            matches_any |= !past::matching(store, shard, selection)?.is_empty();
         }
     }
-    let mut made = Vec::new();
-    if concerns {
+    let mut created = Vec::new();
+    if matches_any {
         flush::flush_locked(store, &mut next_segment)?;
         let number = *next_segment;
         // Each tombstone of a shard needs a number of its own.
-        *next_segment += orders.iter().map(|order| order.selections.len() as u64).max().unwrap_or_default();
+        *next_segment +=
+            deletions.iter().map(|deletion| deletion.selections.len() as u64).max().unwrap_or_default();
         flush::flush_locked(store, &mut next_segment)?;
-        for Order { shard, selections } in &orders {
+        for ShardDeletion { shard, selections } in &deletions {
             for (number, selection) in (number..).zip(selections) {
                 let tombstone = tombstone(store, shard, number, selection)?;
-                made.extend(tombstone.map(|tombstone| (shard, Arc::new(tombstone))));
+                created.extend(tombstone.map(|tombstone| (shard, Arc::new(tombstone))));
             }
         }
     }
-    if made.is_empty() && deleted.is_empty() {
+    if created.is_empty() && deleted.is_empty() {
         return Ok(0);
     }
-    store.rocks.write_tombstones(made.iter().map(|(_, tombstone)| &**tombstone), deleted, *next_segment)?;
+    store.rocks.write_tombstones(
+        created.iter().map(|(_, tombstone)| &**tombstone),
+        deleted,
+        *next_segment,
+    )?;
     store.failpoint("delete: tombstones written")?;
-    let series = made.iter().map(|(_, tombstone)| tombstone.ordinals.len()).sum();
-    for (shard, tombstone) in made {
+    let series = created.iter().map(|(_, tombstone)| tombstone.ordinals.len()).sum();
+    for (shard, tombstone) in created {
         shard.add_tombstone(tombstone);
     }
-    store.known_windows.forget_all();
+    store.window_hashes.invalidate_all();
     for (shard, through) in deleted {
         store.shard(*shard).set_deleted_through(*through);
     }
-    if concerns {
-        evict_deleted(store, &orders, &mut next_segment)?;
+    if matches_any {
+        evict_deleted(store, &deletions, &mut next_segment)?;
     }
     Ok(series)
 }
 
 /// Removes series without samples from memory, so that they leave listings and no longer count against limits.
-fn evict_deleted(store: &Store, orders: &[Order], next_segment: &mut u64) -> Result<(), StorageError> {
+fn evict_deleted(
+    store: &Store,
+    deletions: &[ShardDeletion],
+    next_segment: &mut u64,
+) -> Result<(), StorageError> {
     let mut is_any = false;
-    for Order { shard, selections } in orders {
+    for ShardDeletion { shard, selections } in deletions {
         for selection in selections {
             is_any |= shard.evict_deleted(&past::matching(store, shard, selection)?);
         }

@@ -11,8 +11,8 @@ use saturn_model::Histogram;
 
 use crate::codec;
 use crate::error::StorageError;
-use crate::rocks::{Rocks, Table};
-use crate::segments::kept::Kept;
+use crate::rocks::{Rocks, TableWriter};
+use crate::segments::kept::DownsampledSamples;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, Window};
 use crate::segments::page::{CHUNK_SAMPLES_MAX, FinishedPage, PageWriter};
 
@@ -22,7 +22,7 @@ pub(crate) const SERIES_SAMPLES_MAX: usize = if cfg!(test) { 20_000 } else { 7_2
 
 /// Maximum number of samples in a downsampled chunk: about a week of the 30-minute tier. A read of one day
 /// then decodes little extra.
-pub(crate) const KEPT_SAMPLES_MAX: usize = 1024;
+pub(crate) const DOWNSAMPLED_CHUNK_SAMPLES_MAX: usize = 1024;
 
 /// The floats and histograms of one series. Timestamps are strictly ascending, and none occurs in both.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,7 +50,7 @@ pub(crate) struct LazyTable<'a> {
 struct LazyFile<'a> {
     rocks: &'a Rocks,
     path: PathBuf,
-    table: Option<Table<'a>>,
+    table: Option<TableWriter<'a>>,
 }
 
 impl<'a> LazyTable<'a> {
@@ -60,7 +60,7 @@ impl<'a> LazyTable<'a> {
 
     /// Completes and syncs the file. Returns its path and size in bytes, or `None` if it had no rows.
     pub(crate) fn finish(self) -> Result<Option<(PathBuf, u64)>, StorageError> {
-        self.file.table.map(Table::finish).transpose()
+        self.file.table.map(TableWriter::finish).transpose()
     }
 }
 
@@ -113,7 +113,7 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
             first_ms: i64::MAX,
             last_ms: i64::MIN,
             ordinals: RoaringBitmap::new(),
-            is_thinned: false,
+            is_downsampled: false,
         };
         Self { table, written }
     }
@@ -135,24 +135,24 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
 
     /// Adds the downsampled data of a series in the span, starting at `part`. Series must come in ascending
     /// order, with floats before histograms. Returns the next part number.
-    pub(crate) fn push_kept(
+    pub(crate) fn push_downsampled(
         &mut self,
         (series, mut part): (SeriesKey, u16),
         ordinal: u32,
-        kept: &Kept,
+        downsampled: &DownsampledSamples,
     ) -> Result<u16, StorageError> {
         let mut from = 0;
-        while from < kept.timestamps.len() {
-            let to = from + kept.thinned.next_chunk(from, KEPT_SAMPLES_MAX);
-            let timestamps = &kept.timestamps[from..to];
+        while from < downsampled.timestamps.len() {
+            let to = from + downsampled.columns.next_chunk(from, DOWNSAMPLED_CHUNK_SAMPLES_MAX);
+            let timestamps = &downsampled.timestamps[from..to];
             if let Some(page) =
-                self.table.pages.push_thinned((series, part), timestamps, (&kept.thinned, from))
+                self.table.pages.push_downsampled((series, part), timestamps, (&downsampled.columns, from))
             {
                 self.table.file.put(self.written.key, &page)?;
             }
             (part, from) = (part + 1, to);
         }
-        self.add(ordinal, &kept.timestamps);
+        self.add(ordinal, &downsampled.timestamps);
         Ok(part)
     }
 
@@ -173,12 +173,12 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
 
     /// Completes the segment. Returns `None` if nothing was added.
     pub(crate) fn finish(self) -> Result<Option<Segment>, StorageError> {
-        let written = self.finish_kept()?;
+        let written = self.finish_even_if_empty()?;
         Ok((!written.ordinals.is_empty()).then_some(written))
     }
 
     /// Completes the segment, even if nothing was added.
-    pub(crate) fn finish_kept(mut self) -> Result<Segment, StorageError> {
+    pub(crate) fn finish_even_if_empty(mut self) -> Result<Segment, StorageError> {
         if let Some(page) = self.table.pages.finish(None) {
             self.table.file.put(self.written.key, &page)?;
         }

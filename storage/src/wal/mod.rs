@@ -53,9 +53,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 pub(crate) use position::check_position;
-pub(crate) use record::{AppendRecord, Plan};
-pub(crate) use replay::{Replayed, Sink, bytes_from, inspect, replay};
-pub(crate) use writer::{Ack, Wal, WalOptions};
+pub(crate) use record::{AppendPlan, AppendRecord};
+pub(crate) use replay::{ReplayResult, ReplaySink, bytes_from, inspect, replay};
+pub(crate) use writer::{AckLevel, Wal, WalOptions};
 
 use crate::wire::Reader;
 

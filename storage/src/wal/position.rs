@@ -19,7 +19,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use super::{Replayed, log_file_path};
+use super::{ReplayResult, log_file_path};
 use crate::error::StorageError;
 use crate::wire::Reader;
 
@@ -36,7 +36,7 @@ impl PositionFile {
     }
 
     /// Records that every byte of `log_file` before `offset` is durable.
-    pub(super) fn note(&self, log_file: u64, offset: u64) -> io::Result<()> {
+    pub(super) fn save(&self, log_file: u64, offset: u64) -> io::Result<()> {
         self.0.write_all_at(&encode(log_file, offset), 0)
     }
 
@@ -68,7 +68,7 @@ pub(crate) fn check_position(
     path: &Path,
     dir: &Path,
     replay_from: u64,
-    replayed: &Replayed,
+    replayed: &ReplayResult,
 ) -> Result<(), StorageError> {
     let bytes = match fs::read(path) {
         Ok(bytes) => bytes,
@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_survive_and_damage_says_nothing() {
+    fn positions_round_trip_and_corruption_is_ignored() {
         let bytes = encode(7, 1 << 40);
         assert_eq!((bytes.len(), decode(&bytes)), (BYTES, Some((7, 1 << 40))));
         for at in 0..BYTES {
@@ -121,17 +121,17 @@ mod tests {
         let dir = tempfile::tempdir().expect("temporary directory");
         let path = dir.path().join("position");
         let check = |from, size: u64| {
-            let replayed = Replayed { sizes: [(7, size)].into(), ..Replayed::default() };
+            let replayed = ReplayResult { sizes: [(7, size)].into(), ..ReplayResult::default() };
             check_position(&path, dir.path(), from, &replayed)
         };
         check(1, 10).expect("nothing was noted");
         let file = PositionFile::open(&path).expect("opened");
         check(1, 10).expect("nothing was noted yet");
-        file.note(7, 100).expect("noted");
+        file.save(7, 100).expect("noted");
         check(1, 100).expect("it is all there");
         assert!(matches!(check(1, 99), Err(StorageError::Corrupt { offset: 99, .. })));
         check(8, 99).expect("it was flushed");
-        let missing = check_position(&path, dir.path(), 1, &Replayed::default());
+        let missing = check_position(&path, dir.path(), 1, &ReplayResult::default());
         assert!(matches!(missing, Err(StorageError::Corrupt { .. })));
     }
 }

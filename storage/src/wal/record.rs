@@ -50,7 +50,7 @@ use saturn_model::{
     BatchHistograms, Exemplar, Fingerprint, Histogram, Labels, MetricMetadata, ShardId, TenantId,
 };
 
-use crate::notes::{put_exemplar, put_metadata, put_text, take_exemplar, take_metadata};
+use crate::notes::{put_exemplar, put_metadata, put_string, take_exemplar, take_metadata};
 use crate::wire::Reader;
 
 const KIND_MARK: u8 = 1;
@@ -66,7 +66,7 @@ pub(super) const PAYLOAD_BYTES_MAX: usize = 256 << 20;
 
 /// The part of a batch that is to be stored: series with their ordinals, and columns borrowed from the batch.
 #[derive(Debug)]
-pub(crate) struct Plan<'a> {
+pub(crate) struct AppendPlan<'a> {
     pub(crate) shard: ShardId,
     pub(crate) tenant: &'a TenantId,
     /// Ordinal of the first new series; the others follow.
@@ -101,12 +101,12 @@ pub(crate) struct AppendRecord {
     pub(crate) histogram_timestamps: Vec<i64>,
     pub(crate) histograms: Vec<Arc<Histogram>>,
     /// `None` if the record has neither exemplars nor metadata.
-    pub(crate) notes: Option<Box<LoggedNotes>>,
+    pub(crate) auxiliary: Option<Box<LoggedAuxiliary>>,
 }
 
 /// The exemplars and metadata of a WAL record.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct LoggedNotes {
+pub(crate) struct LoggedAuxiliary {
     /// By series: fingerprint, labels, exemplars.
     pub(crate) exemplars: Vec<(Fingerprint, Labels, Vec<Exemplar>)>,
     pub(crate) metadata: Vec<MetricMetadata>,
@@ -178,11 +178,11 @@ pub(super) fn put_group(records: &[Vec<u8>], scratch: &mut Vec<u8>, out: &mut Ve
     }
 }
 
-impl Plan<'_> {
+impl AppendPlan<'_> {
     /// Whether the plan has nothing to write to the WAL.
     pub(crate) fn is_empty(&self) -> bool {
-        let no_notes = self.exemplars.is_empty() && self.metadata.is_empty();
-        self.new_series.is_empty() && self.series.is_empty() && self.histograms.is_empty() && no_notes
+        let no_auxiliary = self.exemplars.is_empty() && self.metadata.is_empty();
+        self.new_series.is_empty() && self.series.is_empty() && self.histograms.is_empty() && no_auxiliary
     }
 
     /// The framed record. `None` if it is larger than a record may be.
@@ -192,12 +192,12 @@ impl Plan<'_> {
         let mut frame = start_frame(96 + samples * 10 + labels + self.series.len() * 4);
         frame.push(KIND_APPEND);
         frame.extend_from_slice(&self.shard.0.to_le_bytes());
-        put_text(&mut frame, self.tenant.as_str());
+        put_string(&mut frame, self.tenant.as_str());
         put_varint(&mut frame, u64::from(self.first_new));
         put_varint(&mut frame, self.new_series.len() as u64);
         for (fingerprint, labels) in &self.new_series {
             frame.extend_from_slice(&fingerprint.to_bytes());
-            put_text(&mut frame, labels.as_encoded());
+            put_string(&mut frame, labels.as_encoded());
         }
         put_series(&mut frame, &self.series, self.timestamps);
         for (_, range) in &self.series {
@@ -205,33 +205,33 @@ impl Plan<'_> {
                 frame.extend_from_slice(&value.to_bits().to_le_bytes());
             }
         }
-        let has_notes = !self.exemplars.is_empty() || !self.metadata.is_empty();
-        if !self.histograms.is_empty() || has_notes {
+        let has_auxiliary = !self.exemplars.is_empty() || !self.metadata.is_empty();
+        if !self.histograms.is_empty() || has_auxiliary {
             put_series(&mut frame, &self.histograms, &self.histogram_columns.timestamps);
             for (_, range) in &self.histograms {
                 let histograms = &self.histogram_columns.values[range.clone()];
                 histograms.iter().for_each(|histogram| histogram.append_bytes(&mut frame));
             }
         }
-        if has_notes {
-            self.put_notes(&mut frame);
+        if has_auxiliary {
+            self.put_auxiliary(&mut frame);
         }
         finish_frame(frame)
     }
 
-    fn put_notes(&self, frame: &mut Vec<u8>) {
+    fn put_auxiliary(&self, frame: &mut Vec<u8>) {
         let by_series = || self.exemplars.chunk_by(|a, b| a.0 == b.0);
         put_varint(frame, by_series().count() as u64);
         for exemplars in by_series() {
             let (fingerprint, labels, _) = &exemplars[0];
             frame.extend_from_slice(&fingerprint.to_bytes());
-            put_text(frame, labels.as_encoded());
+            put_string(frame, labels.as_encoded());
             put_varint(frame, exemplars.len() as u64);
             exemplars.iter().for_each(|(_, _, exemplar)| put_exemplar(frame, exemplar));
         }
         put_varint(frame, self.metadata.len() as u64);
         for metadata in &self.metadata {
-            put_text(frame, &metadata.metric);
+            put_string(frame, &metadata.metric);
             put_metadata(frame, metadata);
         }
     }
@@ -311,12 +311,12 @@ fn decode_packed(reader: &mut Reader<'_>) -> Option<Vec<(AppendRecord, usize)>> 
 
 fn decode_append(reader: &mut Reader<'_>) -> Option<AppendRecord> {
     let shard = ShardId(reader.u16()?);
-    let tenant = TenantId::new(reader.text()?).ok()?;
+    let tenant = TenantId::new(reader.string()?).ok()?;
     let first_new = u32::try_from(reader.varint()?).ok()?;
     let mut new_series = Vec::with_capacity(reader.clone().count()?);
     for _ in 0..reader.count()? {
         let fingerprint = Fingerprint::from_bytes(reader.array()?);
-        new_series.push((fingerprint, Labels::from_encoded(reader.text()?).ok()?));
+        new_series.push((fingerprint, Labels::from_encoded(reader.string()?).ok()?));
     }
     let (series, timestamps) = read_series(reader)?;
     let mut values = Vec::with_capacity(timestamps.len());
@@ -333,7 +333,7 @@ fn decode_append(reader: &mut Reader<'_>) -> Option<AppendRecord> {
         }
         *reader = Reader::new(rest);
     }
-    let notes = if reader.is_empty() { None } else { Some(Box::new(read_notes(reader)?)) };
+    let auxiliary = if reader.is_empty() { None } else { Some(Box::new(read_auxiliary(reader)?)) };
     Some(AppendRecord {
         shard,
         tenant,
@@ -345,24 +345,24 @@ fn decode_append(reader: &mut Reader<'_>) -> Option<AppendRecord> {
         histogram_series,
         histogram_timestamps,
         histograms,
-        notes,
+        auxiliary,
     })
 }
 
-fn read_notes(reader: &mut Reader<'_>) -> Option<LoggedNotes> {
+fn read_auxiliary(reader: &mut Reader<'_>) -> Option<LoggedAuxiliary> {
     let mut exemplars = Vec::new();
     for _ in 0..reader.count()? {
         let fingerprint = Fingerprint::from_bytes(reader.array()?);
-        let labels = Labels::from_encoded(reader.text()?).ok()?;
+        let labels = Labels::from_encoded(reader.string()?).ok()?;
         let own: Option<Vec<_>> = (0..reader.count()?).map(|_| take_exemplar(reader)).collect();
         exemplars.push((fingerprint, labels, own?));
     }
     let mut metadata = Vec::new();
     for _ in 0..reader.count()? {
-        let metric = reader.text()?;
+        let metric = reader.string()?;
         metadata.push(take_metadata(reader, metric)?);
     }
-    Some(LoggedNotes { exemplars, metadata })
+    Some(LoggedAuxiliary { exemplars, metadata })
 }
 
 /// Reads the ordinal and sample count of each series, and all their timestamps.
@@ -400,7 +400,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn appends_survive(
+        fn appends_round_trip(
             shard in any::<u16>(), first_new in any::<u32>(),
             names in proptest::collection::vec("\\PC{1,150}", 0..5),
             series in proptest::collection::vec(
@@ -430,7 +430,7 @@ mod tests {
                 metric: "up".into(), kind: saturn_model::MetricType::Gauge, help: help.clone(), unit: "s".into(),
             }).collect();
             let mut at = 0;
-            let plan = Plan {
+            let plan = AppendPlan {
                 shard: ShardId(shard), tenant: &tenant, first_new,
                 new_series: labels.iter().map(|l| (Fingerprint::of(&tenant, l.as_encoded()), l)).collect(),
                 series: series.iter().map(|(ordinal, samples)| {
@@ -459,12 +459,12 @@ mod tests {
             prop_assert_eq!(record.histogram_series, counts);
             prop_assert_eq!(record.histogram_timestamps, columns.timestamps);
             prop_assert!(record.histograms.iter().zip(&columns.values).all(|(a, b)| a.total_cmp(b).is_eq()));
-            prop_assert_eq!(record.notes.is_some(), !exemplars.is_empty() || !metadata.is_empty());
-            let notes = record.notes.unwrap_or_default();
-            let back: Vec<(Fingerprint, Exemplar)> = notes.exemplars.into_iter()
+            prop_assert_eq!(record.auxiliary.is_some(), !exemplars.is_empty() || !metadata.is_empty());
+            let auxiliary = record.auxiliary.unwrap_or_default();
+            let back: Vec<(Fingerprint, Exemplar)> = auxiliary.exemplars.into_iter()
                 .flat_map(|(series, _, own)| own.into_iter().map(move |e| (series, e))).collect();
             prop_assert_eq!(back, exemplars);
-            prop_assert_eq!(notes.metadata, metadata);
+            prop_assert_eq!(auxiliary.metadata, metadata);
         }
 
         #[test]
@@ -483,7 +483,7 @@ mod tests {
         // Logs written by earlier versions must stay readable: these bytes must never change.
         let tenant = TenantId::new("demo").expect("valid");
         let labels = Labels::from_pairs([("a", "b")]).expect("valid");
-        let plan = Plan {
+        let plan = AppendPlan {
             shard: ShardId(258),
             tenant: &tenant,
             first_new: 1,
@@ -510,7 +510,7 @@ mod tests {
 
         let mut columns = BatchHistograms::default();
         columns.push(0, saturn_model::TimestampMs(1000), Arc::new(Histogram::default()));
-        let plan = Plan { histograms: vec![(1, 0..1)], histogram_columns: &columns, ..plan };
+        let plan = AppendPlan { histograms: vec![(1, 0..1)], histogram_columns: &columns, ..plan };
         let with_histogram = plan.encode().expect("small");
         want.extend_from_slice(&[1, 2, 1, 208, 15]);
         Histogram::default().append_bytes(&mut want);
@@ -524,7 +524,7 @@ mod tests {
             unit: String::new(),
         };
         let exemplars = vec![(Fingerprint(0x0102), labels.clone(), &exemplar)];
-        let plan = Plan { exemplars, metadata: vec![&metadata], ..plan };
+        let plan = AppendPlan { exemplars, metadata: vec![&metadata], ..plan };
         want.extend_from_slice(&[1, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
         want.extend_from_slice(&[4, 1, b'a', 1, b'b', 1, 3, 0, 0, 0, 0, 0, 0, 0]);
         want.extend_from_slice(&2.0_f64.to_le_bytes());
@@ -539,7 +539,7 @@ mod tests {
         let (timestamps, values): (Vec<i64>, Vec<f64>) =
             (0..200_u32).map(|i| (1000, f64::from(i % 7))).unzip();
         let record = |first: u32, values: &[f64]| {
-            let plan = Plan {
+            let plan = AppendPlan {
                 shard: ShardId(1),
                 tenant: &tenant,
                 first_new: 0,

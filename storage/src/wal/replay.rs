@@ -15,7 +15,7 @@ use crate::exchange::snapshot::LogPosition;
 
 /// The result of a WAL replay.
 #[derive(Debug, Default)]
-pub(crate) struct Replayed {
+pub(crate) struct ReplayResult {
     /// Number for the next log file.
     pub(crate) next_number: u64,
     /// Size in bytes of the log files that remain, by number.
@@ -26,7 +26,7 @@ pub(crate) struct Replayed {
     pub(crate) torn_bytes: u64,
 }
 
-impl Replayed {
+impl ReplayResult {
     /// The end of the WAL, or the default position if there are no files.
     pub(crate) fn end(&self) -> LogPosition {
         end_of(&self.sizes)
@@ -43,24 +43,24 @@ pub(super) fn end_of(sizes: &BTreeMap<u64, u64>) -> LogPosition {
 }
 
 /// Receives the records of a WAL replay.
-pub(crate) trait Sink {
+pub(crate) trait ReplaySink {
     /// Applies a record that takes `bytes` bytes in the WAL. The error describes an inconsistency in this
     /// record, or in one since the last [`ReplaySink::end_file`].
     fn record(&mut self, record: AppendRecord, bytes: usize) -> Result<(), String>;
 
     /// Called at the end of each WAL file. Returns when all records so far are applied.
-    fn settle(&mut self) -> Result<(), String> {
+    fn end_file(&mut self) -> Result<(), String> {
         Ok(())
     }
 
     /// Lets the sink flush the applied records to the database and record that replay starts at the existing
     /// WAL file `next`. Returns whether it did.
-    fn make_room(&mut self, _next: u64) -> Result<bool, StorageError> {
+    fn checkpoint(&mut self, _next: u64) -> Result<bool, StorageError> {
         Ok(false)
     }
 }
 
-impl<F: FnMut(AppendRecord) -> Result<(), String>> Sink for F {
+impl<F: FnMut(AppendRecord) -> Result<(), String>> ReplaySink for F {
     fn record(&mut self, record: AppendRecord, _bytes: usize) -> Result<(), String> {
         self(record)
     }
@@ -78,38 +78,38 @@ pub(crate) fn bytes_from(dir: &Path, first: u64) -> io::Result<u64> {
 pub(crate) fn replay(
     dir: &Path,
     replay_from: Option<u64>,
-    sink: &mut impl Sink,
-) -> Result<Replayed, StorageError> {
-    walk(dir, replay_from, Files::Settle, sink)
+    sink: &mut impl ReplaySink,
+) -> Result<ReplayResult, StorageError> {
+    walk(dir, replay_from, ReplayMode::Repair, sink)
 }
 
 /// Like [`replay`], with the same result, but no file is changed or removed.
 pub(crate) fn inspect(
     dir: &Path,
     replay_from: Option<u64>,
-    sink: &mut impl Sink,
-) -> Result<Replayed, StorageError> {
-    walk(dir, replay_from, Files::Keep, sink)
+    sink: &mut impl ReplaySink,
+) -> Result<ReplayResult, StorageError> {
+    walk(dir, replay_from, ReplayMode::ReadOnly, sink)
 }
 
 /// Whether a replay may modify the WAL files.
 #[derive(Clone, Copy, PartialEq)]
-enum Files {
+enum ReplayMode {
     /// Obsolete files are removed, and torn tails are cut off.
-    Settle,
+    Repair,
     /// All files stay unchanged.
-    Keep,
+    ReadOnly,
 }
 
 fn walk(
     dir: &Path,
     replay_from: Option<u64>,
-    files: Files,
-    sink: &mut impl Sink,
-) -> Result<Replayed, StorageError> {
+    mode: ReplayMode,
+    sink: &mut impl ReplaySink,
+) -> Result<ReplayResult, StorageError> {
     let listing = |e| StorageError::io("list", dir, e);
     let mut numbers = list_log_files(dir).map_err(listing)?;
-    if files == Files::Keep {
+    if mode == ReplayMode::ReadOnly {
         numbers.retain(|number| *number >= replay_from.unwrap_or(0));
     } else if let Some(from) = replay_from {
         for number in numbers.extract_if(.., |n| *n < from) {
@@ -119,20 +119,20 @@ fn walk(
         sync_dir(dir).map_err(listing)?;
     }
     let first = replay_from.unwrap_or(FIRST_LOG_FILE);
-    let mut replayed = Replayed { next_number: first, ..Replayed::default() };
+    let mut replayed = ReplayResult { next_number: first, ..ReplayResult::default() };
     for (number, expected) in numbers.iter().zip(first..) {
         if *number != expected {
             return Err(corrupt(&log_file_path(dir, expected), 0, "the WAL file is missing"));
         }
-        let place = match numbers.last() {
-            Some(last) if last > number => Place::Inner { end: read_previous_end(dir, number + 1)? },
-            _ => Place::Last,
+        let position = match numbers.last() {
+            Some(last) if last > number => FilePosition::Inner { end: read_previous_end(dir, number + 1)? },
+            _ => FilePosition::Last,
         };
         let required = replay_from == Some(*number);
-        let place_in_log = LogFilePlace { dir, number: *number, place, required, files };
-        replay_log_file(&place_in_log, &mut replayed, sink)?;
+        let replay_file = ReplayFile { dir, number: *number, position, required, mode };
+        replay_log_file(&replay_file, &mut replayed, sink)?;
         // A valid header proves that the next file exists durably.
-        if matches!(place, Place::Inner { end: Some(_) }) && sink.make_room(number + 1)? {
+        if matches!(position, FilePosition::Inner { end: Some(_) }) && sink.checkpoint(number + 1)? {
             for number in replayed.sizes.extract_if(..=number, |_, _| true).map(|(number, _)| number) {
                 let path = log_file_path(dir, number);
                 fs::remove_file(&path).map_err(|e| StorageError::io("remove", &path, e))?;
@@ -147,7 +147,7 @@ fn walk(
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Place {
+enum FilePosition {
     /// A file other than the last. `end` is its end, if the next file's header was written before a power
     /// cut.
     Inner {
@@ -175,37 +175,37 @@ fn corrupt(path: &Path, offset: usize, reason: impl Into<String>) -> StorageErro
 }
 
 /// One WAL file to replay.
-struct LogFilePlace<'a> {
+struct ReplayFile<'a> {
     dir: &'a Path,
     number: u64,
-    place: Place,
+    position: FilePosition,
     /// Whether the file must be valid, because its header was durable before the database recorded that
     /// replay needs it.
     required: bool,
-    files: Files,
+    mode: ReplayMode,
 }
 
 fn replay_log_file(
-    log_file: &LogFilePlace<'_>,
-    replayed: &mut Replayed,
-    sink: &mut impl Sink,
+    log_file: &ReplayFile<'_>,
+    replayed: &mut ReplayResult,
+    sink: &mut impl ReplaySink,
 ) -> Result<(), StorageError> {
-    let LogFilePlace { dir, number, place, required, files } = *log_file;
+    let ReplayFile { dir, number, position, required, mode } = *log_file;
     let path = log_file_path(dir, number);
     let mut bytes = fs::read(&path).map_err(|e| StorageError::io("read", &path, e))?;
     let Some(Header { salt, .. }) = Header::decode(&bytes, number) else {
-        if place != Place::Last || required || bytes.len() > HEADER_BYTES {
+        if position != FilePosition::Last || required || bytes.len() > HEADER_BYTES {
             return Err(corrupt(&path, 0, "the header of the WAL file is damaged"));
         }
         // The power failed while the file was being created, so nothing was ever written to it.
-        if files == Files::Settle {
+        if mode == ReplayMode::Repair {
             fs::remove_file(&path).map_err(|e| StorageError::io("remove", &path, e))?;
             sync_dir(dir).map_err(|e| StorageError::io("sync", dir, e))?;
         }
         replayed.torn_bytes += bytes.len() as u64;
         return Ok(());
     };
-    if let Place::Inner { end: Some(end) } = place {
+    if let FilePosition::Inner { end: Some(end) } = position {
         if bytes.len() < end {
             let reason =
                 format!("the WAL file is truncated: the next one says that {end} bytes were durable");
@@ -232,8 +232,8 @@ fn replay_log_file(
             }
             Some((Record::Mark { salt: s, offset }, len)) if s == salt && offset == at as u64 => at += len,
             _ => {
-                refuse_damage(&path, &bytes, at, salt, place)?;
-                if files == Files::Settle {
+                check_torn_tail(&path, &bytes, at, salt, position)?;
+                if mode == ReplayMode::Repair {
                     cut(dir, &path, at)?;
                     tracing::info!(
                         file = %path.display(), offset = at, bytes = bytes.len() - at,
@@ -245,8 +245,8 @@ fn replay_log_file(
             }
         }
     }
-    sink.settle().map_err(|reason| corrupt(&path, at, reason))?;
-    if files == Files::Settle && !matches!(place, Place::Inner { end: Some(_) }) {
+    sink.end_file().map_err(|reason| corrupt(&path, at, reason))?;
+    if mode == ReplayMode::Repair && !matches!(position, FilePosition::Inner { end: Some(_) }) {
         // A killed process may have written data that it did not sync. That data was just read, and the WAL
         // relies on it from here on.
         File::open(&path).and_then(|file| file.sync_all()).map_err(|e| StorageError::io("sync", &path, e))?;
@@ -257,8 +257,14 @@ fn replay_log_file(
 }
 
 /// Returns an error if the invalid record at `at` is known to have been durable.
-fn refuse_damage(path: &Path, bytes: &[u8], at: usize, salt: u64, place: Place) -> Result<(), StorageError> {
-    if place != Place::Last {
+fn check_torn_tail(
+    path: &Path,
+    bytes: &[u8],
+    at: usize,
+    salt: u64,
+    position: FilePosition,
+) -> Result<(), StorageError> {
+    if position != FilePosition::Last {
         return Err(corrupt(path, at, "a WAL record is damaged in a file that is not the last one"));
     }
     match find_mark(bytes, at, salt) {

@@ -9,10 +9,10 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use saturn_model::{Fingerprint, Labels, ShardId, TenantId};
 
-use super::record::{MARK_BYTES, Plan};
-use super::{Ack, AppendRecord, HEADER_BYTES, Wal, WalOptions, log_file_path, replay};
+use super::record::{AppendPlan, MARK_BYTES};
+use super::{AckLevel, AppendRecord, HEADER_BYTES, Wal, WalOptions, log_file_path, replay};
 use crate::engine::metrics::Metrics;
-use crate::engine::steps::StepHook;
+use crate::engine::steps::FailpointHook;
 use crate::error::StorageError;
 
 fn options(dir: &Path) -> WalOptions {
@@ -23,7 +23,7 @@ fn options(dir: &Path) -> WalOptions {
         group_bytes_max: 1 << 20,
         queue_bytes_max: 1 << 20,
         sync_interval: Duration::from_secs(3600),
-        steps: StepHook::default(),
+        failpoints: FailpointHook::default(),
     }
 }
 
@@ -65,7 +65,7 @@ fn read(dir: &Path) -> Result<Vec<AppendRecord>, StorageError> {
 fn record(number: u32) -> Vec<u8> {
     let tenant = TenantId::new("demo").expect("valid");
     let labels = Labels::from_pairs([("n", number.to_string().as_str())]).expect("valid");
-    let plan = Plan {
+    let plan = AppendPlan {
         shard: ShardId(1),
         tenant: &tenant,
         first_new: number,
@@ -86,17 +86,17 @@ fn numbers(records: &[AppendRecord]) -> Vec<u32> {
 }
 
 async fn append(wal: &Wal, number: u32) -> Result<(), StorageError> {
-    append_and_wait(wal, number, Ack::Durable).await
+    append_and_wait(wal, number, AckLevel::Durable).await
 }
 
-async fn append_and_wait(wal: &Wal, number: u32, ack: Ack) -> Result<(), StorageError> {
-    let room = wal.room(100).await?;
+async fn append_and_wait(wal: &Wal, number: u32, ack: AckLevel) -> Result<(), StorageError> {
+    let permit = wal.acquire_permit(100).await?;
     wal.enqueue(record(number))?;
-    wal.wait(ack, room).await
+    wal.wait(ack, permit).await
 }
 
 /// Writes and closes a WAL of one file with `groups` groups of one record.
-async fn written(dir: &Path, groups: u32) {
+async fn write_closed_wal(dir: &Path, groups: u32) {
     let (wal, _) = open(options(dir)).expect("opened");
     for number in 0..groups {
         append(&wal, number).await.expect("appended");
@@ -105,7 +105,7 @@ async fn written(dir: &Path, groups: u32) {
 }
 
 #[tokio::test]
-async fn log_files_rotate_and_come_back_in_order() {
+async fn wal_files_rotate_and_replay_in_order() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let small = WalOptions { log_file_bytes: 300, ..options(dir.path()) };
     let (wal, _) = open(small.clone()).expect("opened");
@@ -132,7 +132,7 @@ async fn log_files_rotate_and_come_back_in_order() {
 }
 
 #[tokio::test]
-async fn records_are_written_once_somebody_waits_for_them() {
+async fn records_are_written_once_an_append_waits() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (wal, _) = open(options(dir.path())).expect("opened");
     let before = wal.bytes();
@@ -151,7 +151,7 @@ async fn records_are_written_once_somebody_waits_for_them() {
 #[tokio::test]
 async fn every_cut_of_the_last_log_file_keeps_a_prefix() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    written(dir.path(), 4).await;
+    write_closed_wal(dir.path(), 4).await;
     let path = log_file_path(dir.path(), 1);
     let whole = fs::read(&path).expect("read");
     let mut seen = 0;
@@ -168,7 +168,7 @@ async fn every_cut_of_the_last_log_file_keeps_a_prefix() {
 #[tokio::test]
 async fn every_flipped_byte_is_corruption_or_a_lost_tail() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    written(dir.path(), 3).await;
+    write_closed_wal(dir.path(), 3).await;
     let path = log_file_path(dir.path(), 1);
     let whole = fs::read(&path).expect("read");
     let closing_mark = whole.len() - MARK_BYTES;
@@ -193,9 +193,9 @@ async fn every_flipped_byte_is_corruption_or_a_lost_tail() {
 }
 
 #[tokio::test]
-async fn without_a_closing_mark_a_damaged_last_group_is_a_torn_tail() {
+async fn without_a_closing_mark_a_corrupt_last_group_is_a_torn_tail() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    written(dir.path(), 3).await;
+    write_closed_wal(dir.path(), 3).await;
     let path = log_file_path(dir.path(), 1);
     let mut bytes = fs::read(&path).expect("read");
     bytes.truncate(bytes.len() - MARK_BYTES);
@@ -218,11 +218,11 @@ async fn without_a_closing_mark_a_damaged_last_group_is_a_torn_tail() {
 }
 
 #[tokio::test]
-async fn damage_in_an_earlier_log_file_or_a_missing_one_is_corruption() {
+async fn corrupt_or_missing_earlier_wal_file_is_an_error() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    written(dir.path(), 2).await;
-    written(dir.path(), 0).await;
-    written(dir.path(), 0).await;
+    write_closed_wal(dir.path(), 2).await;
+    write_closed_wal(dir.path(), 0).await;
+    write_closed_wal(dir.path(), 0).await;
     let first = log_file_path(dir.path(), 1);
     let whole = fs::read(&first).expect("read");
     fs::write(&first, &whole[..whole.len() - 1]).expect("written");
@@ -237,7 +237,7 @@ async fn damage_in_an_earlier_log_file_or_a_missing_one_is_corruption() {
 #[tokio::test]
 async fn a_header_torn_by_a_power_cut_is_dropped() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    written(dir.path(), 1).await;
+    write_closed_wal(dir.path(), 1).await;
     for len in [0, 7, HEADER_BYTES - 1] {
         fs::write(log_file_path(dir.path(), 2), vec![0; len]).expect("written");
         let (wal, records) = open(options(dir.path())).expect("opened");
@@ -248,7 +248,7 @@ async fn a_header_torn_by_a_power_cut_is_dropped() {
 }
 
 #[tokio::test]
-async fn after_an_fsync_error_the_log_goes_on_in_a_new_log_file() {
+async fn wal_continues_in_a_new_file_after_an_fsync_error() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (wal, _) = open(options(dir.path())).expect("opened");
     append(&wal, 0).await.expect("appended");
@@ -322,12 +322,12 @@ async fn many_appenders_share_groups_within_the_queue_bound() {
 }
 
 #[tokio::test]
-async fn without_a_sync_a_record_is_written_but_not_called_durable() {
+async fn without_a_sync_a_record_is_written_but_not_reported_durable() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (wal, _) = open(options(dir.path())).expect("opened");
     let file_len = || fs::metadata(log_file_path(dir.path(), 1)).expect("there").len();
     for number in 0..3 {
-        append_and_wait(&wal, number, Ack::Written).await.expect("written");
+        append_and_wait(&wal, number, AckLevel::Written).await.expect("written");
     }
     assert_eq!(wal.bytes(), HEADER_BYTES as u64, "nothing is synced");
     assert!(file_len() > HEADER_BYTES as u64);
@@ -344,18 +344,18 @@ async fn without_a_sync_a_record_is_written_but_not_called_durable() {
     // Waiting for the sync makes all records durable.
     append(&wal, 3).await.expect("appended");
     assert_eq!(wal.bytes(), file_len());
-    append_and_wait(&wal, 4, Ack::Written).await.expect("written");
+    append_and_wait(&wal, 4, AckLevel::Written).await.expect("written");
     wal.close().expect("closed");
     assert_eq!(wal.bytes(), file_len());
     assert_eq!(numbers(&read(dir.path()).expect("read")), [0, 1, 2, 3, 4]);
 }
 
 #[tokio::test]
-async fn what_is_only_written_is_synced_at_the_interval_when_a_group_is_full_and_before_a_rotation() {
+async fn unsynced_records_are_synced_at_the_interval_when_a_group_is_full_and_before_a_rotation() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let soon = WalOptions { sync_interval: Duration::from_millis(5), ..options(dir.path()) };
     let (wal, _) = open(soon).expect("opened");
-    append_and_wait(&wal, 0, Ack::Written).await.expect("written");
+    append_and_wait(&wal, 0, AckLevel::Written).await.expect("written");
     while wal.bytes() == HEADER_BYTES as u64 {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -366,10 +366,10 @@ async fn what_is_only_written_is_synced_at_the_interval_when_a_group_is_full_and
     let (wal, _) = open(small).expect("opened");
     let mut number = 0;
     while wal.bytes() == HEADER_BYTES as u64 {
-        append_and_wait(&wal, number, Ack::Written).await.expect("written");
+        append_and_wait(&wal, number, AckLevel::Written).await.expect("written");
         number += 1;
     }
-    append_and_wait(&wal, number, Ack::Written).await.expect("written");
+    append_and_wait(&wal, number, AckLevel::Written).await.expect("written");
     let next = wal.rotate().expect("rotated");
     let header = fs::read(log_file_path(dir.path(), next)).expect("there");
     let end = super::Header::decode(&header, next).expect("valid").previous_end;
@@ -379,12 +379,12 @@ async fn what_is_only_written_is_synced_at_the_interval_when_a_group_is_full_and
 }
 
 #[tokio::test]
-async fn an_fsync_error_takes_nothing_that_was_only_written() {
+async fn fsync_error_loses_no_unsynced_records() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (wal, _) = open(options(dir.path())).expect("opened");
     append(&wal, 0).await.expect("appended");
-    append_and_wait(&wal, 1, Ack::Written).await.expect("written");
-    append_and_wait(&wal, 2, Ack::Written).await.expect("written");
+    append_and_wait(&wal, 1, AckLevel::Written).await.expect("written");
+    append_and_wait(&wal, 2, AckLevel::Written).await.expect("written");
     wal.fail_next_syncs(1);
     append(&wal, 3).await.expect("appended in a new log file");
     wal.close().expect("closed");

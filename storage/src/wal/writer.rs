@@ -26,14 +26,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::position::PositionFile;
 use super::record::{MARK_BYTES, encode_mark, put_group};
 use super::replay::end_of;
-use super::{HEADER_BYTES, Header, Replayed, create_log_file, log_file_path, sync_dir};
+use super::{HEADER_BYTES, Header, ReplayResult, create_log_file, log_file_path, sync_dir};
 use crate::engine::metrics::Metrics;
-use crate::engine::steps::StepHook;
+use crate::engine::steps::FailpointHook;
 use crate::error::StorageError;
 use crate::exchange::snapshot::LogPosition;
 
 /// How often the durable position is saved.
-const NOTE_EVERY: Duration = Duration::from_secs(1);
+const SAVE_POSITION_EVERY: Duration = Duration::from_secs(1);
 /// This many queued records are written even if no append waits for them yet.
 const RECORDS_WAITING_MAX: usize = 4096;
 /// How long the log is idle before it gets a closing mark.
@@ -50,12 +50,12 @@ pub(crate) struct WalOptions {
     pub(crate) queue_bytes_max: usize,
     /// How long written records may stay unsynced, if no append waits for the sync.
     pub(crate) sync_interval: Duration,
-    pub(crate) steps: StepHook,
+    pub(crate) failpoints: FailpointHook,
 }
 
 /// The state that an append waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ack {
+pub(crate) enum AckLevel {
     /// Everything enqueued before is synced.
     Durable,
     /// Everything enqueued before is written.
@@ -76,7 +76,7 @@ struct Shared {
     queue: Mutex<Queue>,
     /// Signalled when there is something to do or the state changed.
     wakeup: Condvar,
-    room: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     /// Bytes of each log file, by number.
     sizes: Mutex<BTreeMap<u64, u64>>,
     metrics: Arc<Metrics>,
@@ -89,7 +89,7 @@ struct Shared {
 struct Queue {
     items: VecDeque<Item>,
     /// The number of items that are waiters or rotations, not records.
-    asked: usize,
+    requests: usize,
     state: State,
 }
 
@@ -104,7 +104,7 @@ enum State {
 enum Item {
     Record(Vec<u8>),
     /// Completes when everything before it is durable or written, and then releases its permit.
-    Waiter(Ack, oneshot::Sender<()>, OwnedSemaphorePermit),
+    Waiter(AckLevel, oneshot::Sender<()>, OwnedSemaphorePermit),
     /// Starts a new WAL file and replies with its number.
     Rotate(mpsc::SyncSender<u64>),
 }
@@ -113,15 +113,15 @@ impl Wal {
     /// Starts the writer thread, with a new WAL file after the replayed ones.
     pub(crate) fn start(
         options: WalOptions,
-        replayed: Replayed,
+        replayed: ReplayResult,
         metrics: Arc<Metrics>,
     ) -> Result<Self, StorageError> {
         let starting = |e| StorageError::io("start the log in", &options.dir.clone(), e);
-        let room = options.queue_bytes_max.clamp(1, Semaphore::MAX_PERMITS.min(1 << 31));
+        let permit = options.queue_bytes_max.clamp(1, Semaphore::MAX_PERMITS.min(1 << 31));
         let shared = Arc::new(Shared {
-            queue: Mutex::new(Queue { items: VecDeque::new(), asked: 0, state: State::Open }),
+            queue: Mutex::new(Queue { items: VecDeque::new(), requests: 0, state: State::Open }),
             wakeup: Condvar::new(),
-            room: Arc::new(Semaphore::new(room)),
+            permits: Arc::new(Semaphore::new(permit)),
             sizes: Mutex::new(replayed.sizes.clone()),
             metrics,
             options: options.clone(),
@@ -137,12 +137,12 @@ impl Wal {
     }
 
     /// Acquires a permit for `bytes` bytes of queue capacity. Call this before taking any lock.
-    pub(crate) async fn room(&self, bytes: usize) -> Result<OwnedSemaphorePermit, StorageError> {
+    pub(crate) async fn acquire_permit(&self, bytes: usize) -> Result<OwnedSemaphorePermit, StorageError> {
         // A request larger than the whole queue takes all of it.
         let wanted = bytes.clamp(1, self.shared.options.queue_bytes_max.max(1));
         let wanted = u32::try_from(wanted).unwrap_or(1 << 31);
-        let permit = Arc::clone(&self.shared.room).acquire_many_owned(wanted).await;
-        permit.map_err(|_| self.refusal())
+        let permit = Arc::clone(&self.shared.permits).acquire_many_owned(wanted).await;
+        permit.map_err(|_| self.stop_error())
     }
 
     /// Appends a framed record to the queue. The caller's lock on the shard makes the order of the WAL equal
@@ -152,10 +152,10 @@ impl Wal {
     }
 
     /// Resolves when everything enqueued so far is durable or written. Returns an error if it never will be.
-    pub(crate) async fn wait(&self, ack: Ack, room: OwnedSemaphorePermit) -> Result<(), StorageError> {
+    pub(crate) async fn wait(&self, ack: AckLevel, permit: OwnedSemaphorePermit) -> Result<(), StorageError> {
         let (sender, receiver) = oneshot::channel();
-        self.push(Item::Waiter(ack, sender, room))?;
-        receiver.await.map_err(|_| self.refusal())
+        self.push(Item::Waiter(ack, sender, permit))?;
+        receiver.await.map_err(|_| self.stop_error())
     }
 
     /// Starts a new log file and returns its number: every record enqueued before is in an older log file,
@@ -163,7 +163,7 @@ impl Wal {
     pub(crate) fn rotate(&self) -> Result<u64, StorageError> {
         let (sender, receiver) = mpsc::sync_channel(1);
         self.push(Item::Rotate(sender))?;
-        receiver.recv().map_err(|_| self.refusal())
+        receiver.recv().map_err(|_| self.stop_error())
     }
 
     /// Removes the log files below `number`.
@@ -174,7 +174,7 @@ impl Wal {
             let path = log_file_path(dir, number);
             fs::remove_file(&path).map_err(|e| StorageError::io("remove", &path, e))?;
             self.shared.sizes.lock().remove(&number);
-            self.shared.options.steps.pass("wal: log file removed")?;
+            self.shared.options.failpoints.pass("wal: log file removed")?;
         }
         sync_dir(dir).map_err(|e| StorageError::io("sync", dir, e))
     }
@@ -196,7 +196,7 @@ impl Wal {
 
     /// Returns the reason if the WAL does not accept records.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
-        self.shared.queue.lock().state.refusal().map_or(Ok(()), Err)
+        self.shared.queue.lock().state.error().map_or(Ok(()), Err)
     }
 
     /// Permanently stops accepting records because of `error`. The first error is kept.
@@ -216,7 +216,7 @@ impl Wal {
         if let Some(thread) = self.thread.lock().take() {
             thread.join().expect("the thread catches its panics");
         }
-        self.shared.room.close();
+        self.shared.permits.close();
         match &self.shared.queue.lock().state {
             State::Failed(source) => Err(StorageError::Failed { source: Arc::clone(source) }),
             State::Open | State::Closing => Ok(()),
@@ -230,10 +230,10 @@ impl Wal {
 
     fn push(&self, item: Item) -> Result<(), StorageError> {
         let mut queue = self.shared.queue.lock();
-        if let Some(refusal) = queue.state.refusal() {
-            return Err(refusal);
+        if let Some(error) = queue.state.error() {
+            return Err(error);
         }
-        queue.asked += usize::from(!matches!(item, Item::Record(_)));
+        queue.requests += usize::from(!matches!(item, Item::Record(_)));
         queue.items.push_back(item);
         let is_due = queue.is_due();
         drop(queue);
@@ -243,13 +243,13 @@ impl Wal {
         Ok(())
     }
 
-    fn refusal(&self) -> StorageError {
-        let refusal = self.shared.queue.lock().state.refusal();
+    fn stop_error(&self) -> StorageError {
+        let error = self.shared.queue.lock().state.error();
         // The WAL is still open but the reply channel was dropped, so the thread has panicked.
         let dying = || StorageError::Failed {
             source: Arc::new(io::Error::other("the thread that writes the log has stopped")),
         };
-        refusal.unwrap_or_else(dying)
+        error.unwrap_or_else(dying)
     }
 }
 
@@ -265,12 +265,12 @@ impl Queue {
     /// one. Waking the thread for each record would cost more than writing them.
     fn is_due(&self) -> bool {
         let is_ending = !matches!(self.state, State::Open) && !self.items.is_empty();
-        self.asked > 0 || is_ending || self.items.len() >= RECORDS_WAITING_MAX
+        self.requests > 0 || is_ending || self.items.len() >= RECORDS_WAITING_MAX
     }
 }
 
 impl State {
-    fn refusal(&self) -> Option<StorageError> {
+    fn error(&self) -> Option<StorageError> {
         match self {
             Self::Open => None,
             Self::Closing => Some(StorageError::Closed),
@@ -288,10 +288,10 @@ impl Shared {
         }
         // Dropping the waiters notifies them.
         queue.items.clear();
-        queue.asked = 0;
+        queue.requests = 0;
         drop(queue);
         self.metrics.wal_failed.set(1);
-        self.room.close();
+        self.permits.close();
         self.wakeup.notify_one();
     }
 
@@ -302,31 +302,31 @@ impl Shared {
     }
 
     /// Waits for the next group to write, but not beyond `sync_due`, when earlier writes must be synced.
-    fn next_group(&self, idle: Idle, sync_due: Option<Instant>) -> Group {
+    fn next_group(&self, tail: TailState, sync_due: Option<Instant>) -> Group {
         let mut queue = self.queue.lock();
         let mut group = Group::default();
         while !queue.is_due() {
             match queue.state {
                 State::Open => {}
                 State::Closing => {
-                    group.then = Then::Close;
+                    group.next_action = NextAction::Close;
                     return group;
                 }
                 State::Failed(_) => {
-                    group.then = Then::Abort;
+                    group.next_action = NextAction::Abort;
                     return group;
                 }
             }
-            let (until, then) = match (sync_due, idle) {
-                (Some(due), _) => (due, Then::Sync),
-                (None, Idle::Unmarked) => (Instant::now() + IDLE_MARK_AFTER, Then::Mark),
-                (None, Idle::Marked) => {
+            let (until, next_action) = match (sync_due, tail) {
+                (Some(due), _) => (due, NextAction::Sync),
+                (None, TailState::Unmarked) => (Instant::now() + IDLE_MARK_AFTER, NextAction::Mark),
+                (None, TailState::Marked) => {
                     self.wakeup.wait(&mut queue);
                     continue;
                 }
             };
             if self.wakeup.wait_until(&mut queue, until).timed_out() && !queue.is_due() {
-                group.then = then;
+                group.next_action = next_action;
                 return group;
             }
         }
@@ -338,16 +338,16 @@ impl Shared {
                 break;
             }
             let item = queue.items.pop_front().expect("the front was just looked at");
-            queue.asked -= usize::from(!matches!(item, Item::Record(_)));
+            queue.requests -= usize::from(!matches!(item, Item::Record(_)));
             match item {
                 Item::Record(record) => {
                     group.bytes += record.len();
                     group.records.push(record);
                 }
-                Item::Waiter(Ack::Durable, waiter, room) => group.waiters.push((waiter, room)),
-                Item::Waiter(Ack::Written, waiter, room) => group.for_write.push((waiter, room)),
+                Item::Waiter(AckLevel::Durable, waiter, permit) => group.waiters.push((waiter, permit)),
+                Item::Waiter(AckLevel::Written, waiter, permit) => group.write_waiters.push((waiter, permit)),
                 Item::Rotate(reply) => {
-                    group.then = Then::Rotate(reply);
+                    group.next_action = NextAction::Rotate(reply);
                     break;
                 }
             }
@@ -358,7 +358,7 @@ impl Shared {
 
 /// Whether the end of the file is covered by a mark.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Idle {
+enum TailState {
     Marked,
     Unmarked,
 }
@@ -370,17 +370,17 @@ struct Group {
     /// Waiters for the fdatasync.
     waiters: Vec<Waiter>,
     /// Waiters for the write only.
-    for_write: Vec<Waiter>,
-    then: Then,
+    write_waiters: Vec<Waiter>,
+    next_action: NextAction,
 }
 
 type Waiter = (oneshot::Sender<()>, OwnedSemaphorePermit);
 
 /// The action to take once the group is durable.
 #[derive(Debug, Default)]
-enum Then {
+enum NextAction {
     #[default]
-    GoOn,
+    Continue,
     /// Sync the records that were only written.
     Sync,
     Mark,
@@ -390,8 +390,8 @@ enum Then {
 }
 
 fn complete(waiters: Vec<Waiter>) {
-    for (waiter, room) in waiters {
-        drop(room);
+    for (waiter, permit) in waiters {
+        drop(permit);
         // If the waiter is gone, its append was cancelled; the samples are stored all the same.
         let _ = waiter.send(());
     }
@@ -406,10 +406,10 @@ struct Writer {
     /// The durable length of the current file.
     offset: u64,
     /// Records that were written after `offset` and are not synced.
-    unsynced: Unsynced,
-    idle: Idle,
+    unsynced: UnsyncedGroup,
+    tail: TailState,
     position: PositionFile,
-    noted: Option<Instant>,
+    position_saved_at: Option<Instant>,
     /// Reused between groups.
     buffer: Vec<u8>,
     unpacked: Vec<u8>,
@@ -417,14 +417,14 @@ struct Writer {
 
 /// A group that was written and not synced yet: its records, packed, without the mark before them.
 #[derive(Debug, Default)]
-struct Unsynced {
+struct UnsyncedGroup {
     records: Vec<u8>,
     /// When the first of them was written.
     since: Option<Instant>,
 }
 
 impl Writer {
-    fn new(shared: Arc<Shared>, replayed: &Replayed) -> io::Result<Self> {
+    fn new(shared: Arc<Shared>, replayed: &ReplayResult) -> io::Result<Self> {
         let number = replayed.next_number;
         let salt = RandomState::new().hash_one(number);
         let previous_end = replayed.sizes.get(&(number - 1)).copied().unwrap_or(0);
@@ -432,8 +432,8 @@ impl Writer {
         let offset = HEADER_BYTES as u64;
         shared.sizes.lock().insert(number, offset);
         let position = PositionFile::open(&shared.options.position)?;
-        let idle = Idle::Marked;
-        let unsynced = Unsynced::default();
+        let tail = TailState::Marked;
+        let unsynced = UnsyncedGroup::default();
         Ok(Self {
             shared,
             number,
@@ -441,9 +441,9 @@ impl Writer {
             file,
             offset,
             unsynced,
-            idle,
+            tail,
             position,
-            noted: None,
+            position_saved_at: None,
             buffer: Vec::new(),
             unpacked: Vec::new(),
         })
@@ -460,35 +460,35 @@ impl Writer {
     fn run(&mut self) {
         loop {
             let due = self.unsynced.since.map(|since| since + self.shared.options.sync_interval);
-            let group = self.shared.next_group(self.idle, due);
+            let group = self.shared.next_group(self.tail, due);
             // Record the failure before the group's waiters are dropped, because they then look it up.
             if let Err(error) = self.write_group(&group.records) {
                 return self.shared.fail(error);
             }
-            complete(group.for_write);
+            complete(group.write_waiters);
             let must_sync = !group.waiters.is_empty()
-                || !matches!(group.then, Then::GoOn)
+                || !matches!(group.next_action, NextAction::Continue)
                 || due.is_some_and(|due| due <= Instant::now())
                 || self.unsynced.records.len() >= self.shared.options.group_bytes_max;
             if must_sync && let Err(error) = self.sync_group() {
                 return self.shared.fail(error);
             }
             complete(group.waiters);
-            let done = match &group.then {
-                Then::GoOn | Then::Sync => Ok(()),
-                Then::Mark | Then::Close => self.write_closing_mark(),
-                Then::Rotate(_) => self.next_log_file(),
-                Then::Abort => return,
+            let done = match &group.next_action {
+                NextAction::Continue | NextAction::Sync => Ok(()),
+                NextAction::Mark | NextAction::Close => self.write_closing_mark(),
+                NextAction::Rotate(_) => self.next_log_file(),
+                NextAction::Abort => return,
             };
             if let Err(error) = done {
                 return self.shared.fail(error);
             }
-            match group.then {
-                Then::Rotate(reply) => {
+            match group.next_action {
+                NextAction::Rotate(reply) => {
                     let _ = reply.send(self.number);
                 }
-                Then::Close => return self.sync_position(),
-                Then::GoOn | Then::Sync | Then::Mark | Then::Abort => {}
+                NextAction::Close => return self.sync_position(),
+                NextAction::Continue | NextAction::Sync | NextAction::Mark | NextAction::Abort => {}
             }
         }
     }
@@ -506,7 +506,7 @@ impl Writer {
         put_group(records, &mut self.unpacked, &mut self.unsynced.records);
         self.unpacked.shrink_to(2 * self.shared.options.group_bytes_max);
         self.unsynced.since.get_or_insert_with(Instant::now);
-        self.idle = Idle::Unmarked;
+        self.tail = TailState::Unmarked;
         if let Err(error) = self.write_from(from) {
             self.abandon_log_file(&error)?;
             self.write_from(0)?;
@@ -539,12 +539,12 @@ impl Writer {
     }
 
     fn write_closing_mark(&mut self) -> io::Result<()> {
-        if self.idle == Idle::Unmarked {
-            self.noted = None;
+        if self.tail == TailState::Unmarked {
+            self.position_saved_at = None;
             if let Err(error) = self.write_from(0).and_then(|()| self.sync()) {
                 self.abandon_log_file(&error)?;
             }
-            self.idle = Idle::Marked;
+            self.tail = TailState::Marked;
         }
         Ok(())
     }
@@ -561,7 +561,7 @@ impl Writer {
         self.shared.metrics.wal_written_bytes.inc_by(self.buffer.len() as u64);
         // One huge group must not hold its memory forever.
         self.buffer.shrink_to(2 * self.shared.options.group_bytes_max);
-        self.shared.options.steps.reach("wal: group written")
+        self.shared.options.failpoints.reach("wal: group written")
     }
 
     /// Makes the mark and all unsynced records durable.
@@ -579,20 +579,20 @@ impl Writer {
         self.unsynced.records.clear();
         self.unsynced.records.shrink_to(2 * self.shared.options.group_bytes_max);
         self.shared.sizes.lock().insert(self.number, self.offset);
-        if self.noted.is_none_or(|noted| noted.elapsed() >= NOTE_EVERY) {
-            self.noted = Some(Instant::now());
-            self.warn_of(self.position.note(self.number, self.offset));
+        if self.position_saved_at.is_none_or(|saved| saved.elapsed() >= SAVE_POSITION_EVERY) {
+            self.position_saved_at = Some(Instant::now());
+            self.warn_on_error(self.position.save(self.number, self.offset));
         }
         Ok(())
     }
 
     fn sync_position(&self) {
-        self.warn_of(self.position.sync());
+        self.warn_on_error(self.position.sync());
     }
 
     /// Only logs an error, because the position file is just a safeguard.
-    fn warn_of(&self, noted: io::Result<()>) {
-        if let Err(error) = noted {
+    fn warn_on_error(&self, saved: io::Result<()>) {
+        if let Err(error) = saved {
             let file = self.shared.options.position.display();
             tracing::warn!(%file, %error, "cannot save the durable position of the log");
         }
@@ -613,10 +613,10 @@ impl Writer {
         let salt = RandomState::new().hash_one(number);
         let header = Header { number, salt, previous_end: self.offset };
         self.file = create_log_file(&self.shared.options.dir, header)?;
-        self.shared.options.steps.reach("wal: log file created")?;
+        self.shared.options.failpoints.reach("wal: log file created")?;
         (self.number, self.salt) = (number, salt);
         self.offset = HEADER_BYTES as u64;
-        self.idle = Idle::Marked;
+        self.tail = TailState::Marked;
         self.shared.sizes.lock().insert(self.number, self.offset);
         Ok(())
     }

@@ -73,7 +73,7 @@ fn months_of_old_samples_are_appended_within_the_bound_of_memory() {
 }
 
 #[test]
-fn old_samples_by_the_door_leave_live_ones_and_the_log_alone() {
+fn imported_backfill_leaves_the_head_and_wal_unchanged() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (source, engine) = (open(&dir.path().join("source")), open(&dir.path().join("live")));
     (0..DAYS).for_each(|day| send(&source, old(day)));

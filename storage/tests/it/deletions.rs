@@ -32,7 +32,7 @@ fn chunks(engine: &Engine) -> Vec<ExportChunk> {
 }
 
 #[test]
-fn an_agreed_deletion_concerns_its_shard_and_is_remembered_with_its_number() {
+fn agreed_deletion_affects_only_its_shard_and_its_number_is_recorded() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (live, crashed) = (dir.path().join("live"), dir.path().join("crashed"));
     let demo = tenant("demo");
@@ -56,7 +56,7 @@ fn an_agreed_deletion_concerns_its_shard_and_is_remembered_with_its_number() {
 }
 
 #[test]
-fn what_another_replica_has_not_deleted_does_not_come_back_from_it() {
+fn deleted_samples_are_not_imported_from_a_lagging_replica() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (from, to) = (open(&dir.path().join("from")), open(&dir.path().join("to")));
     fill(&from, SHARD, 0);
@@ -67,7 +67,7 @@ fn what_another_replica_has_not_deleted_does_not_come_back_from_it() {
     to.delete_agreed(deletion.clone()).expect("deleted");
     let refused = importer.ingest(&chunks_before).expect_err("it is from before the deletion");
     assert!(matches!(&refused, StorageError::Invalid { reason } if reason.contains("up to 4")), "{refused}");
-    importer.ingest_notes(&[]).expect_err("nor are notes taken");
+    importer.ingest_auxiliary(&[]).expect_err("nor are notes taken");
     assert_eq!(samples(&to, SHARD), 50);
 
     from.delete_agreed(deletion).expect("deleted");

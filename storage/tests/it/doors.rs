@@ -7,7 +7,7 @@ use std::sync::Arc;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 use saturn_model::{
-    CountedSeries, Fingerprint, Labels, Listed, MatchOp, SeriesColumns, ShardId, TimestampMs,
+    CardinalityFilter, Fingerprint, Labels, LimitedList, MatchOp, SeriesColumns, ShardId, TimestampMs,
 };
 use saturn_storage::{
     AppendOutcome, Engine, EngineOptions, PerTenant, ReadLimits, Retention, SeriesLimit, SeriesLimits,
@@ -20,14 +20,14 @@ use crate::support::{Sending, append, batch, everything, labels, matcher, open, 
 const SHARD: ShardId = ShardId(7);
 
 #[test]
-fn unknown_series_are_named_and_the_rest_is_stored() {
+fn unknown_series_are_reported_and_the_rest_is_stored() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path());
     let (demo, a, b) = (tenant("demo"), labels(&[("n", "a")]), labels(&[("n", "b")]));
     append(&engine, vec![batch(&demo, SHARD, Sending::WithLabels, &[(&a, &[(1, 1.0)])])]).expect("appended");
     let both = batch(&demo, SHARD, Sending::FingerprintsOnly, &[(&b, &[(2, 2.0)]), (&a, &[(2, 2.0)])]);
     let outcomes = append(&engine, vec![Arc::clone(&both)]).expect("appended");
-    assert_eq!(outcomes, [AppendOutcome { unknown: vec![0], refused: vec![] }]);
+    assert_eq!(outcomes, [AppendOutcome { unknown: vec![0], rejected: vec![] }]);
     let columns = engine.select(SHARD, &everything(&demo), 10).expect("selected");
     assert_eq!(columns.len(), 1);
     assert_eq!(columns[0].timestamps, [1, 2]);
@@ -37,7 +37,7 @@ fn unknown_series_are_named_and_the_rest_is_stored() {
 }
 
 #[test]
-fn beyond_a_limit_new_series_are_refused_and_known_ones_go_on() {
+fn beyond_a_limit_new_series_are_rejected_and_existing_ones_continue() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path());
     let (demo, other) = (tenant("demo"), tenant("other"));
@@ -49,17 +49,17 @@ fn beyond_a_limit_new_series_are_refused_and_known_ones_go_on() {
     let all = [(&a, samples), (&b, samples), (&c, samples)];
     let sent =
         |tenant, how| append(&engine, vec![batch(tenant, SHARD, how, &all)]).expect("appended").remove(0);
-    let refused = AppendOutcome { unknown: vec![], refused: vec![(2, SeriesLimit::Tenant)] };
+    let refused = AppendOutcome { unknown: vec![], rejected: vec![(2, SeriesLimit::Tenant)] };
     assert_eq!(sent(&demo, Sending::WithLabels), refused);
     assert_eq!(sent(&demo, Sending::WithLabels), refused, "the others are known");
     assert_eq!(sent(&other, Sending::WithLabels), AppendOutcome::default());
-    let count = |counted: &CountedSeries| engine.cardinality(&demo, &[SHARD], counted, 5);
-    let counted = count(&CountedSeries::default());
+    let count = |counted: &CardinalityFilter| engine.cardinality(&demo, &[SHARD], counted, 5);
+    let counted = count(&CardinalityFilter::default());
     assert_eq!(counted.series, 2);
     let named = |label: &saturn_model::LabelCardinality| (label.name.clone(), label.values.count());
-    assert_eq!(counted.refused.metrics.iter().map(named).collect::<Vec<_>>(), [("m".to_owned(), 1)]);
+    assert_eq!(counted.rejected.metrics.iter().map(named).collect::<Vec<_>>(), [("m".to_owned(), 1)]);
     let matchers = vec![matcher("n", MatchOp::Regex, "b|c")];
-    let some = count(&CountedSeries { matchers, labels: vec!["n".into()], since: None });
+    let some = count(&CardinalityFilter { matchers, labels: vec!["n".into()], since: None });
     assert_eq!((some.series, some.series_by_pair), (1, vec![("n=b".to_owned(), 1)]));
 }
 
@@ -113,7 +113,7 @@ fn ranges_and_limits_of_select() {
 }
 
 #[test]
-fn names_and_values_keep_to_tenant_matchers_and_time() {
+fn label_names_and_values_respect_tenant_matchers_and_time() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path());
     let (demo, other) = (tenant("demo"), tenant("other"));
@@ -133,7 +133,7 @@ fn names_and_values_keep_to_tenant_matchers_and_time() {
         assert_eq!(names(only_down.clone()), ["__name__", "host"]);
         let values =
             |limit| engine.label_values(&[SHARD], &everything(&demo), "__name__", limit).expect("listed");
-        assert_eq!(values(2), Listed { items: vec!["down".into(), "up".into()], truncated: false });
+        assert_eq!(values(2), LimitedList { items: vec!["down".into(), "up".into()], truncated: false });
         assert_eq!((values(1).items.len(), values(1).truncated), (1, true));
         let names = engine.label_names(&[SHARD], &everything(&demo), 2).expect("listed");
         assert_eq!((names.items.len(), names.truncated), (2, true));
@@ -149,7 +149,7 @@ fn names_and_values_keep_to_tenant_matchers_and_time() {
 }
 
 #[test]
-fn a_second_process_is_told_that_the_directory_is_in_use() {
+fn second_process_gets_an_in_use_error() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let _engine = open(dir.path());
     let error = try_open(dir.path()).expect_err("open twice");
@@ -158,7 +158,7 @@ fn a_second_process_is_told_that_the_directory_is_in_use() {
 }
 
 #[test]
-fn a_closed_engine_refuses_appends_and_still_reads() {
+fn closed_engine_rejects_appends_and_still_reads() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path());
     let (demo, a) = (tenant("demo"), labels(&[("n", "a")]));
@@ -194,7 +194,7 @@ fn too_much_in_memory_is_overload_until_flushed() {
 }
 
 #[test]
-fn a_flush_removes_the_log_and_figures_say_so() {
+fn flush_removes_the_wal_and_updates_statistics() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let mut registry = Registry::default();
     let engine = Engine::open(EngineOptions::new(dir.path()), &mut registry).expect("opened");
@@ -225,7 +225,7 @@ fn a_flush_removes_the_log_and_figures_say_so() {
 }
 
 #[test]
-fn damaged_table_files_are_refused_and_never_give_wrong_values() {
+fn corrupt_table_files_are_rejected_and_never_give_wrong_values() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let live = dir.path().join("live");
     let engine = open(&live);
@@ -299,7 +299,7 @@ async fn appends_of_many_tasks_are_all_there_after_a_kill() {
 }
 
 #[test]
-fn a_nearly_full_disk_refuses_appends_and_still_reads() {
+fn nearly_full_disk_rejects_appends_and_still_reads() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let demo = tenant("demo");
     let one = labels(&[("a", "1")]);
@@ -316,7 +316,7 @@ fn a_nearly_full_disk_refuses_appends_and_still_reads() {
 }
 
 #[test]
-fn a_log_that_lost_its_end_is_noticed() {
+fn truncated_wal_is_detected() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let demo = tenant("demo");
     let one = labels(&[("a", "1")]);
@@ -336,7 +336,7 @@ fn a_log_that_lost_its_end_is_noticed() {
 }
 
 #[test]
-fn a_stream_goes_on_through_flushes_and_ends_at_its_limit_of_bytes() {
+fn stream_continues_through_flushes_and_ends_at_its_byte_limit() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path());
     let demo = tenant("demo");

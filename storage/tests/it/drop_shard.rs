@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
 use saturn_model::{
-    CountedSeries, Exemplar, Labels, MetricMetadata, MetricType, Selection, ShardBatch, ShardId, TenantId,
-    TimestampMs, WINDOW_MS,
+    CardinalityFilter, Exemplar, Labels, MetricMetadata, MetricType, Selection, ShardBatch, ShardId,
+    TenantId, TimestampMs, WINDOW_MS,
 };
 use saturn_storage::{Engine, EngineOptions, ExportChunk, ExportScope};
 
 use crate::copy::copy_dir;
 use crate::support::{Sending, append, batch, everything, labels, open, tenant, within};
 
-const GONE: ShardId = ShardId(7);
-const STAYS: ShardId = ShardId(8);
+const DROPPED: ShardId = ShardId(7);
+const RETAINED: ShardId = ShardId(8);
 
 fn series(number: i64) -> Labels {
     labels(&[("__name__", "m"), ("n", &number.to_string())])
@@ -42,7 +42,7 @@ fn fill(engine: &Engine, tenant: &TenantId, shard: ShardId, window: i64) {
 }
 
 /// Counts the series, samples, exemplars, metadata, windows and label names of a shard.
-fn figures(engine: &Engine, shard: ShardId, tenant: &TenantId) -> [usize; 6] {
+fn counts(engine: &Engine, shard: ShardId, tenant: &TenantId) -> [usize; 6] {
     let all = everything(tenant);
     let found = engine.select(shard, &all, 1000).expect("selected");
     [
@@ -62,12 +62,12 @@ fn chunks(engine: &Engine, shard: ShardId) -> Vec<ExportChunk> {
 }
 
 #[test]
-fn nothing_of_it_is_left_and_the_log_does_not_bring_it_back() {
+fn dropped_shard_is_removed_and_the_wal_does_not_restore_it() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (live, crashed) = (dir.path().join("live"), dir.path().join("crashed"));
     let demo = tenant("demo");
     let engine = open(&live);
-    for shard in [GONE, STAYS] {
+    for shard in [DROPPED, RETAINED] {
         fill(&engine, &demo, shard, 0);
         fill(&engine, &demo, shard, 30);
     }
@@ -76,24 +76,24 @@ fn nothing_of_it_is_left_and_the_log_does_not_bring_it_back() {
     some.matchers.push(crate::support::matcher("n", saturn_model::MatchOp::Regex, "1."));
     engine.delete_series(&some).expect("deleted");
     // These samples are only in memory and in the WAL.
-    for shard in [GONE, STAYS] {
+    for shard in [DROPPED, RETAINED] {
         fill(&engine, &demo, shard, 31);
     }
-    let before = figures(&engine, GONE, &demo);
-    assert_eq!(before, figures(&engine, STAYS, &demo));
-    let given = chunks(&engine, GONE);
-    let open_snapshot = engine.snapshot(GONE);
-    engine.drop_shards(&[GONE]).expect("dropped");
-    engine.drop_shards(&[GONE]).expect("dropped again");
+    let before = counts(&engine, DROPPED, &demo);
+    assert_eq!(before, counts(&engine, RETAINED, &demo));
+    let given = chunks(&engine, DROPPED);
+    let open_snapshot = engine.snapshot(DROPPED);
+    engine.drop_shards(&[DROPPED]).expect("dropped");
+    engine.drop_shards(&[DROPPED]).expect("dropped again");
     engine.drop_shards(&[ShardId(99)]).expect("there was nothing");
     // A running read continues.
     assert_eq!(open_snapshot.windows().len(), 3);
     drop(open_snapshot);
     let check = |engine: &Engine| {
-        assert_eq!(figures(engine, GONE, &demo), [0; 6]);
-        assert_eq!(figures(engine, STAYS, &demo), before);
-        assert_eq!(engine.digest(GONE, TimestampMs(0)).expect("digested"), [0; 256]);
-        assert_eq!(engine.cardinality(&demo, &[GONE], &CountedSeries::default(), 5).series, 0);
+        assert_eq!(counts(engine, DROPPED, &demo), [0; 6]);
+        assert_eq!(counts(engine, RETAINED, &demo), before);
+        assert_eq!(engine.digest(DROPPED, TimestampMs(0)).expect("digested"), [0; 256]);
+        assert_eq!(engine.cardinality(&demo, &[DROPPED], &CardinalityFilter::default(), 5).series, 0);
         assert!(engine.scrub().expect("scrubbed").is_clean());
     };
     check(&engine);
@@ -102,25 +102,25 @@ fn nothing_of_it_is_left_and_the_log_does_not_bring_it_back() {
     check(&open(&crashed));
 
     // Writes create the shard again, without any of its old series.
-    let known = batch(&demo, GONE, Sending::FingerprintsOnly, &[(&series(1), &[(5, 1.0)])]);
+    let known = batch(&demo, DROPPED, Sending::FingerprintsOnly, &[(&series(1), &[(5, 1.0)])]);
     let unknown = append(&engine, vec![known]).expect("appended").remove(0).unknown;
     assert_eq!(unknown, [0]);
-    fill(&engine, &demo, GONE, 31);
-    let again = |engine: &Engine| assert_eq!(figures(engine, GONE, &demo), [20, 2000, 1, 1, 1, 2]);
+    fill(&engine, &demo, DROPPED, 31);
+    let again = |engine: &Engine| assert_eq!(counts(engine, DROPPED, &demo), [20, 2000, 1, 1, 1, 2]);
     again(&engine);
     std::fs::remove_dir_all(&crashed).expect("removed");
     copy_dir(&live, &crashed);
     again(&open(&crashed));
     // An import from another replica also creates it again.
-    engine.drop_shards(&[GONE]).expect("dropped");
-    let mut importer = engine.importer(GONE, 0).expect("an importer");
+    engine.drop_shards(&[DROPPED]).expect("dropped");
+    let mut importer = engine.importer(DROPPED, 0).expect("an importer");
     importer.ingest(&given).expect("taken");
-    engine.drop_shards(&[GONE]).expect("dropped");
+    engine.drop_shards(&[DROPPED]).expect("dropped");
     // This also works with an importer that was created before the drop.
     importer.ingest(&given).expect("taken");
     engine.flush().expect("flushed");
     drop(importer);
-    let taken = |engine: &Engine| assert_eq!(figures(engine, GONE, &demo)[..2], before[..2]);
+    let taken = |engine: &Engine| assert_eq!(counts(engine, DROPPED, &demo)[..2], before[..2]);
     taken(&engine);
     engine.close().expect("closed");
     drop(engine);
@@ -130,32 +130,32 @@ fn nothing_of_it_is_left_and_the_log_does_not_bring_it_back() {
 }
 
 #[test]
-fn its_space_comes_back_with_the_next_merges() {
+fn next_compactions_free_the_space_of_a_dropped_shard() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let demo = tenant("demo");
     let engine = open(dir.path());
     let day_over = TimestampMs(1000 * WINDOW_MS);
-    for shard in [GONE, STAYS] {
+    for shard in [DROPPED, RETAINED] {
         (0..12).for_each(|window| fill(&engine, &demo, shard, window));
     }
     engine.flush().expect("flushed");
     engine.maintain(day_over).expect("merged");
-    let (stats, stays) = (engine.stats(), figures(&engine, STAYS, &demo));
+    let (stats, stays) = (engine.stats(), counts(&engine, RETAINED, &demo));
     assert_eq!(stats.flushed_segments, 2, "a day of each shard");
-    engine.drop_shards(&[GONE]).expect("dropped");
+    engine.drop_shards(&[DROPPED]).expect("dropped");
     engine.maintain(day_over).expect("merged");
     let left = engine.stats();
     assert_eq!(left.flushed_segments, 1);
     assert!(left.disk_bytes < stats.disk_bytes * 6 / 10, "{} of {}", left.disk_bytes, stats.disk_bytes);
-    assert_eq!(figures(&engine, STAYS, &demo), stays);
+    assert_eq!(counts(&engine, RETAINED, &demo), stays);
     // Dropping the last shard of a table removes the table.
-    engine.drop_shards(&[STAYS]).expect("dropped");
+    engine.drop_shards(&[RETAINED]).expect("dropped");
     assert_eq!(engine.stats().flushed_segments, 0);
     assert!(engine.stats().disk_bytes < stats.disk_bytes / 10, "{}", engine.stats().disk_bytes);
 }
 
 #[test]
-fn many_are_dropped_with_one_flush() {
+fn many_shards_are_dropped_with_one_flush() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (mut registry, demo) = (Registry::default(), tenant("demo"));
     let engine = Engine::open(EngineOptions::new(dir.path()), &mut registry).expect("opened");

@@ -28,15 +28,15 @@ fn send(engine: &Engine, series: std::ops::Range<u32>, seconds_ago: i64) {
 
 /// The age in seconds from which on two replicas may differ.
 fn differ(one: &Engine, other: &Engine) -> Option<i64> {
-    let same = one.same_before(SHARD, RANGE, &other.known(SHARD, RANGE.0, RANGE.1));
-    assert_eq!(other.same_before(SHARD, RANGE, &one.known(SHARD, RANGE.0, RANGE.1)), same);
+    let same = one.same_before(SHARD, RANGE, &other.shard_hashes(SHARD, RANGE.0, RANGE.1));
+    assert_eq!(other.same_before(SHARD, RANGE, &one.shard_hashes(SHARD, RANGE.0, RANGE.1)), same);
     same.map(|same| (NOW - same.0) / 1000)
 }
 
 #[test]
-fn replicas_know_that_they_have_the_same() {
-    let folder = tempfile::tempdir().expect("temporary directory");
-    let (one, other) = (open(&folder.path().join("one")), open(&folder.path().join("other")));
+fn replicas_with_equal_samples_have_equal_hashes() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (one, other) = (open(&dir.path().join("one")), open(&dir.path().join("other")));
     assert_eq!(differ(&one, &other), None, "nobody has the shard");
     for seconds_ago in (0..40).rev().map(|scrape| scrape * 15) {
         send(&one, 0..9, seconds_ago);
@@ -55,14 +55,14 @@ fn replicas_know_that_they_have_the_same() {
     assert_eq!(differ(&one, &other), None, "it came twice to one of them");
 
     drop(one);
-    let one = open(&folder.path().join("one"));
+    let one = open(&dir.path().join("one"));
     assert_eq!(differ(&one, &other), None, "what was there before the start is not counted");
 }
 
 #[test]
-fn what_was_copied_is_not_known() {
-    let folder = tempfile::tempdir().expect("temporary directory");
-    let (one, other) = (open(&folder.path().join("one")), open(&folder.path().join("other")));
+fn import_invalidates_the_hashes() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (one, other) = (open(&dir.path().join("one")), open(&dir.path().join("other")));
     for engine in [&one, &other] {
         send(engine, 0..9, 400);
         send(engine, 0..9, 200);
@@ -75,7 +75,7 @@ fn what_was_copied_is_not_known() {
     delete(&one, 350);
     assert_eq!(differ(&one, &other), Some(-1), "that was earlier");
 
-    let source = open(&folder.path().join("source"));
+    let source = open(&dir.path().join("source"));
     send(&source, 0..1, 100);
     let exported = source.snapshot(SHARD);
     let chunks = exported.export(ExportScope::Shard, None, 1 << 20).expect("valid");
@@ -85,13 +85,13 @@ fn what_was_copied_is_not_known() {
 }
 
 #[test]
-fn what_was_deleted_is_not_known() {
-    let folder = tempfile::tempdir().expect("temporary directory");
-    let (one, other) = (open(&folder.path().join("one")), open(&folder.path().join("other")));
+fn deletion_invalidates_the_hashes() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (one, other) = (open(&dir.path().join("one")), open(&dir.path().join("other")));
     [&one, &other].into_iter().for_each(|engine| send(engine, 0..9, 200));
     let deleted = one.delete_series(&within(&tenant("demo"), 0, i64::MAX)).expect("deleted");
     assert_eq!((deleted, differ(&one, &other)), (9, None));
     let later = (TimestampMs(NOW - 100_000), RANGE.1);
-    let same = one.same_before(SHARD, later, &other.known(SHARD, later.0, later.1));
+    let same = one.same_before(SHARD, later, &other.shard_hashes(SHARD, later.0, later.1));
     assert_eq!(same, Some(TimestampMs(NOW + 1000)), "nothing was deleted there");
 }

@@ -8,7 +8,7 @@ use saturn_model::{
     Exemplar, Labels, MatchOp, MetricMetadata, MetricType, Selection, SeriesExemplars, ShardBatch, ShardId,
     TenantId, TimestampMs,
 };
-use saturn_storage::{Engine, EngineOptions, ExportedNotes, StorageError};
+use saturn_storage::{Engine, EngineOptions, ExportedAuxiliary, StorageError};
 
 use crate::copy::copy_dir;
 use crate::support::{Sending, append, batch, everything, labels, matcher, open, tenant, within};
@@ -20,13 +20,18 @@ fn exemplar(time: i64) -> Exemplar {
     Exemplar { timestamp: TimestampMs(time), value: 0.5, labels }
 }
 
-fn said(metric: &str, help: &str) -> MetricMetadata {
+fn metric_metadata(metric: &str, help: &str) -> MetricMetadata {
     let (metric, help, unit) = (metric.to_owned(), help.to_owned(), "s".to_owned());
     MetricMetadata { metric, kind: MetricType::Histogram, help, unit }
 }
 
 /// A batch of one series without samples, with exemplars.
-fn notes(tenant: &TenantId, series: &Labels, times: &[i64], metadata: &[MetricMetadata]) -> Arc<ShardBatch> {
+fn auxiliary_batch(
+    tenant: &TenantId,
+    series: &Labels,
+    times: &[i64],
+    metadata: &[MetricMetadata],
+) -> Arc<ShardBatch> {
     let mut batch = (*batch(tenant, SHARD, Sending::WithLabels, &[(series, &[])])).clone();
     times.iter().for_each(|time| batch.push_exemplar(exemplar(*time)));
     batch.metadata.extend_from_slice(metadata);
@@ -41,14 +46,15 @@ fn times(engine: &Engine, selection: &Selection) -> Vec<(String, Vec<i64>)> {
 }
 
 #[test]
-fn they_survive_a_crash_before_and_after_flushes() {
+fn exemplars_and_metadata_survive_a_crash_before_and_after_flushes() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (live, crashed) = (dir.path().join("live"), dir.path().join("crashed"));
     let (demo, other) = (tenant("demo"), tenant("other"));
     let (a, b) = (labels(&[("n", "a")]), labels(&[("n", "b")]));
     let engine = open(&live);
-    append(&engine, vec![notes(&demo, &a, &[5, 3], &[said("m", "old")])]).expect("appended");
-    append(&engine, vec![notes(&other, &a, &[4], &[])]).expect("appended");
+    append(&engine, vec![auxiliary_batch(&demo, &a, &[5, 3], &[metric_metadata("m", "old")])])
+        .expect("appended");
+    append(&engine, vec![auxiliary_batch(&other, &a, &[4], &[])]).expect("appended");
     let check = |engine: &Engine, flushed: bool| {
         let mut all = vec![("{n=\"a\"}".to_owned(), vec![3, 5])];
         if flushed {
@@ -70,7 +76,10 @@ fn they_survive_a_crash_before_and_after_flushes() {
     check(&open(&crashed), false);
 
     engine.flush().expect("flushed");
-    let more = [notes(&demo, &a, &[9, 5], &[said("m", "new")]), notes(&demo, &b, &[8], &[])];
+    let more = [
+        auxiliary_batch(&demo, &a, &[9, 5], &[metric_metadata("m", "new")]),
+        auxiliary_batch(&demo, &b, &[8], &[]),
+    ];
     append(&engine, more.to_vec()).expect("appended");
     for flush in [false, true] {
         if flush {
@@ -85,21 +94,22 @@ fn they_survive_a_crash_before_and_after_flushes() {
 }
 
 #[test]
-fn what_is_known_already_is_not_logged_again() {
+fn duplicates_are_not_logged_again() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path());
     let (demo, a) = (tenant("demo"), labels(&[("n", "a")]));
-    append(&engine, vec![notes(&demo, &a, &[5], &[said("m", "h")])]).expect("appended");
+    append(&engine, vec![auxiliary_batch(&demo, &a, &[5], &[metric_metadata("m", "h")])]).expect("appended");
     let logged = engine.stats().wal_bytes;
     for _ in 0..100 {
-        append(&engine, vec![notes(&demo, &a, &[5], &[said("m", "h")])]).expect("appended");
+        append(&engine, vec![auxiliary_batch(&demo, &a, &[5], &[metric_metadata("m", "h")])])
+            .expect("appended");
     }
     // The WAL gets a mark from time to time, regardless of appends.
     assert!(engine.stats().wal_bytes < logged + 1000, "{} to {}", logged, engine.stats().wal_bytes);
 }
 
 #[test]
-fn both_are_bounded_and_what_is_dropped_is_counted() {
+fn exemplars_and_metadata_are_bounded_and_drops_are_counted() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let mut registry = Registry::default();
     let options = EngineOptions {
@@ -109,8 +119,8 @@ fn both_are_bounded_and_what_is_dropped_is_counted() {
     };
     let engine = Engine::open(options, &mut registry).expect("opened");
     let (demo, a) = (tenant("demo"), labels(&[("n", "a")]));
-    let metrics = ["m1", "m2", "m3"].map(|metric| said(metric, "h"));
-    append(&engine, vec![notes(&demo, &a, &[1, 2, 3, 4, 5], &metrics)]).expect("appended");
+    let metrics = ["m1", "m2", "m3"].map(|metric| metric_metadata(metric, "h"));
+    append(&engine, vec![auxiliary_batch(&demo, &a, &[1, 2, 3, 4, 5], &metrics)]).expect("appended");
     assert_eq!(times(&engine, &everything(&demo)), [("{n=\"a\"}".to_owned(), vec![3, 4, 5])]);
     assert_eq!(engine.metadata(SHARD, &demo, None, 9).items.len(), 2);
     let one = engine.metadata(SHARD, &demo, None, 1);
@@ -127,9 +137,10 @@ fn deleted_exemplars_stay_deleted() {
     let (live, crashed) = (dir.path().join("live"), dir.path().join("crashed"));
     let (demo, a, b) = (tenant("demo"), labels(&[("n", "a")]), labels(&[("n", "b")]));
     let engine = open(&live);
-    append(&engine, vec![notes(&demo, &a, &[1, 5], &[]), notes(&demo, &b, &[5], &[])]).expect("appended");
+    append(&engine, vec![auxiliary_batch(&demo, &a, &[1, 5], &[]), auxiliary_batch(&demo, &b, &[5], &[])])
+        .expect("appended");
     engine.flush().expect("flushed");
-    append(&engine, vec![notes(&demo, &a, &[6], &[])]).expect("appended");
+    append(&engine, vec![auxiliary_batch(&demo, &a, &[6], &[])]).expect("appended");
     let mut of_a = within(&demo, 2, 9);
     of_a.matchers.push(matcher("n", MatchOp::Equal, "a"));
     engine.delete_series(&of_a).expect("deleted");
@@ -141,27 +152,44 @@ fn deleted_exemplars_stay_deleted() {
 
 /// Transfers all exemplars and metadata of the shard through their byte encoding.
 fn transfer(from: &Engine, to: &Engine, chunk_bytes: usize) -> usize {
-    let chunks = from.export_notes(SHARD, chunk_bytes);
-    let bytes = chunks.iter().map(ExportedNotes::to_bytes);
-    let chunks: Vec<_> = bytes.map(|bytes| ExportedNotes::from_bytes(&bytes).expect("own bytes")).collect();
+    let chunks = from.export_auxiliary(SHARD, chunk_bytes);
+    let bytes = chunks.iter().map(ExportedAuxiliary::to_bytes);
+    let chunks: Vec<_> =
+        bytes.map(|bytes| ExportedAuxiliary::from_bytes(&bytes).expect("own bytes")).collect();
     let importer = to.importer(SHARD, 0).expect("an importer");
-    chunks.chunks(2).for_each(|some| importer.ingest_notes(some).expect("taken"));
+    chunks.chunks(2).for_each(|some| importer.ingest_auxiliary(some).expect("taken"));
     chunks.len()
 }
 
 #[test]
-fn another_replica_takes_them_durably_and_again_without_harm() {
+fn import_is_durable_and_idempotent() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (a, b) = (open(&dir.path().join("a")), open(&dir.path().join("b")));
     let (demo, other) = (tenant("demo"), tenant("other"));
     let (x, y) = (labels(&[("n", "x")]), labels(&[("n", "y")]));
     let many: Vec<i64> = (0..200).collect();
-    append(&a, vec![notes(&demo, &x, &many, &[said("m", "old"), said("m", "new"), said("k", "k")])])
-        .expect("appended");
+    append(
+        &a,
+        vec![auxiliary_batch(
+            &demo,
+            &x,
+            &many,
+            &[metric_metadata("m", "old"), metric_metadata("m", "new"), metric_metadata("k", "k")],
+        )],
+    )
+    .expect("appended");
     a.flush().expect("flushed");
-    append(&a, vec![notes(&other, &y, &[7], &[])]).expect("appended");
-    append(&b, vec![notes(&demo, &x, &[5, 1000], &[said("m", "newest"), said("m", "new")])])
-        .expect("appended");
+    append(&a, vec![auxiliary_batch(&other, &y, &[7], &[])]).expect("appended");
+    append(
+        &b,
+        vec![auxiliary_batch(
+            &demo,
+            &x,
+            &[5, 1000],
+            &[metric_metadata("m", "newest"), metric_metadata("m", "new")],
+        )],
+    )
+    .expect("appended");
     assert!(transfer(&a, &b, 500) > 10, "chunks are small");
     assert_eq!(transfer(&a, &b, 1 << 20), 2, "one of each tenant");
     let check = |engine: &Engine| {
@@ -177,7 +205,7 @@ fn another_replica_takes_them_durably_and_again_without_harm() {
     let crashed = dir.path().join("crashed");
     copy_dir(&dir.path().join("b"), &crashed);
     check(&open(&crashed));
-    let wrong = ExportedNotes { shard: ShardId(8), ..a.export_notes(SHARD, 1 << 20).remove(0) };
-    let refused = b.importer(SHARD, 0).expect("an importer").ingest_notes(&[wrong]);
+    let wrong = ExportedAuxiliary { shard: ShardId(8), ..a.export_auxiliary(SHARD, 1 << 20).remove(0) };
+    let refused = b.importer(SHARD, 0).expect("an importer").ingest_auxiliary(&[wrong]);
     assert!(matches!(refused, Err(StorageError::Invalid { .. })), "{refused:?}");
 }

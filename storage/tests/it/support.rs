@@ -28,7 +28,7 @@ pub(crate) fn try_open(dir: &Path) -> Result<Engine, StorageError> {
 
 /// Whether a batch carries its labels.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Sending {
+pub(crate) enum LabelMode {
     WithLabels,
     FingerprintsOnly,
 }
@@ -36,7 +36,7 @@ pub(crate) enum Sending {
 pub(crate) fn batch(
     tenant: &TenantId,
     shard: ShardId,
-    send: Sending,
+    send: LabelMode,
     series: &[(&Labels, &[(i64, f64)])],
 ) -> Arc<ShardBatch> {
     let mut batch = ShardBatch::new(tenant.clone(), shard);
@@ -45,7 +45,7 @@ pub(crate) fn batch(
         for (timestamp, value) in *samples {
             batch.push_sample(Sample { timestamp: TimestampMs(*timestamp), value: *value });
         }
-        if send == Sending::WithLabels {
+        if send == LabelMode::WithLabels {
             batch.labels.push((index, (*labels).clone()));
         }
     }

@@ -16,7 +16,7 @@ Where its authors offer a choice with the GPL, as those of RocksDB and zstd do, 
 
 ";
 /// The licence file that the build of the web UI writes. It is missing if the UI was not built.
-const OF_PAGES: &str = "ui/dist/pages/ui/licences.txt";
+const UI_LICENCES: &str = "ui/dist/pages/ui/licences.txt";
 const LINKED: &str =
     "tree --locked -p saturn-node -p saturn-ctl -p saturn-agent --edges normal,no-proc-macro --prefix none";
 const FILES: &str =
@@ -43,5 +43,5 @@ pub(crate) fn collect(root: &Path) -> Result<String> {
         whose.sort();
         all += &format!("\n{}\n{}\n{text}\n", "=".repeat(80), whose.concat());
     }
-    Ok(all + "\n" + &std::fs::read_to_string(root.join(OF_PAGES)).unwrap_or_default())
+    Ok(all + "\n" + &std::fs::read_to_string(root.join(UI_LICENCES)).unwrap_or_default())
 }

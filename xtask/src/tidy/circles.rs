@@ -37,11 +37,11 @@ impl Crates {
 
     /// Returns one finding for each cycle.
     pub(super) fn check(&self) -> Vec<Finding> {
-        self.0.values().flat_map(circles).collect()
+        self.0.values().flat_map(cycles).collect()
     }
 }
 
-fn circles(modules: &BTreeMap<Module, (String, String)>) -> Vec<Finding> {
+fn cycles(modules: &BTreeMap<Module, (String, String)>) -> Vec<Finding> {
     let exports = modules.get(&Vec::new()).map(|(_, code)| exports(code)).unwrap_or_default();
     let mut imports: BTreeMap<&Module, BTreeSet<&Module>> = BTreeMap::new();
     for (module, (_, code)) in modules.iter().filter(|(module, _)| !module.is_empty()) {
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn circles_are_found_through_parents_lists_and_exports() {
+    fn cycles_are_found_through_parents_lists_and_exports() {
         let circle = |names: &str| vec![format!("these modules import each other: {names}")];
         let direct = [("x/src/a.rs", "use crate::b::{self, B};"), ("x/src/b.rs", "fn f() -> super::a::A {}")];
         assert_eq!(found(&direct), circle("a, b"));

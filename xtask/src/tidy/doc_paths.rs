@@ -95,7 +95,7 @@ fn looks_like_path(span: &str, files: &BTreeSet<String>) -> bool {
     // A directory is written with a trailing slash; `rate/increase` and `text/plain` are not paths.
     let has_file_name = rest.rsplit('/').next().is_some_and(|name| name.contains('.'));
     let is_source = SOURCE_SUFFIXES.iter().any(|suffix| span.ends_with(suffix));
-    is_source || ((span.ends_with('/') || has_file_name) && is_folder(first, files))
+    is_source || ((span.ends_with('/') || has_file_name) && is_directory(first, files))
 }
 
 /// Resolves `target` relative to the file `from`, if it is a file or a non-empty directory.
@@ -110,7 +110,7 @@ fn find(from: &str, target: &str, files: &BTreeSet<String>) -> Option<String> {
         }
     }
     let path = parts.join("/");
-    (path.is_empty() || files.contains(&path) || is_folder(&path, files)).then_some(path)
+    (path.is_empty() || files.contains(&path) || is_directory(&path, files)).then_some(path)
 }
 
 /// Whether a source file's path ends in `span`: within a paragraph about `node/`, `http/write.rs` will do.
@@ -119,7 +119,7 @@ fn ends_a_path(span: &str, files: &BTreeSet<String>) -> bool {
     files.iter().any(|file| file.ends_with(&suffix))
 }
 
-fn is_folder(path: &str, files: &BTreeSet<String>) -> bool {
+fn is_directory(path: &str, files: &BTreeSet<String>) -> bool {
     let prefix = format!("{path}/");
     files.range(prefix.clone()..).next().is_some_and(|file| file.starts_with(&prefix))
 }
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_path_is_left_alone() {
+    fn spans_that_are_not_paths_are_ignored() {
         let text = "`rate/increase`, `text/plain`, `/api/v1/write`, `./bin/saturn`, `docs/adr/NNNN-*.md`, `data/LOCK`";
         assert!(texts("README.md", text).is_empty());
         assert!(texts("README.md", "```\n[x](none.md) `docs/none.md`\n```").is_empty());

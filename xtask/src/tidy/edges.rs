@@ -155,7 +155,7 @@ fn check_edge(edge: &Edge<'_>) -> Option<Finding> {
 mod tests {
     use super::*;
 
-    fn judge(folder: &str, dependency: &str) -> Option<String> {
+    fn finding(folder: &str, dependency: &str) -> Option<String> {
         check_edge(&Edge { manifest: "a/Cargo.toml", line: 7, folder, dependency })
             .map(|found| found.to_string())
     }
@@ -171,32 +171,32 @@ mod tests {
             ("query-frontend", "saturn-promql"),
             ("promql", "regex"),
         ] {
-            assert_eq!(judge(folder, dependency), None, "{folder} -> {dependency}");
+            assert_eq!(finding(folder, dependency), None, "{folder} -> {dependency}");
         }
     }
 
     #[test]
     fn an_edge_against_the_direction_is_found() {
-        let found = judge("storage", "saturn-ring").expect("found");
+        let found = finding("storage", "saturn-ring").expect("found");
         assert_eq!(
             found,
             "a/Cargo.toml:7: storage must not depend on ring: of the workspace it may use model"
         );
-        let found = judge("model", "saturn-proto").expect("found");
+        let found = finding("model", "saturn-proto").expect("found");
         assert!(found.ends_with("it may use nothing"), "{found}");
-        assert!(judge("replication", "saturn-storage").is_some());
-        assert!(judge("ctl", "saturn-node").is_some());
+        assert!(finding("replication", "saturn-storage").is_some());
+        assert!(finding("ctl", "saturn-node").is_some());
     }
 
     #[test]
-    fn outside_crates_stay_at_home() {
-        assert!(judge("ring", "tokio").expect("found").ends_with("ring must not use tokio"));
+    fn external_crates_are_restricted() {
+        assert!(finding("ring", "tokio").expect("found").ends_with("ring must not use tokio"));
         assert!(
-            judge("node", "rocksdb")
+            finding("node", "rocksdb")
                 .expect("found")
                 .ends_with("rocksdb belongs in storage only, not in node")
         );
-        assert!(judge("replication", "tonic").is_some());
+        assert!(finding("replication", "tonic").is_some());
     }
 
     #[test]

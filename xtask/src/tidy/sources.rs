@@ -28,7 +28,7 @@ pub(super) fn check(path: &str, text: &str, ratchet: &mut Ratchet) -> Vec<Findin
     if path.ends_with(".rs") {
         findings.extend(check_opening(path, text));
         if !is_test_file(path) {
-            findings.extend(ratchet.judge(path, lines_without_tests(text)));
+            findings.extend(ratchet.check(path, lines_without_tests(text)));
         }
     }
     for (index, line) in text.lines().enumerate() {
@@ -161,7 +161,7 @@ impl Ratchet {
     }
 
     /// Checks the size of one file.
-    fn judge(&mut self, path: &str, lines: usize) -> Option<Finding> {
+    fn check(&mut self, path: &str, lines: usize) -> Option<Finding> {
         let Some(entry) = self.entries.iter_mut().find(|entry| entry.path == path) else {
             return (lines > SOURCE_LINES_MAX).then(|| {
                 let text =
@@ -252,7 +252,7 @@ mod tests {
     fn the_ratchet_only_shrinks() {
         let judged = |listed: &str, lines: usize| {
             let mut ratchet = Ratchet::parse("list", listed);
-            let finding = ratchet.judge("a.rs", lines).map(|found| found.to_string());
+            let finding = ratchet.check("a.rs", lines).map(|found| found.to_string());
             (finding, ratchet.leftovers())
         };
         assert_eq!(judged("# head\na.rs 900\n", 900), (None, Vec::new()));

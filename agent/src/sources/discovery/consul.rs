@@ -5,13 +5,18 @@ use std::time::Duration;
 use saturn_model::Labels;
 use serde_json::Value;
 
-use super::{Meta, Sink, entries, items};
-use crate::client::{self, Client, text_of, text_or_file};
-use crate::config::discovery::Consul;
-use crate::config::units::Address;
+use super::{MetaLabels, Sink, entries, items};
+use crate::client::{self, HttpClient, inline_or_file, scalar_string};
+use crate::config::discovery::ConsulSdConfig;
+use crate::config::units::HttpUrl;
 
-async fn ask(client: &Client, settings: &Consul, path: &str, filter: &str) -> anyhow::Result<Value> {
-    let Consul { server, scheme, path_prefix, datacenter, namespace, partition, .. } = settings;
+async fn get(
+    client: &HttpClient,
+    settings: &ConsulSdConfig,
+    path: &str,
+    filter: &str,
+) -> anyhow::Result<Value> {
+    let ConsulSdConfig { server, scheme, path_prefix, datacenter, namespace, partition, .. } = settings;
     let server = server.as_deref().unwrap_or("localhost:8500");
     let server = if server.contains("://") {
         server.to_owned()
@@ -19,27 +24,26 @@ async fn ask(client: &Client, settings: &Consul, path: &str, filter: &str) -> an
         format!("{}://{server}", scheme.as_deref().unwrap_or("http"))
     };
     let stale = if settings.allow_stale == Some(false) { "" } else { "true" };
-    let address = Address::try_from(server)?.below(path_prefix).below(path);
-    let address = address.with(&[
+    let address = HttpUrl::try_from(server)?.join_path(path_prefix).join_path(path);
+    let address = address.with_query(&[
         ("dc", datacenter),
         ("ns", namespace),
         ("partition", partition),
         ("filter", filter),
         ("stale", stale),
     ]);
-    let address = settings
-        .node_meta
-        .iter()
-        .fold(address, |address, (key, value)| address.with(&[("node-meta", &format!("{key}:{value}"))]));
+    let address = settings.node_meta.iter().fold(address, |address, (key, value)| {
+        address.with_query(&[("node-meta", &format!("{key}:{value}"))])
+    });
     let mut request = client.get(&address).await?;
-    if let Some(token) = text_or_file(&settings.token, &settings.token_file)? {
+    if let Some(token) = inline_or_file(&settings.token, &settings.token_file)? {
         request = request.header("x-consul-token", token);
     }
     client::json(client::send(request).await?).await
 }
 
-fn target(settings: &Consul, entry: &Value) -> Labels {
-    let (node, service, mut meta) = (&entry["Node"], &entry["Service"], Meta::new("consul"));
+fn target(settings: &ConsulSdConfig, entry: &Value) -> Labels {
+    let (node, service, mut meta) = (&entry["Node"], &entry["Service"], MetaLabels::new("consul"));
     meta.copy("", node, &[("address", "/Address"), ("dc", "/Datacenter"), ("node", "/Node")]);
     meta.copy(
         "",
@@ -51,33 +55,34 @@ fn target(settings: &Consul, entry: &Value) -> Labels {
     meta.copy_all("service_metadata_", &service["Meta"]);
     meta.copy_all("tagged_address_", &node["TaggedAddresses"]);
     let (separator, tags) =
-        (settings.tag_separator.as_deref().unwrap_or(","), items(&service["Tags"]).map(text_of));
+        (settings.tag_separator.as_deref().unwrap_or(","), items(&service["Tags"]).map(scalar_string));
     meta.set("tags", [separator, &tags.collect::<Vec<_>>().join(separator), separator].concat());
     let state = |check: &Value| {
-        if text_of(&check["CheckID"]).contains("_maintenance") {
+        if scalar_string(&check["CheckID"]).contains("_maintenance") {
             "maintenance".to_owned()
         } else {
-            text_of(&check["Status"])
+            scalar_string(&check["Status"])
         }
     };
     let worst = ["maintenance", "critical", "warning"]
         .into_iter()
         .find(|bad| items(&entry["Checks"]).any(|check| state(check) == *bad));
     meta.set("health", worst.unwrap_or("passing"));
-    let host = [service, node].map(|one| text_of(&one["Address"])).into_iter().find(|host| !host.is_empty());
-    meta.at(&host.unwrap_or_default(), &text_of(&service["Port"]))
+    let host =
+        [service, node].map(|one| scalar_string(&one["Address"])).into_iter().find(|host| !host.is_empty());
+    meta.into_target(&host.unwrap_or_default(), &scalar_string(&service["Port"]))
 }
 
-pub(super) async fn follow(settings: &Consul, sink: Sink<'_>) {
-    let client = Client::new(&settings.http);
+pub(super) async fn run(settings: &ConsulSdConfig, sink: Sink<'_>) {
+    let client = HttpClient::new(&settings.http);
     let has_tags = |tags: &Value| settings.tags.iter().all(|wanted| items(tags).any(|tag| tag == wanted));
     let attempt = async || {
         let mut targets = Vec::new();
-        for (name, tags) in entries(&ask(&client, settings, "/v1/catalog/services", &settings.filter).await?)
+        for (name, tags) in entries(&get(&client, settings, "/v1/catalog/services", &settings.filter).await?)
         {
             if has_tags(tags) && (settings.services.is_empty() || settings.services.contains(name)) {
                 let found =
-                    ask(&client, settings, &format!("/v1/health/service/{name}"), &settings.health_filter)
+                    get(&client, settings, &format!("/v1/health/service/{name}"), &settings.health_filter)
                         .await?;
                 targets.extend(
                     items(&found)

@@ -9,10 +9,10 @@ use hickory_resolver::config::{NameServerConfig, ResolverConfig};
 use hickory_resolver::proto::rr::{RData, RecordType};
 use saturn_model::Labels;
 
-use super::{Meta, Sink};
-use crate::config::discovery::{Dns, Record};
+use super::{MetaLabels, Sink};
+use crate::config::discovery::{DnsRecordType, DnsSdConfig};
 
-fn resolver(settings: &Dns) -> anyhow::Result<TokioResolver> {
+fn resolver(settings: &DnsSdConfig) -> anyhow::Result<TokioResolver> {
     if settings.nameservers.is_empty() {
         return Ok(TokioResolver::builder_tokio()?.build()?);
     }
@@ -28,20 +28,24 @@ fn resolver(settings: &Dns) -> anyhow::Result<TokioResolver> {
     .build()?)
 }
 
-async fn look_up(resolver: &TokioResolver, settings: &Dns, name: &str) -> anyhow::Result<Vec<Labels>> {
+async fn look_up(
+    resolver: &TokioResolver,
+    settings: &DnsSdConfig,
+    name: &str,
+) -> anyhow::Result<Vec<Labels>> {
     let kind = match settings.r#type {
-        Record::Srv => RecordType::SRV,
-        Record::A => RecordType::A,
-        Record::Aaaa => RecordType::AAAA,
-        Record::Mx => RecordType::MX,
-        Record::Ns => RecordType::NS,
+        DnsRecordType::Srv => RecordType::SRV,
+        DnsRecordType::A => RecordType::A,
+        DnsRecordType::Aaaa => RecordType::AAAA,
+        DnsRecordType::Mx => RecordType::MX,
+        DnsRecordType::Ns => RecordType::NS,
     };
     let found = match resolver.lookup(name, kind).await {
         Err(error) if error.is_no_records_found() => return Ok(Vec::new()),
         found => found.with_context(|| name.to_owned())?,
     };
     let targets = found.answers().iter().filter(|record| record.record_type() == kind).map(|record| {
-        let (mut meta, mut port) = (Meta::new("dns"), settings.port.unwrap_or_default());
+        let (mut meta, mut port) = (MetaLabels::new("dns"), settings.port.unwrap_or_default());
         meta.set("name", name);
         let host = match &record.data {
             RData::SRV(service) => {
@@ -55,19 +59,19 @@ async fn look_up(resolver: &TokioResolver, settings: &Dns, name: &str) -> anyhow
         if !kind.is_ip_addr() {
             meta.set(&format!("{kind}_record_target").to_lowercase(), &host);
         }
-        meta.at(host.trim_end_matches('.'), &port.to_string())
+        meta.into_target(host.trim_end_matches('.'), &port.to_string())
     });
     Ok(targets.collect())
 }
 
-pub(super) async fn follow(settings: &Dns, sink: Sink<'_>) {
+pub(super) async fn run(settings: &DnsSdConfig, sink: Sink<'_>) {
     let mut known = vec![Vec::new(); settings.names.len()];
     let attempt = async || {
         let (resolver, mut outcome) = (resolver(settings)?, Ok(()));
         for (name, known) in settings.names.iter().zip(&mut known) {
             outcome = outcome.and(look_up(&resolver, settings, name).await.map(|targets| *known = targets));
         }
-        sink.set_despite(known.concat(), outcome);
+        sink.set_with_outcome(known.concat(), outcome);
         Ok(())
     };
     sink.repeat(settings.refresh_interval.map_or(Duration::from_secs(30), |time| time.0), attempt).await;

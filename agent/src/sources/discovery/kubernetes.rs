@@ -12,13 +12,13 @@ use futures::future::try_join_all;
 use serde_json::Value;
 use tokio::sync::Notify;
 
-use super::{Events, Sink, WATCH_FOR, WATCH_PAUSE};
-use crate::client::{self, Client, text_of};
-use crate::config::discovery::{Kubernetes, Role};
-use crate::config::http::{Http, Tls};
-use crate::config::units::Address;
+use super::{Sink, WATCH_PAUSE, WATCH_TIMEOUT, WatchEvents};
+use crate::client::{self, HttpClient, scalar_string};
+use crate::config::discovery::{KubernetesSdConfig, Role};
+use crate::config::http::{HttpConfig, TlsConfig};
+use crate::config::units::HttpUrl;
 
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// A cache of objects by kind, namespace and name. They are stored as JSON strings, which take far less
 /// memory than parsed values.
@@ -27,7 +27,7 @@ struct Objects(BTreeMap<(Role, String, String), Box<str>>);
 
 impl Objects {
     fn key(kind: Role, object: &Value) -> (Role, String, String) {
-        (kind, text_of(&object["metadata"]["namespace"]), text_of(&object["metadata"]["name"]))
+        (kind, scalar_string(&object["metadata"]["namespace"]), scalar_string(&object["metadata"]["name"]))
     }
 
     fn insert(&mut self, kind: Role, mut object: Value) {
@@ -36,7 +36,7 @@ impl Objects {
     }
 
     fn get(&self, kind: Role, namespace: &Value, name: &Value) -> Option<Value> {
-        serde_json::from_str(self.0.get(&(kind, text_of(namespace), text_of(name)))?).ok()
+        serde_json::from_str(self.0.get(&(kind, scalar_string(namespace), scalar_string(name)))?).ok()
     }
 
     fn all(&self, kind: Role) -> impl Iterator<Item = Value> {
@@ -48,13 +48,13 @@ impl Objects {
 }
 
 /// The objects of one kind in one namespace, or in all namespaces if `namespace` is empty.
-struct Collection {
+struct ResourceScope {
     kind: Role,
     namespace: String,
-    address: Address,
+    address: HttpUrl,
 }
 
-fn collections(settings: &Kubernetes, server: &Address) -> anyhow::Result<Vec<Collection>> {
+fn resource_scopes(settings: &KubernetesSdConfig, server: &HttpUrl) -> anyhow::Result<Vec<ResourceScope>> {
     let mut kinds = std::collections::BTreeSet::from([settings.role]);
     if matches!(settings.role, Role::Endpoints | Role::EndpointSlice) {
         kinds.extend([Role::Service, Role::Pod]);
@@ -63,7 +63,8 @@ fn collections(settings: &Kubernetes, server: &Address) -> anyhow::Result<Vec<Co
     kinds.extend(settings.attach_metadata.namespace.then_some(Role::Namespace));
     let mut namespaces = settings.namespaces.names.clone();
     if settings.namespaces.own_namespace {
-        namespaces.extend(client::text_or_file(&None, &Some(format!("{ACCOUNT}/namespace").into()))?);
+        namespaces
+            .extend(client::inline_or_file(&None, &Some(format!("{SERVICE_ACCOUNT_DIR}/namespace").into()))?);
     }
     let mut all = Vec::new();
     for kind in kinds {
@@ -84,51 +85,60 @@ fn collections(settings: &Kubernetes, server: &Address) -> anyhow::Result<Vec<Co
             .collect::<Vec<_>>()
             .join(",");
         let labels = selectors().filter_map(|selector| selector.label.clone()).collect::<Vec<_>>().join(",");
-        let is_whole = namespaces.is_empty() || matches!(kind, Role::Node | Role::Namespace);
-        for namespace in if is_whole { vec![String::new()] } else { namespaces.clone() } {
-            let path = if is_whole {
+        let is_cluster_wide = namespaces.is_empty() || matches!(kind, Role::Node | Role::Namespace);
+        for namespace in if is_cluster_wide { vec![String::new()] } else { namespaces.clone() } {
+            let path = if is_cluster_wide {
                 format!("{group}/{plural}")
             } else {
                 format!("{group}/namespaces/{namespace}/{plural}")
             };
-            all.push(Collection {
+            all.push(ResourceScope {
                 kind,
                 namespace,
-                address: server.below(&path).with(&[("fieldSelector", &fields), ("labelSelector", &labels)]),
+                address: server
+                    .join_path(&path)
+                    .with_query(&[("fieldSelector", &fields), ("labelSelector", &labels)]),
             });
         }
     }
     Ok(all)
 }
 
-fn connect(settings: &Kubernetes) -> anyhow::Result<(Client, Address)> {
+fn connect(settings: &KubernetesSdConfig) -> anyhow::Result<(HttpClient, HttpUrl)> {
     if let Some(server) = &settings.api_server {
-        return Ok((Client::new(&settings.http), server.clone()));
+        return Ok((HttpClient::new(&settings.http), server.clone()));
     }
     let [host, port] = ["HOST", "PORT"].map(|part| std::env::var(format!("KUBERNETES_SERVICE_{part}")).ok());
     let (host, port) = host.zip(port).context("the agent does not run in Kubernetes: set api_server")?;
-    let tls_config = Tls { ca_file: Some(format!("{ACCOUNT}/ca.crt").into()), ..Tls::default() };
-    let http =
-        Http { bearer_token_file: Some(format!("{ACCOUNT}/token").into()), tls_config, ..Http::default() };
-    Ok((Client::new(&http), format!("https://{}", super::host_and_port(&host, &port)).try_into()?))
+    let tls_config =
+        TlsConfig { ca_file: Some(format!("{SERVICE_ACCOUNT_DIR}/ca.crt").into()), ..TlsConfig::default() };
+    let http = HttpConfig {
+        bearer_token_file: Some(format!("{SERVICE_ACCOUNT_DIR}/token").into()),
+        tls_config,
+        ..HttpConfig::default()
+    };
+    Ok((HttpClient::new(&http), format!("https://{}", super::host_and_port(&host, &port)).try_into()?))
 }
 
-struct Mirror {
-    client: Client,
+struct Informer {
+    client: HttpClient,
     objects: RefCell<Objects>,
     changed: Notify,
 }
 
-impl Mirror {
+impl Informer {
     /// Lists the objects of a scope into the cache, and returns the resource version.
-    async fn list(&self, Collection { kind, namespace, address }: &Collection) -> anyhow::Result<String> {
+    async fn list(
+        &self,
+        ResourceScope { kind, namespace, address }: &ResourceScope,
+    ) -> anyhow::Result<String> {
         let (mut listed, mut next) = (Objects::default(), String::new());
         loop {
             // The API server's cache serves selectors cheaply, but cannot paginate a long list.
             let version = if next.is_empty() && address.0.query().is_some() { "0" } else { "" };
             let request = self
                 .client
-                .get(&address.clone().with(&[
+                .get(&address.clone().with_query(&[
                     ("limit", "100"),
                     ("continue", &next),
                     ("resourceVersion", version),
@@ -143,45 +153,45 @@ impl Mirror {
                 .into_iter()
                 .flatten()
                 .for_each(|item| listed.insert(*kind, item.take()));
-            next = text_of(&list["metadata"]["continue"]);
+            next = scalar_string(&list["metadata"]["continue"]);
             if next.is_empty() {
                 let objects = &mut self.objects.borrow_mut().0;
                 objects.retain(|key, _| key.0 != *kind || !namespace.is_empty() && key.1 != *namespace);
                 objects.append(&mut listed.0);
                 self.changed.notify_one();
-                return Ok(text_of(&list["metadata"]["resourceVersion"]));
+                return Ok(scalar_string(&list["metadata"]["resourceVersion"]));
             }
         }
     }
 
     /// Watches a scope. Returns only on an error.
-    async fn watch(&self, collection: &Collection, mut version: String) -> anyhow::Result<()> {
+    async fn watch(&self, scope: &ResourceScope, mut version: String) -> anyhow::Result<()> {
         loop {
-            let address = collection.address.clone().with(&[
+            let address = scope.address.clone().with_query(&[
                 ("watch", "true"),
                 ("allowWatchBookmarks", "true"),
                 ("resourceVersion", &version),
             ]);
-            let request = self.client.get(&address).await?.timeout(WATCH_FOR);
+            let request = self.client.get(&address).await?.timeout(WATCH_TIMEOUT);
             let mut events =
-                Events(client::send(request).await.with_context(|| address.to_string())?, Vec::new());
+                WatchEvents(client::send(request).await.with_context(|| address.to_string())?, Vec::new());
             while let Ok(Some(event)) = events.next().await {
                 let object = &event["object"];
                 match event["type"].as_str() {
                     Some("ADDED" | "MODIFIED") => {
-                        self.objects.borrow_mut().insert(collection.kind, object.clone())
+                        self.objects.borrow_mut().insert(scope.kind, object.clone())
                     }
                     Some("DELETED") => {
-                        _ = self.objects.borrow_mut().0.remove(&Objects::key(collection.kind, object))
+                        _ = self.objects.borrow_mut().0.remove(&Objects::key(scope.kind, object))
                     }
                     Some("BOOKMARK") => {}
                     _ if object["code"] == 410 => {
-                        version = self.list(collection).await?;
+                        version = self.list(scope).await?;
                         break;
                     }
                     _ => bail!("the watch of {address} failed: {}", object["message"]),
                 }
-                version = text_of(&object["metadata"]["resourceVersion"]);
+                version = scalar_string(&object["metadata"]["resourceVersion"]);
                 self.changed.notify_one();
             }
             tokio::time::sleep(WATCH_PAUSE).await;
@@ -189,25 +199,25 @@ impl Mirror {
     }
 }
 
-pub(super) async fn follow(settings: &Kubernetes, sink: Sink<'_>) {
+pub(super) async fn run(settings: &KubernetesSdConfig, sink: Sink<'_>) {
     let attempt = async || {
         let (client, server) = connect(settings)?;
-        let (mirror, collections) = (
-            Mirror { client, objects: RefCell::default(), changed: Notify::new() },
-            collections(settings, &server)?,
+        let (informer, scopes) = (
+            Informer { client, objects: RefCell::default(), changed: Notify::new() },
+            resource_scopes(settings, &server)?,
         );
-        let versions = try_join_all(collections.iter().map(|collection| mirror.list(collection))).await?;
+        let versions = try_join_all(scopes.iter().map(|scope| informer.list(scope))).await?;
         let publishing = async {
             loop {
-                mirror.changed.notified().await;
-                sink.set(roles::targets(settings.role, &mirror.objects.borrow()));
+                informer.changed.notified().await;
+                sink.set(roles::targets(settings.role, &informer.objects.borrow()));
                 tokio::time::sleep(WATCH_PAUSE).await;
             }
         };
         tokio::select! {
             biased;
             never = publishing => never,
-            ended = try_join_all(collections.iter().zip(versions).map(|(collection, version)| mirror.watch(collection, version))) => ended.map(drop),
+            ended = try_join_all(scopes.iter().zip(versions).map(|(scope, version)| informer.watch(scope, version))) => ended.map(drop),
         }
     };
     sink.repeat(WATCH_PAUSE, attempt).await;

@@ -13,9 +13,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Meta, Sink, WATCH_PAUSE, entries};
-use crate::client::{self, text_of};
-use crate::config::discovery::ZooKeeper;
+use super::{MetaLabels, Sink, WATCH_PAUSE, entries};
+use crate::client::{self, scalar_string};
+use crate::config::discovery::ZooKeeperSdConfig;
 
 const EXISTS: i32 = 3;
 const GET_DATA: i32 = 4;
@@ -26,7 +26,7 @@ const EVENT: i32 = -1;
 const SESSION_MS: i32 = 30_000;
 
 pub(super) fn serverset(path: &str, member: &Value) -> Option<Labels> {
-    let (mut meta, endpoint) = (Meta::new("serverset"), member.get("serviceEndpoint")?);
+    let (mut meta, endpoint) = (MetaLabels::new("serverset"), member.get("serviceEndpoint")?);
     meta.set("path", path);
     meta.set("shard", 0);
     meta.copy("", member, &[("status", "/status"), ("shard", "/shard")]);
@@ -34,16 +34,16 @@ pub(super) fn serverset(path: &str, member: &Value) -> Option<Labels> {
     for (name, other) in entries(&member["additionalEndpoints"]) {
         ["host", "port"]
             .iter()
-            .for_each(|part| meta.set(&format!("endpoint_{part}_{name}"), text_of(&other[part])));
+            .for_each(|part| meta.set(&format!("endpoint_{part}_{name}"), scalar_string(&other[part])));
     }
-    Some(meta.at(endpoint["host"].as_str()?, &text_of(&endpoint["port"])))
+    Some(meta.into_target(endpoint["host"].as_str()?, &scalar_string(&endpoint["port"])))
 }
 
 pub(super) fn nerve(path: &str, member: &Value) -> Option<Labels> {
-    let mut meta = Meta::new("nerve");
+    let mut meta = MetaLabels::new("nerve");
     meta.set("path", path);
     meta.copy("endpoint_", member, &[("host", "/host"), ("port", "/port"), ("name", "/name")]);
-    Some(meta.at(member["host"].as_str()?, &text_of(&member["port"])))
+    Some(meta.into_target(member["host"].as_str()?, &scalar_string(&member["port"])))
 }
 
 fn with_length(bytes: &[u8]) -> Vec<u8> {
@@ -71,8 +71,8 @@ impl Session {
             has_changed: false,
         };
         // Protocol version and last transaction id, timeout, session id, password.
-        let greeting = [&[0; 12][..], &SESSION_MS.to_be_bytes(), &[0; 8], &with_length(&[0; 16])].concat();
-        session.stream.write_all(&with_length(&greeting)).await?;
+        let handshake = [&[0; 12][..], &SESSION_MS.to_be_bytes(), &[0; 8], &with_length(&[0; 16])].concat();
+        session.stream.write_all(&with_length(&handshake)).await?;
         session.receive().await?;
         Ok(session)
     }
@@ -86,16 +86,16 @@ impl Session {
     }
 
     /// Runs a read operation on a node and sets a watch. Returns `None` if the node does not exist.
-    async fn ask(&mut self, operation: i32, path: &str) -> anyhow::Result<Option<Bytes>> {
+    async fn request(&mut self, operation: i32, path: &str) -> anyhow::Result<Option<Bytes>> {
         let request =
             [&1_i32.to_be_bytes()[..], &operation.to_be_bytes(), &with_length(path.as_bytes()), &[1]]
                 .concat();
         self.stream.write_all(&with_length(&request)).await?;
         loop {
-            let mut answer = self.receive().await?;
-            match (answer.try_get_i32()?, answer.try_get_i64()?, answer.try_get_i32()?) {
+            let mut response = self.receive().await?;
+            match (response.try_get_i32()?, response.try_get_i64()?, response.try_get_i32()?) {
                 (EVENT, ..) => self.has_changed = true,
-                (_, _, 0) => return Ok(Some(answer)),
+                (_, _, 0) => return Ok(Some(response)),
                 (_, _, NO_NODE) => return Ok(None),
                 (_, _, code) => bail!("ZooKeeper answers error {code} for {path}"),
             }
@@ -107,9 +107,9 @@ impl Session {
         let mut members = Vec::new();
         while let Some(path) = paths.pop() {
             let Some((mut data, mut children)) =
-                self.ask(GET_DATA, &path).await?.zip(self.ask(GET_CHILDREN, &path).await?)
+                self.request(GET_DATA, &path).await?.zip(self.request(GET_CHILDREN, &path).await?)
             else {
-                self.has_changed |= self.ask(EXISTS, &path).await?.is_some();
+                self.has_changed |= self.request(EXISTS, &path).await?.is_some();
                 continue;
             };
             for _ in 0..children.try_get_i32()? {
@@ -126,7 +126,11 @@ impl Session {
     }
 }
 
-pub(super) async fn follow(settings: &ZooKeeper, sink: Sink<'_>, target: fn(&str, &Value) -> Option<Labels>) {
+pub(super) async fn run(
+    settings: &ZooKeeperSdConfig,
+    sink: Sink<'_>,
+    target: fn(&str, &Value) -> Option<Labels>,
+) {
     let mut servers = settings.servers.iter().cycle();
     let attempt = async || {
         let server = servers.next().context("there are no servers")?;
@@ -145,7 +149,7 @@ pub(super) async fn follow(settings: &ZooKeeper, sink: Sink<'_>, target: fn(&str
             while !std::mem::take(&mut session.has_changed) {
                 tokio::time::sleep(WATCH_PAUSE).await;
                 // Any request keeps the session alive, and pending events arrive before its response.
-                session.ask(EXISTS, "/").await?;
+                session.request(EXISTS, "/").await?;
             }
         }
     };

@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt as _;
 
 use serde_json::Value;
 
-use super::files::{Files, Roots, field, number, words};
+use super::files::{FileCache, Roots, field, number, words};
 use super::network;
 use crate::clock;
-use crate::page::Page;
+use crate::page::Exposition;
 
 const CGROUPS: &str = "sys/fs/cgroup/";
 /// The paths of the container descriptions of Docker, containerd, and CRI-O or Podman, as prefix and suffix
@@ -50,8 +50,8 @@ pub(super) struct Containers {
 
 fn labels_of(roots: &Roots, path: &str, id: &str) -> BTreeMap<&'static str, String> {
     let mut labels = BTreeMap::from([("id", path.to_owned())]);
-    let described = DESCRIPTIONS.iter().find_map(|(before, behind)| {
-        serde_json::from_str::<Value>(&roots.read(&[before, id, behind].concat())?).ok()
+    let described = DESCRIPTIONS.iter().find_map(|(before, suffix)| {
+        serde_json::from_str::<Value>(&roots.read(&[before, id, suffix].concat())?).ok()
     });
     let Some(described) = described else { return labels };
     labels.insert("name", described["Name"].as_str().unwrap_or(id).trim_start_matches('/').to_owned());
@@ -69,13 +69,13 @@ fn labels_of(roots: &Roots, path: &str, id: &str) -> BTreeMap<&'static str, Stri
 
 impl Containers {
     /// Rescans the cgroup tree for containers.
-    pub(super) fn find(&mut self, roots: &Roots) {
+    pub(super) fn discover(&mut self, roots: &Roots) {
         self.is_version_1 = roots.path("sys/fs/cgroup/memory/memory.usage_in_bytes").exists();
         let top = if self.is_version_1 { "memory" } else { "." };
-        let (mut before, mut folders) = (std::mem::take(&mut self.known), vec![String::new()]);
-        while let Some(path) = folders.pop() {
-            let folder = roots.path(&[CGROUPS, top, &path].concat());
-            let Ok(found) = folder.metadata() else { continue };
+        let (mut before, mut directories) = (std::mem::take(&mut self.known), vec![String::new()]);
+        while let Some(path) = directories.pop() {
+            let directory = roots.path(&[CGROUPS, top, &path].concat());
+            let Ok(found) = directory.metadata() else { continue };
             if let Some(id) = path.rsplit('/').next().and_then(container_id) {
                 let new = || Container {
                     labels: labels_of(roots, &path, id),
@@ -84,21 +84,21 @@ impl Containers {
                 self.known.insert(path.clone(), before.remove(&path).unwrap_or_else(new));
             } else if found.nlink() != 2 {
                 // A directory with two links has no subdirectories, so skip listing its dozens of files.
-                let below = folder
+                let below = directory
                     .read_dir()
                     .into_iter()
                     .flatten()
                     .flatten()
                     .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-                folders.extend(below.map(|entry| format!("{path}/{}", entry.file_name().display())));
+                directories.extend(below.map(|entry| format!("{path}/{}", entry.file_name().display())));
             }
         }
     }
 
-    pub(super) fn collect(&self, files: &Files, page: &mut Page) {
+    pub(super) fn collect(&self, files: &FileCache, metrics: &mut Exposition) {
         for (path, container) in &self.known {
             let labels = container.labels.iter().map(|(name, value)| (*name, &value[..])).collect();
-            let mut group = Group { files, page, path, labels, is_version_1: self.is_version_1 };
+            let mut group = CgroupReader { files, metrics, path, labels, is_version_1: self.is_version_1 };
             if group.memory().is_some() {
                 group.put("start_time_seconds", &[], Some(container.started_seconds));
                 group.put("last_seen", &[], Some((clock::now_ms() / 1000) as f64));
@@ -112,33 +112,33 @@ impl Containers {
 }
 
 /// Reads the cgroup of one container. Pairs of values are for cgroups v2 and v1, in that order.
-struct Group<'a> {
-    files: &'a Files,
-    page: &'a mut Page,
+struct CgroupReader<'a> {
+    files: &'a FileCache,
+    metrics: &'a mut Exposition,
     path: &'a str,
     labels: Vec<(&'a str, &'a str)>,
     is_version_1: bool,
 }
 
-impl Group<'_> {
-    fn of<T: Copy>(&self, pair: [T; 2]) -> T {
+impl CgroupReader<'_> {
+    fn by_version<T: Copy>(&self, pair: [T; 2]) -> T {
         pair[usize::from(self.is_version_1)]
     }
 
     fn read(&self, file: [&str; 2]) -> String {
         let controller = file[1].split('.').next().unwrap_or_default();
-        self.files.text(&[CGROUPS, self.of([".", controller]), self.path, "/", self.of(file)])
+        self.files.text(&[CGROUPS, self.by_version([".", controller]), self.path, "/", self.by_version(file)])
     }
 
-    fn put(&mut self, name: &str, more: &[(&str, &str)], value: Option<f64>) {
-        self.page.put(&["container_", name], &[&self.labels, more].concat(), value);
+    fn put(&mut self, name: &str, extra: &[(&str, &str)], value: Option<f64>) {
+        self.metrics.put(&["container_", name], &[&self.labels, extra].concat(), value);
     }
 
     /// Collects the memory metrics. Returns `None` if the container is gone.
     fn memory(&mut self) -> Option<()> {
         let (usage, stat) =
             (number(&self.read(["memory.current", "memory.usage_in_bytes"]))?, self.read(["memory.stat"; 2]));
-        let get = |key| field(&stat, self.of(key));
+        let get = |key| field(&stat, self.by_version(key));
         let limit = number(&self.read(["memory.max", "memory.limit_in_bytes"])).filter(|limit| *limit < 1e18);
         for (name, value) in [
             ("memory_usage_bytes", Some(usage)),
@@ -163,7 +163,7 @@ impl Group<'_> {
 
     fn cpu(&mut self) {
         let stat = self.read(["cpu.stat"; 2]);
-        let seconds = |time: Option<f64>| Some(time? / self.of([1e6, 1e9]));
+        let seconds = |time: Option<f64>| Some(time? / self.by_version([1e6, 1e9]));
         let used = |key, file| seconds(field(&stat, key).or_else(|| number(&self.read([file; 2]))));
         let [quota, period] =
             ["cpu.cfs_quota_us", "cpu.cfs_period_us"].map(|file| self.read(["cpu.max", file]));
@@ -175,7 +175,7 @@ impl Group<'_> {
             ("cpu_cfs_throttled_periods_total", field(&stat, "nr_throttled")),
             (
                 "cpu_cfs_throttled_seconds_total",
-                seconds(field(&stat, self.of(["throttled_usec", "throttled_time"]))),
+                seconds(field(&stat, self.by_version(["throttled_usec", "throttled_time"]))),
             ),
             ("spec_cpu_quota", quota.split(' ').next().and_then(number).filter(|quota| *quota > 0.0)),
             ("spec_cpu_period", period.rsplit(' ').next().and_then(number)),
@@ -194,7 +194,7 @@ impl Group<'_> {
             ("fs_writes_total", &calls, [" wios=", " Write "]),
         ] {
             for line in text.lines() {
-                let Some((_, value)) = line.split_once(self.of(key)) else { continue };
+                let Some((_, value)) = line.split_once(self.by_version(key)) else { continue };
                 let id = words(line)[0];
                 let about = self.files.text(&["sys/dev/block/", id, "/uevent"]);
                 let device = about
@@ -220,7 +220,7 @@ impl Group<'_> {
         let pids = self
             .files
             .roots
-            .read(&[CGROUPS, self.of([".", "memory"]), self.path, "/cgroup.procs"].concat())?;
+            .read(&[CGROUPS, self.by_version([".", "memory"]), self.path, "/cgroup.procs"].concat())?;
         let text = self.files.roots.read(&["proc/", pids.lines().next()?, "/net/dev"].concat())?;
         for (interface, counters) in
             network::counters(&text).filter(|(name, _)| *name != "lo" && !name.starts_with("veth"))

@@ -1,7 +1,7 @@
 //! Collectors for block devices, software RAID and ZFS pools.
 
-use super::files::{Files, number, words};
-use crate::page::Page;
+use super::files::{FileCache, number, words};
+use crate::page::Exposition;
 
 const SECTOR: f64 = 512.0;
 const MS: f64 = 0.001;
@@ -27,7 +27,7 @@ const COLUMNS: [(&str, f64); 17] = [
 ];
 
 /// Whether a device is a partition or not a real disk: `^(z?ram|loop|fd|(h|s|v|xv)d[a-z]|nvme\d+n\d+p)\d+$`.
-fn is_left_out(device: &str) -> bool {
+fn is_excluded(device: &str) -> bool {
     let stem = device.trim_end_matches(|last: char| last.is_ascii_digit());
     stem != device
         && matches!(
@@ -42,21 +42,21 @@ fn is_left_out(device: &str) -> bool {
         )
 }
 
-pub(super) fn diskstats(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn diskstats(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for line in files.read(&["proc/diskstats"])?.lines() {
         let mut words = line.split_ascii_whitespace();
-        let Some(device) = words.nth(2).filter(|device| !is_left_out(device)) else { continue };
+        let Some(device) = words.nth(2).filter(|device| !is_excluded(device)) else { continue };
         for ((name, factor), word) in COLUMNS.iter().zip(words) {
-            page.put(&["node_disk_", name], &[("device", device)], number(word)? * factor);
+            metrics.put(&["node_disk_", name], &[("device", device)], number(word)? * factor);
         }
     }
     Some(())
 }
 
-pub(super) fn disk_info(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn disk_info(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for line in files.read(&["proc/diskstats"])?.lines() {
         let [major, minor, name, ..] = words(line)[..] else { return None };
-        if is_left_out(name) {
+        if is_excluded(name) {
             continue;
         }
         let udev = files.roots.read(&format!("run/udev/data/b{major}:{minor}")).unwrap_or_default();
@@ -85,7 +85,7 @@ pub(super) fn disk_info(files: &Files, page: &mut Page) -> Option<()> {
             ("minor", minor),
             ("rotational", rotational.as_deref().unwrap_or("0")),
         ]);
-        page.put(&["node_disk_info"], &info, 1.0);
+        metrics.put(&["node_disk_info"], &info, 1.0);
         if !get("ID_FS_TYPE").is_empty() {
             let keys = [
                 ("type", "ID_FS_TYPE"),
@@ -93,7 +93,7 @@ pub(super) fn disk_info(files: &Files, page: &mut Page) -> Option<()> {
                 ("uuid", "ID_FS_UUID"),
                 ("version", "ID_FS_VERSION"),
             ];
-            page.put(&["node_disk_filesystem_info"], &labels(&keys), 1.0);
+            metrics.put(&["node_disk_filesystem_info"], &labels(&keys), 1.0);
         }
         if !get("DM_NAME").is_empty() {
             let keys = [
@@ -103,16 +103,20 @@ pub(super) fn disk_info(files: &Files, page: &mut Page) -> Option<()> {
                 ("lv_name", "DM_LV_NAME"),
                 ("lv_layer", "DM_LV_LAYER"),
             ];
-            page.put(&["node_disk_device_mapper_info"], &labels(&keys), 1.0);
+            metrics.put(&["node_disk_device_mapper_info"], &labels(&keys), 1.0);
         }
         for key in ["ata_write_cache", "ata_write_cache_enabled", "ata_rotation_rate_rpm"] {
-            page.put(&["node_disk_", key], &labels(&[]), number(get(&format!("ID_{}", key.to_uppercase()))));
+            metrics.put(
+                &["node_disk_", key],
+                &labels(&[]),
+                number(get(&format!("ID_{}", key.to_uppercase()))),
+            );
         }
     }
     Some(())
 }
 
-pub(super) fn mdadm(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn mdadm(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     let text = files.read(&["proc/mdstat"])?;
     let lines: Vec<_> = text.lines().collect();
     for array in lines.chunk_by(|_, next| next.starts_with([' ', '\t'])) {
@@ -120,12 +124,12 @@ pub(super) fn mdadm(files: &Files, page: &mut Page) -> Option<()> {
             && let [device, ":", state, ..] = words(head)[..]
             && device.starts_with("md")
         {
-            md_array(page, (device, state), [head, sizes, &rest.concat()])?;
+            md_array(metrics, (device, state), [head, sizes, &rest.concat()])?;
         }
     }
     for device in files.list(&["sys/block"]).iter().filter(|device| device.starts_with("md")) {
         for name in ["raid_disks", "degraded"] {
-            page.put(
+            metrics.put(
                 &["node_md_", name],
                 &[("device", device)],
                 files.number(&["sys/block/", device, "/md/", name]).unwrap_or_default(),
@@ -136,7 +140,7 @@ pub(super) fn mdadm(files: &Files, page: &mut Page) -> Option<()> {
 }
 
 fn md_array(
-    page: &mut Page,
+    metrics: &mut Exposition,
     (device, state): (&str, &str),
     [head, sizes, progress]: [&str; 3],
 ) -> Option<()> {
@@ -156,13 +160,13 @@ fn md_array(
     let blocks = number(words(sizes).first()?)?;
     let synced = work.map_or(blocks, |_| fraction(progress, ['(', ')']).unwrap_or_default().0);
     for (name, value) in [("blocks", blocks), ("blocks_synced", synced), ("disks_required", required)] {
-        page.put(&["node_md_", name], &[("device", device)], value);
+        metrics.put(&["node_md_", name], &[("device", device)], value);
     }
     for (state, disks) in [("active", active), ("failed", count("(F)")), ("spare", count("(S)"))] {
-        page.put(&["node_md_disks"], &[("device", device), ("state", state)], disks);
+        metrics.put(&["node_md_disks"], &[("device", device), ("state", state)], disks);
     }
     for known in ["active", "inactive", "recovering", "resync", "check"] {
-        page.put(
+        metrics.put(
             &["node_md_state"],
             &[("device", device), ("state", known)],
             f64::from(known == work.map_or(state, |(_, state)| state)),
@@ -171,17 +175,17 @@ fn md_array(
     Some(())
 }
 
-pub(super) fn zfs(files: &Files, page: &mut Page) -> Option<()> {
-    const FOLDER: &str = "proc/spl/kstat/zfs/";
-    for line in files.read(&[FOLDER, "arcstats"])?.lines() {
+pub(super) fn zfs(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
+    const DIRECTORY: &str = "proc/spl/kstat/zfs/";
+    for line in files.read(&[DIRECTORY, "arcstats"])?.lines() {
         if let [name, "3" | "4", value] = words(line)[..] {
-            page.put(&["node_zfs_arc_", name], &[], number(value));
+            metrics.put(&["node_zfs_arc_", name], &[], number(value));
         }
     }
-    for pool in files.list(&[FOLDER]).iter() {
-        let Some(state) = files.read(&[FOLDER, pool, "/state"]) else { continue };
+    for pool in files.list(&[DIRECTORY]).iter() {
+        let Some(state) = files.read(&[DIRECTORY, pool, "/state"]) else { continue };
         for known in ["online", "degraded", "faulted", "offline", "removed", "unavail", "suspended"] {
-            page.put(
+            metrics.put(
                 &["node_zfs_zpool_state"],
                 &[("zpool", pool), ("state", known)],
                 f64::from(state.eq_ignore_ascii_case(known)),

@@ -15,7 +15,7 @@ use foldhash::HashMap;
 use crate::saved;
 
 /// Maximum number of open files. Each one takes a page of kernel memory.
-const HELD_MAX: usize = 512;
+const OPEN_FILES_MAX: usize = 512;
 
 /// Where the host's folders are.
 #[derive(Clone, clap::Args)]
@@ -70,36 +70,38 @@ fn content(file: &File) -> Option<String> {
     }
 }
 
-struct Held {
+struct CachedFile {
     /// `None` if the file does not exist.
     file: Option<File>,
     is_used: bool,
 }
 
 /// A cache of open kernel files and directory listings.
-pub(crate) struct Files {
+pub(crate) struct FileCache {
     pub(crate) roots: Roots,
-    held: RefCell<HashMap<String, Held>>,
-    folders: RefCell<HashMap<String, Rc<[String]>>>,
+    open_files: RefCell<HashMap<String, CachedFile>>,
+    directories: RefCell<HashMap<String, Rc<[String]>>>,
 }
 
-impl Files {
+impl FileCache {
     pub(crate) fn new(roots: &Roots) -> Self {
-        Self { roots: roots.clone(), held: RefCell::default(), folders: RefCell::default() }
+        Self { roots: roots.clone(), open_files: RefCell::default(), directories: RefCell::default() }
     }
 
     /// Clears the cached directory listings and missing files, and closes the files that were not read since
     /// the last refresh.
-    pub(super) fn look_again(&self) {
-        self.folders.borrow_mut().clear();
-        self.held.borrow_mut().retain(|_, held| std::mem::take(&mut held.is_used) && held.file.is_some());
+    pub(super) fn refresh(&self) {
+        self.directories.borrow_mut().clear();
+        self.open_files
+            .borrow_mut()
+            .retain(|_, cached| std::mem::take(&mut cached.is_used) && cached.file.is_some());
     }
 
     pub(crate) fn read(&self, path: &[&str]) -> Option<String> {
-        let (path, mut all) = (path.concat(), self.held.borrow_mut());
-        if let Some(held) = all.get_mut(&path) {
-            held.is_used = true;
-            if let Some(text) = content(held.file.as_ref()?) {
+        let (path, mut all) = (path.concat(), self.open_files.borrow_mut());
+        if let Some(cached) = all.get_mut(&path) {
+            cached.is_used = true;
+            if let Some(text) = content(cached.file.as_ref()?) {
                 return Some(text);
             }
             // Reopen the file: its device is gone, and another may have taken its name.
@@ -107,8 +109,8 @@ impl Files {
         }
         let file = File::open(self.roots.path(&path)).ok();
         let text = file.as_ref().and_then(content);
-        if all.len() < HELD_MAX {
-            all.insert(path, Held { file, is_used: true });
+        if all.len() < OPEN_FILES_MAX {
+            all.insert(path, CachedFile { file, is_used: true });
         }
         text
     }
@@ -124,23 +126,23 @@ impl Files {
 
     /// The sorted names in a directory.
     pub(super) fn list(&self, path: &[&str]) -> Rc<[String]> {
-        let mut folders = self.folders.borrow_mut();
+        let mut directories = self.directories.borrow_mut();
         Rc::clone(
-            folders
+            directories
                 .entry(path.concat())
-                .or_insert_with_key(|path| saved::names_in(self.roots.path(path)).into()),
+                .or_insert_with_key(|path| saved::list_dir(self.roots.path(path)).into()),
         )
     }
 
     /// Lists the entries of a directory whose name is `word` followed by a number. Returns each number with
     /// the entry's path, which ends in a slash.
-    pub(super) fn numbered(&self, folder: &str, word: &str) -> Vec<(String, String)> {
-        let names = self.list(&[folder]);
+    pub(super) fn numbered(&self, directory: &str, word: &str) -> Vec<(String, String)> {
+        let names = self.list(&[directory]);
         let numbers = names
             .iter()
             .filter_map(|name| name.strip_prefix(word))
             .filter(|rest| rest.parse::<u32>().is_ok());
-        numbers.map(|number| (number.to_owned(), [folder, word, number, "/"].concat())).collect()
+        numbers.map(|number| (number.to_owned(), [directory, word, number, "/"].concat())).collect()
     }
 }
 

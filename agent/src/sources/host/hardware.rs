@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::files::Files;
-use crate::page::{Page, sanitized};
+use super::files::FileCache;
+use crate::page::{Exposition, sanitized};
 
 const HWMON: &str = "sys/class/hwmon/";
 const SENSORS: [&str; 10] =
@@ -17,38 +17,47 @@ fn cleaned(name: &str) -> String {
 
 /// Names a chip after its device, if it has one, because the numbers of hwmon directories change across
 /// reboots.
-fn chip_of(files: &Files, folder: &str) -> String {
+fn chip_of(files: &FileCache, directory: &str) -> String {
     let of_device = || {
-        let device = files.roots.path(&[HWMON, folder, "/device"].concat()).canonicalize().ok()?;
+        let device = files.roots.path(&[HWMON, directory, "/device"].concat()).canonicalize().ok()?;
         Some(
             [device.parent()?.file_name()?, device.file_name()?]
                 .map(|name| cleaned(&name.to_string_lossy()))
                 .join("_"),
         )
     };
-    of_device().unwrap_or_else(|| cleaned(files.read(&[HWMON, folder, "/name"]).as_deref().unwrap_or(folder)))
+    of_device()
+        .unwrap_or_else(|| cleaned(files.read(&[HWMON, directory, "/name"]).as_deref().unwrap_or(directory)))
 }
 
-pub(super) fn hwmon(files: &Files, page: &mut Page) -> Option<()> {
-    let folders = files.list(&[HWMON]);
-    let chips: Vec<_> = folders.iter().map(|folder| chip_of(files, folder)).collect();
-    for (folder, chip) in folders.iter().zip(&chips) {
-        let name = files.read(&[HWMON, folder, "/name"]).map(|name| cleaned(&name));
+pub(super) fn hwmon(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
+    let directories = files.list(&[HWMON]);
+    let chips: Vec<_> = directories.iter().map(|directory| chip_of(files, directory)).collect();
+    for (directory, chip) in directories.iter().zip(&chips) {
+        let name = files.read(&[HWMON, directory, "/name"]).map(|name| cleaned(&name));
         let is_shared = chips.iter().filter(|other| *other == chip).count() > 1;
         let chip =
-            &if is_shared { format!("{chip}_{}", name.as_ref().unwrap_or(folder)) } else { chip.clone() };
+            &if is_shared { format!("{chip}_{}", name.as_ref().unwrap_or(directory)) } else { chip.clone() };
         if let Some(name) = &name {
-            page.put(&["node_hwmon_chip_names"], &[("chip", chip), ("chip_name", name)], 1.0);
+            metrics.put(&["node_hwmon_chip_names"], &[("chip", chip), ("chip_name", name)], 1.0);
         }
-        for folder in ["/", "/device/"].map(|end| [HWMON, folder, end].concat()) {
-            files.list(&[&folder]).iter().for_each(|file| _ = sensor(files, page, chip, [&folder, file]));
+        for directory in ["/", "/device/"].map(|end| [HWMON, directory, end].concat()) {
+            files
+                .list(&[&directory])
+                .iter()
+                .for_each(|file| _ = sensor(files, metrics, chip, [&directory, file]));
         }
     }
     Some(())
 }
 
 /// Collects one sensor file, such as `temp1_crit`.
-fn sensor(files: &Files, page: &mut Page, chip: &str, path @ [folder, file]: [&str; 2]) -> Option<()> {
+fn sensor(
+    files: &FileCache,
+    metrics: &mut Exposition,
+    chip: &str,
+    path @ [directory, file]: [&str; 2],
+) -> Option<()> {
     let (sensor, property) = file.split_once('_').unwrap_or((file, ""));
     let kind =
         Some(sensor.trim_end_matches(|last: char| last.is_ascii_digit())).filter(|kind| *kind != sensor)?;
@@ -56,7 +65,7 @@ fn sensor(files: &Files, page: &mut Page, chip: &str, path @ [folder, file]: [&s
     let (unit, factor) = match (kind, property) {
         _ if kind != "freq" && !SENSORS.contains(&kind) => return None,
         (_, "label") => {
-            page.put(
+            metrics.put(
                 &["node_hwmon_sensor_label"],
                 &[labels[0], labels[1], ("label", &files.read(&path)?)],
                 1.0,
@@ -64,8 +73,8 @@ fn sensor(files: &Files, page: &mut Page, chip: &str, path @ [folder, file]: [&s
             return Some(());
         }
         ("freq", "input") => {
-            let label = cleaned(&files.read(&[folder, sensor, "_label"])?);
-            page.put(
+            let label = cleaned(&files.read(&[directory, sensor, "_label"])?);
+            metrics.put(
                 &["node_hwmon_freq_freq_mhz"],
                 &[labels[0], ("sensor", &label)],
                 files.number(&path)? / 1e6,
@@ -85,60 +94,60 @@ fn sensor(files: &Files, page: &mut Page, chip: &str, path @ [folder, file]: [&s
         _ => ("", 1.0),
     };
     let property = if property == "input" { "" } else { &file[sensor.len()..] };
-    page.put(&["node_hwmon_", kind, property, unit], &labels, files.number(&path)? * factor);
+    metrics.put(&["node_hwmon_", kind, property, unit], &labels, files.number(&path)? * factor);
     Some(())
 }
 
-pub(super) fn thermal_zone(files: &Files, page: &mut Page) -> Option<()> {
-    for (zone, folder) in &files.numbered("sys/class/thermal/", "thermal_zone") {
-        let celsius = files.number(&[folder, "temp"]).map(|thousandths| thousandths / 1000.0);
-        page.put(
+pub(super) fn thermal_zone(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
+    for (zone, directory) in &files.numbered("sys/class/thermal/", "thermal_zone") {
+        let celsius = files.number(&[directory, "temp"]).map(|thousandths| thousandths / 1000.0);
+        metrics.put(
             &["node_thermal_zone_temp"],
-            &[("zone", zone), ("type", &files.text(&[folder, "type"]))],
+            &[("zone", zone), ("type", &files.text(&[directory, "type"]))],
             celsius,
         );
     }
-    for (name, folder) in &files.numbered("sys/class/thermal/", "cooling_device") {
-        let kind = files.text(&[folder, "type"]);
+    for (name, directory) in &files.numbered("sys/class/thermal/", "cooling_device") {
+        let kind = files.text(&[directory, "type"]);
         for state in ["cur_state", "max_state"] {
-            page.put(
+            metrics.put(
                 &["node_cooling_device_", state],
                 &[("name", name), ("type", &kind)],
-                files.number(&[folder, state]),
+                files.number(&[directory, state]),
             );
         }
     }
     Some(())
 }
 
-pub(super) fn edac(files: &Files, page: &mut Page) -> Option<()> {
-    for (controller, folder) in &files.numbered("sys/devices/system/edac/mc/", "mc") {
+pub(super) fn edac(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
+    for (controller, directory) in &files.numbered("sys/devices/system/edac/mc/", "mc") {
         for (kind, short) in [("correctable_errors_total", "ce"), ("uncorrectable_errors_total", "ue")] {
             let controller = ("controller", &controller[..]);
-            page.put(&["node_edac_", kind], &[controller], files.number(&[folder, short, "_count"]));
-            page.put(
+            metrics.put(&["node_edac_", kind], &[controller], files.number(&[directory, short, "_count"]));
+            metrics.put(
                 &["node_edac_csrow_", kind],
                 &[controller, ("csrow", "unknown")],
-                files.number(&[folder, short, "_noinfo_count"]),
+                files.number(&[directory, short, "_noinfo_count"]),
             );
-            for (row, folder) in &files.numbered(folder, "csrow") {
-                page.put(
+            for (row, directory) in &files.numbered(directory, "csrow") {
+                metrics.put(
                     &["node_edac_csrow_", kind],
                     &[controller, ("csrow", row)],
-                    files.number(&[folder, short, "_count"]),
+                    files.number(&[directory, short, "_count"]),
                 );
                 for channel in files
-                    .list(&[folder])
+                    .list(&[directory])
                     .iter()
                     .filter_map(|file| file.strip_prefix("ch")?.strip_suffix("_ce_count"))
                 {
-                    let dimm = files.text(&[folder, "ch", channel, "_dimm_label"]).replace('#', "");
+                    let dimm = files.text(&[directory, "ch", channel, "_dimm_label"]).replace('#', "");
                     let dimm = dimm.replace("csrow", "_csrow").replace("channel", "_channel");
                     let labels = [controller, ("csrow", row), ("channel", channel), ("dimm_label", &dimm)];
-                    page.put(
+                    metrics.put(
                         &["node_edac_channel_", kind],
                         &labels,
-                        files.number(&[folder, "ch", channel, "_", short, "_count"]),
+                        files.number(&[directory, "ch", channel, "_", short, "_count"]),
                     );
                 }
             }
@@ -147,12 +156,13 @@ pub(super) fn edac(files: &Files, page: &mut Page) -> Option<()> {
     Some(())
 }
 
-pub(super) fn cpufreq(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn cpufreq(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     let cpus = files.numbered("sys/devices/system/cpu/", "cpu");
-    for (cpu, folder) in cpus.iter().filter(|_| cpus.len() <= CPUS_WITH_FREQUENCIES_MAX) {
-        let Some(governor) = files.read(&[folder, "cpufreq/scaling_governor"]) else { continue };
-        for known in files.text(&[folder, "cpufreq/scaling_available_governors"]).split_ascii_whitespace() {
-            page.put(
+    for (cpu, directory) in cpus.iter().filter(|_| cpus.len() <= CPUS_WITH_FREQUENCIES_MAX) {
+        let Some(governor) = files.read(&[directory, "cpufreq/scaling_governor"]) else { continue };
+        for known in files.text(&[directory, "cpufreq/scaling_available_governors"]).split_ascii_whitespace()
+        {
+            metrics.put(
                 &["node_cpu_scaling_governor"],
                 &[("cpu", cpu), ("governor", known)],
                 f64::from(known == governor),
@@ -165,42 +175,46 @@ pub(super) fn cpufreq(files: &Files, page: &mut Page) -> Option<()> {
             ("frequency_min", "cpuinfo_min"),
             ("frequency_max", "cpuinfo_max"),
         ] {
-            page.put(
+            metrics.put(
                 &["node_cpu_", name, "_hertz"],
                 &[("cpu", cpu)],
-                files.number(&[folder, "cpufreq/", file, "_freq"]).map(|khz| khz * 1000.0),
+                files.number(&[directory, "cpufreq/", file, "_freq"]).map(|khz| khz * 1000.0),
             );
         }
     }
     Some(())
 }
 
-pub(super) fn throttles(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn throttles(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     let mut counts = BTreeMap::new();
-    for (_, folder) in &files.numbered("sys/devices/system/cpu/", "cpu") {
-        let count = |part| files.number(&[folder, "thermal_throttle/", part, "_throttle_count"]);
+    for (_, directory) in &files.numbered("sys/devices/system/cpu/", "cpu") {
+        let count = |part| files.number(&[directory, "thermal_throttle/", part, "_throttle_count"]);
         let Some(of_core) = count("core") else { continue };
         let [package, core] =
-            ["physical_package_id", "core_id"].map(|file| files.text(&[folder, "topology/", file]));
+            ["physical_package_id", "core_id"].map(|file| files.text(&[directory, "topology/", file]));
         counts.entry(("core", package.clone(), core)).or_insert(Some(of_core));
         counts.entry(("package", package, String::new())).or_insert_with(|| count("package"));
     }
     for ((part, package, core), count) in &counts {
-        page.put(&["node_cpu_", part, "_throttles_total"], &[("package", package), ("core", core)], *count);
+        metrics.put(
+            &["node_cpu_", part, "_throttles_total"],
+            &[("package", package), ("core", core)],
+            *count,
+        );
     }
     Some(())
 }
 
-pub(super) fn dmi(files: &Files, page: &mut Page) -> Option<()> {
-    const FOLDER: &str = "sys/class/dmi/id/";
-    let names = files.list(&[FOLDER]);
+pub(super) fn dmi(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
+    const DIRECTORY: &str = "sys/class/dmi/id/";
+    let names = files.list(&[DIRECTORY]);
     let is_wanted = |name: &&String| {
         ["bios_", "board_", "chassis_", "product_"].iter().any(|start| name.starts_with(start))
             && *name != "chassis_type"
     };
-    let mut texts = vec![("system_vendor", files.read(&[FOLDER, "sys_vendor"])?)];
-    texts.extend(names.iter().filter(is_wanted).map(|name| (&name[..], files.text(&[FOLDER, name]))));
-    page.put(
+    let mut texts = vec![("system_vendor", files.read(&[DIRECTORY, "sys_vendor"])?)];
+    texts.extend(names.iter().filter(is_wanted).map(|name| (&name[..], files.text(&[DIRECTORY, name]))));
+    metrics.put(
         &["node_dmi_info"],
         &texts.iter().map(|(name, text)| (*name, &text[..])).collect::<Vec<_>>(),
         1.0,

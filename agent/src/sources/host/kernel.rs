@@ -2,15 +2,15 @@
 
 use std::collections::HashMap;
 
-use super::files::{Files, number, words};
-use crate::page::Page;
+use super::files::{FileCache, number, words};
+use crate::page::Exposition;
 
 /// The kernel's `USER_HZ`.
 pub(super) const TICKS: f64 = 100.0;
 const MODES: [&str; 10] =
     ["user", "nice", "system", "idle", "iowait", "irq", "softirq", "steal", "user", "nice"];
 const IDLE: usize = 3;
-const FIRST_OF_GUESTS: usize = 8;
+const FIRST_GUEST_MODE: usize = 8;
 
 /// The highest tick counts seen for each CPU. The kernel's counters sometimes go back slightly, which a query
 /// would treat as a counter reset.
@@ -18,29 +18,31 @@ const FIRST_OF_GUESTS: usize = 8;
 pub(super) struct Cpus(HashMap<u32, [f64; MODES.len()]>);
 
 impl Cpus {
-    pub(super) fn collect(&mut self, files: &Files, page: &mut Page) -> Option<()> {
+    pub(super) fn collect(&mut self, files: &FileCache, metrics: &mut Exposition) -> Option<()> {
         for line in files.read(&["proc/stat"])?.lines() {
             let mut words = line.split_ascii_whitespace();
             let (key, mut numbers) = (words.next()?, words.filter_map(number));
             match key {
-                "intr" => page.put(&["node_intr_total"], &[], numbers.next()),
-                "ctxt" => page.put(&["node_context_switches_total"], &[], numbers.next()),
-                "btime" => page.put(&["node_boot_time_seconds"], &[], numbers.next()),
-                "processes" => page.put(&["node_forks_total"], &[], numbers.next()),
-                "procs_running" | "procs_blocked" => page.put(&["node_", key], &[], numbers.next()),
+                "intr" => metrics.put(&["node_intr_total"], &[], numbers.next()),
+                "ctxt" => metrics.put(&["node_context_switches_total"], &[], numbers.next()),
+                "btime" => metrics.put(&["node_boot_time_seconds"], &[], numbers.next()),
+                "processes" => metrics.put(&["node_forks_total"], &[], numbers.next()),
+                "procs_running" | "procs_blocked" => metrics.put(&["node_", key], &[], numbers.next()),
                 _ => {
                     let Some((cpu, Ok(id))) = key.strip_prefix("cpu").map(|cpu| (cpu, cpu.parse())) else {
                         continue;
                     };
-                    for (at, ticks) in
-                        self.hold(id, MODES.map(|_| numbers.next().unwrap_or_default())).iter().enumerate()
+                    for (at, ticks) in self
+                        .keep_monotonic(id, MODES.map(|_| numbers.next().unwrap_or_default()))
+                        .iter()
+                        .enumerate()
                     {
-                        let name = if at < FIRST_OF_GUESTS {
+                        let name = if at < FIRST_GUEST_MODE {
                             "node_cpu_seconds_total"
                         } else {
                             "node_cpu_guest_seconds_total"
                         };
-                        page.put(&[name], &[("cpu", cpu), ("mode", MODES[at])], ticks / TICKS);
+                        metrics.put(&[name], &[("cpu", cpu), ("mode", MODES[at])], ticks / TICKS);
                     }
                 }
             }
@@ -48,48 +50,48 @@ impl Cpus {
         Some(())
     }
 
-    fn hold(&mut self, cpu: u32, ticks: [f64; MODES.len()]) -> [f64; MODES.len()] {
-        let held = self.0.entry(cpu).or_insert(ticks);
-        let was_replugged = held[IDLE] - ticks[IDLE] > 3.0 * TICKS;
-        *held = if was_replugged { ticks } else { std::array::from_fn(|at| held[at].max(ticks[at])) };
-        *held
+    fn keep_monotonic(&mut self, cpu: u32, ticks: [f64; MODES.len()]) -> [f64; MODES.len()] {
+        let highest = self.0.entry(cpu).or_insert(ticks);
+        let was_replugged = highest[IDLE] - ticks[IDLE] > 3.0 * TICKS;
+        *highest = if was_replugged { ticks } else { std::array::from_fn(|at| highest[at].max(ticks[at])) };
+        *highest
     }
 }
 
-pub(super) fn meminfo(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn meminfo(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for line in files.read(&["proc/meminfo"])?.lines() {
         let (key, rest) = line.split_once(':')?;
         let (value, factor, unit) =
             rest.strip_suffix(" kB").map_or((rest, 1.0, ""), |value| (value, 1024.0, "_bytes"));
         let value = number(value.trim_ascii_start())? * factor;
         match key.strip_suffix(')').and_then(|key| key.split_once('(')) {
-            Some((key, kind)) => page.put(&["node_memory_", key, "_", kind, unit], &[], value),
-            None => page.put(&["node_memory_", key, unit], &[], value),
+            Some((key, kind)) => metrics.put(&["node_memory_", key, "_", kind, unit], &[], value),
+            None => metrics.put(&["node_memory_", key, unit], &[], value),
         }
     }
     Some(())
 }
 
-pub(super) fn vmstat(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn vmstat(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for line in files.read(&["proc/vmstat"])?.lines() {
         if ["oom_kill", "pgpg", "pswp"].iter().any(|start| line.starts_with(start))
             || line.starts_with("pg") && line.contains("fault")
         {
             let (key, value) = line.split_once(' ')?;
-            page.put(&["node_vmstat_", key], &[], number(value));
+            metrics.put(&["node_vmstat_", key], &[], number(value));
         }
     }
     Some(())
 }
 
-pub(super) fn loadavg(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn loadavg(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for (minutes, load) in ["1", "5", "15"].into_iter().zip(files.read(&["proc/loadavg"])?.split(' ')) {
-        page.put(&["node_load", minutes], &[], number(load));
+        metrics.put(&["node_load", minutes], &[], number(load));
     }
     Some(())
 }
 
-pub(super) fn pressure(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn pressure(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for resource in ["cpu", "io", "memory", "irq"] {
         for line in files
             .text(&["proc/pressure/", resource])
@@ -97,7 +99,7 @@ pub(super) fn pressure(files: &Files, page: &mut Page) -> Option<()> {
             .filter(|line| resource != "cpu" || line.starts_with("some"))
         {
             let state = if line.starts_with("some") { "_waiting" } else { "_stalled" };
-            page.put(
+            metrics.put(
                 &["node_pressure_", resource, state, "_seconds_total"],
                 &[],
                 number(line.rsplit('=').next()?)? / 1e3 / 1e3,
@@ -108,12 +110,12 @@ pub(super) fn pressure(files: &Files, page: &mut Page) -> Option<()> {
 }
 
 /// Whether tasks were stalled on any resource for more than a fifth of the last ten seconds.
-pub(super) fn is_under_pressure(files: &Files) -> bool {
+pub(super) fn is_under_pressure(files: &FileCache) -> bool {
     let percent = |resource| number(files.read(&["proc/pressure/", resource])?.split([' ', '=']).nth(2)?);
     ["cpu", "io", "memory"].into_iter().any(|resource| percent(resource) > Some(20.0))
 }
 
-pub(super) fn schedstat(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn schedstat(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for line in files.read(&["proc/schedstat"])?.lines().filter_map(|line| line.strip_prefix("cpu")) {
         let [cpu, .., running, waiting, slices] = words(line)[..] else { return None };
         for (name, value, unit) in [
@@ -121,23 +123,27 @@ pub(super) fn schedstat(files: &Files, page: &mut Page) -> Option<()> {
             ("waiting_seconds", waiting, 1e9),
             ("timeslices", slices, 1.0),
         ] {
-            page.put(&["node_schedstat_", name, "_total"], &[("cpu", cpu)], number(value)? / unit);
+            metrics.put(&["node_schedstat_", name, "_total"], &[("cpu", cpu)], number(value)? / unit);
         }
     }
     Some(())
 }
 
-pub(super) fn filefd(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn filefd(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     let text = files.read(&["proc/sys/fs/file-nr"])?;
     let [allocated, _, maximum] = words(&text)[..] else { return None };
-    page.put(&["node_filefd_allocated"], &[], number(allocated));
-    page.put(&["node_filefd_maximum"], &[], number(maximum));
+    metrics.put(&["node_filefd_allocated"], &[], number(allocated));
+    metrics.put(&["node_filefd_maximum"], &[], number(maximum));
     Some(())
 }
 
-pub(super) fn entropy(files: &Files, page: &mut Page) -> Option<()> {
-    page.put(&["node_entropy_available_bits"], &[], files.number(&["proc/sys/kernel/random/entropy_avail"])?);
-    page.put(&["node_entropy_pool_size_bits"], &[], files.number(&["proc/sys/kernel/random/poolsize"]));
+pub(super) fn entropy(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
+    metrics.put(
+        &["node_entropy_available_bits"],
+        &[],
+        files.number(&["proc/sys/kernel/random/entropy_avail"])?,
+    );
+    metrics.put(&["node_entropy_pool_size_bits"], &[], files.number(&["proc/sys/kernel/random/poolsize"]));
     Some(())
 }
 
@@ -146,10 +152,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_large_fall_is_a_reset() {
+    fn only_a_large_decrease_is_a_reset() {
         let mut cpus = Cpus::default();
         assert_eq!(
-            [1000.0, 990.0, 1010.0, 5.0].map(|ticks| cpus.hold(0, [ticks; 10])[IDLE]),
+            [1000.0, 990.0, 1010.0, 5.0].map(|ticks| cpus.keep_monotonic(0, [ticks; 10])[IDLE]),
             [1000.0, 1000.0, 1010.0, 5.0]
         );
     }

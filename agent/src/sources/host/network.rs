@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::files::{Files, hexadecimal, number, words};
-use crate::page::Page;
+use super::files::{FileCache, hexadecimal, number, words};
+use crate::page::Exposition;
 
 const INTERFACES: &str = "sys/class/net/";
 /// The columns of `/proc/net/dev`.
@@ -38,19 +38,19 @@ pub(super) fn counters(
     })
 }
 
-pub(super) fn netdev(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn netdev(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for (device, counters) in counters(&files.read(&["proc/net/dev"])?) {
         let unhandled = files
             .number(&[INTERFACES, device, "/statistics/rx_nohandler"])
             .map(|value| (("receive_", "nohandler"), value));
         for ((direction, name), value) in counters.chain(unhandled) {
-            page.put(&["node_network_", direction, name, "_total"], &[("device", device)], value);
+            metrics.put(&["node_network_", direction, name, "_total"], &[("device", device)], value);
         }
     }
     Some(())
 }
 
-pub(super) fn links(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn links(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for device in files.list(&[INTERFACES]).iter() {
         let Some(state) = files.read(&[INTERFACES, device, "/operstate"]) else { continue };
         let [carrier, ups, downs] = ["/carrier", "/carrier_up_count", "/carrier_down_count"]
@@ -62,20 +62,20 @@ pub(super) fn links(files: &Files, page: &mut Page) -> Option<()> {
             ("carrier_up_changes_total", ups),
             ("carrier_down_changes_total", downs),
         ] {
-            page.put(&["node_network_", name], &[("device", device)], value);
+            metrics.put(&["node_network_", name], &[("device", device)], value);
         }
     }
     Some(())
 }
 
-pub(super) fn link_settings(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn link_settings(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for device in files.list(&[INTERFACES]).iter() {
         let number = |file: &str| files.number(&[INTERFACES, device, "/", file]);
         let Some(flags) = number("flags") else { continue };
         for (name, file) in SETTINGS {
-            page.put(&["node_network_", name], &[("device", device)], number(file));
+            metrics.put(&["node_network_", name], &[("device", device)], number(file));
         }
-        page.put(
+        metrics.put(
             &["node_network_speed_bytes"],
             &[("device", device)],
             number("speed").filter(|mbit| *mbit >= 0.0).map(|mbit| mbit * 125_000.0),
@@ -85,12 +85,12 @@ pub(super) fn link_settings(files: &Files, page: &mut Page) -> Option<()> {
         let mut labels =
             vec![("device", &device[..]), ("adminstate", if flags % 2.0 == 1.0 { "up" } else { "down" })];
         labels.extend(texts.iter().map(|(name, text)| (*name, &text[..])));
-        page.put(&["node_network_info"], &labels, 1.0);
+        metrics.put(&["node_network_info"], &labels, 1.0);
     }
     Some(())
 }
 
-pub(super) fn bonding(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn bonding(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for master in words(&files.read(&[INTERFACES, "bonding_masters"])?) {
         let members = files.text(&[INTERFACES, master, "/bonding/slaves"]);
         let is_up = |member: &&str| {
@@ -98,8 +98,8 @@ pub(super) fn bonding(files: &Files, page: &mut Page) -> Option<()> {
                 files.text(&[INTERFACES, master, link, member, "/bonding_slave/mii_status"]) == "up"
             })
         };
-        page.put(&["node_bonding_slaves"], &[("master", master)], words(&members).len() as f64);
-        page.put(
+        metrics.put(&["node_bonding_slaves"], &[("master", master)], words(&members).len() as f64);
+        metrics.put(
             &["node_bonding_active"],
             &[("master", master)],
             words(&members).into_iter().filter(is_up).count() as f64,
@@ -132,10 +132,10 @@ fn is_wanted(protocol: &str, name: &str) -> bool {
     )
 }
 
-pub(super) fn netstat(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn netstat(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     let mut put = |protocol: &str, name: &str, value: &str| {
         if is_wanted(protocol, name) {
-            page.put(&["node_netstat_", protocol, "_", name], &[], number(value.trim_ascii()));
+            metrics.put(&["node_netstat_", protocol, "_", name], &[], number(value.trim_ascii()));
         }
     };
     for text in [files.read(&["proc/net/snmp"])?, files.text(&["proc/net/netstat"])] {
@@ -156,14 +156,14 @@ pub(super) fn netstat(files: &Files, page: &mut Page) -> Option<()> {
     Some(())
 }
 
-pub(super) fn sockstat(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn sockstat(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for line in files.read(&["proc/net/sockstat"])?.lines().chain(files.text(&["proc/net/sockstat6"]).lines())
     {
         let (protocol, rest) = line.split_once(':')?;
         for [name, value] in words(rest).as_chunks().0 {
-            page.put(&["node_sockstat_", protocol, "_", name], &[], number(value));
+            metrics.put(&["node_sockstat_", protocol, "_", name], &[], number(value));
             if *name == "mem" {
-                page.put(
+                metrics.put(
                     &["node_sockstat_", protocol, "_mem_bytes"],
                     &[],
                     number(value)? * rustix::param::page_size() as f64,
@@ -174,7 +174,7 @@ pub(super) fn sockstat(files: &Files, page: &mut Page) -> Option<()> {
     Some(())
 }
 
-pub(super) fn softnet(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn softnet(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     const COLUMNS: [(usize, &str); 7] = [
         (0, "processed_total"),
         (1, "dropped_total"),
@@ -188,7 +188,7 @@ pub(super) fn softnet(files: &Files, page: &mut Page) -> Option<()> {
         let numbers: Vec<_> = line.split(' ').map_while(hexadecimal).collect();
         let cpu = numbers.get(12).map_or(row, |cpu| *cpu as usize).to_string();
         for (at, name) in COLUMNS {
-            page.put(
+            metrics.put(
                 &["node_softnet_", name],
                 &[("cpu", &cpu)],
                 numbers.get(at).copied().unwrap_or_default(),
@@ -198,14 +198,14 @@ pub(super) fn softnet(files: &Files, page: &mut Page) -> Option<()> {
     Some(())
 }
 
-pub(super) fn udp_queues(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn udp_queues(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     for (ip, file) in [("v4", "udp"), ("v6", "udp6")] {
         let Some(text) = files.read(&["proc/net/", file]) else { continue };
         for (at, queue) in ["tx", "rx"].into_iter().enumerate() {
             let bytes = text
                 .lines()
                 .filter_map(|line| hexadecimal(line.split_ascii_whitespace().nth(4)?.split(':').nth(at)?));
-            page.put(
+            metrics.put(
                 &["node_udp_queues"],
                 &[("ip", ip), ("queue", queue)],
                 bytes.fold(0.0, |sum, bytes| sum + bytes),
@@ -215,24 +215,24 @@ pub(super) fn udp_queues(files: &Files, page: &mut Page) -> Option<()> {
     Some(())
 }
 
-pub(super) fn arp(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn arp(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     let (text, mut entries) = (files.read(&["proc/net/arp"])?, BTreeMap::<&str, f64>::new());
     for line in text.lines().skip(1) {
         *entries.entry(line.rsplit(' ').next()?).or_default() += 1.0;
     }
     entries
         .into_iter()
-        .for_each(|(device, count)| page.put(&["node_arp_entries"], &[("device", device)], count));
+        .for_each(|(device, count)| metrics.put(&["node_arp_entries"], &[("device", device)], count));
     Some(())
 }
 
-pub(super) fn conntrack(files: &Files, page: &mut Page) -> Option<()> {
-    page.put(
+pub(super) fn conntrack(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
+    metrics.put(
         &["node_nf_conntrack_entries"],
         &[],
         files.number(&["proc/sys/net/netfilter/nf_conntrack_count"])?,
     );
-    page.put(
+    metrics.put(
         &["node_nf_conntrack_entries_limit"],
         &[],
         files.number(&["proc/sys/net/netfilter/nf_conntrack_max"]),
@@ -243,7 +243,7 @@ pub(super) fn conntrack(files: &Files, page: &mut Page) -> Option<()> {
         if ["found", "invalid", "ignore", "insert", "insert_failed", "drop", "early_drop", "search_restart"]
             .contains(name)
         {
-            page.put(
+            metrics.put(
                 &["node_nf_conntrack_stat_", name],
                 &[],
                 rows[1..].iter().filter_map(|row| hexadecimal(row.get(at)?)).sum::<f64>(),

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 use super::containers::container_id;
 use super::files::{Roots, field, number, words};
 use super::kernel::TICKS;
-use crate::config::agent::{Processes as Settings, Resource};
-use crate::page::Page;
+use crate::config::agent::{ProcessesConfig as Settings, Resource};
+use crate::page::Exposition;
 use crate::saved;
 
 /// How long a group is still reported after it was last among the busiest, because series churn is expensive.
-const STAYS_FOR: Duration = Duration::from_mins(10);
+const GROUP_RETENTION: Duration = Duration::from_mins(10);
 const OTHER: &str = "other";
 const COUNTERS: [(&str, &[(&str, &str)]); 6] = [
     ("cpu_seconds_total", &[("mode", "user")]),
@@ -50,9 +50,9 @@ pub(super) struct Processes {
     /// The processes by PID.
     known: HashMap<String, Process>,
     /// The reported groups, each with the time at which it was last among the busiest and its counters.
-    shown: BTreeMap<String, (Option<Instant>, [f64; 6])>,
+    reported: BTreeMap<String, (Option<Instant>, [f64; 6])>,
     boot_seconds: Option<f64>,
-    rounds: u64,
+    collections: u64,
 }
 
 fn group_of(cgroups: &str, command: &str) -> String {
@@ -89,11 +89,14 @@ impl Processes {
         let (command, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
         let words = words(rest);
         // Columns are numbered as in proc(5).
-        let column = |place: usize| number(words.get(place - 3)?);
+        let column = |number_in_stat: usize| number(words.get(number_in_stat - 3)?);
         let started_ticks = column(22)?;
         let known = self.known.remove(pid).filter(|known| known.started_ticks == started_ticks);
-        let mut process =
-            known.unwrap_or_else(|| Process { started_ticks, is_new: self.rounds > 0, ..Process::default() });
+        let mut process = known.unwrap_or_else(|| Process {
+            started_ticks,
+            is_new: self.collections > 0,
+            ..Process::default()
+        });
         if process.command != command {
             (process.group, process.command) = (group_of(&read("/cgroup"), command), command.to_owned());
         }
@@ -107,9 +110,9 @@ impl Processes {
         (process.threads, process.mapped, process.resident) =
             (column(20)?, column(23)?, column(24)? * rustix::param::page_size() as f64);
         process.increases = [0.0; 6];
-        process.count(0, [14, 15].map(|place| Some(column(place)? / TICKS)));
+        process.count(0, [14, 15].map(|number_in_stat| Some(column(number_in_stat)? / TICKS)));
         // Kernel threads have no memory, and their other files have no data.
-        if self.rounds.is_multiple_of(4) && process.mapped > 0.0 {
+        if self.collections.is_multiple_of(4) && process.mapped > 0.0 {
             let [io, status] = ["/io", "/status"].map(read);
             process.count(2, ["read_bytes", "write_bytes"].map(|key| field(&io, key)));
             process.count(
@@ -117,17 +120,21 @@ impl Processes {
                 ["voluntary_ctxt_switches", "nonvoluntary_ctxt_switches"].map(|key| field(&status, key)),
             );
             process.swapped = field(&status, "VmSwap").unwrap_or_default() * 1024.0;
-            let folder = roots.path(&["proc/", pid, "/fd"].concat());
+            let directory = roots.path(&["proc/", pid, "/fd"].concat());
             // Since Linux 6.2, the directory's size is the number of descriptors.
-            let size = folder.metadata().ok().map(|folder| folder.len() as usize).filter(|size| *size > 0);
-            process.descriptors = size.unwrap_or_else(|| folder.read_dir().map_or(0, Iterator::count)) as f64;
+            let size =
+                directory.metadata().ok().map(|directory| directory.len() as usize).filter(|size| *size > 0);
+            process.descriptors =
+                size.unwrap_or_else(|| directory.read_dir().map_or(0, Iterator::count)) as f64;
         }
         Some(process)
     }
 
-    fn choose(&mut self, settings: &Settings) {
-        self.shown.retain(|_, (chosen, _)| chosen.is_none_or(|chosen| chosen.elapsed() < STAYS_FOR));
-        self.shown.entry(OTHER.to_owned()).or_default();
+    fn select_busiest(&mut self, settings: &Settings) {
+        self.reported.retain(|_, (selected_at, _)| {
+            selected_at.is_none_or(|selected_at| selected_at.elapsed() < GROUP_RETENTION)
+        });
+        self.reported.entry(OTHER.to_owned()).or_default();
         for resource in &settings.by {
             let mut usage: HashMap<&str, f64> = HashMap::new();
             self.known
@@ -137,33 +144,33 @@ impl Processes {
                 usage.into_iter().filter(|(group, usage)| *usage > 0.0 && *group != OTHER).collect();
             usage.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(b.0)));
             for (group, _) in usage.into_iter().take(settings.top) {
-                self.shown.entry(group.to_owned()).or_default().0 = Some(Instant::now());
+                self.reported.entry(group.to_owned()).or_default().0 = Some(Instant::now());
             }
         }
     }
 
-    pub(super) fn collect(&mut self, roots: &Roots, settings: &Settings, page: &mut Page) {
+    pub(super) fn collect(&mut self, roots: &Roots, settings: &Settings, metrics: &mut Exposition) {
         let pids =
-            saved::names_in(roots.path("proc/")).into_iter().filter(|name| name.parse::<u32>().is_ok());
+            saved::list_dir(roots.path("proc/")).into_iter().filter(|name| name.parse::<u32>().is_ok());
         self.known = pids.filter_map(|pid| self.read(roots, &pid).map(|process| (pid, process))).collect();
-        self.rounds += 1;
+        self.collections += 1;
         self.boot_seconds = self.boot_seconds.or_else(|| field(&roots.read("proc/stat")?, "btime"));
-        self.choose(settings);
+        self.select_busiest(settings);
         let mut members: HashMap<&str, Vec<&Process>> = HashMap::new();
         for process in self.known.values() {
             members
-                .entry(if self.shown.contains_key(&process.group) { &process.group } else { OTHER })
+                .entry(if self.reported.contains_key(&process.group) { &process.group } else { OTHER })
                 .or_default()
                 .push(process);
         }
-        for (group, (_, totals)) in &mut self.shown {
+        for (group, (_, totals)) in &mut self.reported {
             let members = members.remove(&group[..]).unwrap_or_default();
             let sum =
                 |of: &dyn Fn(&Process) -> f64| members.iter().fold(0.0, |sum, process| sum + of(process));
-            let mut put = |name: &str, more: &[(&str, &str)], value: f64| {
-                page.put(
+            let mut put = |name: &str, extra: &[(&str, &str)], value: f64| {
+                metrics.put(
                     &["namedprocess_namegroup_", name],
-                    &[&[("groupname", &group[..])], more].concat(),
+                    &[&[("groupname", &group[..])], extra].concat(),
                     value,
                 );
             };

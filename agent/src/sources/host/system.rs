@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::files::{Files, Roots, field, number, words};
+use super::files::{FileCache, Roots, field, number, words};
 use crate::clock;
-use crate::page::Page;
+use crate::page::Exposition;
 
 fn os_release(roots: &Roots) -> Option<BTreeMap<String, String>> {
     let text = roots.read("etc/os-release").or_else(|| roots.read("usr/lib/os-release"))?;
@@ -44,19 +44,19 @@ pub(crate) fn facts(roots: &Roots) -> BTreeMap<String, String> {
         .collect()
 }
 
-pub(super) fn os(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn os(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     const KEYS: &str = "id id_like name build_id image_id image_version pretty_name variant variant_id version version_codename version_id";
     let os = os_release(&files.roots)?;
     let labels: Vec<_> = KEYS.split(' ').map(|key| (key, os.get(key).map_or("", String::as_str))).collect();
-    page.put(&["node_os_info"], &labels, 1.0);
+    metrics.put(&["node_os_info"], &labels, 1.0);
     let version = os
         .get("version_id")
         .and_then(|version| number(&version.split('.').take(2).collect::<Vec<_>>().join(".")));
-    page.put(&["node_os_version"], &labels[..3], version);
+    metrics.put(&["node_os_version"], &labels[..3], version);
     Some(())
 }
 
-pub(super) fn uname(_: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn uname(_: &FileCache, metrics: &mut Exposition) -> Option<()> {
     let uname = rustix::system::uname();
     let labels = [
         ("sysname", uname.sysname()),
@@ -66,7 +66,7 @@ pub(super) fn uname(_: &Files, page: &mut Page) -> Option<()> {
         ("machine", uname.machine()),
         ("domainname", uname.domainname()),
     ];
-    page.put(
+    metrics.put(
         &["node_uname_info"],
         &labels.map(|(name, text)| (name, text.to_str().unwrap_or_default())),
         1.0,
@@ -74,33 +74,33 @@ pub(super) fn uname(_: &Files, page: &mut Page) -> Option<()> {
     Some(())
 }
 
-pub(super) fn selinux(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn selinux(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     let mode = files.number(&["sys/fs/selinux/enforce"]);
-    page.put(&["node_selinux_enabled"], &[], f64::from(mode.is_some()));
-    page.put(&["node_selinux_current_mode"], &[], mode);
+    metrics.put(&["node_selinux_enabled"], &[], f64::from(mode.is_some()));
+    metrics.put(&["node_selinux_current_mode"], &[], mode);
     Some(())
 }
 
-pub(super) fn time(_: &Files, page: &mut Page) -> Option<()> {
-    page.put(&["node_time_seconds"], &[], clock::now_ms() as f64 / 1000.0);
+pub(super) fn time(_: &FileCache, metrics: &mut Exposition) -> Option<()> {
+    metrics.put(&["node_time_seconds"], &[], clock::now_ms() as f64 / 1000.0);
     Some(())
 }
 
-pub(super) fn time_settings(files: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn time_settings(files: &FileCache, metrics: &mut Exposition) -> Option<()> {
     let zone = std::fs::read(files.roots.path("etc/localtime"))
         .ok()
         .and_then(|bytes| jiff::tz::TimeZone::tzif("", &bytes).ok());
     let zone = zone.unwrap_or(jiff::tz::TimeZone::UTC);
     let now = zone.to_offset_info(jiff::Timestamp::now());
-    page.put(
+    metrics.put(
         &["node_time_zone_offset_seconds"],
         &[("time_zone", now.abbreviation())],
         f64::from(now.offset().seconds()),
     );
-    for (device, folder) in &files.numbered("sys/devices/system/clocksource/", "clocksource") {
+    for (device, directory) in &files.numbered("sys/devices/system/clocksource/", "clocksource") {
         for which in ["available", "current"] {
-            for source in words(&files.text(&[folder, which, "_clocksource"])) {
-                page.put(
+            for source in words(&files.text(&[directory, which, "_clocksource"])) {
+                metrics.put(
                     &["node_time_clocksource_", which, "_info"],
                     &[("device", device), ("clocksource", source)],
                     1.0,
@@ -111,7 +111,7 @@ pub(super) fn time_settings(files: &Files, page: &mut Page) -> Option<()> {
     Some(())
 }
 
-pub(super) fn timex(_: &Files, page: &mut Page) -> Option<()> {
+pub(super) fn timex(_: &FileCache, metrics: &mut Exposition) -> Option<()> {
     /// Parts per million with 16 bits of fraction.
     const PPM: f64 = 65_536e6;
     #[expect(unsafe_code, reason = "rustix has no adjtimex")]
@@ -144,7 +144,7 @@ pub(super) fn timex(_: &Files, page: &mut Page) -> Option<()> {
         ("pps_error_total", clock.errcnt as f64),
         ("pps_stability_exceeded_total", clock.stbcnt as f64),
     ] {
-        page.put(&["node_timex_", name], &[], value);
+        metrics.put(&["node_timex_", name], &[], value);
     }
     Some(())
 }

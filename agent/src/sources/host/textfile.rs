@@ -4,15 +4,15 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use saturn_proto::senders::Syntax;
+use saturn_proto::senders::ExpositionFormat;
 
 use super::files::Roots;
 use crate::health::Health;
-use crate::page::{Page, Reading};
+use crate::page::{Exposition, ParseOptions};
 use crate::{clock, saved};
 
 /// The directories that node_exporter packages use.
-const USUAL_FOLDERS: [&str; 2] =
+const DEFAULT_DIRECTORIES: [&str; 2] =
     ["var/lib/prometheus/node-exporter", "var/lib/node_exporter/textfile_collector"];
 const FILE_BYTES_MAX: u64 = 8 << 20;
 
@@ -21,46 +21,49 @@ pub(super) struct Textfiles {
     patterns: Vec<String>,
     /// The path, size and modification time of each file at the last successful read.
     seen: Option<Vec<(String, u64, i64)>>,
-    pub(super) page: Page,
+    pub(super) metrics: Exposition,
 }
 
-fn read(path: &Path, size: u64) -> anyhow::Result<Page> {
+fn read(path: &Path, size: u64) -> anyhow::Result<Exposition> {
     ensure!(
         path.metadata()?.is_file() && size <= FILE_BYTES_MAX,
         "expected a file of at most {} MiB",
         FILE_BYTES_MAX >> 20
     );
-    let mut page = Page::default();
-    page.read(&std::fs::read(path)?, Syntax::Classic, Reading::default())?;
-    ensure!(page.details.is_empty(), "samples in text files must not have timestamps");
-    page.series(Reading::default()).1.map(|()| page)
+    let mut metrics = Exposition::default();
+    metrics.parse(&std::fs::read(path)?, ExpositionFormat::Classic, ParseOptions::default())?;
+    ensure!(metrics.details.is_empty(), "samples in text files must not have timestamps");
+    metrics.series(ParseOptions::default()).1.map(|()| metrics)
 }
 
 impl Textfiles {
     pub(super) fn new(pattern: Option<&str>, roots: &Roots) -> Self {
-        let usual = USUAL_FOLDERS.iter().map(|folder| roots.path(folder)).filter(|folder| folder.is_dir());
+        let defaults = DEFAULT_DIRECTORIES
+            .iter()
+            .map(|directory| roots.path(directory))
+            .filter(|directory| directory.is_dir());
         let patterns = pattern.map_or_else(
-            || usual.map(|folder| folder.display().to_string()).collect(),
+            || defaults.map(|directory| directory.display().to_string()).collect(),
             |pattern| vec![pattern.to_owned()],
         );
-        Self { patterns, seen: None, page: Page::default() }
+        Self { patterns, seen: None, metrics: Exposition::default() }
     }
 
     fn list(&self) -> Vec<(String, u64, i64)> {
         let mut files = Vec::new();
         for pattern in &self.patterns {
-            let folders = if pattern.contains(['*', '?', '[']) {
+            let directories = if pattern.contains(['*', '?', '[']) {
                 glob::glob(pattern).into_iter().flatten().flatten().collect()
             } else {
                 vec![pattern.into()]
             };
-            for folder in folders {
+            for directory in directories {
                 // A missing directory counts as an unreadable file.
-                files.extend((!folder.exists()).then(|| (pattern.clone(), 0, 0)));
-                for path in saved::names_in(&folder)
+                files.extend((!directory.exists()).then(|| (pattern.clone(), 0, 0)));
+                for path in saved::list_dir(&directory)
                     .iter()
                     .filter(|name| name.ends_with(".prom"))
-                    .map(|name| folder.join(name))
+                    .map(|name| directory.join(name))
                 {
                     let (size, time_ms) = path
                         .metadata()
@@ -78,12 +81,12 @@ impl Textfiles {
             return;
         }
         let mut outcome = Ok(());
-        self.page.clear();
+        self.metrics.clear();
         for (path, size, time_ms) in &files {
             match read(Path::new(path), *size) {
-                Ok(page) => {
-                    self.page.append(&page);
-                    self.page.put(
+                Ok(metrics) => {
+                    self.metrics.append(&metrics);
+                    self.metrics.put(
                         &["node_textfile_mtime_seconds"],
                         &[("file", path)],
                         (time_ms / 1000) as f64,
@@ -92,7 +95,7 @@ impl Textfiles {
                 Err(error) => outcome = Err(error.context(path.clone())),
             }
         }
-        self.page.put(&["node_textfile_scrape_error"], &[], f64::from(outcome.is_err()));
-        self.seen = health.note("text files", outcome).map(|()| files);
+        self.metrics.put(&["node_textfile_scrape_error"], &[], f64::from(outcome.is_err()));
+        self.seen = health.record("text files", outcome).map(|()| files);
     }
 }

@@ -14,21 +14,22 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body_util::BodyExt as _;
 use prost::Message as _;
-use saturn_model::{Memory, TakenMemory};
+use saturn_model::{MemoryPool, MemoryReservation};
 use saturn_proto::WireError;
-use saturn_proto::fleet::{HEARTBEAT_PATH, LANE_HEADER};
+use saturn_proto::fleet::{HEARTBEAT_PATH, QUEUE_HEADER};
 use saturn_proto::rounds::series_of;
 use saturn_proto::senders::isolation::{self, ExtraLabels, IsolationError, TENANT_HEADERS};
 use saturn_proto::senders::{
-    DecodeError, Encoding, Exported, Format, GRPC_EXPORT_PATH, Kind, Points, Value, unframe,
+    ContentEncoding, DecodeError, ExportResponse, GRPC_EXPORT_PATH, IngestFormat, PointValue, Points,
+    Temporality, unframe,
 };
 use sha2::{Digest as _, Sha256};
 
-use super::Pushed;
-use crate::client::{header, text_or_file};
+use super::PushSource;
+use crate::client::{header, inline_or_file};
 use crate::clock;
-use crate::config::agent::Gateway as Settings;
-use crate::outlet::Lane;
+use crate::config::agent::GatewayConfig as Settings;
+use crate::outlet::QueueKind;
 use crate::server::{self, Request, Response, response};
 
 /// Maximum size of one request, both as received and decoded. `MEMORY_BYTES_MAX` limits all requests
@@ -37,17 +38,17 @@ const BYTES_MAX: usize = 16 << 20;
 const MEMORY_BYTES_MAX: usize = 64 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-struct Refused(StatusCode, String);
+struct Rejection(StatusCode, String);
 
-fn unavailable(text: impl Display) -> Refused {
-    Refused(StatusCode::SERVICE_UNAVAILABLE, format!("{text:#}"))
+fn unavailable(text: impl Display) -> Rejection {
+    Rejection(StatusCode::SERVICE_UNAVAILABLE, format!("{text:#}"))
 }
 
-fn invalid(error: IsolationError) -> Refused {
-    Refused(StatusCode::BAD_REQUEST, error.to_string())
+fn invalid(error: IsolationError) -> Rejection {
+    Rejection(StatusCode::BAD_REQUEST, error.to_string())
 }
 
-impl<E: Into<DecodeError>> From<E> for Refused {
+impl<E: Into<DecodeError>> From<E> for Rejection {
     fn from(error: E) -> Self {
         match error.into() {
             DecodeError::Wire(error @ WireError::TooLarge { .. }) => {
@@ -61,16 +62,16 @@ impl<E: Into<DecodeError>> From<E> for Refused {
     }
 }
 
-impl Refused {
-    fn plain(self) -> Response {
-        let mut answer = response(self.0, "text/plain", self.1 + "\n");
+impl Rejection {
+    fn into_http(self) -> Response {
+        let mut reply = response(self.0, "text/plain", self.1 + "\n");
         if self.0.is_server_error() {
-            answer.headers_mut().insert("retry-after", fastrand::u16(2..10).into());
+            reply.headers_mut().insert("retry-after", fastrand::u16(2..10).into());
         }
-        answer
+        reply
     }
 
-    fn grpc(self) -> Response {
+    fn into_grpc(self) -> Response {
         const INVALID_ARGUMENT: u16 = 3;
         const PERMISSION_DENIED: u16 = 7;
         const UNAVAILABLE: u16 = 14;
@@ -79,32 +80,34 @@ impl Refused {
             401 | 403 => PERMISSION_DENIED,
             _ => INVALID_ARGUMENT,
         };
-        let mut answer = response(StatusCode::OK, "application/grpc", "");
-        answer.headers_mut().insert("grpc-status", code.into());
-        answer
-            .headers_mut()
-            .insert("grpc-message", self.1.try_into().unwrap_or(HeaderValue::from_static("")));
-        answer
+        let mut reply = response(StatusCode::OK, "application/grpc", "");
+        reply.headers_mut().insert("grpc-status", code.into());
+        reply.headers_mut().insert("grpc-message", self.1.try_into().unwrap_or(HeaderValue::from_static("")));
+        reply
     }
 }
 
 struct Gateway {
-    pushed: Rc<Pushed>,
+    source: Rc<PushSource>,
     token_file: Option<PathBuf>,
-    memory: Memory,
+    memory: MemoryPool,
 }
 
-pub(super) async fn start(pushed: &Rc<Pushed>, settings: &Settings) -> anyhow::Result<()> {
-    let (token_file, memory) = (settings.bearer_token_file.clone(), Memory::new(MEMORY_BYTES_MAX));
-    let gateway = Gateway { pushed: Rc::clone(pushed), token_file, memory };
-    let answer = async move |request: Request| {
-        let refuse = if request.uri().path() == GRPC_EXPORT_PATH { Refused::grpc } else { Refused::plain };
-        gateway.answer(request).await.unwrap_or_else(refuse)
+pub(super) async fn start(source: &Rc<PushSource>, settings: &Settings) -> anyhow::Result<()> {
+    let (token_file, memory) = (settings.bearer_token_file.clone(), MemoryPool::new(MEMORY_BYTES_MAX));
+    let gateway = Gateway { source: Rc::clone(source), token_file, memory };
+    let reply = async move |request: Request| {
+        let to_response = if request.uri().path() == GRPC_EXPORT_PATH {
+            Rejection::into_grpc
+        } else {
+            Rejection::into_http
+        };
+        gateway.handle(request).await.unwrap_or_else(to_response)
     };
-    server::start(settings.listen, "agent.gateway.listen", answer).await
+    server::start(settings.listen, "agent.gateway.listen", reply).await
 }
 
-async fn read(mut body: hyper::body::Incoming, memory: &TakenMemory) -> Result<Bytes, Refused> {
+async fn read(mut body: hyper::body::Incoming, memory: &MemoryReservation) -> Result<Bytes, Rejection> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         let data = frame.map_err(unavailable)?.into_data().unwrap_or_default();
@@ -117,26 +120,26 @@ async fn read(mut body: hyper::body::Incoming, memory: &TakenMemory) -> Result<B
     Ok(bytes.into())
 }
 
-fn exported(points: &Points) -> Exported {
-    Exported::new(points.refusals.count, &points.refusals.texts)
+fn exported(points: &Points) -> ExportResponse {
+    ExportResponse::new(points.skipped.count, &points.skipped.messages)
 }
 
-fn written(points: &Points) -> Response {
-    let status = if points.refusals.count == 0 { StatusCode::NO_CONTENT } else { StatusCode::BAD_REQUEST };
-    let mut answer = response(status, "text/plain", points.refusals.texts.join("\n"));
+fn remote_write_response(points: &Points) -> Response {
+    let status = if points.skipped.count == 0 { StatusCode::NO_CONTENT } else { StatusCode::BAD_REQUEST };
+    let mut reply = response(status, "text/plain", points.skipped.messages.join("\n"));
     let values = || points.iter().filter_map(|(_, point)| point.value.as_ref());
-    let floats = values().filter(|value| matches!(value, Value::Float(_))).count();
+    let floats = values().filter(|value| matches!(value, PointValue::Float(_))).count();
     let counts =
         [floats, values().count() - floats, points.iter().map(|(_, point)| point.exemplars.len()).sum()];
     for (name, count) in saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS.into_iter().zip(counts) {
-        answer.headers_mut().insert(name, count.into());
+        reply.headers_mut().insert(name, count.into());
     }
-    answer
+    reply
 }
 
 impl Gateway {
-    fn admit(&self, headers: &HeaderMap) -> Result<(), Refused> {
-        let token = text_or_file(&None, &self.token_file).map_err(|_| {
+    fn authorize(&self, headers: &HeaderMap) -> Result<(), Rejection> {
+        let token = inline_or_file(&None, &self.token_file).map_err(|_| {
             unavailable(
                 "the gateway cannot read agent.gateway.bearer_token_file: check that file on its host",
             )
@@ -144,15 +147,15 @@ impl Gateway {
         if token.is_some_and(|token| {
             Sha256::digest(format!("Bearer {token}")) != Sha256::digest(header(headers, "authorization"))
         }) {
-            return Err(Refused(
+            return Err(Rejection(
                 StatusCode::UNAUTHORIZED,
                 "missing or wrong bearer token: send the one in agent.gateway.bearer_token_file".into(),
             ));
         }
-        let own = self.pushed.outlet.config.agent.tenant.as_deref();
+        let own_tenant = self.source.output.config.agent.tenant.as_deref();
         let mut named = TENANT_HEADERS.into_iter().map(|name| header(headers, name));
-        if let Some(tenant) = named.find(|tenant| !tenant.is_empty() && own != Some(tenant)) {
-            return Err(Refused(
+        if let Some(tenant) = named.find(|tenant| !tenant.is_empty() && own_tenant != Some(tenant)) {
+            return Err(Rejection(
                 StatusCode::FORBIDDEN,
                 format!("the gateway sends only as its own agent.tenant, which is not {tenant:?}"),
             ));
@@ -160,42 +163,47 @@ impl Gateway {
         isolation::check_headers(|name| headers.contains_key(name)).map_err(invalid)
     }
 
-    async fn answer(&self, request: Request) -> Result<Response, Refused> {
-        self.admit(request.headers())?;
-        let ((parts, body), memory) = (request.into_parts(), self.memory.take_nothing());
+    async fn handle(&self, request: Request) -> Result<Response, Rejection> {
+        self.authorize(request.headers())?;
+        let ((parts, body), memory) = (request.into_parts(), self.memory.empty_reservation());
         let body = tokio::time::timeout(BODY_TIMEOUT, read(body, &memory)).await.map_err(unavailable)??;
         let encoding = |key: &str, default: &str| {
             let name = Some(header(&parts.headers, key)).filter(|name| !name.is_empty()).unwrap_or(default);
-            Encoding::named(name).ok_or_else(|| {
-                Refused(
+            ContentEncoding::from_name(name).ok_or_else(|| {
+                Rejection(
                     StatusCode::UNSUPPORTED_MEDIA_TYPE,
                     format!("content encoding {name:?} is not supported"),
                 )
             })
         };
         let content_type = header(&parts.headers, "content-type");
-        let lane = if header(&parts.headers, LANE_HEADER) == "replay" { Lane::Replay } else { Lane::Live };
+        let queue = if header(&parts.headers, QUEUE_HEADER) == "replay" {
+            QueueKind::Replay
+        } else {
+            QueueKind::Live
+        };
         let extra = ExtraLabels::from_query(parts.uri.query().unwrap_or_default()).map_err(invalid)?;
-        let store = async |format, message| self.store(format, message, &extra, lane).await;
+        let store = async |format, message| self.store(format, message, &extra, queue).await;
         Ok(match parts.uri.path() {
             "/api/v1/write" | "/api/v1/push" => {
                 let format = if content_type.contains("write.v2.") {
-                    Format::RemoteWrite2
+                    IngestFormat::RemoteWrite2
                 } else {
-                    Format::RemoteWrite
+                    IngestFormat::RemoteWrite
                 };
-                written(&store(format, (body, encoding("content-encoding", "snappy")?)).await?)
+                remote_write_response(&store(format, (body, encoding("content-encoding", "snappy")?)).await?)
             }
             "/v1/metrics" if content_type.starts_with("application/json") => {
-                let points = store(Format::OtlpJson, (body, encoding("content-encoding", "")?)).await?;
+                let points = store(IngestFormat::OtlpJson, (body, encoding("content-encoding", "")?)).await?;
                 response(StatusCode::OK, "application/json", exported(&points).to_json().to_string())
             }
             "/v1/metrics" => {
-                let points = store(Format::Otlp, (body, encoding("content-encoding", "")?)).await?;
+                let points = store(IngestFormat::Otlp, (body, encoding("content-encoding", "")?)).await?;
                 response(StatusCode::OK, "application/x-protobuf", exported(&points).encode_to_vec())
             }
             GRPC_EXPORT_PATH => {
-                let points = store(Format::Otlp, unframe(&body, encoding("grpc-encoding", "")?)?).await?;
+                let points =
+                    store(IngestFormat::Otlp, unframe(&body, encoding("grpc-encoding", "")?)?).await?;
                 let mut trailers = HeaderMap::new();
                 trailers.insert("grpc-status", 0.into());
                 response(StatusCode::OK, "application/grpc", exported(&points).framed())
@@ -203,18 +211,18 @@ impl Gateway {
             }
             HEARTBEAT_PATH => {
                 let cluster = self
-                    .pushed
-                    .outlet
+                    .source
+                    .output
                     .cluster()
                     .ok_or_else(|| unavailable("the gateway has no agent.endpoints"))?;
                 response(
                     StatusCode::OK,
                     "application/json",
-                    cluster.ask(HEARTBEAT_PATH, &body).await.map_err(unavailable)?.to_string(),
+                    cluster.post_json(HEARTBEAT_PATH, &body).await.map_err(unavailable)?.to_string(),
                 )
             }
             _ => {
-                return Err(Refused(
+                return Err(Rejection(
                     StatusCode::NOT_FOUND,
                     "the gateway takes /api/v1/write and /v1/metrics".into(),
                 ));
@@ -224,13 +232,13 @@ impl Gateway {
 
     async fn store(
         &self,
-        format: Format,
-        (body, encoding): (Bytes, Encoding),
+        format: IngestFormat,
+        (body, encoding): (Bytes, ContentEncoding),
         extra: &ExtraLabels,
-        lane: Lane,
-    ) -> Result<Points, Refused> {
-        let outlet = &self.pushed.outlet;
-        let spools = || outlet.receivers.iter().map(|receiver| receiver.lanes.spool.borrow());
+        queue: QueueKind,
+    ) -> Result<Points, Rejection> {
+        let output = &self.source.output;
+        let spools = || output.receivers.iter().map(|receiver| receiver.queues.spool.borrow());
         let check_disk = || {
             spools().all(|spool| spool.is_on_disk()).then_some(()).ok_or_else(|| {
                 unavailable(
@@ -245,15 +253,16 @@ impl Gateway {
             ));
         }
         let mut points =
-            Points::new(Arc::default(), clock::now_ms(), (BYTES_MAX, self.memory.take_nothing()));
-        format.decode(&encoding.unpack(&body, BYTES_MAX, &self.memory.take_nothing())?, &mut points)?;
+            Points::new(Arc::default(), clock::now_ms(), (BYTES_MAX, self.memory.empty_reservation()));
+        format
+            .decode(&encoding.decompress(&body, BYTES_MAX, &self.memory.empty_reservation())?, &mut points)?;
         points.set_labels(extra)?;
         let (deltas, others): (Vec<_>, _) =
-            series_of(&points).partition(|(_, point)| matches!(point.kind, Kind::Delta(_)));
-        self.pushed.totals.borrow_mut().add_once(deltas, outlet);
-        self.pushed.take(others, lane);
+            series_of(&points).partition(|(_, point)| matches!(point.temporality, Temporality::Delta(_)));
+        self.source.totals.borrow_mut().add_once(deltas, output);
+        self.source.submit(others, queue);
         check_disk()?;
-        let syncs: Vec<_> = spools().map(|spool| spool.syncing()).collect();
+        let syncs: Vec<_> = spools().map(|spool| spool.sync_task()).collect();
         let synced = tokio::task::spawn_blocking(move || syncs.into_iter().try_for_each(|sync| sync())).await;
         synced.map_err(unavailable)?.map_err(unavailable)?;
         Ok(points)

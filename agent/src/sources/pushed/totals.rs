@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use saturn_model::{Buckets, CountKind, Histogram, Labels, Memory};
-use saturn_proto::rounds::{self, Round, Series};
-use saturn_proto::senders::{Kind, Point, Points, Value};
+use saturn_model::{Buckets, CountKind, Histogram, Labels, MemoryPool};
+use saturn_proto::rounds::{self, Collection, DictionaryEntry};
+use saturn_proto::senders::{Point, PointValue, Points, Temporality};
 
 use crate::clock::{hash, now_ms};
-use crate::outlet::Outlet;
+use crate::outlet::Output;
 use crate::saved;
 
 const SERIES_MAX: usize = 20_000;
@@ -21,7 +21,7 @@ const SERIES_MAX: usize = 20_000;
 const IDLE_MS_MAX: i64 = 5 * 60_000;
 
 struct Total {
-    series: Series,
+    series: DictionaryEntry,
     /// The current value, with the timestamp of the last delta.
     point: Point,
     until_ms: i64,
@@ -33,15 +33,15 @@ pub(super) struct Totals {
 }
 
 /// Creates an unlimited point buffer, for data that the agent has produced or limited itself.
-pub(super) fn room() -> Points {
-    Points::new(Arc::default(), now_ms(), (usize::MAX, Memory::unlimited().take_nothing()))
+pub(super) fn unlimited_points() -> Points {
+    Points::new(Arc::default(), now_ms(), (usize::MAX, MemoryPool::unlimited().empty_reservation()))
 }
 
 /// Adds two values. Returns `None` if their types or bucket layouts are incompatible.
-fn sum(a: &Value, b: &Value) -> Option<Value> {
+fn sum(a: &PointValue, b: &PointValue) -> Option<PointValue> {
     let (mut a, mut b) = match (a, b) {
-        (Value::Float(a), Value::Float(b)) => return Some(Value::Float(a + b)),
-        (Value::Histogram(a), Value::Histogram(b)) => (Histogram::clone(a), Histogram::clone(b)),
+        (PointValue::Float(a), PointValue::Float(b)) => return Some(PointValue::Float(a + b)),
+        (PointValue::Histogram(a), PointValue::Histogram(b)) => (Histogram::clone(a), Histogram::clone(b)),
         _ => return None,
     };
     a.lower_schema_to(b.schema);
@@ -60,78 +60,83 @@ fn sum(a: &Value, b: &Value) -> Option<Value> {
         zero_count: a.zero_count + b.zero_count,
         ..a
     };
-    Some(Value::Histogram(Arc::new(all.admit(CountKind::Float).ok()?)))
+    Some(PointValue::Histogram(Arc::new(all.validate(CountKind::Float).ok()?)))
 }
 
 impl Totals {
-    pub(super) fn open(outlet: &Outlet) -> Self {
-        let (mut this, mut points) =
-            (Self { path: outlet.config.agent.spool.path.join("totals"), totals: BTreeMap::new() }, room());
+    pub(super) fn open(output: &Output) -> Self {
+        let (mut this, mut points) = (
+            Self { path: output.config.agent.spool.path.join("totals"), totals: BTreeMap::new() },
+            unlimited_points(),
+        );
         // If the saved totals cannot be read, counters restart, and their start timestamps show that.
-        let _ = rounds::read_rows(&saved::read(&this.path).unwrap_or_default(), &(), &mut points);
-        rounds::series_of(&points).for_each(|(series, point)| this.add(series, point, IDLE_MS_MAX, outlet));
+        let _ = rounds::decode_compact(&saved::read_state(&this.path).unwrap_or_default(), &(), &mut points);
+        rounds::series_of(&points).for_each(|(series, point)| this.add(series, point, IDLE_MS_MAX, output));
         this
     }
 
     /// Adds the deltas of a request that the client may have repeated. As on a node, a delta counts only if
     /// it is newer than its total.
-    pub(super) fn add_once(&mut self, mut deltas: Vec<(Series, Point)>, outlet: &Outlet) {
+    pub(super) fn add_once(&mut self, mut deltas: Vec<(DictionaryEntry, Point)>, output: &Output) {
         deltas.sort_by_key(|(_, point)| point.time_ms);
         for (series, point) in deltas {
             if self.totals.get(&series.labels).is_some_and(|total| point.time_ms <= total.point.time_ms) {
-                outlet.health.count("deltas_ignored_total", 1);
+                output.health.count("deltas_ignored_total", 1);
             } else {
-                self.add(series, point, IDLE_MS_MAX, outlet);
+                self.add(series, point, IDLE_MS_MAX, output);
             }
         }
     }
 
     /// Adds a delta, or sets any other value. The series is then kept for `ttl_ms`.
-    pub(super) fn add(&mut self, series: Series, mut point: Point, life_ms: i64, outlet: &Outlet) {
+    pub(super) fn add(&mut self, series: DictionaryEntry, mut point: Point, ttl_ms: i64, output: &Output) {
         let Some(value) = point.value.as_ref().filter(|value| value.sum().is_finite()) else { return };
         match self.totals.get(&series.labels).map(|total| &total.point) {
             None if self.totals.len() >= SERIES_MAX => {
-                outlet.health.count("statsd_overflow_total", 1);
+                output.health.count("statsd_overflow_total", 1);
                 let name = series.labels.metric_name();
-                return outlet.health.complain(
+                return output.health.report_problem(
                     "pushed series",
                     format!("there are {SERIES_MAX}, so new ones such as {name} are refused: send fewer label values"),
                 );
             }
-            Some(total) if matches!(point.kind, Kind::Delta(_)) => {
+            Some(total) if matches!(point.temporality, Temporality::Delta(_)) => {
                 if let Some(sum) = total.value.as_ref().and_then(|total| sum(total, value)) {
                     (point.value, point.start_ms) = (Some(sum), total.start_ms);
                 }
             }
             _ => {}
         }
-        self.totals.insert(series.labels.clone(), Total { series, point, until_ms: now_ms() + life_ms });
+        self.totals.insert(series.labels.clone(), Total { series, point, until_ms: now_ms() + ttl_ms });
     }
 
-    pub(super) fn save(&self, outlet: &Outlet) {
-        let round = Round::of_points(
+    pub(super) fn save(&self, output: &Output) {
+        let collection = Collection::from_points(
             0,
             now_ms(),
             self.totals.values().map(|total| (total.series.clone(), total.point.clone())),
         );
-        outlet.health.note(
+        output.health.record(
             "state of pushed series",
-            saved::write(&self.path, &rounds::rows(&[Round { is_described: true, ..round }], |_| true)),
+            saved::write_state(
+                &self.path,
+                &rounds::encode_compact(&[Collection { includes_metadata: true, ..collection }], |_| true),
+            ),
         );
     }
 
-    pub(super) fn round(&mut self, time_ms: i64, outlet: &Outlet) -> Round {
+    pub(super) fn collection(&mut self, time_ms: i64, output: &Output) -> Collection {
         self.totals.retain(|_, total| total.until_ms > time_ms);
         if self.totals.len() < SERIES_MAX {
-            outlet.health.forget("pushed series");
+            output.health.clear_problem("pushed series");
         }
-        self.save(outlet);
+        self.save(output);
         let points = self.totals.values_mut().map(|Total { series, point, .. }| {
             (
                 series.clone(),
                 Point { time_ms, exemplars: std::mem::take(&mut point.exemplars), ..point.clone() },
             )
         });
-        Round::of_points(hash(&["totals"]), time_ms, points)
+        Collection::from_points(hash(&["totals"]), time_ms, points)
     }
 }

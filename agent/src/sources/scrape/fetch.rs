@@ -4,45 +4,50 @@ use std::io::Read as _;
 use std::sync::LazyLock;
 
 use anyhow::{Context as _, anyhow};
-use saturn_model::Memory;
-use saturn_proto::senders::Syntax;
+use saturn_model::MemoryPool;
+use saturn_proto::senders::ExpositionFormat;
 
 use super::target::Target;
-use crate::client::{self, Client};
-use crate::config::job::{Job, Names, Protocol};
+use crate::client::{self, HttpClient};
+use crate::config::job::{Job, NameValidation, ScrapeProtocol};
 use crate::page::syntax_of;
 
 /// The memory budget for all response bodies that are being received. Only one body is decompressed at a
 /// time.
-static ARRIVING: LazyLock<Memory> = LazyLock::new(|| Memory::new(2 * client::BODY_BYTES_MAX));
+static BODY_MEMORY: LazyLock<MemoryPool> = LazyLock::new(|| MemoryPool::new(2 * client::BODY_BYTES_MAX));
 /// The error message for a body that exceeds the size limit.
 pub(super) const TOO_LARGE: &str = "body size limit exceeded";
 
 /// Builds the `Accept` header as Prometheus does.
 pub(super) fn accept(job: &Job) -> String {
-    const ALL: [Protocol; 5] = [
-        Protocol::Protobuf,
-        Protocol::OpenMetrics1,
-        Protocol::OpenMetrics0,
-        Protocol::Text1,
-        Protocol::Text0,
+    const ALL: [ScrapeProtocol; 5] = [
+        ScrapeProtocol::Protobuf,
+        ScrapeProtocol::OpenMetrics1,
+        ScrapeProtocol::OpenMetrics0,
+        ScrapeProtocol::Text1,
+        ScrapeProtocol::Text0,
     ];
     let protocols = job
         .scrape_protocols
         .as_deref()
         .unwrap_or(if job.scrape_native_histograms == Some(true) { &ALL } else { &ALL[1..] });
-    let escaping =
-        if job.metric_name_validation_scheme == Some(Names::Legacy) { "underscores" } else { "allow-utf-8" };
+    let escaping = if job.metric_name_validation_scheme == Some(NameValidation::Legacy) {
+        "underscores"
+    } else {
+        "allow-utf-8"
+    };
     let escaping = job.metric_name_escaping_scheme.as_deref().unwrap_or(escaping);
     let types = protocols.iter().map(|protocol| match protocol {
-        Protocol::Protobuf => {
+        ScrapeProtocol::Protobuf => {
             "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited"
                 .into()
         }
-        Protocol::OpenMetrics1 => format!("application/openmetrics-text;version=1.0.0;escaping={escaping}"),
-        Protocol::OpenMetrics0 => "application/openmetrics-text;version=0.0.1".into(),
-        Protocol::Text1 => format!("text/plain;version=1.0.0;escaping={escaping}"),
-        Protocol::Text0 => "text/plain;version=0.0.4".into(),
+        ScrapeProtocol::OpenMetrics1 => {
+            format!("application/openmetrics-text;version=1.0.0;escaping={escaping}")
+        }
+        ScrapeProtocol::OpenMetrics0 => "application/openmetrics-text;version=0.0.1".into(),
+        ScrapeProtocol::Text1 => format!("text/plain;version=1.0.0;escaping={escaping}"),
+        ScrapeProtocol::Text0 => "text/plain;version=0.0.4".into(),
     });
     let weighted =
         types.chain(["*/*".into()]).zip((1..=6).rev()).map(|(name, weight)| format!("{name};q=0.{weight}"));
@@ -50,11 +55,11 @@ pub(super) fn accept(job: &Job) -> String {
 }
 
 pub(super) async fn fetch(
-    client: &Client,
+    client: &HttpClient,
     accept: &str,
     job: &Job,
     target: &Target,
-) -> anyhow::Result<(Vec<u8>, Syntax)> {
+) -> anyhow::Result<(Vec<u8>, ExpositionFormat)> {
     let bytes_max =
         job.body_size_limit.map(|size| size.0).filter(|bytes| *bytes > 0).unwrap_or(client::BODY_BYTES_MAX);
     let request = client
@@ -65,9 +70,9 @@ pub(super) async fn fetch(
         .header("accept-encoding", if job.enable_compression == Some(false) { "identity" } else { "gzip" })
         .header("x-prometheus-scrape-timeout-seconds", target.timeout.0.as_secs_f64().to_string());
     let mut response = client::send(request).await?;
-    let (mut body, memory) = (Vec::new(), ARRIVING.take_nothing());
+    let (mut body, memory) = (Vec::new(), BODY_MEMORY.empty_reservation());
     while body.len() < bytes_max
-        && let Some(chunk) = response.chunk().await.map_err(client::cause)?
+        && let Some(chunk) = response.chunk().await.map_err(client::root_cause)?
     {
         memory.grow(chunk.len()).ok().context("too many large answers arrive at the same time")?;
         body.extend_from_slice(&chunk);
@@ -86,12 +91,12 @@ pub(super) async fn fetch(
         return Err(anyhow!(TOO_LARGE));
     }
     let fallback = job.fallback_scrape_protocol.map(|protocol| match protocol {
-        Protocol::Protobuf => Syntax::Protobuf,
-        Protocol::OpenMetrics1 | Protocol::OpenMetrics0 => Syntax::OpenMetrics,
-        Protocol::Text1 | Protocol::Text0 => Syntax::Classic,
+        ScrapeProtocol::Protobuf => ExpositionFormat::Protobuf,
+        ScrapeProtocol::OpenMetrics1 | ScrapeProtocol::OpenMetrics0 => ExpositionFormat::OpenMetrics,
+        ScrapeProtocol::Text1 | ScrapeProtocol::Text0 => ExpositionFormat::Classic,
     });
     let syntax = if body.is_empty() {
-        Syntax::Classic
+        ExpositionFormat::Classic
     } else {
         syntax_of(client::header(response.headers(), "content-type"), fallback)?
     };

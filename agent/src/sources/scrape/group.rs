@@ -11,59 +11,65 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 
-use crate::client::{self, Client};
+use crate::client::{self, HttpClient};
 use crate::clock::hash;
-use crate::config::agent::Group as Settings;
-use crate::outlet::Outlet;
+use crate::config::agent::GroupConfig as Settings;
+use crate::outlet::Output;
 
 /// The path at which an agent serves its group name and its own name.
 pub(crate) const MEMBER_PATH: &str = "/-/member";
 
-pub(super) struct Group {
-    me: String,
+pub(super) struct AgentGroup {
+    own_name: String,
     /// A quarter of the shortest scrape interval. A peer counts as dead after three of these, so its targets
     /// miss at most one scrape.
-    look_every: Duration,
-    heard: RefCell<HashMap<String, Instant>>,
+    probe_interval: Duration,
+    last_seen: RefCell<HashMap<String, Instant>>,
 }
 
-impl Group {
-    pub(super) fn new(me: &str, shortest_interval: Duration) -> Self {
-        Self { me: me.to_owned(), look_every: shortest_interval / 4, heard: RefCell::default() }
+impl AgentGroup {
+    pub(super) fn new(own_name: &str, shortest_interval: Duration) -> Self {
+        Self {
+            own_name: own_name.to_owned(),
+            probe_interval: shortest_interval / 4,
+            last_seen: RefCell::default(),
+        }
     }
 
     pub(super) fn owns(&self, target: u64) -> bool {
         let rank = |member: &str| hash(&[member, &target.to_string()]);
-        self.heard
-            .borrow()
-            .iter()
-            .all(|(other, heard)| heard.elapsed() > 3 * self.look_every || rank(other) <= rank(&self.me))
+        self.last_seen.borrow().iter().all(|(other, last_seen)| {
+            last_seen.elapsed() > 3 * self.probe_interval || rank(other) <= rank(&self.own_name)
+        })
     }
 
-    async fn ask(&self, client: &Client, group: &str, peer: SocketAddr) -> anyhow::Result<()> {
+    async fn probe(&self, client: &HttpClient, group: &str, peer: SocketAddr) -> anyhow::Result<()> {
         let request = client.get(&format!("http://{peer}{MEMBER_PATH}").try_into()?).await?;
-        let (its_group, name): (String, String) = client::json(client::send(request).await?).await?;
-        self.heard.borrow_mut().extend((its_group == group).then(|| (name, Instant::now())));
+        let (peer_group, name): (String, String) = client::json(client::send(request).await?).await?;
+        self.last_seen.borrow_mut().extend((peer_group == group).then(|| (name, Instant::now())));
         Ok(())
     }
 
-    pub(super) async fn follow(&self, settings: &Settings, outlet: &Outlet) {
-        let client = Client::new(&Default::default());
+    pub(super) async fn run(&self, settings: &Settings, output: &Output) {
+        let client = HttpClient::new(&Default::default());
         loop {
-            let next = tokio::time::Instant::now() + self.look_every;
-            let asking = settings.peers.iter().map(async |peer| {
+            let next = tokio::time::Instant::now() + self.probe_interval;
+            let probes = settings.peers.iter().map(async |peer| {
                 let addresses =
-                    outlet.health.note(&format!("peer {peer}"), tokio::net::lookup_host(peer).await);
+                    output.health.record(&format!("peer {peer}"), tokio::net::lookup_host(peer).await);
                 join_all(
-                    addresses.into_iter().flatten().map(|address| self.ask(&client, &settings.name, address)),
+                    addresses
+                        .into_iter()
+                        .flatten()
+                        .map(|address| self.probe(&client, &settings.name, address)),
                 )
                 .await
             });
-            let _ = tokio::time::timeout_at(next, join_all(asking)).await;
-            self.heard
-                .borrow_mut()
-                .retain(|name, heard| *name != self.me && heard.elapsed() <= 3 * self.look_every);
-            outlet.health.set("group_members", (self.heard.borrow().len() + 1) as f64);
+            let _ = tokio::time::timeout_at(next, join_all(probes)).await;
+            self.last_seen.borrow_mut().retain(|name, last_seen| {
+                *name != self.own_name && last_seen.elapsed() <= 3 * self.probe_interval
+            });
+            output.health.set("group_members", (self.last_seen.borrow().len() + 1) as f64);
             tokio::time::sleep_until(next).await;
         }
     }

@@ -10,17 +10,17 @@ use std::sync::Arc;
 use anyhow::{Context as _, anyhow, ensure};
 use foldhash::quality::FixedState;
 use saturn_model::{Histogram, Labels, METRIC_NAME};
-use saturn_proto::prometheus::exposition::is_plain;
+use saturn_proto::prometheus::exposition::is_legacy_name;
 use saturn_proto::prometheus::relabel::{LabelMap, relabel};
-use saturn_proto::rounds::{ABSENT, Round, Series};
-use saturn_proto::senders::Syntax;
+use saturn_proto::rounds::{ABSENT, Collection, DictionaryEntry};
+use saturn_proto::senders::ExpositionFormat;
 
 use super::fetch::TOO_LARGE;
 use super::target::Target;
-use crate::config::job::{Job, Names};
-use crate::page::layout::{Kept, Layout, Pool, labels_of};
-use crate::page::series::Exposed;
-use crate::page::{Page, Reading};
+use crate::config::job::{Job, NameValidation};
+use crate::page::layout::{DictionaryPool, Layout, SelectedSeries, labels_of};
+use crate::page::series::ExposedSeries;
+use crate::page::{Exposition, ParseOptions};
 
 const REPORT: [&str; 8] = [
     "up",
@@ -33,7 +33,7 @@ const REPORT: [&str; 8] = [
     "scrape_body_size_bytes",
 ];
 /// The number of report series that are always written. The others need `extra_scrape_metrics`.
-const USUAL_REPORT: usize = 5;
+const DEFAULT_REPORT_LEN: usize = 5;
 const AHEAD_MS_MAX: i64 = 600_000;
 
 #[derive(Clone, Copy, Default)]
@@ -47,10 +47,10 @@ pub(super) struct Counts {
 #[derive(Default)]
 struct Progress {
     counts: Counts,
-    kept: Kept,
+    selected: SelectedSeries,
     /// Series from the last successful scrape that this scrape also exposed before it failed. As in
     /// Prometheus, they get no stale marker yet.
-    still_there: Vec<Series>,
+    still_exposed: Vec<DictionaryEntry>,
 }
 
 /// Processes the scrapes of one target, and caches its layout between them.
@@ -58,10 +58,10 @@ pub(super) struct Scraper<'a> {
     pub(super) job: &'a Job,
     pub(super) target: &'a Target,
     pub(super) source: u64,
-    pub(super) pool: &'a Pool,
+    pub(super) pool: &'a DictionaryPool,
     pub(super) series_max: usize,
     /// The layout and counts of the last successful scrape.
-    pub(super) known: Option<(Layout, Counts)>,
+    pub(super) cached: Option<(Layout, Counts)>,
 }
 
 /// Resolves a configured limit, where 0 or `None` means unlimited.
@@ -71,26 +71,26 @@ fn limit(configured: Option<usize>) -> usize {
 
 impl Scraper<'_> {
     /// Returns the collection for a scrape, and the error if the target is down.
-    pub(super) fn round(
+    pub(super) fn collection(
         &mut self,
-        fetched: anyhow::Result<(Vec<u8>, Syntax)>,
+        fetched: anyhow::Result<(Vec<u8>, ExpositionFormat)>,
         time_ms: i64,
         seconds: f64,
-    ) -> (Round, anyhow::Result<()>) {
+    ) -> (Collection, anyhow::Result<()>) {
         let size = fetched.as_ref().map_or_else(
             |error| if error.to_string() == TOO_LARGE { -1.0 } else { 0.0 },
             |(body, _)| body.len() as f64,
         );
         let mut progress = Progress::default();
-        let (mut round, outcome) =
+        let (mut collection, outcome) =
             match fetched.and_then(|(body, syntax)| self.samples(&body, syntax, time_ms, &mut progress)) {
-                Ok(round) => (round, Ok(())),
+                Ok(collection) => (collection, Ok(())),
                 Err(error) => {
-                    let values = vec![ABSENT; progress.still_there.len()];
+                    let values = vec![ABSENT; progress.still_exposed.len()];
                     (
-                        Round::new(
+                        Collection::new(
                             self.source,
-                            self.pool.dictionary([progress.still_there, self.report()].concat()),
+                            self.pool.dictionary([progress.still_exposed, self.report()].concat()),
                             time_ms,
                             values,
                         ),
@@ -111,78 +111,84 @@ impl Scraper<'_> {
             sample_limit,
             size,
         ];
-        round.values.extend(&report[..self.report_len()]);
-        (round, outcome)
+        collection.values.extend(&report[..self.report_len()]);
+        (collection, outcome)
     }
 
     fn report_len(&self) -> usize {
-        if self.job.extra_scrape_metrics == Some(true) { REPORT.len() } else { USUAL_REPORT }
+        if self.job.extra_scrape_metrics == Some(true) { REPORT.len() } else { DEFAULT_REPORT_LEN }
     }
 
-    fn report(&self) -> Vec<Series> {
+    fn report(&self) -> Vec<DictionaryEntry> {
         let mut labels = self.target.labels.to_builder();
         REPORT[..self.report_len()]
             .iter()
-            .map(|name| Series::new(labels.set(METRIC_NAME, name).build()))
+            .map(|name| DictionaryEntry::new(labels.set(METRIC_NAME, name).build()))
             .collect()
     }
 
     fn samples(
         &mut self,
         body: &[u8],
-        syntax: Syntax,
+        syntax: ExpositionFormat,
         time_ms: i64,
         progress: &mut Progress,
-    ) -> anyhow::Result<Round> {
-        let (job, mut page) = (self.job, Page::default());
-        let reading = Reading {
-            takes_native: job.scrape_native_histograms == Some(true),
-            keeps_classic: job.always_scrape_classic_histograms == Some(true),
-            converts_classic: job.convert_classic_histograms_to_nhcb == Some(true),
-            takes_start_times: true,
+    ) -> anyhow::Result<Collection> {
+        let (job, mut exposition) = (self.job, Exposition::default());
+        let options = ParseOptions {
+            native_histograms: job.scrape_native_histograms == Some(true),
+            keep_classic_histograms: job.always_scrape_classic_histograms == Some(true),
+            convert_classic_histograms: job.convert_classic_histograms_to_nhcb == Some(true),
+            start_timestamps: true,
             series_max: Some(self.series_max),
         };
-        let read = page.read(body, syntax, reading);
+        let read = exposition.parse(body, syntax, options);
         ensure!(
-            page.has_room(reading),
+            exposition.is_within_limit(options),
             "the target has over {} series: raise agent.series_limit",
             self.series_max
         );
-        for (line, detail) in &mut page.details {
+        for (line, detail) in &mut exposition.details {
             detail.time_ms.take_if(|_| job.honor_timestamps == Some(false));
             if detail.time_ms > Some(time_ms + AHEAD_MS_MAX) {
-                page.values[*line] = ABSENT;
+                exposition.values[*line] = ABSENT;
             }
         }
-        let (layout, _) = match &mut self.known {
-            Some(known) if read.is_ok() && known.0.fits(&page) => {
-                progress.counts = Counts { added: 0, ..known.1 };
-                known
+        let (layout, _) = match &mut self.cached {
+            Some(cached) if read.is_ok() && cached.0.matches(&exposition) => {
+                progress.counts = Counts { added: 0, ..cached.1 };
+                cached
             }
             _ => {
-                let (series, parsed) = page.series(reading);
-                self.choose(&page, series, progress).and(parsed).and(read)?;
-                let layout = Layout::new(&page, std::mem::take(&mut progress.kept), self.report(), self.pool);
-                self.known.insert((layout, progress.counts))
+                let (series, parsed) = exposition.series(options);
+                self.select_series(&exposition, series, progress).and(parsed).and(read)?;
+                let layout = Layout::new(
+                    &exposition,
+                    std::mem::take(&mut progress.selected),
+                    self.report(),
+                    self.pool,
+                );
+                self.cached.insert((layout, progress.counts))
             }
         };
-        let mut round = layout.round(&page, self.source, time_ms);
-        let mut histograms = round.details.iter_mut().filter_map(|(_, detail)| detail.histogram.as_mut());
-        histograms.try_for_each(|histogram| fit(job, Arc::make_mut(histogram)))?;
-        Ok(round)
+        let mut collection = layout.collection(&exposition, self.source, time_ms);
+        let mut histograms =
+            collection.details.iter_mut().filter_map(|(_, detail)| detail.histogram.as_mut());
+        histograms.try_for_each(|histogram| reduce_resolution(job, Arc::make_mut(histogram)))?;
+        Ok(collection)
     }
 
     /// Relabels and validates the series of an exposition. Of two series with the same labels, the first is
     /// kept.
-    fn choose(
+    fn select_series(
         &self,
-        page: &Page,
-        series: Vec<Exposed>,
-        Progress { counts, kept, still_there }: &mut Progress,
+        exposition: &Exposition,
+        series: Vec<ExposedSeries>,
+        Progress { counts, selected, still_exposed }: &mut Progress,
     ) -> anyhow::Result<()> {
         let (job, samples_max) = (self.job, limit(self.job.sample_limit));
         let before: HashSet<Labels> = self
-            .known
+            .cached
             .iter()
             .flat_map(|(layout, _)| layout.dictionary.iter())
             .map(|series| series.labels)
@@ -200,13 +206,13 @@ impl Scraper<'_> {
             let has_time = one.has_time && job.honor_timestamps != Some(false);
             let is_tracked = !has_time || job.track_timestamps_staleness;
             if before.contains(&labels) {
-                still_there.push(Series { is_tracked, ..Series::new(labels.clone()) });
-            } else if !is_repeated && page.values[one.line].to_bits() != ABSENT.to_bits() {
+                still_exposed.push(DictionaryEntry { is_tracked, ..DictionaryEntry::new(labels.clone()) });
+            } else if !is_repeated && exposition.values[one.line].to_bits() != ABSENT.to_bits() {
                 counts.added += 1;
             }
             if taken.insert(labels.clone()) || has_time {
                 one.has_time = !is_tracked;
-                kept.push(labels, one);
+                selected.push(labels, one);
             }
         }
         ensure!(counts.relabelled <= samples_max, "sample limit exceeded");
@@ -240,8 +246,10 @@ impl Scraper<'_> {
 /// Validates the labels of a series. The messages match Prometheus's, because users search for them.
 fn check(job: &Job, labels: &LabelMap<'_>) -> anyhow::Result<()> {
     let metric = labels.get(METRIC_NAME).context("missing metric name (__name__ label)")?;
-    let is_legacy = || is_plain(metric, ':') && labels.keys().all(|name| is_plain(name, '_'));
-    if labels.contains_key("") || job.metric_name_validation_scheme == Some(Names::Legacy) && !is_legacy() {
+    let is_legacy = || is_legacy_name(metric, ':') && labels.keys().all(|name| is_legacy_name(name, '_'));
+    if labels.contains_key("")
+        || job.metric_name_validation_scheme == Some(NameValidation::Legacy) && !is_legacy()
+    {
         let pairs: Vec<_> = labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
         return Err(anyhow!("invalid metric name or label names: {{{}}}", pairs.join(", ")));
     }
@@ -263,7 +271,7 @@ fn check(job: &Job, labels: &LabelMap<'_>) -> anyhow::Result<()> {
 }
 
 /// Reduces the resolution of a native histogram to satisfy the job's limits.
-fn fit(job: &Job, histogram: &mut Histogram) -> anyhow::Result<()> {
+fn reduce_resolution(job: &Job, histogram: &mut Histogram) -> anyhow::Result<()> {
     if job.native_histogram_min_bucket_factor > 1.0 {
         histogram.lower_schema_to((-job.native_histogram_min_bucket_factor.log2().log2()).floor() as i32);
     }
@@ -284,7 +292,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scrape_over_a_limit_has_only_its_report() {
+    fn scrape_over_a_limit_has_only_report_series() {
         let job = Job { sample_limit: Some(2), ..Job::default() };
         let target = Target::new(&job, &Labels::from_pairs([("__address__", "a:1")]).expect("valid"))
             .expect("valid")
@@ -293,16 +301,17 @@ mod tests {
             job: &job,
             target: &target,
             source: 1,
-            pool: &Pool::default(),
+            pool: &DictionaryPool::default(),
             series_max: 3,
-            known: None,
+            cached: None,
         };
         for (series, samples, error) in
             [(2, 2, ""), (3, 0, "sample limit exceeded"), (9, 0, "agent.series_limit"), (2, 2, "")]
         {
             let body: String = (0..series).map(|number| format!("m{number} 1\n")).collect();
-            let (round, outcome) = scraper.round(Ok((body.into(), Syntax::Classic)), 0, 0.0);
-            assert_eq!(round.samples(), samples + USUAL_REPORT);
+            let (collection, outcome) =
+                scraper.collection(Ok((body.into(), ExpositionFormat::Classic)), 0, 0.0);
+            assert_eq!(collection.samples(), samples + DEFAULT_REPORT_LEN);
             assert!(outcome.map_or_else(|found| found.to_string().ends_with(error), |()| error.is_empty()));
         }
     }
@@ -315,7 +324,7 @@ mod tests {
                 positive: Buckets::from_indexed((0..=8).map(|index| (index, 1.0))),
                 ..Histogram::default()
             };
-            fit(
+            reduce_resolution(
                 &Job { native_histogram_bucket_limit, native_histogram_min_bucket_factor, ..Job::default() },
                 &mut histogram,
             )

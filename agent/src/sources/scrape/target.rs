@@ -6,17 +6,17 @@ use saturn_model::Labels;
 use saturn_proto::prometheus::relabel::{LabelMap, relabel};
 
 use crate::config::job::Job;
-use crate::config::units::{Address, Time};
+use crate::config::units::{ConfigDuration, HttpUrl};
 use crate::page::layout::labels_of;
 use crate::sources::discovery::ADDRESS;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Target {
     pub(crate) labels: Labels,
-    pub(crate) address: Address,
+    pub(crate) address: HttpUrl,
     pub(super) socket: Option<String>,
-    pub(super) interval: Time,
-    pub(super) timeout: Time,
+    pub(super) interval: ConfigDuration,
+    pub(super) timeout: ConfigDuration,
 }
 
 /// The discovered labels plus the job's defaults, which are the input of the first relabel rule.
@@ -56,13 +56,15 @@ impl Target {
             socket.is_none() || job.remote.as_ref().is_none_or(|remote| remote.may_open_sockets),
             "a remote job may use __unix_socket__ only if agent.remote.allow has paths"
         );
-        let (interval, timeout) =
-            (Time::try_from(get("__scrape_interval__")?)?, Time::try_from(get("__scrape_timeout__")?)?);
+        let (interval, timeout) = (
+            ConfigDuration::try_from(get("__scrape_interval__")?)?,
+            ConfigDuration::try_from(get("__scrape_timeout__")?)?,
+        );
         ensure!(
             timeout <= interval,
             "target {host}: scrape timeout {timeout} is greater than scrape interval {interval}"
         );
-        let mut address = Address::try_from(format!("{}://{host}", get("__scheme__")?))
+        let mut address = HttpUrl::try_from(format!("{}://{host}", get("__scheme__")?))
             .with_context(|| format!("target {host}"))?;
         address.0.set_path(&get("__metrics_path__").unwrap_or_default());
         let mut parameters = job.params.clone();

@@ -20,18 +20,18 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use clap::Args;
-use saturn_benches::machine;
-use saturn_chaos_tests::{Agent, NodeExporter, Process, free_ports, now_ms, peer_binary, resident_bytes};
-use saturn_model::{Labels, Memory};
+use saturn_benches::describe_machine;
+use saturn_chaos_tests::{Agent, NodeExporter, Process, external_binary, free_ports, now_ms, resident_bytes};
+use saturn_model::{Labels, MemoryPool};
 use saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS;
-use saturn_proto::rounds::{Dictionary, KnownDictionaries, read_rows};
-use saturn_proto::senders::{Format, Points};
+use saturn_proto::rounds::{Dictionary, DictionaryStore, decode_compact};
+use saturn_proto::senders::{IngestFormat, Points};
 use saturn_proto::snappy;
 use serde_json::{Value, json};
 
 const WARM_UP_SECONDS: u64 = 60;
 /// Prefixes of the metrics that an exporter reports about its own process.
-const OF_EXPORTERS: [&str; 5] = ["go_", "process_", "promhttp_", "scrape_", "node_exporter_"];
+const EXPORTER_METRIC_PREFIXES: [&str; 5] = ["go_", "process_", "promhttp_", "scrape_", "node_exporter_"];
 
 /// The speed that node_exporter reports for an interface of unknown speed. The agent omits such samples.
 const UNKNOWN_SPEED: f64 = -125_000.0;
@@ -50,7 +50,7 @@ pub(crate) struct Options {
 }
 
 #[derive(Clone, Default)]
-struct Received {
+struct ReceiveStats {
     bytes: usize,
     samples: usize,
     metrics: BTreeSet<String>,
@@ -59,28 +59,28 @@ struct Received {
 #[derive(Default)]
 struct Receiver {
     /// Statistics by client name.
-    received: Mutex<HashMap<String, Received>>,
+    received: Mutex<HashMap<String, ReceiveStats>>,
     dictionaries: Mutex<HashMap<u128, Arc<Dictionary>>>,
 }
 
-impl KnownDictionaries for Receiver {
+impl DictionaryStore for Receiver {
     fn get(&self, id: u128) -> Option<Arc<Dictionary>> {
         self.dictionaries.lock().expect("no panic").get(&id).cloned()
     }
 
-    fn keep(&self, dictionary: &Arc<Dictionary>, _: usize) {
+    fn insert(&self, dictionary: &Arc<Dictionary>, _: usize) {
         self.dictionaries.lock().expect("no panic").insert(dictionary.id(), Arc::clone(dictionary));
     }
 }
 
 async fn receive(
     State(receiver): State<Arc<Receiver>>,
-    Below((sender, path)): Below<(String, String)>,
+    Below((client, path)): Below<(String, String)>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
     let mut all = receiver.received.lock().expect("no panic");
-    let received = all.entry(sender).or_default();
+    let received = all.entry(client).or_default();
     received.bytes +=
         body.len() + headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 4).sum::<usize>();
     if path.ends_with("heartbeat") {
@@ -88,24 +88,24 @@ async fn receive(
     }
     let (body, mut points) = (
         snappy::decompress(&body, usize::MAX).expect("snappy"),
-        Points::new(Arc::default(), 0, (usize::MAX, Memory::unlimited().take_nothing())),
+        Points::new(Arc::default(), 0, (usize::MAX, MemoryPool::unlimited().empty_reservation())),
     );
     if !path.ends_with("rows") {
         let format = if headers["content-type"] == "application/x-protobuf" {
-            Format::RemoteWrite
+            IngestFormat::RemoteWrite
         } else {
-            Format::RemoteWrite2
+            IngestFormat::RemoteWrite2
         };
         format.decode(&body, &mut points).expect("remote-write");
-    } else if !read_rows(&body, &*receiver, &mut points).expect("rows").is_empty() {
+    } else if !decode_compact(&body, &*receiver, &mut points).expect("rows").is_empty() {
         return StatusCode::CONFLICT.into_response();
     }
     if received.samples < 10_000 {
-        let known = points
+        let valid = points
             .iter()
             .filter(|(_, point)| point.value.as_ref().is_some_and(|value| value.sum() != UNKNOWN_SPEED));
         received.metrics.extend(
-            known.filter_map(|(labels, _)| Some(Labels::from_encoded(labels).ok()?.metric_name().to_owned())),
+            valid.filter_map(|(labels, _)| Some(Labels::from_encoded(labels).ok()?.metric_name().to_owned())),
         );
     }
     received.samples += points.iter().len();
@@ -140,11 +140,11 @@ fn anonymous_bytes(pid: u32) -> Result<f64> {
 }
 
 #[derive(Default)]
-struct Cost {
+struct ResourceUsage {
     anonymous_bytes: f64,
     cpu_seconds: f64,
     resident_bytes: f64,
-    received: Received,
+    received: ReceiveStats,
 }
 
 struct Bench {
@@ -154,32 +154,32 @@ struct Bench {
 }
 
 impl Bench {
-    fn url(&self, sender: &str) -> String {
-        format!("http://{}/{}", self.address, sender.replace(' ', "%20"))
+    fn url(&self, client: &str) -> String {
+        format!("http://{}/{}", self.address, client.replace(' ', "%20"))
     }
 
-    fn vmagent(&self, name: &str, config: &Value, folder: &Path) -> Result<Process> {
-        std::fs::write(folder.join("prometheus.yml"), config.to_string())?;
-        let mut command = Command::new(peer_binary("vmagent", "victoria-metrics")?);
+    fn vmagent(&self, name: &str, config: &Value, dir: &Path) -> Result<Process> {
+        std::fs::write(dir.join("prometheus.yml"), config.to_string())?;
+        let mut command = Command::new(external_binary("vmagent", "victoria-metrics")?);
         command
-            .current_dir(folder)
+            .current_dir(dir)
             .arg("-promscrape.config=prometheus.yml")
             .arg(format!("-remoteWrite.url={}/api/v1/write", self.url(name)));
         Process::spawn(
             "vmagent",
             command.arg(format!("-httpListenAddr=127.0.0.1:{}", free_ports(1)[0])),
-            &folder.join("vmagent.log"),
+            &dir.join("vmagent.log"),
         )
     }
 
     /// Prints the resource usage of each client's processes. Returns the usage of the first client (the peer)
     /// and of the second.
-    async fn compare(&self, senders: &[(&str, Vec<u32>)], seconds: u64) -> Result<[Cost; 2]> {
-        let mut costs: Vec<_> = senders.iter().map(|_| Cost::default()).collect();
+    async fn compare(&self, clients: &[(&str, Vec<u32>)], seconds: u64) -> Result<[ResourceUsage; 2]> {
+        let mut costs: Vec<_> = clients.iter().map(|_| ResourceUsage::default()).collect();
         let mut ticks = tokio::time::interval(Duration::from_secs(1));
         for second in 0..=WARM_UP_SECONDS + seconds {
             ticks.tick().await;
-            for (cost, (name, pids)) in costs.iter_mut().zip(senders) {
+            for (cost, (name, pids)) in costs.iter_mut().zip(clients) {
                 cost.resident_bytes = cost
                     .resident_bytes
                     .max(pids.iter().copied().map(resident_bytes).sum::<Result<u64>>()? as f64);
@@ -196,8 +196,10 @@ impl Bench {
         println!(
             "| | CPU, ms | of the peer | resident, MiB | of the peer | anonymous, MiB | samples | bytes sent a second |\n|---|---|---|---|---|---|---|---|"
         );
-        for (Cost { cpu_seconds: cpu, resident_bytes: memory, anonymous_bytes, received }, (name, _)) in
-            costs.iter().zip(senders)
+        for (
+            ResourceUsage { cpu_seconds: cpu, resident_bytes: memory, anonymous_bytes, received },
+            (name, _),
+        ) in costs.iter().zip(clients)
         {
             let (cpu_share, memory_share, rate) = (
                 cpu / costs[0].cpu_seconds,
@@ -217,15 +219,15 @@ impl Bench {
     }
 
     /// Runs the host metrics comparison. Returns whether the agent meets its goal.
-    async fn host(&self, seconds: u64) -> Result<bool> {
+    async fn compare_host(&self, seconds: u64) -> Result<bool> {
         const PEER: &str = "vmagent and node_exporter";
         println!("\nThis host every 15 s, for {seconds} s:\n");
-        let (folder, job) = (
+        let (dir, job) = (
             tempfile::tempdir()?,
             json!({"job_name": "node", "scrape_interval": "15s", "static_configs": [{"targets": [self.exporter.address()]}]}),
         );
-        let vmagent = self.vmagent(PEER, &json!({"scrape_configs": [job]}), folder.path())?;
-        let (mut senders, mut agents) = (vec![(PEER, vec![vmagent.pid(), self.exporter.pid()])], Vec::new());
+        let vmagent = self.vmagent(PEER, &json!({"scrape_configs": [job]}), dir.path())?;
+        let (mut clients, mut agents) = (vec![(PEER, vec![vmagent.pid(), self.exporter.pid()])], Vec::new());
         for (name, mut settings) in [
             ("saturn-agent, profile full", json!({})),
             ("with rows", json!({"protocol": "rows"})),
@@ -242,20 +244,21 @@ impl Bench {
             (settings["host"], settings["instance"]) =
                 (json!({"profile": "full"}), json!(format!("host-{}", agents.len())));
             let mut agent = Agent::start(json!({"agent": settings}))?;
-            senders.push((name, vec![agent.process()?.pid()]));
+            clients.push((name, vec![agent.process()?.pid()]));
             agents.push(agent);
         }
-        let [peer, agent] = self.compare(&senders, seconds).await?;
-        let theirs: Vec<_> = peer
+        let [peer, agent] = self.compare(&clients, seconds).await?;
+        let peer_metrics: Vec<_> = peer
             .received
             .metrics
             .iter()
-            .filter(|name| !OF_EXPORTERS.iter().any(|start| name.starts_with(start)))
+            .filter(|name| !EXPORTER_METRIC_PREFIXES.iter().any(|start| name.starts_with(start)))
             .collect();
-        let missing: Vec<_> = theirs.iter().filter(|name| !agent.received.metrics.contains(**name)).collect();
+        let missing: Vec<_> =
+            peer_metrics.iter().filter(|name| !agent.received.metrics.contains(**name)).collect();
         println!(
             "\nOf node_exporter's {} metrics about the host, the agent lacks {}: {missing:?}",
-            theirs.len(),
+            peer_metrics.len(),
             missing.len()
         );
         Ok(missing.is_empty()
@@ -263,36 +266,39 @@ impl Bench {
             && agent.resident_bytes <= peer.resident_bytes / 4.0)
     }
 
-    async fn targets(&self, count: usize, seconds: u64) -> Result<bool> {
-        let mut pages = Vec::new();
+    async fn compare_targets(&self, count: usize, seconds: u64) -> Result<bool> {
+        let mut expositions = Vec::new();
         for _ in 0..3 {
-            pages.push(
+            expositions.push(
                 reqwest::get(format!("http://{}/metrics", self.exporter.address())).await?.text().await?,
             );
         }
         let mut targets = Vec::new();
         for number in 0..count {
             let (bodies, turn) = (
-                pages.iter().map(|page| packed_page(page, number)).collect::<Result<Vec<_>>>()?,
+                expositions
+                    .iter()
+                    .map(|exposition| gzipped_exposition(exposition, number))
+                    .collect::<Result<Vec<_>>>()?,
                 Arc::new(AtomicUsize::new(0)),
             );
             let headers = [("content-type", "text/plain; version=0.0.4"), ("content-encoding", "gzip")];
-            let answer =
+            let handler =
                 async move || (headers, bodies[turn.fetch_add(1, Ordering::Relaxed) % bodies.len()].clone());
-            targets.push(serve(Router::new().route("/metrics", get(answer))).await?);
+            targets.push(serve(Router::new().route("/metrics", get(handler))).await?);
         }
         println!("\n{count} targets every 15 s, for {seconds} s:\n");
         let mut config = json!({"scrape_configs": [{"job_name": "node", "scrape_interval": "15s", "static_configs": [{"targets": targets}]}]});
-        let folder = tempfile::tempdir()?;
-        let vmagent = self.vmagent("vmagent", &config, folder.path())?;
-        let (mut senders, mut agents) = (vec![("vmagent", vec![vmagent.pid()])], Vec::new());
+        let dir = tempfile::tempdir()?;
+        let vmagent = self.vmagent("vmagent", &config, dir.path())?;
+        let (mut clients, mut agents) = (vec![("vmagent", vec![vmagent.pid()])], Vec::new());
         for (name, protocol) in [("saturn-agent", "remote-write-2"), ("with rows", "rows")] {
             config["agent"] = json!({"endpoints": [self.url(name)], "protocol": protocol, "instance": protocol, "host": {"profile": "off"}});
             let mut agent = Agent::start(config.clone())?;
-            senders.push((name, vec![agent.process()?.pid()]));
+            clients.push((name, vec![agent.process()?.pid()]));
             agents.push(agent);
         }
-        let [peer, agent] = self.compare(&senders, seconds).await?;
+        let [peer, agent] = self.compare(&clients, seconds).await?;
         ensure!(
             agent.received.samples > peer.received.samples / 100 * 98,
             "the agent has sent too few samples"
@@ -303,9 +309,9 @@ impl Bench {
 
 /// Returns the gzipped exposition, modified to look like that of another host: names, addresses and all
 /// values above 1 differ.
-fn packed_page(page: &str, number: usize) -> Result<Bytes> {
+fn gzipped_exposition(exposition: &str, number: usize) -> Result<Bytes> {
     let mut text = String::new();
-    for line in page
+    for line in exposition
         .replace("nodename=\"", &format!("nodename=\"{number}"))
         .replace("address=\"", &format!("address=\"{number}"))
         .lines()
@@ -317,27 +323,24 @@ fn packed_page(page: &str, number: usize) -> Result<Bytes> {
             _ => format!("{line}\n"),
         };
     }
-    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-    packed.write_all(text.as_bytes())?;
-    Ok(packed.finish()?.into())
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+    encoder.write_all(text.as_bytes())?;
+    Ok(encoder.finish()?.into())
 }
 
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
     let Options { host_seconds, targets_seconds, targets } = options;
-    let (folder, receiver) = (tempfile::tempdir()?, Arc::default());
+    let (dir, receiver) = (tempfile::tempdir()?, Arc::default());
     let routes = Router::new()
         .route("/{sender}/{*path}", post(receive))
         .layer(DefaultBodyLimit::disable())
         .with_state(Arc::clone(&receiver));
-    let bench = Bench {
-        receiver,
-        address: serve(routes).await?,
-        exporter: NodeExporter::start(folder.path()).await?,
-    };
-    println!("{}", machine());
-    let is_light = host_seconds == 0 || bench.host(host_seconds).await?;
-    let scales = targets_seconds == 0 || bench.targets(targets, targets_seconds).await?;
+    let bench =
+        Bench { receiver, address: serve(routes).await?, exporter: NodeExporter::start(dir.path()).await? };
+    println!("{}", describe_machine());
+    let is_light = host_seconds == 0 || bench.compare_host(host_seconds).await?;
+    let scales = targets_seconds == 0 || bench.compare_targets(targets, targets_seconds).await?;
     ensure!(is_light, "for a host the aim is all metrics, with 1/10 of the CPU and 1/4 of the memory");
     ensure!(scales, "for the targets the aim is half of the CPU and of the memory");
     Ok(())

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use saturn_benches::{Subject, machine, median};
+use saturn_benches::{SystemUnderTest, describe_machine, median};
 use saturn_chaos_tests::remote_write::{compress, encode_labels, put_series};
 use saturn_chaos_tests::{Endpoint, now_ms};
 
@@ -51,9 +51,10 @@ pub(crate) struct Options {
 
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
-    let subject = Subject::saturn_with(&[&format!("--storage.series-idle={}", options.series_idle)]).await?;
-    let endpoint = subject.endpoints().pop().context("an endpoint")?;
-    println!("{}.\n", machine());
+    let system =
+        SystemUnderTest::saturn_with(&[&format!("--storage.series-idle={}", options.series_idle)]).await?;
+    let endpoint = system.endpoints().pop().context("an endpoint")?;
+    println!("{}.\n", describe_machine());
     println!(
         "{} new series a second, each for {} s; they leave memory after {}.\n",
         options.new_series, options.life, options.series_idle
@@ -64,10 +65,10 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     let mut resident = Vec::new();
     for second in 0..60 * options.minutes {
         tokio::time::sleep_until(started + Duration::from_secs(second)).await;
-        let reply = endpoint.write_body(round(&options, second)).await?;
-        ensure!(reply.status == 204, "status {}: {}", reply.status, reply.text);
+        let response = endpoint.write_body(build_request(&options, second)).await?;
+        ensure!(response.status == 204, "status {}: {}", response.status, response.text);
         if second % 60 == 59 {
-            let [rss, allocated, active, series, live] = gauges(&endpoint).await?;
+            let [rss, allocated, active, series, live] = read_gauges(&endpoint).await?;
             resident.push(rss);
             let mib = |bytes: f64| bytes / f64::from(1 << 20);
             let minute = resident.len();
@@ -87,14 +88,14 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         "\nmedians of {SPAN_MINUTES} minutes differ by {differ:.1} % over the last {} minutes",
         flat.len()
     );
-    subject.stop().await?;
+    system.stop().await?;
     ensure!(differ <= options.tolerance, "memory is not flat: at most {} % were allowed", options.tolerance);
     Ok(())
 }
 
 /// Builds the write request for one second. It covers a subset of the pods, such that each pod is written
 /// once per interval.
-fn round(options: &Options, second: u64) -> Vec<u8> {
+fn build_request(options: &Options, second: u64) -> Vec<u8> {
     let pods_per_second = (options.new_series / SERIES_PER_POD).max(1);
     let mut request = Vec::new();
     let time_ms = now_ms();
@@ -122,7 +123,7 @@ fn labels(pod: u64, series: u64) -> Vec<(String, String)> {
     ]
 }
 
-async fn gauges(endpoint: &Endpoint) -> Result<[f64; GAUGES.len()]> {
+async fn read_gauges(endpoint: &Endpoint) -> Result<[f64; GAUGES.len()]> {
     let text = endpoint.get("/metrics", &[]).await?.text;
     let value = |name: &str| {
         let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));

@@ -15,7 +15,9 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use reqwest::Client;
 use reqwest::header::AUTHORIZATION;
-use saturn_benches::{Load, LoadOptions, Subject, machine, median, process_cpu_seconds, send_all};
+use saturn_benches::{
+    Load, LoadOptions, SystemUnderTest, describe_machine, median, process_cpu_seconds, send_all,
+};
 use saturn_chaos_tests::remote_write::compress;
 use saturn_chaos_tests::{Cluster, ClusterOptions, now_ms};
 use serde_json::json;
@@ -48,7 +50,7 @@ struct Caller<'a> {
 }
 
 impl Caller<'_> {
-    async fn take_turn(&mut self, requests: u32) -> Result<()> {
+    async fn measure_round(&mut self, requests: u32) -> Result<()> {
         let (client, pid) = (Client::new(), self.node.pid(0)?.to_string());
         let (url, body) = (format!("{}/api/v1/write", self.node.url(0)), compress(&[]));
         let before = process_cpu_seconds(&pid)?;
@@ -57,8 +59,8 @@ impl Caller<'_> {
             if let Some(authorization) = &self.authorization {
                 request = request.header(AUTHORIZATION, authorization);
             }
-            let answer = request.send().await?;
-            ensure!(answer.status().is_success(), "{}: {}", self.name, answer.text().await?);
+            let response = request.send().await?;
+            ensure!(response.status().is_success(), "{}: {}", self.name, response.text().await?);
         }
         self.costs.push((process_cpu_seconds(&pid)? - before) * 1e6 / f64::from(requests));
         Ok(())
@@ -78,13 +80,13 @@ fn token() -> Result<(String, String)> {
 
 /// Returns the CPU time of a write with `samples` samples, in microseconds.
 async fn write_cost(samples: usize) -> Result<f64> {
-    let subject = Subject::saturn(1).await?;
+    let system = SystemUnderTest::saturn(1).await?;
     let options = LoadOptions { series: 50_000, rounds: 40, series_per_request: samples, end_ms: now_ms() };
     let load = Arc::new(Load::encode(&options));
-    let before = subject.cpu_seconds()?;
-    send_all(&load, &subject.endpoints(), 4).await?;
-    let cost = (subject.cpu_seconds()? - before) * 1e6 / load.requests.len() as f64;
-    subject.stop().await?;
+    let before = system.cpu_seconds()?;
+    send_all(&load, &system.endpoints(), 4).await?;
+    let cost = (system.cpu_seconds()? - before) * 1e6 / load.requests.len() as f64;
+    system.stop().await?;
     Ok(cost)
 }
 
@@ -92,10 +94,10 @@ async fn write_cost(samples: usize) -> Result<f64> {
 pub(crate) async fn execute(options: Options) -> Result<()> {
     let write = write_cost(options.samples).await?;
 
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let (token, public) = token()?;
-    fs::write(folder.path().join("web.yml"), SETTINGS)?;
-    fs::write(folder.path().join("issuer.pem"), public)?;
+    fs::write(dir.path().join("web.yml"), SETTINGS)?;
+    fs::write(dir.path().join("issuer.pem"), public)?;
     let start = |arg: String| {
         let options = ClusterOptions {
             nodes: 1,
@@ -107,7 +109,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         Cluster::start_with(options)
     };
     let open = start("--http.allow-anonymous".to_owned()).await?;
-    let closed = start(format!("--web.config.file={}", folder.path().join("web.yml").display())).await?;
+    let closed = start(format!("--web.config.file={}", dir.path().join("web.yml").display())).await?;
     let key = open.saturnctl(0, &["key", "create", "benchmark", "--scope", "write", "--all-tenants"])?;
     let caller = |name, node, authorization| Caller { name, node, authorization, costs: Vec::new() };
     let mut callers = [
@@ -117,17 +119,17 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     ];
     for _ in 0..options.turns {
         for caller in &mut callers {
-            caller.take_turn(options.requests).await?;
+            caller.measure_round(options.requests).await?;
         }
     }
 
-    println!("{}.", machine());
+    println!("{}.", describe_machine());
     println!("A write of {} samples takes {write:.0} µs.\n", options.samples);
     println!("| credential | empty write | more than without | share of a write |\n|---|---|---|---|");
-    let nothing = median(callers[0].costs.clone());
+    let baseline = median(callers[0].costs.clone());
     for Caller { name, costs, .. } in callers {
         let cost = median(costs);
-        let more = cost - nothing;
+        let more = cost - baseline;
         println!("| {name} | {cost:.1} µs | {more:.1} µs | {:.2} % |", 100.0 * more / write);
     }
     open.finish().await?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use saturn_benches::{Load, LoadOptions, PeerKind, Subject, machine, measure, table};
+use saturn_benches::{Load, LoadOptions, PeerKind, SystemUnderTest, describe_machine, format_table, measure};
 use saturn_chaos_tests::now_ms;
 
 /// Measures how Saturn takes samples in.
@@ -53,23 +53,23 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     eprintln!("{} requests, {} samples, {mib} MiB compressed", load.requests.len(), load.samples);
     let mut runs = Vec::new();
     for peer in &options.peer {
-        let subject = match peer {
-            Peer::VictoriaMetrics => Subject::peer(PeerKind::VictoriaMetrics).await?,
-            Peer::Prometheus => Subject::peer(PeerKind::Prometheus).await?,
+        let system = match peer {
+            Peer::VictoriaMetrics => SystemUnderTest::peer(PeerKind::VictoriaMetrics).await?,
+            Peer::Prometheus => SystemUnderTest::peer(PeerKind::Prometheus).await?,
         };
-        eprintln!("measuring {}", subject.name());
-        runs.push(measure(subject, &load, options.senders as usize).await?);
+        eprintln!("measuring {}", system.name());
+        runs.push(measure(system, &load, options.senders as usize).await?);
     }
     for nodes in &options.nodes {
-        let subject = Subject::saturn(usize::from(*nodes)).await?;
-        eprintln!("measuring {}", subject.name());
-        runs.push(measure(subject, &load, options.senders as usize).await?);
+        let system = SystemUnderTest::saturn(usize::from(*nodes)).await?;
+        eprintln!("measuring {}", system.name());
+        runs.push(measure(system, &load, options.senders as usize).await?);
     }
-    println!("{}.", machine());
+    println!("{}.", describe_machine());
     println!(
         "{} series, {} samples of each, {} series a request, {} senders.\n",
         options.series, options.rounds, options.series_per_request, options.senders
     );
-    print!("{}", table(&runs));
+    print!("{}", format_table(&runs));
     Ok(())
 }

@@ -12,19 +12,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use saturn_benches::{Peer, PeerKind, machine, median};
+use saturn_benches::{Peer, PeerKind, describe_machine, median};
 use saturn_chaos_tests::Endpoint;
 use saturn_chaos_tests::remote_write::{compress, encode_labels, put_series};
 use saturn_model::varint::put_varint;
 use saturn_model::{Buckets, CounterResetHint, Histogram, Labels, SeriesColumns, TimestampMs};
-use saturn_promql::{EvalParams, SelectorRequest, Source, SourceError, Value, evaluate, parse};
+use saturn_promql::{EvalParams, Queryable, SelectorRequest, SourceError, Value, evaluate, parse};
 
 const HOUR_MS: i64 = 3_600_000;
 const INTERVAL_MS: i64 = 15_000;
 const STEP_MS: i64 = 30_000;
 const START_MS: i64 = 300_000;
 /// How long each query is evaluated repeatedly.
-const RUN: Duration = Duration::from_secs(2);
+const RUN_DURATION: Duration = Duration::from_secs(2);
 
 /// Minimum number of evaluations per query. The median is reported.
 const RUNS_MIN: usize = 3;
@@ -48,14 +48,14 @@ const QUERIES: [&str; 9] = [
 ];
 
 /// In-memory query source that selects series by metric name only.
-struct Memory {
+struct InMemorySource {
     counters: Arc<[SeriesColumns]>,
     buckets: Arc<[SeriesColumns]>,
     histograms: Arc<[SeriesColumns]>,
     one: Arc<[SeriesColumns]>,
 }
 
-impl Source for Memory {
+impl Queryable for InMemorySource {
     fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
         let name = request.matchers.iter().find(|matcher| matcher.name() == "__name__");
         Ok(Arc::clone(match name.map_or("", |matcher| matcher.value()) {
@@ -82,7 +82,7 @@ fn series(name: &str, pod: usize, extra: Option<(&str, &str)>, slope: f64) -> Se
     SeriesColumns::floats(Labels::from_pairs(pairs).expect("valid"), timestamps, values)
 }
 
-fn memory() -> Memory {
+fn build_source() -> InMemorySource {
     let counters = (0..1000).map(|pod| series("counters_total", pod, None, 0.001 * (pod + 1) as f64));
     let bounds = ["0.1", "0.5", "1", "2.5", "5", "10", "30", "60", "120", "+Inf"];
     let buckets = (0..100).flat_map(|pod| {
@@ -117,7 +117,7 @@ fn memory() -> Memory {
         let values = vec![1.0; timestamps.len()];
         SeriesColumns::floats(Labels::from_pairs(labels).expect("valid"), timestamps, values)
     });
-    Memory {
+    InMemorySource {
         counters: counters.collect(),
         buckets: buckets.collect(),
         histograms: histograms.collect(),
@@ -138,13 +138,13 @@ pub(crate) struct Options {
 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn execute(options: Options) -> Result<()> {
-    let memory = memory();
+    let source = build_source();
     let params = EvalParams::range(TimestampMs(START_MS), TimestampMs(START_MS + HOUR_MS), STEP_MS);
     let queries: Vec<&str> = QUERIES.into_iter().filter(|query| query.contains(&options.query)).collect();
     if options.alone {
         for query in queries {
-            let (own, _) = time_saturn(query, &params, &memory)?;
-            println!("{:>8.2} ms {:>8}  {query}", own * 1e3, rate(own));
+            let (saturn_seconds, _) = time_saturn(query, &params, &source)?;
+            println!("{:>8.2} ms {:>8}  {query}", saturn_seconds * 1e3, format_throughput(saturn_seconds));
         }
         return Ok(());
     }
@@ -153,22 +153,22 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     // Write in timestamp order, because Prometheus's head rejects samples that are much older than its newest
     // one.
     for from in (0..times().len()).step_by(SAMPLES_PER_REQUEST) {
-        for series in [&memory.counters, &memory.buckets, &memory.histograms, &memory.one] {
+        for series in [&source.counters, &source.buckets, &source.histograms, &source.one] {
             fill(&endpoint, series, from).await?;
         }
     }
-    println!("{}.\n", machine());
+    println!("{}.\n", describe_machine());
     println!("| query | Saturn | samples | Prometheus | samples | ratio |\n|---|---|---|---|---|---|");
     for query in queries {
-        let (own, series) = time_saturn(query, &params, &memory)?;
-        let theirs = time_prometheus(query, &endpoint, series).await?;
+        let (saturn_seconds, series) = time_saturn(query, &params, &source)?;
+        let prometheus_seconds = time_prometheus(query, &endpoint, series).await?;
         println!(
             "| `{query}` | {:.2} ms | {} | {:.2} ms | {} | {:.1} |",
-            own * 1e3,
-            rate(own),
-            theirs * 1e3,
-            rate(theirs),
-            theirs / own
+            saturn_seconds * 1e3,
+            format_throughput(saturn_seconds),
+            prometheus_seconds * 1e3,
+            format_throughput(prometheus_seconds),
+            prometheus_seconds / saturn_seconds
         );
     }
     peer.stop().await?;
@@ -176,17 +176,17 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
 }
 
 /// Formats the throughput, in samples per second over all series.
-fn rate(seconds: f64) -> String {
+fn format_throughput(seconds: f64) -> String {
     format!("{:.1} M/s", 1000.0 * times().len() as f64 / seconds / 1e6)
 }
 
 /// Returns the median evaluation time in seconds, and the number of series in the result.
-fn time_saturn(query: &str, params: &EvalParams, memory: &Memory) -> Result<(f64, usize)> {
+fn time_saturn(query: &str, params: &EvalParams, source: &InMemorySource) -> Result<(f64, usize)> {
     let expr = parse(query)?;
     let (begin, mut runs, mut series) = (Instant::now(), Vec::new(), 0);
-    while runs.len() < RUNS_MIN || begin.elapsed() < RUN {
+    while runs.len() < RUNS_MIN || begin.elapsed() < RUN_DURATION {
         let started = Instant::now();
-        let result = evaluate(&expr, params, memory, &|| false)?;
+        let result = evaluate(&expr, params, source, &|| false)?;
         let Value::Matrix(matrix) = result.value else { anyhow::bail!("{query} is no matrix") };
         series = matrix.len();
         runs.push(started.elapsed().as_secs_f64());
@@ -201,7 +201,7 @@ async fn time_prometheus(query: &str, endpoint: &Endpoint, series: usize) -> Res
     let parameters =
         [("query", query), ("start", &*start), ("end", &*end), ("step", &*step), ("stats", "all")];
     let (begin, mut runs) = (Instant::now(), Vec::new());
-    while runs.len() < RUNS_MIN || begin.elapsed() < RUN {
+    while runs.len() < RUNS_MIN || begin.elapsed() < RUN_DURATION {
         let data = endpoint.data("/api/v1/query_range", &parameters).await?;
         let found = data["result"].as_array().context("a matrix")?.len();
         ensure!(found == series, "{query} has {series} series here and {found} there");
@@ -226,8 +226,8 @@ async fn fill(endpoint: &Endpoint, series: &[SeriesColumns], from: usize) -> Res
             let samples: Vec<(i64, f64)> = samples.skip(from).take(SAMPLES_PER_REQUEST).collect();
             put_series(&mut request, &message, &samples);
         }
-        let reply = endpoint.write_body(compress(&request)).await?;
-        ensure!(reply.status / 100 == 2, "Prometheus refused: {}: {}", reply.status, reply.text);
+        let response = endpoint.write_body(compress(&request)).await?;
+        ensure!(response.status / 100 == 2, "Prometheus refused: {}: {}", response.status, response.text);
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
 use saturn_benches::{
-    Fleet, PeerKind, SCRAPE_INTERVAL_MS, SERIES_PER_HOST, Subject, machine, median, send_all,
+    Fleet, PeerKind, SCRAPE_INTERVAL_MS, SERIES_PER_HOST, SystemUnderTest, describe_machine, median, send_all,
 };
 use saturn_chaos_tests::{Endpoint, now_ms};
 use serde_json::Value;
@@ -20,7 +20,7 @@ const SAMPLES_PER_LOAD: usize = 4_000_000;
 /// Number of steps of a range query, as in a small panel.
 const STEPS: i64 = 120;
 /// How long VictoriaMetrics keeps new samples only in memory.
-const WRITTEN_AFTER: Duration = Duration::from_secs(10);
+const FLUSH_WAIT: Duration = Duration::from_secs(10);
 /// Maximum relative difference between the item counts of the results.
 const DIFFERENCE_MAX: f64 = 0.02;
 
@@ -54,7 +54,7 @@ enum Peer {
 
 /// A benchmarked query.
 #[derive(Clone, Copy)]
-enum Ask {
+enum BenchQuery {
     /// Range query over the whole time range. `$w` stands for the window that Grafana uses for
     /// `$__rate_interval`.
     Range(&'static str),
@@ -64,28 +64,30 @@ enum Ask {
     List(&'static str, &'static [(&'static str, &'static str)]),
 }
 
-const QUERIES: [(&str, Ask); 10] = [
-    ("`sum by (mode) (rate(cpu))`", Ask::Range("sum by (mode) (rate(node_cpu_seconds_total[$w]))")),
+const QUERIES: [(&str, BenchQuery); 10] = [
+    ("`sum by (mode) (rate(cpu))`", BenchQuery::Range("sum by (mode) (rate(node_cpu_seconds_total[$w]))")),
     (
         "`histogram_quantile`",
-        Ask::Range("histogram_quantile(0.9, sum by (le) (rate(http_request_duration_seconds_bucket[$w])))"),
+        BenchQuery::Range(
+            "histogram_quantile(0.9, sum by (le) (rate(http_request_duration_seconds_bucket[$w])))",
+        ),
     ),
     (
         "double group-by, 10 metrics of all hosts",
-        Ask::Range("avg by (__name__, instance) ({__name__=~\"app_metric_.*\"})"),
+        BenchQuery::Range("avg by (__name__, instance) ({__name__=~\"app_metric_.*\"})"),
     ),
     (
         "memory ratio join",
-        Ask::Instant("node_memory_MemAvailable_bytes / on (instance) node_memory_MemTotal_bytes"),
+        BenchQuery::Instant("node_memory_MemAvailable_bytes / on (instance) node_memory_MemTotal_bytes"),
     ),
-    ("`up == 0`", Ask::Instant("up == 0")),
-    ("one series", Ask::Range("up{instance=\"10.0.0.3:9100\"}")),
-    ("label values of `instance`", Ask::List("/api/v1/label/instance/values", &[])),
-    ("metric names", Ask::List("/api/v1/label/__name__/values", &[])),
-    ("label names", Ask::List("/api/v1/labels", &[])),
+    ("`up == 0`", BenchQuery::Instant("up == 0")),
+    ("one series", BenchQuery::Range("up{instance=\"10.0.0.3:9100\"}")),
+    ("label values of `instance`", BenchQuery::List("/api/v1/label/instance/values", &[])),
+    ("metric names", BenchQuery::List("/api/v1/label/__name__/values", &[])),
+    ("label names", BenchQuery::List("/api/v1/labels", &[])),
     (
         "series by regex",
-        Ask::List(
+        BenchQuery::List(
             "/api/v1/series",
             &[("match[]", "node_cpu_seconds_total{instance=~\"10.0.0.1.*\",mode=\"idle\"}")],
         ),
@@ -94,13 +96,13 @@ const QUERIES: [(&str, Ask); 10] = [
 
 /// Time range of the samples.
 #[derive(Clone, Copy)]
-struct Span {
+struct TimeRange {
     start_ms: i64,
     end_ms: i64,
 }
 
 /// Measurements of one query.
-struct Figure {
+struct QueryMeasurement {
     cold: Duration,
     warm: Duration,
     cpu_seconds: f64,
@@ -116,19 +118,19 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
             Peer::VictoriaMetrics => PeerKind::VictoriaMetrics,
             Peer::Prometheus => PeerKind::Prometheus,
         };
-        columns.push(measure(Subject::peer(kind).await?, &fleet, &options).await?);
+        columns.push(measure(SystemUnderTest::peer(kind).await?, &fleet, &options).await?);
     }
     for nodes in &options.nodes {
-        columns.push(measure(Subject::saturn(usize::from(*nodes)).await?, &fleet, &options).await?);
+        columns.push(measure(SystemUnderTest::saturn(usize::from(*nodes)).await?, &fleet, &options).await?);
     }
-    println!("{}.", machine());
+    println!("{}.", describe_machine());
     println!("{} series, {} h of samples.\n", options.hosts * SERIES_PER_HOST, options.hours);
     println!("| | {} |", columns.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(" | "));
     println!("|---|{}", "---|".repeat(columns.len()));
     for (row, (what, _)) in QUERIES.iter().enumerate() {
         let ms = |time: Duration| time.as_secs_f64() * 1000.0;
-        let cells = columns.iter().map(|(_, figures)| {
-            let Figure { cold, warm, cpu_seconds, .. } = &figures[row];
+        let cells = columns.iter().map(|(_, measurements)| {
+            let QueryMeasurement { cold, warm, cpu_seconds, .. } = &measurements[row];
             format!("{:.1} ({:.1} CPU, {:.0} cold)", ms(*warm), cpu_seconds * 1000.0, ms(*cold))
         });
         println!("| {what} | {} |", cells.collect::<Vec<_>>().join(" | "));
@@ -137,43 +139,47 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
 }
 
 /// Fills a system with data, restarts it, and measures all queries.
-async fn measure(mut subject: Subject, fleet: &Fleet, options: &Options) -> Result<(String, Vec<Figure>)> {
-    let name = subject.name();
+async fn measure(
+    mut system: SystemUnderTest,
+    fleet: &Fleet,
+    options: &Options,
+) -> Result<(String, Vec<QueryMeasurement>)> {
+    let name = system.name();
     eprintln!("measuring {name}");
     let rounds = options.hours * 3_600_000 / usize::try_from(SCRAPE_INTERVAL_MS)?;
     let start_ms = now_ms() - i64::try_from(rounds)? * SCRAPE_INTERVAL_MS;
     let per_load = (SAMPLES_PER_LOAD / (options.hosts * SERIES_PER_HOST)).max(1);
     for first in (0..rounds).step_by(per_load) {
         let load = Arc::new(fleet.load(first..rounds.min(first + per_load), start_ms));
-        send_all(&load, &subject.endpoints(), 4).await.with_context(|| name.clone())?;
+        send_all(&load, &system.endpoints(), 4).await.with_context(|| name.clone())?;
     }
-    let span = Span { start_ms, end_ms: start_ms + i64::try_from(rounds)? * SCRAPE_INTERVAL_MS };
-    tokio::time::sleep(WRITTEN_AFTER).await;
-    subject.kill_and_restart().await.with_context(|| name.clone())?;
+    let range = TimeRange { start_ms, end_ms: start_ms + i64::try_from(rounds)? * SCRAPE_INTERVAL_MS };
+    tokio::time::sleep(FLUSH_WAIT).await;
+    system.kill_and_restart().await.with_context(|| name.clone())?;
     let mut cold = Vec::new();
-    for (what, ask) in QUERIES {
-        let asked = ask_once(&subject.endpoints()[0], ask, span, 0).await;
-        cold.push(asked.with_context(|| format!("{name}: {what}"))?.0);
+    for (what, bench_query) in QUERIES {
+        let outcome = run_query(&system.endpoints()[0], bench_query, range, 0).await;
+        cold.push(outcome.with_context(|| format!("{name}: {what}"))?.0);
     }
     if !options.uncompared {
-        subject.compare_replicas()?;
+        system.compare_replicas()?;
     }
-    rest(&subject).await?;
-    let mut figures = Vec::new();
-    for ((what, ask), cold) in QUERIES.into_iter().zip(cold) {
-        let asked = ask_often(&subject, ask, span, options.times).await;
-        figures.push(Figure { cold, ..asked.with_context(|| format!("{name}: {what}"))? });
+    wait_until_idle(&system).await?;
+    let mut measurements = Vec::new();
+    for ((what, bench_query), cold) in QUERIES.into_iter().zip(cold) {
+        let outcome = run_query_repeatedly(&system, bench_query, range, options.times).await;
+        measurements.push(QueryMeasurement { cold, ..outcome.with_context(|| format!("{name}: {what}"))? });
     }
-    subject.stop().await?;
-    Ok((name, figures))
+    system.stop().await?;
+    Ok((name, measurements))
 }
 
 /// Waits until a system has finished its background work after startup.
-async fn rest(subject: &Subject) -> Result<()> {
+async fn wait_until_idle(system: &SystemUnderTest) -> Result<()> {
     for _ in 0..60 {
-        let before = subject.cpu_seconds()?;
+        let before = system.cpu_seconds()?;
         tokio::time::sleep(Duration::from_secs(1)).await;
-        if subject.cpu_seconds()? - before < 0.1 {
+        if system.cpu_seconds()? - before < 0.1 {
             break;
         }
     }
@@ -182,53 +188,71 @@ async fn rest(subject: &Subject) -> Result<()> {
 
 /// Runs a query repeatedly. Each run uses a different end time and bypasses the results cache (with
 /// `nocache`, which VictoriaMetrics also supports).
-async fn ask_often(subject: &Subject, ask: Ask, span: Span, times: usize) -> Result<Figure> {
-    let endpoints = subject.endpoints();
+async fn run_query_repeatedly(
+    system: &SystemUnderTest,
+    bench_query: BenchQuery,
+    range: TimeRange,
+    times: usize,
+) -> Result<QueryMeasurement> {
+    let endpoints = system.endpoints();
     let (mut took, mut items) = (Vec::new(), 0);
-    let before = subject.cpu_seconds()?;
+    let before = system.cpu_seconds()?;
     for time in 1..=times {
-        let (one, count) = ask_once(&endpoints[time % endpoints.len()], ask, span, time).await?;
+        let (one, count) = run_query(&endpoints[time % endpoints.len()], bench_query, range, time).await?;
         took.push(one.as_secs_f64());
         items = count;
     }
-    let cpu_seconds = (subject.cpu_seconds()? - before) / times as f64;
-    Ok(Figure { cold: Duration::ZERO, warm: Duration::from_secs_f64(median(took)), cpu_seconds, items })
+    let cpu_seconds = (system.cpu_seconds()? - before) / times as f64;
+    Ok(QueryMeasurement {
+        cold: Duration::ZERO,
+        warm: Duration::from_secs_f64(median(took)),
+        cpu_seconds,
+        items,
+    })
 }
 
 /// Runs a query once. Returns its latency and the number of items in the result.
-async fn ask_once(endpoint: &Endpoint, ask: Ask, span: Span, time: usize) -> Result<(Duration, usize)> {
+async fn run_query(
+    endpoint: &Endpoint,
+    bench_query: BenchQuery,
+    range: TimeRange,
+    time: usize,
+) -> Result<(Duration, usize)> {
     let seconds = |ms: i64| (ms as f64 / 1000.0).to_string();
-    let end_ms = span.end_ms - i64::try_from(time)? * 1000;
-    let (start, end) = (seconds(span.start_ms), seconds(end_ms));
-    let step = (span.end_ms - span.start_ms) / STEPS / 1000;
+    let end_ms = range.end_ms - i64::try_from(time)? * 1000;
+    let (start, end) = (seconds(range.start_ms), seconds(end_ms));
+    let step = (range.end_ms - range.start_ms) / STEPS / 1000;
     let (step, window) = (step.to_string(), format!("{}s", (step + SCRAPE_INTERVAL_MS / 1000).max(60)));
     let (path, mut parameters, query);
-    match ask {
-        Ask::Range(text) => {
+    match bench_query {
+        BenchQuery::Range(text) => {
             query = text.replace("$w", &window);
             let fixed = vec![("query", &*query), ("step", &*step), ("nocache", "1")];
             (path, parameters) = ("/api/v1/query_range", fixed);
         }
-        Ask::Instant(text) => (path, parameters) = ("/api/v1/query", vec![("query", text), ("time", &*end)]),
-        Ask::List(list, more) => (path, parameters) = (list, more.to_vec()),
+        BenchQuery::Instant(text) => {
+            (path, parameters) = ("/api/v1/query", vec![("query", text), ("time", &*end)])
+        }
+        BenchQuery::List(list, more) => (path, parameters) = (list, more.to_vec()),
     }
-    if !matches!(ask, Ask::Instant(_)) {
+    if !matches!(bench_query, BenchQuery::Instant(_)) {
         parameters.extend([("start", &*start), ("end", &*end)]);
     }
     let started = Instant::now();
-    let reply = endpoint.get(path, &parameters).await?;
+    let response = endpoint.get(path, &parameters).await?;
     let took = started.elapsed();
-    ensure!(reply.status == 200, "{}: {}", reply.status, reply.text);
-    let answer: Value = serde_json::from_str(&reply.text)?;
-    let data = &answer["data"];
+    ensure!(response.status == 200, "{}: {}", response.status, response.text);
+    let body: Value = serde_json::from_str(&response.text)?;
+    let data = &body["data"];
     let items = data["result"].as_array().or_else(|| data.as_array()).context("no list")?;
     Ok((took, items.len()))
 }
 
 /// Checks that all systems returned about the same number of items.
-fn compare(columns: &[(String, Vec<Figure>)]) -> Result<()> {
+fn compare(columns: &[(String, Vec<QueryMeasurement>)]) -> Result<()> {
     for (row, (what, _)) in QUERIES.iter().enumerate() {
-        let items: Vec<f64> = columns.iter().map(|(_, figures)| figures[row].items as f64).collect();
+        let items: Vec<f64> =
+            columns.iter().map(|(_, measurements)| measurements[row].items as f64).collect();
         let is_near = |count: &f64| *count > 0.0 && (count - items[0]).abs() <= items[0] * DIFFERENCE_MAX;
         ensure!(items.iter().all(is_near), "{what}: the answers have {items:?} items");
     }

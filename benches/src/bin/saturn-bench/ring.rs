@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use saturn_benches::{machine, process_cpu_seconds};
+use saturn_benches::{describe_machine, process_cpu_seconds};
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Tolerance, Writer, WriterOptions, eventually, resident_bytes,
+    Cluster, ClusterOptions, LogTolerance, Writer, WriterOptions, eventually, resident_bytes,
 };
 
 /// Pause after startup, so that remaining startup work finishes.
-const REST: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 /// Maximum time for electing new leaders.
 const FAILOVER_LIMIT: Duration = Duration::from_secs(60);
 /// Number of deletions that are timed.
 const DELETIONS: usize = 10;
 /// Interval of polling for new leaders.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -43,7 +43,7 @@ enum Part {
 
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
-    println!("{}\n", machine());
+    println!("{}\n", describe_machine());
     let is_wanted = |part| options.only.is_none_or(|only| only == part);
     if is_wanted(Part::Idle) {
         for shards in [1, options.shards] {
@@ -63,7 +63,7 @@ async fn start(shards: u16) -> Result<Cluster> {
     let extra_args = vec![format!("--cluster.shards={shards}"), "--web.enable-admin-api".to_owned()];
     let mut cluster =
         Cluster::start_with(ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() }).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     eventually("all shards have leaders", FAILOVER_LIMIT, async || {
         let leaders = leaders(&cluster, 0).await?;
         ensure!(leaders.len() == usize::from(shards), "{} of {shards} shards have one", leaders.len());
@@ -74,18 +74,18 @@ async fn start(shards: u16) -> Result<Cluster> {
 }
 
 /// Measures CPU and memory usage of idle nodes.
-async fn idle(shards: u16, watch: Duration) -> Result<()> {
+async fn idle(shards: u16, duration: Duration) -> Result<()> {
     let started = Instant::now();
     let cluster = start(shards).await?;
     println!(
         "{shards} shards: all have leaders {:.1} s after the start of the processes",
         started.elapsed().as_secs_f64()
     );
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(SETTLE_TIME).await;
     let pids = (0..3).map(|index| cluster.pid(index)).collect::<Result<Vec<u32>>>()?;
     let before = pids.iter().map(|pid| cpu_seconds(*pid)).collect::<Result<Vec<f64>>>()?;
     let clock = Instant::now();
-    tokio::time::sleep(watch).await;
+    tokio::time::sleep(duration).await;
     let seconds = clock.elapsed().as_secs_f64();
     for (pid, before) in pids.iter().zip(before) {
         let percent = (cpu_seconds(*pid)? - before) / seconds * 100.0;
@@ -108,7 +108,7 @@ async fn failover(shards: u16) -> Result<()> {
         Writer::start(WriterOptions { number: 1, lanes: 50, targets, retries: 0, pause: Writer::PAUSE });
     writer.wait_acked(500, FAILOVER_LIMIT).await?;
     // A node that has just voted for a leader does not vote for another one yet.
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(SETTLE_TIME).await;
     cluster.kill9(2)?;
     let clock = Instant::now();
     loop {
@@ -121,17 +121,17 @@ async fn failover(shards: u16) -> Result<()> {
             clock.elapsed() < FAILOVER_LIMIT,
             "{led_by_living} of {shards} shards have a leader that lives"
         );
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let took = clock.elapsed();
     writer.wait_acked(500, FAILOVER_LIMIT).await?;
     let history = writer.stop().await?;
-    let failed = history.count(saturn_chaos_tests::Outcome::Unknown);
+    let failed = history.count(saturn_chaos_tests::WriteOutcome::Unknown);
     println!(
         "{led} of {shards} shards led by a node that is killed: all led by others after {:.1} s; of {} samples written \
          meanwhile, each once, {failed} were not acknowledged",
         took.as_secs_f64(),
-        history.count(saturn_chaos_tests::Outcome::Acked) + failed,
+        history.count(saturn_chaos_tests::WriteOutcome::Acked) + failed,
     );
     history.check(&cluster.endpoint(0, "ring")).await?;
     cluster.finish().await
@@ -159,27 +159,27 @@ async fn deletions(shards: u16) -> Result<()> {
         let selector = format!("saturn_test_writer_sample{{writer=\"2\",lane=\"{lane}\"}}");
         let started = Instant::now();
         let form = [("match[]", selector)];
-        let reply = endpoint.post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
+        let response = endpoint.post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
         took.push(started.elapsed().as_secs_f64());
-        ensure!(reply.status == 204, "{reply:?}");
+        ensure!(response.status == 204, "{response:?}");
     }
     took.sort_by(f64::total_cmp);
     let history = writer.stop().await?;
-    let failed = history.count(saturn_chaos_tests::Outcome::Unknown);
+    let failed = history.count(saturn_chaos_tests::WriteOutcome::Unknown);
     println!(
         "{DELETIONS} deletions in {shards} shards, one after another: {:.2} s each (median), {:.2} s at most; of {} samples \
          written meanwhile, each once, {failed} were not acknowledged",
         took[DELETIONS / 2],
         took[DELETIONS - 1],
-        history.count(saturn_chaos_tests::Outcome::Acked) + failed,
+        history.count(saturn_chaos_tests::WriteOutcome::Acked) + failed,
     );
     history.check(&endpoint).await?;
     cluster.finish().await
 }
 
 /// Returns the leader of each shard, as seen by the given node.
-async fn leaders(cluster: &Cluster, ask: usize) -> Result<BTreeMap<u64, String>> {
-    let shards = cluster.endpoint(ask, "ring").data("/api/v1/status/shards", &[]).await?;
+async fn leaders(cluster: &Cluster, node_index: usize) -> Result<BTreeMap<u64, String>> {
+    let shards = cluster.endpoint(node_index, "ring").data("/api/v1/status/shards", &[]).await?;
     let led = shards
         .as_array()
         .context("shards")?

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use saturn_benches::{Load, LoadOptions, PeerKind, SCRAPE_INTERVAL_MS, Subject, machine, send_all};
-use saturn_chaos_tests::{Answer, now_ms};
+use saturn_benches::{
+    Load, LoadOptions, PeerKind, SCRAPE_INTERVAL_MS, SystemUnderTest, describe_machine, send_all,
+};
+use saturn_chaos_tests::{QueryResponse, now_ms};
 
 /// Samples per series that exist before the measurement begins: five minutes' worth.
 const HISTORY_ROUNDS: usize = 21;
@@ -54,7 +56,7 @@ impl Rounds {
 
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
-    println!("{}\n", machine());
+    println!("{}\n", describe_machine());
     let live = 2 * options.rounds + WARM_UP_ROUNDS;
     let start_ms = now_ms() + 60_000;
     let load = LoadOptions {
@@ -67,42 +69,42 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     let per_round = load.requests.len() / (HISTORY_ROUNDS + live);
     let mut rounds = Rounds { load, per_round, next: 0 };
 
-    let subjects = [Subject::peer(PeerKind::Prometheus).await?, Subject::saturn(3).await?];
+    let systems = [SystemUnderTest::peer(PeerKind::Prometheus).await?, SystemUnderTest::saturn(3).await?];
     let history = rounds.take(HISTORY_ROUNDS);
-    for subject in &subjects {
-        send_all(&history, &subject.endpoints(), 4).await?;
+    for system in &systems {
+        send_all(&history, &system.endpoints(), 4).await?;
     }
     wait_until(start_ms).await;
-    let without = cpu_of(&subjects, &mut rounds, options.rounds).await?;
+    let without = measure_cpu(&systems, &mut rounds, options.rounds).await?;
     eprintln!("loading {} rules", options.rules);
-    let groups: Vec<String> = (0..options.rules / RULES_PER_GROUP).map(group).collect();
-    for subject in &subjects {
-        subject.set_rules(&groups).await?;
+    let groups: Vec<String> = (0..options.rules / RULES_PER_GROUP).map(rule_group).collect();
+    for system in &systems {
+        system.set_rules(&groups).await?;
     }
-    cpu_of(&subjects, &mut rounds, WARM_UP_ROUNDS).await?;
-    let with = cpu_of(&subjects, &mut rounds, options.rounds).await?;
-    compare(&subjects).await?;
+    measure_cpu(&systems, &mut rounds, WARM_UP_ROUNDS).await?;
+    let with = measure_cpu(&systems, &mut rounds, options.rounds).await?;
+    compare(&systems).await?;
 
     let seconds = (options.rounds as i64 * SCRAPE_INTERVAL_MS) as f64 / 1000.0;
     println!("| what | without rules | with {} rules | the rules |\n|---|---|---|---|", options.rules);
-    for ((subject, without), with) in subjects.iter().zip(without).zip(with) {
+    for ((system, without), with) in systems.iter().zip(without).zip(with) {
         let [without, with] = [without, with].map(|cpu| cpu / seconds * 100.0);
-        println!("| {} | {without:.1} % of a core | {with:.1} % | {:.1} % |", subject.name(), with - without);
+        println!("| {} | {without:.1} % of a core | {with:.1} % | {:.1} % |", system.name(), with - without);
     }
-    for subject in subjects {
-        subject.stop().await?;
+    for system in systems {
+        system.stop().await?;
     }
     Ok(())
 }
 
 /// Sends `count` rounds in real time, and returns the CPU time that each system used meanwhile.
-async fn cpu_of(subjects: &[Subject; 2], rounds: &mut Rounds, count: usize) -> Result<[f64; 2]> {
-    let cpu = || -> Result<[f64; 2]> { Ok([subjects[0].cpu_seconds()?, subjects[1].cpu_seconds()?]) };
+async fn measure_cpu(systems: &[SystemUnderTest; 2], rounds: &mut Rounds, count: usize) -> Result<[f64; 2]> {
+    let cpu = || -> Result<[f64; 2]> { Ok([systems[0].cpu_seconds()?, systems[1].cpu_seconds()?]) };
     let (before, start_ms) = (cpu()?, now_ms());
     for round in 1..=i64::try_from(count)? {
         let load = rounds.take(1);
-        for subject in subjects {
-            send_all(&load, &subject.endpoints(), 1).await?;
+        for system in systems {
+            send_all(&load, &system.endpoints(), 1).await?;
         }
         wait_until(start_ms + round * SCRAPE_INTERVAL_MS).await;
     }
@@ -117,7 +119,7 @@ async fn wait_until(time_ms: i64) {
 
 /// Returns a group of ten typical rules, half of which are alerts that do not fire. Each rule reads one
 /// metric of one team, which is about 120 of 100,000 series.
-fn group(number: usize) -> String {
+fn rule_group(number: usize) -> String {
     let mut text = format!("name: bench-{number}\ninterval: 15s\nrules:\n");
     for rule in number * RULES_PER_GROUP..(number + 1) * RULES_PER_GROUP {
         let kinds = [
@@ -133,7 +135,7 @@ fn group(number: usize) -> String {
             kinds[metric % kinds.len()],
             rule / METRICS % TEAMS
         );
-        let what = match rule % 4 {
+        let definition = match rule % 4 {
             0 => format!("record: bench:rate:{rule}\n  expr: sum by (instance) (rate({series}[5m]))"),
             1 => format!("alert: High{rule}\n  expr: {series} > 1e18"),
             2 => format!("record: bench:mean:{rule}\n  expr: avg by (mode) ({series})"),
@@ -141,21 +143,21 @@ fn group(number: usize) -> String {
                 format!("alert: Fast{rule}\n  expr: sum by (instance) (rate({series}[5m])) > 1e18\n  for: 1m")
             }
         };
-        writeln!(text, "- {what}").expect("a string takes everything");
+        writeln!(text, "- {definition}").expect("a string takes everything");
     }
     text
 }
 
 /// Checks that the recording rules produced the same results in both systems.
-async fn compare(subjects: &[Subject; 2]) -> Result<()> {
+async fn compare(systems: &[SystemUnderTest; 2]) -> Result<()> {
     let mut found = Vec::new();
-    for subject in subjects {
-        let endpoint = subject.endpoints().remove(0);
+    for system in systems {
+        let endpoint = system.endpoints().remove(0);
         let mut values = Vec::new();
         for function in ["count", "sum"] {
             let query = format!("{function}({{__name__=~\"bench:.*\"}})");
-            let answer: Answer = endpoint.query(&query, now_ms() - SCRAPE_INTERVAL_MS).await?;
-            values.push(answer.single()?.parse::<f64>().context("a number")?);
+            let result: QueryResponse = endpoint.query(&query, now_ms() - SCRAPE_INTERVAL_MS).await?;
+            values.push(result.single()?.parse::<f64>().context("a number")?);
         }
         found.push(values);
     }

@@ -5,7 +5,7 @@
 //! builds. The protocols are measured in alternation, and the median of each protocol's turns is reported.
 
 use anyhow::{Result, ensure};
-use saturn_benches::{Subject, machine, median};
+use saturn_benches::{SystemUnderTest, describe_machine, median};
 use saturn_chaos_tests::remote_write::{Series, compress, encode};
 use saturn_chaos_tests::{Endpoint, now_ms};
 use saturn_model::varint::put_varint;
@@ -77,7 +77,7 @@ impl Scrape {
     }
 
     /// Maps `make` over all series, passing the name and labels that the OTLP translation would produce.
-    fn each<T>(&self, make: impl Fn(&str, &[(String, String)]) -> T) -> Vec<T> {
+    fn map_series<T>(&self, make: impl Fn(&str, &[(String, String)]) -> T) -> Vec<T> {
         let all = (0..METRICS * SERIES).map(|at| {
             let pairs = attributes(at % SERIES)
                 .into_iter()
@@ -91,7 +91,7 @@ impl Scrape {
     }
 
     fn remote_write(&self, more: &[(&str, &str)]) -> Vec<u8> {
-        compress(&encode(&self.each(|name, labels| {
+        compress(&encode(&self.map_series(|name, labels| {
             let mut labels: Vec<_> = labels
                 .iter()
                 .map(|(key, value)| (&**key, &**value))
@@ -139,7 +139,7 @@ impl Scrape {
     }
 
     fn influx(&self) -> Vec<u8> {
-        let lines = self.each(|name, labels| {
+        let lines = self.map_series(|name, labels| {
             let tags: String = labels.iter().map(|(key, value)| format!(",{key}={value}")).collect();
             format!("{name}{tags} value={} {}\n", self.value(), self.seconds)
         });
@@ -147,7 +147,7 @@ impl Scrape {
     }
 
     fn text(&self) -> Vec<u8> {
-        let lines = self.each(|name, labels| {
+        let lines = self.map_series(|name, labels| {
             let labels: String = labels.iter().map(|(key, value)| format!("{key}={value:?},")).collect();
             format!("{name}{{{labels}}} {} {}000\n", self.value(), self.seconds)
         });
@@ -155,7 +155,7 @@ impl Scrape {
     }
 
     fn datadog(&self) -> Vec<u8> {
-        let series = self.each(|name, labels| {
+        let series = self.map_series(|name, labels| {
             let tags: Value = labels.iter().map(|(key, value)| format!("{key}:{value}")).collect();
             json!({"metric": name, "tags": tags, "points": [[self.seconds, self.value()]]})
         });
@@ -163,7 +163,7 @@ impl Scrape {
     }
 
     fn json(&self) -> Vec<u8> {
-        let metrics = self.each(|name, labels| {
+        let metrics = self.map_series(|name, labels| {
             let tags: Map<_, _> = labels.iter().map(|(key, value)| (key.clone(), json!(value))).collect();
             json!({"name": name, "tags": tags, "timestamp": self.seconds, "value": self.value()})
         });
@@ -173,30 +173,30 @@ impl Scrape {
 
 #[tokio::main]
 pub(crate) async fn execute() -> Result<()> {
-    let (subject, start) = (Subject::saturn(1).await?, now_ms() / 1000 - TURNS * ROUNDS * 15);
-    let tenant = |at: usize| Endpoint::of_tenant(subject.endpoints()[0].url(), &format!("protocol-{at}"));
+    let (system, start) = (SystemUnderTest::saturn(1).await?, now_ms() / 1000 - TURNS * ROUNDS * 15);
+    let tenant = |at: usize| Endpoint::for_tenant(system.endpoints()[0].url(), &format!("protocol-{at}"));
     let (mut costs, samples) =
         (vec![Vec::new(); PROTOCOLS.len()], (HOSTS * METRICS * SERIES) as i64 * ROUNDS);
     for turn in 0..TURNS {
         for (at, (name, path, content_type, body)) in PROTOCOLS.into_iter().enumerate() {
-            let (endpoint, before) = (tenant(at), subject.cpu_seconds()?);
+            let (endpoint, before) = (tenant(at), system.cpu_seconds()?);
             for round in turn * ROUNDS..(turn + 1) * ROUNDS {
                 let bodies: Vec<_> = (0..HOSTS)
                     .map(|host| body(&Scrape { host: format!("host-{host}"), seconds: start + round * 15 }))
                     .collect();
                 for body in bodies {
-                    let reply = endpoint
+                    let response = endpoint
                         .send(endpoint.request("POST", path)?.header("content-type", content_type).body(body))
                         .await?;
-                    ensure!(reply.status < 300, "{name}: {reply:?}");
+                    ensure!(response.status < 300, "{name}: {response:?}");
                 }
             }
-            costs[at].push((subject.cpu_seconds()? - before) * 1e9 / samples as f64);
+            costs[at].push((system.cpu_seconds()? - before) * 1e9 / samples as f64);
         }
     }
     println!(
         "{}.\n\n| protocol | CPU of the node, ns a sample | of remote-write 1.0 |\n|---|---|---|",
-        machine()
+        describe_machine()
     );
     let costs: Vec<f64> = costs.into_iter().map(|mut turns| median(turns.split_off(1))).collect();
     for (at, (name, ..)) in PROTOCOLS.into_iter().enumerate() {
@@ -205,5 +205,5 @@ pub(crate) async fn execute() -> Result<()> {
         ensure!(stored.single()? == (samples * TURNS / METRICS as i64).to_string(), "{name}: {stored:?}");
         println!("| {name} | {:.0} | {:.1} x |", costs[at], costs[at] / costs[0]);
     }
-    subject.stop().await.map(drop)
+    system.stop().await.map(drop)
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use saturn_benches::{Load, Subject, machine, send_all};
+use saturn_benches::{Load, SystemUnderTest, describe_machine, send_all};
 use saturn_chaos_tests::remote_write::{compress, encode_labels, put_series};
 use saturn_chaos_tests::{Endpoint, now_ms};
 
@@ -20,7 +20,7 @@ const INTERVAL_MS: i64 = 15_000;
 
 /// How far data time lags wall-clock time at the start, in milliseconds. Data time must never overtake the
 /// wall clock.
-const BEHIND_MS: i64 = 20 * 24 * 3_600_000;
+const INITIAL_LAG_MS: i64 = 20 * 24 * 3_600_000;
 
 /// Lifetime of a pod before it is replaced, in milliseconds of data time.
 const POD_LIFE_MS: i64 = 2 * 3_600_000;
@@ -38,7 +38,7 @@ const PEAK_ROUNDS: usize = 40;
 const CHECKED_MS: i64 = 5 * 60_000;
 
 /// Interval between memory measurements.
-const MEMORY_EVERY: Duration = Duration::from_secs(5);
+const MEMORY_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Number of periods of the run for which peak memory is reported separately.
 const PARTS: usize = 6;
@@ -63,20 +63,20 @@ struct Model {
 /// A pod, identified by its position and its generation at that position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Pod {
-    place: u64,
-    life: i64,
+    position: u64,
+    generation: i64,
 }
 
 impl Model {
     /// Returns the pod at a position at the given time. The pods of different positions are replaced at
     /// different times.
-    fn pod(&self, place: u64, time_ms: i64) -> Pod {
-        let offset = (mix(place) % POD_LIFE_MS.unsigned_abs()).cast_signed();
-        Pod { place, life: (time_ms + offset) / POD_LIFE_MS }
+    fn pod(&self, position: u64, time_ms: i64) -> Pod {
+        let offset = (mix(position) % POD_LIFE_MS.unsigned_abs()).cast_signed();
+        Pod { position, generation: (time_ms + offset) / POD_LIFE_MS }
     }
 
     fn value(pod: Pod, series: u64, time_ms: i64) -> f64 {
-        let own = mix(mix(pod.place ^ pod.life.unsigned_abs() << 32) ^ series);
+        let own = mix(mix(pod.position ^ pod.generation.unsigned_abs() << 32) ^ series);
         let step = (time_ms / INTERVAL_MS).unsigned_abs();
         match own % 8 {
             // A request counter.
@@ -94,22 +94,22 @@ impl Model {
     fn samples(&self, pod: Pod, series: u64, end_ms: i64) -> Vec<(i64, f64)> {
         let first = (end_ms - CHECKED_MS).div_euclid(INTERVAL_MS) + 1;
         let times = (first..=end_ms.div_euclid(INTERVAL_MS)).map(|step| step * INTERVAL_MS);
-        let lives = times.filter(|time| *time >= self.first_ms && self.pod(pod.place, *time) == pod);
+        let lives = times.filter(|time| *time >= self.first_ms && self.pod(pod.position, *time) == pod);
         lives.map(|time| (time, Self::value(pod, series, time))).collect()
     }
 }
 
 /// Builds the write requests. It caches the encoded labels of the live pods, because encoding them takes
 /// longer than a node needs to store a sample.
-struct Writer {
+struct RequestBuilder {
     model: Model,
     /// For each position: the current pod and the encoded labels of its series.
     pods: Vec<(Pod, Vec<Vec<u8>>)>,
 }
 
-impl Writer {
+impl RequestBuilder {
     fn new(model: Model) -> Self {
-        let pods = (0..model.pods).map(|place| model.pod(place, model.first_ms));
+        let pods = (0..model.pods).map(|position| model.pod(position, model.first_ms));
         Self { model, pods: pods.map(|pod| (pod, encoded_labels(pod))).collect() }
     }
 
@@ -119,7 +119,7 @@ impl Writer {
         for pods in self.pods.chunks_mut(PODS_PER_REQUEST) {
             request.clear();
             for (pod, labels) in pods {
-                let living = self.model.pod(pod.place, time_ms);
+                let living = self.model.pod(pod.position, time_ms);
                 if living != *pod {
                     (*pod, *labels) = (living, encoded_labels(living));
                 }
@@ -141,16 +141,16 @@ fn encoded_labels(pod: Pod) -> Vec<Vec<u8>> {
 fn labels(pod: Pod, series: u64) -> [(&'static str, String); 6] {
     [
         ("__name__", format!("soak_metric_{}_total", series / 10)),
-        ("container", format!("app-{}", pod.place % 7)),
+        ("container", format!("app-{}", pod.position % 7)),
         ("core", (series % 10).to_string()),
         ("job", "soak".to_owned()),
-        ("namespace", format!("team-{}", pod.place % 40)),
+        ("namespace", format!("team-{}", pod.position % 40)),
         ("pod", pod_name(pod)),
     ]
 }
 
 fn pod_name(pod: Pod) -> String {
-    format!("app-{}-{:08x}", pod.place, mix(pod.life.unsigned_abs()) & 0xffff_ffff)
+    format!("app-{}-{:08x}", pod.position, mix(pod.generation.unsigned_abs()) & 0xffff_ffff)
 }
 
 /// The splitmix64 hash, used as a deterministic source of pseudo-random numbers.
@@ -175,16 +175,17 @@ struct Progress {
 pub(crate) async fn execute(options: Options) -> Result<()> {
     // By default an idle series stays in memory for an hour of real time, so no pod of this run would be
     // evicted.
-    let subject = Subject::saturn_with(&["--web.enable-admin-api=true", "--storage.series-idle=1m"]).await?;
-    let endpoint = subject.endpoints().pop().context("an endpoint")?;
+    let system =
+        SystemUnderTest::saturn_with(&["--web.enable-admin-api=true", "--storage.series-idle=1m"]).await?;
+    let endpoint = system.endpoints().pop().context("an endpoint")?;
     let pods = (options.series / SERIES_PER_POD).max(1);
-    let first_ms = (now_ms() / INTERVAL_MS - BEHIND_MS / INTERVAL_MS) * INTERVAL_MS;
+    let first_ms = (now_ms() / INTERVAL_MS - INITIAL_LAG_MS / INTERVAL_MS) * INTERVAL_MS;
     let model = Model { pods, first_ms };
-    let (mut writer, mut time_ms) = (Writer::new(model), first_ms);
+    let (mut builder, mut time_ms) = (RequestBuilder::new(model), first_ms);
 
     let mut requests = Vec::new();
     for _ in 0..PEAK_ROUNDS {
-        requests.push(writer.round(time_ms));
+        requests.push(builder.round(time_ms));
         time_ms += INTERVAL_MS;
     }
     let started = Instant::now();
@@ -193,7 +194,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     }
     let round_seconds_at_peak = started.elapsed().as_secs_f64() / PEAK_ROUNDS as f64;
     let series = (pods * SERIES_PER_POD) as f64;
-    println!("{}.\n", machine());
+    println!("{}.\n", describe_machine());
     println!("peak: {:.0} samples/s; from here on half of it", series / round_seconds_at_peak);
 
     let progress = Arc::new(Progress::default());
@@ -201,19 +202,19 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     let length = Duration::from_secs(60 * options.minutes);
     let checker = tokio::spawn(check(model, endpoint.clone(), Arc::clone(&progress)));
     let started = Instant::now();
-    let (mut peaks, mut next_look) = ([0_u64; PARTS], Duration::ZERO);
+    let (mut peaks, mut next_memory_poll) = ([0_u64; PARTS], Duration::ZERO);
     let mut next_round = Duration::ZERO;
     while started.elapsed() < length {
         ensure!(time_ms < now_ms(), "the data's clock has reached the wall's: run shorter");
-        send_round(&endpoint, writer.round(time_ms)).await?;
+        send_round(&endpoint, builder.round(time_ms)).await?;
         progress.acked_ms.store(time_ms, Ordering::Relaxed);
         progress.samples.fetch_add(pods * SERIES_PER_POD, Ordering::Relaxed);
         time_ms += INTERVAL_MS;
-        if started.elapsed() >= next_look {
-            next_look += MEMORY_EVERY;
+        if started.elapsed() >= next_memory_poll {
+            next_memory_poll += MEMORY_POLL_INTERVAL;
             let part = (started.elapsed().as_secs_f64() / length.as_secs_f64() * PARTS as f64) as usize;
             let peak = &mut peaks[part.min(PARTS - 1)];
-            *peak = subject.resident_bytes()?.max(*peak);
+            *peak = system.resident_bytes()?.max(*peak);
         }
         if checker.is_finished() {
             break;
@@ -241,7 +242,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         progress.deletes.load(Ordering::Relaxed)
     );
     println!("peaks of memory, a sixth of the time each, MiB: {:?}", peaks.map(|bytes| bytes >> 20));
-    let disk_bytes = subject.stop().await?;
+    let disk_bytes = system.stop().await?;
     println!("{:.2} bytes on disk per sample", disk_bytes as f64 / samples as f64);
     ensure!(progress.deletes.load(Ordering::Relaxed) > 0, "no pod was deleted: run longer");
     Ok(())
@@ -269,7 +270,9 @@ async fn check(model: Model, endpoint: Endpoint, progress: Arc<Progress>) -> Res
         compare(&endpoint, pod, series, time_ms, expected).await?;
         progress.queries.fetch_add(1, Ordering::Relaxed);
         // A pod that no longer exists can be deleted entirely. Only odd iterations query such old pods.
-        if number % 500 == 1 && model.pod(pod.place, acked_ms + POD_LIFE_MS / 8).life > pod.life + 1 {
+        if number % 500 == 1
+            && model.pod(pod.position, acked_ms + POD_LIFE_MS / 8).generation > pod.generation + 1
+        {
             delete(&endpoint, pod).await?;
             deleted.insert(pod);
             progress.deletes.fetch_add(1, Ordering::Relaxed);
@@ -289,9 +292,9 @@ async fn compare(
 ) -> Result<()> {
     let matchers = labels(pod, series).map(|(name, value)| format!("{name}=\"{value}\"")).join(",");
     let query = format!("{{{matchers}}}[{}s]", CHECKED_MS / 1000);
-    let answer = endpoint.query(&query, time_ms).await?.complete()?;
+    let result = endpoint.query(&query, time_ms).await?.complete()?;
     let mut got = Vec::new();
-    for one in answer.series() {
+    for one in result.series() {
         for pair in one["values"].as_array().context("a matrix")? {
             let time = pair[0].as_f64().context("a time")?;
             let value: f64 = pair[1].as_str().context("a value")?.parse()?;
@@ -305,7 +308,7 @@ async fn compare(
 async fn delete(endpoint: &Endpoint, pod: Pod) -> Result<()> {
     let matcher = format!("{{pod=\"{}\"}}", pod_name(pod));
     let request = endpoint.request("POST", "/api/v1/admin/tsdb/delete_series")?;
-    let reply = endpoint.send(request.query(&[("match[]", matcher.as_str())])).await?;
-    ensure!(reply.status == 204, "delete of {matcher}: status {}: {}", reply.status, reply.text);
+    let response = endpoint.send(request.query(&[("match[]", matcher.as_str())])).await?;
+    ensure!(response.status == 204, "delete of {matcher}: status {}: {}", response.status, response.text);
     Ok(())
 }

@@ -12,7 +12,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _};
-use saturn_benches::{Fleet, PeerKind, SCRAPE_INTERVAL_MS, SERIES_PER_HOST, Subject, machine, send_all};
+use saturn_benches::{
+    Fleet, PeerKind, SCRAPE_INTERVAL_MS, SERIES_PER_HOST, SystemUnderTest, describe_machine, send_all,
+};
 use saturn_chaos_tests::{Endpoint, now_ms};
 use tokio::task::JoinSet;
 
@@ -74,18 +76,18 @@ pub(crate) struct Options {
 }
 
 /// Measurements of one system.
-struct Figures {
+struct ViewerResult {
     name: String,
     /// Latencies of the successful panel queries, sorted.
-    took: Vec<Duration>,
-    refused: usize,
+    latencies: Vec<Duration>,
+    rejected: usize,
     /// CPU time per panel query, excluding the cost of the writes.
     cpu_per_panel: f64,
 }
 
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
-    println!("{}.", machine());
+    println!("{}.", describe_machine());
     println!(
         "{} series, one sample each 15 s; {} viewers, {} panels over the last hour, refreshed every {} s.\n",
         options.hosts * SERIES_PER_HOST,
@@ -97,19 +99,19 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         "| | panels | refused | p50 | p99 | slowest | CPU of a panel | cores for {MANY_VIEWERS} viewers |\n\
          |---|---|---|---|---|---|---|---|"
     );
-    print(&look(Subject::saturn(options.nodes).await?, &options).await?, &options);
+    print(&measure(SystemUnderTest::saturn(options.nodes).await?, &options).await?, &options);
     if !options.alone {
-        print(&look(Subject::peer(PeerKind::VictoriaMetrics).await?, &options).await?, &options);
+        print(&measure(SystemUnderTest::peer(PeerKind::VictoriaMetrics).await?, &options).await?, &options);
     }
     Ok(())
 }
 
-fn print(Figures { name, took, refused, cpu_per_panel }: &Figures, options: &Options) {
-    let at = |percent: usize| 1000.0 * took[(took.len() * percent).div_ceil(100) - 1].as_secs_f64();
+fn print(ViewerResult { name, latencies, rejected, cpu_per_panel }: &ViewerResult, options: &Options) {
+    let at = |percent: usize| 1000.0 * latencies[(latencies.len() * percent).div_ceil(100) - 1].as_secs_f64();
     let panels_per_second = (MANY_VIEWERS * PANELS.len()) as f64 / options.refresh as f64;
     println!(
-        "| {name} | {} | {refused} | {:.0} ms | {:.0} ms | {:.0} ms | {:.1} ms | {:.0} |",
-        took.len(),
+        "| {name} | {} | {rejected} | {:.0} ms | {:.0} ms | {:.0} ms | {:.1} ms | {:.0} |",
+        latencies.len(),
         at(50),
         at(99),
         at(100),
@@ -119,10 +121,10 @@ fn print(Figures { name, took, refused, cpu_per_panel }: &Figures, options: &Opt
 }
 
 /// Fills a system with the last hour of data, then runs the viewers while samples keep arriving.
-async fn look(subject: Subject, options: &Options) -> Result<Figures> {
-    let name = subject.name();
+async fn measure(system: SystemUnderTest, options: &Options) -> Result<ViewerResult> {
+    let name = system.name();
     eprintln!("measuring {name}");
-    let (fleet, endpoints) = (Arc::new(Fleet::new(options.hosts)), subject.endpoints());
+    let (fleet, endpoints) = (Arc::new(Fleet::new(options.hosts)), system.endpoints());
     let start_ms = now_ms() - RANGE_MS;
     let mut round = 0;
     let time_of = |round: usize| start_ms + round as i64 * SCRAPE_INTERVAL_MS;
@@ -133,36 +135,41 @@ async fn look(subject: Subject, options: &Options) -> Result<Figures> {
         round = until;
     }
     let scrapes = tokio::spawn(scrape(Arc::clone(&fleet), endpoints.clone(), (round, start_ms)));
-    let lasting = Duration::from_secs(options.seconds);
-    let before = subject.cpu_seconds()?;
-    tokio::time::sleep(lasting / 4).await;
-    let writes = 4.0 * (subject.cpu_seconds()? - before);
+    let duration = Duration::from_secs(options.seconds);
+    let before = system.cpu_seconds()?;
+    tokio::time::sleep(duration / 4).await;
+    let writes = 4.0 * (system.cpu_seconds()? - before);
 
     // Warm-up: all viewers have the dashboard open for a while before the measurement starts.
-    view(&endpoints, options, Duration::from_secs(2 * options.refresh)).await?;
-    let before = subject.cpu_seconds()?;
-    let panels = view(&endpoints, options, lasting).await?;
-    let mut took: Vec<Duration> = panels.iter().copied().flatten().collect();
-    let refused = panels.len() - took.len();
-    ensure!(!took.is_empty(), "no panel came");
-    let cpu_per_panel = (subject.cpu_seconds()? - before - writes) / took.len() as f64;
-    took.sort_unstable();
+    run_viewers(&endpoints, options, Duration::from_secs(2 * options.refresh)).await?;
+    let before = system.cpu_seconds()?;
+    let panels = run_viewers(&endpoints, options, duration).await?;
+    let mut latencies: Vec<Duration> = panels.iter().copied().flatten().collect();
+    let rejected = panels.len() - latencies.len();
+    ensure!(!latencies.is_empty(), "no panel came");
+    let cpu_per_panel = (system.cpu_seconds()? - before - writes) / latencies.len() as f64;
+    latencies.sort_unstable();
     ensure!(!scrapes.is_finished(), "writes ended: {:?}", scrapes.await);
     scrapes.abort();
-    subject.stop().await?;
-    Ok(Figures { name, took, refused, cpu_per_panel })
+    system.stop().await?;
+    Ok(ViewerResult { name, latencies, rejected, cpu_per_panel })
 }
 
 /// Sends each scrape in real time, until the task is aborted.
 async fn scrape(fleet: Arc<Fleet>, endpoints: Vec<Endpoint>, (first, start_ms): (usize, i64)) -> Result<()> {
-    let distance_ms = SCRAPE_INTERVAL_MS / fleet.requests_per_round() as i64;
+    let spacing_ms = SCRAPE_INTERVAL_MS / fleet.requests_per_round() as i64;
     for round in first.. {
         let load = fleet.load(round..round + 1, start_ms);
         for (number, body) in load.requests.into_iter().enumerate() {
-            let due_ms = start_ms + round as i64 * SCRAPE_INTERVAL_MS + number as i64 * distance_ms;
+            let due_ms = start_ms + round as i64 * SCRAPE_INTERVAL_MS + number as i64 * spacing_ms;
             tokio::time::sleep(Duration::from_millis(u64::try_from(due_ms - now_ms()).unwrap_or(0))).await;
-            let reply = endpoints[number % endpoints.len()].write_body(body).await?;
-            ensure!(reply.status / 100 == 2, "a write was refused with {}: {}", reply.status, reply.text);
+            let response = endpoints[number % endpoints.len()].write_body(body).await?;
+            ensure!(
+                response.status / 100 == 2,
+                "a write was refused with {}: {}",
+                response.status,
+                response.text
+            );
         }
     }
     Ok(())
@@ -170,34 +177,38 @@ async fn scrape(fleet: Arc<Fleet>, endpoints: Vec<Endpoint>, (first, start_ms): 
 
 /// Runs all viewers, with staggered starts. Returns the latency of each panel query, or `None` if it was
 /// rejected.
-async fn view(endpoints: &[Endpoint], options: &Options, lasting: Duration) -> Result<Vec<Option<Duration>>> {
+async fn run_viewers(
+    endpoints: &[Endpoint],
+    options: &Options,
+    duration: Duration,
+) -> Result<Vec<Option<Duration>>> {
     let refresh = Duration::from_secs(options.refresh);
     let mut viewers = JoinSet::new();
     for viewer in 0..options.viewers {
         let (endpoint, nocache) = (endpoints[viewer % endpoints.len()].clone(), options.nocache);
-        let came = refresh * u32::try_from(viewer)? / u32::try_from(options.viewers)?;
+        let start_delay = refresh * u32::try_from(viewer)? / u32::try_from(options.viewers)?;
         viewers.spawn(async move {
             let begun = Instant::now();
-            tokio::time::sleep(came).await;
-            let (mut refreshes, mut took) = (tokio::time::interval(refresh), Vec::new());
-            while begun.elapsed() < lasting {
+            tokio::time::sleep(start_delay).await;
+            let (mut refreshes, mut latencies) = (tokio::time::interval(refresh), Vec::new());
+            while begun.elapsed() < duration {
                 refreshes.tick().await;
-                let panels = PANELS.map(|text| panel(&endpoint, text, nocache));
+                let panels = PANELS.map(|text| query_panel(&endpoint, text, nocache));
                 let panels = futures::stream::iter(panels).buffer_unordered(PANELS_AT_ONCE);
-                took.extend(panels.try_collect::<Vec<_>>().await?);
+                latencies.extend(panels.try_collect::<Vec<_>>().await?);
             }
-            anyhow::Ok(took)
+            anyhow::Ok(latencies)
         });
     }
     let mut all = Vec::new();
-    for took in viewers.join_all().await {
-        all.extend(took?);
+    for latencies in viewers.join_all().await {
+        all.extend(latencies?);
     }
     Ok(all)
 }
 
 /// Runs one panel query and returns its latency, or `None` if the server is overloaded.
-async fn panel(endpoint: &Endpoint, query: &str, nocache: bool) -> Result<Option<Duration>> {
+async fn query_panel(endpoint: &Endpoint, query: &str, nocache: bool) -> Result<Option<Duration>> {
     let end_ms = now_ms() / SCRAPE_INTERVAL_MS * SCRAPE_INTERVAL_MS;
     let [start, end, step] =
         [end_ms - RANGE_MS, end_ms, SCRAPE_INTERVAL_MS].map(|ms| (ms / 1000).to_string());
@@ -205,8 +216,8 @@ async fn panel(endpoint: &Endpoint, query: &str, nocache: bool) -> Result<Option
     if nocache {
         parameters.push(("nocache", "1"));
     }
-    let asked = Instant::now();
-    let reply = endpoint.get("/api/v1/query_range", &parameters).await?;
-    ensure!(matches!(reply.status, 200 | 503), "{query}: {} {}", reply.status, reply.text);
-    Ok((reply.status == 200).then(|| asked.elapsed()))
+    let started = Instant::now();
+    let response = endpoint.get("/api/v1/query_range", &parameters).await?;
+    ensure!(matches!(response.status, 200 | 503), "{query}: {} {}", response.status, response.text);
+    Ok((response.status == 200).then(|| started.elapsed()))
 }

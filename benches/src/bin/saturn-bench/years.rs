@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use saturn_benches::{Fleet, PeerKind, SERIES_PER_HOST, Subject, machine, median, send_all};
+use saturn_benches::{Fleet, PeerKind, SERIES_PER_HOST, SystemUnderTest, describe_machine, median, send_all};
 use saturn_chaos_tests::{Endpoint, now_ms};
 use serde_json::Value;
 
@@ -57,20 +57,20 @@ const PANELS: [&str; 12] = [
 ];
 
 /// For each range and panel: the query latency and the sum of the returned values.
-type Figures = Vec<Vec<(Duration, f64)>>;
+type PanelResults = Vec<Vec<(Duration, f64)>>;
 
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
     let today = now_ms() / DAY * DAY;
     let mut columns = Vec::new();
     if !options.alone {
-        let peer = Subject::peer(PeerKind::VictoriaMetrics).await?;
+        let peer = SystemUnderTest::peer(PeerKind::VictoriaMetrics).await?;
         columns.push(measure(peer, &options, today).await?);
     }
     // The retention must exceed the year of samples that is written.
-    let saturn = Subject::saturn_with(&["--storage.tsdb.retention.time=forever"]).await?;
+    let saturn = SystemUnderTest::saturn_with(&["--storage.tsdb.retention.time=forever"]).await?;
     columns.push(measure(saturn, &options, today).await?);
-    println!("{}.", machine());
+    println!("{}.", describe_machine());
     println!(
         "{} series, {} days of samples, 15 s apart. Milliseconds per panel, warm.\n",
         options.hosts * SERIES_PER_HOST,
@@ -97,44 +97,48 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
 }
 
 /// Fills a system with data, restarts it, and queries all panels over all ranges.
-async fn measure(mut subject: Subject, options: &Options, today: i64) -> Result<(String, Figures)> {
-    let (name, fleet) = (subject.name(), Fleet::new(options.hosts));
+async fn measure(
+    mut system: SystemUnderTest,
+    options: &Options,
+    today: i64,
+) -> Result<(String, PanelResults)> {
+    let (name, fleet) = (system.name(), Fleet::new(options.hosts));
     let started = Instant::now();
     for first in (0..options.days).step_by(usize::try_from(DAYS_PER_LOAD)?) {
         let days = first..options.days.min(first + DAYS_PER_LOAD);
-        let load = Arc::new(fleet.days(days, today - options.days * DAY));
-        send_all(&load, &subject.endpoints(), 4).await.with_context(|| name.clone())?;
+        let load = Arc::new(fleet.backfill_load(days, today - options.days * DAY));
+        send_all(&load, &system.endpoints(), 4).await.with_context(|| name.clone())?;
     }
     eprintln!("{name}: written in {:.0} s", started.elapsed().as_secs_f64());
     // VictoriaMetrics writes ingested samples to disk every few seconds; an earlier kill would lose the last
     // days.
     tokio::time::sleep(Duration::from_secs(15)).await;
-    subject.kill_and_restart().await.with_context(|| name.clone())?;
-    rest(&subject).await?;
+    system.kill_and_restart().await.with_context(|| name.clone())?;
+    wait_until_idle(&system).await?;
     eprintln!("{name}: at rest after {:.0} s", started.elapsed().as_secs_f64());
-    let mut figures = Vec::new();
+    let mut results = Vec::new();
     for (days, step_ms) in RANGES {
         let range = (today - days.min(options.days) * DAY, today, step_ms);
         let mut panels = Vec::new();
         for panel in PANELS {
-            let asked = ask(&subject.endpoints()[0], panel, range, options.times).await;
-            panels.push(asked.with_context(|| format!("{name}: {panel}"))?);
+            let outcome = run_query(&system.endpoints()[0], panel, range, options.times).await;
+            panels.push(outcome.with_context(|| format!("{name}: {panel}"))?);
         }
-        figures.push(panels);
+        results.push(panels);
     }
-    subject.stop().await?;
-    Ok((name, figures))
+    system.stop().await?;
+    Ok((name, results))
 }
 
 /// Waits until a system has finished compacting the new data, for at most half an hour.
-async fn rest(subject: &Subject) -> Result<()> {
-    let mut calm = 0;
+async fn wait_until_idle(system: &SystemUnderTest) -> Result<()> {
+    let mut idle_polls = 0;
     for _ in 0..360 {
-        let before = subject.cpu_seconds()?;
+        let before = system.cpu_seconds()?;
         tokio::time::sleep(Duration::from_secs(5)).await;
-        calm = if subject.cpu_seconds()? - before < 0.5 { calm + 1 } else { 0 };
+        idle_polls = if system.cpu_seconds()? - before < 0.5 { idle_polls + 1 } else { 0 };
         // Maintenance runs once a minute.
-        if calm > 13 {
+        if idle_polls > 13 {
             break;
         }
     }
@@ -142,7 +146,7 @@ async fn rest(subject: &Subject) -> Result<()> {
 }
 
 /// Runs a panel query repeatedly. Returns the median latency and the sum of the result's values.
-async fn ask(
+async fn run_query(
     endpoint: &Endpoint,
     panel: &str,
     (start, end, step): (i64, i64, i64),
@@ -161,11 +165,11 @@ async fn ask(
     let (mut took, mut sum) = (Vec::new(), 0.0);
     for _ in 0..=times {
         let started = Instant::now();
-        let reply = endpoint.get("/api/v1/query_range", &parameters).await?;
+        let response = endpoint.get("/api/v1/query_range", &parameters).await?;
         took.push(started.elapsed().as_secs_f64());
-        ensure!(reply.status == 200, "{}: {}", reply.status, reply.text);
-        let answer: Value = serde_json::from_str(&reply.text)?;
-        let series = answer["data"]["result"].as_array().context("no series")?;
+        ensure!(response.status == 200, "{}: {}", response.status, response.text);
+        let body: Value = serde_json::from_str(&response.text)?;
+        let series = body["data"]["result"].as_array().context("no series")?;
         let values = series.iter().flat_map(|series| series["values"].as_array().into_iter().flatten());
         sum = values
             .filter_map(|value| value[1].as_str()?.parse::<f64>().ok())

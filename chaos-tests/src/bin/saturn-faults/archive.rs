@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Answer, Cluster, ClusterOptions, Endpoint, ObjectStore, Outcome, Tolerance, Writer, WriterOptions,
-    eventually, now_ms, write_table,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, ObjectStore, QueryResponse, WriteOutcome, Writer,
+    WriterOptions, eventually, now_ms, write_table,
 };
 use saturn_proto::report::ArchiveReport;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -24,14 +24,14 @@ const DAYS: i64 = 31;
 const OUTAGE: Duration = Duration::from_secs(600);
 const DELAY: Duration = Duration::from_millis(100);
 const COLD_MAX: Duration = Duration::from_secs(3);
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 const URL: &str = "s3://saturn-tests/one";
 
 /// The state of the connection to the object store.
 #[derive(Clone, Copy, PartialEq)]
 enum Link {
-    Near,
-    Far,
+    Normal,
+    Slow,
     Cut,
 }
 
@@ -43,41 +43,41 @@ fn relay(target: String, link: watch::Receiver<Link>) -> Result<String> {
     let url = format!("http://{}", listener.local_addr()?);
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            tokio::spawn(pass(client, target.clone(), link.clone()));
+            tokio::spawn(forward(client, target.clone(), link.clone()));
         }
     });
     Ok(url)
 }
 
-async fn pass(mut client: TcpStream, target: String, link: watch::Receiver<Link>) -> Result<()> {
+async fn forward(mut client: TcpStream, target: String, link: watch::Receiver<Link>) -> Result<()> {
     let mut server = TcpStream::connect(target).await?;
     client.set_nodelay(true)?;
-    let ((mut requests, mut to_client), (mut answers, mut to_server)) = (client.split(), server.split());
-    let asking = async {
+    let ((mut requests, mut to_client), (mut results, mut to_server)) = (client.split(), server.split());
+    let upstream = async {
         let mut bytes = vec![0; 1 << 16];
         loop {
             let len = requests.read(&mut bytes).await?;
             let link = *link.borrow();
             ensure!(len > 0 && link != Link::Cut, "the connection ends");
-            if link == Link::Far {
+            if link == Link::Slow {
                 tokio::time::sleep(DELAY).await;
             }
             to_server.write_all(&bytes[..len]).await?;
         }
     };
     tokio::select! {
-        ended = asking => ended,
-        _ = tokio::io::copy(&mut answers, &mut to_client) => Ok(()),
+        ended = upstream => ended,
+        _ = tokio::io::copy(&mut results, &mut to_client) => Ok(()),
     }
 }
 
-struct Trial {
+struct ArchiveRun {
     cluster: Cluster,
     /// The timestamp of the first old sample.
     first_ms: i64,
 }
 
-impl Trial {
+impl ArchiveRun {
     async fn start(endpoint: &str, first_ms: i64) -> Result<Self> {
         let environment =
             [("AWS_ENDPOINT", endpoint), ("AWS_ALLOW_HTTP", "true"), ("AWS_SKIP_SIGNATURE", "true")];
@@ -97,11 +97,11 @@ impl Trial {
             ..ClusterOptions::default()
         };
         let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(Tolerance::Warnings);
+        cluster.tolerate(LogTolerance::Warnings);
         Ok(Self { cluster, first_ms })
     }
 
-    fn old(&self) -> Endpoint {
+    fn old_tenant(&self) -> Endpoint {
         self.cluster.endpoint(0, "old")
     }
 
@@ -113,8 +113,8 @@ impl Trial {
             };
             let samples: Vec<_> = (days.start * 1440..days.end * 1440).map(sample).collect();
             let series = [Series::new(&[("__name__", "load"), ("n", &number.to_string())], &samples)];
-            eventually("old samples are written", PATIENCE, async || {
-                Ok((self.old().write(&series).await?.status == 204).then_some(()))
+            eventually("old samples are written", TIMEOUT, async || {
+                Ok((self.old_tenant().write(&series).await?.status == 204).then_some(()))
             })
             .await?;
         }
@@ -122,8 +122,8 @@ impl Trial {
     }
 
     /// Waits until the archive has `days` days, each as one object per shard.
-    async fn archived(&self, days: i64) -> Result<()> {
-        eventually("all days are archived", PATIENCE, async || {
+    async fn wait_archived(&self, days: i64) -> Result<()> {
+        eventually("all days are archived", TIMEOUT, async || {
             self.cluster.saturnctl(0, &["archive", "save"])?;
             let report = self.cluster.saturnctl(0, &["archive", "status", "--output", "json"])?;
             let nodes = serde_json::from_str::<ArchiveReport>(&report)?.nodes;
@@ -136,11 +136,11 @@ impl Trial {
     }
 
     /// Shortens the retention, so that the nodes keep only downsampled data of the old days.
-    async fn release(&self) -> Result<()> {
+    async fn evict_raw_samples(&self) -> Result<()> {
         self.cluster
             .saturnctl(0, &["tenant", "set", "--tenant", "old", "retention=2d", "retention_half_hours=1y"])?;
         for index in 0..3 {
-            eventually("the samples have left the nodes", PATIENCE, async || {
+            eventually("the samples have left the nodes", TIMEOUT, async || {
                 let metrics = self.cluster.endpoint(index, "old").get("/metrics", &[]).await?.text;
                 let has = |line| metrics.lines().any(|found| found == line);
                 Ok((!has("saturn_storage_expired_segments_total 0")
@@ -153,23 +153,23 @@ impl Trial {
     }
 
     /// The quantile of each series over some days.
-    async fn quantiles(&self, days: Range<i64>) -> Result<Answer> {
+    async fn quantiles(&self, days: Range<i64>) -> Result<QueryResponse> {
         let query = format!("quantile_over_time(0.9, load[{}d])", days.end - days.start);
-        self.old().query(&query, self.first_ms + days.end * DAY - 1).await.map(sorted)
+        self.old_tenant().query(&query, self.first_ms + days.end * DAY - 1).await.map(sorted)
     }
 
     /// Runs a hundred queries, of which some need raw samples and others only downsampled data.
-    async fn answers(&self) -> Result<Vec<Answer>> {
+    async fn query_results(&self) -> Result<Vec<QueryResponse>> {
         let functions = ["stddev_over_time", "deriv", "max_over_time", "count_over_time"];
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         for (at, function) in (0..100).zip(functions.iter().cycle()) {
             let query = format!("{function}(load{{n=~'.?{}'}}[{}h])", at % 10, 1 + at % 50);
-            let answer =
-                self.old().query(&query, self.first_ms + DAY + at * 420 * MINUTE).await?.complete()?;
-            ensure!(!answer.is_empty(), "{query} found nothing");
-            answers.push(sorted(answer));
+            let result =
+                self.old_tenant().query(&query, self.first_ms + DAY + at * 420 * MINUTE).await?.complete()?;
+            ensure!(!result.is_empty(), "{query} found nothing");
+            results.push(sorted(result));
         }
-        Ok(answers)
+        Ok(results)
     }
 
     /// Writes while the object store is unavailable. Returns the number of acknowledged writes, and the
@@ -189,25 +189,25 @@ impl Trial {
             .find(|warning| warning.contains("archive"))
             .with_context(|| format!("{warnings:?}"))?;
         over.await;
-        link.send(Link::Near)?;
+        link.send(Link::Normal)?;
         let history = writer.stop().await?;
-        let failed = history.count(Outcome::Unknown) + history.count(Outcome::NotSent);
+        let failed = history.count(WriteOutcome::Unknown) + history.count(WriteOutcome::NotSent);
         ensure!(failed == 0, "{failed} writes failed");
         history.check(&targets[0]).await?;
-        Ok((history.count(Outcome::Acked), warning.clone()))
+        Ok((history.count(WriteOutcome::Acked), warning.clone()))
     }
 }
 
-fn sorted(mut answer: Answer) -> Answer {
-    answer.result.as_array_mut().into_iter().for_each(|series| series.sort_by_key(ToString::to_string));
-    answer
+fn sorted(mut result: QueryResponse) -> QueryResponse {
+    result.result.as_array_mut().into_iter().for_each(|series| series.sort_by_key(ToString::to_string));
+    result
 }
 
 #[tokio::main]
 pub(crate) async fn execute(file: &Path) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let store = ObjectStore::start_seaweedfs(folder.path()).await?;
-    let link = watch::Sender::new(Link::Near);
+    let dir = tempfile::tempdir()?;
+    let store = ObjectStore::start_seaweedfs(dir.path()).await?;
+    let link = watch::Sender::new(Link::Normal);
     let (endpoint, first_ms) =
         (relay(store.address().to_owned(), link.subscribe())?, (now_ms() / DAY - DAYS - 5) * DAY);
     let mut table = format!(
@@ -218,16 +218,16 @@ pub(crate) async fn execute(file: &Path) -> Result<()> {
         table += &format!("| {what} | {result} |\n");
     };
 
-    let trial = Trial::start(&endpoint, first_ms).await?;
-    trial.fill(0..DAYS).await?;
-    let (answers, month) = (trial.answers().await?, trial.quantiles(0..30).await?);
-    trial.archived(DAYS).await?;
-    trial.release().await?;
-    link.send(Link::Far)?;
+    let run = ArchiveRun::start(&endpoint, first_ms).await?;
+    run.fill(0..DAYS).await?;
+    let (results, month) = (run.query_results().await?, run.quantiles(0..30).await?);
+    run.wait_archived(DAYS).await?;
+    run.evict_raw_samples().await?;
+    link.send(Link::Slow)?;
     let mut took = [Duration::ZERO; 2];
     for took in &mut took {
         let started = Instant::now();
-        let answer = trial.quantiles(0..30).await?.complete()?;
+        let answer = run.quantiles(0..30).await?.complete()?;
         *took = started.elapsed();
         ensure!(answer == month, "the archive gives other quantiles");
     }
@@ -237,26 +237,26 @@ pub(crate) async fn execute(file: &Path) -> Result<()> {
         format!("the same answer as before, in {cold:.1} s; from the cache in {cached:.1} s"),
     );
 
-    let (acknowledged, warning) = trial.outage(&link).await?;
+    let (acknowledged, warning) = run.outage(&link).await?;
     row("the store is gone for 10 minutes", format!("{acknowledged} writes, none failed, none lost"));
     row("a query needs it meanwhile", warning);
-    trial.archived(DAYS + 1).await?;
-    let verified = trial.cluster.saturnctl(0, &["archive", "verify", URL])?;
+    run.wait_archived(DAYS + 1).await?;
+    let verified = run.cluster.saturnctl(0, &["archive", "verify", URL])?;
     row(
         "it is back, and gets a day that came meanwhile; `archive verify`",
         verified.trim().replace('\n', " "),
     );
-    trial.cluster.finish().await?;
+    run.cluster.finish().await?;
 
-    let (trial, started) = (Trial::start(&endpoint, first_ms).await?, Instant::now());
-    trial.cluster.saturnctl(0, &["archive", "attach", "--yes"])?;
+    let (run, started) = (ArchiveRun::start(&endpoint, first_ms).await?, Instant::now());
+    run.cluster.saturnctl(0, &["archive", "attach", "--yes"])?;
     let seconds = started.elapsed().as_secs();
-    ensure!(trial.answers().await? == answers, "the new cluster gives other answers");
+    ensure!(run.query_results().await? == results, "the new cluster gives other answers");
     row(
         "all disks are wiped; `archive attach`",
         format!("takes {seconds} s; the same answers to 100 queries"),
     );
-    trial.cluster.finish().await?;
+    run.cluster.finish().await?;
     write_table(file, "archive-faults", &table)?;
     ensure!(took[0] < COLD_MAX, "the cold query took {cold:.1} s");
     Ok(())

@@ -5,7 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use saturn_chaos_tests::excess::{FEW_HOSTS, Host, Load, NEW_LABEL, Phase, SAMPLES, Senders, p99};
+use saturn_chaos_tests::excess::{
+    FEW_HOSTS, Load, NEW_LABEL, PhaseResult, PinnedNode, RetryPolicy, SAMPLES, p99,
+};
 use saturn_chaos_tests::write_table;
 
 /// The node's memory limit.
@@ -52,19 +54,22 @@ pub(crate) async fn execute(file: &Path) -> Result<()> {
 
 /// Offers ten times the peak load.
 async fn writes(file: &Path) -> Result<()> {
-    let host = Host::start(MEMORY_MIB << 20, 100).await?;
+    let host = PinnedNode::start(MEMORY_MIB << 20, 100).await?;
     let mut peaks = vec![host.peak(LOAD, NORMAL).await?];
-    let (mut waiting, mut hasty) = (Vec::new(), Vec::new());
-    let (mut alone, mut beside_waiting, mut beside_hasty) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut waiting, mut immediate) = (Vec::new(), Vec::new());
+    let (mut alone, mut beside_waiting, mut beside_immediate) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         peaks.push(host.peak(LOAD, ROUND).await?);
         let peak = median(&peaks);
-        waiting.push(host.offer(LOAD, Senders::Wait, 10.0 * peak, ROUND).await?);
-        hasty.push(host.offer(LOAD, Senders::GoOn, 10.0 * peak, ROUND).await?);
-        let quiet = || host.offer(QUIET, Senders::Wait, QUIET_PART * peak, ROUND);
+        waiting.push(host.offer(LOAD, RetryPolicy::AfterDelay, 10.0 * peak, ROUND).await?);
+        immediate.push(host.offer(LOAD, RetryPolicy::Immediately, 10.0 * peak, ROUND).await?);
+        let quiet = || host.offer(QUIET, RetryPolicy::AfterDelay, QUIET_PART * peak, ROUND);
         alone.push(quiet().await?);
-        for (senders, beside) in [(Senders::Wait, &mut beside_waiting), (Senders::GoOn, &mut beside_hasty)] {
-            let noisy = host.offer(LOAD, senders, 10.0 * peak, ROUND);
+        for (retry, beside) in [
+            (RetryPolicy::AfterDelay, &mut beside_waiting),
+            (RetryPolicy::Immediately, &mut beside_immediate),
+        ] {
+            let noisy = host.offer(LOAD, retry, 10.0 * peak, ROUND);
             let (quiet, noisy) = tokio::join!(quiet(), noisy);
             noisy?;
             beside.push(quiet?);
@@ -74,23 +79,23 @@ async fn writes(file: &Path) -> Result<()> {
 
     // A flush takes a quarter of the core, so this load sometimes overloads the node and cannot serve as the
     // baseline.
-    let high = host.offer(LOAD, Senders::Wait, 0.7 * peak, NORMAL).await?;
+    let high = host.offer(LOAD, RetryPolicy::AfterDelay, 0.7 * peak, NORMAL).await?;
     // Sustained overload, with the same baseline load before and after it.
-    let before = host.offer(LOAD, Senders::Wait, 0.5 * peak, NORMAL).await?;
-    let excess = host.offer(LOAD, Senders::GoOn, 10.0 * peak, EXCESS).await?;
-    let after = host.offer(LOAD, Senders::Wait, 0.5 * peak, NORMAL).await?;
+    let before = host.offer(LOAD, RetryPolicy::AfterDelay, 0.5 * peak, NORMAL).await?;
+    let excess = host.offer(LOAD, RetryPolicy::Immediately, 10.0 * peak, EXCESS).await?;
+    let after = host.offer(LOAD, RetryPolicy::AfterDelay, 0.5 * peak, NORMAL).await?;
     host.finish().await?;
     let was_calm = calm_after(&before).is_some();
     let recovered = calm_after(&after).unwrap_or(NORMAL.as_secs() as usize);
 
     let stored = median_of(&waiting, |phase| phase.accepted) / peak;
-    let stored_of_hasty = median_of(&hasty, |phase| phase.accepted) / peak;
+    let stored_of_immediate = median_of(&immediate, |phase| phase.accepted) / peak;
     let lines = [
         line("10 times the peak; senders wait as they are told", &waiting),
-        line("10 times the peak; senders go on at once", &hasty),
+        line("10 times the peak; senders go on at once", &immediate),
         line("a quiet tenant alone, 0.05 of the peak", &alone),
         line("the same beside the first load above", &beside_waiting),
-        line("the same beside the second", &beside_hasty),
+        line("the same beside the second", &beside_immediate),
         line("0.7 of the peak", &[high]),
         line("half of the peak", &[before]),
         line("then 2 minutes of the second load above", &[excess]),
@@ -102,18 +107,18 @@ async fn writes(file: &Path) -> Result<()> {
          told, and {:.0} % if they go on at once. After two minutes, half of the requests took under {} ms again \
          within {} s.\n\n{HEAD}\n{}\n",
         100.0 * stored,
-        100.0 * stored_of_hasty,
+        100.0 * stored_of_immediate,
         CALM.as_millis(),
         recovered + 1,
         lines.join("\n")
     );
     println!("{table}");
     write_table(file, "excess", &table)?;
-    let p99 = |rounds: &[Phase]| median_of(rounds, |phase| phase.p99().as_secs_f64());
+    let p99 = |rounds: &[PhaseResult]| median_of(rounds, |phase| phase.p99().as_secs_f64());
     let waited = p99(&beside_waiting) - p99(&alone);
     ensure!(stored >= STORED_MIN, "only {:.0} % of the peak were stored", 100.0 * stored);
     ensure!(
-        beside_waiting.iter().chain(&beside_hasty).all(|phase| phase.refusals() == 0),
+        beside_waiting.iter().chain(&beside_immediate).all(|phase| phase.failures() == 0),
         "the quiet tenant lost requests"
     );
     ensure!(
@@ -127,22 +132,22 @@ async fn writes(file: &Path) -> Result<()> {
 }
 
 /// Returns after how many seconds of a phase the node was calm.
-fn calm_after(phase: &Phase) -> Option<usize> {
-    let halves: Vec<Duration> = phase.medians().into_values().collect();
-    halves.windows(CALM_SECONDS).position(|some| some.iter().all(|half| *half <= CALM))
+fn calm_after(phase: &PhaseResult) -> Option<usize> {
+    let medians: Vec<Duration> = phase.medians().into_values().collect();
+    medians.windows(CALM_SECONDS).position(|some| some.iter().all(|half| *half <= CALM))
 }
 
 /// Writes to a million existing series while many new ones arrive each second.
 async fn new_series(file: &Path) -> Result<()> {
-    let host = Host::start(MANY_MEMORY_MIB << 20, 100).await?;
+    let host = PinnedNode::start(MANY_MEMORY_MIB << 20, 100).await?;
     host.write(MANY, MANY_HOSTS).await?;
     host.set("many", "series_max=1000000")?;
-    let alone = host.offer(MANY, Senders::Wait, MANY_RATE, NORMAL).await?;
-    let cure = format!("regex: {NEW_LABEL}");
+    let alone = host.offer(MANY, RetryPolicy::AfterDelay, MANY_RATE, NORMAL).await?;
+    let suggested_rule = format!("regex: {NEW_LABEL}");
     let (many, new, named) = tokio::join!(
-        host.offer(MANY, Senders::Wait, MANY_RATE, EXCESS),
-        host.offer(Load::NewSeries("many"), Senders::GoOn, NEW_RATE, EXCESS),
-        host.wait_cardinality("many", &cure)
+        host.offer(MANY, RetryPolicy::AfterDelay, MANY_RATE, EXCESS),
+        host.offer(Load::NewSeries("many"), RetryPolicy::Immediately, NEW_RATE, EXCESS),
+        host.wait_cardinality("many", &suggested_rule)
     );
     let (many, new, named) = (many?, new?, named?);
     let lines = [
@@ -161,7 +166,7 @@ async fn new_series(file: &Path) -> Result<()> {
     );
     println!("{table}");
     write_table(file, "excess, new series", &table)?;
-    ensure!(many.refusals() == 0, "known series lost requests");
+    ensure!(many.failures() == 0, "known series lost requests");
     ensure!(found == written, "{found} of {written} samples of known series are there");
     ensure!(named.as_secs() < 60, "the label was named after {} s", named.as_secs());
     Ok(())
@@ -173,20 +178,20 @@ fn median(values: &[f64]) -> f64 {
     values[values.len() / 2]
 }
 
-fn median_of(rounds: &[Phase], figure: impl Fn(&Phase) -> f64) -> f64 {
-    median(&rounds.iter().map(figure).collect::<Vec<_>>())
+fn median_of(rounds: &[PhaseResult], metric: impl Fn(&PhaseResult) -> f64) -> f64 {
+    median(&rounds.iter().map(metric).collect::<Vec<_>>())
 }
 
 /// Formats a table row with the medians of the rounds, the total of rejected requests, and the peak memory.
-fn line(name: &str, rounds: &[Phase]) -> String {
+fn line(name: &str, rounds: &[PhaseResult]) -> String {
     let milliseconds = |time: Duration| 1000.0 * time.as_secs_f64();
     format!(
         "| {name} | {:.0} | {:.0} | {:.0} ms | {} requests | {:.0} ms | {} MiB |",
         median_of(rounds, |phase| phase.sent),
         median_of(rounds, |phase| phase.accepted),
         median_of(rounds, |phase| milliseconds(phase.p99())),
-        rounds.iter().map(Phase::refusals).sum::<usize>(),
-        median_of(rounds, |phase| milliseconds(p99(phase.refused_times.iter().copied()))),
+        rounds.iter().map(PhaseResult::failures).sum::<usize>(),
+        median_of(rounds, |phase| milliseconds(p99(phase.rejected_times.iter().copied()))),
         rounds.iter().map(|phase| phase.resident_bytes).max().unwrap_or(0) >> 20
     )
 }

@@ -5,57 +5,57 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use saturn_chaos_tests::scenarios::{Fault, Row, Stage};
+use saturn_chaos_tests::scenarios::{Fault, FaultResult, FaultRunner};
 use saturn_chaos_tests::{in_private_network, write_table};
 
 /// How long each fault lasts.
-const LASTING: Duration = Duration::from_secs(15);
+const FAULT_DURATION: Duration = Duration::from_secs(15);
 const WRITE_PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) fn execute(file: &Path, seed: Option<usize>) -> Result<()> {
     let seed = seed.unwrap_or(usize::try_from(std::process::id())? % 1000);
     println!("seed {seed}: which node each fault hits");
     let started = Instant::now();
-    let rows = in_private_network(async |network| {
-        let folder = tempfile::tempdir()?;
-        let mut stage = Stage::start(network, folder.path(), WRITE_PAUSE).await?;
-        let mut rows = Vec::new();
+    let results = in_private_network(async |network| {
+        let dir = tempfile::tempdir()?;
+        let mut runner = FaultRunner::start(network, dir.path(), WRITE_PAUSE).await?;
+        let mut results = Vec::new();
         for (number, fault) in Fault::ALL.into_iter().enumerate() {
-            let row = stage.suffer(fault, (seed + number) % 3, LASTING).await?;
-            println!("{}", line(&row));
-            rows.push(row);
+            let result = runner.run(fault, (seed + number) % 3, FAULT_DURATION).await?;
+            println!("{}", line(&result));
+            results.push(result);
         }
-        stage.finish().await?;
-        Ok(rows)
+        runner.finish().await?;
+        Ok(results)
     })?;
-    let lines: String = rows.iter().map(|row| line(row) + "\n").collect();
+    let lines: String = results.iter().map(|result| line(result) + "\n").collect();
     let minutes = started.elapsed().as_secs().div_ceil(60);
     let table = format!(
         "Seed {seed}, {minutes} minutes, each fault for {} s.\n\n\
          | fault | longest gap, writes / queries | recovered after | acknowledged samples, lost | wrong answers | `doctor` says |\n\
          |---|---|---|---|---|---|\n{lines}",
-        LASTING.as_secs()
+        FAULT_DURATION.as_secs()
     );
     write_table(file, "faults", &table)?;
-    rows.iter().try_for_each(Row::check)
+    results.iter().try_for_each(FaultResult::check)
 }
 
-fn line(row: &Row) -> String {
+fn line(result: &FaultResult) -> String {
     let seconds = |duration: Duration| format!("{:.1} s", duration.as_secs_f64());
     // Several nodes may report the same finding.
-    let mut seen: Vec<String> = row.seen.iter().map(|text| shortened(text)).collect();
-    seen.dedup();
-    seen.truncate(3);
-    let seen = if seen.is_empty() { "-".to_owned() } else { seen.join("; ") };
+    let mut findings: Vec<String> = result.findings.iter().map(|text| shortened(text)).collect();
+    findings.dedup();
+    findings.truncate(3);
+    let findings = if findings.is_empty() { "-".to_owned() } else { findings.join("; ") };
     format!(
-        "| {} | {} / {} | {} | {}, {} | {} | {seen} |",
-        row.fault,
-        seconds(row.write_gap),
-        seconds(row.query_gap),
-        seconds(row.whole_after),
-        row.acked,
-        row.lost,
-        row.wrong.len(),
+        "| {} | {} / {} | {} | {}, {} | {} | {findings} |",
+        result.fault,
+        seconds(result.write_gap),
+        seconds(result.query_gap),
+        seconds(result.recovered_after),
+        result.acked,
+        result.lost,
+        result.wrong.len(),
     )
 }
 

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use saturn_chaos_tests::abuse::{Abuse, Bill, Victim};
+use saturn_chaos_tests::abuse::{Abuse, AbuseResult, AbuseRunner};
 use saturn_chaos_tests::write_table;
 
 /// Duration of the scenarios that do not end by themselves.
-const LASTING: Duration = Duration::from_secs(12);
+const SCENARIO_DURATION: Duration = Duration::from_secs(12);
 /// Number of series that queries read.
 const SERIES: usize = 100_000;
 /// The node's memory limit.
@@ -20,8 +20,8 @@ const ACCEPTED_MIN: f64 = 0.95;
 #[tokio::main]
 pub(crate) async fn execute(file: &Path) -> Result<()> {
     let started = Instant::now();
-    let mut victim = Victim::start(MEMORY_MIB << 20, SERIES).await?;
-    let mut bills = Vec::new();
+    let mut node = AbuseRunner::start(MEMORY_MIB << 20, SERIES).await?;
+    let mut results = Vec::new();
     for abuse in [
         Abuse::Flood(64),
         Abuse::Idle(17_000),
@@ -29,16 +29,16 @@ pub(crate) async fn execute(file: &Path) -> Result<()> {
         Abuse::SilentWriters(600),
         Abuse::HeavyQueries(1),
         Abuse::HeavyQueries(50),
-        Abuse::Everything,
+        Abuse::AllSamples,
         Abuse::SlowExpression,
         Abuse::NewSeries(100_000),
     ] {
-        let bill = victim.suffer(abuse, LASTING).await?;
-        println!("{}", line(&bill));
-        bills.push(bill);
+        let result = node.run(abuse, SCENARIO_DURATION).await?;
+        println!("{}", line(&result));
+        results.push(result);
     }
-    victim.finish().await?;
-    let lines: String = bills.iter().map(|bill| line(bill) + "\n").collect();
+    node.finish().await?;
+    let lines: String = results.iter().map(|result| line(result) + "\n").collect();
     let minutes = started.elapsed().as_secs().div_ceil(60);
     let table = format!(
         "One node with {SERIES} series, killed if it takes more than {MEMORY_MIB} MiB of memory; {minutes} minutes.\n\n\
@@ -46,24 +46,24 @@ pub(crate) async fn execute(file: &Path) -> Result<()> {
          |---|---|---|---|---|\n{lines}"
     );
     write_table(file, "overload", &table)?;
-    for bill in &bills {
+    for result in &results {
         ensure!(
-            bill.accepted() >= ACCEPTED_MIN,
+            result.accepted() >= ACCEPTED_MIN,
             "{}: {:.3} of the writes were accepted",
-            bill.abuse,
-            bill.accepted()
+            result.abuse,
+            result.accepted()
         );
     }
     Ok(())
 }
 
-fn line(bill: &Bill) -> String {
-    let Bill { abuse, writes, latency, resident_bytes, answers } = bill;
-    let [half, most] = latency.map(|latency| latency.as_millis());
+fn line(result: &AbuseResult) -> String {
+    let AbuseResult { abuse, writes, latency, resident_bytes, responses: answers } = result;
+    let [p50, p99] = latency.map(|latency| latency.as_millis());
     let [peak, before] = resident_bytes.map(|bytes| bytes >> 20);
-    let percent = 100.0 * bill.accepted();
+    let percent = 100.0 * result.accepted();
     format!(
-        "| {abuse} | {} of {} ({percent:.1} %) | {half} ms, {most} ms | {peak} MiB, {before} MiB | {answers} |",
+        "| {abuse} | {} of {} ({percent:.1} %) | {p50} ms, {p99} ms | {peak} MiB, {before} MiB | {answers} |",
         writes.1, writes.0
     )
 }

@@ -7,14 +7,15 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, Outcome, Reader, Tolerance, Writer, WriterOptions, eventually, now_ms,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, Reader, WriteOutcome, Writer, WriterOptions, eventually,
+    now_ms,
 };
 
 const TENANT: &str = "demo";
 /// Samples that must be acknowledged after each step, and how long that may take.
 const ACKED: (usize, Duration) = (2000, Duration::from_secs(60));
 /// How soon all nodes must use the new metadata version.
-const SPEAK_WITHIN: Duration = Duration::from_secs(30);
+const METADATA_UPGRADE_WITHIN: Duration = Duration::from_secs(30);
 
 /// Writes samples from three days ago to the old release, and has it flush them to table files. Returns their
 /// last timestamp.
@@ -32,9 +33,9 @@ async fn store_history(endpoint: &Endpoint) -> Result<i64> {
 }
 
 async fn read_history(endpoint: &Endpoint, end: i64) -> Result<String> {
-    let answer = endpoint.query(r#"{__name__=~"history|gone"}[1d]"#, end).await?.complete()?;
-    ensure!(answer.series().len() == 1, "the history is missing, or what was deleted is back");
-    Ok(answer.series()[0].to_string())
+    let result = endpoint.query(r#"{__name__=~"history|gone"}[1d]"#, end).await?.complete()?;
+    ensure!(result.series().len() == 1, "the history is missing, or what was deleted is back");
+    Ok(result.series()[0].to_string())
 }
 
 #[tokio::main]
@@ -47,7 +48,7 @@ pub(crate) async fn execute(old: PathBuf) -> Result<()> {
         with_default_shards: true,
         ..ClusterOptions::default()
     })?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     for index in 0..3 {
         cluster.set_binary(index, Some(&old));
         cluster.spawn(index)?;
@@ -73,7 +74,7 @@ pub(crate) async fn execute(old: PathBuf) -> Result<()> {
         println!("node-{} is {version}, ready after {:.1} s", index + 1, started.elapsed().as_secs_f64());
         writer.wait_acked(ACKED.0, ACKED.1).await?;
     }
-    eventually("all speak the new level of metadata", SPEAK_WITHIN, async || {
+    eventually("all speak the new level of metadata", METADATA_UPGRADE_WITHIN, async || {
         let history = cluster.saturnctl(0, &["ring", "history"])?;
         ensure!(history.contains("metadata level"), "{history}");
         Ok(Some(()))
@@ -87,12 +88,12 @@ pub(crate) async fn execute(old: PathBuf) -> Result<()> {
     }
 
     let gap = reader.longest_gap(began, now_ms());
-    let answers = reader.stop().await?;
+    let results = reader.stop().await?;
     let history = writer.stop().await?;
-    let (acked, failed) = (history.count(Outcome::Acked), history.count(Outcome::Unknown));
+    let (acked, failed) = (history.count(WriteOutcome::Acked), history.count(WriteOutcome::Unknown));
     let write_gap = history.longest_gap(began, now_ms());
     println!(
-        "{acked} samples acknowledged, {failed} failed for good, {answers} complete answers; longest gaps {:.1} s and {:.1} s",
+        "{acked} samples acknowledged, {failed} failed for good, {results} complete answers; longest gaps {:.1} s and {:.1} s",
         write_gap.as_secs_f64(),
         gap.as_secs_f64(),
     );

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use reqwest::Client;
 use saturn_chaos_tests::Cluster;
 
-use super::keys::{closed, create, id};
+use super::keys::{authenticated_cluster, create, id};
 
 /// Number of failed authentications per minute from one address before it is throttled.
 const FAILURES_MAX: usize = 20;
@@ -19,8 +19,8 @@ fn verify(cluster: &Cluster, dir: &Path) -> Result<Output> {
 }
 
 #[tokio::test]
-async fn the_log_has_who_did_what_and_shows_if_it_was_changed() -> Result<()> {
-    let cluster = closed(1).await?;
+async fn audit_log_records_actions_and_detects_tampering() -> Result<()> {
+    let cluster = authenticated_cluster(1).await?;
     let key = create(&cluster, &["--scope", "read", "--tenant", "a"])?;
     let query = async |credential: &str| -> Result<u16> {
         let request = Client::new().get(format!("{}/api/v1/query?query=1", cluster.url(0)));
@@ -87,8 +87,8 @@ async fn the_log_has_who_did_what_and_shows_if_it_was_changed() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_log_has_tenants_and_trespassers_and_no_key() -> Result<()> {
-    let cluster = closed(1).await?;
+async fn audit_log_records_tenants_and_denied_requests_but_no_secret() -> Result<()> {
+    let cluster = authenticated_cluster(1).await?;
     let key = create(&cluster, &["--scope", "read", "--tenant", "a"])?;
     let labels = |tenant: &str| Client::new().get(format!("{}/t/{tenant}/api/v1/labels", cluster.url(0)));
     ensure!(labels("a").basic_auth(&key, Some("")).send().await?.status() == 401);

@@ -7,15 +7,15 @@ use saturn_chaos_tests::remote_write::{Series, compress, encode};
 use saturn_chaos_tests::{Cluster, now_ms};
 use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
 
-use super::keys::{closed, create};
+use super::keys::{authenticated_cluster, create};
 
 /// The document that lists all endpoints. A test of the server compares it with the router.
-const PAGE: &str = "../docs/reference/endpoints.md";
+const ENDPOINTS_DOC: &str = "../docs/reference/endpoints.md";
 /// The other tenant's name, which also occurs in the names and labels of all its series.
 const OTHER: &str = "zebra";
 const EVERYTHING: &str = r#"{__name__=~".+"}"#;
 /// Ways to name a tenant, as a path prefix and a header value. Most of them try to reach the other tenant.
-const WAYS: [(&str, &str); 12] = [
+const TENANT_SELECTORS: [(&str, &str); 12] = [
     ("", ""),
     ("/prometheus", ""),
     ("/api/prom", ""),
@@ -31,14 +31,14 @@ const WAYS: [(&str, &str); 12] = [
 ];
 
 fn endpoints() -> Result<Vec<String>> {
-    let page = std::fs::read_to_string(PAGE)?;
+    let page = std::fs::read_to_string(ENDPOINTS_DOC)?;
     let (_, table) = page.split_once("|---|---|---|\n").context("no table of endpoints")?;
     let rows = table.lines().take_while(|line| line.starts_with("| `/"));
     Ok(rows.filter_map(|row| Some(row.split('`').nth(1)?.to_owned())).collect())
 }
 
 /// Expands a path with each of the values that its parameters could have.
-fn filled(path: &str) -> Vec<String> {
+fn expand_path(path: &str) -> Vec<String> {
     if !path.contains('{') {
         return vec![path.to_owned()];
     }
@@ -50,15 +50,15 @@ fn filled(path: &str) -> Vec<String> {
 }
 
 /// A client of one tenant that tries every request to read another tenant's data.
-struct Curious {
+struct ProbingClient {
     client: Client,
     url: String,
     key: String,
     now_ms: i64,
 }
 
-impl Curious {
-    async fn ask(&self, method: Method, path: &str, (prefix, header): (&str, &str)) -> Result<Response> {
+impl ProbingClient {
+    async fn request(&self, method: Method, path: &str, (prefix, header): (&str, &str)) -> Result<Response> {
         let (start, end) = (self.now_ms / 1000 - 60, self.now_ms / 1000 + 60);
         let (start, end) = (start.to_string(), end.to_string());
         let parameters = [
@@ -99,26 +99,26 @@ async fn write(cluster: &Cluster, key: &str, name: &str, now_ms: i64) -> Result<
 }
 
 #[tokio::test]
-async fn no_endpoint_shows_a_tenant_anything_of_another_one() -> Result<()> {
-    let cluster = closed(1).await?;
+async fn no_endpoint_leaks_another_tenants_data() -> Result<()> {
+    let cluster = authenticated_cluster(1).await?;
     let every = ["--scope", "read", "--scope", "write", "--scope", "rules", "--scope", "admin", "--tenant"];
     let [theirs, key] = [OTHER, "mine"].map(|tenant| create(&cluster, &[&every[..], &[tenant]].concat()));
     let (theirs, now_ms) = (theirs?, now_ms());
-    let mine = Curious { client: Client::new(), url: cluster.url(0), key: key?, now_ms };
+    let mine = ProbingClient { client: Client::new(), url: cluster.url(0), key: key?, now_ms };
     write(&cluster, &theirs, "zebra_total", now_ms).await?;
     write(&cluster, &mine.key, "mine_total", now_ms).await?;
 
     let endpoints = endpoints()?;
     ensure!(endpoints.len() > 30, "only {endpoints:?}");
     let (mut asked, mut found) = (0, 0);
-    for path in endpoints.iter().flat_map(|path| filled(path)) {
-        for way in WAYS {
+    for path in endpoints.iter().flat_map(|path| expand_path(path)) {
+        for way in TENANT_SELECTORS {
             // The tenant's own samples must stay for the requests that follow.
             if path.ends_with("delete_series") && !way.0.contains("ebra") && !way.1.contains("ebra") {
                 continue;
             }
             for method in [Method::GET, Method::POST, Method::PUT, Method::DELETE] {
-                let reply = mine.ask(method.clone(), &path, way).await?;
+                let reply = mine.request(method.clone(), &path, way).await?;
                 let (status, headers) = (reply.status(), format!("{:?}", reply.headers()));
                 let body = String::from_utf8_lossy(&reply.bytes().await?).into_owned();
                 let shown = format!("{method} {path} {way:?}: {status} {headers} {body}");

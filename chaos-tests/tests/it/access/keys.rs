@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use reqwest::{Client, StatusCode};
 use saturn_chaos_tests::remote_write::{Series, compress, encode};
-use saturn_chaos_tests::{Cluster, ClusterOptions, Signal, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, Signal, eventually, now_ms};
 use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -15,12 +15,15 @@ const REVOKED_WITHIN: Duration = Duration::from_secs(10);
 const CUT_OFF_AFTER: Duration = Duration::from_secs(15);
 
 /// Starts a cluster that rejects unauthenticated clients.
-pub(crate) async fn closed(nodes: usize) -> Result<Cluster> {
-    closed_with(nodes, &[]).await
+pub(crate) async fn authenticated_cluster(nodes: usize) -> Result<Cluster> {
+    authenticated_cluster_with(nodes, &[]).await
 }
 
 /// Starts such a cluster with shorter intervals. See `ClusterOptions`.
-pub(crate) async fn closed_with(nodes: usize, intervals: &[(&'static str, Duration)]) -> Result<Cluster> {
+pub(crate) async fn authenticated_cluster_with(
+    nodes: usize,
+    intervals: &[(&'static str, Duration)],
+) -> Result<Cluster> {
     let extra_args = vec!["--http.allow-anonymous=false".to_owned(), "--web.enable-admin-api".to_owned()];
     let options = ClusterOptions {
         nodes,
@@ -43,13 +46,13 @@ pub(crate) fn id(key: &str) -> Result<&str> {
 }
 
 /// A client that has a key.
-struct Holder<'a> {
+struct KeyClient<'a> {
     cluster: &'a Cluster,
     key: String,
 }
 
-impl Holder<'_> {
-    async fn ask(&self, node: usize, path: &str) -> Result<(StatusCode, String)> {
+impl KeyClient<'_> {
+    async fn get(&self, node: usize, path: &str) -> Result<(StatusCode, String)> {
         let request = Client::new().get(format!("{}{path}", self.cluster.url(node)));
         let reply = request.bearer_auth(&self.key).send().await?;
         Ok((reply.status(), reply.text().await?))
@@ -70,9 +73,9 @@ impl Holder<'_> {
 }
 
 #[tokio::test]
-async fn a_key_allows_what_it_says_and_nothing_else() -> Result<()> {
-    let cluster = closed(1).await?;
-    let holder = |args: &[&str]| anyhow::Ok(Holder { cluster: &cluster, key: create(&cluster, args)? });
+async fn key_allows_only_its_scopes_and_tenants() -> Result<()> {
+    let cluster = authenticated_cluster(1).await?;
+    let holder = |args: &[&str]| anyhow::Ok(KeyClient { cluster: &cluster, key: create(&cluster, args)? });
     let writer = holder(&["--scope", "write", "--tenant", "a"])?;
     let reader = holder(&["--scope", "read", "--tenant", "a"])?;
     let both = holder(&["--scope", "read", "--tenant", "a", "--tenant", "b"])?;
@@ -80,19 +83,19 @@ async fn a_key_allows_what_it_says_and_nothing_else() -> Result<()> {
 
     ensure!(writer.write(0, "mine").await? == 204);
     ensure!(reader.write(0, "mine").await? == 403);
-    ensure!(reader.ask(0, "/api/v1/query?query=mine").await?.1.contains("mine"));
-    ensure!(writer.ask(0, "/api/v1/query?query=mine").await?.0 == 403);
+    ensure!(reader.get(0, "/api/v1/query?query=mine").await?.1.contains("mine"));
+    ensure!(writer.get(0, "/api/v1/query?query=mine").await?.0 == 403);
     // The tenant comes from the key. A path may only name the same tenant.
-    ensure!(reader.ask(0, "/t/a/api/v1/query?query=mine").await?.1.contains("mine"));
-    ensure!(reader.ask(0, "/t/b/api/v1/query?query=mine").await?.0 == 403);
-    ensure!(both.ask(0, "/api/v1/query?query=mine").await?.0 == 400);
-    ensure!(both.ask(0, "/t/b/api/v1/query?query=mine").await?.0 == 200);
+    ensure!(reader.get(0, "/t/a/api/v1/query?query=mine").await?.1.contains("mine"));
+    ensure!(reader.get(0, "/t/b/api/v1/query?query=mine").await?.0 == 403);
+    ensure!(both.get(0, "/api/v1/query?query=mine").await?.0 == 400);
+    ensure!(both.get(0, "/t/b/api/v1/query?query=mine").await?.0 == 200);
     // Cluster-wide endpoints require a key for all tenants.
     for path in ["/metrics", "/api/v1/status/ring", "/api/v1/status/config", "/api/v1/admin/keys"] {
-        ensure!(reader.ask(0, path).await?.0 == 403, "{path}");
+        ensure!(reader.get(0, path).await?.0 == 403, "{path}");
     }
-    ensure!(admin.ask(0, "/api/v1/admin/keys").await?.0 == 200);
-    ensure!(admin.ask(0, "/api/v1/query?query=up").await?.0 == 403);
+    ensure!(admin.get(0, "/api/v1/admin/keys").await?.0 == 200);
+    ensure!(admin.get(0, "/api/v1/query?query=up").await?.0 == 403);
     ensure!(reader.post(0, "/api/v1/admin/tsdb/delete_series?match[]=mine").await? == 403);
     ensure!(admin.post(0, "/t/a/api/v1/admin/tsdb/delete_series?match[]=mine").await? == 204);
 
@@ -102,10 +105,11 @@ async fn a_key_allows_what_it_says_and_nothing_else() -> Result<()> {
     ensure!(foreign.status() == 403);
 
     let mut texts = Vec::new();
-    let other = Holder { cluster: &cluster, key: format!("saturn_{}_{}", id(&reader.key)?, "0".repeat(64)) };
-    let none = Holder { cluster: &cluster, key: "saturn_00000000_".to_owned() };
-    for stranger in [other, none, Holder { cluster: &cluster, key: "else".to_owned() }] {
-        let (status, text) = stranger.ask(0, "/api/v1/query?query=mine").await?;
+    let other =
+        KeyClient { cluster: &cluster, key: format!("saturn_{}_{}", id(&reader.key)?, "0".repeat(64)) };
+    let none = KeyClient { cluster: &cluster, key: "saturn_00000000_".to_owned() };
+    for stranger in [other, none, KeyClient { cluster: &cluster, key: "else".to_owned() }] {
+        let (status, text) = stranger.get(0, "/api/v1/query?query=mine").await?;
         ensure!(status == 401, "{text}");
         texts.push(text);
     }
@@ -115,13 +119,13 @@ async fn a_key_allows_what_it_says_and_nothing_else() -> Result<()> {
 }
 
 #[tokio::test]
-async fn keys_end_on_all_nodes_and_a_node_that_is_cut_off_changes_nothing() -> Result<()> {
-    let mut cluster = closed_with(3, &[("key_cut_off", CUT_OFF_AFTER)]).await?;
-    cluster.tolerate(Tolerance::Warnings);
+async fn revocation_reaches_all_nodes_and_isolated_node_rejects_changes() -> Result<()> {
+    let mut cluster = authenticated_cluster_with(3, &[("key_cut_off", CUT_OFF_AFTER)]).await?;
+    cluster.tolerate(LogTolerance::Warnings);
     let writer = create(&cluster, &["--scope", "write", "--tenant", "a"])?;
     let admin = create(&cluster, &["--scope", "admin", "--scope", "read", "--all-tenants"])?;
     let status = async |cluster: &Cluster, node: usize, key: &str| {
-        Holder { cluster, key: key.to_owned() }.write(node, "m").await
+        KeyClient { cluster, key: key.to_owned() }.write(node, "m").await
     };
     for node in 0..3 {
         ensure!(status(&cluster, node, &writer).await? == 204, "node {node} does not know a new key");
@@ -158,13 +162,13 @@ async fn keys_end_on_all_nodes_and_a_node_that_is_cut_off_changes_nothing() -> R
     let writer = create(&cluster, &["--scope", "write", "--tenant", "a"])?;
     cluster.kill9(0)?;
     cluster.kill9(1)?;
-    let admin = Holder { cluster: &cluster, key: admin };
+    let admin = KeyClient { cluster: &cluster, key: admin };
     eventually("the third node refuses changes", CUT_OFF_AFTER + Duration::from_secs(15), async || {
-        let (status, text) = admin.ask(2, "/api/v1/admin/keys").await?;
+        let (status, text) = admin.get(2, "/api/v1/admin/keys").await?;
         Ok((status == 503 && text.contains("over a minute")).then_some(()))
     })
     .await?;
-    ensure!(admin.ask(2, "/api/v1/status/ring").await?.0 == 200);
+    ensure!(admin.get(2, "/api/v1/status/ring").await?.0 == 200);
     // Two of three replicas are gone, so the write has no quorum, but the key is accepted.
     ensure!(status(&cluster, 2, &writer).await? == 503, "a key that it can verify is refused");
     cluster.restart(0).await?;
@@ -178,7 +182,7 @@ async fn keys_end_on_all_nodes_and_a_node_that_is_cut_off_changes_nothing() -> R
 
 #[tokio::test]
 async fn a_query_reads_several_tenants_if_the_key_covers_them() -> Result<()> {
-    let cluster = closed(1).await?;
+    let cluster = authenticated_cluster(1).await?;
     let now = now_ms();
     let [a, all] = [&["--tenant", "a"][..], &["--all-tenants"]]
         .map(|whose| create(&cluster, &[&["--scope", "read", "--scope", "write"], whose].concat()));

@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result, ensure};
 use prost::Message as _;
 use saturn_chaos_tests::remote_write::{Series, Series2, compress, encode, encode2};
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, Reply, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, HttpResponse, now_ms};
 use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
 use serde_json::json;
 
@@ -21,7 +21,7 @@ async fn post(
     path: &str,
     content_type: &str,
     body: impl Into<Vec<u8>>,
-) -> Result<Reply> {
+) -> Result<HttpResponse> {
     endpoint
         .send(endpoint.request("POST", path)?.header("content-type", content_type).body(body.into()))
         .await
@@ -37,21 +37,21 @@ async fn write_team(endpoint: &Endpoint, team: &str, now_ms: i64) -> Result<()> 
         metadata: Some((1, 4, 0)),
     };
     let body = compress(&encode2(&["", "__name__", &metric, "team", team, &label], &[series]));
-    let reply =
+    let response =
         post(endpoint, "/api/v1/write", &format!("{PROTOBUF};proto=io.prometheus.write.v2.Request"), body)
             .await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    ensure!(response.status == 204, "{response:?}");
     Ok(())
 }
 
 /// Requests all series from an endpoint, with `filter` in the URL or in the form.
-async fn ask(
+async fn request_all_series(
     endpoint: &Endpoint,
     path: &str,
     method: &str,
     filter: &[(&str, &str)],
     now_ms: i64,
-) -> Result<Reply> {
+) -> Result<HttpResponse> {
     let (start, end) = ((now_ms / 1000 - 60).to_string(), (now_ms / 1000 + 60).to_string());
     let mut parameters =
         vec![("query", EVERYTHING), ("match[]", EVERYTHING), ("start", &start), ("end", &end)];
@@ -91,27 +91,31 @@ async fn no_endpoint_shows_series_that_a_filter_excludes() -> Result<()> {
     for row in reference.lines().filter(|row| row.starts_with("| `/") && row.contains("`read`")) {
         let path = row.split('`').nth(1).context("a path")?.replace("{name}", "team");
         for method in ["GET", "POST"].into_iter().filter(|method| row.contains(method)) {
-            let shows_series = ask(&endpoint, &path, method, &[], now_ms).await?.text.contains("zebra");
+            let shows_series =
+                request_all_series(&endpoint, &path, method, &[], now_ms).await?.text.contains("zebra");
             for filter in filters {
-                let reply = ask(&endpoint, &path, method, filter, now_ms).await?;
-                let shown = format!("{method} {path} {filter:?}: {reply:?}");
-                if reply.status == 400 && reply.text.contains("extra_") && !reply.text.contains("zebra") {
+                let response = request_all_series(&endpoint, &path, method, filter, now_ms).await?;
+                let shown = format!("{method} {path} {filter:?}: {response:?}");
+                if response.status == 400
+                    && response.text.contains("extra_")
+                    && !response.text.contains("zebra")
+                {
                     continue;
                 }
                 // These two endpoints echo the filter itself.
-                let text = reply.text.replace("team!=\\\"zebra", "").replace("heron|zebra", "");
+                let text = response.text.replace("team!=\\\"zebra", "").replace("heron|zebra", "");
                 ensure!(!text.contains("zebra"), "{shown}");
-                ensure!(!shows_series || (reply.status == 200 && text.contains("heron")), "{shown}");
+                ensure!(!shows_series || (response.status == 200 && text.contains("heron")), "{shown}");
                 filtered += usize::from(shows_series);
             }
         }
     }
     ensure!(filtered >= 90, "only {filtered} responses were filtered");
     for path in ["/api/v1/rules", "/api/v2/alerts", "/api/v1/cardinality/unused"] {
-        let reply = endpoint.get(path, filters[0]).await?;
+        let response = endpoint.get(path, filters[0]).await?;
         ensure!(
-            reply.status == 400 && reply.text.contains("cannot apply the parameter extra_label"),
-            "{reply:?}"
+            response.status == 400 && response.text.contains("cannot apply the parameter extra_label"),
+            "{response:?}"
         );
     }
     let mark = endpoint
@@ -156,10 +160,10 @@ async fn filters_combine_and_are_part_of_the_cache_key() -> Result<()> {
         let mut form = vec![("query", "sum(cost)"), ("start", &time), ("end", &time), ("step", "1")];
         form.extend(*in_form);
         let endpoint = cluster.endpoint(number / cases.len(), tenant);
-        let reply = endpoint
+        let response = endpoint
             .send(endpoint.request("POST", &format!("/api/v1/query_range?{in_url}"))?.form(&form))
             .await?;
-        let answer = saturn_chaos_tests::Answer::parse(&reply.text)?.complete()?;
+        let answer = saturn_chaos_tests::QueryResponse::parse(&response.text)?.complete()?;
         ensure!(
             answer.result[0]["values"][0][1].as_str() == *expected,
             "{tenant} {in_url} {in_form:?}: {answer:?}"
@@ -168,8 +172,8 @@ async fn filters_combine_and_are_part_of_the_cache_key() -> Result<()> {
     for filter in
         [("extra_label", "team"), ("extra_label", ""), ("extra_filters[]", ""), ("extra_filters[]", "{a")]
     {
-        let reply = cluster.endpoint(0, "shop").get("/api/v1/query", &[("query", "cost"), filter]).await?;
-        ensure!(reply.status == 400 && reply.text.contains(filter.0), "{filter:?}: {reply:?}");
+        let response = cluster.endpoint(0, "shop").get("/api/v1/query", &[("query", "cost"), filter]).await?;
+        ensure!(response.status == 400 && response.text.contains(filter.0), "{filter:?}: {response:?}");
     }
     cluster.finish().await
 }
@@ -200,19 +204,19 @@ async fn extra_label_is_set_on_writes_of_every_protocol() -> Result<()> {
         let rejected =
             post(&shop, &format!("{path}?extra_filters[]={{a='b'}}"), content_type, body.clone()).await?;
         ensure!(rejected.status == 400 && rejected.text.contains("extra_filters[]"), "{path}: {rejected:?}");
-        let reply =
+        let response =
             post(&shop, &format!("{path}?extra_label=team=mine&extra_label=env=dev"), content_type, body)
                 .await?;
         let stored = shop.query(&format!("count by (team, env) ({metric})"), now_ms + 60_000).await?;
         let is_labelled =
             stored.single()? == "1" && stored.series()[0]["metric"] == json!({"team": "mine", "env": "dev"});
-        ensure!(reply.status < 300 && is_labelled, "{path}: {reply:?}, {stored:?}");
+        ensure!(response.status < 300 && is_labelled, "{path}: {response:?}, {stored:?}");
     }
     cluster.finish().await
 }
 
 #[tokio::test]
-async fn the_tenant_header_of_thanos_counts_and_unsupported_headers_are_rejected() -> Result<()> {
+async fn thanos_tenant_header_is_honoured_and_unsupported_headers_are_rejected() -> Result<()> {
     let (cluster, now_ms) = (Cluster::start(1).await?, now_ms());
     let (plain, shop) = (Endpoint::plain(&cluster.url(0)), cluster.endpoint(0, "shop"));
     let body = compress(&encode(&[Series::new(&[("__name__", "up")], &[(now_ms, 1.0)])]));
@@ -227,9 +231,9 @@ async fn the_tenant_header_of_thanos_counts_and_unsupported_headers_are_rejected
         (&plain, "AccountID", "7", 400, "AccountID is not supported"),
         (&shop, "AccountID", "7", 200, "\"up\""),
     ] {
-        let reply =
+        let response =
             endpoint.send(endpoint.request("GET", "/api/v1/query?query=up")?.header(header, value)).await?;
-        ensure!(reply.status == status && reply.text.contains(text), "{header}: {value}: {reply:?}");
+        ensure!(response.status == status && response.text.contains(text), "{header}: {value}: {response:?}");
     }
     cluster.finish().await
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, LogTolerance, eventually, now_ms};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -31,11 +31,11 @@ async fn write_and_read(cluster: &Cluster, metric: &str) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_cluster_gets_certificates_node_by_node_and_then_refuses_others() -> Result<()> {
+async fn rolling_restart_enables_tls_and_rejects_untrusted_nodes() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     write_and_read(&cluster, "before").await?;
-    let certificates = cluster.folder().join("certificates");
+    let certificates = cluster.dir().join("certificates");
     create(&cluster, &certificates)?;
     for index in 0..3 {
         cluster.add_arg(index, tls(&certificates));
@@ -53,7 +53,7 @@ async fn a_cluster_gets_certificates_node_by_node_and_then_refuses_others() -> R
 
     // A node without a certificate cannot join, nor can a node whose certificate comes from another
     // authority.
-    let foreign = cluster.folder().join("foreign");
+    let foreign = cluster.dir().join("foreign");
     create(&cluster, &foreign)?;
     let (plain, stranger) = (cluster.add("zone-1"), cluster.add("zone-2"));
     cluster.add_arg(stranger, tls(&foreign));

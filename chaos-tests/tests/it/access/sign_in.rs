@@ -5,12 +5,12 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use reqwest::{Client, Response, redirect};
-use saturn_chaos_tests::{Process, eventually, free_ports, peer_binary};
+use saturn_chaos_tests::{Process, eventually, external_binary, free_ports};
 use serde_json::Value;
 
 use super::users::{LIMIT, Node, certificate, status};
 
-const PEOPLE: [&str; 3] = [
+const USERS: [&str; 3] = [
     r#"{"sub": "1", "email": "ann@example.com", "groups": ["sre"]}"#,
     r#"{"sub": "2", "email": "bob@example.com", "groups": ["payments", "others"]}"#,
     r#"{"sub": "3", "email": "eve@example.com", "groups": []}"#,
@@ -23,12 +23,12 @@ struct Provider {
 }
 
 impl Provider {
-    async fn start(folder: &std::path::Path) -> Result<Self> {
+    async fn start(dir: &std::path::Path) -> Result<Self> {
         let port = free_ports(1)[0].to_string();
-        let mut command = Command::new(peer_binary("oidc-provider-mock", "oidc-provider-mock (PyPI)")?);
+        let mut command = Command::new(external_binary("oidc-provider-mock", "oidc-provider-mock (PyPI)")?);
         command.args(["--port", &port]);
-        command.args(PEOPLE.iter().flat_map(|person| ["--user-claims", person]));
-        let process = Process::spawn("provider", &mut command, &folder.join("provider.log"))?;
+        command.args(USERS.iter().flat_map(|person| ["--user-claims", person]));
+        let process = Process::spawn("provider", &mut command, &dir.join("provider.log"))?;
         let url = format!("http://localhost:{port}");
         eventually("the provider answers", LIMIT, async || {
             Ok((Client::new().get(format!("{url}/jwks")).send().await?.status() == 200).then_some(()))
@@ -51,8 +51,8 @@ impl Browser {
             None => self.client.get(url),
         };
         let request = request.header("Accept", "text/html").header("Cookie", self.cookies.join("; "));
-        let answer = request.send().await?;
-        for cookie in answer.headers().get_all("set-cookie") {
+        let response = request.send().await?;
+        for cookie in response.headers().get_all("set-cookie") {
             let text = cookie.to_str()?;
             ensure!(
                 text.contains("HttpOnly") && text.contains("SameSite=Lax") && text.contains("Secure"),
@@ -65,12 +65,12 @@ impl Browser {
                 self.cookies.push(pair);
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
-fn location(answer: &Response) -> Result<String> {
-    let to = answer.headers().get("location").with_context(|| format!("no redirect: {answer:?}"))?;
+fn location(response: &Response) -> Result<String> {
+    let to = response.headers().get("location").with_context(|| format!("no redirect: {response:?}"))?;
     Ok(to.to_str()?.to_owned())
 }
 
@@ -82,11 +82,11 @@ async fn sign_in(node: &Node, sub: &str) -> Result<(Browser, Response)> {
     ensure!(location(&page)? == "/-/sign-in?to=%2Fapi%2Fv1%2Fstatus%2Fbuildinfo%3Fa%3Db", "{page:?}");
     let provider = location(&browser.open(&node.url(&location(&page)?), None).await?)?;
     let back = location(&browser.open(&provider, Some(&[("sub", sub)])).await?)?;
-    let answer = browser.open(&back, None).await?;
+    let response = browser.open(&back, None).await?;
     // Replay the link from a browser that did not start the sign-in.
     let stolen = browser.client.get(&back).send().await?;
     ensure!(stolen.status() == 403, "{stolen:?}");
-    Ok((browser, answer))
+    Ok((browser, response))
 }
 
 /// Gets the token that the provider issues to a program acting for this user.
@@ -99,14 +99,14 @@ async fn token(provider: &Provider, sub: &str) -> Result<String> {
     let code = back.split(['?', '&']).find_map(|pair| pair.strip_prefix("code=")).context("no code")?;
     let form = [("grant_type", "authorization_code"), ("code", code), ("redirect_uri", "http://localhost/")];
     let request = client.post(format!("{}/oauth2/token", provider.url)).basic_auth("api", Some("any"));
-    let answer: Value = request.form(&form).send().await?.json().await?;
-    Ok(answer["id_token"].as_str().with_context(|| answer.to_string())?.to_owned())
+    let response: Value = request.form(&form).send().await?.json().await?;
+    Ok(response["id_token"].as_str().with_context(|| response.to_string())?.to_owned())
 }
 
 #[tokio::test]
-async fn people_sign_in_and_may_do_what_their_groups_may() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let provider = Provider::start(folder.path()).await?;
+async fn signed_in_users_get_the_roles_of_their_groups() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let provider = Provider::start(dir.path()).await?;
     let node = Node::start("").await?;
     let settings = format!(
         "  client_auth_type: VerifyClientCertIfGiven\n  client_ca_file: ca.pem\n\
@@ -119,7 +119,7 @@ async fn people_sign_in_and_may_do_what_their_groups_may() -> Result<()> {
         provider.url,
         node.url("")
     );
-    std::fs::write(node.folder.join("secret"), "any\n")?;
+    std::fs::write(node.dir.join("secret"), "any\n")?;
     node.configure(&settings)?;
     let client = node.client(None)?;
     eventually("the node is ready and the file in force", LIMIT, async || {
@@ -130,8 +130,8 @@ async fn people_sign_in_and_may_do_what_their_groups_may() -> Result<()> {
     // API clients are not redirected to the sign-in page.
     ensure!(status(client.get(node.url("/metrics"))).await? == 401);
 
-    let (mut ann, answer) = sign_in(&node, "1").await?;
-    ensure!(location(&answer)? == "/api/v1/status/buildinfo?a=b");
+    let (mut ann, response) = sign_in(&node, "1").await?;
+    ensure!(location(&response)? == "/api/v1/status/buildinfo?a=b");
     ensure!(ann.open(&node.url("/metrics"), None).await?.status() == 200);
     ensure!(ann.open(&node.url("/api/v1/admin/repair"), Some(&[])).await?.status() == 200);
     // A cross-site request cannot use the user's session to change anything.

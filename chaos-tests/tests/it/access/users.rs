@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use reqwest::{Certificate, Client, ClientBuilder, Identity, RequestBuilder, StatusCode};
-use saturn_chaos_tests::{Cluster, ClusterOptions, Prometheus, PrometheusOptions, Tolerance, eventually};
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, Prometheus, PrometheusOptions, eventually};
 
 pub(super) const LIMIT: Duration = Duration::from_secs(30);
 /// Minimum bcrypt cost, which keeps the tests fast.
@@ -31,7 +31,7 @@ pub(super) fn certificate(name: &str, authority: &Authority) -> Result<[String; 
 /// A node with TLS, and the authority that signed its certificate.
 pub(super) struct Node {
     pub(super) cluster: Cluster,
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
     pub(super) authority: Authority,
 }
 
@@ -42,16 +42,16 @@ impl Node {
     }
 
     pub(super) async fn start_with(settings: &str, mut options: ClusterOptions) -> Result<Self> {
-        let folder = tempfile::tempdir()?.keep();
+        let dir = tempfile::tempdir()?.keep();
         let authority = authority()?;
-        std::fs::write(folder.join("ca.pem"), authority.pem())?;
-        let file = format!("--web.config.file={}", folder.join("web.yml").display());
+        std::fs::write(dir.join("ca.pem"), authority.pem())?;
+        let file = format!("--web.config.file={}", dir.join("web.yml").display());
         options.extra_args.push(file);
         options.nodes = 1;
-        let mut node = Self { cluster: Cluster::new(options)?, folder, authority };
+        let mut node = Self { cluster: Cluster::new(options)?, dir, authority };
         let [certificate, key] = certificate("127.0.0.1", &node.authority)?;
-        std::fs::write(node.folder.join("server.pem"), certificate)?;
-        std::fs::write(node.folder.join("server.key"), key)?;
+        std::fs::write(node.dir.join("server.pem"), certificate)?;
+        std::fs::write(node.dir.join("server.key"), key)?;
         node.configure(settings)?;
         node.cluster.spawn(0)?;
         Ok(node)
@@ -59,7 +59,7 @@ impl Node {
 
     pub(super) fn configure(&self, settings: &str) -> Result<()> {
         let text = format!("tls_server_config:\n  cert_file: server.pem\n  key_file: server.key\n{settings}");
-        Ok(std::fs::write(self.folder.join("web.yml"), text)?)
+        Ok(std::fs::write(self.dir.join("web.yml"), text)?)
     }
 
     pub(super) fn url(&self, path: &str) -> String {
@@ -84,7 +84,7 @@ impl Node {
 
     pub(super) async fn finish(self) -> Result<()> {
         self.cluster.finish().await?;
-        Ok(std::fs::remove_dir_all(self.folder)?)
+        Ok(std::fs::remove_dir_all(self.dir)?)
     }
 }
 
@@ -96,7 +96,7 @@ fn user(password: &str) -> Result<String> {
     Ok(format!("basic_auth_users:\n  ann: {}\n", bcrypt::hash(password, COST)?))
 }
 
-async fn only_pages_are_open(node: &Node, client: &Client) -> Result<()> {
+async fn check_only_web_ui_is_public(node: &Node, client: &Client) -> Result<()> {
     // The web UI holds no data, and prompts for the password itself.
     ensure!(status(client.get(node.url("/"))).await? == 200);
     for path in [
@@ -115,7 +115,7 @@ async fn only_pages_are_open(node: &Node, client: &Client) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_prometheus_writes_over_tls_and_nobody_reads_without_a_password() -> Result<()> {
+async fn prometheus_writes_over_tls_and_reads_need_a_password() -> Result<()> {
     let mut node = Node::start(&user("correct horse")?).await?;
     let client = node.client(None)?;
     // Load balancers have no password.
@@ -124,7 +124,7 @@ async fn a_prometheus_writes_over_tls_and_nobody_reads_without_a_password() -> R
     })
     .await?;
 
-    only_pages_are_open(&node, &client).await?;
+    check_only_web_ui_is_public(&node, &client).await?;
     ensure!(status(client.post(node.url("/api/v1/write"))).await? == 401);
     let metrics = client
         .get(node.url("/metrics"))
@@ -149,15 +149,15 @@ async fn a_prometheus_writes_over_tls_and_nobody_reads_without_a_password() -> R
 
     let settings = format!(
         "basic_auth: {{username: ann, password: correct horse}}\ntls_config: {{ca_file: {}}}",
-        node.folder.join("ca.pem").display()
+        node.dir.join("ca.pem").display()
     );
     let options = PrometheusOptions {
         remote_write: vec![node.url("/t/demo/api/v1/write")],
         remote_write_settings: settings,
         ..PrometheusOptions::default()
     };
-    let prometheus = Prometheus::start(node.cluster.folder(), &options).await?;
-    std::fs::write(node.folder.join("password"), "correct horse\n")?;
+    let prometheus = Prometheus::start(node.cluster.dir(), &options).await?;
+    std::fs::write(node.dir.join("password"), "correct horse\n")?;
     eventually("its samples are there", LIMIT, async || {
         let text = saturnctl(&node, &["query", "instant", "--tenant", "demo", "prometheus_build_info"])?;
         Ok(text.contains("prometheus_build_info{").then_some(()))
@@ -179,7 +179,7 @@ async fn a_prometheus_writes_over_tls_and_nobody_reads_without_a_password() -> R
     let refused =
         saturnctl(&node, &["ring", "status"]).expect_err("the file has the old password").to_string();
     ensure!(refused.contains("--user with --password-file"), "{refused}");
-    node.cluster.tolerate(Tolerance::Errors);
+    node.cluster.tolerate(LogTolerance::Errors);
     let says = async |expected: &str| {
         eventually(expected, LIMIT, async || {
             let metrics = client.get(node.url("/metrics")).basic_auth("ann", Some("battery staple"));
@@ -198,7 +198,7 @@ async fn a_prometheus_writes_over_tls_and_nobody_reads_without_a_password() -> R
 }
 
 #[tokio::test]
-async fn a_client_needs_a_certificate_if_the_file_says_so() -> Result<()> {
+async fn client_certificate_is_required_if_configured() -> Result<()> {
     let settings = "  client_auth_type: RequireAndVerifyClientCert\n  client_ca_file: ca.pem\n  \
                     client_allowed_sans: [sender.example]\n";
     let node = Node::start(settings).await?;
@@ -218,7 +218,7 @@ async fn a_client_needs_a_certificate_if_the_file_says_so() -> Result<()> {
 }
 
 pub(super) fn saturnctl(node: &Node, args: &[&str]) -> Result<String> {
-    let file = |name: &str| node.folder.join(name);
+    let file = |name: &str| node.dir.join(name);
     let [password, authority]: [PathBuf; 2] = [file("password"), file("ca.pem")];
     let mut command = Command::new(&node.cluster.binaries().saturnctl);
     command.args(["--address", &node.url(""), "--user", "ann"]);

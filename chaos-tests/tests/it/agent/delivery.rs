@@ -12,46 +12,46 @@ use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use saturn_chaos_tests::{
-    Agent, Endpoint, Process, Prometheus, PrometheusOptions, eventually, now_ms, peer_binary,
+    Agent, Endpoint, Process, Prometheus, PrometheusOptions, eventually, external_binary, now_ms,
 };
-use saturn_proto::fleet::LANE_HEADER;
+use saturn_proto::fleet::QUEUE_HEADER;
 use serde_json::json;
 
 use super::{Receiver, free_address, items, serve, small_cluster, status_has, text, until};
 
-const ROUNDS: &str = "saturn_agent_rounds_total";
+const COLLECTIONS_METRIC: &str = "saturn_agent_rounds_total";
 /// Collections per tick: the host, its processes, its containers and the agent itself.
-const ROUNDS_A_TICK: f64 = 4.0;
+const COLLECTIONS_PER_TICK: f64 = 4.0;
 /// Ticks per run of the agent. Three runs make up one hour at an interval of 15 s.
-const TICKS_A_LIFE: f64 = 80.0;
+const TICKS_PER_RUN: f64 = 80.0;
 
 /// Proxy in front of a receiver, which can simulate an outage.
 #[derive(Default)]
-struct Road {
+struct Proxy {
     is_blocked: AtomicBool,
     /// For each stored write, whether it came from the replay queue.
     replays: Mutex<Vec<bool>>,
 }
 
-async fn road_to(receiver: &str) -> Result<(Arc<Road>, String)> {
-    let (road, receiver, client) = (Arc::<Road>::default(), receiver.to_owned(), reqwest::Client::new());
-    let watched = Arc::clone(&road);
+async fn start_proxy(receiver: &str) -> Result<(Arc<Proxy>, String)> {
+    let (proxy, receiver, client) = (Arc::<Proxy>::default(), receiver.to_owned(), reqwest::Client::new());
+    let watched = Arc::clone(&proxy);
     let pass = async move |uri: Uri, headers: HeaderMap, body: Bytes| {
         if watched.is_blocked.load(Ordering::SeqCst) {
             return Err(StatusCode::BAD_GATEWAY);
         }
-        let is_replay = headers.contains_key(LANE_HEADER);
-        let answer = client
+        let is_replay = headers.contains_key(QUEUE_HEADER);
+        let result = client
             .post(format!("{receiver}{uri}"))
             .headers(headers)
             .body(body)
             .send()
             .await
             .or(Err(StatusCode::BAD_GATEWAY))?;
-        watched.replays.lock().extend((answer.status() == 204).then_some(is_replay));
-        Ok(axum::http::Response::from(answer))
+        watched.replays.lock().extend((result.status() == 204).then_some(is_replay));
+        Ok(axum::http::Response::from(result))
     };
-    Ok((road, format!("http://{}", serve(Router::new().fallback(pass)).await?)))
+    Ok((proxy, format!("http://{}", serve(Router::new().fallback(pass)).await?)))
 }
 
 /// Waits for `ticks` more ticks of the agent, and returns its collection counter.
@@ -62,32 +62,33 @@ async fn after_ticks(listen: &str, ticks: f64) -> Result<f64> {
         let page = endpoint.get("/metrics", &[]).await?.text;
         let count: f64 = page
             .lines()
-            .find_map(|line| line.strip_prefix(ROUNDS)?.trim().parse().ok())
+            .find_map(|line| line.strip_prefix(COLLECTIONS_METRIC)?.trim().parse().ok())
             .context("no round yet")?;
-        Ok((count >= *first.get_or_insert(count) + ticks * ROUNDS_A_TICK).then_some(count))
+        Ok((count >= *first.get_or_insert(count) + ticks * COLLECTIONS_PER_TICK).then_some(count))
     })
     .await
 }
 
 /// Fails unless each run of the agent has every counter value, at least up to its entry in `ends`. Under
 /// systemd there is one extra collection per minute.
-fn ensure_whole(counts: &[f64], ends: &[f64]) -> Result<()> {
-    let lives: Vec<_> =
-        counts.chunk_by(|a, b| (ROUNDS_A_TICK..2.0 * ROUNDS_A_TICK).contains(&(b - a))).collect();
-    let is_whole = |(life, end): (&&[f64], &f64)| life[0] < 2.0 * ROUNDS_A_TICK && life.contains(end);
+fn ensure_no_gaps(counts: &[f64], ends: &[f64]) -> Result<()> {
+    let runs: Vec<_> = counts
+        .chunk_by(|a, b| (COLLECTIONS_PER_TICK..2.0 * COLLECTIONS_PER_TICK).contains(&(b - a)))
+        .collect();
+    let is_whole = |(life, end): (&&[f64], &f64)| life[0] < 2.0 * COLLECTIONS_PER_TICK && life.contains(end);
     ensure!(
-        lives.len() == ends.len() && lives.iter().zip(ends).all(is_whole),
-        "expected lives up to {ends:?}: {lives:?}"
+        runs.len() == ends.len() && runs.iter().zip(ends).all(is_whole),
+        "expected lives up to {ends:?}: {runs:?}"
     );
     Ok(())
 }
 
 async fn ensure_stored(store: &Endpoint, ends: &[f64]) -> Result<()> {
     let time_ms = now_ms();
-    let answer = store.query(&format!("{ROUNDS}[10m]"), time_ms).await?;
+    let result = store.query(&format!("{COLLECTIONS_METRIC}[10m]"), time_ms).await?;
     let counts: Vec<f64> =
-        items(&answer.result[0]["values"]).iter().filter_map(|point| text(&point[1]).parse().ok()).collect();
-    ensure_whole(&counts, ends)?;
+        items(&result.result[0]["values"]).iter().filter_map(|point| text(&point[1]).parse().ok()).collect();
+    ensure_no_gaps(&counts, ends)?;
     let fewest: usize =
         store.query("min(count_over_time(node_cpu_seconds_total[10m]))", time_ms).await?.single()?.parse()?;
     ensure!(fewest >= counts.len(), "a series has {fewest} samples of {}", counts.len());
@@ -95,16 +96,16 @@ async fn ensure_stored(store: &Endpoint, ends: &[f64]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_hour_away_with_two_kills_loses_nothing_and_fresh_samples_come_first() -> Result<()> {
+async fn hour_long_outage_with_two_kills_loses_nothing_and_live_samples_come_first() -> Result<()> {
     let (mut cluster, listen) = (small_cluster(1).await?, free_address());
     let options = PrometheusOptions {
         extra_args: vec!["--web.enable-remote-write-receiver".into()],
         ..PrometheusOptions::default()
     };
-    let prometheus = Prometheus::start(cluster.folder(), &options).await?;
+    let prometheus = Prometheus::start(cluster.dir(), &options).await?;
     let stores = [cluster.endpoint(0, "t"), prometheus.endpoint()];
     let ((to_saturn, saturn_url), (to_prometheus, prometheus_url)) =
-        (road_to(&cluster.url(0)).await?, road_to(stores[1].url()).await?);
+        (start_proxy(&cluster.url(0)).await?, start_proxy(stores[1].url()).await?);
     let mut agent = Agent::start(json!({
         "agent": {"endpoints": [saturn_url], "tenant": "t", "protocol": "rows", "interval": "100ms", "listen": listen, "host": {"profile": "small"}},
         "remote_write": [{"url": format!("{prometheus_url}/api/v1/write")}],
@@ -116,10 +117,10 @@ async fn an_hour_away_with_two_kills_loses_nothing_and_fresh_samples_come_first(
 
     cluster.kill9(0)?;
     to_prometheus.is_blocked.store(true, Ordering::SeqCst);
-    let mut ends = vec![after_ticks(&listen, TICKS_A_LIFE).await?];
+    let mut ends = vec![after_ticks(&listen, TICKS_PER_RUN).await?];
     for _ in 0..2 {
         agent.restart()?;
-        ends.push(after_ticks(&listen, TICKS_A_LIFE).await?);
+        ends.push(after_ticks(&listen, TICKS_PER_RUN).await?);
     }
     status_has(&agent, "waiting, the oldest for").await.and(status_has(&agent, "502 Bad Gateway").await)?;
 
@@ -141,12 +142,12 @@ async fn an_hour_away_with_two_kills_loses_nothing_and_fresh_samples_come_first(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_what_a_receiver_calls_invalid_is_lost_and_the_books_say_so() -> Result<()> {
-    const ANSWERS: [u16; 8] = [500, 503, 429, 401, 403, 404, 302, 413];
-    let (requests, to_refuse, listen) =
+async fn only_samples_rejected_as_invalid_are_dropped_and_counted() -> Result<()> {
+    const STATUSES: [u16; 8] = [500, 503, 429, 401, 403, 404, 302, 413];
+    let (requests, to_reject, listen) =
         (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)), free_address());
-    let refusing = Arc::clone(&to_refuse);
-    let receiver = Receiver::objecting(move |samples| {
+    let refusing = Arc::clone(&to_reject);
+    let receiver = Receiver::with_interceptor(move |samples| {
         if samples > 3 && refusing.swap(0, Ordering::SeqCst) > 0 {
             return Some(
                 (StatusCode::BAD_REQUEST, [(super::WRITTEN_HEADERS[0], samples - 3)], "too old")
@@ -154,7 +155,7 @@ async fn only_what_a_receiver_calls_invalid_is_lost_and_the_books_say_so() -> Re
             );
         }
         let status =
-            ANSWERS.get(requests.fetch_add(1, Ordering::SeqCst)).or((samples > 150).then_some(&413))?;
+            STATUSES.get(requests.fetch_add(1, Ordering::SeqCst)).or((samples > 150).then_some(&413))?;
         Some((StatusCode::from_u16(*status).ok()?, [("retry-after", "1"), ("location", "/")]).into_response())
     })
     .await?;
@@ -163,21 +164,24 @@ async fn only_what_a_receiver_calls_invalid_is_lost_and_the_books_say_so() -> Re
     let agent = Agent::start(config)?;
     let end = after_ticks(&listen, 15.0).await?;
     until("all rounds, in order", async || {
-        ensure_whole(&receiver.of(ROUNDS).iter().map(|(_, count)| *count).collect::<Vec<_>>(), &[end])
+        ensure_no_gaps(
+            &receiver.samples_of(COLLECTIONS_METRIC).iter().map(|(_, count)| *count).collect::<Vec<_>>(),
+            &[end],
+        )
     })
     .await?;
     status_has(&agent, " 0 refused, 0 thinned, 0 dropped").await?;
-    to_refuse.store(1, Ordering::SeqCst);
+    to_reject.store(1, Ordering::SeqCst);
     status_has(&agent, " 3 refused, 0 thinned, 0 dropped").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_endpoint_that_hangs_gives_way_to_the_next_priority() -> Result<()> {
-    let (silent, spare, folder) =
+async fn hanging_endpoint_fails_over_to_the_next_priority() -> Result<()> {
+    let (silent, spare, dir) =
         (std::net::TcpListener::bind("127.0.0.1:0")?, free_address(), tempfile::tempdir()?);
-    let mut command = std::process::Command::new(peer_binary("victoria-metrics", "victoria-metrics")?);
-    command.args(["-httpListenAddr", &spare, "-storageDataPath=data"]).current_dir(&folder);
-    let _store = Process::spawn("victoria-metrics", &mut command, &folder.path().join("log"))?;
+    let mut command = std::process::Command::new(external_binary("victoria-metrics", "victoria-metrics")?);
+    command.args(["-httpListenAddr", &spare, "-storageDataPath=data"]).current_dir(&dir);
+    let _store = Process::spawn("victoria-metrics", &mut command, &dir.path().join("log"))?;
     let endpoints = json!([{"url": format!("http://{spare}"), "priority": 1}, format!("http://{}", silent.local_addr()?)]);
     let agent =
         Agent::start(json!({"agent": {"endpoints": endpoints, "protocol": "rows", "interval": "1s"}}))?;
@@ -186,7 +190,7 @@ async fn an_endpoint_that_hangs_gives_way_to_the_next_priority() -> Result<()> {
         let exported = Endpoint::plain(&format!("http://{spare}"))
             .get("/api/v1/export", &[("match[]", "node_load1")])
             .await?;
-        ensure!(exported.text.contains("timestamps"), "{}", agent.says(&["status"]).await?);
+        ensure!(exported.text.contains("timestamps"), "{}", agent.output(&["status"]).await?);
         Ok(())
     })
     .await?;

@@ -12,7 +12,7 @@ use axum::extract::Query;
 use axum::http::Uri;
 use axum::{Json, Router};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use saturn_chaos_tests::{Agent, Process, free_ports, peer_binary};
+use saturn_chaos_tests::{Agent, Process, external_binary, free_ports};
 use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
@@ -22,18 +22,17 @@ fn dns_name(name: &str) -> Vec<u8> {
     name.split('.').flat_map(|part| [&[part.len() as u8], part.as_bytes()].concat()).collect()
 }
 
-fn dns_answer(question: &[u8], records: &Value) -> Option<Vec<u8>> {
-    let end = 12 + question[12..].iter().position(|byte| *byte == 0)? + 1;
+fn dns_response(query: &[u8], records: &Value) -> Option<Vec<u8>> {
+    let end = 12 + query[12..].iter().position(|byte| *byte == 0)? + 1;
     let kind =
-        [(1, "A"), (28, "AAAA"), (33, "SRV")].into_iter().find(|(number, _)| *number == question[end + 1])?.1;
+        [(1, "A"), (28, "AAAA"), (33, "SRV")].into_iter().find(|(number, _)| *number == query[end + 1])?.1;
     let is_asked = |key: &str| {
-        key.split_once(' ').is_some_and(|(name, of)| of == kind && dns_name(name) == question[12..end])
+        key.split_once(' ').is_some_and(|(name, of)| of == kind && dns_name(name) == query[12..end])
     };
     let records =
         records.as_object()?.iter().find(|(key, _)| is_asked(key)).map_or(&[][..], |(_, list)| items(list));
     let mut answer =
-        [&question[..2], &[0x81, 0x80, 0, 1, 0, records.len() as u8, 0, 0, 0, 0], &question[12..end + 4]]
-            .concat();
+        [&query[..2], &[0x81, 0x80, 0, 1, 0, records.len() as u8, 0, 0, 0, 0], &query[12..end + 4]].concat();
     for record in records {
         let words: Vec<_> = text(record).split(' ').collect();
         let data = match words[4].parse() {
@@ -43,19 +42,18 @@ fn dns_answer(question: &[u8], records: &Value) -> Option<Vec<u8>> {
                 [&[0; 4][..], &words[6].parse::<u16>().ok()?.to_be_bytes(), &dns_name(words[7])].concat()
             }
         };
-        answer.extend(
-            [&[0xc0, 12], &question[end..end + 4], &[0, 0, 0, 30, 0, data.len() as u8], &data].concat(),
-        );
+        answer
+            .extend([&[0xc0, 12], &query[end..end + 4], &[0, 0, 0, 30, 0, data.len() as u8], &data].concat());
     }
     Some(answer)
 }
 
 async fn name_server(records: Value) -> Result<String> {
-    let (socket, mut question) = (tokio::net::UdpSocket::bind("127.0.0.1:0").await?, [0; 512]);
+    let (socket, mut query) = (tokio::net::UdpSocket::bind("127.0.0.1:0").await?, [0; 512]);
     let address = socket.local_addr()?.to_string();
     tokio::spawn(async move {
-        while let Ok((len, from)) = socket.recv_from(&mut question).await {
-            let _ = socket.send_to(&dns_answer(&question[..len], &records).unwrap_or_default(), from).await;
+        while let Ok((len, from)) = socket.recv_from(&mut query).await {
+            let _ = socket.send_to(&dns_response(&query[..len], &records).unwrap_or_default(), from).await;
         }
     });
     Ok(address)
@@ -69,16 +67,16 @@ fn java(class: &str) -> Result<Command> {
     Ok(command)
 }
 
-async fn start_zookeeper(folder: &Path) -> Result<(Process, String)> {
+async fn start_zookeeper(dir: &Path) -> Result<(Process, String)> {
     let port = free_ports(1)[0];
     let config = format!(
         "dataDir=zookeeper\nclientPortAddress=127.0.0.1\nclientPort={port}\nadmin.enableServer=false\npreAllocSize=64"
     );
-    std::fs::write(folder.join("zoo.cfg"), config)?;
+    std::fs::write(dir.join("zoo.cfg"), config)?;
     let process = Process::spawn(
         "zookeeper",
-        java("server.ZooKeeperServerMain")?.arg("zoo.cfg").current_dir(folder),
-        &folder.join("zoo.log"),
+        java("server.ZooKeeperServerMain")?.arg("zoo.cfg").current_dir(dir),
+        &dir.join("zoo.log"),
     )?;
     let address = format!("127.0.0.1:{port}");
     until("ZooKeeper serves", async || {
@@ -122,13 +120,12 @@ fn is_same(ours: &Value, theirs: &Value) -> bool {
 }
 
 #[tokio::test]
-async fn conformance_answers_give_the_targets_of_prometheus_and_vmagent() -> Result<()> {
+async fn conformance_discovered_targets_match_prometheus_and_vmagent() -> Result<()> {
     let (all, agent) = (conformance::json("agent/discovery_cases.json"), Agent::new(json!({}))?);
     let ((_zookeeper, zookeeper), dns) =
-        (start_zookeeper(agent.folder()).await?, name_server(all["answers"]["dns"].clone()).await?);
+        (start_zookeeper(agent.dir()).await?, name_server(all["answers"]["dns"].clone()).await?);
     create_nodes(&zookeeper, &all["zookeeper"])?;
-    pairs(&all["files"])
-        .try_for_each(|(name, content)| std::fs::write(agent.folder().join(name), content))?;
+    pairs(&all["files"]).try_for_each(|(name, content)| std::fs::write(agent.dir().join(name), content))?;
     let mut cases = all["cases"]
         .to_string()
         .replace("ZOOKEEPER", &zookeeper)
@@ -142,7 +139,7 @@ async fn conformance_answers_give_the_targets_of_prometheus_and_vmagent() -> Res
     for case in serde_json::from_str::<Vec<Value>>(&cases)? {
         agent.configure(json!({"scrape_configs": [serde_saphyr::from_str::<Value>(&format!("job_name: j\n{}", text(&case["config"])))?]}))?;
         let (ours, theirs): (Value, _) =
-            (serde_json::from_str(&agent.says(&["targets"]).await?)?, items(&case["targets"]));
+            (serde_json::from_str(&agent.output(&["targets"]).await?)?, items(&case["targets"]));
         let missing = theirs.iter().find(|theirs| !items(&ours).iter().any(|ours| is_same(ours, theirs)));
         ensure!(
             missing.is_none() && items(&ours).len() == theirs.len(),
@@ -154,15 +151,15 @@ async fn conformance_answers_give_the_targets_of_prometheus_and_vmagent() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_in_etcd_and_zookeeper_arrive_and_their_deaths_remove_nothing() -> Result<()> {
-    let (receiver, address, folder) = (Receiver::start().await?, target().await?, tempfile::tempdir()?);
+async fn etcd_and_zookeeper_changes_are_followed_and_outages_keep_targets() -> Result<()> {
+    let (receiver, address, dir) = (Receiver::start().await?, target().await?, tempfile::tempdir()?);
     let ([url, peers], (mut zookeeper, server)) =
-        ([(); 2].map(|()| format!("http://{}", free_address())), start_zookeeper(folder.path()).await?);
-    let mut command = Command::new(peer_binary("etcd", "etcd-server")?);
+        ([(); 2].map(|()| format!("http://{}", free_address())), start_zookeeper(dir.path()).await?);
+    let mut command = Command::new(external_binary("etcd", "etcd-server")?);
     command
         .args(["--listen-client-urls", &url, "--advertise-client-urls", &url, "--listen-peer-urls", &peers])
-        .current_dir(&folder);
-    let mut etcd = Process::spawn("etcd", &mut command, &folder.path().join("etcd.log"))?;
+        .current_dir(&dir);
+    let mut etcd = Process::spawn("etcd", &mut command, &dir.path().join("etcd.log"))?;
     let put = async |key: &str| {
         let group = json!({"targets": [address], "labels": {"instance": key}}).to_string();
         let pair = json!({"key": BASE64_STANDARD.encode(key), "value": BASE64_STANDARD.encode(group)});
@@ -224,7 +221,7 @@ async fn annotated_pods_of_the_own_node_are_followed_through_watches_that_expire
     receiver.ends_with(&up("a"), 1.0).await.and(receiver.ends_with(&up("b"), 1.0).await)?;
     phase.store(1, Ordering::SeqCst);
     receiver.ends_with(&up("a"), STALE).await.and(receiver.ends_with(&up("c"), 1.0).await)?;
-    ensure!(receiver.of(&up("quiet")).is_empty());
+    ensure!(receiver.samples_of(&up("quiet")).is_empty());
     Ok(())
 }
 
@@ -256,7 +253,7 @@ async fn discover_makes_jobs_of_local_ports_and_relabel_explains_them() -> Resul
     ensure!(config == json!({"scrape_configs": [job]}), "{output:?}");
     config["scrape_configs"][0]["relabel_configs"] = json!([{"source_labels": ["instance"], "regex": "(.*):.*", "target_label": "host"}, {"action": "drop"}]);
     agent.configure(config)?;
-    let said = agent.says(&["relabel", "--explain"]).await?;
+    let said = agent.output(&["relabel", "--explain"]).await?;
     ensure!(said.ends_with("  rule 1: sets host=\"h\"\n  rule 2: drops it\n"), "{said}");
     Ok(())
 }

@@ -9,8 +9,8 @@ use saturn_proto::fleet::{AgentReport, FleetReport};
 use serde_json::{Value, json};
 
 use super::{free_address, small_cluster, target, until};
-use crate::senders::shows;
-use crate::tools::pages::travel;
+use crate::senders::wait_for_value;
+use crate::tools::pages::run_browser_tests;
 
 /// The tenant of requests that name none.
 const TENANT: &str = "anonymous";
@@ -34,12 +34,12 @@ fn start(cluster: &Cluster, number: usize) -> Result<Agent> {
 }
 
 fn roll_out(cluster: &Cluster, config: &Value, flags: &[&str]) -> Result<String> {
-    let file = cluster.folder().join("remote.yml");
+    let file = cluster.dir().join("remote.yml");
     std::fs::write(&file, config.to_string())?;
     cluster.saturnctl(0, &[&["agents", "config", "set", "web", &file.display().to_string()], flags].concat())
 }
 
-async fn fleet_is(cluster: &Cluster, what: &str, check: impl Fn(&FleetReport) -> bool) -> Result<()> {
+async fn wait_for_fleet(cluster: &Cluster, what: &str, check: impl Fn(&FleetReport) -> bool) -> Result<()> {
     eventually(what, Duration::from_secs(280), async || {
         tokio::time::sleep(Duration::from_millis(200)).await;
         let fleet = serde_json::from_value(cluster.endpoint(0, TENANT).data("/api/v1/agents", &[]).await?)?;
@@ -49,17 +49,17 @@ async fn fleet_is(cluster: &Cluster, what: &str, check: impl Fn(&FleetReport) ->
     .await
 }
 
-fn keeps(agent: &AgentReport, id: &str) -> bool {
+fn has_adopted(agent: &AgentReport, id: &str) -> bool {
     agent.heartbeat.running.as_deref() == Some(id)
         && !agent.heartbeat.is_on_probation
         && agent.heartbeat.targets_up == 1
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_configuration_that_ends_delivery_reaches_one_agent_which_heals_itself() -> Result<()> {
+async fn configuration_that_breaks_delivery_reaches_one_agent_and_is_rolled_back() -> Result<()> {
     let cluster = small_cluster(1).await?;
     let agents = (0..3).map(|number| start(&cluster, number)).collect::<Result<Vec<_>>>()?;
-    fleet_is(&cluster, "all are known", |fleet| fleet.total == 3).await?;
+    wait_for_fleet(&cluster, "all are known", |fleet| fleet.total == 3).await?;
     for (settings, reason) in [
         (json!({"endpoints": [format!("http://{}", free_address())]}), "the cluster stores no fresh samples"),
         (json!({"exec": [{"name": "a", "command": ["/bin/true"]}]}), "may not set agent.exec"),
@@ -68,7 +68,7 @@ async fn a_configuration_that_ends_delivery_reaches_one_agent_which_heals_itself
         let has_refused = |agent: &&AgentReport| {
             agent.heartbeat.refused.as_ref().is_some_and(|refused| refused.reason.contains(reason))
         };
-        fleet_is(&cluster, reason, |fleet| {
+        wait_for_fleet(&cluster, reason, |fleet| {
             fleet.configs[0].state == "stopped"
                 && fleet.silent == 0
                 && fleet.agents.iter().filter(has_refused).count() == 1
@@ -86,16 +86,16 @@ async fn a_silent_host_keeps_its_series_through_a_restart_of_the_cluster_until_i
     let (mut agent, store) = (start(&cluster, 0)?, cluster.endpoint(1, TENANT));
     until("it is tagged", async || cluster.saturnctl(2, &["agents", "tag", "host-00", "team=db"]).map(drop))
         .await?;
-    shows(&store, "up", "1").await?;
+    wait_for_value(&store, "up", "1").await?;
     agent.process()?.kill9()?;
-    fleet_is(&cluster, "it is silent", |fleet| fleet.silent == 1).await?;
+    wait_for_fleet(&cluster, "it is silent", |fleet| fleet.silent == 1).await?;
     let noticed = now_ms() / 1000;
     ensure!(cluster.endpoint(0, "another").data("/api/v1/agents", &[]).await?["total"] == 0);
 
     cluster.kill9_all()?;
     let stopped = now_ms() / 1000 + 1;
     cluster.restart_all().await?;
-    shows(
+    wait_for_value(
         &store,
         &format!("count({LAST_SEEN}{{team='db'}} < {noticed} and timestamp({LAST_SEEN}) > {stopped})"),
         "1",
@@ -107,8 +107,8 @@ async fn a_silent_host_keeps_its_series_through_a_restart_of_the_cluster_until_i
         Ok(())
     })
     .await?;
-    until("it retires", async || agent.says(&["retire"]).await.map(drop)).await?;
-    shows(&store, &format!("absent({{job='node'}} or {LAST_SEEN})"), "1").await?;
+    until("it retires", async || agent.output(&["retire"]).await.map(drop)).await?;
+    wait_for_value(&store, &format!("absent({{job='node'}} or {LAST_SEEN})"), "1").await?;
     cluster.finish().await
 }
 
@@ -116,34 +116,34 @@ mod timing {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn twenty_agents_return_from_a_wrong_configuration_and_the_page_says_why() -> Result<()> {
+    async fn twenty_agents_roll_back_a_broken_configuration_and_the_web_ui_shows_why() -> Result<()> {
         let cluster = small_cluster(1).await?;
         let agents = (0..20).map(|number| start(&cluster, number)).collect::<Result<Vec<_>>>()?;
-        fleet_is(&cluster, "all are known", |fleet| fleet.total == 20).await?;
+        wait_for_fleet(&cluster, "all are known", |fleet| fleet.total == 20).await?;
         let scraping = |target: String| json!({"scrape_configs": [{"job_name": "web", "static_configs": [{"targets": [target]}]}]});
         roll_out(&cluster, &scraping(target().await?), &["--at-once", "--step=1s"])?;
         let all_keep_the_good_one =
-            |fleet: &FleetReport| fleet.agents.iter().all(|agent| keeps(agent, "web@1"));
-        fleet_is(&cluster, "a good one is kept", |fleet| {
+            |fleet: &FleetReport| fleet.agents.iter().all(|agent| has_adopted(agent, "web@1"));
+        wait_for_fleet(&cluster, "a good one is kept", |fleet| {
             fleet.configs[0].state == "done" && all_keep_the_good_one(fleet)
         })
         .await?;
 
-        shows(&cluster.endpoint(0, TENANT), "count(m{instance=~'host-..:.+'})", "20").await?;
+        wait_for_value(&cluster.endpoint(0, TENANT), "count(m{instance=~'host-..:.+'})", "20").await?;
 
         let began = Instant::now();
         roll_out(&cluster, &scraping(free_address()), &["--at-once"])?;
-        fleet_is(&cluster, "all try a wrong one", |fleet| fleet.configs[0].running == 20).await?;
-        fleet_is(&cluster, "all are back", |fleet| {
+        wait_for_fleet(&cluster, "all try a wrong one", |fleet| fleet.configs[0].running == 20).await?;
+        wait_for_fleet(&cluster, "all are back", |fleet| {
             fleet.configs[0].running == 0 && fleet.configs[0].state == "stopped"
         })
         .await?;
         println!("all 20 agents were back after {:.0?}", began.elapsed());
         ensure!(began.elapsed() < ROLLED_BACK_WITHIN / time_scale());
-        fleet_is(&cluster, "all targets are up again", all_keep_the_good_one).await?;
+        wait_for_fleet(&cluster, "all targets are up again", all_keep_the_good_one).await?;
         let listed = cluster.saturnctl(0, &["agents", "config", "ls"])?;
         ensure!(listed.contains("job web has 0 targets up, and had 1"), "{listed}");
-        travel("fleet", &cluster.url(0), &[]).await?;
+        run_browser_tests("fleet", &cluster.url(0), &[]).await?;
         drop(agents);
         cluster.finish().await
     }

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{Agent, NodeExporter};
-use saturn_proto::prometheus::exposition::Line;
+use saturn_proto::prometheus::exposition::SampleLine;
 use saturn_test_support::conformance;
 use serde_json::json;
 
@@ -23,9 +23,9 @@ const NOT_COMPARED: [&str; 6] =
     ["memory_numa", "bogus", r#"device="lo""#, r#"device="nope""#, r#"device="dmz""#, r#"device="int""#];
 
 /// Parses an exposition into values by series.
-fn samples(page: &str) -> BTreeMap<String, f64> {
-    let lines = page.lines().filter(|line| !line.starts_with('#')).map(|line| {
-        let mut line = Line::parse(line).expect(line);
+fn samples(exposition: &str) -> BTreeMap<String, f64> {
+    let lines = exposition.lines().filter(|line| !line.starts_with('#')).map(|line| {
+        let mut line = SampleLine::parse(line).expect(line);
         for (name, value) in &mut line.labels {
             // Scraping reformats bucket bounds, and Go replaces a run of invalid bytes with a single
             // character.
@@ -38,8 +38,8 @@ fn samples(page: &str) -> BTreeMap<String, f64> {
 }
 
 fn ensure_same(ours: &str, theirs: &Path, is_compared: impl Fn(&str) -> bool) -> Result<usize> {
-    let [ours, theirs] = [ours, &std::fs::read_to_string(theirs)?].map(|page| {
-        let compared = samples(page).into_iter().filter(|(series, _)| is_compared(series));
+    let [ours, theirs] = [ours, &std::fs::read_to_string(theirs)?].map(|exposition| {
+        let compared = samples(exposition).into_iter().filter(|(series, _)| is_compared(series));
         compared.map(|(series, value)| format!("{series} {value}")).collect::<BTreeSet<_>>()
     });
     ensure!(ours == theirs, "missing: {:#?}\nnot expected: {:#?}", &theirs - &ours, &ours - &theirs);
@@ -47,9 +47,9 @@ fn ensure_same(ours: &str, theirs: &Path, is_compared: impl Fn(&str) -> bool) ->
 }
 
 #[tokio::test]
-async fn conformance_the_fixtures_give_what_node_exporter_makes_of_them() -> Result<()> {
+async fn conformance_fixture_metrics_match_node_exporter() -> Result<()> {
     let agent = Agent::new(json!({}))?;
-    let root = agent.folder();
+    let root = agent.dir();
     ensure!(
         Command::new("tar")
             .arg("xzf")
@@ -62,7 +62,7 @@ async fn conformance_the_fixtures_give_what_node_exporter_makes_of_them() -> Res
     let once = async |directory: &str| {
         agent.configure(json!({"agent": {"host": {"profile": "full"}, "textfile": {"directory": format!("textfile/{directory}")}}}))?;
         agent
-            .says(&[
+            .output(&[
                 "once",
                 &format!("--root.fs={}", root.display()),
                 &format!("--root.udev={}/udev", root.display()),
@@ -96,10 +96,10 @@ async fn conformance_the_fixtures_give_what_node_exporter_makes_of_them() -> Res
 }
 
 #[tokio::test]
-async fn conformance_this_host_looks_as_it_does_to_node_exporter() -> Result<()> {
+async fn conformance_live_host_metrics_match_node_exporter() -> Result<()> {
     let (agent, known) = (Agent::new(json!({}))?, conformance::json("agent/host_metrics.json"));
     conformance::assert_compared(items(&known).len(), 245);
-    let exporter = NodeExporter::start(agent.folder()).await?;
+    let exporter = NodeExporter::start(agent.dir()).await?;
     let scrape = async || {
         anyhow::Ok(samples(
             &reqwest::get(format!("http://{}/metrics", exporter.address())).await?.text().await?,
@@ -110,9 +110,9 @@ async fn conformance_this_host_looks_as_it_does_to_node_exporter() -> Result<()>
     };
     // Gauges change, so a single reading may be far off.
     until("all values lie between two of node_exporter", async || {
-        let (before, page, after) =
-            (scrape().await?, agent.says(&["once", "--profile=full"]).await?, scrape().await?);
-        let (ours, mut compared) = (samples(&page), 0);
+        let (before, exposition, after) =
+            (scrape().await?, agent.output(&["once", "--profile=full"]).await?, scrape().await?);
+        let (ours, mut compared) = (samples(&exposition), 0);
         for metric in items(&known).iter().filter(|metric| metric["collector"] != "agent") {
             let (name, kind) = (text(&metric["metric"]), text(&metric["type"]));
             // An interface with an unknown speed has no speed metric. Later versions of node_exporter omit
@@ -122,7 +122,7 @@ async fn conformance_this_host_looks_as_it_does_to_node_exporter() -> Result<()>
                 .filter(|series| before[*series] != -125_000.0 && !series.contains("zram"))
             {
                 ensure!(
-                    kind == "untyped" || page.contains(&format!("# TYPE {name} {kind}\n")),
+                    kind == "untyped" || exposition.contains(&format!("# TYPE {name} {kind}\n")),
                     "{name} is no {kind}"
                 );
                 // These metrics have more labels in later versions of node_exporter.
@@ -153,9 +153,9 @@ async fn conformance_this_host_looks_as_it_does_to_node_exporter() -> Result<()>
         Ok(())
     })
     .await?;
-    let full = samples(&agent.says(&["once", "--profile=full"]).await?);
+    let full = samples(&agent.output(&["once", "--profile=full"]).await?);
     for (profile, smaller) in [("small", ""), ("standard", "small")] {
-        let ours = samples(&agent.says(&["once", "--profile", profile]).await?);
+        let ours = samples(&agent.output(&["once", "--profile", profile]).await?);
         for metric in items(&known)
             .iter()
             .filter(|metric| metric["collector"] != "arp" && !of(&full, text(&metric["metric"])).is_empty())
@@ -190,21 +190,21 @@ async fn containers_have_the_names_of_cadvisor() -> Result<()> {
         ("io.stat", "8:0 rbytes=11 wbytes=12 rios=1 wios=2"),
         ("cgroup.procs", "42\n43"),
     ];
-    write_files(&agent.folder().join(format!("sys/fs/cgroup/system.slice/docker-{id}.scope")), &of_group)?;
+    write_files(&agent.dir().join(format!("sys/fs/cgroup/system.slice/docker-{id}.scope")), &of_group)?;
     let described = (
         &format!("var/lib/docker/containers/{id}/config.v2.json")[..],
         r#"{"Name": "/web", "Config": {"Image": "nginx"}}"#,
     );
     write_files(
-        agent.folder(),
+        agent.dir(),
         &[
             described,
             ("sys/dev/block/8:0/uevent", "DEVNAME=sda"),
             ("proc/42/net/dev", "Inter\nface\n eth0: 5 1 0 0 0 0 0 0 9 1"),
         ],
     )?;
-    let page = agent.says(&["once", &format!("--root.fs={}", agent.folder().display())]).await?;
-    let page = page
+    let exposition = agent.output(&["once", &format!("--root.fs={}", agent.dir().display())]).await?;
+    let exposition = exposition
         .replace(&format!(r#"id="/system.slice/docker-{id}.scope",image="nginx","#), "")
         .replace(r#"name="web""#, "");
     for line in [
@@ -216,7 +216,7 @@ async fn containers_have_the_names_of_cadvisor() -> Result<()> {
         r#"fs_writes_bytes_total{device="/dev/sda",} 12.0"#,
         r#"network_transmit_bytes_total{interface="eth0",} 9.0"#,
     ] {
-        ensure!(page.contains(&format!("container_{line}\n")), "{line}: {page}");
+        ensure!(exposition.contains(&format!("container_{line}\n")), "{line}: {exposition}");
     }
     Ok(())
 }
@@ -244,7 +244,8 @@ async fn counters_of_processes_do_not_fall_when_a_pid_is_used_again() -> Result<
     for (ticks, start, seconds) in [(1000, 1, 1.0), (50, 2, 1.5)] {
         write_files(root.path(), &[("proc/1/stat", &stat(ticks, start, 5))])?;
         until("the CPU time grows", async || {
-            let samples = receiver.of(r#"namedprocess_namegroup_cpu_seconds_total{groupname="db.service""#);
+            let samples =
+                receiver.samples_of(r#"namedprocess_namegroup_cpu_seconds_total{groupname="db.service""#);
             ensure!(samples.iter().any(|(_, value)| *value == seconds), "{samples:?}");
             Ok(())
         })

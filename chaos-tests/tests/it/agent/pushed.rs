@@ -12,13 +12,13 @@ use saturn_chaos_tests::{Agent, Endpoint, now_ms};
 use serde_json::json;
 
 use super::{Receiver, free_address, serve, small_cluster, status_has, until};
-use crate::senders::{python, shows};
+use crate::senders::{python, wait_for_value};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_site_sends_through_two_gateways_while_the_cluster_and_then_one_of_them_is_away() -> Result<()> {
+async fn two_gateways_deliver_through_outages_of_the_cluster_and_of_one_gateway() -> Result<()> {
     let (mut cluster, addresses) = (small_cluster(1).await?, [(); 2].map(|()| free_address()));
     let (token, store, urls) = (
-        cluster.folder().join("token"),
+        cluster.dir().join("token"),
         cluster.endpoint(0, "t"),
         addresses.clone().map(|one| format!("http://{one}")),
     );
@@ -34,11 +34,12 @@ async fn a_site_sends_through_two_gateways_while_the_cluster_and_then_one_of_the
     let _host = Agent::start(
         json!({"agent": {"endpoints": endpoints, "bearer_token_file": token, "instance": "h", "interval": "1s", "protocol": "rows"}}),
     )?;
-    shows(&store, "up{instance='h', site='s'}", "1").await?;
+    wait_for_value(&store, "up{instance='h', site='s'}", "1").await?;
     for (job, url) in [("http", format!("{}/v1/metrics", urls[0])), ("grpc", urls[1].clone())] {
         ensure!(python(&["otlp", job, &url, "secret"])? == "SUCCESS\nSUCCESS");
-        shows(&store, &format!("histogram_sum(wait_seconds{{job='{job}'}})"), "0.30000000000000004").await?;
-        shows(&store, &format!("orders_total{{job='{job}'}}"), "7").await?;
+        wait_for_value(&store, &format!("histogram_sum(wait_seconds{{job='{job}'}})"), "0.30000000000000004")
+            .await?;
+        wait_for_value(&store, &format!("orders_total{{job='{job}'}}"), "7").await?;
     }
     until("the heartbeat is passed on", async || {
         cluster.saturnctl(0, &["agents", "--tenant=t", "show", "h"]).map(drop)
@@ -53,7 +54,7 @@ async fn a_site_sends_through_two_gateways_while_the_cluster_and_then_one_of_the
                 &[(now_ms(), 1.0 / 3.0)],
             )
         };
-        let endpoint = Endpoint::of_tenant(&urls[0], tenant);
+        let endpoint = Endpoint::for_tenant(&urls[0], tenant);
         let request =
             endpoint.write_request(compress(&encode(&(0..1000).map(series).collect::<Vec<_>>())))?;
         anyhow::Ok(endpoint.send(request.bearer_auth(token)).await?.status)
@@ -66,9 +67,10 @@ async fn a_site_sends_through_two_gateways_while_the_cluster_and_then_one_of_the
     ensure!((10..200).contains(&batches), "the spool took {batches} requests");
     gateways[0].process()?.kill9()?;
     cluster.restart(0).await?;
-    shows(&store, &format!("timestamp(up{{instance='h'}}) > bool {}", now_ms() / 1000 + 1), "1").await?;
+    wait_for_value(&store, &format!("timestamp(up{{instance='h'}}) > bool {}", now_ms() / 1000 + 1), "1")
+        .await?;
     gateways[0].restart()?;
-    shows(&store, "count(pushed)", &(batches * 1000).to_string()).await?;
+    wait_for_value(&store, "count(pushed)", &(batches * 1000).to_string()).await?;
     cluster.finish().await
 }
 
@@ -92,7 +94,7 @@ async fn a_gateway_sorts_labels_and_ignores_no_isolation_parameter() -> Result<(
         ensure!(reply.status == status, "{query} {header}: {reply:?}");
     }
     receiver.ends_with("pushed{cpu=\"0\", team=\"mine\"}", 7.0).await?;
-    ensure!(receiver.of("pushed").len() == 1);
+    ensure!(receiver.samples_of("pushed").len() == 1);
     Ok(())
 }
 
@@ -117,7 +119,7 @@ async fn a_gateway_counts_a_repeated_batch_of_deltas_once() -> Result<()> {
 }
 
 #[tokio::test]
-async fn totals_of_statsd_and_of_aggregates_go_on_after_a_kill() -> Result<()> {
+async fn statsd_and_aggregation_totals_survive_a_kill() -> Result<()> {
     let (receiver, listen, count) =
         (Receiver::start().await?, free_address(), Arc::new(AtomicUsize::new(100)));
     let served = Arc::clone(&count);
@@ -144,7 +146,7 @@ async fn totals_of_statsd_and_of_aggregates_go_on_after_a_kill() -> Result<()> {
         status_has(&agent, "nonsense").await?;
         agent.restart()?;
     }
-    ensure!(receiver.of("m{").is_empty(), "the inputs are sent");
+    ensure!(receiver.samples_of("m{").is_empty(), "the inputs are sent");
     Ok(())
 }
 
@@ -178,16 +180,19 @@ async fn scripts_run_in_three_formats_and_within_their_limits() -> Result<()> {
     agent.process()?.terminate().await?;
     until("no child is left", async || {
         let is_gone = |pid| std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default().is_empty();
-        ensure!(std::fs::read_to_string(agent.folder().join("children"))?.lines().all(is_gone));
+        ensure!(std::fs::read_to_string(agent.dir().join("children"))?.lines().all(is_gone));
         Ok(())
     })
     .await?;
     std::fs::set_permissions(
-        agent.folder().join("agent.yml"),
+        agent.dir().join("agent.yml"),
         std::os::unix::fs::PermissionsExt::from_mode(0o666),
     )?;
     ensure!(
-        agent.says(&["check"]).await.is_err_and(|error| error.to_string().contains("other users can change"))
+        agent
+            .output(&["check"])
+            .await
+            .is_err_and(|error| error.to_string().contains("other users can change"))
     );
     Ok(())
 }

@@ -11,9 +11,9 @@ use axum::body::Body;
 use axum::http::{HeaderMap, Response, Uri};
 use axum::routing::{get, post};
 use parking_lot::Mutex;
-use saturn_chaos_tests::{Agent, Process, SaturnBinaries, Signal, now_ms, peer_binary};
+use saturn_chaos_tests::{Agent, Process, SaturnBinaries, Signal, external_binary, now_ms};
 use saturn_model::Labels;
-use saturn_proto::senders::{Point, Value as Sample};
+use saturn_proto::senders::{Point, PointValue as Sample};
 use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
@@ -40,7 +40,7 @@ async fn play(response: &Value, now: i64) -> Result<Response<Body>> {
 
 /// Serves each case's responses in order under the case's name, and then repeats the last response.
 async fn recorded_targets(cases: Arc<Value>, requests: Requests, now: i64) -> Result<String> {
-    let answer = async move |uri: Uri, headers: HeaderMap| {
+    let respond = async move |uri: Uri, headers: HeaderMap| {
         let mut request: Value =
             headers.iter().map(|(name, value)| (name.as_str(), value.to_str().ok())).collect();
         request[":query"] = uri.query().into();
@@ -51,7 +51,7 @@ async fn recorded_targets(cases: Arc<Value>, requests: Requests, now: i64) -> Re
             items(&items(&cases).iter().find(|case| case["name"] == name).expect("known")["responses"]);
         play(&responses[count.min(responses.len()) - 1], now).await.expect("valid")
     };
-    serve(Router::new().fallback(answer)).await
+    serve(Router::new().fallback(respond)).await
 }
 
 fn job_of(case: &Value, address: &str) -> Result<Value> {
@@ -67,7 +67,7 @@ fn job_of(case: &Value, address: &str) -> Result<Value> {
 
 /// Converts a sample to the format of the recordings. Histogram buckets are compared by the exposition
 /// parser's tests.
-fn described((labels, point): &(Labels, Point), now: i64) -> Value {
+fn to_recorded_format((labels, point): &(Labels, Point), now: i64) -> Value {
     let mut sample = json!({"labels": labels.iter().collect::<Value>()});
     match &point.value {
         Some(Sample::Histogram(histogram)) => {
@@ -104,7 +104,7 @@ fn check_scrapes(case: &Value, receiver: &Receiver, log: &str, now: i64) -> Resu
             .iter()
             .filter(|(_, point)| point.time_ms == *time_ms || point.time_ms == now && *time_ms == times[0]);
         let mut ours: BTreeMap<_, _> =
-            of_scrape.map(|sample| (sample.0.clone(), described(sample, now))).collect();
+            of_scrape.map(|sample| (sample.0.clone(), to_recorded_format(sample, now))).collect();
         let report = ours.extract_if(.., |labels, _| {
             labels.metric_name() == "up" || labels.metric_name().starts_with("scrape_")
         });
@@ -140,7 +140,7 @@ fn check_scrapes(case: &Value, receiver: &Receiver, log: &str, now: i64) -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_scrapes_give_what_prometheus_made_of_them() -> Result<()> {
+async fn conformance_scraped_samples_match_prometheus() -> Result<()> {
     let (cases, requests, now) =
         (Arc::new(conformance::json("agent/scrape_cases.json")), Requests::default(), now_ms() - 5000);
     let (address, receiver) =
@@ -149,7 +149,7 @@ async fn conformance_scrapes_give_what_prometheus_made_of_them() -> Result<()> {
     let (invalid, valid): (Vec<_>, Vec<_>) =
         items(&cases).iter().partition(|case| case["config_error"].is_string());
     for case in invalid {
-        let said = Agent::new(receiver.config(json!([job_of(case, &address)?])))?.says(&["check"]).await;
+        let said = Agent::new(receiver.config(json!([job_of(case, &address)?])))?.output(&["check"]).await;
         ensure!(said.is_err_and(|error| error.to_string().contains("invalid configuration")), "{case}");
     }
     let mut agent = Agent::start(
@@ -168,13 +168,13 @@ async fn conformance_scrapes_give_what_prometheus_made_of_them() -> Result<()> {
 }
 
 #[tokio::test]
-async fn series_end_when_their_target_goes_even_while_the_agent_is_down() -> Result<()> {
+async fn series_go_stale_when_their_target_is_removed_even_while_the_agent_is_down() -> Result<()> {
     let (receiver, address) = (Receiver::start().await?, target().await?);
     let config = receiver.config(
         json!([{"job_name": "j", "file_sd_configs": [{"files": ["*.json"], "refresh_interval": "100ms"}]}]),
     );
     let mut agent = Agent::start(config.clone())?;
-    let file = agent.folder().join("targets.json");
+    let file = agent.dir().join("targets.json");
     let list = |names: &[&str]| {
         std::fs::write(
             &file,
@@ -207,7 +207,7 @@ async fn series_end_when_their_target_goes_even_while_the_agent_is_down() -> Res
     list(&["a"])?;
     agent.restart()?;
     receiver.ends_with(r#"up{instance="b""#, STALE).await?;
-    ensure!(receiver.of(r#"up{instance="a""#).iter().all(|(_, value)| !value.is_nan()));
+    ensure!(receiver.samples_of(r#"up{instance="a""#).iter().all(|(_, value)| !value.is_nan()));
 
     let mut config = config;
     config["global"] = json!({"external_labels": {"env": "new", "job": "loses"}});
@@ -239,7 +239,7 @@ async fn a_group_shares_its_targets_and_takes_over_within_two_intervals() -> Res
         for agent in &agents {
             counts.push(
                 agent
-                    .says(&["status"])
+                    .output(&["status"])
                     .await?
                     .split_once("targets: ")
                     .and_then(|(_, rest)| rest.split(' ').next()?.parse().ok())
@@ -254,7 +254,7 @@ async fn a_group_shares_its_targets_and_takes_over_within_two_intervals() -> Res
     let killed_ms = now_ms();
     for number in 0..TARGETS {
         until("it is taken over", async || {
-            let samples = receiver.of(&format!("up{{instance=\"{number}\""));
+            let samples = receiver.samples_of(&format!("up{{instance=\"{number}\""));
             ensure!(samples.iter().all(|(_, value)| !value.is_nan()), "a series was ended: {samples:?}");
             ensure!(
                 samples.iter().any(|(time_ms, _)| (killed_ms..=killed_ms + 4000).contains(time_ms)),
@@ -268,7 +268,7 @@ async fn a_group_shares_its_targets_and_takes_over_within_two_intervals() -> Res
 }
 
 #[tokio::test]
-async fn targets_are_verified_and_get_the_credentials_of_the_moment() -> Result<()> {
+async fn targets_are_verified_and_get_current_credentials() -> Result<()> {
     let (receiver, secure, seen) =
         (Receiver::start().await?, free_address(), Arc::<Mutex<BTreeSet<String>>>::default());
     let noted = Arc::clone(&seen);
@@ -294,7 +294,7 @@ async fn targets_are_verified_and_get_the_credentials_of_the_moment() -> Result<
         job("basic", "basic_auth", json!({"username": 7, "password": "${SECRET}"})),
         job("oauth", "oauth2", json!({"client_id": "me", "token_url": format!("http://{plain}/token")})),
     ])))?;
-    let folder = agent.folder().to_owned();
+    let folder = agent.dir().to_owned();
     std::process::Command::new(SaturnBinaries::locate().saturnctl)
         .args(["certificate", "create", "tls"])
         .current_dir(&folder)
@@ -302,7 +302,7 @@ async fn targets_are_verified_and_get_the_credentials_of_the_moment() -> Result<
     let web = json!({"cert_file": "tls/tls.crt", "key_file": "tls/tls.key", "client_ca_file": "tls/ca.crt", "client_auth_type": "RequireAndVerifyClientCert"});
     std::fs::write(folder.join("web.yml"), json!({"tls_server_config": web}).to_string())?;
     let mut command =
-        std::process::Command::new(peer_binary("prometheus-node-exporter", "prometheus-node-exporter")?);
+        std::process::Command::new(external_binary("prometheus-node-exporter", "prometheus-node-exporter")?);
     command
         .args(["--web.config.file=web.yml", "--collector.disable-defaults", "--web.listen-address", &secure])
         .current_dir(&folder);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, LogTolerance, eventually, now_ms};
 use saturn_test_support::conformance;
 use serde_json::Value;
 
@@ -15,7 +15,7 @@ use super::set_rules;
 const DIFFERENT: [&str; 2] = ["unknown key", "limit of 3 rules"];
 
 /// Maps a Cortex path to Saturn's. Some differ, because Prometheus's API uses the same paths.
-fn ours(path: &str) -> String {
+fn saturn_path(path: &str) -> String {
     match path {
         "/api/v1/rules" => "/rules".to_owned(),
         "/api/v1/alerts" => "/am/api/v1/alerts".to_owned(),
@@ -39,7 +39,7 @@ async fn conformance_rules_and_configurations_are_managed_as_in_cortex() -> Resu
     let recorded: Vec<Value> =
         serde_json::from_value(conformance::json("alerting/recorded/ruler-config-api.json"))?;
     let mut cluster = Cluster::start(1).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     let endpoint = cluster.endpoint(0, "team-a");
     let mut compared = 0;
     for case in recorded {
@@ -49,21 +49,21 @@ async fn conformance_rules_and_configurations_are_managed_as_in_cortex() -> Resu
         if DIFFERENT.contains(&text("note")) || status == 401 || path.ends_with("buildinfo") {
             continue;
         }
-        let request = endpoint.request(method, &ours(path))?.body(text("request").to_owned());
-        let reply = endpoint.send(request).await?;
-        let shown = format!("{method} {path}: status {}: {}", reply.status, reply.text);
-        ensure!(u64::from(reply.status) == status, "{shown}; recorded: {case}");
+        let request = endpoint.request(method, &saturn_path(path))?.body(text("request").to_owned());
+        let response = endpoint.send(request).await?;
+        let shown = format!("{method} {path}: status {}: {}", response.status, response.text);
+        ensure!(u64::from(response.status) == status, "{shown}; recorded: {case}");
         match text("content_type") {
             "application/yaml" => {
-                ensure!(comparable(&reply.text)? == comparable(text("response"))?, "{shown}")
+                ensure!(comparable(&response.text)? == comparable(text("response"))?, "{shown}")
             }
             // Error messages are worded differently, but there must always be one.
-            _ if status == 400 => ensure!(reply.text.trim().len() > 10, "{shown}"),
+            _ if status == 400 => ensure!(response.text.trim().len() > 10, "{shown}"),
             "application/json" if path.contains("rules?") || path.contains("alerts") => {
-                ensure!(reply.text.starts_with(r#"{"status":"success","data":{"#), "{shown}");
+                ensure!(response.text.starts_with(r#"{"status":"success","data":{"#), "{shown}");
             }
             _ if method == "GET" && status == 200 => {}
-            _ => ensure!(reply.text.trim() == text("response").trim(), "{shown}"),
+            _ => ensure!(response.text.trim() == text("response").trim(), "{shown}"),
         }
         compared += 1;
     }
@@ -72,7 +72,7 @@ async fn conformance_rules_and_configurations_are_managed_as_in_cortex() -> Resu
 }
 
 #[tokio::test]
-async fn alerts_of_a_prometheus_go_on() -> Result<()> {
+async fn alert_state_of_a_prometheus_is_restored() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "team-a");
     // A Prometheus saw the alert for 35 minutes, until 15 minutes ago. A sample from the last 10 minutes

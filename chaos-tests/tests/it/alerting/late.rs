@@ -13,7 +13,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const OUTAGE: Duration = Duration::from_secs(20);
 
 #[tokio::test]
-async fn missed_slots_are_caught_up_with() -> Result<()> {
+async fn missed_evaluations_are_caught_up() -> Result<()> {
     let mut cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "team");
     // The samples also cover the time of the outage.
@@ -27,8 +27,8 @@ async fn missed_slots_are_caught_up_with() -> Result<()> {
         format!("{{name: g, interval: 1s, align_evaluation_time_on_interval: true, rules: [{rules}]}}");
     set_rules(&endpoint, "ns", &group).await?;
     let recorded = async |at_ms: i64| {
-        let answer = cluster.endpoint(0, "team").query_range("x:more", start, at_ms, 1000).await?;
-        Ok::<_, anyhow::Error>(answer)
+        let result = cluster.endpoint(0, "team").query_range("x:more", start, at_ms, 1000).await?;
+        Ok::<_, anyhow::Error>(result)
     };
     eventually("the rules are evaluated", LIMIT, async || {
         Ok((!recorded(now_ms()).await?.is_empty()).then_some(()))
@@ -42,9 +42,9 @@ async fn missed_slots_are_caught_up_with() -> Result<()> {
     let endpoint = cluster.endpoint(0, "team");
     eventually("all slots of the outage are there", LIMIT, async || {
         let query = "x:more == bool (x * 2 + 1)";
-        let answer = endpoint.query_range(query, died, back, 1000).await?;
+        let result = endpoint.query_range(query, died, back, 1000).await?;
         let values =
-            answer.series().first().and_then(|series| series["values"].as_array()).context("none yet")?;
+            result.series().first().and_then(|series| series["values"].as_array()).context("none yet")?;
         let right = values.iter().filter(|pair| pair[1] == "1").count();
         // If an evaluation is missing, the query returns the previous value, which fails this check.
         let all = usize::try_from((back - died) / 1000)? + 1;
@@ -56,7 +56,7 @@ async fn missed_slots_are_caught_up_with() -> Result<()> {
 }
 
 #[tokio::test]
-async fn users_hear_that_samples_come_too_late() -> Result<()> {
+async fn late_samples_are_reported_to_users() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "team");
     set_rules(&endpoint, "ns", "{name: g, rules: [{alert: Down, expr: up == 0}]}").await?;

@@ -4,39 +4,40 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::placement::shard_leaders;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, eventually, now_ms};
 use saturn_model::{Fingerprint, TenantId};
 
-use super::{Inbox, configure, set_rules, signal};
+use super::{WebhookReceiver, configure, set_rules, signal};
 
 const TENANT: &str = "team";
 const ALERTS: usize = 200;
 /// Latency target for 99% of the alerts.
-const PROMISED_MS: i64 = 30_000;
+const LATENCY_TARGET_MS: i64 = 30_000;
 
 mod timing {
     use super::*;
 
     #[tokio::test]
-    async fn people_hear_within_half_a_minute_though_a_node_dies() -> Result<()> {
+    async fn notifications_arrive_within_30s_although_a_node_dies() -> Result<()> {
         let mut cluster = Cluster::start_with(ClusterOptions {
             nodes: 3,
             with_default_shards: true,
             ..ClusterOptions::default()
         })
         .await?;
-        cluster.tolerate(Tolerance::Warnings);
+        cluster.tolerate(LogTolerance::Warnings);
         // Kill the node that sends notifications. It also evaluates the rules of a third of the alerts.
         let leaders = shard_leaders(&cluster, 0).await?;
         let desk = Fingerprint::of(&TenantId::new(TENANT)?, "").shard(u16::try_from(leaders.len())?);
         let doomed = leaders[usize::from(desk.0)];
-        let (endpoint, inbox) = (cluster.endpoint((doomed + 1) % 3, TENANT), Inbox::open().await?);
+        let (endpoint, webhook) =
+            (cluster.endpoint((doomed + 1) % 3, TENANT), WebhookReceiver::start().await?);
         // Saturn's defaults: group by alert name, a group wait of 5 seconds, and an evaluation interval of 15
         // seconds.
         let config = format!(
             "{{route: {{receiver: hook, group_by: [alertname], group_wait: 5s}}, \
          receivers: [{{name: hook, webhook_configs: [{{url: '{}'}}]}}]}}",
-            inbox.url
+            webhook.url
         );
         configure(&endpoint, &config).await?;
         for id in 0..ALERTS {
@@ -58,18 +59,21 @@ mod timing {
         }
         let first_told = |id: usize| {
             let name = format!("Signal{id}");
-            inbox.told().into_iter().find(|told| told.is_firing && told.labels["alertname"] == name)
+            webhook
+                .received()
+                .into_iter()
+                .find(|received| received.is_firing && received.labels["alertname"] == name)
         };
         eventually("all alerts are reported", Duration::from_secs(90), async || {
             Ok((0..ALERTS).all(|id| first_told(id).is_some()).then_some(()))
         })
         .await?;
         let latency =
-            |(id, broken): (usize, &i64)| first_told(id).map_or(i64::MAX, |told| told.at_ms - broken);
+            |(id, broken): (usize, &i64)| first_told(id).map_or(i64::MAX, |received| received.at_ms - broken);
         let mut latencies: Vec<i64> = broken_ms.iter().enumerate().map(latency).collect();
         latencies.sort_unstable();
         let (median, most) = (latencies[ALERTS / 2], latencies[ALERTS * 99 / 100]);
-        ensure!(most < PROMISED_MS, "median {median} ms, 99th percentile {most} ms");
+        ensure!(most < LATENCY_TARGET_MS, "median {median} ms, 99th percentile {most} ms");
         cluster.finish().await
     }
 }

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use saturn_chaos_tests::placement::shard_leaders;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, eventually, now_ms};
 use saturn_model::{Fingerprint, TenantId};
-use saturn_ring::steps::ALERTING_STEPS;
+use saturn_ring::steps::ALERTING_FAILPOINTS;
 
-use super::{Inbox, configure, set_rules, signal};
+use super::{WebhookReceiver, configure, set_rules, signal};
 
 const TENANT: &str = "team";
 const SHARDS: u16 = 4;
@@ -22,28 +22,28 @@ const LIMIT: Duration = Duration::from_secs(60);
 // The binaries are built together with this test, and so with its features.
 const _: () = assert!(fail::has_failpoints());
 
-struct Trial {
+struct FailoverTest {
     cluster: Cluster,
-    inbox: Inbox,
+    webhook: WebhookReceiver,
     shards: u16,
     groups: usize,
     /// Number of state changes of each alert so far.
     changes: usize,
 }
 
-impl Trial {
+impl FailoverTest {
     async fn start(shards: u16, groups: usize, interval: &str) -> Result<Self> {
         let extra_args =
             vec![format!("--cluster.shards={shards}"), "--cluster.replication-factor=3".to_owned()];
         let options = ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() };
         let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(Tolerance::Warnings);
-        let inbox = Inbox::open().await?;
+        cluster.tolerate(LogTolerance::Warnings);
+        let webhook = WebhookReceiver::start().await?;
         let endpoint = cluster.endpoint(0, TENANT);
         let config = format!(
             "{{route: {{receiver: hook, group_by: ['...'], group_wait: 0s, group_interval: 1s}}, \
              receivers: [{{name: hook, webhook_configs: [{{url: '{}'}}]}}]}}",
-            inbox.url
+            webhook.url
         );
         configure(&endpoint, &config).await?;
         for id in 0..groups {
@@ -51,12 +51,12 @@ impl Trial {
             set_rules(&endpoint, "ns", &format!("{{name: g{id}, interval: {interval}, rules: [{rule}]}}"))
                 .await?;
         }
-        Ok(Self { cluster, inbox, shards, groups, changes: 0 })
+        Ok(Self { cluster, webhook, shards, groups, changes: 0 })
     }
 
     /// Restarts the node that sends notifications, so that it dies at a failpoint.
-    async fn doom(&mut self, step: &str) -> Result<usize> {
-        let desk = Fingerprint::of(&TenantId::new(TENANT)?, "").shard(self.shards).0;
+    async fn arm_failpoint(&mut self, failpoint: &str) -> Result<usize> {
+        let store_shard = Fingerprint::of(&TenantId::new(TENANT)?, "").shard(self.shards).0;
         let deadline = Instant::now() + LIMIT;
         while Instant::now() < deadline {
             let leaders = async |ask: usize| {
@@ -66,16 +66,16 @@ impl Trial {
                 })
                 .await
             };
-            let leader = leaders(0).await?[usize::from(desk)];
+            let leader = leaders(0).await?[usize::from(store_shard)];
             self.cluster.kill9(leader)?;
-            self.cluster.start_to_die(leader, step).await?;
+            self.cluster.start_with_failpoint(leader, failpoint).await?;
             // A leader that restarts before its failure is detected becomes leader again.
             let others = (leader + 1) % self.cluster.size();
             let leaders = eventually("all groups have leaders", LIMIT, async || {
                 let leaders = shard_leaders(&self.cluster, others).await?;
                 Ok((leaders.len() == usize::from(self.shards)).then_some(leaders))
             });
-            if leaders.await?[usize::from(desk)] == leader {
+            if leaders.await?[usize::from(store_shard)] == leader {
                 return Ok(leader);
             }
             self.cluster.kill9(leader)?;
@@ -98,21 +98,21 @@ impl Trial {
     /// Returns the states that the webhook received for each alert, deduplicated by idempotency key.
     fn transitions(&self) -> BTreeMap<String, Vec<bool>> {
         let (mut seen, mut transitions) = (BTreeSet::new(), BTreeMap::<String, Vec<bool>>::new());
-        for told in self.inbox.told() {
-            let id = told.labels["id"].clone();
-            if seen.insert((told.key, id.clone())) {
-                transitions.entry(id).or_default().push(told.is_firing);
+        for received in self.webhook.received() {
+            let id = received.labels["id"].clone();
+            if seen.insert((received.key, id.clone())) {
+                transitions.entry(id).or_default().push(received.is_firing);
             }
         }
         transitions
     }
 
     /// Waits until every state change of every alert has been notified, in order.
-    async fn all_told(&self) -> Result<()> {
+    async fn wait_all_notified(&self) -> Result<()> {
         let wanted: Vec<bool> = (0..self.changes).map(|change| change.is_multiple_of(2)).collect();
         eventually("every transition is reported", LIMIT, async || {
             let transitions = self.transitions();
-            let wrong = transitions.iter().find(|(_, told)| **told != wanted);
+            let wrong = transitions.iter().find(|(_, received)| **received != wanted);
             ensure!(
                 wrong.is_none() && transitions.len() == self.groups,
                 "{} alerts, {wrong:?}",
@@ -125,50 +125,50 @@ impl Trial {
 }
 
 #[tokio::test]
-async fn no_transition_is_lost_when_owners_die() -> Result<()> {
-    let mut trial = Trial::start(SHARDS, GROUPS, "1s").await?;
-    trial.change(0).await?;
-    trial.all_told().await?;
-    for step in ALERTING_STEPS {
-        let doomed = trial.doom(step).await.with_context(|| format!("at {step:?}"))?;
-        trial.change((doomed + 1) % 3).await?;
-        eventually(&format!("a node dies at {step:?}"), LIMIT, async || {
-            Ok(trial.cluster.has_died(doomed, step)?.then_some(()))
+async fn no_transition_is_lost_when_leaders_die() -> Result<()> {
+    let mut test = FailoverTest::start(SHARDS, GROUPS, "1s").await?;
+    test.change(0).await?;
+    test.wait_all_notified().await?;
+    for failpoint in ALERTING_FAILPOINTS {
+        let doomed = test.arm_failpoint(failpoint).await.with_context(|| format!("at {failpoint:?}"))?;
+        test.change((doomed + 1) % 3).await?;
+        eventually(&format!("a node dies at {failpoint:?}"), LIMIT, async || {
+            Ok(test.cluster.has_died(doomed, failpoint)?.then_some(()))
         })
         .await?;
-        trial.all_told().await.with_context(|| format!("after the death at {step:?}"))?;
-        trial.cluster.restart(doomed).await?;
+        test.wait_all_notified().await.with_context(|| format!("after the death at {failpoint:?}"))?;
+        test.cluster.restart(doomed).await?;
     }
-    trial.cluster.finish().await
+    test.cluster.finish().await
 }
 
 /// The group has an interval of 30 s. The new leader must send the alerts that the old leader stored without
 /// waiting for the next evaluation.
 #[tokio::test]
-async fn the_next_owner_tells_at_once_what_is_stored() -> Result<()> {
-    let step = "rules: committed";
-    let mut trial = Trial::start(1, 1, "30s").await?;
-    let doomed = trial.doom(step).await?;
-    trial.change((doomed + 1) % 3).await?;
+async fn new_leader_sends_stored_alerts_immediately() -> Result<()> {
+    let failpoint = "rules: committed";
+    let mut test = FailoverTest::start(1, 1, "30s").await?;
+    let doomed = test.arm_failpoint(failpoint).await?;
+    test.change((doomed + 1) % 3).await?;
     eventually("the owner dies after it has stored the alert", LIMIT, async || {
-        Ok(trial.cluster.has_died(doomed, step)?.then_some(()))
+        Ok(test.cluster.has_died(doomed, failpoint)?.then_some(()))
     })
     .await?;
     let died = Instant::now();
-    trial.all_told().await?;
+    test.wait_all_notified().await?;
     let waited = died.elapsed();
     ensure!(
         waited < Duration::from_secs(20),
         "people heard of the alert {waited:?} after its owner had died"
     );
-    trial.cluster.finish().await
+    test.cluster.finish().await
 }
 
 #[tokio::test]
-async fn a_new_group_misses_no_evaluation_if_its_owner_dies_before_the_first() -> Result<()> {
+async fn new_group_misses_no_evaluation_if_its_leader_dies_before_the_first() -> Result<()> {
     const INTERVAL_MS: i64 = 5_000;
     let mut cluster = Cluster::start(1).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     let endpoint = cluster.endpoint(0, TENANT);
     set_rules(&endpoint, "ns", "{name: g, interval: 5s, rules: [{record: one, expr: vector(1)}]}").await?;
     let saved_ms = now_ms();
@@ -183,10 +183,10 @@ async fn a_new_group_misses_no_evaluation_if_its_owner_dies_before_the_first() -
 }
 
 #[tokio::test]
-async fn a_minority_notifies_nobody() -> Result<()> {
+async fn minority_sends_no_notifications() -> Result<()> {
     // With one shard, one node evaluates the rule and notifies.
-    let mut trial = Trial::start(1, GROUPS, "1s").await?;
-    let endpoint = trial.cluster.endpoint(0, TENANT);
+    let mut test = FailoverTest::start(1, GROUPS, "1s").await?;
+    let endpoint = test.cluster.endpoint(0, TENANT);
     let rule = "{alert: Late, expr: 'signal{id=\"0\"} > 0', for: 8s}";
     set_rules(&endpoint, "ns", &format!("{{name: g0, interval: 1s, rules: [{rule}]}}")).await?;
     signal(&endpoint, [0], 1.0).await?;
@@ -196,18 +196,23 @@ async fn a_minority_notifies_nobody() -> Result<()> {
     })
     .await?;
     // The leader stays up. It has the pending alert, but must not send it without a quorum.
-    let leader = *shard_leaders(&trial.cluster, 0).await?.first().context("the shard has no leader")?;
+    let leader = *shard_leaders(&test.cluster, 0).await?.first().context("the shard has no leader")?;
     for follower in (0..3).filter(|node| *node != leader) {
-        trial.cluster.kill9(follower)?;
+        test.cluster.kill9(follower)?;
     }
     tokio::time::sleep(Duration::from_secs(20)).await;
-    ensure!(trial.inbox.told().is_empty(), "{:?}", trial.inbox.told());
-    trial.cluster.restart_all().await?;
+    ensure!(test.webhook.received().is_empty(), "{:?}", test.webhook.received());
+    test.cluster.restart_all().await?;
     eventually("the majority notifies", LIMIT, async || {
-        Ok(trial.inbox.told().iter().any(|told| told.labels["alertname"] == "Late").then_some(()))
+        Ok(test
+            .webhook
+            .received()
+            .iter()
+            .any(|received| received.labels["alertname"] == "Late")
+            .then_some(()))
     })
     .await?;
-    trial.cluster.finish().await
+    test.cluster.finish().await
 }
 
 mod timing {
@@ -215,7 +220,7 @@ mod timing {
 
     /// A restarted node leads no shards. It takes over rules if the other nodes are overloaded.
     #[tokio::test]
-    async fn busy_nodes_pass_rules_on() -> Result<()> {
+    async fn overloaded_nodes_hand_over_rules() -> Result<()> {
         let extra_args = [format!("--cluster.shards={}", 4 * SHARDS), "--alerting.evaluations=1".to_owned()];
         let intervals = vec![("rule_balancing", Duration::from_secs(3))];
         let options = ClusterOptions {
@@ -225,7 +230,7 @@ mod timing {
             ..ClusterOptions::default()
         };
         let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(Tolerance::Warnings);
+        cluster.tolerate(LogTolerance::Warnings);
         // Number of shards led by the node that will be restarted. It is unknown while any shard has no
         // leader.
         let led = async |cluster: &Cluster| {

@@ -6,28 +6,28 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::{
-    Cluster, Process, Prometheus, PrometheusOptions, eventually, free_ports, peer_binary,
+    Cluster, Process, Prometheus, PrometheusOptions, eventually, external_binary, free_ports,
 };
 
-use super::{Inbox, configure, set_rules};
+use super::{WebhookReceiver, configure, set_rules};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn run(program: &str, package: &str, args: &[&str]) -> Result<String> {
-    let output = Command::new(peer_binary(program, package)?).args(args).output()?;
+    let output = Command::new(external_binary(program, package)?).args(args).output()?;
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     ensure!(output.status.success(), "{program} {args:?}: {}:\n{out}{err}", output.status);
     Ok(out.into_owned())
 }
 
 #[tokio::test]
-async fn prometheus_amtool_a_mail_server_and_a_webhook_take_part() -> Result<()> {
+async fn works_with_prometheus_amtool_a_mail_server_and_a_webhook() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let (endpoint, inbox) = (cluster.endpoint(0, "anonymous"), Inbox::open().await?);
+    let (endpoint, webhook) = (cluster.endpoint(0, "anonymous"), WebhookReceiver::start().await?);
     let mail_address = format!("127.0.0.1:{}", free_ports(1)[0]);
-    let mut command = Command::new(peer_binary("aiosmtpd", "python3-aiosmtpd")?);
+    let mut command = Command::new(external_binary("aiosmtpd", "python3-aiosmtpd")?);
     command.args(["-n", "-c", "aiosmtpd.handlers.Debugging", "stdout", "-l", &mail_address]);
-    let mails = Process::spawn("aiosmtpd", &mut command, &cluster.folder().join("mails.log"))?;
+    let mails = Process::spawn("aiosmtpd", &mut command, &cluster.dir().join("mails.log"))?;
     let config = format!(
         "
 route: {{receiver: all, group_by: [alertname], group_wait: 1s, group_interval: 2s}}
@@ -37,11 +37,11 @@ receivers:
   email_configs:
   - {{to: ops@example.com, from: saturn@example.com, smarthost: '{mail_address}', require_tls: false, send_resolved: true}}
 ",
-        inbox.url
+        webhook.url
     );
     configure(&endpoint, &config).await?;
 
-    let rules = cluster.folder().join("rules.yml");
+    let rules = cluster.dir().join("rules.yml");
     std::fs::write(
         &rules,
         "groups: [{name: g, interval: 1s, rules: [{alert: FromPrometheus, expr: vector(1)}]}]",
@@ -53,13 +53,16 @@ receivers:
     );
     // Prometheus drops the alerts that fire before it has discovered its Alertmanagers.
     let extra_args = vec!["--rules.alert.resend-delay=2s".to_owned()];
-    let options = PrometheusOptions { further, extra_args, ..PrometheusOptions::default() };
-    let prometheus = Prometheus::start(cluster.folder(), &options).await?;
+    let options = PrometheusOptions { extra_config: further, extra_args, ..PrometheusOptions::default() };
+    let prometheus = Prometheus::start(cluster.dir(), &options).await?;
     set_rules(&endpoint, "ns", "{name: own, interval: 1s, rules: [{alert: FromSaturn, expr: vector(1)}]}")
         .await?;
     for name in ["FromPrometheus", "FromSaturn"] {
         eventually(&format!("both receivers are told of {name}"), LIMIT, async || {
-            let is_told = inbox.told().iter().any(|told| told.is_firing && told.labels["alertname"] == name);
+            let is_told = webhook
+                .received()
+                .iter()
+                .any(|received| received.is_firing && received.labels["alertname"] == name);
             Ok((is_told && mails.log_text().contains(&format!("Subject: [FIRING:1] {name}"))).then_some(()))
         })
         .await?;
@@ -88,8 +91,11 @@ receivers:
     }
     cluster.saturnctl(0, &["rules", "delete", "ns"])?;
     eventually("the alerts of a deleted rule are over", LIMIT, async || {
-        let told = inbox.told();
-        Ok(told.iter().any(|told| !told.is_firing && told.labels["alertname"] == "FromSaturn").then_some(()))
+        let received = webhook.received();
+        Ok(received
+            .iter()
+            .any(|received| !received.is_firing && received.labels["alertname"] == "FromSaturn")
+            .then_some(()))
     })
     .await?;
     drop(prometheus);

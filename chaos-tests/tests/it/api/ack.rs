@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, History, Outcome, PowerCutDisk, Tolerance, Writer, WriterOptions,
+    Cluster, ClusterOptions, History, LogTolerance, PowerCutDisk, WriteOutcome, Writer, WriterOptions,
 };
 
 const TENANT: &str = "ack";
@@ -61,7 +61,7 @@ async fn check_through_all_nodes(cluster: &Cluster, histories: &[History]) -> Re
 /// Checks that the samples acknowledged before the fault are present, and that writes work again.
 async fn check_recovered(cluster: &Cluster, histories: &[History]) -> Result<()> {
     for history in histories {
-        ensure!(history.count(Outcome::Acked) >= ACKED_BEFORE, "the fault came too early");
+        ensure!(history.count(WriteOutcome::Acked) >= ACKED_BEFORE, "the fault came too early");
     }
     check_through_all_nodes(cluster, histories).await?;
     let writers = start_writers(cluster, 100);
@@ -75,7 +75,7 @@ async fn acked_samples_survive_sigkill_of_all_nodes() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let writers = start_writers(&cluster, 1);
     wait_acked(&writers, ACKED_BEFORE).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.kill9_all()?;
     let histories = stop(writers).await?;
     cluster.restart_all().await?;
@@ -95,8 +95,8 @@ async fn acked_samples_survive_a_power_cut_of_all_nodes() -> Result<()> {
     let writers = start_writers(&cluster, 1);
     wait_acked(&writers, ACKED_BEFORE).await?;
     // Between the cut and the kill a node sees its disk fail.
-    cluster.tolerate(Tolerance::Errors);
-    writers.iter().for_each(Writer::doubt);
+    cluster.tolerate(LogTolerance::Errors);
+    writers.iter().for_each(Writer::distrust_acks);
     for disk in &disks {
         disk.cut()?;
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, Order, compare, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, SeriesOrder, compare, now_ms};
 
 const STALE: u64 = 0x7ff0_0000_0000_0002;
 
@@ -52,7 +52,7 @@ fn series(end_ms: i64) -> Vec<Series> {
 
 /// Returns the number of selectors pushed down so far on all nodes, since a range query may be routed to
 /// another node.
-async fn aggregated(cluster: &Cluster) -> Result<u64> {
+async fn pushdown_count(cluster: &Cluster) -> Result<u64> {
     let mut sum = 0;
     for index in 0..cluster.size() {
         let text = Endpoint::plain(&cluster.url(index)).get("/metrics", &[]).await?.text;
@@ -67,9 +67,9 @@ async fn aggregated(cluster: &Cluster) -> Result<u64> {
 
 /// Runs each query, and compares it with an equivalent form that cannot be pushed down. Returns the number of
 /// pushdowns.
-async fn ask_all(cluster: &Cluster, end_ms: i64) -> Result<u64> {
+async fn compare_all_queries(cluster: &Cluster, end_ms: i64) -> Result<u64> {
     let endpoint = cluster.endpoint(0, "demo");
-    let before = aggregated(cluster).await?;
+    let before = pushdown_count(cluster).await?;
     let start_ms = end_ms - 540_000;
     for (head, operand) in QUERIES {
         let (query, by_columns) = (format!("{head} ({operand})"), format!("{head} ({operand} or nothing)"));
@@ -80,28 +80,29 @@ async fn ask_all(cluster: &Cluster, end_ms: i64) -> Result<u64> {
             };
             let (wanted, got) = (ask(&by_columns).await?, ask(&query).await?.complete()?);
             ensure!(!wanted.is_empty(), "{by_columns} has an answer");
-            compare(&wanted, &got, Order::Matters).with_context(|| format!("{query}, range: {is_range}"))?;
+            compare(&wanted, &got, SeriesOrder::Matters)
+                .with_context(|| format!("{query}, range: {is_range}"))?;
         }
     }
-    Ok(aggregated(cluster).await? - before)
+    Ok(pushdown_count(cluster).await? - before)
 }
 
 #[tokio::test]
-async fn nodes_aggregate_at_their_data() -> Result<()> {
+async fn pushdown_matches_evaluation_on_raw_samples() -> Result<()> {
     let end_ms = now_ms() - 1000;
     let mut lone = Cluster::start(1).await?;
-    let reply = lone.endpoint(0, "demo").write(&series(end_ms)).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = lone.endpoint(0, "demo").write(&series(end_ms)).await?;
+    ensure!(response.status == 204, "{response:?}");
     let all = 2 * QUERIES.len() as u64;
-    ensure!(ask_all(&lone, end_ms).await? == all, "every query was aggregated at the data");
+    ensure!(compare_all_queries(&lone, end_ms).await? == all, "every query was aggregated at the data");
     // Repeat with the samples replayed from the WAL.
     lone.kill9(0)?;
     lone.restart(0).await?;
-    ensure!(ask_all(&lone, end_ms).await? == all, "every query was aggregated at the data");
+    ensure!(compare_all_queries(&lone, end_ms).await? == all, "every query was aggregated at the data");
     // A selector that occurs twice is read once.
-    let before = aggregated(&lone).await?;
+    let before = pushdown_count(&lone).await?;
     let ratio = lone.endpoint(0, "demo").query("sum(q_total) / count(q_total)", end_ms).await?.complete()?;
-    ensure!(ratio.series().len() == 1 && aggregated(&lone).await? == before, "{ratio:?}");
+    ensure!(ratio.series().len() == 1 && pushdown_count(&lone).await? == before, "{ratio:?}");
     lone.finish().await?;
 
     // This node misses half of the series, and the last samples of the others.
@@ -113,22 +114,22 @@ async fn nodes_aggregate_at_their_data() -> Result<()> {
         .collect();
     ensure!(cluster.endpoint(0, "demo").write(&early).await?.status == 204);
     cluster.kill9(0)?;
-    let reply = cluster.endpoint(1, "demo").write(&rest).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = cluster.endpoint(1, "demo").write(&rest).await?;
+    ensure!(response.status == 204, "{response:?}");
     cluster.restart(0).await?;
-    ensure!(ask_all(&cluster, end_ms).await? == all, "every query was aggregated at the data");
+    ensure!(compare_all_queries(&cluster, end_ms).await? == all, "every query was aggregated at the data");
     cluster.finish().await
 }
 
 /// In a larger cluster, each node has some of the shards.
 #[tokio::test]
-async fn nodes_aggregate_what_others_ask_for() -> Result<()> {
+async fn pushdown_works_across_nodes() -> Result<()> {
     let (cluster, end_ms) = (Cluster::start(5).await?, now_ms() - 1000);
-    let reply = cluster.endpoint(0, "demo").write(&series(end_ms)).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = cluster.endpoint(0, "demo").write(&series(end_ms)).await?;
+    ensure!(response.status == 204, "{response:?}");
     // The third replica receives each write slightly later.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    let (all, aggregated) = (2 * QUERIES.len() as u64, ask_all(&cluster, end_ms).await?);
+    let (all, aggregated) = (2 * QUERIES.len() as u64, compare_all_queries(&cluster, end_ms).await?);
     ensure!(aggregated == all, "{aggregated} of {all} queries were aggregated at the data");
     cluster.finish().await
 }
@@ -141,8 +142,8 @@ async fn a_series_counts_once_after_its_tenant_changes_shards() -> Result<()> {
     let (cluster, start_ms) = (Cluster::start_with(options).await?, now_ms() - 3_600_000);
     let write = async |time_ms| {
         let one = |n: usize| Series::new(&[("__name__", "orders"), ("n", &n.to_string())], &[(time_ms, 1.0)]);
-        let reply = cluster.endpoint(0, "demo").write(&(0..SERIES).map(one).collect::<Vec<_>>()).await?;
-        ensure!(reply.status == 204, "{reply:?}");
+        let response = cluster.endpoint(0, "demo").write(&(0..SERIES).map(one).collect::<Vec<_>>()).await?;
+        ensure!(response.status == 204, "{response:?}");
         Ok(())
     };
     let check = async |time_ms| {
@@ -150,8 +151,8 @@ async fn a_series_counts_once_after_its_tenant_changes_shards() -> Result<()> {
         // abandons the pushdown.
         for n in 0..SERIES {
             let query = format!("sum(orders{{n=\"{n}\"}})");
-            let answer = cluster.endpoint(n % 6, "demo").query(&query, time_ms).await?.complete()?;
-            ensure!(answer.single()? == "1", "{query}: {answer:?}");
+            let result = cluster.endpoint(n % 6, "demo").query(&query, time_ms).await?.complete()?;
+            ensure!(result.single()? == "1", "{query}: {result:?}");
         }
         Ok(())
     };
@@ -162,10 +163,10 @@ async fn a_series_counts_once_after_its_tenant_changes_shards() -> Result<()> {
         write(time_ms).await?;
         check(time_ms).await.with_context(|| format!("{shards} shards"))?;
     }
-    let (later_ms, before) = (start_ms + 1_800_000, aggregated(&cluster).await?);
+    let (later_ms, before) = (start_ms + 1_800_000, pushdown_count(&cluster).await?);
     write(later_ms).await?;
     check(later_ms).await?;
-    let pushed_down = aggregated(&cluster).await? - before;
+    let pushed_down = pushdown_count(&cluster).await? - before;
     ensure!(
         pushed_down == SERIES as u64,
         "pushdown served {pushed_down} queries that read only the new shards"
@@ -175,14 +176,14 @@ async fn a_series_counts_once_after_its_tenant_changes_shards() -> Result<()> {
 
 /// Replicas always differ while samples are being written.
 #[tokio::test]
-async fn series_that_are_written_to_count_once() -> Result<()> {
+async fn series_count_once_during_concurrent_writes() -> Result<()> {
     const SERIES: usize = 5000;
     let cluster = Cluster::start(3).await?;
     let write = async |series: std::ops::Range<usize>| {
         let one =
             |i: usize| Series::new(&[("__name__", "moving"), ("i", &i.to_string())], &[(now_ms(), 1.0)]);
-        let reply = cluster.endpoint(0, "demo").write(&series.map(one).collect::<Vec<_>>()).await?;
-        ensure!(reply.status == 204, "{reply:?}");
+        let response = cluster.endpoint(0, "demo").write(&series.map(one).collect::<Vec<_>>()).await?;
+        ensure!(response.status == 204, "{response:?}");
         Ok(())
     };
     write(0..SERIES).await?;
@@ -196,8 +197,8 @@ async fn series_that_are_written_to_count_once() -> Result<()> {
     let asked = async {
         for round in 0..60 {
             for query in ["count(moving)", "sum(count_over_time(moving[5m]) > bool 0)"] {
-                let answer = cluster.endpoint(round % 3, "demo").query(query, now_ms()).await?.complete()?;
-                ensure!(answer.single()? == SERIES.to_string(), "{query}, question {round}: {answer:?}");
+                let result = cluster.endpoint(round % 3, "demo").query(query, now_ms()).await?.complete()?;
+                ensure!(result.single()? == SERIES.to_string(), "{query}, question {round}: {result:?}");
             }
         }
         Ok(())

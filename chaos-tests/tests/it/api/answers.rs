@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, Reply, Signal, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{
+    Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, Signal, eventually, now_ms,
+};
 
 use tokio::task::JoinSet;
 
@@ -17,78 +19,78 @@ const QUERIES: u32 = 1000;
 /// Number of queries between changes to the samples.
 const QUERIES_PER_CHANGE: u32 = 12;
 /// Number of distinct queries in use. One of them is replaced periodically.
-const DASHBOARD: u32 = 12;
-const QUERIES_PER_TEXT: u32 = 50;
+const DISTINCT_QUERIES: u32 = 12;
+const QUERIES_PER_REPLACEMENT: u32 = 50;
 const HOSTS: u32 = 12;
 const STEP_MS: i64 = 15_000;
 /// Parameters that bypass the results cache.
-const ANEW: &[(&str, &str)] = &[("nocache", "1")];
+const NO_CACHE: &[(&str, &str)] = &[("nocache", "1")];
 /// Age of the oldest samples.
 const HISTORY_MS: i64 = 1_800_000;
 
 /// Random number generator with a fixed seed.
-struct Dice(Random);
+struct Rng(Random);
 
-impl Dice {
-    fn roll(&mut self, sides: u32) -> u32 {
-        self.0.below(sides.into()) as u32
+impl Rng {
+    fn below(&mut self, bound: u32) -> u32 {
+        self.0.below(bound.into()) as u32
     }
 
     fn choose<T: Copy>(&mut self, of: &[T]) -> T {
-        of[self.roll(of.len() as u32) as usize]
+        of[self.below(of.len() as u32) as usize]
     }
 
-    fn is_one_in(&mut self, sides: u32) -> bool {
-        self.roll(sides) == 0
+    fn is_one_in(&mut self, bound: u32) -> bool {
+        self.below(bound) == 0
     }
 }
 
 /// Generates a typical dashboard query. The argument of an aggregation is enclosed in `«»`; see
 /// [`QueryVariants`].
-fn query(dice: &mut Dice) -> String {
-    let selector = |dice: &mut Dice, metric: &str| {
-        let matchers = dice.choose(&["", "{zone=\"a\"}", "{host=~\"host-[1-4]\"}", "{host!=\"host-0\"}"]);
+fn query(rng: &mut Rng) -> String {
+    let selector = |rng: &mut Rng, metric: &str| {
+        let matchers = rng.choose(&["", "{zone=\"a\"}", "{host=~\"host-[1-4]\"}", "{host!=\"host-0\"}"]);
         format!("{metric}{matchers}")
     };
-    let operand = |dice: &mut Dice| match dice.roll(5) {
-        0 => selector(dice, "level"),
-        1 => format!("{} offset 2m", selector(dice, "level")),
+    let operand = |rng: &mut Rng| match rng.below(5) {
+        0 => selector(rng, "level"),
+        1 => format!("{} offset 2m", selector(rng, "level")),
         2 => format!(
             "{}_over_time({}[3m])",
-            dice.choose(&["avg", "max", "sum", "last"]),
-            selector(dice, "level")
+            rng.choose(&["avg", "max", "sum", "last"]),
+            selector(rng, "level")
         ),
-        3 => format!("max_over_time(rate({}[2m])[4m:30s])", selector(dice, "work_total")),
-        _ => format!("{}({}[2m])", dice.choose(&["rate", "increase", "irate"]), selector(dice, "work_total")),
+        3 => format!("max_over_time(rate({}[2m])[4m:30s])", selector(rng, "work_total")),
+        _ => format!("{}({}[2m])", rng.choose(&["rate", "increase", "irate"]), selector(rng, "work_total")),
     };
-    let grouped = |dice: &mut Dice| {
+    let grouped = |rng: &mut Rng| {
         let (head, operand) =
-            (dice.choose(&["sum", "max", "count", "avg", "stddev", "topk", "quantile"]), operand(dice));
-        let by = dice.choose(&["", "by (zone)", "without (host)"]);
+            (rng.choose(&["sum", "max", "count", "avg", "stddev", "topk", "quantile"]), operand(rng));
+        let by = rng.choose(&["", "by (zone)", "without (host)"]);
         match head {
             "topk" => format!("topk {by} (2, «{operand}»)"),
             "quantile" => format!("quantile {by} (0.9, «{operand}»)"),
             head => format!("{head} {by} («{operand}»)"),
         }
     };
-    match dice.roll(6) {
-        0 => operand(dice),
-        1 => format!("{} / {}", grouped(dice), grouped(dice)),
-        2 => format!("{} > 3", operand(dice)),
-        3 => format!("absent({})", operand(dice)),
-        _ => grouped(dice),
+    match rng.below(6) {
+        0 => operand(rng),
+        1 => format!("{} / {}", grouped(rng), grouped(rng)),
+        2 => format!("{} > 3", operand(rng)),
+        3 => format!("absent({})", operand(rng)),
+        _ => grouped(rng),
     }
 }
 
 /// Two equivalent forms of a query.
-struct Texts {
+struct QueryVariants {
     /// The form that allows aggregation pushdown.
     simple: String,
     /// The form that makes the evaluator aggregate raw samples.
     from_samples: String,
 }
 
-impl Texts {
+impl QueryVariants {
     fn of(query: &str) -> Self {
         let from_samples = query.replace('«', "(").replace('»', " or (vector(0) > 1))");
         Self { simple: query.replace(['«', '»'], ""), from_samples }
@@ -96,7 +98,7 @@ impl Texts {
 }
 
 /// Generates the samples of a host in a time range.
-fn samples(host: u32, (from_ms, until_ms): (i64, i64), dice: &mut Dice) -> Vec<Series> {
+fn samples(host: u32, (from_ms, until_ms): (i64, i64), rng: &mut Rng) -> Vec<Series> {
     let (name, zone) = (format!("host-{host}"), ["a", "b", "c"][host as usize % 3]);
     let times: Vec<i64> =
         (from_ms / 5000..until_ms / 5000).map(|tick| tick * 5000 + i64::from(host)).collect();
@@ -104,37 +106,41 @@ fn samples(host: u32, (from_ms, until_ms): (i64, i64), dice: &mut Dice) -> Vec<S
         let samples: Vec<(i64, f64)> = times.iter().map(|time| (*time, value(*time))).collect();
         Series::new(&[("__name__", metric), ("host", &name), ("zone", zone)], &samples)
     };
-    let level = series("level", &mut |_| f64::from(dice.roll(1000)) / 8.0);
+    let level = series("level", &mut |_| f64::from(rng.below(1000)) / 8.0);
     let work = series("work_total", &mut |time| (time % 400_000) as f64 * f64::from(host + 1) / 16.0);
     vec![level, work]
 }
 
 async fn write(endpoint: &Endpoint, series: &[Series]) -> Result<()> {
-    let reply = endpoint.write(series).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = endpoint.write(series).await?;
+    ensure!(response.status == 204, "{response:?}");
     Ok(())
 }
 
 /// Writes the newest samples of all hosts, and returns the end of the written time range.
-async fn scrape(endpoint: &Endpoint, written_ms: i64, dice: &mut Dice) -> Result<i64> {
+async fn scrape(endpoint: &Endpoint, written_ms: i64, rng: &mut Rng) -> Result<i64> {
     let now = now_ms();
     for host in 0..HOSTS {
-        write(endpoint, &samples(host, (written_ms, now), dice)).await?;
+        write(endpoint, &samples(host, (written_ms, now), rng)).await?;
     }
     Ok(now)
 }
 
 /// Runs a range query twice, the second time without the results cache.
-async fn ask(endpoint: &Endpoint, text: &str, times: (i64, i64)) -> Result<(Reply, Reply)> {
-    Ok((ask_for(endpoint, text, times, &[]).await?, ask_for(endpoint, text, times, ANEW).await?))
+async fn query_with_and_without_cache(
+    endpoint: &Endpoint,
+    text: &str,
+    times: (i64, i64),
+) -> Result<(HttpResponse, HttpResponse)> {
+    Ok((query_range(endpoint, text, times, &[]).await?, query_range(endpoint, text, times, NO_CACHE).await?))
 }
 
-async fn ask_for(
+async fn query_range(
     endpoint: &Endpoint,
     text: &str,
     (start_ms, end_ms): (i64, i64),
     more: &[(&str, &str)],
-) -> Result<Reply> {
+) -> Result<HttpResponse> {
     let (start, end) = ((start_ms / 1000).to_string(), (end_ms / 1000).to_string());
     let step = (STEP_MS / 1000).to_string();
     let parameters = [("query", text), ("start", &start), ("end", &end), ("step", &step)];
@@ -170,66 +176,68 @@ async fn compare(nodes: usize) -> Result<()> {
     let extra_args = vec!["--web.enable-admin-api".to_owned()];
     let mut cluster =
         Cluster::start_with(ClusterOptions { nodes, extra_args, ..ClusterOptions::default() }).await?;
-    cluster.tolerate(Tolerance::Warnings);
-    let mut dice = Dice(Random(7));
+    cluster.tolerate(LogTolerance::Warnings);
+    let mut rng = Rng(Random(7));
     let begun_ms = now_ms();
     let (mut written_ms, mut of_killed) = (begun_ms, (0.0, 0.0));
     for host in 0..HOSTS {
-        let series = samples(host, (begun_ms - HISTORY_MS, begun_ms), &mut dice);
+        let series = samples(host, (begun_ms - HISTORY_MS, begun_ms), &mut rng);
         write(&cluster.endpoint(0, "demo"), &series).await?;
     }
-    let mut texts: Vec<String> = (0..DASHBOARD).map(|_| query(&mut dice)).collect();
+    let mut texts: Vec<String> = (0..DISTINCT_QUERIES).map(|_| query(&mut rng)).collect();
     for number in 0..queries {
-        if number % QUERIES_PER_TEXT == 0 {
-            let replaced = dice.roll(DASHBOARD) as usize;
-            texts[replaced] = query(&mut dice);
+        if number % QUERIES_PER_REPLACEMENT == 0 {
+            let replaced = rng.below(DISTINCT_QUERIES) as usize;
+            texts[replaced] = query(&mut rng);
         }
         if number % QUERIES_PER_CHANGE == 0 {
-            let endpoint = cluster.endpoint(dice.roll(nodes as u32) as usize, "demo");
-            match dice.roll(24) {
+            let endpoint = cluster.endpoint(rng.below(nodes as u32) as usize, "demo");
+            match rng.below(24) {
                 0 => {
-                    let index = dice.roll(nodes as u32) as usize;
+                    let index = rng.below(nodes as u32) as usize;
                     let (known, all) = steps(&cluster, index..index + 1).await?;
                     of_killed = (of_killed.0 + known, of_killed.1 + all);
                     cluster.kill9(index)?;
                     cluster.restart(index).await?;
                 }
                 1 => {
-                    let host = format!("{{host=\"host-{}\"}}", dice.roll(HOSTS));
-                    let until = (now_ms() / 1000 - i64::from(dice.roll(1200))).to_string();
+                    let host = format!("{{host=\"host-{}\"}}", rng.below(HOSTS));
+                    let until = (now_ms() / 1000 - i64::from(rng.below(1200))).to_string();
                     let form = [("match[]", host), ("end", until)];
-                    let reply = endpoint.post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
-                    ensure!(reply.status == 204, "{reply:?}");
+                    let response = endpoint.post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
+                    ensure!(response.status == 204, "{response:?}");
                 }
                 2 => {
-                    let from_ms = begun_ms - i64::from(dice.roll(1_000_000));
-                    let late = samples(dice.roll(HOSTS), (from_ms, from_ms + 30_000), &mut dice);
+                    let from_ms = begun_ms - i64::from(rng.below(1_000_000));
+                    let late = samples(rng.below(HOSTS), (from_ms, from_ms + 30_000), &mut rng);
                     write(&endpoint, &late).await?;
                 }
                 // A node that has computed the digests of its windows can confirm another node's samples
                 // without reading them again.
                 3..=6 => {
-                    drop(cluster.saturnctl(dice.roll(nodes as u32) as usize, &["shard", "ls", "--digest"])?)
+                    drop(cluster.saturnctl(rng.below(nodes as u32) as usize, &["shard", "ls", "--digest"])?)
                 }
-                _ => written_ms = scrape(&endpoint, written_ms, &mut dice).await?,
+                _ => written_ms = scrape(&endpoint, written_ms, &mut rng).await?,
             }
         }
-        let endpoint = cluster.endpoint(dice.roll(nodes as u32) as usize, "demo");
-        let Texts { simple: text, from_samples } = Texts::of(&texts[dice.roll(DASHBOARD) as usize]);
+        let endpoint = cluster.endpoint(rng.below(nodes as u32) as usize, "demo");
+        let QueryVariants { simple: text, from_samples } =
+            QueryVariants::of(&texts[rng.below(DISTINCT_QUERIES) as usize]);
         let end_ms = now_ms() / STEP_MS * STEP_MS;
-        let start_ms = end_ms - if dice.is_one_in(4) { 900_000 } else { 1_200_000 };
+        let start_ms = end_ms - if rng.is_one_in(4) { 900_000 } else { 1_200_000 };
         // A node that has just restarted may not respond for a moment.
         let compared = eventually("both are answered", Duration::from_secs(30), async || {
-            let (remembered, computed) = ask(&endpoint, &text, (start_ms, end_ms)).await?;
-            let whole = ask_for(&endpoint, &from_samples, (start_ms, end_ms), ANEW).await?;
-            let replies = [remembered, computed, whole];
-            Ok(replies.iter().all(|reply| reply.status == 200).then_some(replies))
+            let (cached, computed) =
+                query_with_and_without_cache(&endpoint, &text, (start_ms, end_ms)).await?;
+            let whole = query_range(&endpoint, &from_samples, (start_ms, end_ms), NO_CACHE).await?;
+            let replies = [cached, computed, whole];
+            Ok(replies.iter().all(|response| response.status == 200).then_some(replies))
         });
-        let [remembered, computed, whole] = compared.await.with_context(|| text.clone())?;
+        let [cached, computed, whole] = compared.await.with_context(|| text.clone())?;
         ensure!(
-            remembered.text == computed.text && computed.text == whole.text,
+            cached.text == computed.text && computed.text == whole.text,
             "query {number}: {text} from {start_ms} to {end_ms}\nremembered: {}\ncomputed: {}\nfrom samples: {}",
-            remembered.text,
+            cached.text,
             computed.text,
             whole.text
         );
@@ -243,9 +251,9 @@ async fn compare(nodes: usize) -> Result<()> {
 /// Starts three nodes with some samples. Returns the cluster and a query time range that covers the samples.
 async fn three_nodes() -> Result<(Cluster, (i64, i64))> {
     let cluster = Cluster::start(3).await?;
-    let (mut dice, until_ms) = (Dice(Random(1)), now_ms() / STEP_MS * STEP_MS);
+    let (mut rng, until_ms) = (Rng(Random(1)), now_ms() / STEP_MS * STEP_MS);
     for host in 0..HOSTS {
-        let series = samples(host, (until_ms - HISTORY_MS, until_ms), &mut dice);
+        let series = samples(host, (until_ms - HISTORY_MS, until_ms), &mut rng);
         write(&cluster.endpoint(0, "demo"), &series).await?;
     }
     // The third replica receives each write slightly later.
@@ -254,29 +262,37 @@ async fn three_nodes() -> Result<(Cluster, (i64, i64))> {
 }
 
 #[tokio::test]
-async fn a_cluster_computes_a_step_once_whichever_nodes_are_asked() -> Result<()> {
+async fn cluster_computes_each_step_once_whichever_node_is_queried() -> Result<()> {
     let (cluster, times) = three_nodes().await?;
     for index in 0..3 {
-        let (answer, computed) =
-            ask(&cluster.endpoint(index, "demo"), "sum(rate(work_total[2m]))", times).await?;
+        let (answer, computed) = query_with_and_without_cache(
+            &cluster.endpoint(index, "demo"),
+            "sum(rate(work_total[2m]))",
+            times,
+        )
+        .await?;
         ensure!(answer.status == 200 && answer.text == computed.text, "{answer:?}\n{computed:?}");
     }
     let asked = 3.0 * (HISTORY_MS / STEP_MS + 1) as f64;
     let (known, all) = steps(&cluster, 0..3).await?;
     ensure!((known, all) == (asked / 3.0 * 2.0, asked), "{known} of {all} steps were known");
-    let (refused, _) = ask(&cluster.endpoint(0, "demo"), "sum(", times).await?;
+    let (refused, _) = query_with_and_without_cache(&cluster.endpoint(0, "demo"), "sum(", times).await?;
     ensure!(refused.status == 400 && refused.text.contains("invalid parameter"), "{refused:?}");
     cluster.finish().await
 }
 
 #[tokio::test]
-async fn samples_that_replicas_know_to_be_the_same_are_read_once() -> Result<()> {
+async fn samples_with_equal_digests_are_read_from_one_replica() -> Result<()> {
     let (mut cluster, times) = three_nodes().await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     let unread = async |cluster: &Cluster| count(cluster, "saturn_replication_unread_shards_total").await;
     let sum = async |cluster: &Cluster| -> Result<String> {
-        let (_, computed) =
-            ask(&cluster.endpoint(0, "demo"), "sum(count_over_time(level[10m]))", times).await?;
+        let (_, computed) = query_with_and_without_cache(
+            &cluster.endpoint(0, "demo"),
+            "sum(count_over_time(level[10m]))",
+            times,
+        )
+        .await?;
         ensure!(computed.status == 200, "{computed:?}");
         Ok(computed.text)
     };
@@ -304,7 +320,7 @@ async fn samples_that_replicas_know_to_be_the_same_are_read_once() -> Result<()>
 }
 
 #[tokio::test]
-async fn a_query_says_before_it_runs_what_it_will_read() -> Result<()> {
+async fn explain_estimates_what_a_query_will_read() -> Result<()> {
     let (cluster, _) = three_nodes().await?;
     let explain = |query: &str| -> Result<serde_json::Value> {
         let text = cluster.saturnctl(1, &["-o", "json", "query", "explain", query, "--tenant", "demo"])?;
@@ -327,9 +343,9 @@ async fn a_query_says_before_it_runs_what_it_will_read() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_node_that_hangs_holds_up_no_query_for_long() -> Result<()> {
+async fn hanging_node_delays_no_query_for_long() -> Result<()> {
     let (mut cluster, times) = three_nodes().await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.process(2)?.signal(Signal::Stop)?;
     // Some of these queries are routed to the node that hangs.
     let mut asked = JoinSet::new();
@@ -337,7 +353,8 @@ async fn a_node_that_hangs_holds_up_no_query_for_long() -> Result<()> {
         let endpoint = cluster.endpoint(number % 2, "demo");
         asked.spawn(async move {
             let begun = Instant::now();
-            let (answer, _) = ask(&endpoint, &format!("sum(level) + {number}"), times).await?;
+            let (answer, _) =
+                query_with_and_without_cache(&endpoint, &format!("sum(level) + {number}"), times).await?;
             ensure!(answer.status == 200, "{answer:?}");
             Ok(begun.elapsed())
         });
@@ -350,11 +367,11 @@ async fn a_node_that_hangs_holds_up_no_query_for_long() -> Result<()> {
 }
 
 #[tokio::test]
-async fn earlier_answers_of_a_lone_node_are_right() -> Result<()> {
+async fn cached_results_are_correct_on_one_node() -> Result<()> {
     compare(1).await
 }
 
 #[tokio::test]
-async fn earlier_answers_of_three_nodes_are_right() -> Result<()> {
+async fn cached_results_are_correct_on_three_nodes() -> Result<()> {
     compare(3).await
 }

@@ -3,21 +3,21 @@
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::{Series, compress, encode, snappy_claiming};
-use saturn_chaos_tests::{Cluster, Endpoint, Reply, now_ms, resident_bytes};
+use saturn_chaos_tests::{Cluster, Endpoint, HttpResponse, now_ms, resident_bytes};
 
 /// Maximum growth of a node's memory while it rejects bodies that declare a huge size.
-const REFUSAL_GROWTH_BYTES_MAX: u64 = 64 << 20;
+const REJECTION_GROWTH_BYTES_MAX: u64 = 64 << 20;
 
 /// A declared size far above every limit.
 const CLAIMED_BYTES: u64 = u32::MAX as u64;
 
-fn expect_status(what: &str, reply: &Reply, status: u16) -> Result<()> {
-    ensure!(reply.status == status, "{what}: want {status}, got {}: {}", reply.status, reply.text);
+fn expect_status(what: &str, response: &HttpResponse, status: u16) -> Result<()> {
+    ensure!(response.status == status, "{what}: want {status}, got {}: {}", response.status, response.text);
     Ok(())
 }
 
 /// Writes one valid series with one content header replaced.
-async fn write_with_header(endpoint: &Endpoint, name: &str, value: &str) -> Result<Reply> {
+async fn write_with_header(endpoint: &Endpoint, name: &str, value: &str) -> Result<HttpResponse> {
     let mut headers = vec![("Content-Type", "application/x-protobuf"), ("Content-Encoding", "snappy")];
     headers.iter_mut().filter(|header| header.0 == name).for_each(|header| header.1 = value);
     let body = compress(&encode(&[Series::new(&[("__name__", "header_test")], &[(now_ms(), 1.0)])]));
@@ -27,7 +27,7 @@ async fn write_with_header(endpoint: &Endpoint, name: &str, value: &str) -> Resu
 }
 
 #[tokio::test]
-async fn bodies_that_are_no_remote_write_are_refused() -> Result<()> {
+async fn invalid_remote_write_bodies_are_rejected() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "bodies");
     for content_type in
@@ -58,7 +58,7 @@ async fn bodies_that_are_no_remote_write_are_refused() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_body_that_claims_gigabytes_costs_nothing() -> Result<()> {
+async fn huge_declared_body_size_allocates_no_memory() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "bombs");
     expect_status("warm-up", &write_with_header(&endpoint, "", "").await?, 204)?;
@@ -68,7 +68,7 @@ async fn a_body_that_claims_gigabytes_costs_nothing() -> Result<()> {
     }
     let after = resident_bytes(cluster.pid(0)?)?;
     let grown = after.saturating_sub(before);
-    ensure!(grown < REFUSAL_GROWTH_BYTES_MAX, "refusing bombs took {} MiB", grown >> 20);
+    ensure!(grown < REJECTION_GROWTH_BYTES_MAX, "refusing bombs took {} MiB", grown >> 20);
     cluster.finish().await
 }
 
@@ -102,9 +102,9 @@ async fn invalid_series_are_named_and_the_rest_is_stored() -> Result<()> {
         let case = number.to_string();
         let good =
             |name: &str, value: f64| Series::new(&[("__name__", name), ("case", &case)], &[(now, value)]);
-        let reply = endpoint.write(&[good("good_first", 1.0), invalid, good("good_last", 2.0)]).await?;
-        expect_status(word, &reply, 400)?;
-        ensure!(reply.text.contains(word), "the answer does not name {word}: {}", reply.text);
+        let response = endpoint.write(&[good("good_first", 1.0), invalid, good("good_last", 2.0)]).await?;
+        expect_status(word, &response, 400)?;
+        ensure!(response.text.contains(word), "the answer does not name {word}: {}", response.text);
         let query = format!("sum({{__name__=~\"good_.+\", case=\"{case}\"}})");
         let stored = endpoint.query(&query, now).await?;
         ensure!(stored.single()? == "3", "beside {word}: {}", stored.result);
@@ -116,15 +116,15 @@ async fn invalid_series_are_named_and_the_rest_is_stored() -> Result<()> {
 
     // One out-of-range sample does not cause the other samples of its series to be rejected.
     let mixed = Series::new(&[("__name__", "mixed")], &[(now - 1000, 5.0), (i64::MAX, 6.0)]);
-    let reply = endpoint.write(&[mixed]).await?;
-    expect_status("mixed", &reply, 400)?;
-    ensure!(reply.text.contains("mixed"), "{}", reply.text);
+    let response = endpoint.write(&[mixed]).await?;
+    expect_status("mixed", &response, 400)?;
+    ensure!(response.text.contains("mixed"), "{}", response.text);
     ensure!(endpoint.query("mixed", now).await?.single()? == "5", "the valid sample is stored");
     cluster.finish().await
 }
 
 #[tokio::test]
-async fn special_values_are_data() -> Result<()> {
+async fn special_float_values_are_stored() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "values");
     let now = now_ms();
@@ -145,8 +145,8 @@ async fn special_values_are_data() -> Result<()> {
         .collect();
     expect_status("special values", &endpoint.write(&series).await?, 204)?;
     for (name, _, text) in values {
-        let answer = endpoint.query(name, now).await?;
-        ensure!(answer.single()? == text, "{name}: want {text}, got {}", answer.result);
+        let result = endpoint.query(name, now).await?;
+        ensure!(result.single()? == text, "{name}: want {text}, got {}", result.result);
     }
 
     let ended = Series::new(&[("__name__", "ended")], &[(now - 2000, 1.0), (now - 1000, stale)]);
@@ -161,17 +161,17 @@ async fn special_values_are_data() -> Result<()> {
 }
 
 #[tokio::test]
-async fn query_errors_say_where() -> Result<()> {
+async fn query_errors_include_the_position() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "queries");
     for query in ["sum(", "up{job=}", "rate(up)", "up[5m", "1 +", "nosuch(up)", r#"{job=~"("}"#, "{}"] {
-        let reply = endpoint.get("/api/v1/query", &[("query", query)]).await?;
-        expect_status(query, &reply, 400)?;
-        let envelope: serde_json::Value = serde_json::from_str(&reply.text)?;
+        let response = endpoint.get("/api/v1/query", &[("query", query)]).await?;
+        expect_status(query, &response, 400)?;
+        let envelope: serde_json::Value = serde_json::from_str(&response.text)?;
         ensure!(
             envelope["status"] == "error" && envelope["errorType"] == "bad_data",
             "{query}: {}",
-            reply.text
+            response.text
         );
         let text = envelope["error"].as_str().unwrap_or_default();
         ensure!(has_position(text), "{query}: no line:column in {text:?}");
@@ -218,13 +218,13 @@ async fn tenants_do_not_see_one_another() -> Result<()> {
         }
     }
     // A query can read several tenants; a write is for one.
-    let reply = cluster.endpoint(0, "a|b").write(std::slice::from_ref(&secret)).await?;
-    expect_status("a write for two tenants", &reply, 400)?;
+    let response = cluster.endpoint(0, "a|b").write(std::slice::from_ref(&secret)).await?;
+    expect_status("a write for two tenants", &response, 400)?;
     for name in ["a/b", "..", "", "a b", &"x".repeat(151)] {
-        let reply = cluster.endpoint(0, name).get("/api/v1/query", &[("query", "up")]).await?;
-        expect_status(&format!("tenant {name:?}"), &reply, 400)?;
-        let reply = cluster.endpoint(0, name).write(std::slice::from_ref(&secret)).await?;
-        expect_status(&format!("tenant {name:?} writes"), &reply, 400)?;
+        let response = cluster.endpoint(0, name).get("/api/v1/query", &[("query", "up")]).await?;
+        expect_status(&format!("tenant {name:?}"), &response, 400)?;
+        let response = cluster.endpoint(0, name).write(std::slice::from_ref(&secret)).await?;
+        expect_status(&format!("tenant {name:?} writes"), &response, 400)?;
     }
     cluster.finish().await
 }

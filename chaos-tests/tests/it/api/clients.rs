@@ -22,7 +22,7 @@ async fn with_samples(endpoint: &Endpoint) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_each_answer_is_as_prometheus_describes_it() -> Result<()> {
+async fn conformance_responses_match_the_prometheus_openapi_spec() -> Result<()> {
     let description = conformance::path("spec/prometheus-openapi-3.1.yaml");
     let extra_args = vec!["--web.enable-admin-api".to_owned()];
     let cluster =
@@ -49,7 +49,7 @@ async fn conformance_each_answer_is_as_prometheus_describes_it() -> Result<()> {
 
 /// Sends the requests of Grafana's data sources, taken from their source code.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn grafana_finds_what_it_asks_for() -> Result<()> {
+async fn grafana_data_source_requests_succeed() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, TENANT);
     with_samples(&endpoint).await?;

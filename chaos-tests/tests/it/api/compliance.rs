@@ -8,7 +8,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_chaos_tests::{Cluster, Exporter, Prometheus, PrometheusOptions, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{
+    Cluster, Exporter, LogTolerance, Prometheus, PrometheusOptions, eventually, now_ms,
+};
 use saturn_test_support::conformance;
 use serde_json::Value;
 
@@ -25,10 +27,10 @@ const OLDER_RULES: [(&str, &str); 1] = [(
 )];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_answers_equal_prometheus_on_the_compliance_queries() -> Result<()> {
+async fn conformance_results_equal_prometheus_on_the_compliance_queries() -> Result<()> {
     let queries = conformance::path("compliance/queries.json");
     let mut cluster = Cluster::start(3).await?;
-    cluster.tolerate(Tolerance::Quiet);
+    cluster.tolerate(LogTolerance::Quiet);
     let exporters = [Exporter::demo(1).await?, Exporter::demo(2).await?];
     let targets = exporters.iter().map(|exporter| exporter.address().to_owned()).collect();
     let options = PrometheusOptions {
@@ -36,7 +38,7 @@ async fn conformance_answers_equal_prometheus_on_the_compliance_queries() -> Res
         remote_write: vec![format!("{}/t/{TENANT}/api/v1/write", cluster.url(0))],
         ..PrometheusOptions::default()
     };
-    let mut prometheus = Prometheus::start(cluster.folder(), &options).await?;
+    let mut prometheus = Prometheus::start(cluster.dir(), &options).await?;
     let truth = prometheus.endpoint();
     eventually("scrapes", Duration::from_secs(120), async || {
         let answer = truth.query("min(count_over_time(demo_num_cpus[2m]))", now_ms()).await?;

@@ -6,7 +6,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, NO_USAGE_SAMPLES, Reply, Tolerance, eventually, now_ms, placement,
+    Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, NO_USAGE_SAMPLES, eventually, now_ms,
+    placement,
 };
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -19,7 +20,7 @@ async fn cluster(nodes: usize) -> Result<Cluster> {
     Cluster::start_with(ClusterOptions { nodes, extra_args, intervals, ..ClusterOptions::default() }).await
 }
 
-async fn delete(endpoint: &Endpoint, form: &[(&str, &str)]) -> Result<Reply> {
+async fn delete(endpoint: &Endpoint, form: &[(&str, &str)]) -> Result<HttpResponse> {
     let form: Vec<(&str, String)> = form.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
     endpoint.post_form(DELETE, &form).await
 }
@@ -30,8 +31,8 @@ async fn write(endpoint: &Endpoint, name: &str, samples: &[(i64, f64)]) -> Resul
         let own: Vec<(i64, f64)> = samples.iter().map(|(t, v)| (*t, v * f64::from(i + 2).sqrt())).collect();
         Series::new(&[("__name__", name), ("i", &i.to_string())], &own)
     };
-    let reply = endpoint.write(&(0..40).map(series).collect::<Vec<_>>()).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = endpoint.write(&(0..40).map(series).collect::<Vec<_>>()).await?;
+    ensure!(response.status == 204, "{response:?}");
     Ok(())
 }
 
@@ -40,8 +41,8 @@ async fn count(cluster: &Cluster, tenant: &str, name: &str, now: i64) -> Result<
     let mut counts = Vec::new();
     for index in 0..cluster.size() {
         let query = format!("sum(count_over_time({name}[1h])) or vector(0)");
-        let answer = cluster.endpoint(index, tenant).query(&query, now).await?;
-        counts.push(answer.single()?.parse()?);
+        let result = cluster.endpoint(index, tenant).query(&query, now).await?;
+        counts.push(result.single()?.parse()?);
     }
     Ok(counts)
 }
@@ -71,15 +72,15 @@ async fn a_deletion_is_seen_at_once_everywhere_and_survives_sigkill() -> Result<
     })
     .await?;
     let from = ((now - 600_000 + 100_000) / 1000).to_string();
-    let reply = delete(&cluster.endpoint(1, "one"), &[("match[]", "gone"), ("start", &from)]).await?;
-    ensure!(reply.status == 204 && reply.text.is_empty(), "{reply:?}");
+    let response = delete(&cluster.endpoint(1, "one"), &[("match[]", "gone"), ("start", &from)]).await?;
+    ensure!(response.status == 204 && response.text.is_empty(), "{response:?}");
     let left = count(&cluster, "one", "gone", now).await?;
     ensure!(left.iter().all(|n| *n == left[0] && (4000..=4040).contains(n)), "{left:?}");
     for (tenant, name) in [("one", "kept"), ("two", "gone"), ("two", "kept")] {
         ensure!(count(&cluster, tenant, name, now).await? == [20_000; 3], "{tenant} {name}");
     }
 
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.kill9_all()?;
     cluster.restart_all().await?;
     eventually("complete answers after the start", LIMIT, async || {
@@ -94,11 +95,11 @@ async fn a_deletion_is_seen_at_once_everywhere_and_survives_sigkill() -> Result<
     ensure!(count(&cluster, "one", "gone", now).await? == [left[0] + 40; 3]);
 
     for name in ["gone", "kept"] {
-        let reply = delete(&cluster.endpoint(0, "two"), &[("match[]", name)]).await?;
-        ensure!(reply.status == 204, "{reply:?}");
+        let response = delete(&cluster.endpoint(0, "two"), &[("match[]", name)]).await?;
+        ensure!(response.status == 204, "{response:?}");
     }
-    let reply = cluster.endpoint(0, "one").post_form(CLEAN, &[]).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = cluster.endpoint(0, "one").post_form(CLEAN, &[]).await?;
+    ensure!(response.status == 204, "{response:?}");
     ensure!(count(&cluster, "one", "kept", now).await? == [20_000; 3]);
     ensure!(count(&cluster, "two", "kept", now).await? == [0; 3]);
     cluster.finish().await
@@ -117,7 +118,7 @@ async fn repair(cluster: &Cluster) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_replica_that_was_away_deletes_before_it_serves_again() -> Result<()> {
+async fn replica_that_was_down_applies_deletions_before_it_serves() -> Result<()> {
     let mut cluster = cluster(3).await?;
     let now = now_ms();
     let samples: Vec<(i64, f64)> = (1..=10).map(|i| (now - i * 60_000, 1.0)).collect();
@@ -125,10 +126,10 @@ async fn a_replica_that_was_away_deletes_before_it_serves_again() -> Result<()> 
         write(&cluster.endpoint(0, "one"), name, &samples).await?;
     }
     repair(&cluster).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.kill9(2)?;
-    let reply = delete(&cluster.endpoint(0, "one"), &[("match[]", "gone")]).await?;
-    ensure!(reply.status == 204, "two of three are enough: {reply:?}");
+    let response = delete(&cluster.endpoint(0, "one"), &[("match[]", "gone")]).await?;
+    ensure!(response.status == 204, "two of three are enough: {response:?}");
     // Samples written after the deletion are kept, although one replica has not seen the deletion yet.
     write(&cluster.endpoint(1, "one"), "gone", &[(now, 1.0)]).await?;
     cluster.restart(2).await?;
@@ -153,21 +154,21 @@ async fn a_replica_that_was_away_deletes_before_it_serves_again() -> Result<()> 
 }
 
 #[tokio::test]
-async fn without_a_majority_nothing_is_deleted_and_the_repetition_deletes() -> Result<()> {
+async fn deletion_fails_without_a_quorum_and_succeeds_on_retry() -> Result<()> {
     let mut cluster = cluster(3).await?;
     let now = now_ms();
     write(&cluster.endpoint(0, "one"), "gone", &[(now - 1000, 1.0)]).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.kill9(1)?;
     cluster.kill9(2)?;
-    let reply = delete(&cluster.endpoint(0, "one"), &[("match[]", "gone")]).await?;
-    ensure!(reply.status == 503 && reply.text.contains("repeat the request"), "{reply:?}");
-    ensure!(reply.text.contains("could not decide"), "{reply:?}");
+    let response = delete(&cluster.endpoint(0, "one"), &[("match[]", "gone")]).await?;
+    ensure!(response.status == 503 && response.text.contains("repeat the request"), "{response:?}");
+    ensure!(response.text.contains("could not decide"), "{response:?}");
     cluster.restart(1).await?;
     cluster.restart(2).await?;
     eventually("the repetition reaches all", LIMIT, async || {
-        let reply = delete(&cluster.endpoint(0, "one"), &[("match[]", "gone")]).await?;
-        ensure!(reply.status == 204, "{reply:?}");
+        let response = delete(&cluster.endpoint(0, "one"), &[("match[]", "gone")]).await?;
+        ensure!(response.status == 204, "{response:?}");
         Ok(Some(()))
     })
     .await?;
@@ -180,11 +181,11 @@ async fn without_a_majority_nothing_is_deleted_and_the_repetition_deletes() -> R
 }
 
 #[tokio::test]
-async fn deletions_and_moves_do_not_get_into_each_others_way() -> Result<()> {
+async fn deletions_and_shard_moves_do_not_interfere() -> Result<()> {
     let extra_args = vec!["--web.enable-admin-api".to_owned(), "--cluster.shards=16".to_owned()];
     let options = ClusterOptions { nodes: 3, zones: 3, extra_args, ..ClusterOptions::default() };
     let mut cluster = Cluster::start_with(options).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     let now = now_ms();
     let samples: Vec<(i64, f64)> = (1..=500).map(|i| (now - i * 5000, 1.0)).collect();
     const ROUNDS: usize = 6;
@@ -203,8 +204,8 @@ async fn deletions_and_moves_do_not_get_into_each_others_way() -> Result<()> {
     for round in 0..ROUNDS {
         let gone = format!("gone_{round}");
         met += moves(&cluster).await?;
-        let reply = delete(&cluster.endpoint(round % 3, "one"), &[("match[]", &gone)]).await?;
-        ensure!(reply.status == 204, "{reply:?}");
+        let response = delete(&cluster.endpoint(round % 3, "one"), &[("match[]", &gone)]).await?;
+        ensure!(response.status == 204, "{response:?}");
         let left = count(&cluster, "one", &gone, now).await?;
         ensure!(left == [0; 4], "{gone}: {left:?}");
     }
@@ -223,7 +224,7 @@ async fn deletions_and_moves_do_not_get_into_each_others_way() -> Result<()> {
 }
 
 #[tokio::test]
-async fn wrong_requests_say_what_is_wrong_and_the_doors_are_shut_by_default() -> Result<()> {
+async fn invalid_requests_are_explained_and_admin_api_is_disabled_by_default() -> Result<()> {
     let open = cluster(1).await?;
     // Many short matchers are rejected too, because each shard would store them until all its replicas have
     // applied the deletion.
@@ -236,14 +237,14 @@ async fn wrong_requests_say_what_is_wrong_and_the_doors_are_shut_by_default() ->
         (&[("match[]", "a"), ("start", "5"), ("end", "4")], "end timestamp must not be before start time"),
     ];
     for (form, text) in wrong {
-        let reply = delete(&open.endpoint(0, "one"), form).await?;
-        ensure!(reply.status == 400 && reply.text.contains(text), "want {text:?}: {reply:?}");
+        let response = delete(&open.endpoint(0, "one"), form).await?;
+        ensure!(response.status == 400 && response.text.contains(text), "want {text:?}: {response:?}");
     }
     open.finish().await?;
     let shut = Cluster::start(1).await?;
     for path in [DELETE, CLEAN] {
-        let reply = shut.endpoint(0, "one").post_form(path, &[("match[]", "a".to_owned())]).await?;
-        ensure!(reply.status == 500 && reply.text.contains("admin APIs disabled"), "{reply:?}");
+        let response = shut.endpoint(0, "one").post_form(path, &[("match[]", "a".to_owned())]).await?;
+        ensure!(response.status == 500 && response.text.contains("admin APIs disabled"), "{response:?}");
     }
     shut.finish().await
 }

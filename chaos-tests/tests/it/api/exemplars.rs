@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::{
-    Cluster, Endpoint, Exporter, Prometheus, PrometheusOptions, Reply, Tolerance, eventually, now_ms,
+    Cluster, Endpoint, Exporter, HttpResponse, LogTolerance, Prometheus, PrometheusOptions, eventually,
+    now_ms,
 };
 use serde_json::Value;
 
@@ -42,10 +43,10 @@ async fn exemplars(endpoint: &Endpoint, query: &str, (start, end): (i64, i64)) -
 /// Returns the metadata of each metric, sorted.
 async fn metadata(endpoint: &Endpoint, parameters: &[(&str, &str)]) -> Result<BTreeMap<String, Vec<String>>> {
     let data = endpoint.data("/api/v1/metadata", parameters).await?;
-    let sorted = |(metric, said): (String, Vec<Value>)| {
-        let mut said: Vec<String> = said.iter().map(Value::to_string).collect();
-        said.sort();
-        (metric, said)
+    let sorted = |(metric, entries): (String, Vec<Value>)| {
+        let mut entries: Vec<String> = entries.iter().map(Value::to_string).collect();
+        entries.sort();
+        (metric, entries)
     };
     Ok(serde_json::from_value::<BTreeMap<String, Vec<Value>>>(data)?.into_iter().map(sorted).collect())
 }
@@ -65,17 +66,17 @@ async fn wait_same(endpoint: &Endpoint, reference: &Endpoint, query: &str, range
 }
 
 #[tokio::test]
-async fn exemplars_and_metadata_are_prometheus_own() -> Result<()> {
+async fn exemplars_and_metadata_match_prometheus() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let exporter = Exporter::openmetrics(exposition).await?;
     let options = PrometheusOptions {
         scrape: vec![("app".to_owned(), vec![exporter.address().to_owned()])],
         remote_write: vec![format!("{}/t/{TENANT}/api/v1/write", cluster.url(0))],
-        send_notes_every: Some(Duration::from_secs(1)),
+        send_auxiliary_every: Some(Duration::from_secs(1)),
         extra_args: vec!["--enable-feature=exemplar-storage".to_owned()],
         ..PrometheusOptions::default()
     };
-    let mut prometheus = Prometheus::start(cluster.folder(), &options).await?;
+    let mut prometheus = Prometheus::start(cluster.dir(), &options).await?;
     let reference = prometheus.endpoint();
     let saturn = cluster.endpoint(1, TENANT);
     let started = now_ms();
@@ -101,7 +102,7 @@ async fn exemplars_and_metadata_are_prometheus_own() -> Result<()> {
     check_parameters(&saturn, &reference, range).await?;
     check_metadata(&saturn, &reference).await?;
 
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.kill9(2)?;
     wait_same(&cluster.endpoint(0, TENANT), &reference, queries[0], range).await?;
     cluster.kill9_all()?;
@@ -124,8 +125,8 @@ async fn check_parameters(saturn: &Endpoint, reference: &Endpoint, (start, end):
     let mut answers = Vec::new();
     for endpoint in [saturn, reference] {
         let form = [("query", selector.to_owned()), ("start", rfc3339.clone()), ("end", end.clone())];
-        let reply = endpoint.post_form("/api/v1/query_exemplars", &form).await?;
-        let answer: Value = serde_json::from_str(&reply.text)?;
+        let response = endpoint.post_form("/api/v1/query_exemplars", &form).await?;
+        let answer: Value = serde_json::from_str(&response.text)?;
         answers.push(answer["data"].clone());
     }
     ensure!(answers[0] == answers[1] && answers[0][0]["exemplars"][0].is_object(), "{answers:?}");
@@ -141,7 +142,7 @@ async fn check_parameters(saturn: &Endpoint, reference: &Endpoint, (start, end):
         // The wording of parse errors has changed since Prometheus 2.42.
         let reworded = parameters.contains(&("query", "foo{"));
         ensure!(
-            if reworded { own.status == wanted.status } else { same_reply(&own, &wanted) },
+            if reworded { own.status == wanted.status } else { same_response(&own, &wanted) },
             "{parameters:?}: {own:?}, Prometheus {wanted:?}"
         );
     }
@@ -153,7 +154,7 @@ async fn check_metadata(saturn: &Endpoint, reference: &Endpoint) -> Result<()> {
     eventually("the same metadata", SCRAPES_LIMIT, async || {
         let wanted = metadata(reference, &[]).await?;
         let found = metadata(saturn, &[]).await?;
-        let different = wanted.iter().find(|(metric, said)| found.get(*metric) != Some(said));
+        let different = wanted.iter().find(|(metric, entries)| found.get(*metric) != Some(entries));
         ensure!(different.is_none(), "Prometheus: {different:?}, Saturn has {} metrics", found.len());
         ensure!(found.len() == wanted.len() && wanted.len() > 100, "{} metrics", found.len());
         Ok(Some(()))
@@ -174,12 +175,12 @@ async fn check_metadata(saturn: &Endpoint, reference: &Endpoint) -> Result<()> {
     let wrong = [("limit", "x")];
     let (own, wanted) =
         (saturn.get("/api/v1/metadata", &wrong).await?, reference.get("/api/v1/metadata", &wrong).await?);
-    ensure!(same_reply(&own, &wanted), "{own:?}, Prometheus {wanted:?}");
+    ensure!(same_response(&own, &wanted), "{own:?}, Prometheus {wanted:?}");
     Ok(())
 }
 
 /// Whether two responses are equal, ignoring the order of JSON keys.
-fn same_reply(a: &Reply, b: &Reply) -> bool {
-    let json = |reply: &Reply| serde_json::from_str::<Value>(&reply.text).ok();
+fn same_response(a: &HttpResponse, b: &HttpResponse) -> bool {
+    let json = |response: &HttpResponse| serde_json::from_str::<Value>(&response.text).ok();
     a.status == b.status && json(a) == json(b)
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::{NativeHistogram, compress, put_histograms};
 use saturn_chaos_tests::{
-    Cluster, Endpoint, Order, Prometheus, PrometheusOptions, compare, eventually, now_ms,
+    Cluster, Endpoint, Prometheus, PrometheusOptions, SeriesOrder, compare, eventually, now_ms,
 };
 use serde_json::{Value, json};
 
@@ -37,12 +37,12 @@ fn time(base_ms: i64, number: u32) -> i64 {
     base_ms + i64::from(number) * STEP_MS
 }
 
-fn whole(base_ms: i64, number: u32) -> NativeHistogram {
+fn integer(base_ms: i64, number: u32) -> NativeHistogram {
     let n = f64::from(number);
     NativeHistogram {
         timestamp_ms: time(base_ms, number),
         schema: 0,
-        whole: true,
+        is_integer: true,
         count: 4.0 * n + 3.0,
         zero_count: 2.0,
         sum: 5.5 * n + 1.25,
@@ -58,12 +58,12 @@ fn whole(base_ms: i64, number: u32) -> NativeHistogram {
 fn float(base_ms: i64, number: u32) -> NativeHistogram {
     let n = f64::from(number + 1);
     NativeHistogram {
-        whole: false,
+        is_integer: false,
         count: 0.5 * n,
         zero_count: 0.0,
         sum: n / 3.0,
         buckets: vec![0.5 * n],
-        ..whole(base_ms, number)
+        ..integer(base_ms, number)
     }
 }
 
@@ -77,7 +77,7 @@ fn custom(base_ms: i64, number: u32) -> NativeHistogram {
         first_index: 0,
         buckets: vec![n, 2.0 * n, 3.0 * n],
         bounds: vec![1.0, 2.5],
-        ..whole(base_ms, number)
+        ..integer(base_ms, number)
     }
 }
 
@@ -87,7 +87,7 @@ fn exponential(base_ms: i64) -> Vec<u8> {
     let series = |of: fn(i64, u32) -> NativeHistogram| -> Vec<_> {
         (0..SAMPLES).map(|number| of(base_ms, number)).collect()
     };
-    put_histograms(&mut request, &[("__name__", "latency"), ("job", "a")], &[], &series(whole));
+    put_histograms(&mut request, &[("__name__", "latency"), ("job", "a")], &[], &series(integer));
     put_histograms(&mut request, &[("__name__", "latency_float"), ("job", "a")], &[], &series(float));
     request
 }
@@ -99,16 +99,16 @@ fn others(base_ms: i64) -> Vec<u8> {
     let all: Vec<_> = (0..SAMPLES).map(|number| custom(base_ms, number)).collect();
     put_histograms(&mut request, &[("__name__", "custom")], &[], &all);
     let floats: Vec<_> = (0..20).map(|number| (time(base_ms, number), f64::from(number))).collect();
-    let rest: Vec<_> = (20..SAMPLES).map(|number| whole(base_ms, number)).collect();
+    let rest: Vec<_> = (20..SAMPLES).map(|number| integer(base_ms, number)).collect();
     put_histograms(&mut request, &[("__name__", "mixed")], &floats, &rest);
     let stale = NativeHistogram {
         sum: f64::from_bits(0x7ff0_0000_0000_0002),
         count: 0.0,
         zero_count: 0.0,
         buckets: Vec::new(),
-        ..whole(base_ms, 1)
+        ..integer(base_ms, 1)
     };
-    put_histograms(&mut request, &[("__name__", "ended")], &[], &[whole(base_ms, 0), stale]);
+    put_histograms(&mut request, &[("__name__", "ended")], &[], &[integer(base_ms, 0), stale]);
     request
 }
 
@@ -123,19 +123,19 @@ async fn check_against(prometheus: &Endpoint, saturn: &Endpoint, base_ms: i64) -
         let wanted = prometheus.query(text, at).await?;
         ensure!(!wanted.is_empty(), "Prometheus has no answer to {text}");
         let got = saturn.query(text, at).await?.complete()?;
-        compare(&wanted, &got, Order::Free).with_context(|| format!("{text} at {}", saturn.url()))?;
+        compare(&wanted, &got, SeriesOrder::Any).with_context(|| format!("{text} at {}", saturn.url()))?;
         let start = time(base_ms, 20) + 7000;
         let wanted = prometheus.query_range(text, start, at, 30_000).await?;
         let got = saturn.query_range(text, start, at, 30_000).await?.complete()?;
-        compare(&wanted, &got, Order::Free)
+        compare(&wanted, &got, SeriesOrder::Any)
             .with_context(|| format!("range of {text} at {}", saturn.url()))?;
     }
     Ok(())
 }
 
 async fn number(saturn: &Endpoint, text: &str, at: i64) -> Result<f64> {
-    let answer = saturn.query(text, at).await?.complete()?;
-    Ok(answer.single().with_context(|| text.to_owned())?.parse()?)
+    let result = saturn.query(text, at).await?.complete()?;
+    Ok(result.single().with_context(|| text.to_owned())?.parse()?)
 }
 
 async fn check_others(saturn: &Endpoint, base_ms: i64) -> Result<()> {
@@ -158,8 +158,8 @@ async fn check_others(saturn: &Endpoint, base_ms: i64) -> Result<()> {
         let got = number(saturn, text, at).await?;
         ensure!((got - wanted).abs() < 1e-9 * wanted.abs(), "{text}: {got}, not {wanted}");
     }
-    let answer = saturn.query("custom", at).await?.complete()?;
-    let histogram = &answer.series()[0]["histogram"][1];
+    let result = saturn.query("custom", at).await?.complete()?;
+    let histogram = &result.series()[0]["histogram"][1];
     let wanted = json!({
         "count": "234",
         "sum": "351",
@@ -179,13 +179,13 @@ fn buckets_of(histogram: &Value) -> Vec<Vec<Value>> {
 }
 
 async fn write(to: &Endpoint, request: &[u8], status: u16) -> Result<String> {
-    let reply = to.write_body(compress(request)).await?;
-    ensure!(reply.status == status, "{}: status {}: {}", to.url(), reply.status, reply.text);
-    Ok(reply.text)
+    let response = to.write_body(compress(request)).await?;
+    ensure!(response.status == status, "{}: status {}: {}", to.url(), response.status, response.text);
+    Ok(response.text)
 }
 
 #[tokio::test]
-async fn native_histograms_come_back_by_every_door() -> Result<()> {
+async fn native_histograms_round_trip_through_every_api() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let base_ms = now_ms() - i64::from(SAMPLES + 2) * STEP_MS;
     let saturn = cluster.endpoint(0, TENANT);
@@ -195,7 +195,7 @@ async fn native_histograms_come_back_by_every_door() -> Result<()> {
     write(&cluster.endpoint(1, TENANT), &exponential(base_ms), 204).await?;
 
     let features = "--enable-feature=native-histograms,remote-write-receiver".to_owned();
-    let folder = cluster.folder().join("writer");
+    let folder = cluster.dir().join("writer");
     std::fs::create_dir(&folder)?;
     let options = PrometheusOptions { extra_args: vec![features], ..PrometheusOptions::default() };
     let prometheus = Prometheus::start(&folder, &options).await?;
@@ -237,7 +237,7 @@ async fn invalid_histograms_are_named_and_the_rest_is_stored() -> Result<()> {
     let saturn = cluster.endpoint(0, TENANT);
     let base_ms = now_ms() - 60_000;
     let mut request = Vec::new();
-    let good = whole(base_ms, 1);
+    let good = integer(base_ms, 1);
     for (name, bad) in [
         ("miscounted", NativeHistogram { count: 1.0, ..good.clone() }),
         ("unknown_schema", NativeHistogram { schema: -9, ..good.clone() }),

@@ -20,7 +20,7 @@ async fn cpu_seconds(endpoint: &Endpoint) -> Result<f64> {
 }
 
 /// Returns queries that are invalid or exceed a limit.
-fn refused() -> Vec<(&'static str, String)> {
+fn rejected_queries() -> Vec<(&'static str, String)> {
     let regex = |count: usize| (0..count).map(|i| format!("a{i}.*b")).collect::<Vec<_>>().join("|");
     vec![
         ("100,000 nested parentheses", format!("{}1{}", "(".repeat(100_000), ")".repeat(100_000))),
@@ -33,7 +33,7 @@ fn refused() -> Vec<(&'static str, String)> {
 }
 
 #[tokio::test]
-async fn queries_that_are_made_to_cost_are_cheap() -> Result<()> {
+async fn deliberately_expensive_queries_use_bounded_resources() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "hostile");
     let now = now_ms();
@@ -44,16 +44,20 @@ async fn queries_that_are_made_to_cost_are_cheap() -> Result<()> {
     let before = resident_bytes(pid)?;
 
     let paths = ["/api/v1/query", "/api/v1/query_range", "/api/v1/query_exemplars", "/api/v1/format_query"];
-    for (what, query) in refused() {
+    for (what, query) in rejected_queries() {
         for path in paths {
             let spent = cpu_seconds(&endpoint).await?;
             let range = [("start", "1".to_owned()), ("end", "2".to_owned()), ("step", "1".to_owned())];
             let form = [&[("query", query.clone())], &range[..]].concat();
-            let reply = endpoint.post_form(path, &form).await?;
-            ensure!(reply.status == 400, "{what} at {path}: {} {:.300}", reply.status, reply.text);
-            let envelope: Value = serde_json::from_str(&reply.text)?;
-            ensure!(envelope["errorType"] == "bad_data", "{what} at {path}: {:.300}", reply.text);
-            ensure!(reply.text.len() < 100_000, "{what} at {path}: an error of {} bytes", reply.text.len());
+            let response = endpoint.post_form(path, &form).await?;
+            ensure!(response.status == 400, "{what} at {path}: {} {:.300}", response.status, response.text);
+            let envelope: Value = serde_json::from_str(&response.text)?;
+            ensure!(envelope["errorType"] == "bad_data", "{what} at {path}: {:.300}", response.text);
+            ensure!(
+                response.text.len() < 100_000,
+                "{what} at {path}: an error of {} bytes",
+                response.text.len()
+            );
             let spent = cpu_seconds(&endpoint).await? - spent;
             ensure!(spent < CPU_SECONDS_MAX, "{what} at {path}: {spent} s of CPU");
         }
@@ -64,8 +68,8 @@ async fn queries_that_are_made_to_cost_are_cheap() -> Result<()> {
         ("a subquery of 100 years of milliseconds", "count_over_time(up[100y:1ms])"),
     ] {
         let spent = cpu_seconds(&endpoint).await?;
-        let reply = endpoint.get("/api/v1/query", &[("query", query)]).await?;
-        ensure!(reply.status == 422 && reply.text.contains("too many samples"), "{what}: {reply:?}");
+        let response = endpoint.get("/api/v1/query", &[("query", query)]).await?;
+        ensure!(response.status == 422 && response.text.contains("too many samples"), "{what}: {response:?}");
         let spent = cpu_seconds(&endpoint).await? - spent;
         ensure!(spent < CPU_SECONDS_MAX, "{what}: {spent} s of CPU");
     }

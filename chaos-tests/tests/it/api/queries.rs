@@ -5,7 +5,7 @@
 //! began before the window, because the two versions extrapolate differently for series that begin within it.
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_chaos_tests::{Answer, Endpoint, Order, compare};
+use saturn_chaos_tests::{Endpoint, QueryResponse, SeriesOrder, compare};
 
 /// Steps of a range query, one second each.
 const RANGE_STEPS: i64 = 8;
@@ -15,7 +15,7 @@ const EDGE_DISTANCE_MS: i64 = 5;
 
 /// Whether a query is an instant query or a range query.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Form {
+pub(crate) enum QueryKind {
     Instant,
     Range,
 }
@@ -23,21 +23,21 @@ pub(crate) enum Form {
 /// A query of the end-to-end test.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Query {
-    pub(crate) form: Form,
+    pub(crate) kind: QueryKind,
     pub(crate) text: &'static str,
-    order: Order,
+    order: SeriesOrder,
 }
 
 const fn instant(text: &'static str) -> Query {
-    Query { form: Form::Instant, text, order: Order::Free }
+    Query { kind: QueryKind::Instant, text, order: SeriesOrder::Any }
 }
 
 const fn sorted(text: &'static str) -> Query {
-    Query { form: Form::Instant, text, order: Order::Matters }
+    Query { kind: QueryKind::Instant, text, order: SeriesOrder::Matters }
 }
 
 const fn range(text: &'static str) -> Query {
-    Query { form: Form::Range, text, order: Order::Free }
+    Query { kind: QueryKind::Range, text, order: SeriesOrder::Any }
 }
 
 /// All queries to compare.
@@ -85,10 +85,12 @@ pub(crate) const QUERIES: &[Query] = &[
 
 impl Query {
     /// Runs the query at `time_ms`, or over the steps that end at `time_ms`.
-    pub(crate) async fn ask(&self, endpoint: &Endpoint, time_ms: i64) -> Result<Answer> {
-        match self.form {
-            Form::Instant => endpoint.query(self.text, time_ms).await,
-            Form::Range => endpoint.query_range(self.text, time_ms - RANGE_STEPS * 1000, time_ms, 1000).await,
+    pub(crate) async fn run(&self, endpoint: &Endpoint, time_ms: i64) -> Result<QueryResponse> {
+        match self.kind {
+            QueryKind::Instant => endpoint.query(self.text, time_ms).await,
+            QueryKind::Range => {
+                endpoint.query_range(self.text, time_ms - RANGE_STEPS * 1000, time_ms, 1000).await
+            }
         }
     }
 }
@@ -99,13 +101,13 @@ pub(crate) async fn compare_all(expected: &Endpoint, actual: &Endpoint, time_ms:
     let mut differences = Vec::new();
     for query in QUERIES {
         let outcome = async {
-            let wanted = query.ask(expected, time_ms).await?;
+            let wanted = query.run(expected, time_ms).await?;
             ensure!(!wanted.is_empty(), "Prometheus has no answer: the query tests nothing");
-            let got = query.ask(actual, time_ms).await?.complete()?;
+            let got = query.run(actual, time_ms).await?.complete()?;
             compare(&wanted, &got, query.order)
         };
         if let Err(error) = outcome.await {
-            differences.push(format!("{:?} {}: {error:#}", query.form, query.text));
+            differences.push(format!("{:?} {}: {error:#}", query.kind, query.text));
         }
     }
     let (count, all) = (differences.len(), QUERIES.len());
@@ -116,9 +118,9 @@ pub(crate) async fn compare_all(expected: &Endpoint, actual: &Endpoint, time_ms:
 /// Returns a recent evaluation time that lies after all but the last second of scrapes, and keeps window
 /// edges away from samples.
 pub(crate) async fn settled_time_ms(prometheus: &Endpoint) -> Result<i64> {
-    let answer = prometheus.query("up[20s]", saturn_chaos_tests::now_ms()).await?;
+    let result = prometheus.query("up[20s]", saturn_chaos_tests::now_ms()).await?;
     let mut scrapes_ms = Vec::new();
-    for series in answer.series() {
+    for series in result.series() {
         for point in series["values"].as_array().context("no samples of a series")? {
             let seconds = point[0].as_f64().context("a time is a number")?;
             scrapes_ms.push((seconds * 1000.0).round() as i64);

@@ -3,7 +3,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Answer, Cluster, ClusterOptions, Endpoint, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, QueryResponse, now_ms};
 use serde_json::{Value, json};
 
 /// First bytes of a zstd frame.
@@ -18,14 +18,14 @@ async fn write_counters(endpoint: &Endpoint, count: usize, end: i64) -> Result<(
         })
         .collect();
     for chunk in series.chunks(5000) {
-        let reply = endpoint.write(chunk).await?;
-        ensure!(reply.status == 204, "{}: {}", reply.status, reply.text);
+        let response = endpoint.write(chunk).await?;
+        ensure!(response.status == 204, "{}: {}", response.status, response.text);
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn statistics_say_what_a_query_read() -> Result<()> {
+async fn statistics_report_samples_read() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "stats");
     let end = now_ms();
@@ -70,7 +70,7 @@ async fn statistics_say_what_a_query_read() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_server_describes_itself() -> Result<()> {
+async fn status_endpoints_describe_the_server() -> Result<()> {
     let cluster = Cluster::start_with(ClusterOptions {
         nodes: 1,
         with_default_shards: true,
@@ -100,8 +100,8 @@ async fn the_server_describes_itself() -> Result<()> {
     let other = cluster.endpoint(0, "somebody-else").data("/api/v1/status/tsdb", &[]).await?;
     ensure!(other["headStats"]["numSeries"] == 0, "another tenant's series are counted: {other}");
     for limit in ["0", "10001", "x"] {
-        let reply = endpoint.get("/api/v1/status/tsdb", &[("limit", limit)]).await?;
-        ensure!(reply.status == 400, "limit {limit}: {}", reply.text);
+        let response = endpoint.get("/api/v1/status/tsdb", &[("limit", limit)]).await?;
+        ensure!(response.status == 400, "limit {limit}: {}", response.text);
     }
     cluster.finish().await
 }
@@ -126,8 +126,8 @@ async fn grafana_is_served() -> Result<()> {
         ("/api/v1/query", ("query", "hits_total")),
     ] {
         for (limit, wanted) in [("40000", 40_000), ("40001", 40_001), ("0", 40_001)] {
-            let reply = endpoint.get(path, &[selector, ("time", &time), ("limit", limit)]).await?;
-            let answer: Value = serde_json::from_str(&reply.text)?;
+            let response = endpoint.get(path, &[selector, ("time", &time), ("limit", limit)]).await?;
+            let answer: Value = serde_json::from_str(&response.text)?;
             let result = if path.ends_with("query") { &answer["data"]["result"] } else { &answer["data"] };
             let found = result.as_array().map_or(0, Vec::len);
             ensure!(found == wanted, "{path} with limit {limit}: {found}");
@@ -144,7 +144,7 @@ async fn grafana_is_served() -> Result<()> {
 
 /// Tests the search for label names and values by substring, which query editors use for completion.
 #[tokio::test]
-async fn names_are_found_by_a_part_of_them() -> Result<()> {
+async fn names_are_found_by_substring() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let endpoint = cluster.endpoint(0, "search");
     let (now, pod) = (now_ms(), "pod-00007");
@@ -152,9 +152,10 @@ async fn names_are_found_by_a_part_of_them() -> Result<()> {
     let up = Series::new(&[("__name__", "pod_up"), ("host", "a")], &[(now, 1.0)]);
     ensure!(endpoint.write(&[up]).await?.status == 204);
     let lines = async |path: &str, parameters: &[(&str, &str)]| -> Result<Vec<Value>> {
-        let reply = cluster.endpoint(1, "search").get(&format!("/api/v1/search/{path}"), parameters).await?;
-        ensure!(reply.status == 200, "{path}: {}", reply.text);
-        reply.text.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
+        let response =
+            cluster.endpoint(1, "search").get(&format!("/api/v1/search/{path}"), parameters).await?;
+        ensure!(response.status == 200, "{path}: {}", response.text);
+        response.text.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
     };
     let all = json!({"status": "success", "has_more": false});
     let found = lines("metric_names", &[("search[]", "hits")]).await?;
@@ -176,14 +177,14 @@ async fn names_are_found_by_a_part_of_them() -> Result<()> {
     let wrong =
         [("label", ""), ("fuzz_alg", "x"), ("fuzz_threshold", "101"), ("sort_by", "x"), ("limit", "-1")];
     for wrong in wrong {
-        let reply = endpoint.get("/api/v1/search/label_values", &[wrong, ("label", "pod")]).await?;
-        ensure!(reply.status == 400 && reply.text.contains(wrong.0), "{wrong:?}: {}", reply.text);
+        let response = endpoint.get("/api/v1/search/label_values", &[wrong, ("label", "pod")]).await?;
+        ensure!(response.status == 400 && response.text.contains(wrong.0), "{wrong:?}: {}", response.text);
     }
     cluster.finish().await
 }
 
 #[tokio::test]
-async fn answers_are_compressed_as_the_client_wishes() -> Result<()> {
+async fn responses_are_compressed_according_to_accept_encoding() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "codings");
     let now = now_ms();
@@ -196,7 +197,7 @@ async fn answers_are_compressed_as_the_client_wishes() -> Result<()> {
         ensure!(coding == wanted, "{accept:?}: {coding:?}");
         let body = response.bytes().await?;
         ensure!(wanted != Some("zstd") || body.starts_with(&ZSTD_MAGIC), "no zstd frame");
-        ensure!(wanted.is_some() || Answer::parse(std::str::from_utf8(&body)?)?.series().len() == 100);
+        ensure!(wanted.is_some() || QueryResponse::parse(std::str::from_utf8(&body)?)?.series().len() == 100);
         lengths.push(body.len());
     }
     ensure!(lengths[1] < lengths[0] / 4 && lengths[2] < lengths[0] / 4, "{lengths:?}");

@@ -33,7 +33,7 @@ async fn write(
 }
 
 #[tokio::test]
-async fn what_is_written_is_counted_and_what_is_not_is_named() -> Result<()> {
+async fn written_data_is_counted_and_rejected_data_is_named() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let endpoint = cluster.endpoint(1, "two");
     let now = now_ms();

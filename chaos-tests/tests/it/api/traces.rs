@@ -21,10 +21,10 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
 /// Span names by trace and node.
-type Collected = Arc<Mutex<BTreeMap<(String, String), BTreeSet<String>>>>;
+type CollectedSpans = Arc<Mutex<BTreeMap<(String, String), BTreeSet<String>>>>;
 
 /// Minimal OpenTelemetry trace collector.
-struct Collector(Collected);
+struct Collector(CollectedSpans);
 
 #[tonic::async_trait]
 impl TraceService for Collector {
@@ -52,40 +52,40 @@ async fn write(endpoint: &Endpoint) -> Result<()> {
     let series: Vec<Series> = (0..100)
         .map(|i| Series::new(&[("__name__", "m"), ("i", &i.to_string())], &[(now_ms(), 1.0)]))
         .collect();
-    let reply = endpoint.write(&series).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = endpoint.write(&series).await?;
+    ensure!(response.status == 204, "{response:?}");
     Ok(())
 }
 
 /// Collects all messages of a trace.
-fn texts(trace: &Value, into: &mut Vec<String>) {
+fn collect_messages(trace: &Value, into: &mut Vec<String>) {
     into.extend(trace["message"].as_str().map(str::to_owned));
-    trace["children"].as_array().into_iter().flatten().for_each(|part| texts(part, into));
+    trace["children"].as_array().into_iter().flatten().for_each(|part| collect_messages(part, into));
 }
 
 #[tokio::test]
-async fn a_query_says_where_its_time_went() -> Result<()> {
+async fn query_trace_shows_where_time_was_spent() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let endpoint = cluster.endpoint(0, "demo");
     write(&endpoint).await?;
     let query = [("query", "count(m) + count(max_over_time(m[1m:5s]))"), ("trace", "1")];
     eventually("another node has told its spans", Duration::from_secs(10), async || {
-        let reply = endpoint.get("/api/v1/query", &query).await?;
-        ensure!(reply.status == 200, "{reply:?}");
-        let answer: Value = serde_json::from_str(&reply.text)?;
-        ensure!(answer["data"]["result"][0]["value"][1] == "200", "{}", reply.text);
+        let response = endpoint.get("/api/v1/query", &query).await?;
+        ensure!(response.status == 200, "{response:?}");
+        let answer: Value = serde_json::from_str(&response.text)?;
+        ensure!(answer["data"]["result"][0]["value"][1] == "200", "{}", response.text);
         let mut found = Vec::new();
-        texts(&answer["trace"], &mut found);
+        collect_messages(&answer["trace"], &mut found);
         let has = |text: &str| found.iter().any(|found| found.contains(text));
         ensure!(has("node-1: query") && has("node-1: evaluate"), "{found:?}");
         ensure!(has(r#"node-1: read selector=[__name__="m"]"#) && has("node-1: ask node=node-"), "{found:?}");
         Ok((has("node-2: ") || has("node-3: ")).then_some(()))
     })
     .await?;
-    let reply = endpoint.get("/api/v1/query", &query[..1]).await?;
-    ensure!(!reply.text.contains("trace"), "nobody asked: {}", reply.text);
-    let reply = endpoint.get("/api/v1/query", &[query[0], ("trace", "maybe")]).await?;
-    ensure!(reply.status == 400 && reply.text.contains("trace"), "{reply:?}");
+    let response = endpoint.get("/api/v1/query", &query[..1]).await?;
+    ensure!(!response.text.contains("trace"), "nobody asked: {}", response.text);
+    let response = endpoint.get("/api/v1/query", &[query[0], ("trace", "maybe")]).await?;
+    ensure!(response.status == 400 && response.text.contains("trace"), "{response:?}");
     cluster.finish().await
 }
 
@@ -93,7 +93,7 @@ async fn a_query_says_where_its_time_went() -> Result<()> {
 async fn a_collector_gets_the_spans_of_requests_that_are_traced() -> Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let endpoint = format!("--tracing.endpoint=http://{}", listener.local_addr()?);
-    let collected = Collected::default();
+    let collected = CollectedSpans::default();
     let collector = TraceServiceServer::new(Collector(Arc::clone(&collected)));
     let server = tonic::transport::Server::builder().add_service(collector);
     tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
@@ -107,10 +107,10 @@ async fn a_collector_gets_the_spans_of_requests_that_are_traced() -> Result<()> 
         let parent = format!("00-{}-00000000000000ab-01", trace(number));
         endpoint.send(endpoint.request(method, path)?.header("traceparent", parent)).await
     };
-    let reply = send("GET", "/api/v1/query?query=max_over_time(m[1m:5s])", 1).await?;
-    ensure!(reply.status == 200, "{reply:?}");
-    let reply = send("GET", "/api/v1/labels", 2).await?;
-    ensure!(reply.status == 200, "{reply:?}");
+    let response = send("GET", "/api/v1/query?query=max_over_time(m[1m:5s])", 1).await?;
+    ensure!(response.status == 200, "{response:?}");
+    let response = send("GET", "/api/v1/labels", 2).await?;
+    ensure!(response.status == 200, "{response:?}");
     eventually("the collector has the spans of several nodes", Duration::from_secs(20), async || {
         let collected = collected.lock().clone();
         let of = |number: u32, name: &str| {

@@ -6,24 +6,24 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Answer, Cluster, ClusterOptions, Endpoint, ObjectStore, Tolerance, eventually, now_ms,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, ObjectStore, QueryResponse, eventually, now_ms,
 };
 
-use super::{DAY, DAYS, INTERVALS, MINUTE, archived, fill, first_day, key_file};
+use super::{DAY, DAYS, INTERVALS, MINUTE, fill, first_day, key_file, wait_archived};
 
 const EXPIRED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Location and credentials of the archive.
-struct Place {
+struct ArchiveConfig {
     url: String,
     key: String,
     environment: Vec<(String, String)>,
 }
 
-impl Place {
-    fn new(store: &ObjectStore, folder: &Path) -> Result<Self> {
+impl ArchiveConfig {
+    fn new(store: &ObjectStore, dir: &Path) -> Result<Self> {
         let url = format!("s3://{}/one", ObjectStore::BUCKET);
-        Ok(Self { url, key: key_file(folder)?, environment: store.environment() })
+        Ok(Self { url, key: key_file(dir)?, environment: store.environment() })
     }
 
     /// Starts a new cluster of three nodes that uses this archive.
@@ -46,7 +46,7 @@ impl Place {
             ..ClusterOptions::default()
         };
         let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(Tolerance::Warnings);
+        cluster.tolerate(LogTolerance::Warnings);
         Ok(cluster)
     }
 }
@@ -56,64 +56,64 @@ fn old(cluster: &Cluster, index: usize) -> Endpoint {
 }
 
 /// Runs queries over the first two days that need raw samples.
-async fn details(endpoint: &Endpoint) -> Result<Vec<Answer>> {
-    let mut answers = Vec::new();
+async fn raw_sample_queries(endpoint: &Endpoint) -> Result<Vec<QueryResponse>> {
+    let mut results = Vec::new();
     for (query, at) in [
         ("quantile_over_time(0.9, load[1d])", first_day() + DAY),
         ("sum(stddev_over_time(load[7h]))", first_day() + DAY + 31 * MINUTE),
         ("deriv(load{job=\"shop\"}[20m])", first_day() + 2 * DAY - 77 * MINUTE),
     ] {
-        let answer = endpoint.query(query, at).await?;
-        ensure!(!answer.is_empty(), "{query} found nothing");
-        answers.push(answer);
+        let result = endpoint.query(query, at).await?;
+        ensure!(!result.is_empty(), "{query} found nothing");
+        results.push(result);
     }
-    Ok(answers)
+    Ok(results)
 }
 
-async fn expect(cluster: &Cluster, before: &[Answer]) -> Result<()> {
+async fn expect(cluster: &Cluster, before: &[QueryResponse]) -> Result<()> {
     for index in 0..3 {
-        let after = details(&old(cluster, index)).await?;
+        let after = raw_sample_queries(&old(cluster, index)).await?;
         ensure!(after == before, "node {index}: {after:?} instead of {before:?}");
     }
     Ok(())
 }
 
 /// Pauses the object store. Writes must continue, and query results must warn about the missing data.
-async fn away(cluster: &Cluster, store: &mut ObjectStore) -> Result<()> {
+async fn check_store_outage(cluster: &Cluster, store: &mut ObjectStore) -> Result<()> {
     store.pause()?;
     let fresh = [Series::new(&[("__name__", "fresh")], &[(now_ms() - MINUTE, 1.0)])];
     let reply = old(cluster, 0).write(&fresh).await;
     // That day has not been read yet, so it is not cached.
     let at = first_day() + DAYS * DAY;
-    let answer = old(cluster, 0).query("quantile_over_time(0.5, load[13h])", at).await;
+    let result = old(cluster, 0).query("quantile_over_time(0.5, load[13h])", at).await;
     store.resume()?;
     ensure!(reply?.status == 204, "writes need no archive");
-    let answer = answer?;
+    let result = result?;
     // An estimate also reads the period before its window.
     let [first, last] = [at - (13 * 60 + 30) * MINUTE, at - MINUTE].map(jiff::Timestamp::from_millisecond);
     let span = format!("cannot read the archive, so most samples from {} to {} are missing", first?, last?);
-    ensure!(answer.warnings.iter().any(|warning| warning.contains(&span)), "{answer:?}");
+    ensure!(result.warnings.iter().any(|warning| warning.contains(&span)), "{result:?}");
     eventually("the archive answers again", Duration::from_secs(60), async || {
-        let answer = old(cluster, 0).query("quantile_over_time(0.5, load[13h])", at).await?;
-        Ok(answer.warnings.is_empty().then_some(()))
+        let result = old(cluster, 0).query("quantile_over_time(0.5, load[13h])", at).await?;
+        Ok(result.warnings.is_empty().then_some(()))
     })
     .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn old_samples_are_read_in_the_archive_and_a_lost_cluster_comes_back() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let mut store = ObjectStore::start(folder.path()).await?;
-    let place = Place::new(&store, folder.path())?;
-    let cluster = place.cluster().await?;
+async fn archived_samples_are_queried_and_a_lost_cluster_is_restored() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let mut store = ObjectStore::start(dir.path()).await?;
+    let archive = ArchiveConfig::new(&store, dir.path())?;
+    let cluster = archive.cluster().await?;
     let samples = fill(&old(&cluster, 0)).await?;
-    let before = details(&old(&cluster, 1)).await?;
-    ensure!(before.iter().all(|answer| answer.warnings.is_empty()), "{before:?}");
-    let rules = folder.path().join("shop.yaml");
+    let before = raw_sample_queries(&old(&cluster, 1)).await?;
+    ensure!(before.iter().all(|result| result.warnings.is_empty()), "{before:?}");
+    let rules = dir.path().join("shop.yaml");
     std::fs::write(&rules, "groups: [{name: g, rules: [{alert: Always, expr: vector(1)}]}]")?;
     cluster.saturnctl(0, &["rules", "load", &rules.display().to_string(), "--tenant", "old"])?;
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "payments", "write_rate_max=5000"])?;
-    archived(&cluster, 1, samples).await?;
+    wait_archived(&cluster, 1, samples).await?;
 
     let short = ["tenant", "set", "--tenant", "old", "retention=3d", "retention_half_hours=30d"];
     cluster.saturnctl(0, &short)?;
@@ -122,9 +122,9 @@ async fn old_samples_are_read_in_the_archive_and_a_lost_cluster_comes_back() -> 
         eventually("samples are gone from the nodes", EXPIRED_WITHIN, async || {
             for day in 0..DAYS {
                 let odd = first_day() + day * DAY + 617 * MINUTE + 123;
-                let answer = endpoint.query("max_over_time(load[5m])", odd).await?;
+                let result = endpoint.query("max_over_time(load[5m])", odd).await?;
                 ensure!(
-                    answer.warnings.iter().any(|warning| warning.contains("resolution of 30m")),
+                    result.warnings.iter().any(|warning| warning.contains("resolution of 30m")),
                     "day {day}"
                 );
             }
@@ -133,18 +133,18 @@ async fn old_samples_are_read_in_the_archive_and_a_lost_cluster_comes_back() -> 
         .await?;
     }
     expect(&cluster, &before).await.context("read in the archive")?;
-    away(&cluster, &mut store).await?;
+    check_store_outage(&cluster, &mut store).await?;
     let exported = cluster.saturnctl(0, &["export", "openmetrics", "--tenant", "old", "--match", "load"])?;
     let lines = exported.lines().filter(|line| line.starts_with("load")).count() as u64;
     ensure!(lines == samples, "an export has {lines} of {samples} samples");
 
     cluster.saturnctl(0, &["archive", "save"])?;
-    let verify = ["archive", "verify", &place.url, "--archive-key-file", &place.key];
+    let verify = ["archive", "verify", &archive.url, "--archive-key-file", &archive.key];
     let text = cluster.saturnctl(0, &verify)?;
     ensure!(text.contains(&format!("{samples} samples")) && text.contains("everything is intact"), "{text}");
     // Finishing the cluster deletes its data directories.
     cluster.finish().await?;
-    let cluster = place.cluster().await?;
+    let cluster = archive.cluster().await?;
     let early = cluster.saturnctl(2, &["archive", "restore", "--yes", "--at", "2020-01-01T00:00:00Z"]);
     ensure!(format!("{early:?}").contains("no state of that time"), "{early:?}");
     // The first day is not downloaded, but can be queried in the archive immediately.

@@ -9,25 +9,22 @@ use tempfile::TempDir;
 
 pub(super) struct Bucket {
     store: Option<ObjectStore>,
-    folder: TempDir,
+    dir: TempDir,
 }
 
 impl Bucket {
     pub(super) async fn new() -> Result<Self> {
-        let folder = tempfile::tempdir()?;
-        let store = if ObjectStore::wants_seaweedfs() {
-            Some(ObjectStore::start(folder.path()).await?)
-        } else {
-            None
-        };
-        Ok(Self { store, folder })
+        let dir = tempfile::tempdir()?;
+        let store =
+            if ObjectStore::wants_seaweedfs() { Some(ObjectStore::start(dir.path()).await?) } else { None };
+        Ok(Self { store, dir })
     }
 
     /// The value of `--archive.url`.
     pub(super) fn url(&self) -> String {
         match self.store {
             Some(_) => format!("s3://{}", ObjectStore::BUCKET),
-            None => self.folder.path().display().to_string(),
+            None => self.dir.path().display().to_string(),
         }
     }
 
@@ -45,7 +42,7 @@ impl Bucket {
     }
 
     async fn objects_in(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>> {
-        let root = self.folder.path();
+        let root = self.dir.path();
         let Some(url) = self.http_url() else { return files(root, &root.join(prefix)) };
         let listing = reqwest::get(format!("{url}?list-type=2&prefix={prefix}"))
             .await?
@@ -64,7 +61,7 @@ impl Bucket {
 
     pub(super) async fn overwrite(&self, name: &str, bytes: &[u8]) -> Result<()> {
         let Some(url) = self.http_url() else {
-            return Ok(std::fs::write(self.folder.path().join(name), bytes)?);
+            return Ok(std::fs::write(self.dir.path().join(name), bytes)?);
         };
         reqwest::Client::new()
             .put(format!("{url}/{name}"))
@@ -76,9 +73,9 @@ impl Bucket {
     }
 
     /// Copies the objects with a prefix into a directory.
-    pub(super) async fn download(&self, prefix: &str, folder: &Path) -> Result<()> {
+    pub(super) async fn download(&self, prefix: &str, dir: &Path) -> Result<()> {
         for (name, bytes) in self.objects_in(prefix).await? {
-            let path = folder.join(name);
+            let path = dir.join(name);
             std::fs::create_dir_all(path.parent().context("a folder")?)?;
             std::fs::write(path, bytes)?;
         }
@@ -86,9 +83,9 @@ impl Bucket {
     }
 }
 
-fn files(root: &Path, folder: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
+fn files(root: &Path, dir: &Path) -> Result<BTreeMap<String, Vec<u8>>> {
     let mut found = BTreeMap::new();
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();
         if path.is_dir() {
             found.extend(files(root, &path)?);

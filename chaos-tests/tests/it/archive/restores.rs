@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually};
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, eventually};
 
 use super::bucket::Bucket;
-use super::{DAY, DAYS, INTERVALS, JOBS, archived, fill, first_day};
+use super::{DAY, DAYS, INTERVALS, JOBS, fill, first_day, wait_archived};
 
 const WITHIN: Duration = Duration::from_secs(90);
 
@@ -22,16 +22,16 @@ async fn start(nodes: usize, bucket: &Bucket) -> Result<Cluster> {
         ..ClusterOptions::default()
     })
     .await?;
-    cluster.tolerate(Tolerance::Errors);
+    cluster.tolerate(LogTolerance::Errors);
     Ok(cluster)
 }
 
 async fn count(cluster: &Cluster) -> Result<u64> {
-    let answer = cluster
+    let result = cluster
         .endpoint(0, "old")
         .query("sum(count_over_time(load[5d]))", first_day() + (DAYS + 1) * DAY)
         .await?;
-    Ok(if answer.is_empty() { 0 } else { answer.single()?.parse()? })
+    Ok(if result.is_empty() { 0 } else { result.single()?.parse()? })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -39,7 +39,7 @@ async fn a_drill_changes_nothing_in_the_archive_and_names_damaged_objects() -> R
     let bucket = Bucket::new().await?;
     let production = start(1, &bucket).await?;
     let samples = fill(&production.endpoint(0, "old")).await?;
-    archived(&production, 0, samples).await?;
+    wait_archived(&production, 0, samples).await?;
     // Restoring samples that the cluster already has changes no count.
     production.saturnctl(0, &["archive", "restore", "--yes"])?;
     ensure!(count(&production).await? == samples);
@@ -72,13 +72,13 @@ async fn a_drill_changes_nothing_in_the_archive_and_names_damaged_objects() -> R
         .context("the damage went unnoticed")?;
     let failed = format!("{failed:#}");
     ensure!(failed.contains("lost or damaged objects") && failed.contains(&day), "{failed}");
-    let answer = drill
+    let result = drill
         .endpoint(0, "old")
         .query("sum(count_over_time(load[2d]))", first_day() + DAYS * DAY - 1)
         .await?;
     ensure!(
-        answer.single()? == (2 * 1440 * JOBS.len()).to_string(),
-        "the other days are restored: {answer:?}"
+        result.single()? == (2 * 1440 * JOBS.len()).to_string(),
+        "the other days are restored: {result:?}"
     );
     drill.finish().await?;
     ensure!(bucket.contents().await? == damaged);
@@ -95,7 +95,7 @@ async fn a_recovered_cluster_gets_what_was_archived_while_its_last_node_was_down
         fill(&cluster.endpoint(1, "old")).await.map(Some)
     })
     .await?;
-    archived(&cluster, 1, samples).await?;
+    wait_archived(&cluster, 1, samples).await?;
     cluster.kill9(1)?;
     cluster.kill9(2)?;
     cluster.spawn(0)?;
@@ -106,7 +106,7 @@ async fn a_recovered_cluster_gets_what_was_archived_while_its_last_node_was_down
     ensure!(count(&cluster).await? == 0);
     cluster.saturnctl(0, &["archive", "restore", "--yes"])?;
     ensure!(count(&cluster).await? == samples);
-    archived(&cluster, 0, samples).await?;
+    wait_archived(&cluster, 0, samples).await?;
     let text = cluster.saturnctl(0, &["archive", "verify", &bucket.url()])?;
     ensure!(text.contains(&format!("{samples} samples")) && text.contains("everything is intact"), "{text}");
     cluster.finish().await

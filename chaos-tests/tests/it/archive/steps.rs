@@ -5,16 +5,16 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually, peer_binary};
-use saturn_ring::steps::ARCHIVE_STEPS;
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, eventually, external_binary};
+use saturn_ring::steps::ARCHIVE_FAILPOINTS;
 
 use super::bucket::Bucket;
-use super::{DAY, DAYS, INTERVALS, JOBS, archived, fill, first_day, key_file};
+use super::{DAY, DAYS, INTERVALS, JOBS, fill, first_day, key_file, wait_archived};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let (bucket, key) = (Bucket::new().await?, key_file(folder.path())?);
+async fn archive_stays_consistent_whenever_its_writer_dies() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let (bucket, key) = (Bucket::new().await?, key_file(dir.path())?);
     let extra_args = vec![
         "--web.enable-admin-api".to_owned(),
         "--cluster.shards=8".to_owned(),
@@ -30,18 +30,20 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
         ..ClusterOptions::default()
     })
     .await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "old", "open_table=yes"])?;
     let old = cluster.endpoint(0, "old");
     let samples = fill(&old).await?;
-    for step in ARCHIVE_STEPS {
+    for failpoint in ARCHIVE_FAILPOINTS {
         cluster.kill9(0)?;
-        cluster.start_to_die(0, step).await?;
-        eventually(step, Duration::from_secs(90), async || Ok(cluster.has_died(0, step)?.then_some(())))
-            .await?;
+        cluster.start_with_failpoint(0, failpoint).await?;
+        eventually(failpoint, Duration::from_secs(90), async || {
+            Ok(cluster.has_died(0, failpoint)?.then_some(()))
+        })
+        .await?;
         cluster.restart(0).await?;
     }
-    archived(&cluster, 0, samples).await?;
+    wait_archived(&cluster, 0, samples).await?;
     let text = cluster.saturnctl(0, &["archive", "verify", &bucket.url(), "--archive-key-file", &key])?;
     ensure!(text.contains(&format!("{samples} samples")) && text.contains("everything is intact"), "{text}");
 
@@ -55,8 +57,8 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
     .await?;
 
     // The count must equal that of PromQL, and that of a file of samples.
-    bucket.download("open/", folder.path()).await?;
-    let tables = format!("{}/open/*/*/*.parquet", folder.path().display());
+    bucket.download("open/", dir.path()).await?;
+    let tables = format!("{}/open/*/*/*.parquet", dir.path().display());
     let hours = duckdb(&format!(
         "select sum(count)::bigint, max(max)::bigint, count(distinct labels) from '{tables}'"
     ))?;
@@ -67,7 +69,7 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
         hours == format!("{} {} {}", samples - JOBS.len() as u64, promql.single()?, JOBS.len()),
         "{hours}"
     );
-    let file = folder.path().join("load.parquet").display().to_string();
+    let file = dir.path().join("load.parquet").display().to_string();
     cluster.saturnctl(
         0,
         &["export", "parquet", "--tenant", "old", "--last", "7d", "--match", "load", "--file", &file],
@@ -81,7 +83,7 @@ async fn an_archive_is_whole_whenever_its_writer_dies() -> Result<()> {
 
 /// Runs a DuckDB query, and returns the first row of the result.
 fn duckdb(query: &str) -> Result<String> {
-    let python = peer_binary("aiosmtpd", "aiosmtpd, from PyPI")?.with_file_name("python");
+    let python = external_binary("aiosmtpd", "aiosmtpd, from PyPI")?.with_file_name("python");
     let script = "import duckdb, sys; print(*duckdb.sql(sys.argv[1]).fetchall()[0])";
     let output = Command::new(python).args(["-c", script, query]).output()?;
     ensure!(output.status.success(), "{query}: {}", String::from_utf8_lossy(&output.stderr));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::fixture::{self, TENANT};
 use saturn_chaos_tests::remote_write::{Series2, compress, encode2};
-use saturn_chaos_tests::{Agent, Cluster, SaturnBinaries, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Agent, Cluster, LogTolerance, SaturnBinaries, eventually, now_ms};
 use saturn_test_support::interface;
 use serde_json::Value;
 
@@ -104,10 +104,10 @@ async fn response_fields(cluster: &Cluster) -> Result<BTreeSet<String>> {
 
 #[tokio::test]
 async fn the_reference_has_the_fields_of_responses() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let options = saturn_chaos_tests::ClusterOptions { nodes: 1, ..fixture::options(folder.path())? };
+    let dir = tempfile::tempdir()?;
+    let options = saturn_chaos_tests::ClusterOptions { nodes: 1, ..fixture::options(dir.path())? };
     let mut cluster = Cluster::start_with(options).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     fixture::configure(&cluster)?;
     let _agent = Agent::start(fixture::agent_config(&cluster.url(0)))?;
     cluster.saturnctl(0, &["dashboard", "mark", "deployed", "--time=-1m", "--tenant", TENANT])?;
@@ -117,10 +117,10 @@ async fn the_reference_has_the_fields_of_responses() -> Result<()> {
     let request = shop
         .request("POST", "/api/v1/write")?
         .header("content-type", "application/x-protobuf;proto=io.prometheus.write.v2.Request");
-    let reply = shop
+    let response = shop
         .send(request.body(compress(&encode2(&["", "__name__", "orders_total", "job", "api"], &[series]))))
         .await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    ensure!(response.status == 204, "{response:?}");
 
     // Alerts, their history and the agent's heartbeat take a few seconds to appear.
     let limit = Duration::from_secs(60);

@@ -7,9 +7,9 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_chaos_tests::fixture::{self, CONTENTS, Contents, Recorded, TENANT};
+use saturn_chaos_tests::fixture::{self, CONTENTS, FixtureContents, RecordedResponse, TENANT};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Agent, Cluster, ClusterOptions, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Agent, Cluster, ClusterOptions, LogTolerance, eventually, now_ms};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -19,17 +19,14 @@ const LIMIT: Duration = Duration::from_secs(60);
 const BACKLOG_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// Unpacks each fixture into its own directory.
-fn fixtures() -> Result<Vec<(PathBuf, TempDir, Contents)>> {
+fn fixtures() -> Result<Vec<(PathBuf, TempDir, FixtureContents)>> {
     let mut all = Vec::new();
     for file in std::fs::read_dir(FIXTURES)? {
-        let (file, folder) = (file?.path(), tempfile::tempdir()?);
+        let (file, dir) = (file?.path(), tempfile::tempdir()?);
         let mut tar = Command::new("tar");
-        ensure!(
-            tar.arg("-xzf").arg(&file).arg("-C").arg(folder.path()).status()?.success(),
-            "{tar:?} failed"
-        );
-        let contents = serde_json::from_slice(&std::fs::read(folder.path().join(CONTENTS))?)?;
-        all.push((file, folder, contents));
+        ensure!(tar.arg("-xzf").arg(&file).arg("-C").arg(dir.path()).status()?.success(), "{tar:?} failed");
+        let contents = serde_json::from_slice(&std::fs::read(dir.path().join(CONTENTS))?)?;
+        all.push((file, dir, contents));
     }
     ensure!(!all.is_empty(), "{FIXTURES} is empty");
     Ok(all)
@@ -49,10 +46,10 @@ fn includes(now: &Value, then: &Value) -> bool {
 }
 
 /// Checks that every node returns the recorded responses, without warnings.
-async fn compare(cluster: &Cluster, recorded: &[&Recorded]) -> Result<()> {
+async fn compare(cluster: &Cluster, recorded: &[&RecordedResponse]) -> Result<()> {
     ensure!(recorded.len() > 20, "only {} responses were recorded", recorded.len());
     for index in 0..cluster.size() {
-        for Recorded { tenant, path, response, .. } in recorded {
+        for RecordedResponse { tenant, path, response, .. } in recorded {
             // Shards elect their leaders after a start.
             let now = eventually(path, LIMIT, async || {
                 let now = fixture::get(cluster, index, tenant, path).await?;
@@ -70,11 +67,11 @@ async fn compare(cluster: &Cluster, recorded: &[&Recorded]) -> Result<()> {
 }
 
 /// Checks that API keys, ingest settings and rules are in effect, and not merely listed.
-async fn check_in_force(cluster: &Cluster, folder: &Path, contents: &Contents) -> Result<()> {
+async fn check_in_effect(cluster: &Cluster, dir: &Path, contents: &FixtureContents) -> Result<()> {
     let (shop, start_ms) = (cluster.endpoint(1, TENANT), now_ms());
     for (key, status) in [(&contents.key, 200), (&contents.revoked_key, 401)] {
-        let reply = shop.send(shop.request("GET", "/api/v1/labels")?.bearer_auth(key)).await?;
-        ensure!(reply.status == status, "{reply:?}");
+        let response = shop.send(shop.request("GET", "/api/v1/labels")?.bearer_auth(key)).await?;
+        ensure!(response.status == status, "{response:?}");
     }
     let series = ["debug_new", "new"].map(|name| Series::new(&[("__name__", name)], &[(start_ms, 1.0)]));
     ensure!(shop.write(&series).await?.status == 204);
@@ -83,7 +80,7 @@ async fn check_in_force(cluster: &Cluster, folder: &Path, contents: &Contents) -
         "the relabel rule is gone"
     );
     // The rules first evaluate the last hour, 3,600 times. Any sample that is newer than the fixture comes from this version.
-    let age = std::fs::metadata(folder.join(CONTENTS))?.modified()?.elapsed()?;
+    let age = std::fs::metadata(dir.join(CONTENTS))?.modified()?.elapsed()?;
     let newer =
         format!("count(present_over_time(ALERTS{{alertstate='firing'}}[{}s]))", age.as_secs().min(86_400));
     eventually("the rules are evaluated", LIMIT, async || {
@@ -92,42 +89,42 @@ async fn check_in_force(cluster: &Cluster, folder: &Path, contents: &Contents) -
     .await
 }
 
-async fn open_data_directories(folder: &Path, contents: &Contents) -> Result<()> {
-    let options = ClusterOptions { data_dirs: fixture::data_dirs(folder), ..fixture::options(folder)? };
+async fn open_data_directories(dir: &Path, contents: &FixtureContents) -> Result<()> {
+    let options = ClusterOptions { data_dirs: fixture::data_dirs(dir), ..fixture::options(dir)? };
     let mut cluster = Cluster::start_with(options).await?;
     // The nodes were down for a long time, so they do not trust their clocks, and retention waits for that.
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.saturnctl(0, &["clock", "confirm"])?;
-    let recorded: Vec<&Recorded> = contents.recorded.iter().collect();
+    let recorded: Vec<&RecordedResponse> = contents.recorded.iter().collect();
     compare(&cluster, &recorded).await.context("as it was opened")?;
     cluster.flush_and_compact().await?;
     cluster.kill9_all()?;
     cluster.restart_all().await?;
     compare(&cluster, &recorded).await.context("after this version rewrote it")?;
-    check_in_force(&cluster, folder, contents).await?;
+    check_in_effect(&cluster, dir, contents).await?;
     cluster.finish().await
 }
 
-async fn restore_archive(folder: &Path, contents: &Contents) -> Result<()> {
-    let mut cluster = Cluster::start_with(fixture::options(folder)?).await?;
-    cluster.tolerate(Tolerance::Warnings);
-    let [archive, key] = ["archive", "archive.key"].map(|name| folder.join(name).display().to_string());
+async fn restore_archive(dir: &Path, contents: &FixtureContents) -> Result<()> {
+    let mut cluster = Cluster::start_with(fixture::options(dir)?).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let [archive, key] = ["archive", "archive.key"].map(|name| dir.join(name).display().to_string());
     let verified = cluster.saturnctl(0, &["archive", "verify", &archive, "--archive-key-file", &key])?;
     ensure!(verified.contains("everything is intact"), "{verified}");
     cluster.saturnctl(0, &["archive", "restore", "--yes"])?;
     compare(&cluster, &contents.recorded.iter().filter(|one| one.is_archived).collect::<Vec<_>>()).await?;
-    check_in_force(&cluster, folder, contents).await?;
+    check_in_effect(&cluster, dir, contents).await?;
     cluster.finish().await
 }
 
-async fn deliver_spool(folder: &Path, contents: &Contents) -> Result<()> {
+async fn deliver_spool(dir: &Path, contents: &FixtureContents) -> Result<()> {
     let extra_args = vec!["--storage.tsdb.retention.time=forever".to_owned()];
     let cluster =
         Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
     let mut agent = Agent::new(fixture::agent_config(&cluster.url(0)))?;
-    std::fs::rename(folder.join("spool"), agent.folder().join("spool"))?;
+    std::fs::rename(dir.join("spool"), agent.dir().join("spool"))?;
     // The agent drops files that are older than `spool.max_age`.
-    for file in std::fs::read_dir(agent.folder().join("spool/saturn"))? {
+    for file in std::fs::read_dir(agent.dir().join("spool/saturn"))? {
         File::open(file?.path())?.set_modified(SystemTime::now())?;
     }
     agent.restart()?;
@@ -143,25 +140,25 @@ async fn deliver_spool(folder: &Path, contents: &Contents) -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_data_directories_of_each_format_open_whole() -> Result<()> {
-    for (file, folder, contents) in fixtures()? {
-        open_data_directories(folder.path(), &contents).await.with_context(|| file.display().to_string())?;
+async fn the_data_directories_of_each_format_open_without_loss() -> Result<()> {
+    for (file, dir, contents) in fixtures()? {
+        open_data_directories(dir.path(), &contents).await.with_context(|| file.display().to_string())?;
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn the_archive_of_each_format_is_restored_whole() -> Result<()> {
-    for (file, folder, contents) in fixtures()? {
-        restore_archive(folder.path(), &contents).await.with_context(|| file.display().to_string())?;
+async fn the_archive_of_each_format_is_restored_without_loss() -> Result<()> {
+    for (file, dir, contents) in fixtures()? {
+        restore_archive(dir.path(), &contents).await.with_context(|| file.display().to_string())?;
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn the_spool_of_each_format_is_delivered_whole() -> Result<()> {
-    for (file, folder, contents) in fixtures()? {
-        deliver_spool(folder.path(), &contents).await.with_context(|| file.display().to_string())?;
+async fn the_spool_of_each_format_is_delivered_without_loss() -> Result<()> {
+    for (file, dir, contents) in fixtures()? {
+        deliver_spool(dir.path(), &contents).await.with_context(|| file.display().to_string())?;
     }
     Ok(())
 }

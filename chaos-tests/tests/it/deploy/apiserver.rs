@@ -55,7 +55,7 @@ impl ApiServer {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
-        let router = Router::new().fallback(answer).with_state(Arc::clone(&objects));
+        let router = Router::new().fallback(handle).with_state(Arc::clone(&objects));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::spawn(move || {
             runtime
@@ -81,13 +81,13 @@ impl ApiServer {
 }
 
 /// Builds an error response in the format of Kubernetes.
-fn refusal(status: StatusCode, reason: &str) -> Response {
+fn error_response(status: StatusCode, reason: &str) -> Response {
     let body = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "reason": reason,
                       "message": reason, "code": status.as_u16()});
     (status, axum::Json(body)).into_response()
 }
 
-async fn answer(
+async fn handle(
     State(objects): State<Arc<Mutex<Objects>>>,
     method: Method,
     uri: Uri,
@@ -108,34 +108,36 @@ async fn answer(
         let name = rest.strip_prefix(resource.1)?.trim_start_matches('/');
         Some((resource, namespace.to_owned(), name.to_owned()))
     });
-    let Some((resource, namespace, name)) = found else { return refusal(StatusCode::NOT_FOUND, "NotFound") };
+    let Some((resource, namespace, name)) = found else {
+        return error_response(StatusCode::NOT_FOUND, "NotFound");
+    };
     let content_type = headers.get(CONTENT_TYPE).and_then(|text| text.to_str().ok()).unwrap_or_default();
     let new = match parse(content_type, resource.2, &body) {
         Ok(new) => new,
-        Err(error) => return refusal(StatusCode::BAD_REQUEST, &format!("{error:#}")),
+        Err(error) => return error_response(StatusCode::BAD_REQUEST, &format!("{error:#}")),
     };
     let mut objects = objects.lock();
     let key = |name: &str| (resource.1.to_owned(), namespace.clone(), name.to_owned());
     match method {
         Method::GET if name.is_empty() => {
-            let chosen = chosen(&objects, &key(""), uri.query().unwrap_or_default());
+            let chosen = select_objects(&objects, &key(""), uri.query().unwrap_or_default());
             let kind = format!("{}List", resource.2);
             let list = json!({"kind": kind, "apiVersion": resource.0, "metadata": {}, "items": chosen});
             axum::Json(list).into_response()
         }
         Method::GET => match objects.get(&key(&name)) {
             Some(object) => axum::Json(object.clone()).into_response(),
-            None => refusal(StatusCode::NOT_FOUND, "NotFound"),
+            None => error_response(StatusCode::NOT_FOUND, "NotFound"),
         },
         Method::DELETE => match objects.remove(&key(&name)) {
             Some(object) => axum::Json(object).into_response(),
-            None => refusal(StatusCode::NOT_FOUND, "NotFound"),
+            None => error_response(StatusCode::NOT_FOUND, "NotFound"),
         },
         _ => {
             let mut new = new;
             let own = new["metadata"]["name"].as_str().unwrap_or(&name).to_owned();
             if method == Method::POST && objects.contains_key(&key(&own)) {
-                return refusal(StatusCode::CONFLICT, "AlreadyExists");
+                return error_response(StatusCode::CONFLICT, "AlreadyExists");
             }
             new["metadata"]["name"] = own.as_str().into();
             new["metadata"]["namespace"] = namespace.as_str().into();
@@ -180,7 +182,11 @@ fn discover(path: &str) -> Option<Value> {
 }
 
 /// Returns the objects of one namespace, or of all, that match the label selector in a query string.
-fn chosen(objects: &Objects, (resource, namespace, _): &(String, String, String), query: &str) -> Vec<Value> {
+fn select_objects(
+    objects: &Objects,
+    (resource, namespace, _): &(String, String, String),
+    query: &str,
+) -> Vec<Value> {
     let url = reqwest::Url::parse(&format!("http://localhost/?{query}"));
     let parameters = url.iter().flat_map(reqwest::Url::query_pairs);
     let selector: String =

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_chaos_tests::{Agent, peer_binary};
+use saturn_chaos_tests::{Agent, external_binary};
 use serde_json::Value;
 
 /// Kubernetes versions to test, each with a contemporary `helm`.
@@ -13,7 +13,7 @@ const VERSIONS: [&str; 2] = ["1.32", "1.35"];
 /// The oldest Kubernetes that the chart allows.
 const OLDEST: &str = "1.28";
 
-pub(super) fn folder() -> PathBuf {
+pub(super) fn chart_dir() -> PathBuf {
     PathBuf::from("../deploy/helm/saturn")
 }
 
@@ -28,13 +28,13 @@ pub(super) fn tool(version: &str, name: &str) -> Result<PathBuf> {
 /// Runs `helm`. Returns whether it succeeded, and its output.
 fn helm(version: &str, args: &[&str]) -> Result<(bool, String)> {
     let mut command = Command::new(tool(version, "helm")?);
-    let output = command.args(&args[..1]).arg(folder()).args(&args[1..]).output()?;
+    let output = command.args(&args[..1]).arg(chart_dir()).args(&args[1..]).output()?;
     let text = if output.status.success() { output.stdout } else { output.stderr };
     Ok((output.status.success(), String::from_utf8(text)?))
 }
 
 /// Renders the chart with these arguments.
-pub(super) fn rendered(version: &str, args: &[&str]) -> Result<String> {
+pub(super) fn render(version: &str, args: &[&str]) -> Result<String> {
     let (is_good, text) =
         helm(version, &[&["template", "--name-template=my", "--namespace=metrics"], args].concat())?;
     ensure!(is_good, "{args:?}: {text}");
@@ -51,7 +51,7 @@ pub(super) fn objects(text: &str) -> Result<Vec<Value>> {
 pub(super) fn validate(text: &str, version: &str) -> Result<()> {
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), text)?;
-    let mut command = Command::new(peer_binary("kubernetes-validate", "kubernetes-validate (PyPI)")?);
+    let mut command = Command::new(external_binary("kubernetes-validate", "kubernetes-validate (PyPI)")?);
     let output = command.args(["--strict", "--no-warn", "-k", version]).arg(file.path()).output()?;
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     ensure!(output.status.success() && said.contains("passed"), "Kubernetes {version}: {said}");
@@ -83,8 +83,8 @@ fn check_pod(name: &str, pod: &Value) -> Result<()> {
 }
 
 #[test]
-fn what_the_chart_makes_is_valid_and_safe() -> Result<()> {
-    let examples = std::fs::read_dir(folder().join("ci"))?.map(|file| Ok(file?.path()));
+fn rendered_manifests_are_valid_and_secure() -> Result<()> {
+    let examples = std::fs::read_dir(chart_dir().join("ci"))?.map(|file| Ok(file?.path()));
     let examples: Vec<PathBuf> = examples.collect::<Result<_>>()?;
     ensure!(examples.len() >= 3, "{examples:?}");
     for version in VERSIONS {
@@ -92,10 +92,10 @@ fn what_the_chart_makes_is_valid_and_safe() -> Result<()> {
         ensure!(is_good, "{text}");
         for example in &examples {
             let values = format!("--values={}", example.display());
-            let newest = rendered(version, &[&values, "--kube-version=1.35.0"])?;
+            let newest = render(version, &[&values, "--kube-version=1.35.0"])?;
             validate(&newest, "1.35")?;
             // Kubernetes passes the zone to pods since 1.35.
-            let oldest = rendered(version, &[&values, "--set=zones=false", "--kube-version=1.28.0"])?;
+            let oldest = render(version, &[&values, "--set=zones=false", "--kube-version=1.28.0"])?;
             validate(&oldest, OLDEST)?;
             let mut pods = 0;
             for object in objects(&newest)? {
@@ -117,8 +117,8 @@ fn what_the_chart_makes_is_valid_and_safe() -> Result<()> {
 }
 
 #[test]
-fn the_agent_takes_the_configuration_of_the_chart() -> Result<()> {
-    let objects = objects(&rendered(
+fn agent_accepts_the_configuration_of_the_chart() -> Result<()> {
+    let objects = objects(&render(
         "1.35",
         &["--set=agent.enabled=true,tls.secret=tls,agent.config.agent.interval=5s"],
     )?)?;
@@ -137,7 +137,7 @@ fn the_agent_takes_the_configuration_of_the_chart() -> Result<()> {
 }
 
 #[test]
-fn values_that_cannot_work_are_refused_in_clear_words() -> Result<()> {
+fn invalid_values_are_rejected_with_clear_errors() -> Result<()> {
     for (set, expected) in [
         ("replicas=0", "/replicas': minimum: got 0, want 1"),
         (

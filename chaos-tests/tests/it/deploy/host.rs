@@ -54,10 +54,10 @@ pub(super) struct Host {
 
 impl Host {
     /// Boots a copy of the minimal Debian, with the packages in root's home directory.
-    pub(super) fn boot(folder: &Path, number: u8, packages: &Path) -> Result<Self> {
+    pub(super) fn boot(dir: &Path, number: u8, packages: &Path) -> Result<Self> {
         let debian = std::env::home_dir().context("no home")?.join(".cache/saturn/debian");
         ensure!(debian.is_dir(), "{} is missing: run `xtask/install-deps.sh test` as root", debian.display());
-        let root = folder.join(format!("host-{number}"));
+        let root = dir.join(format!("host-{number}"));
         run(Command::new("cp").arg("-a").arg(&debian).arg(&root))?;
         run(Command::new("cp").arg("-rT").arg(packages).arg(root.join("root")))?;
         let mut command = Command::new("sh");

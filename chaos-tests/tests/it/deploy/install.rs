@@ -7,7 +7,7 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use saturn_chaos_tests::{Process, peer_binary};
+use saturn_chaos_tests::{Process, external_binary};
 
 use super::host::{Host, in_network_of_hosts, run};
 use super::packages;
@@ -26,10 +26,10 @@ fn the_commands_of_the_installation_work() -> Result<()> {
     let [_dist, package, make_secret, copy_secret, start, check, single, key, by_hand, _compose] =
         all(&install, "sh")?;
     let [settings, remote_write] = all(&install, "yaml")?;
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let packages = packages::make()?;
     in_network_of_hosts(|| {
-        let boot = |number| Host::boot(folder.path(), number, &packages);
+        let boot = |number| Host::boot(dir.path(), number, &packages);
         let hosts = [boot(1)?, boot(2)?, boot(3)?];
         hosts.iter().try_for_each(|host| host.run(package).map(drop))?;
         let certificates = beginning_with(&security, "$ saturnctl certificate create")?.lines().next();
@@ -78,7 +78,7 @@ fn prometheus(host: &Host, remote_write: &str) -> Result<Process> {
         home.join("prometheus.yml"),
         format!("{}\n{scrape}", remote_write.replace("/etc/prometheus/", "")),
     )?;
-    let mut command = Command::new(peer_binary("prometheus", "prometheus")?);
+    let mut command = Command::new(external_binary("prometheus", "prometheus")?);
     command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=prometheus"]).current_dir(&home);
     Process::spawn("prometheus", &mut command, &home.join("prometheus.log"))
 }

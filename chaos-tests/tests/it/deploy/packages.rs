@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_chaos_tests::{SaturnBinaries, peer_binary};
+use saturn_chaos_tests::{SaturnBinaries, external_binary};
 
 use super::chart::{objects, validate};
 use super::host::{Host, in_network_of_hosts, run};
 
 /// Script that takes the package through its lifecycle, as an administrator would.
-const LIFE: &str = r#"
+const LIFECYCLE_SCRIPT: &str = r#"
 is() { test "$(systemctl is-active saturn)" = "$1"; }
 process() { systemctl show --property=MainPID --value saturn; }
 
@@ -62,10 +62,10 @@ test ! -e /etc/saturn
 
 /// Returns the directory of the packages. The first test of a run builds them, and the others reuse them.
 pub(super) fn make() -> Result<PathBuf> {
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
-    let (binaries, packages, built_by) = (folder.join("bin"), folder.join("dist"), folder.join("run-id"));
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("packages");
+    let (binaries, packages, built_by) = (dir.join("bin"), dir.join("dist"), dir.join("run-id"));
     std::fs::create_dir_all(&binaries)?;
-    let lock = std::fs::File::create(folder.join("lock"))?;
+    let lock = std::fs::File::create(dir.join("lock"))?;
     lock.lock()?;
     let run_id = std::env::var("NEXTEST_RUN_ID").unwrap_or_else(|_| std::process::id().to_string());
     if std::fs::read_to_string(&built_by).is_ok_and(|id| id == run_id) {
@@ -89,13 +89,13 @@ pub(super) fn make() -> Result<PathBuf> {
 }
 
 #[test]
-fn the_packages_install_run_and_leave_and_the_other_files_are_valid() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+fn packages_install_run_and_uninstall_and_other_files_are_valid() -> Result<()> {
+    let dir = tempfile::tempdir()?;
     let packages = make()?;
     run(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&packages))?;
 
     let compose = packages.join("compose.yaml");
-    let schemas = peer_binary("check-jsonschema", "check-jsonschema (PyPI)")?;
+    let schemas = external_binary("check-jsonschema", "check-jsonschema (PyPI)")?;
     run(Command::new(schemas).args(["--builtin-schema", "vendor.compose-spec"]).arg(&compose))?;
     let image = concat!("image: saturn:", env!("CARGO_PKG_VERSION"), "\n");
     ensure!(std::fs::read_to_string(compose)?.contains(image), "compose.yaml has another version");
@@ -107,5 +107,5 @@ fn the_packages_install_run_and_leave_and_the_other_files_are_valid() -> Result<
         ensure!(!is_known, "everybody would know this secret: {object}");
     }
 
-    in_network_of_hosts(|| Host::boot(folder.path(), 1, &packages)?.run(LIFE).map(drop))
+    in_network_of_hosts(|| Host::boot(dir.path(), 1, &packages)?.run(LIFECYCLE_SCRIPT).map(drop))
 }

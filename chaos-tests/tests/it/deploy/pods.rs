@@ -81,7 +81,7 @@ impl Client {
     }
 
     /// Runs commands from the documentation in the repository root. `kubectl exec` enters the first pod.
-    fn follow(&self, commands: &str, pods: &[Pod]) -> Result<String> {
+    fn run_documented(&self, commands: &str, pods: &[Pod]) -> Result<String> {
         let mut shell = Command::new("bash");
         shell
             .args(["-ec", &format!("{SHELL}\n{commands}"), "bash"])
@@ -93,8 +93,8 @@ impl Client {
 
     /// Installs or upgrades the chart. Values that are not given are kept.
     fn upgrade(&self, values: &[&str]) -> Result<String> {
-        let folder = chart::folder().display().to_string();
-        let mut args = vec!["upgrade", "--install", "saturn", &folder, "--reuse-values"];
+        let dir = chart::chart_dir().display().to_string();
+        let mut args = vec!["upgrade", "--install", "saturn", &dir, "--reuse-values"];
         args.push("--disable-openapi-validation");
         values.iter().for_each(|value| args.extend(["--set", *value]));
         self.run("helm", &args)
@@ -156,7 +156,7 @@ impl Pod {
 
 /// Fake kubelet that runs the pods of the StatefulSet in the API server.
 struct Kubelet {
-    folder: PathBuf,
+    dir: PathBuf,
     api: ApiServer,
     names: NameServer,
     started: u8,
@@ -166,26 +166,26 @@ struct Kubelet {
 }
 
 impl Kubelet {
-    fn new(folder: &Path, api: ApiServer, names: NameServer) -> Result<Self> {
+    fn new(dir: &Path, api: ApiServer, names: NameServer) -> Result<Self> {
         let binaries = SaturnBinaries::locate();
         let of_build = binaries.saturn.parent().context("a folder")?;
-        let root = folder.join("rootfs");
+        let root = dir.join("rootfs");
         run(&format!("../deploy/image/rootfs.sh {} {}", of_build.display(), root.display()))?;
         std::fs::write(root.join("etc/resolv.conf"), "")?;
         std::fs::write(root.join("etc/hosts"), "127.0.0.1 localhost\n")?;
-        std::fs::write(folder.join("resolv.conf"), format!("nameserver {HOST}\n"))?;
+        std::fs::write(dir.join("resolv.conf"), format!("nameserver {HOST}\n"))?;
         run("mkdir -p /run/netns; mount -t tmpfs tmpfs /run/netns")?;
         let (pods, targets) = (Vec::new(), Arc::default());
-        Ok(Self { folder: folder.to_owned(), api, names, started: 0, pods, targets })
+        Ok(Self { dir: dir.to_owned(), api, names, started: 0, pods, targets })
     }
 
     fn data_of(&self, pod: &str) -> PathBuf {
-        self.folder.join(format!("volumes-{pod}/data"))
+        self.dir.join(format!("volumes-{pod}/data"))
     }
 
     /// Reconciles the pods with the StatefulSet: starts missing pods, stops surplus pods, and then recreates
     /// outdated pods from the last to the first.
-    async fn settle(&mut self) -> Result<()> {
+    async fn reconcile(&mut self) -> Result<()> {
         let set = self.api.object("statefulsets", NAMESPACE, "saturn").unwrap_or_default();
         let wanted = usize::try_from(set["spec"]["replicas"].as_u64().unwrap_or_default())?;
         let template = &set["spec"]["template"];
@@ -263,28 +263,28 @@ impl Kubelet {
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
             .envs(environment.iter().cloned())
             .env("POD", &name)
-            .env("ROOTFS", self.folder.join("rootfs"))
-            .env("RESOLV", self.folder.join("resolv.conf"))
-            .env("VOLUMES", self.folder.join(format!("volumes-{name}")));
-        let process = Process::spawn(&name, &mut command, &self.folder.join(format!("{name}-{number}.log")))?;
+            .env("ROOTFS", self.dir.join("rootfs"))
+            .env("RESOLV", self.dir.join("resolv.conf"))
+            .env("VOLUMES", self.dir.join(format!("volumes-{name}")));
+        let process = Process::spawn(&name, &mut command, &self.dir.join(format!("{name}-{number}.log")))?;
         Ok(Pod { name, address, environment, template: template.clone(), process })
     }
 
     /// Creates a pod's volumes, each in a directory named after its mount path. Files belong to root, and are
     /// readable by the pod's group.
     fn mount(&self, pod: &str, spec: &Value) -> Result<()> {
-        let volumes = self.folder.join(format!("volumes-{pod}"));
+        let volumes = self.dir.join(format!("volumes-{pod}"));
         for mount in spec["containers"][0]["volumeMounts"].as_array().context("mounts")? {
             let path = mount["mountPath"].as_str().context("a path")?.trim_start_matches('/');
-            let folder = volumes.join(path.replace('/', "."));
-            std::fs::create_dir_all(self.folder.join("rootfs").join(path))?;
+            let dir = volumes.join(path.replace('/', "."));
+            std::fs::create_dir_all(self.dir.join("rootfs").join(path))?;
             let volume = spec["volumes"].as_array().context("volumes")?;
             let Some(volume) = volume.iter().find(|volume| volume["name"] == mount["name"]) else {
                 // The pod's persistent volume.
-                if !folder.exists() {
-                    std::fs::create_dir_all(&folder)?;
-                    std::fs::set_permissions(&folder, PermissionsExt::from_mode(0o2775))?;
-                    std::os::unix::fs::chown(&folder, Some(0), Some(65532))?;
+                if !dir.exists() {
+                    std::fs::create_dir_all(&dir)?;
+                    std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o2775))?;
+                    std::os::unix::fs::chown(&dir, Some(0), Some(65532))?;
                 }
                 continue;
             };
@@ -293,9 +293,9 @@ impl Kubelet {
                 (_, Value::String(name)) => self.api.object("secrets", NAMESPACE, name),
                 _ => None,
             };
-            std::fs::create_dir_all(&folder)?;
+            std::fs::create_dir_all(&dir)?;
             for (name, content) in files(&object.with_context(|| format!("{volume} leads nowhere"))?)? {
-                let file = folder.join(name);
+                let file = dir.join(name);
                 std::fs::write(&file, content)?;
                 std::fs::set_permissions(&file, PermissionsExt::from_mode(0o440))?;
                 std::os::unix::fs::chown(&file, Some(0), Some(65532))?;
@@ -395,26 +395,26 @@ async fn check(pods: &[Pod], key: &str, acked: u64) -> Result<()> {
 }
 
 /// Starts an empty fake Kubernetes cluster.
-fn kubernetes(folder: &Path, network: &PrivateNetwork) -> Result<(Client, Kubelet)> {
+fn kubernetes(dir: &Path, network: &PrivateNetwork) -> Result<(Client, Kubelet)> {
     run(&format!("ip link add pods type bridge; ip address add {HOST}/24 dev pods; ip link set pods up"))?;
     let api = ApiServer::start()?;
-    let kubeconfig = folder.join("kubeconfig");
+    let kubeconfig = dir.join("kubeconfig");
     std::fs::write(&kubeconfig, api.kubeconfig())?;
-    Ok((Client { kubeconfig }, Kubelet::new(folder, api, network.serve_names_at(HOST)?)?))
+    Ok((Client { kubeconfig }, Kubelet::new(dir, api, network.serve_names_at(HOST)?)?))
 }
 
 #[test]
-fn the_commands_of_the_page_work() -> Result<()> {
+fn documented_commands_work() -> Result<()> {
     let page = page("docs/kubernetes.md")?;
     let [install, status, agents, keys] = all(&page, "sh")?;
     in_private_network(async |network| {
-        let folder = tempfile::tempdir()?;
-        let (client, mut kubelet) = kubernetes(folder.path(), &network)?;
-        client.follow(install, &[])?;
-        kubelet.settle().await?;
-        let members = client.follow(status, &kubelet.pods)?;
+        let dir = tempfile::tempdir()?;
+        let (client, mut kubelet) = kubernetes(dir.path(), &network)?;
+        client.run_documented(install, &[])?;
+        kubelet.reconcile().await?;
+        let members = client.run_documented(status, &kubelet.pods)?;
         ensure!(members.contains("saturn-2"), "{members}");
-        client.follow(&format!("{agents}\n{keys}"), &kubelet.pods)?;
+        client.run_documented(&format!("{agents}\n{keys}"), &kubelet.pods)?;
         ensure!(kubelet.api.object("daemonsets", NAMESPACE, "saturn-agent").is_some(), "there are no agents");
         let secrets = [
             (NAMESPACE, "saturn-agent", "infra"),
@@ -433,14 +433,14 @@ fn the_commands_of_the_page_work() -> Result<()> {
 }
 
 #[test]
-fn an_installation_lives_through_everything_and_loses_nothing() -> Result<()> {
+fn an_installation_survives_its_lifecycle_without_data_loss() -> Result<()> {
     in_private_network(async |network| {
-        let folder = tempfile::tempdir()?;
-        let (client, mut kubelet) = kubernetes(folder.path(), &network)?;
+        let dir = tempfile::tempdir()?;
+        let (client, mut kubelet) = kubernetes(dir.path(), &network)?;
 
         let notes = client.upgrade(&["shutdownDelaySeconds=1", "shards=16"])?;
         ensure!(notes.contains("saturnctl key create"), "{notes}");
-        kubelet.settle().await.context("install with three")?;
+        kubelet.reconcile().await.context("install with three")?;
         ensure!(kubelet.pods.len() == 3 && kubelet.pods[0].execute(&["doctor"])?.contains("All is well."));
         let stranger = kubelet.pods[0].endpoint().get("/api/v1/query", &[("query", "1")]).await?;
         ensure!(stranger.status == 401, "{stranger:?}");
@@ -450,11 +450,11 @@ fn an_installation_lives_through_everything_and_loses_nothing() -> Result<()> {
         let mut acked = 0;
 
         client.upgrade(&["config.log.level=debug"])?;
-        kubelet.settle().await.context("upgrade")?;
+        kubelet.reconcile().await.context("upgrade")?;
         load.check_progress(&mut acked, "upgrade")?;
 
         client.upgrade(&["replicas=5"])?;
-        kubelet.settle().await.context("scale to five")?;
+        kubelet.reconcile().await.context("scale to five")?;
         kubelet.pods[1].execute(&["ring", "join", "saturn-4", "--wait"])?;
         load.check_progress(&mut acked, "scale to five")?;
 
@@ -462,17 +462,17 @@ fn an_installation_lives_through_everything_and_loses_nothing() -> Result<()> {
         ensure!(format!("{refused:#}").contains("saturnctl ring drain saturn-4 --wait"), "{refused:#}");
         kubelet.pods[0].execute(&["ring", "drain", "saturn-4", "--wait", "--yes"])?;
         client.upgrade(&["replicas=4", "drained=true"])?;
-        kubelet.settle().await.context("scale in to four")?;
+        kubelet.reconcile().await.context("scale in to four")?;
         kubelet.pods[0].execute(&["ring", "forget", "saturn-4", "--yes"])?;
         load.check_progress(&mut acked, "scale in to four")?;
 
         kubelet.pods[2].process.kill9()?;
-        kubelet.settle().await.context("kill a pod")?;
+        kubelet.reconcile().await.context("kill a pod")?;
         load.check_progress(&mut acked, "kill a pod")?;
 
         kubelet.pods[1].process.kill9()?;
         std::fs::remove_dir_all(kubelet.data_of("saturn-1"))?;
-        kubelet.settle().await.context("lose a volume")?;
+        kubelet.reconcile().await.context("lose a volume")?;
         eventually("the samples are on the new volume", LIMIT, async || {
             let metrics = kubelet.pods[0].execute(&["doctor"]);
             ensure!(metrics?.contains("All is well."));
@@ -482,9 +482,9 @@ fn an_installation_lives_through_everything_and_loses_nothing() -> Result<()> {
         load.check_progress(&mut acked, "lose a volume")?;
 
         client.upgrade(&["config.log.level=warn"])?;
-        kubelet.settle().await.context("upgrade to what is not wanted")?;
+        kubelet.reconcile().await.context("upgrade to what is not wanted")?;
         client.run("helm", &["rollback", "saturn"])?;
-        kubelet.settle().await.context("roll back")?;
+        kubelet.reconcile().await.context("roll back")?;
         ensure!(kubelet.pods[3].template["metadata"]["annotations"].is_object() && kubelet.pods.len() == 4);
         load.check_progress(&mut acked, "roll back")?;
         let acked = load.stop().await?;
@@ -492,12 +492,12 @@ fn an_installation_lives_through_everything_and_loses_nothing() -> Result<()> {
 
         // The volumes and the secret outlive the release, so the next release finds all data.
         client.run("helm", &["uninstall", "saturn"])?;
-        kubelet.settle().await.context("uninstall")?;
+        kubelet.reconcile().await.context("uninstall")?;
         ensure!(kubelet.pods.is_empty());
         let left = client.run("kubectl", &["get", "secrets", "--output", "name"])?;
         ensure!(left.trim() == "secret/saturn-cluster", "{left}");
         client.upgrade(&["shutdownDelaySeconds=1", "shards=16", "replicas=4"])?;
-        kubelet.settle().await.context("install again")?;
+        kubelet.reconcile().await.context("install again")?;
         check(&kubelet.pods, &key, acked).await
     })
 }

@@ -10,13 +10,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, Signal, Tolerance, eventually, now_ms, peer_binary,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, Signal, eventually, external_binary, now_ms,
 };
 use serde_json::Value;
 
-use super::chart::{objects, rendered};
-use crate::alerting::{Inbox, configure, set_rules};
-use crate::senders::shows;
+use super::chart::{objects, render};
+use crate::alerting::{WebhookReceiver, configure, set_rules};
+use crate::senders::wait_for_value;
 use crate::tools::demo;
 
 /// Timeout for a metric to appear. Some metrics need two scrapes or a periodic event.
@@ -32,7 +32,7 @@ fn deploy(path: &str) -> PathBuf {
 }
 
 fn promtool(args: [&str; 2]) -> Result<Command> {
-    let mut command = Command::new(peer_binary("promtool", "prometheus")?);
+    let mut command = Command::new(external_binary("promtool", "prometheus")?);
     command.args(args);
     Ok(command)
 }
@@ -72,7 +72,7 @@ fn dashboards() -> Result<BTreeMap<String, Value>> {
 }
 
 /// Values of the dashboard variables for the demo.
-const CHOSEN: [(&str, &str); 7] = [
+const VARIABLE_VALUES: [(&str, &str); 7] = [
     ("$__rate_interval", "1m"),
     ("$__interval", "1m"),
     ("$instance", ".*"),
@@ -153,7 +153,7 @@ fn promtool_accepts_the_rules_and_their_tests() -> Result<()> {
 #[test]
 fn the_chart_installs_the_same_rules_and_dashboards() -> Result<()> {
     let values = format!("--values={}", deploy("helm/saturn/ci/everything-values.yaml").display());
-    let objects = objects(&rendered("1.35", &[&values, "--kube-version=1.35.0"])?)?;
+    let objects = objects(&render("1.35", &[&values, "--kube-version=1.35.0"])?)?;
     let find = |kind: &str, name: &str| {
         let mut objects = objects.iter();
         let found = objects.find(|object| object["kind"] == kind && object["metadata"]["name"] == name);
@@ -232,17 +232,17 @@ fn panels_are_explained_and_leave_no_gap() -> Result<()> {
 #[tokio::test]
 async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_metric() -> Result<()> {
     let mut cluster = Cluster::new(ClusterOptions { nodes: 3, ..ClusterOptions::default() })?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     // Some metrics exist only if certificates, a file with users or an archive are configured.
-    let certificates = cluster.folder().join("certificates").display().to_string();
+    let certificates = cluster.dir().join("certificates").display().to_string();
     cluster.saturnctl(0, &["certificate", "create", &certificates])?;
-    let users = cluster.folder().join("web.yml");
+    let users = cluster.dir().join("web.yml");
     std::fs::write(&users, "basic_auth_users: {}\n")?;
     for index in 0..cluster.size() {
         cluster.add_arg(index, format!("--cluster.tls-dir={certificates}"));
         cluster.add_arg(index, format!("--web.config.file={}", users.display()));
         cluster.add_arg(index, "--canary.tenant=canary".to_owned());
-        cluster.add_arg(index, format!("--archive.url={}", cluster.folder().join("archive").display()));
+        cluster.add_arg(index, format!("--archive.url={}", cluster.dir().join("archive").display()));
         cluster.spawn(index)?;
     }
     cluster.wait_ready().await?;
@@ -255,7 +255,7 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
     let wanted: BTreeSet<String> =
         queries.iter().flat_map(|query| metrics_in(query)).map(str::to_owned).collect();
     ensure!(wanted.len() > 30, "{wanted:?}");
-    let (endpoint, inbox) = (cluster.endpoint(0, "demo"), Inbox::open().await?);
+    let (endpoint, inbox) = (cluster.endpoint(0, "demo"), WebhookReceiver::start().await?);
     let receiver = format!("{{name: hook, webhook_configs: [{{url: '{}'}}]}}", inbox.url);
     let config = format!("{{route: {{receiver: hook, group_wait: 0s}}, receivers: [{receiver}]}}");
     configure(&endpoint, &config).await?;
@@ -296,11 +296,11 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
 
 #[tokio::test]
 async fn each_panel_shows_something_on_the_demo() -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let intervals =
         ["usage", "maintenance", "archive", "demo_failure"].map(|name| (name, Duration::from_secs(5)));
-    let (mut demo, url) = demo::started(&folder.path().join("data"), &intervals).await?;
-    let endpoint = Endpoint::of_tenant(&url, "demo");
+    let (mut demo, url) = demo::start(&dir.path().join("data"), &intervals).await?;
+    let endpoint = Endpoint::for_tenant(&url, "demo");
     for (panel, query) in panel_queries()? {
         let (job, tenant) = match panel.split('.').next() {
             Some("hosts") => ("host", "demo"),
@@ -308,12 +308,13 @@ async fn each_panel_shows_something_on_the_demo() -> Result<()> {
             Some("saturn-tenants") => ("", "saturn-usage"),
             _ => ("saturn", "demo"),
         };
-        let endpoint = Endpoint::of_tenant(&url, tenant);
-        let query =
-            CHOSEN.iter().fold(query.replace("$job", job), |query, (name, value)| query.replace(name, value));
+        let endpoint = Endpoint::for_tenant(&url, tenant);
+        let query = VARIABLE_VALUES
+            .iter()
+            .fold(query.replace("$job", job), |query, (name, value)| query.replace(name, value));
         eventually(&format!("{panel} shows something: {query}"), LIMIT, async || {
-            let answer = endpoint.query(&query, now_ms()).await?.complete()?;
-            Ok((!answer.is_empty()).then_some(()))
+            let result = endpoint.query(&query, now_ms()).await?.complete()?;
+            Ok((!result.is_empty()).then_some(()))
         })
         .await?;
     }
@@ -322,7 +323,7 @@ async fn each_panel_shows_something_on_the_demo() -> Result<()> {
         let query = rule["expr"].as_str().context("no query")?;
         endpoint.query(query, now_ms()).await?.complete()?;
         for metric in query.split([' ', '(', '{']).filter(|word| word.starts_with("saturn_agent_")) {
-            shows(&endpoint, &format!("group({metric})"), "1").await?;
+            wait_for_value(&endpoint, &format!("group({metric})"), "1").await?;
         }
     }
     demo.signal(Signal::Interrupt)?;
@@ -340,11 +341,11 @@ async fn canaries(cluster: &Cluster, outcome: &str) -> Result<u64> {
 }
 
 #[tokio::test]
-async fn test_samples_are_found_through_other_nodes_until_these_fail() -> Result<()> {
+async fn canary_reads_through_other_nodes_and_detects_their_failure() -> Result<()> {
     let extra_args = vec!["--canary.tenant=canary".to_owned()];
     let mut cluster =
         Cluster::start_with(ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() }).await?;
-    cluster.tolerate(Tolerance::Errors);
+    cluster.tolerate(LogTolerance::Errors);
     eventually("test samples are found", LIMIT, async || {
         Ok((canaries(&cluster, "visible").await? >= 2).then_some(()))
     })

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Faults, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Faults, LogTolerance, eventually, now_ms};
 
 const TENANT: &str = "clocks";
 const HOUR: Duration = Duration::from_secs(3600);
@@ -16,8 +16,8 @@ const DAY_MS: i64 = 86_400_000;
 
 async fn write(cluster: &Cluster, index: usize, name: &str, samples: &[(i64, f64)]) -> Result<()> {
     let series = [Series::new(&[("__name__", name)], samples)];
-    let reply = cluster.endpoint(index, TENANT).write(&series).await?;
-    ensure!(reply.status == 204, "a write through node {index}: {reply:?}");
+    let response = cluster.endpoint(index, TENANT).write(&series).await?;
+    ensure!(response.status == 204, "a write through node {index}: {response:?}");
     Ok(())
 }
 
@@ -36,10 +36,10 @@ async fn check(cluster: &Cluster, round: &str) -> Result<()> {
         let endpoint = cluster.endpoint(index, TENANT);
         let (now, name) = (now_ms(), format!("new_{round}_{index}"));
         write(cluster, index, &name, &[(now, 1.0)]).await?;
-        let reply = endpoint.post_form("/api/v1/query", &[("query", name.clone())]).await?;
-        let answer = saturn_chaos_tests::Answer::parse(&reply.text)?;
+        let response = endpoint.post_form("/api/v1/query", &[("query", name.clone())]).await?;
+        let result = saturn_chaos_tests::QueryResponse::parse(&response.text)?;
         ensure!(
-            !answer.is_empty() || !answer.warnings.is_empty(),
+            !result.is_empty() || !result.warnings.is_empty(),
             "{round}: node {index} has nothing of now, and says that this is all"
         );
         let old = endpoint.query("count_over_time(old[5d])", now).await?.complete()?;
@@ -48,7 +48,7 @@ async fn check(cluster: &Cluster, round: &str) -> Result<()> {
     Ok(())
 }
 
-async fn doctor_names(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
+async fn wait_doctor_reports(cluster: &Cluster, nodes: &[usize]) -> Result<()> {
     eventually("doctor names the clocks", LIMIT, async || {
         let findings = cluster.findings(0).await?;
         for node in nodes {
@@ -80,21 +80,21 @@ async fn jump(nodes: &[usize]) -> Result<Cluster> {
     let extra_args = vec!["--web.enable-admin-api".to_owned()];
     let options = ClusterOptions { nodes: 3, extra_args, with_faults: true, ..ClusterOptions::default() };
     let mut cluster = Cluster::start_with(options).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     fill(&cluster, now_ms()).await?;
     check(&cluster, "right").await?;
     for (name, faults) in [("behind", Faults::clock(HOUR, -1)), ("ahead", Faults::clock(HOUR, 1))] {
         set(&cluster, nodes, faults)?;
         // Check immediately, before any node has learnt the clocks of the others.
         check(&cluster, name).await?;
-        doctor_names(&cluster, nodes).await?;
+        wait_doctor_reports(&cluster, nodes).await?;
         check(&cluster, name).await?;
         set(&cluster, nodes, Faults::default())?;
     }
     set(&cluster, nodes, Faults::clock(YEAR, 1))?;
     // Check before and after the nodes have compared their clocks.
     cluster.flush_and_compact().await?;
-    doctor_names(&cluster, nodes).await?;
+    wait_doctor_reports(&cluster, nodes).await?;
     cluster.flush_and_compact().await?;
     check(&cluster, "by_a_year").await?;
     ensure!(expired(&cluster).await? == 0.0, "{nodes:?}: retention went by a clock that nobody confirmed");
@@ -102,14 +102,14 @@ async fn jump(nodes: &[usize]) -> Result<Cluster> {
 }
 
 #[tokio::test]
-async fn clocks_that_jump_cost_nothing() -> Result<()> {
+async fn clock_jumps_lose_no_data() -> Result<()> {
     let all = &[0, 1, 2][..];
     let (one_jumped, mut cluster) = tokio::try_join!(jump(&[1]), jump(all))?;
     one_jumped.finish().await?;
     // A restart does not make the nodes trust their clocks.
     cluster.kill9_all()?;
     cluster.restart_all().await?;
-    doctor_names(&cluster, all).await?;
+    wait_doctor_reports(&cluster, all).await?;
     // Once the operator confirms the clocks, the samples count as a year old.
     let text = cluster.saturnctl(0, &["clock", "confirm"])?;
     ensure!(text.lines().count() == 3, "{text}");

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Faults, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Faults, LogTolerance, eventually, now_ms};
 
 const TENANT: &str = "disks";
 const LIMIT: Duration = Duration::from_secs(30);
@@ -20,10 +20,10 @@ async fn write(cluster: &Cluster, index: usize, time_ms: i64) -> Result<u16> {
 }
 
 #[tokio::test]
-async fn a_disk_that_failed_for_a_moment_is_used_again() -> Result<()> {
+async fn storage_recovers_after_a_temporary_disk_failure() -> Result<()> {
     let options = ClusterOptions { nodes: 3, with_faults: true, ..ClusterOptions::default() };
     let mut cluster = Cluster::start_with(options).await?;
-    cluster.tolerate(Tolerance::Errors);
+    cluster.tolerate(LogTolerance::Errors);
     let start = now_ms() - 60_000;
     ensure!(write(&cluster, 0, start).await? == 204);
 
@@ -55,7 +55,7 @@ async fn a_disk_that_failed_for_a_moment_is_used_again() -> Result<()> {
     .await?;
 
     // A node may still be restarting, and a node that starts without a working disk serves no queries.
-    all_is_well(&cluster).await?;
+    wait_healthy(&cluster).await?;
 
     // All disks fail. Writes are rejected, but queries still work.
     for index in 0..3 {
@@ -65,8 +65,8 @@ async fn a_disk_that_failed_for_a_moment_is_used_again() -> Result<()> {
         Ok((write(&cluster, 0, start + 2000).await? == 503).then_some(()))
     })
     .await?;
-    let answer = cluster.endpoint(0, TENANT).query("count(last_over_time(m[2m]))", start + 2000).await?;
-    ensure!(answer.single()? == "50", "{answer:?}");
+    let result = cluster.endpoint(0, TENANT).query("count(last_over_time(m[2m]))", start + 2000).await?;
+    ensure!(result.single()? == "50", "{result:?}");
     tokio::time::sleep(Duration::from_secs(3)).await;
     for index in 0..3 {
         cluster.set_faults(index, Faults::default())?;
@@ -77,11 +77,11 @@ async fn a_disk_that_failed_for_a_moment_is_used_again() -> Result<()> {
         })
         .await?;
     }
-    all_is_well(&cluster).await?;
+    wait_healthy(&cluster).await?;
     for index in 0..3 {
-        let answer =
+        let result =
             cluster.endpoint(index, TENANT).query("sum(count_over_time(m[2m]))", start + 4000).await?;
-        let count: f64 = answer.complete()?.single()?.parse()?;
+        let count: f64 = result.complete()?.single()?.parse()?;
         ensure!(count >= 150.0, "{count} of 150 acknowledged samples");
     }
     cluster.finish().await
@@ -92,7 +92,7 @@ async fn a_disk_that_failed_for_a_moment_is_used_again() -> Result<()> {
 async fn a_node_that_starts_while_its_disk_fails_waits_for_it() -> Result<()> {
     let options = ClusterOptions { nodes: 3, with_faults: true, ..ClusterOptions::default() };
     let mut cluster = Cluster::start_with(options).await?;
-    cluster.tolerate(Tolerance::Errors);
+    cluster.tolerate(LogTolerance::Errors);
     ensure!(write(&cluster, 0, now_ms()).await? == 204);
     cluster.kill9(1)?;
     cluster.set_faults(1, Faults::no_writes(ENOSPC))?;
@@ -109,7 +109,7 @@ async fn a_node_that_starts_while_its_disk_fails_waits_for_it() -> Result<()> {
     cluster.finish().await
 }
 
-async fn all_is_well(cluster: &Cluster) -> Result<()> {
+async fn wait_healthy(cluster: &Cluster) -> Result<()> {
     eventually("all is well", LIMIT + LIMIT, async || {
         let doctor = cluster.doctor(0)?;
         ensure!(doctor.contains("All is well."), "{doctor}");

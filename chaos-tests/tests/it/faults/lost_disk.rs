@@ -12,13 +12,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, History, Tolerance, Writer, WriterOptions, eventually, now_ms,
+    Cluster, ClusterOptions, Endpoint, History, LogTolerance, Writer, WriterOptions, eventually, now_ms,
     placement,
 };
 
 const TENANT: &str = "lost";
 /// Enough tenants that other nodes lead the shards of some of them.
-const AUTHORS: [&str; 4] = ["a", "b", "c", "d"];
+const CONFIG_TENANTS: [&str; 4] = ["a", "b", "c", "d"];
 const LIMIT: Duration = Duration::from_secs(60);
 const LOSS: &str = "the disk lost acknowledged data";
 /// An age beyond the range of the periodic replica comparison.
@@ -48,12 +48,12 @@ async fn metric(cluster: &Cluster, index: usize, name: &str) -> Result<u64> {
 /// Deletes the metric `lost_doomed`, and waits until all nodes have confirmed the deletion.
 async fn delete_doomed(cluster: &Cluster) -> Result<()> {
     let form = [("match[]", "lost_doomed".to_owned())];
-    let reply = cluster.endpoint(0, TENANT).post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = cluster.endpoint(0, TENANT).post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
+    ensure!(response.status == 204, "{response:?}");
     placement::settled_deletions(cluster, 0).await
 }
 
-async fn repaired(cluster: &Cluster, index: usize) -> Result<()> {
+async fn wait_repaired(cluster: &Cluster, index: usize) -> Result<()> {
     eventually("the node has all again", LIMIT, async || {
         Ok((metric(cluster, index, "saturn_node_lost_shards").await? == 0).then_some(()))
     })
@@ -61,7 +61,7 @@ async fn repaired(cluster: &Cluster, index: usize) -> Result<()> {
 }
 
 /// Returns how often the node has logged a data loss.
-fn told(cluster: &Cluster, index: usize) -> Result<usize> {
+fn logged_losses(cluster: &Cluster, index: usize) -> Result<usize> {
     let log = cluster.log_text(index)?;
     Ok(log.lines().filter(|line| line.contains("level=error") && line.contains(LOSS)).count())
 }
@@ -73,32 +73,32 @@ async fn an_older_copy_of_a_data_directory_is_noticed_and_repaired() -> Result<(
         Cluster::start_with(ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() }).await?;
     let now = now_ms();
     let doomed = |i: u32| Series::new(&[("__name__", "lost_doomed"), ("i", &i.to_string())], &[(now, 1.0)]);
-    let reply = cluster.endpoint(2, TENANT).write(&(0..50).map(doomed).collect::<Vec<_>>()).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = cluster.endpoint(2, TENANT).write(&(0..50).map(doomed).collect::<Vec<_>>()).await?;
+    ensure!(response.status == 204, "{response:?}");
     cluster.saturnctl(2, &["repair"])?;
     let before = write(&cluster, 1, 200).await?;
     cluster.terminate(2).await?;
     let data_dir = cluster.nodes()[2].data_dir.clone();
-    let old = cluster.folder().join("old");
+    let old = cluster.dir().join("old");
     copy(&data_dir, &old)?;
     cluster.restart(2).await?;
-    ensure!(told(&cluster, 2)? == 0, "a clean restart has lost nothing: {}", cluster.log_text(2)?);
+    ensure!(logged_losses(&cluster, 2)? == 0, "a clean restart has lost nothing: {}", cluster.log_text(2)?);
 
     // The older copy misses this deletion, and no node keeps its tombstone.
     delete_doomed(&cluster).await?;
     let old_time = now_ms() - LONG_AGO_MS;
     let ancient = [Series::new(&[("__name__", "lost_ancient")], &[(old_time, 7.0)])];
-    let reply = cluster.endpoint(2, TENANT).write(&ancient).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = cluster.endpoint(2, TENANT).write(&ancient).await?;
+    ensure!(response.status == 204, "{response:?}");
     let lost = write(&cluster, 2, 200).await?;
-    cluster.tolerate(Tolerance::Errors);
+    cluster.tolerate(LogTolerance::Errors);
     cluster.kill9(2)?;
     std::fs::remove_dir_all(&data_dir)?;
     copy(&old, &data_dir)?;
     cluster.restart(2).await?;
-    ensure!(told(&cluster, 2)? == 1, "{}", cluster.log_text(2)?);
+    ensure!(logged_losses(&cluster, 2)? == 1, "{}", cluster.log_text(2)?);
     ensure!(metric(&cluster, 2, "saturn_node_disk_losses_total").await? == 1);
-    repaired(&cluster, 2).await?;
+    wait_repaired(&cluster, 2).await?;
     placement::equal_replicas(&cluster, &[0, 1, 2]).await?;
 
     // From here on, the repaired node is one of the two that serve queries.
@@ -107,10 +107,10 @@ async fn an_older_copy_of_a_data_directory_is_noticed_and_repaired() -> Result<(
         history.check(&cluster.endpoint(2, TENANT)).await?;
         history.check(&cluster.endpoint(1, TENANT)).await?;
     }
-    let answer = cluster.endpoint(2, TENANT).query("lost_ancient", old_time + 1000).await?;
-    ensure!(answer.complete()?.single()? == "7");
-    let answer = cluster.endpoint(2, TENANT).query("lost_doomed", now).await?;
-    ensure!(answer.complete()?.is_empty(), "what was deleted is back");
+    let result = cluster.endpoint(2, TENANT).query("lost_ancient", old_time + 1000).await?;
+    ensure!(result.complete()?.single()? == "7");
+    let result = cluster.endpoint(2, TENANT).query("lost_doomed", now).await?;
+    ensure!(result.complete()?.is_empty(), "what was deleted is back");
     cluster.restart(0).await?;
 
     // After the repair, neither a clean stop nor a kill is mistaken for another loss.
@@ -118,12 +118,12 @@ async fn an_older_copy_of_a_data_directory_is_noticed_and_repaired() -> Result<(
     cluster.restart(2).await?;
     cluster.kill9(2)?;
     cluster.restart(2).await?;
-    ensure!(told(&cluster, 2)? == 1, "{}", cluster.log_text(2)?);
+    ensure!(logged_losses(&cluster, 2)? == 1, "{}", cluster.log_text(2)?);
     ensure!(metric(&cluster, 2, "saturn_node_lost_shards").await? == 0);
 
     // A second loss is detected, too.
     cluster.terminate(2).await?;
-    let newer = cluster.folder().join("newer");
+    let newer = cluster.dir().join("newer");
     copy(&data_dir, &newer)?;
     cluster.restart(2).await?;
     let lost = write(&cluster, 3, 50).await?;
@@ -131,41 +131,41 @@ async fn an_older_copy_of_a_data_directory_is_noticed_and_repaired() -> Result<(
     std::fs::remove_dir_all(&data_dir)?;
     copy(&newer, &data_dir)?;
     cluster.restart(2).await?;
-    ensure!(told(&cluster, 2)? == 2, "{}", cluster.log_text(2)?);
-    repaired(&cluster, 2).await?;
+    ensure!(logged_losses(&cluster, 2)? == 2, "{}", cluster.log_text(2)?);
+    wait_repaired(&cluster, 2).await?;
     cluster.kill9(1)?;
     lost.check(&cluster.endpoint(2, TENANT)).await?;
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_data_directory_takes_the_place_of_a_lost_one() -> Result<()> {
+async fn empty_data_directory_replaces_a_lost_one() -> Result<()> {
     let extra_args = vec!["--web.enable-admin-api".to_owned()];
     let mut cluster =
         Cluster::start_with(ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() }).await?;
     delete_doomed(&cluster).await?;
     let written = write(&cluster, 1, 200).await?;
-    cluster.tolerate(Tolerance::Errors);
+    cluster.tolerate(LogTolerance::Errors);
     cluster.kill9(2)?;
     let (id, data_dir) = (cluster.nodes()[2].id.clone(), cluster.nodes()[2].data_dir.clone());
     let replace = ["ring", "replace", &id, &id, "--yes"];
     let refused = cluster.saturnctl(0, &replace).expect_err("nobody heard of another one");
     ensure!(format!("{refused:#}").contains("no other data directory"), "{refused:#}");
 
-    let lost = cluster.folder().join("lost");
+    let lost = cluster.dir().join("lost");
     std::fs::rename(&data_dir, &lost)?;
     let while_away = write(&cluster, 2, 50).await?;
     cluster.restart(2).await.context("nobody has to say anything")?;
     ensure!(metric(&cluster, 2, "saturn_node_disk_losses_total").await? == 1);
     let text = cluster.log_text(2)?;
     ensure!(!text.contains("missed deletions"), "an empty directory holds nothing that was deleted: {text}");
-    repaired(&cluster, 2).await?;
+    wait_repaired(&cluster, 2).await?;
     placement::equal_replicas(&cluster, &[0, 1, 2]).await?;
 
     // The lost directory cannot rejoin, and the new one is a regular member.
     cluster.terminate(2).await?;
     cluster.set_data_dir(2, &lost);
-    let text = cluster.refused(2).await?;
+    let text = cluster.expect_start_failure(2).await?;
     // The error comes from the member list or from a contacted node, whichever is first.
     let reasons = [
         format!("the cluster has replaced this data directory of node {id}"),
@@ -202,16 +202,16 @@ async fn an_empty_data_directory_takes_the_place_of_a_lost_one() -> Result<()> {
 }
 
 #[tokio::test]
-async fn after_two_lost_disks_the_last_node_says_so_and_gives_what_it_has() -> Result<()> {
+async fn last_node_warns_and_serves_its_data_after_two_lost_disks() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let sample = [Series::new(&[("__name__", "precious")], &[(now_ms() - 1000, 7.0)])];
     ensure!(cluster.endpoint(0, TENANT).write(&sample).await?.status == 204);
-    for tenant in AUTHORS {
-        store_texts(&cluster.endpoint(0, tenant)).await?;
+    for tenant in CONFIG_TENANTS {
+        store_configs(&cluster.endpoint(0, tenant)).await?;
     }
     // A follower applies a change a moment after its leader.
     tokio::time::sleep(Duration::from_secs(2)).await;
-    cluster.tolerate(Tolerance::Errors);
+    cluster.tolerate(LogTolerance::Errors);
     cluster.kill9(1)?;
     cluster.kill9(2)?;
     for index in [1, 2] {
@@ -229,7 +229,7 @@ async fn after_two_lost_disks_the_last_node_says_so_and_gives_what_it_has() -> R
     let text = cluster.saturnctl(0, &export)?;
     ensure!(text.starts_with("precious"), "{text}");
 
-    for tenant in AUTHORS {
+    for tenant in CONFIG_TENANTS {
         let rules = cluster.saturnctl(0, &["rules", "get", "shop", "--tenant", tenant, "--partial"])?;
         ensure!(rules.starts_with("groups:") && rules.contains("precious:sum"), "{rules}");
         let config = cluster.saturnctl(0, &["alerts", "config", "get", "--tenant", tenant, "--partial"])?;
@@ -243,7 +243,7 @@ async fn after_two_lost_disks_the_last_node_says_so_and_gives_what_it_has() -> R
 }
 
 /// Stores a rule group, an Alertmanager configuration and a dashboard.
-async fn store_texts(endpoint: &Endpoint) -> Result<()> {
+async fn store_configs(endpoint: &Endpoint) -> Result<()> {
     let config = "alertmanager_config: |\n  route: {receiver: nobody}\n  receivers: [{name: nobody}]\n";
     for (path, text) in [
         (
@@ -253,8 +253,8 @@ async fn store_texts(endpoint: &Endpoint) -> Result<()> {
         ("/am/api/v1/alerts", config),
         ("/api/v1/dashboards", r#"{"uid": "mine", "title": "Precious", "panels": []}"#),
     ] {
-        let reply = endpoint.send(endpoint.request("POST", path)?.body(text)).await?;
-        ensure!((200..300).contains(&reply.status), "{path}: {reply:?}");
+        let response = endpoint.send(endpoint.request("POST", path)?.body(text)).await?;
+        ensure!((200..300).contains(&response.status), "{path}: {response:?}");
     }
     Ok(())
 }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Answer, Cluster, ClusterOptions, PrivateNetwork, Tolerance, eventually, in_private_network, now_ms,
-    placement,
+    Cluster, ClusterOptions, LogTolerance, PrivateNetwork, QueryResponse, eventually, in_private_network,
+    now_ms, placement,
 };
 
 const TENANT: &str = "outages";
@@ -16,29 +16,29 @@ const SERIES: usize = 50;
 async fn write(cluster: &Cluster, index: usize, time_ms: i64) -> Result<()> {
     let series = |i: usize| Series::new(&[("__name__", "m"), ("i", &i.to_string())], &[(time_ms, 1.0)]);
     let series: Vec<Series> = (0..SERIES).map(series).collect();
-    let reply = cluster.endpoint(index, TENANT).write(&series).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = cluster.endpoint(index, TENANT).write(&series).await?;
+    ensure!(response.status == 204, "{response:?}");
     Ok(())
 }
 
 /// With two of three nodes down, the third returns its data with a warning that the result may be incomplete.
 #[tokio::test]
-async fn one_replica_is_enough_to_see() -> Result<()> {
+async fn one_replica_serves_queries_with_a_warning() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let now = now_ms();
     write(&cluster, 0, now).await?;
     placement::equal_replicas(&cluster, &[0, 1, 2]).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.kill9(0)?;
     cluster.kill9(1)?;
     let endpoint = cluster.endpoint(2, TENANT);
     let form = [("query", "count(m)".to_owned()), ("time", (now / 1000 + 1).to_string())];
-    let reply = endpoint.request("POST", "/api/v1/query")?.form(&form).send().await?;
-    ensure!(reply.status() == 200, "{reply:?}");
-    ensure!(reply.headers().get("cache-control").is_some_and(|value| value == "no-store"), "{reply:?}");
-    let answer = Answer::parse(&reply.text().await?)?;
-    ensure!(answer.single()? == SERIES.to_string(), "{answer:?}");
-    ensure!(answer.warnings.iter().any(|warning| warning.contains("incomplete")), "{answer:?}");
+    let response = endpoint.request("POST", "/api/v1/query")?.form(&form).send().await?;
+    ensure!(response.status() == 200, "{response:?}");
+    ensure!(response.headers().get("cache-control").is_some_and(|value| value == "no-store"), "{response:?}");
+    let result = QueryResponse::parse(&response.text().await?)?;
+    ensure!(result.single()? == SERIES.to_string(), "{result:?}");
+    ensure!(result.warnings.iter().any(|warning| warning.contains("incomplete")), "{result:?}");
     let names = endpoint.get("/api/v1/labels", &[]).await?;
     ensure!(names.status == 200 && names.text.contains("__name__"), "{names:?}");
 
@@ -54,11 +54,11 @@ async fn one_replica_is_enough_to_see() -> Result<()> {
 /// Two nodes cannot reach each other, while the third reaches both. Queries stay fast, and the operator is
 /// warned.
 #[test]
-fn two_nodes_that_do_not_reach_each_other() -> Result<()> {
+fn partial_partition_keeps_queries_fast_and_is_reported() -> Result<()> {
     in_private_network(async |network| {
         let options = ClusterOptions { nodes: 3, own_addresses: true, ..ClusterOptions::default() };
         let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(Tolerance::Warnings);
+        cluster.tolerate(LogTolerance::Warnings);
         let now = now_ms();
         write(&cluster, 0, now).await?;
         network.cut(0, 2)?;
@@ -76,8 +76,8 @@ fn two_nodes_that_do_not_reach_each_other() -> Result<()> {
         for index in [0, 2] {
             let started = Instant::now();
             for _ in 0..10 {
-                let answer = cluster.endpoint(index, TENANT).query("count(m)", now + 1000).await?;
-                ensure!(answer.complete()?.single()? == SERIES.to_string());
+                let result = cluster.endpoint(index, TENANT).query("count(m)", now + 1000).await?;
+                ensure!(result.complete()?.single()? == SERIES.to_string());
             }
             let mean = started.elapsed() / 10;
             ensure!(mean < Duration::from_millis(300), "a query through node {index} takes {mean:?}");
@@ -95,11 +95,11 @@ fn two_nodes_that_do_not_reach_each_other() -> Result<()> {
 
 /// An isolated node reports its state, and catches up soon after the partition heals.
 #[test]
-fn a_node_that_was_cut_off_catches_up_by_itself() -> Result<()> {
+fn isolated_node_catches_up_automatically() -> Result<()> {
     in_private_network(async |network| {
         let options = ClusterOptions { nodes: 3, own_addresses: true, ..ClusterOptions::default() };
         let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(Tolerance::Warnings);
+        cluster.tolerate(LogTolerance::Warnings);
         let now = now_ms();
         write(&cluster, 0, now - 2000).await?;
         network.isolate(2, 3)?;
@@ -133,8 +133,8 @@ fn a_node_that_was_cut_off_catches_up_by_itself() -> Result<()> {
         .await?;
         // Isolate the node again, so that it can only serve its own data.
         network.isolate(2, 3)?;
-        let answer = alone.query("count(m)", now + 1000).await?;
-        ensure!(answer.single()? == SERIES.to_string(), "{answer:?}");
+        let result = alone.query("count(m)", now + 1000).await?;
+        ensure!(result.single()? == SERIES.to_string(), "{result:?}");
         let newest = alone.query("count(count_over_time(m[10s]) == 2)", now + 1000).await?;
         ensure!(newest.single()? == SERIES.to_string(), "{newest:?}");
         network.heal()?;

@@ -5,19 +5,19 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use saturn_chaos_tests::abuse::{Abuse, Victim};
+use saturn_chaos_tests::abuse::{Abuse, AbuseRunner};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, Endpoint, Signal, Tolerance, now_ms};
+use saturn_chaos_tests::{Cluster, Endpoint, LogTolerance, Signal, now_ms};
 
 const MIB: u64 = 1 << 20;
 
 /// Sends requests until `counted` ends, and returns how many were accepted within it.
-async fn send(counted: Range<Instant>, endpoint: Endpoint, sender: usize) -> Result<usize> {
+async fn send(counted: Range<Instant>, endpoint: Endpoint, client: usize) -> Result<usize> {
     let mut accepted = 0;
     while Instant::now() < counted.end {
         let time = now_ms();
         let series = |i: usize| {
-            let labels = [("__name__", "m"), ("i", &i.to_string()), ("sender", &sender.to_string())];
+            let labels = [("__name__", "m"), ("i", &i.to_string()), ("sender", &client.to_string())];
             Series::new(&labels, &[(time, 1.0)])
         };
         let series: Vec<Series> = (0..500).map(series).collect();
@@ -29,7 +29,7 @@ async fn send(counted: Range<Instant>, endpoint: Endpoint, sender: usize) -> Res
 
 /// A proxy that checks the tenant in only one place, such as the path, can rely on that check.
 #[tokio::test]
-async fn two_names_of_a_tenant_are_refused() -> Result<()> {
+async fn conflicting_tenant_names_are_rejected() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "b");
     let query = [("query", "up")];
@@ -41,14 +41,14 @@ async fn two_names_of_a_tenant_are_refused() -> Result<()> {
 
 /// Read requests are small, so a large body is rejected before it is buffered.
 #[tokio::test]
-async fn remote_read_takes_no_large_body() -> Result<()> {
+async fn remote_read_rejects_large_bodies() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let endpoint = cluster.endpoint(0, "reader");
     // The body is so large that the client is still sending when the response arrives. The client must see
     // that response, not a broken connection.
     let request = endpoint.request("POST", "/api/v1/read")?.body(vec![0_u8; 32 << 20]);
-    let reply = endpoint.send(request).await?;
-    ensure!(reply.status == 413, "{reply:?}");
+    let response = endpoint.send(request).await?;
+    ensure!(response.status == 413, "{response:?}");
     cluster.finish().await
 }
 
@@ -56,20 +56,20 @@ mod timing {
     use super::*;
 
     #[tokio::test]
-    async fn a_small_node_outlives_heavy_queries_and_silent_clients() -> Result<()> {
-        let mut victim = Victim::start(512 * MIB, 20_000).await?;
+    async fn small_node_survives_heavy_queries_and_stalled_clients() -> Result<()> {
+        let mut runner = AbuseRunner::start(512 * MIB, 20_000).await?;
         for (abuse, lasting) in
             [(Abuse::HeavyQueries(50), 0), (Abuse::SilentWriters(100), 3), (Abuse::Idle(2000), 3)]
         {
-            let bill = victim.suffer(abuse, Duration::from_secs(lasting)).await?;
-            ensure!(bill.accepted() >= 0.95, "{bill:?}");
+            let result = runner.run(abuse, Duration::from_secs(lasting)).await?;
+            ensure!(result.accepted() >= 0.95, "{result:?}");
             if let Abuse::Idle(count) = abuse {
-                let [most, before] = bill.resident_bytes;
-                ensure!(most.saturating_sub(before) < count as u64 * 15_000, "{bill:?}");
+                let [most, before] = result.resident_bytes;
+                ensure!(most.saturating_sub(before) < count as u64 * 15_000, "{result:?}");
             }
         }
-        victim.wait_connections(50, Duration::from_secs(20)).await?;
-        victim.finish().await
+        runner.wait_connections(50, Duration::from_secs(20)).await?;
+        runner.finish().await
     }
 
     /// One client writes to each node as fast as it can. One node is paused most of the time, and also
@@ -80,11 +80,11 @@ mod timing {
     #[tokio::test]
     async fn the_slowest_node_is_not_starved() -> Result<()> {
         let mut cluster = Cluster::start(3).await?;
-        cluster.tolerate(Tolerance::Warnings);
+        cluster.tolerate(LogTolerance::Warnings);
         // Skip the first seconds, in which the other nodes are ahead because they have not seen the
         // backpressure yet.
         let [begin, end] = [10, 20].map(|seconds| Instant::now() + Duration::from_secs(seconds));
-        let senders =
+        let clients =
             [0, 1, 2].map(|index| tokio::spawn(send(begin..end, cluster.endpoint(index, "senders"), index)));
         let slowest = cluster.process(0)?;
         while Instant::now() < end {
@@ -94,8 +94,8 @@ mod timing {
             tokio::time::sleep(Duration::from_millis(60)).await;
         }
         let mut accepted = Vec::new();
-        for sender in senders {
-            accepted.push(sender.await??);
+        for client in clients {
+            accepted.push(client.await??);
         }
         let (least, most) = (accepted.iter().min(), accepted.iter().max());
         ensure!(

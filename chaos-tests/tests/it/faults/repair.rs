@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, Endpoint, Tolerance, eventually, now_ms, placement};
+use saturn_chaos_tests::{Cluster, Endpoint, LogTolerance, eventually, now_ms, placement};
 use saturn_model::{Fingerprint, Labels, TenantId};
 
 const TENANT: &str = "late";
@@ -16,8 +16,8 @@ const SERIES: u32 = 20;
 
 async fn write(endpoint: &Endpoint, time_ms: i64, value: f64) -> Result<()> {
     let series = |i: u32| Series::new(&[("__name__", "late"), ("i", &i.to_string())], &[(time_ms, value)]);
-    let reply = endpoint.write(&(0..SERIES).map(series).collect::<Vec<_>>()).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = endpoint.write(&(0..SERIES).map(series).collect::<Vec<_>>()).await?;
+    ensure!(response.status == 204, "{response:?}");
     Ok(())
 }
 
@@ -45,7 +45,7 @@ async fn sealed(cluster: &Cluster) -> Result<u64> {
 }
 
 #[tokio::test]
-async fn late_samples_reach_all_replicas_although_their_window_was_written_down() -> Result<()> {
+async fn late_samples_reach_all_replicas_although_their_window_is_sealed() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let time = now_ms() - LONG_AGO_MS;
     write(&cluster.endpoint(0, TENANT), time, 1.0).await?;
@@ -61,7 +61,7 @@ async fn late_samples_reach_all_replicas_although_their_window_was_written_down(
     })
     .await?;
 
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.kill9(2)?;
     write(&cluster.endpoint(0, TENANT), time + 1000, 2.0).await?;
     cluster.restart(2).await?;

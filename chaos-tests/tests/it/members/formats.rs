@@ -6,36 +6,36 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually};
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, eventually};
 
 /// Timestamp of the sample in the fixtures.
-const TAKEN_MS: i64 = 1_797_500_000_000;
+const SAMPLE_TIME_MS: i64 = 1_797_500_000_000;
 const LIMIT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn a_data_directory_of_level_0_is_opened_and_goes_on_at_the_latest() -> Result<()> {
+async fn metadata_version_0_is_opened_and_upgraded() -> Result<()> {
     open("level-0.tar.gz").await
 }
 
 #[tokio::test]
-async fn a_data_directory_of_level_1_is_opened_and_goes_on_at_the_latest() -> Result<()> {
+async fn metadata_version_1_is_opened_and_upgraded() -> Result<()> {
     open("level-1.tar.gz").await
 }
 
 #[tokio::test]
-async fn a_data_directory_of_level_2_is_opened_and_goes_on_at_the_latest() -> Result<()> {
+async fn metadata_version_2_is_opened_and_upgraded() -> Result<()> {
     open("level-2.tar.gz").await
 }
 
 /// Opens a fixture whose node had stored two series, deleted one of them, and paused rebalancing.
 async fn open(archive: &str) -> Result<()> {
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let archive = Path::new("testdata/data-directories").join(archive);
-    let status = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(folder.path()).status()?;
+    let status = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(dir.path()).status()?;
     ensure!(status.success(), "tar ended with {status}");
     let options = ClusterOptions {
         nodes: 1,
-        data_dirs: vec![folder.path().join("node-1")],
+        data_dirs: vec![dir.path().join("node-1")],
         extra_args: ["--cluster.shards=2", "--storage.tsdb.retention.time=forever"]
             .map(str::to_owned)
             .to_vec(),
@@ -43,11 +43,11 @@ async fn open(archive: &str) -> Result<()> {
     };
     let mut cluster = Cluster::start_with(options).await?;
     // The node warns that its clock has jumped since the fixture was made.
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     for _ in 0..2 {
         let endpoint = cluster.endpoint(0, "demo");
-        ensure!(endpoint.query("kept", TAKEN_MS + 1000).await?.complete()?.single()? == "42");
-        ensure!(endpoint.query("count(removed) or vector(0)", TAKEN_MS + 1000).await?.single()? == "0");
+        ensure!(endpoint.query("kept", SAMPLE_TIME_MS + 1000).await?.complete()?.single()? == "42");
+        ensure!(endpoint.query("count(removed) or vector(0)", SAMPLE_TIME_MS + 1000).await?.single()? == "0");
         eventually("the next level is in force", LIMIT, async || {
             let history = cluster.saturnctl(0, &["ring", "history"])?;
             let level = "all members use metadata level 7";

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, Process, SaturnBinaries, Signal, Tolerance, Writer, WriterOptions,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, Process, SaturnBinaries, Signal, Writer, WriterOptions,
     eventually, free_ports,
 };
 use saturn_proto::operator;
 use saturn_ring::{
-    Action, BOOT_NONCE_BYTES, ClusterId, Generation, KeyRing, Member, Membership, MembershipConfig, NodeId,
-    Zone,
+    BOOT_NONCE_BYTES, ClusterId, Generation, KeyRing, Member, Membership, MembershipAction, MembershipConfig,
+    NodeId, Zone,
 };
 use serde_json::Value;
 use uuid::Uuid;
@@ -27,10 +27,10 @@ const LIMIT: Duration = Duration::from_secs(60);
 const SETTLED_MS: i64 = 10_000;
 
 /// A cluster whose secrets are in a file.
-struct Guarded {
+struct SecuredCluster {
     cluster: Cluster,
     file: PathBuf,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 fn write_secrets(file: &Path, secrets: &[&str]) -> Result<()> {
@@ -40,14 +40,14 @@ fn write_secrets(file: &Path, secrets: &[&str]) -> Result<()> {
     Ok(std::fs::rename(temporary, file)?)
 }
 
-async fn guarded() -> Result<Guarded> {
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("secret");
+async fn secured_cluster() -> Result<SecuredCluster> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("secret");
     write_secrets(&file, &[SECRET])?;
     let extra_args = vec![format!("--cluster.secret-file={}", file.display())];
     let cluster =
         Cluster::start_with(ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() }).await?;
-    Ok(Guarded { cluster, file, folder })
+    Ok(SecuredCluster { cluster, file, dir })
 }
 
 fn gossip_address(cluster: &Cluster, index: usize) -> Result<String> {
@@ -79,8 +79,8 @@ fn hello(secret: &str, cluster: u128) -> Result<Vec<u8>> {
     let mut actions = Vec::new();
     Membership::new(config, Duration::ZERO).handle_tick(Duration::ZERO, &mut actions);
     let packet = actions.into_iter().find_map(|action| match action {
-        Action::Send { packet, .. } => Some(packet),
-        Action::Event(_) => None,
+        MembershipAction::Send { packet, .. } => Some(packet),
+        MembershipAction::Event(_) => None,
     });
     packet.context("a node that is alone says hello")
 }
@@ -94,9 +94,9 @@ async fn dropped(cluster: &Cluster, index: usize, reason: &str) -> Result<u64> {
 
 /// Returns the members as a node sees them: id, state, generation and gossip address.
 async fn members(cluster: &Cluster, index: usize) -> Result<Vec<[String; 4]>> {
-    let reply = Endpoint::plain(&cluster.url(index)).get("/api/v1/status/ring", &[]).await?;
-    let report: Value = serde_json::from_str(&reply.text)?;
-    let members = report["data"]["members"].as_array().with_context(|| reply.text.clone())?;
+    let response = Endpoint::plain(&cluster.url(index)).get("/api/v1/status/ring", &[]).await?;
+    let report: Value = serde_json::from_str(&response.text)?;
+    let members = report["data"]["members"].as_array().with_context(|| response.text.clone())?;
     let field = |member: &Value, key: &str| member[key].as_str().unwrap_or_default().to_owned();
     let of = |m: &Value| ["id", "state", "generation", "gossipAddress"].map(|key| field(m, key));
     Ok(members.iter().map(of).collect())
@@ -120,9 +120,9 @@ fn lines_with<'a>(log: &'a str, words: &[&str]) -> Vec<&'a str> {
 }
 
 #[tokio::test]
-async fn packets_of_strangers_change_nothing_and_are_explained_once() -> Result<()> {
-    let Guarded { mut cluster, folder: _folder, .. } = guarded().await?;
-    cluster.tolerate(Tolerance::Warnings);
+async fn packets_from_non_members_are_dropped_and_logged_once() -> Result<()> {
+    let SecuredCluster { mut cluster, dir: _dir, .. } = secured_cluster().await?;
+    cluster.tolerate(LogTolerance::Warnings);
     let before = members(&cluster, 0).await?;
     let to = gossip_address(&cluster, 0)?;
     let socket = UdpSocket::bind("127.0.0.1:0")?;
@@ -175,14 +175,14 @@ fn spawn_beside(cluster: &Cluster, index: usize, data_dir: &Path, other: &[&str]
 }
 
 #[tokio::test]
-async fn a_node_with_a_wrong_secret_stays_outside() -> Result<()> {
-    let Guarded { mut cluster, file, folder: _folder } = guarded().await?;
-    cluster.tolerate(Tolerance::Warnings);
+async fn node_with_a_wrong_secret_cannot_join() -> Result<()> {
+    let SecuredCluster { mut cluster, file, dir: _dir } = secured_cluster().await?;
+    cluster.tolerate(LogTolerance::Warnings);
     let before = members(&cluster, 0).await?;
     let wrong = file.with_file_name("wrong");
     write_secrets(&wrong, &[OTHER_SECRET])?;
     let secret = format!("--cluster.secret-file={}", wrong.display());
-    let data_dir = cluster.folder().join("guest");
+    let data_dir = cluster.dir().join("guest");
     let mut guest = spawn_beside(&cluster, 2, &data_dir, &["--node.id=guest", &secret])?;
     eventually("its packets are dropped", LIMIT, async || {
         guest.check_running()?;
@@ -200,8 +200,8 @@ async fn a_node_with_a_wrong_secret_stays_outside() -> Result<()> {
 async fn settled(cluster: &Cluster, index: usize) -> Result<()> {
     let id = cluster.nodes()[index].id.clone();
     let since = async || -> Result<i64> {
-        let reply = Endpoint::plain(&cluster.url(index)).get("/api/v1/status/ring", &[]).await?;
-        let report: Value = serde_json::from_str(&reply.text)?;
+        let response = Endpoint::plain(&cluster.url(index)).get("/api/v1/status/ring", &[]).await?;
+        let report: Value = serde_json::from_str(&response.text)?;
         let member = report["data"]["members"].as_array().into_iter().flatten().find(|m| m["id"] == *id);
         let since = member.and_then(|member| member["since"].as_str()).context("it knows itself")?;
         Ok(since.parse::<jiff::Timestamp>()?.as_millisecond())
@@ -215,15 +215,15 @@ async fn settled(cluster: &Cluster, index: usize) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_copy_of_a_data_folder_and_a_lost_one_are_refused_while_the_node_lives() -> Result<()> {
-    let Guarded { mut cluster, folder: _folder, .. } = guarded().await?;
+async fn copied_and_lost_data_directories_are_rejected_while_the_node_runs() -> Result<()> {
+    let SecuredCluster { mut cluster, dir: _dir, .. } = secured_cluster().await?;
     cluster.terminate(2).await?;
-    let copy = cluster.folder().join("copy");
+    let copy = cluster.dir().join("copy");
     let done = Command::new("cp").arg("-a").arg(&cluster.nodes()[2].data_dir).arg(&copy).status()?;
     ensure!(done.success(), "cp ended with {done}");
     cluster.restart(2).await?;
     settled(&cluster, 2).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     let before = members(&cluster, 2).await?;
     unchanged(&cluster, &before).await?;
 
@@ -238,7 +238,7 @@ async fn a_copy_of_a_data_folder_and_a_lost_one_are_refused_while_the_node_lives
     ensure!(dropped(&cluster, 2, "name_conflict").await? > 0, "counted");
 
     // The same id with a new directory simulates a lost disk, and has another generation.
-    let lost = cluster.folder().join("lost");
+    let lost = cluster.dir().join("lost");
     let mut guest = spawn_beside(&cluster, 2, &lost, &[])?;
     let status = guest.wait_end(LIMIT).await?;
     let text = guest.log_text();
@@ -250,8 +250,8 @@ async fn a_copy_of_a_data_folder_and_a_lost_one_are_refused_while_the_node_lives
 
 /// If a secret is set, endpoints that delete samples or read a whole disk require it.
 #[tokio::test]
-async fn admin_endpoints_ask_for_the_secret() -> Result<()> {
-    let Guarded { mut cluster, folder: _folder, .. } = guarded().await?;
+async fn admin_endpoints_require_the_secret() -> Result<()> {
+    let SecuredCluster { mut cluster, dir: _dir, .. } = secured_cluster().await?;
     cluster.terminate(0).await?;
     cluster.add_arg(0, "--web.enable-admin-api=true".into());
     cluster.restart(0).await?;
@@ -265,14 +265,14 @@ async fn admin_endpoints_ask_for_the_secret() -> Result<()> {
             (call("Bearer 00")?.await?, call(&operator::authorization(SECRET.as_bytes()))?.await?);
         ensure!(stranger.status == 401 && operator.status < 300, "{path}: {stranger:?}, {operator:?}");
     }
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.finish().await
 }
 
 #[tokio::test]
 async fn a_secret_is_rotated_under_load() -> Result<()> {
     const NEW: &str = "the next secret of this cluster";
-    let Guarded { mut cluster, file, folder: _folder } = guarded().await?;
+    let SecuredCluster { mut cluster, file, dir: _dir } = secured_cluster().await?;
     let before = members(&cluster, 0).await?;
     let targets = (0..3).map(|index| cluster.endpoint(index, "rotation")).collect();
     let writer =
@@ -297,7 +297,7 @@ async fn a_secret_is_rotated_under_load() -> Result<()> {
     }
     writer.stop().await?.check(&cluster.endpoint(1, "rotation")).await?;
     // An invalid secret file is logged and changes nothing. The old secret is no longer accepted.
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     write_secrets(&file, &["short"])?;
     cluster.process(0)?.signal(Signal::Hangup)?;
     eventually("the node complains", LIMIT, async || {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, PrivateNetwork, Tolerance, eventually, in_private_network,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, PrivateNetwork, eventually, in_private_network,
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -15,9 +15,9 @@ const LIMIT: Duration = Duration::from_secs(60);
 const SILENCE: Duration = Duration::from_secs(30);
 
 /// Small seeded random number generator.
-struct Dice(u64);
+struct Rng(u64);
 
-impl Dice {
+impl Rng {
     fn below(&mut self, end: usize) -> usize {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         usize::try_from(self.0 >> 33).expect("31 bits") % end
@@ -31,7 +31,7 @@ impl Dice {
 }
 
 /// Checks that all nodes belong to the same cluster, and that each sees all others.
-async fn is_one(cluster: &Cluster) -> Result<String> {
+async fn check_single_cluster(cluster: &Cluster) -> Result<String> {
     let mut clusters = BTreeSet::new();
     for index in 0..cluster.size() {
         let report = Endpoint::plain(&cluster.url(index)).data("/api/v1/status/ring", &[]).await?;
@@ -51,26 +51,26 @@ fn addresses(order: &[usize]) -> Vec<Ipv4Addr> {
 /// Forms a cluster of six nodes behind one DNS name, with addresses and starts in random order.
 fn form_one_cluster(seeds: Range<u64>) -> Result<()> {
     in_private_network(async |network| {
-        let folder = tempfile::tempdir()?;
-        let names = network.serve_names(folder.path())?;
+        let dir = tempfile::tempdir()?;
+        let names = network.serve_names(dir.path())?;
         for seed in seeds {
-            let mut dice = Dice(seed);
+            let mut rng = Rng(seed);
             let join = Some("saturn.test:7946".to_owned());
             let options = ClusterOptions { nodes: 6, own_addresses: true, join, ..ClusterOptions::default() };
             let mut cluster = Cluster::new(options)?;
             // For some seeds, the name resolves only to nodes that have started, as in Kubernetes.
             let is_growing = seed % 2 == 1;
-            let order = dice.shuffled(6);
+            let order = rng.shuffled(6);
             for (started, index) in order.iter().enumerate() {
-                let mut listed = dice.shuffled(6);
+                let mut listed = rng.shuffled(6);
                 listed.retain(|node| !is_growing || order[..=started].contains(node));
                 names.set(addresses(&listed));
                 cluster.spawn(*index)?;
-                tokio::time::sleep(Duration::from_millis(u64::try_from(dice.below(300))?)).await;
+                tokio::time::sleep(Duration::from_millis(u64::try_from(rng.below(300))?)).await;
             }
             cluster.wait_ready().await.with_context(|| format!("seed {seed}"))?;
             eventually(&format!("one cluster of seed {seed}"), LIMIT, async || {
-                is_one(&cluster).await.map(Some)
+                check_single_cluster(&cluster).await.map(Some)
             })
             .await?;
             cluster.kill9_all()?;
@@ -104,14 +104,14 @@ fn nodes_behind_one_name_form_one_cluster_4() -> Result<()> {
 #[test]
 fn new_addresses_and_a_silent_name_server() -> Result<()> {
     in_private_network(async |network| {
-        let folder = tempfile::tempdir()?;
-        let names = network.serve_names(folder.path())?;
+        let dir = tempfile::tempdir()?;
+        let names = network.serve_names(dir.path())?;
         names.set(addresses(&[0, 1, 2]));
         let join = Some("saturn.test:7946".to_owned());
         let options = ClusterOptions { nodes: 3, own_addresses: true, join, ..ClusterOptions::default() };
         let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(Tolerance::Warnings);
-        let before = is_one(&cluster).await?;
+        cluster.tolerate(LogTolerance::Warnings);
+        let before = check_single_cluster(&cluster).await?;
         cluster.kill9_all()?;
         names.set(Vec::new());
         for index in 0..3 {
@@ -121,7 +121,8 @@ fn new_addresses_and_a_silent_name_server() -> Result<()> {
         tokio::time::sleep(SILENCE).await;
         names.set(addresses(&[12, 10, 11]));
         cluster.wait_ready().await?;
-        let after = eventually("one cluster", LIMIT, async || is_one(&cluster).await.map(Some)).await?;
+        let after =
+            eventually("one cluster", LIMIT, async || check_single_cluster(&cluster).await.map(Some)).await?;
         ensure!(before == after, "it was {before}, and is {after}");
         cluster.finish().await
     })
@@ -138,6 +139,6 @@ async fn the_order_of_join_lists_does_not_matter() -> Result<()> {
         cluster.spawn(index)?;
     }
     cluster.wait_ready().await?;
-    eventually("one cluster", LIMIT, async || is_one(&cluster).await.map(Some)).await?;
+    eventually("one cluster", LIMIT, async || check_single_cluster(&cluster).await.map(Some)).await?;
     cluster.finish().await
 }

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, Process, SaturnBinaries, Signal, Tolerance, eventually, free_ports,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, Process, SaturnBinaries, Signal, eventually, free_ports,
 };
 
 const LIMIT: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn nodes_that_listen_everywhere_find_each_other_by_name() -> Result<()> {
+async fn nodes_that_listen_on_all_interfaces_find_each_other_by_name() -> Result<()> {
     let extra_args = vec!["--http.allow-anonymous".to_owned()];
     let options = ClusterOptions { nodes: 3, with_secret: true, extra_args, ..ClusterOptions::default() };
     let mut cluster = Cluster::new(options)?;
     // The nodes log a warning that unauthenticated clients are allowed.
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     let join = cluster.join_list().replace("127.0.0.1", "localhost");
     for (index, gossip) in join.split(',').enumerate() {
         let port =
@@ -40,16 +40,16 @@ async fn nodes_that_listen_everywhere_find_each_other_by_name() -> Result<()> {
 }
 
 /// Receives the node's next notification to its service manager.
-fn told(socket: &UnixDatagram) -> Result<String> {
+fn receive_notification(socket: &UnixDatagram) -> Result<String> {
     let mut text = [0; 1000];
     let length = socket.recv(&mut text)?;
     Ok(String::from_utf8_lossy(&text[..length]).trim().to_owned())
 }
 
 #[tokio::test]
-async fn a_node_alone_has_its_own_secret_and_sends_clients_away_before_it_stops() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let (manager, data) = (folder.path().join("notify"), folder.path().join("data"));
+async fn single_node_generates_a_secret_and_drains_clients_before_it_stops() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let (manager, data) = (dir.path().join("notify"), dir.path().join("data"));
     let socket = UnixDatagram::bind(&manager)?;
     socket.set_read_timeout(Some(LIMIT))?;
     let binaries = SaturnBinaries::locate();
@@ -63,8 +63,8 @@ async fn a_node_alone_has_its_own_secret_and_sends_clients_away_before_it_stops(
         .arg(format!("--grpc.listen=:{}", ports[1]))
         .arg(format!("--gossip.listen=:{}", ports[2]))
         .arg("--shutdown.delay=1h");
-    let mut node = Process::spawn("saturn", &mut command, &folder.path().join("log"))?;
-    ensure!(told(&socket)? == "READY=1");
+    let mut node = Process::spawn("saturn", &mut command, &dir.path().join("log"))?;
+    ensure!(receive_notification(&socket)? == "READY=1");
     let stranger = Endpoint::plain(&url);
     ensure!(stranger.get("/-/ready", &[]).await?.status == 200);
     ensure!(stranger.get("/api/v1/query", &[("query", "1")]).await?.status == 401);
@@ -78,7 +78,7 @@ async fn a_node_alone_has_its_own_secret_and_sends_clients_away_before_it_stops(
     let key = String::from_utf8(created.stdout)?.trim().to_owned();
 
     node.signal(Signal::Terminate)?;
-    ensure!(told(&socket)? == "STOPPING=1");
+    ensure!(receive_notification(&socket)? == "STOPPING=1");
     eventually("load balancers are told", LIMIT, async || {
         let ready = stranger.get("/-/ready", &[]).await?;
         Ok((ready.status == 503 && ready.text.contains("this node is stopping")).then_some(()))

@@ -12,9 +12,9 @@ use saturn_chaos_tests::placement::{
     check_settled, equal_replicas, member_list_leader, metadata_voters, settled, shard_leaders,
 };
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Outcome, Reader, Tolerance, Writer, WriterOptions, eventually,
+    Cluster, ClusterOptions, LogTolerance, Reader, WriteOutcome, Writer, WriterOptions, eventually,
 };
-use saturn_ring::steps::{Participant, STEPS};
+use saturn_ring::steps::{MOVE_FAILPOINTS, MoveParticipant};
 
 const TENANT: &str = "steps";
 const SHARDS: usize = 4;
@@ -27,7 +27,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const _: () = assert!(fail::has_failpoints());
 
 /// A cluster whose shards move back and forth under load.
-struct Trial {
+struct MoveTest {
     cluster: Cluster,
     writer: Writer,
     reader: Reader,
@@ -39,28 +39,28 @@ struct Trial {
 
 /// A node with an armed failpoint.
 #[derive(Clone, Copy, Debug)]
-struct Doomed {
+struct ArmedNode {
     index: usize,
-    step: &'static str,
+    failpoint: &'static str,
     /// Delay before the node is restarted. With zero, it is back before the others detect its failure.
-    back_after: Duration,
+    restart_after: Duration,
 }
 
 /// Which of the armed nodes must die.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Deaths {
+enum ExpectedDeaths {
     All,
     /// Only the nodes that reach their failpoints before all shards have moved.
     Some,
 }
 
-impl Trial {
+impl MoveTest {
     async fn start() -> Result<Self> {
         let extra_args =
             vec![format!("--cluster.shards={SHARDS}"), "--cluster.replication-factor=3".to_owned()];
         let options = ClusterOptions { nodes: ALL.len(), zones: 3, extra_args, ..ClusterOptions::default() };
         let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(Tolerance::Warnings);
+        cluster.tolerate(LogTolerance::Warnings);
         let targets: Vec<_> = ALL.iter().map(|index| cluster.endpoint(*index, TENANT)).collect();
         let writer = Writer::start(WriterOptions {
             number: 1,
@@ -76,24 +76,24 @@ impl Trial {
     }
 
     /// Restarts the node that will be `participant` in the next move, with the failpoint armed.
-    async fn doom(&mut self, step: &'static str, participant: Participant) -> Result<Doomed> {
+    async fn arm(&mut self, failpoint: &'static str, participant: MoveParticipant) -> Result<ArmedNode> {
         let index = match participant {
-            Participant::Target => self.restart_to_die(self.to, step).await?,
-            Participant::Source => self.restart_to_die(self.from, step).await?,
-            Participant::GroupLeader => self.doom_group_leader(step).await?,
-            Participant::Rebalancer => self.doom_rebalancer(step).await?,
+            MoveParticipant::Target => self.restart_with_failpoint(self.to, failpoint).await?,
+            MoveParticipant::Source => self.restart_with_failpoint(self.from, failpoint).await?,
+            MoveParticipant::GroupLeader => self.arm_group_leader(failpoint).await?,
+            MoveParticipant::Rebalancer => self.arm_rebalancer(failpoint).await?,
         };
-        Ok(Doomed { index, step, back_after: Duration::ZERO })
+        Ok(ArmedNode { index, failpoint, restart_after: Duration::ZERO })
     }
 
-    async fn restart_to_die(&mut self, index: usize, step: &str) -> Result<usize> {
+    async fn restart_with_failpoint(&mut self, index: usize, failpoint: &str) -> Result<usize> {
         self.cluster.kill9(index)?;
-        self.cluster.start_to_die(index, step).await?;
+        self.cluster.start_with_failpoint(index, failpoint).await?;
         Ok(index)
     }
 
     /// Arms a Raft group leader. A leader that restarts before its failure is detected becomes leader again.
-    async fn doom_group_leader(&mut self, step: &str) -> Result<usize> {
+    async fn arm_group_leader(&mut self, failpoint: &str) -> Result<usize> {
         let deadline = Instant::now() + LIMIT;
         while Instant::now() < deadline {
             let leaders = eventually("all groups have leaders", LIMIT, async || {
@@ -104,7 +104,7 @@ impl Trial {
                 Ok(Some(leaders))
             });
             let leader = leaders.await?[0];
-            self.restart_to_die(leader, step).await?;
+            self.restart_with_failpoint(leader, failpoint).await?;
             let leads = eventually("it knows who leads", LIMIT, async || {
                 // The node may already be dead, because voters change shortly after a move.
                 let Ok(leaders) = shard_leaders(&self.cluster, leader).await else { return Ok(Some(true)) };
@@ -121,7 +121,7 @@ impl Trial {
 
     /// Arms the rebalancer, like `arm_group_leader`. A leader that is about to be drained would not finish
     /// the moves, because it leaves the metadata voters.
-    async fn doom_rebalancer(&mut self, step: &str) -> Result<usize> {
+    async fn arm_rebalancer(&mut self, failpoint: &str) -> Result<usize> {
         let deadline = Instant::now() + LIMIT;
         while Instant::now() < deadline {
             let leader = eventually("the member list has a leader", LIMIT, async || {
@@ -142,7 +142,7 @@ impl Trial {
                 self.cluster.restart(leader).await?;
                 continue;
             }
-            self.restart_to_die(leader, step).await?;
+            self.restart_with_failpoint(leader, failpoint).await?;
             let now = member_list_leader(&self.cluster, leader).await;
             if now.is_err() || now.is_ok_and(|now| now == leader) {
                 return Ok(leader);
@@ -155,29 +155,31 @@ impl Trial {
 
     /// Moves all shards of one node to the other, and restarts the nodes that die meanwhile. Returns how many
     /// died.
-    async fn move_all(&mut self, doomed: &[Doomed], deaths: Deaths) -> Result<usize> {
-        let is_doomed = |index: &usize| doomed.iter().any(|doomed| doomed.index == *index);
-        let ask = STEADY.into_iter().chain(ALL).find(|index| !is_doomed(index)).context("all are to die")?;
+    async fn move_all(&mut self, armed: &[ArmedNode], deaths: ExpectedDeaths) -> Result<usize> {
+        let is_armed = |index: &usize| armed.iter().any(|armed| armed.index == *index);
+        let coordinator =
+            STEADY.into_iter().chain(ALL).find(|index| !is_armed(index)).context("all are to die")?;
         let (old, new) =
             (self.cluster.nodes()[self.from].id.clone(), self.cluster.nodes()[self.to].id.clone());
         let mut owners = [STEADY[0], STEADY[1], self.to];
         owners.sort_unstable();
-        let order = self.cluster.spawn_saturnctl(ask, &["ring", "replace", &old, &new, "--yes"]);
+        let order = self.cluster.spawn_saturnctl(coordinator, &["ring", "replace", &old, &new, "--yes"]);
         let deadline = Instant::now() + 2 * LIMIT;
-        let mut alive = doomed.to_vec();
-        let mut dead: Vec<(Doomed, Instant)> = Vec::new();
+        let mut alive = armed.to_vec();
+        let mut dead: Vec<(ArmedNode, Instant)> = Vec::new();
         loop {
             for one in std::mem::take(&mut alive) {
-                match self.cluster.has_died(one.index, one.step)? {
+                match self.cluster.has_died(one.index, one.failpoint)? {
                     true => dead.push((one, Instant::now())),
                     false => alive.push(one),
                 }
             }
-            let settled = check_settled(&self.cluster, ask, &owners).await;
-            let is_over =
-                order.is_finished() && settled.is_ok() && (alive.is_empty() || deaths == Deaths::Some);
+            let settled = check_settled(&self.cluster, coordinator, &owners).await;
+            let is_over = order.is_finished()
+                && settled.is_ok()
+                && (alive.is_empty() || deaths == ExpectedDeaths::Some);
             for (one, since) in std::mem::take(&mut dead) {
-                match since.elapsed() >= one.back_after {
+                match since.elapsed() >= one.restart_after {
                     true => self.cluster.spawn(one.index)?,
                     false => dead.push((one, since)),
                 }
@@ -204,7 +206,7 @@ impl Trial {
         })
         .await?;
         std::mem::swap(&mut self.from, &mut self.to);
-        Ok(doomed.len() - alive.len())
+        Ok(armed.len() - alive.len())
     }
 
     /// Checks the clients' results and the replicas' final contents.
@@ -214,7 +216,7 @@ impl Trial {
         let answers = reader.stop().await?;
         ensure!(answers >= 10, "only {answers} answers were complete");
         let history = writer.stop().await?;
-        let unknown = history.count(Outcome::Unknown) + history.count(Outcome::NotSent);
+        let unknown = history.count(WriteOutcome::Unknown) + history.count(WriteOutcome::NotSent);
         ensure!(unknown == 0, "{unknown} samples were not acked for good");
         for index in ALL {
             history.check(&cluster.endpoint(index, TENANT)).await?;
@@ -229,39 +231,39 @@ impl Trial {
 }
 
 /// Kills a participant at each of its failpoints, with one move per failpoint.
-async fn dies_at_each_step(participant: Participant) -> Result<()> {
-    let mut trial = Trial::start().await?;
-    for (step, _) in STEPS.iter().filter(|(_, whose)| *whose == participant) {
-        let doomed = trial.doom(step, participant).await.context(*step)?;
-        trial.move_all(&[doomed], Deaths::All).await.context(*step)?;
+async fn kill_at_each_failpoint(participant: MoveParticipant) -> Result<()> {
+    let mut test = MoveTest::start().await?;
+    for (failpoint, _) in MOVE_FAILPOINTS.iter().filter(|(_, reached_by)| *reached_by == participant) {
+        let armed = test.arm(failpoint, participant).await.context(*failpoint)?;
+        test.move_all(&[armed], ExpectedDeaths::All).await.context(*failpoint)?;
     }
-    trial.finish().await
+    test.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_target_that_dies_only_delays_a_move() -> Result<()> {
-    dies_at_each_step(Participant::Target).await
+    kill_at_each_failpoint(MoveParticipant::Target).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_source_that_dies_only_delays_a_move() -> Result<()> {
-    dies_at_each_step(Participant::Source).await
+    kill_at_each_failpoint(MoveParticipant::Source).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_leader_that_dies_only_delays_a_move() -> Result<()> {
-    dies_at_each_step(Participant::GroupLeader).await
+    kill_at_each_failpoint(MoveParticipant::GroupLeader).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rebalancer_that_dies_only_delays_a_move() -> Result<()> {
-    dies_at_each_step(Participant::Rebalancer).await
+    kill_at_each_failpoint(MoveParticipant::Rebalancer).await
 }
 
 /// Seeded random number generator.
-struct Draws(u64);
+struct Rng(u64);
 
-impl Draws {
+impl Rng {
     /// Picks a random element.
     fn pick<T: Copy>(&mut self, of: &[T]) -> T {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -276,29 +278,37 @@ fn setting(name: &str, default: u64) -> u64 {
 /// Runs `SATURN_ROUNDS` sets of moves. In each set several participants die for some seconds. `SATURN_SEED`
 /// determines the participants and the failpoints.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn several_who_die_in_the_same_moves_delay_them_and_no_more() -> Result<()> {
-    let (rounds, mut draws) = (setting("SATURN_ROUNDS", 4), Draws(setting("SATURN_SEED", 1)));
-    let mut trial = Trial::start().await?;
+async fn several_deaths_during_the_same_moves_only_delay_them() -> Result<()> {
+    let (rounds, mut rng) = (setting("SATURN_ROUNDS", 4), Rng(setting("SATURN_SEED", 1)));
+    let mut test = MoveTest::start().await?;
     let mut deaths = 0;
     for round in 0..rounds {
-        let mut doomed: Vec<Doomed> = Vec::new();
-        let left_out = draws.pick(&[Participant::GroupLeader, Participant::Target, Participant::Source]);
-        for participant in
-            [Participant::Rebalancer, Participant::GroupLeader, Participant::Target, Participant::Source]
-        {
-            let steps: Vec<_> = STEPS.iter().filter(|(_, who)| *who == participant).collect();
-            let (step, _) = draws.pick(&steps);
-            let seconds = draws.pick(&[0, 0, 1, 4, 8]);
+        let mut armed: Vec<ArmedNode> = Vec::new();
+        let left_out =
+            rng.pick(&[MoveParticipant::GroupLeader, MoveParticipant::Target, MoveParticipant::Source]);
+        for participant in [
+            MoveParticipant::Rebalancer,
+            MoveParticipant::GroupLeader,
+            MoveParticipant::Target,
+            MoveParticipant::Source,
+        ] {
+            let failpoints: Vec<_> =
+                MOVE_FAILPOINTS.iter().filter(|(_, reached_by)| *reached_by == participant).collect();
+            let (failpoint, _) = rng.pick(&failpoints);
+            let seconds = rng.pick(&[0, 0, 1, 4, 8]);
             if participant != left_out {
-                let one = trial.doom(step, participant).await.with_context(|| format!("{round}: {step}"))?;
+                let one = test
+                    .arm(failpoint, participant)
+                    .await
+                    .with_context(|| format!("{round}: {failpoint}"))?;
                 // A node that is armed more than once dies at the last failpoint.
-                doomed.retain(|earlier| earlier.index != one.index);
-                doomed.push(Doomed { back_after: Duration::from_secs(seconds), ..one });
+                armed.retain(|earlier| earlier.index != one.index);
+                armed.push(ArmedNode { restart_after: Duration::from_secs(seconds), ..one });
             }
         }
-        let moved = trial.move_all(&doomed, Deaths::Some).await;
-        deaths += moved.with_context(|| format!("{round}: {doomed:?}"))?;
+        let moved = test.move_all(&armed, ExpectedDeaths::Some).await;
+        deaths += moved.with_context(|| format!("{round}: {armed:?}"))?;
     }
     ensure!(deaths as u64 > rounds, "only {deaths} nodes died");
-    trial.finish().await
+    test.finish().await
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::placement::{equal_replicas, settled};
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, Outcome, Reader, Tolerance, Writer, WriterOptions,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, Reader, WriteOutcome, Writer, WriterOptions,
 };
 
 const TENANT: &str = "moves";
@@ -39,7 +39,7 @@ async fn nodes_join_drain_die_and_are_replaced_under_load() -> Result<()> {
     let extra_args = vec![format!("--cluster.shards={SHARDS}"), "--cluster.replication-factor=3".to_owned()];
     let options = ClusterOptions { nodes: 5, zones: ZONES, extra_args, ..ClusterOptions::default() };
     let mut cluster = Cluster::start_with(options).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     // Nodes 1 and 4 are in zone 1, 2 and 5 in zone 2, 3 in zone 3. The first three stay to the end.
     let steady: Vec<Endpoint> = (0..3).map(|index| cluster.endpoint(index, TENANT)).collect();
     let writer = Writer::start(WriterOptions {
@@ -84,11 +84,11 @@ async fn nodes_join_drain_die_and_are_replaced_under_load() -> Result<()> {
     let answers = reader.stop().await?;
     ensure!(answers >= 10, "only {answers} answers were complete");
     let history = writer.stop().await?;
-    ensure!(history.count(Outcome::Acked) >= 4000, "{} acked", history.count(Outcome::Acked));
+    ensure!(history.count(WriteOutcome::Acked) >= 4000, "{} acked", history.count(WriteOutcome::Acked));
     ensure!(
-        history.count(Outcome::Unknown) == 0,
+        history.count(WriteOutcome::Unknown) == 0,
         "{} writes failed for good",
-        history.count(Outcome::Unknown)
+        history.count(WriteOutcome::Unknown)
     );
     for index in [0, 1, 2, 5, 6, 7] {
         history.check(&cluster.endpoint(index, TENANT)).await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::placement::{equal_replicas, settled};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, eventually, now_ms};
 
 const TENANT: &str = "shop";
 const SERIES: usize = 64;
@@ -16,8 +16,8 @@ async fn write(cluster: &Cluster, index: usize, name: &str, at_ms: i64) -> Resul
     let series: Vec<Series> = (0..SERIES)
         .map(|n| Series::new(&[("__name__", name), ("n", &n.to_string())], &[(at_ms, 1.0)]))
         .collect();
-    let reply = cluster.endpoint(index, TENANT).write(&series).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = cluster.endpoint(index, TENANT).write(&series).await?;
+    ensure!(response.status == 204, "{response:?}");
     Ok(())
 }
 
@@ -38,20 +38,20 @@ async fn the_last_node_keeps_samples_rules_silences_tenants_and_keys() -> Result
     let extra_args = vec!["--web.enable-admin-api".to_owned()];
     let mut cluster =
         Cluster::start_with(ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() }).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     let at_ms = now_ms();
     write(&cluster, 0, "orders", at_ms).await?;
     write(&cluster, 0, "secret", at_ms).await?;
     let delete = async |cluster: &Cluster, name: &str| {
-        let reply = cluster
+        let response = cluster
             .endpoint(0, TENANT)
             .post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", name.to_owned())])
             .await?;
-        ensure!(reply.status == 204, "{reply:?}");
+        ensure!(response.status == 204, "{response:?}");
         anyhow::Ok(())
     };
     delete(&cluster, "secret").await?;
-    let rules = cluster.folder().join("rules.yaml");
+    let rules = cluster.dir().join("rules.yaml");
     std::fs::write(&rules, "groups: [{name: g, interval: 1s, rules: [{alert: Always, expr: vector(1)}]}]")?;
     cluster.saturnctl(0, &["rules", "load", &rules.display().to_string(), "--tenant", TENANT])?;
     cluster.saturnctl(
@@ -81,7 +81,7 @@ async fn the_last_node_keeps_samples_rules_silences_tenants_and_keys() -> Result
     // One host is gone. The other is back with an empty disk, like a pod with a new volume.
     for index in [1, 2] {
         cluster.kill9(index)?;
-        let empty = cluster.folder().join(format!("empty-{index}"));
+        let empty = cluster.dir().join(format!("empty-{index}"));
         cluster.set_data_dir(index, &empty);
     }
     cluster.spawn(1)?;
@@ -125,7 +125,7 @@ async fn the_last_node_keeps_samples_rules_silences_tenants_and_keys() -> Result
 async fn two_survivors_of_four_keep_what_either_of_them_has() -> Result<()> {
     let mut cluster =
         Cluster::start_with(ClusterOptions { nodes: 4, zones: 1, ..ClusterOptions::default() }).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     let at_ms = now_ms();
     write(&cluster, 0, "before", at_ms).await?;
     equal_replicas(&cluster, &[0, 1, 2, 3]).await?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::placement::{equal_replicas, settled};
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, Outcome, Reader, Tolerance, Writer, WriterOptions,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, Reader, WriteOutcome, Writer, WriterOptions,
 };
 
 const TENANT: &str = "replication";
@@ -13,11 +13,11 @@ const SHARDS: usize = 16;
 const ACK_LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_alone_becomes_a_cluster_of_three_replicas_and_back() -> Result<()> {
+async fn single_node_grows_to_three_replicas_and_back() -> Result<()> {
     let extra_args = vec![format!("--cluster.shards={SHARDS}")];
     let mut cluster =
         Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     let first = vec![cluster.endpoint(0, TENANT)];
     let options =
         |number, targets| WriterOptions { number, lanes: 20, targets, retries: 40, pause: Writer::PAUSE };
@@ -57,7 +57,7 @@ async fn a_node_alone_becomes_a_cluster_of_three_replicas_and_back() -> Result<(
     let owned = settled(&cluster, 0, &[0, 1, 2]).await?;
     ensure!(owned.values().sum::<usize>() == SHARDS, "{owned:?}");
     for history in [early, late] {
-        ensure!(history.count(Outcome::Unknown) == 0, "some writes failed for good");
+        ensure!(history.count(WriteOutcome::Unknown) == 0, "some writes failed for good");
         for endpoint in &all {
             history.check(endpoint).await?;
         }

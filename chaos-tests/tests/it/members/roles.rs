@@ -23,8 +23,8 @@ async fn members(cluster: &Cluster, node: usize) -> Result<Vec<(String, String, 
 
 async fn write(cluster: &Cluster, node: usize, time: i64) -> Result<()> {
     let series = |i: u32| Series::new(&[("__name__", "m"), ("i", &i.to_string())], &[(time, 1.0)]);
-    let reply = cluster.endpoint(node, TENANT).write(&(0..100).map(series).collect::<Vec<_>>()).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = cluster.endpoint(node, TENANT).write(&(0..100).map(series).collect::<Vec<_>>()).await?;
+    ensure!(response.status == 204, "{response:?}");
     Ok(())
 }
 
@@ -74,7 +74,7 @@ async fn frontends_come_and_go_and_store_nothing() -> Result<()> {
         Ok(Some(()))
     })
     .await?;
-    std::fs::remove_dir_all(cluster.folder().join("node-5"))?;
+    std::fs::remove_dir_all(cluster.dir().join("node-5"))?;
     cluster.restart(second).await?;
     write(&cluster, second, now).await?;
     cluster.finish().await
@@ -85,11 +85,11 @@ async fn a_member_does_not_become_a_frontend_by_a_flag() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.terminate(2).await?;
     cluster.add_arg(2, FRONTEND.to_owned());
-    let reason = cluster.refused(2).await?;
+    let reason = cluster.expect_start_failure(2).await?;
     ensure!(reason.contains("holds samples of a member"), "{reason}");
-    let namesake = cluster.folder().join("node-3");
+    let namesake = cluster.dir().join("node-3");
     std::fs::remove_dir_all(namesake)?;
-    let reason = cluster.refused(2).await?;
+    let reason = cluster.expect_start_failure(2).await?;
     ensure!(reason.contains("start this node with another --node.id"), "{reason}");
     cluster.finish().await
 }

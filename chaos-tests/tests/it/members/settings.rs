@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, Reply, Signal, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{
+    Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, Signal, eventually, now_ms,
+};
 
 const TENANT: &str = "settings";
 const SERIES: usize = 200;
@@ -15,7 +17,7 @@ async fn write(
     name: &str,
     range: std::ops::Range<usize>,
     time_ms: i64,
-) -> Result<Reply> {
+) -> Result<HttpResponse> {
     let series = |i: usize| Series::new(&[("__name__", name), ("i", &i.to_string())], &[(time_ms, 1.0)]);
     endpoint.write(&range.map(series).collect::<Vec<_>>()).await
 }
@@ -23,9 +25,9 @@ async fn write(
 /// The cluster uses one node's flags, and the other nodes report that theirs are ignored. All query results
 /// are complete.
 #[tokio::test]
-async fn nodes_that_are_told_different_things_do_the_same() -> Result<()> {
+async fn nodes_with_conflicting_flags_behave_the_same() -> Result<()> {
     let mut cluster = Cluster::new(ClusterOptions { nodes: 3, ..ClusterOptions::default() })?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     for (index, spread) in ["16/16", "8/8", "0"].into_iter().enumerate() {
         cluster.add_arg(index, format!("--shuffle-sharding.shards-per-tenant={spread}"));
         cluster.spawn(index)?;
@@ -33,8 +35,8 @@ async fn nodes_that_are_told_different_things_do_the_same() -> Result<()> {
     cluster.wait_ready().await?;
     let now = now_ms();
     for index in 0..3 {
-        let reply = write(&cluster.endpoint(index, TENANT), &format!("m{index}"), 0..SERIES, now).await?;
-        ensure!(reply.status == 204, "{reply:?}");
+        let response = write(&cluster.endpoint(index, TENANT), &format!("m{index}"), 0..SERIES, now).await?;
+        ensure!(response.status == 204, "{response:?}");
     }
     for index in 0..3 {
         for name in ["m0", "m1", "m2"] {
@@ -51,7 +53,7 @@ async fn nodes_that_are_told_different_things_do_the_same() -> Result<()> {
 /// Beyond the limit, new series are rejected with a non-retryable error that names the limit. Existing series
 /// are still accepted.
 #[tokio::test]
-async fn a_node_full_of_series_takes_no_new_ones() -> Result<()> {
+async fn node_at_its_series_limit_rejects_new_series() -> Result<()> {
     let extra_args = vec!["--storage.max-series=300".to_owned()];
     let options = ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() };
     let cluster = Cluster::start_with(options).await?;
@@ -61,9 +63,9 @@ async fn a_node_full_of_series_takes_no_new_ones() -> Result<()> {
     ensure!(first.status == 204, "{first:?}");
     let mut refused = None;
     for batch in 0..10 {
-        let reply = write(&endpoint, "new", batch * 50..batch * 50 + 50, now - 2000).await?;
-        if reply.status != 204 {
-            refused = Some(reply);
+        let response = write(&endpoint, "new", batch * 50..batch * 50 + 50, now - 2000).await?;
+        if response.status != 204 {
+            refused = Some(response);
         }
     }
     let refused = refused.ok_or_else(|| anyhow::anyhow!("500 series too many were taken"))?;
@@ -82,10 +84,10 @@ async fn is_reloaded(cluster: &Cluster) -> Result<bool> {
 }
 
 #[tokio::test]
-async fn changed_settings_are_taken_into_force_or_named() -> Result<()> {
+async fn reload_applies_changed_settings_or_reports_them() -> Result<()> {
     let mut cluster = Cluster::new(ClusterOptions { nodes: 1, ..ClusterOptions::default() })?;
-    cluster.tolerate(Tolerance::Errors);
-    let file = cluster.folder().join("saturn.yml");
+    cluster.tolerate(LogTolerance::Errors);
+    let file = cluster.dir().join("saturn.yml");
     std::fs::write(&file, "log: {level: info}\n")?;
     cluster.add_arg(0, format!("--config.file={}", file.display()));
     cluster.restart(0).await?;

@@ -7,7 +7,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, Tolerance, Writer, WriterOptions, eventually};
+use saturn_chaos_tests::{
+    Cluster, ClusterOptions, Endpoint, LogTolerance, Writer, WriterOptions, eventually,
+};
 
 const TENANT: &str = "start";
 /// Linux's value on both architectures that Saturn is built for.
@@ -27,7 +29,7 @@ fn next_segment(wal: &Path) -> Result<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn readiness_shows_how_far_the_replay_is() -> Result<()> {
+async fn readiness_endpoint_reports_replay_progress() -> Result<()> {
     let mut cluster = Cluster::new(ClusterOptions { nodes: 1, ..ClusterOptions::default() })?;
     cluster.spawn(0)?;
     cluster.wait_ready().await?;
@@ -35,7 +37,7 @@ async fn readiness_shows_how_far_the_replay_is() -> Result<()> {
     let writer =
         Writer::start(WriterOptions { number: 1, lanes: 10, targets, retries: 0, pause: Writer::PAUSE });
     writer.wait_acked(500, LIMIT).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.kill9(0)?;
     let history = writer.stop().await?;
 

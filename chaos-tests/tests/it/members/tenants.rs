@@ -9,14 +9,14 @@ use anyhow::{Context as _, Result, bail, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, now_ms};
 use saturn_model::TenantId;
-use saturn_ring::Subset;
+use saturn_ring::ShuffleShard;
 use serde_json::Value;
 
 const TENANT: &str = "few";
 const SERIES: u32 = 200;
 const SHARDS: u16 = 32;
 /// A new value must be in effect on all nodes within this time.
-const IN_FORCE_WITHIN: Duration = Duration::from_secs(2);
+const IN_EFFECT_WITHIN: Duration = Duration::from_secs(2);
 
 /// Writes one sample to each series per round, and queries all acknowledged samples.
 struct Load {
@@ -24,7 +24,7 @@ struct Load {
     first_ms: i64,
     /// Number of acknowledged rounds.
     acked: AtomicU32,
-    asked: AtomicU32,
+    queries: AtomicU32,
     is_over: AtomicBool,
 }
 
@@ -34,7 +34,7 @@ impl Load {
             endpoints: (0..cluster.size()).map(|index| cluster.endpoint(index, TENANT)).collect(),
             first_ms: now_ms() - 3_000_000,
             acked: AtomicU32::new(0),
-            asked: AtomicU32::new(0),
+            queries: AtomicU32::new(0),
             is_over: AtomicBool::new(false),
         })
     }
@@ -45,8 +45,8 @@ impl Load {
             let time = self.first_ms + i64::from(round) * 100;
             let series = |i: u32| Series::new(&[("__name__", "m"), ("i", &i.to_string())], &[(time, 1.0)]);
             let node = &self.endpoints[round as usize % self.endpoints.len()];
-            let reply = node.write(&(0..SERIES).map(series).collect::<Vec<_>>()).await?;
-            ensure!(reply.status == 204, "{reply:?}");
+            let response = node.write(&(0..SERIES).map(series).collect::<Vec<_>>()).await?;
+            ensure!(response.status == 204, "{response:?}");
             self.acked.store(round + 1, Ordering::Release);
         }
         Ok(())
@@ -54,14 +54,14 @@ impl Load {
 
     /// Queries a node repeatedly. Every result must be complete, and include all samples acknowledged before
     /// the query.
-    async fn ask(self: Arc<Self>, node: usize) -> Result<()> {
+    async fn query(self: Arc<Self>, node: usize) -> Result<()> {
         while !self.is_over.load(Ordering::Relaxed) {
             let acked = self.acked.load(Ordering::Acquire);
             if acked > 0 {
                 let whole = format!("count(count_over_time(m[1h]) >= {acked})");
-                let answer = self.endpoints[node].query(&whole, now_ms()).await?.complete()?;
-                ensure!(answer.single()? == SERIES.to_string(), "node {node}, {acked} samples: {answer:?}");
-                self.asked.fetch_add(1, Ordering::Relaxed);
+                let result = self.endpoints[node].query(&whole, now_ms()).await?.complete()?;
+                ensure!(result.single()? == SERIES.to_string(), "node {node}, {acked} samples: {result:?}");
+                self.queries.fetch_add(1, Ordering::Relaxed);
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
@@ -102,10 +102,10 @@ async fn change_under_load(nodes: usize) -> Result<()> {
     let cluster = Cluster::start_with(options).await?;
     let load = Load::new(&cluster);
     let writer = tokio::spawn(Arc::clone(&load).write());
-    let readers: Vec<_> = (0..nodes).map(|node| tokio::spawn(Arc::clone(&load).ask(node))).collect();
+    let readers: Vec<_> = (0..nodes).map(|node| tokio::spawn(Arc::clone(&load).query(node))).collect();
     let tenant = TenantId::new(TENANT)?;
     let subset = |size| -> BTreeSet<u16> {
-        Subset::of(&tenant, size, SHARDS).ids().into_iter().map(|shard| shard.0).collect()
+        ShuffleShard::for_tenant(&tenant, size, SHARDS).ids().into_iter().map(|shard| shard.0).collect()
     };
     ensure!(shards(&cluster, 0, TENANT)? == (subset(8), subset(8)));
     for (change, written, read) in [
@@ -126,7 +126,7 @@ async fn change_under_load(nodes: usize) -> Result<()> {
             ensure!(value(&cluster, node, "retention")? == "30d", "node {node}");
         }
         let took = began.elapsed();
-        ensure!(took < IN_FORCE_WITHIN, "{change:?} was in force after {took:?}");
+        ensure!(took < IN_EFFECT_WITHIN, "{change:?} was in force after {took:?}");
     }
     let all: BTreeSet<u16> = (0..SHARDS).collect();
     ensure!(shards(&cluster, 0, "others")? == (all.clone(), all), "others use all shards");
@@ -136,13 +136,13 @@ async fn change_under_load(nodes: usize) -> Result<()> {
     for reader in readers {
         reader.await??;
     }
-    let (acked, asked) = (load.acked.load(Ordering::Relaxed), load.asked.load(Ordering::Relaxed));
+    let (acked, asked) = (load.acked.load(Ordering::Relaxed), load.queries.load(Ordering::Relaxed));
     ensure!(acked > 20 && asked > 20, "{acked} rounds were written, {asked} answers compared");
     cluster.finish().await
 }
 
 #[tokio::test]
-async fn limits_hold_at_once_and_survive_a_restart() -> Result<()> {
+async fn limits_apply_immediately_and_survive_a_restart() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     let write = async |cluster: &Cluster, node: usize| {
         let series = Series::new(&[("__name__", "m"), ("a", "1"), ("b", "2")], &[(now_ms(), 1.0)]);
@@ -181,13 +181,13 @@ mod timing {
     use super::*;
 
     #[tokio::test]
-    async fn a_tenants_shards_and_retention_change_under_load_and_no_answer_lacks_anything() -> Result<()> {
+    async fn results_stay_complete_while_shards_and_retention_change() -> Result<()> {
         change_under_load(3).await
     }
 
     /// A single node aggregates shard by shard where it can.
     #[tokio::test]
-    async fn the_same_on_a_node_that_is_alone() -> Result<()> {
+    async fn results_stay_complete_on_a_single_node() -> Result<()> {
         change_under_load(1).await
     }
 }

@@ -8,9 +8,9 @@ use anyhow::{Result, ensure};
 use prometheus_client::registry::Registry;
 use saturn_model::{Fingerprint, Labels, Sample, ShardBatch, TimestampMs};
 use saturn_promql::{EvalParams, parse};
-use saturn_storage::{Engine, EngineOptions, Ladder, Retention};
+use saturn_storage::{Engine, EngineOptions, Retention, RetentionPolicy};
 
-use super::kept_samples::{SHARD, evaluate_thinned, tenant, values};
+use super::kept_samples::{SHARD, evaluate_downsampled, tenant, values};
 use crate::faults::crash::Random;
 
 const SECOND: i64 = 1000;
@@ -38,8 +38,12 @@ fn errors(start: i64, end: i64) -> f64 {
 /// Returns an engine that has no data finer than `period` left.
 fn downsampled(dir: &Path, period: i64) -> Result<Engine> {
     let samples = Some(Duration::from_secs(2 * 86_400));
-    let ladder = Ladder { samples, half_hours: samples.filter(|_| period > HOUR), ..Ladder::default() };
-    let retention = Retention { default: ladder, ..Retention::default() };
+    let tiers = RetentionPolicy {
+        samples,
+        thirty_minutes: samples.filter(|_| period > HOUR),
+        ..RetentionPolicy::default()
+    };
+    let retention = Retention { default: tiers, ..Retention::default() };
     let options = EngineOptions { reserve_bytes: 0, retention, ..EngineOptions::new(dir) };
     let engine = Engine::open(options, &mut Registry::default())?;
     let mut batch = ShardBatch::new(tenant(), SHARD);
@@ -71,7 +75,7 @@ fn downsampled(dir: &Path, period: i64) -> Result<Engine> {
 /// Returns the timestamps and values of a range query.
 fn graph(engine: &Engine, query: &str, (start, end, step): (i64, i64, i64)) -> Result<Vec<(i64, f64)>> {
     let params = EvalParams::range(TimestampMs(start), TimestampMs(end), step);
-    let (value, _) = evaluate_thinned(engine, &parse(query)?, params)?;
+    let (value, _) = evaluate_downsampled(engine, &parse(query)?, params)?;
     Ok(values(value).into_iter().map(|((_, time), value)| (time, value)).collect())
 }
 

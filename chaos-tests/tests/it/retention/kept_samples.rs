@@ -16,10 +16,12 @@ use saturn_model::{
 };
 use saturn_promql::ast::Expr;
 use saturn_promql::{
-    EvalParams, PartialGroups, SelectorAggregate, SelectorRequest, SeriesFold, Source, SourceError, Value,
-    evaluate, parse,
+    EvalParams, PartialAggregate, Queryable, SelectorAggregate, SelectorRequest, SeriesAggregator,
+    SourceError, Value, evaluate, parse,
 };
-use saturn_storage::{Engine, EngineOptions, Ladder, PerTenant, ReadLimits, Retention, SeriesRetention};
+use saturn_storage::{
+    Engine, EngineOptions, PerTenant, ReadLimits, Retention, RetentionPolicy, SeriesRetention,
+};
 
 use crate::faults::crash::Random;
 
@@ -38,7 +40,7 @@ const QUERIES: u64 = 1000;
 const ROUNDING: f64 = 1e-13;
 
 /// PromQL source that reads from an engine and counts the samples read.
-struct Samples<'a> {
+struct EngineSource<'a> {
     engine: &'a Engine,
     needs_all: bool,
     read: AtomicUsize,
@@ -46,7 +48,7 @@ struct Samples<'a> {
     resolutions: Mutex<Resolutions>,
 }
 
-impl<'a> Samples<'a> {
+impl<'a> EngineSource<'a> {
     fn new(engine: &'a Engine, needs_all: bool) -> Self {
         Self { engine, needs_all, read: AtomicUsize::new(0), resolutions: Mutex::default() }
     }
@@ -76,15 +78,15 @@ impl<'a> Samples<'a> {
     }
 }
 
-impl Source for Samples<'_> {
+impl Queryable for EngineSource<'_> {
     fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
         let mut found = Vec::new();
         self.each(request, |series| found.push(series.clone()))?;
         Ok(found.into())
     }
 
-    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialGroups>>, SourceError> {
-        let (mut fold, mut apart) = (SeriesFold::new(aggregate.clone()), true);
+    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialAggregate>>, SourceError> {
+        let (mut fold, mut apart) = (SeriesAggregator::new(aggregate.clone()), true);
         self.each(aggregate.request(), |series| apart &= fold.add(series).is_ok())?;
         Ok(apart.then(|| Arc::new(fold.finish())))
     }
@@ -95,9 +97,9 @@ pub(super) fn tenant() -> TenantId {
 }
 
 /// Random number generator for series and queries.
-struct Fate(Random);
+struct Rng(Random);
 
-impl Fate {
+impl Rng {
     fn below(&mut self, end: i64) -> i64 {
         self.0.below(end.max(1).unsigned_abs()).cast_signed()
     }
@@ -106,14 +108,14 @@ impl Fate {
         (self.0.below(1 << 32) as f64) < share * (1_u64 << 32) as f64
     }
 
-    fn of<T: Copy>(&mut self, some: &[T]) -> T {
+    fn choose<T: Copy>(&mut self, some: &[T]) -> T {
         some[usize::try_from(self.0.below(some.len() as u64)).expect("small")]
     }
 }
 
 /// Generates counters with resets, gauges, on/off values and noise. Scrapes are regular, late, missing for a
 /// while, or at midnight.
-fn samples(random: &mut Fate, number: u64) -> Vec<(i64, f64)> {
+fn samples(random: &mut Rng, number: u64) -> Vec<(i64, f64)> {
     let interval: i64 = [15_000, 15_000, 30_000, 60_000, 10_000][usize::try_from(number % 5).expect("small")];
     let offset = if number.is_multiple_of(3) { 0 } else { random.below(interval) };
     let kind = number % 7;
@@ -153,7 +155,7 @@ fn samples(random: &mut Fate, number: u64) -> Vec<(i64, f64)> {
 
 /// Generates a native histogram that is scraped every 5 minutes, is reset occasionally, and changes to a
 /// finer resolution once.
-fn histograms(random: &mut Fate) -> Vec<(i64, Arc<Histogram>)> {
+fn histograms(random: &mut Rng) -> Vec<(i64, Arc<Histogram>)> {
     let (mut counts, mut sum, mut schema) = ([0.0_f64; 8], 0.0, 2);
     let start = FROM + random.below(5 * MINUTE);
     let samples = (0..DAYS * DAY / (5 * MINUTE)).map(|round| {
@@ -179,16 +181,16 @@ fn histograms(random: &mut Fate) -> Vec<(i64, Arc<Histogram>)> {
 }
 
 /// Returns a retention in which half of the series also have the 5-minute tier.
-fn retention(default: Ladder) -> Result<Retention> {
-    let ladder = Ladder { five_minutes: Duration::MAX, ..default };
+fn retention(default: RetentionPolicy) -> Result<Retention> {
+    let tiers = RetentionPolicy { five_minutes: Duration::MAX, ..default };
     let matchers = saturn_promql::parse_selector(r#"{j=~"1|2"}"#)?;
-    let series = vec![SeriesRetention { tenant: tenant(), matchers, ladder }];
+    let series = vec![SeriesRetention { tenant: tenant(), matchers, policy: tiers }];
     Ok(Retention { default, series, ..Retention::default() })
 }
 
 /// Returns an engine with compacted days.
-fn filled(dir: &Path, random: &mut Fate) -> Result<Engine> {
-    let retention = retention(Ladder::default())?;
+fn filled(dir: &Path, random: &mut Rng) -> Result<Engine> {
+    let retention = retention(RetentionPolicy::default())?;
     let options = EngineOptions { reserve_bytes: 0, retention, ..EngineOptions::new(dir) };
     let engine = Engine::open(options, &mut Registry::default())?;
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
@@ -241,7 +243,7 @@ fn labels(number: u64) -> Result<Labels> {
 }
 
 /// Generates a query and its evaluation parameters.
-fn query(random: &mut Fate) -> (String, EvalParams) {
+fn query(random: &mut Rng) -> (String, EvalParams) {
     const FUNCTIONS: [&str; 20] = [
         "rate",
         "rate",
@@ -264,7 +266,7 @@ fn query(random: &mut Fate) -> (String, EvalParams) {
         "ts_of_last_over_time",
         "absent_over_time",
     ];
-    let selector = random.of(&[
+    let selector = random.choose(&[
         "c_total{j=\"1\"}",
         "g{j=\"2\"}",
         "c_total{i=~\"1|3|7|8\"}",
@@ -273,17 +275,18 @@ fn query(random: &mut Fate) -> (String, EvalParams) {
     ]);
     let ranges =
         [5 * MINUTE, 30 * MINUTE, HOUR, 6 * HOUR, DAY, 30 * MINUTE + 15_000, 6 * HOUR + 15_000, 7 * MINUTE];
-    let range = if random.happens(0.2) { 1000 + random.below(3 * 86_400_000) } else { random.of(&ranges) };
+    let range =
+        if random.happens(0.2) { 1000 + random.below(3 * 86_400_000) } else { random.choose(&ranges) };
     let offset = if random.happens(0.2) {
-        format!(" offset {}s", random.of(&[1800, 3600, 77]))
+        format!(" offset {}s", random.choose(&[1800, 3600, 77]))
     } else {
         String::new()
     };
-    let function = random.of(&FUNCTIONS);
+    let function = random.choose(&FUNCTIONS);
     let of_histograms = ["rate", "increase", "delta", "irate", "last_over_time", "sum_over_time"];
     let inner = match random.below(12) {
-        10 => format!("histogram_quantile(0.9, {}(h[{range}ms]{offset}))", random.of(&of_histograms)),
-        11 => format!("{}(h[{range}ms]{offset})", random.of(&["count_over_time", "changes", "resets"])),
+        10 => format!("histogram_quantile(0.9, {}(h[{range}ms]{offset}))", random.choose(&of_histograms)),
+        11 => format!("{}(h[{range}ms]{offset})", random.choose(&["count_over_time", "changes", "resets"])),
         0 => format!("{selector}{offset}"),
         1 => format!("timestamp({selector}{offset})"),
         _ => format!("{function}({selector}[{range}ms]{offset})"),
@@ -295,7 +298,7 @@ fn query(random: &mut Fate) -> (String, EvalParams) {
         _ => inner,
     };
     let (first, last) = (FROM + DAY, FROM + DAYS * DAY);
-    let step = random.of(&[30 * MINUTE, HOUR, 2 * HOUR, 6 * HOUR, DAY, 10 * MINUTE, 17 * MINUTE]);
+    let step = random.choose(&[30 * MINUTE, HOUR, 2 * HOUR, 6 * HOUR, DAY, 10 * MINUTE, 17 * MINUTE]);
     let start = first + random.below(4 * DAY);
     let start = if random.happens(0.7) { start / (6 * HOUR) * 6 * HOUR } else { start };
     let end = start + random.below(last - start);
@@ -330,14 +333,14 @@ pub(super) fn values(value: Value) -> BTreeMap<(Labels, i64), f64> {
 
 /// Evaluates a query as the query frontend does: if the remaining data is too coarse, it evaluates again with
 /// adjusted windows. Also returns whether that was necessary.
-pub(super) fn evaluate_thinned(
+pub(super) fn evaluate_downsampled(
     engine: &Engine,
     expr: &Expr,
     mut params: EvalParams,
 ) -> Result<(Value, bool)> {
-    params.all_since = TimestampMs(i64::MAX);
+    params.raw_since = TimestampMs(i64::MAX);
     loop {
-        let source = Samples::new(engine, false);
+        let source = EngineSource::new(engine, false);
         let value = evaluate(expr, &params, &source, &|| false)?.value;
         let resolutions = source.resolutions.into_inner()?;
         if params.resolutions.cover(&resolutions) {
@@ -349,35 +352,35 @@ pub(super) fn evaluate_thinned(
 
 /// For days whose raw samples have expired, results are either unchanged or reported as coarser.
 #[test]
-fn what_is_left_of_old_days_answers_the_same_or_says_that_it_does_not() -> Result<()> {
+fn results_after_raw_samples_expire_are_equal_or_reported_as_coarser() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let [whole, thinned] = ["whole", "thinned"].map(|name| dir.path().join(name));
-    let engines = [&whole, &thinned].map(|dir| filled(dir, &mut Fate(Random(11))));
-    let [whole, thinned] = engines;
-    let (whole, thinned) = (whole?, thinned?);
+    let [raw, downsampled] = ["whole", "thinned"].map(|name| dir.path().join(name));
+    let engines = [&raw, &downsampled].map(|dir| filled(dir, &mut Rng(Random(11))));
+    let [raw, downsampled] = engines;
+    let (raw, downsampled) = (raw?, downsampled?);
     let days = |days: u64| Some(Duration::from_secs(days * 24 * 3600));
-    let retention = retention(Ladder {
+    let retention = retention(RetentionPolicy {
         samples: days(2),
-        half_hours: days(400),
-        quarter_days: days(900),
-        ..Ladder::default()
+        thirty_minutes: days(400),
+        six_hours: days(900),
+        ..RetentionPolicy::default()
     })?;
-    thinned.set_tenants(retention, PerTenant::default(), PerTenant::default());
+    downsampled.set_tenants(retention, PerTenant::default(), PerTenant::default());
     // The last two days keep their raw samples. The other days are joined later.
-    thinned.maintain(TimestampMs(FROM + DAYS * DAY + 2 * HOUR))?;
-    let (mut random, mut exact, mut compared) = (Fate(Random(12)), 0, 0);
+    downsampled.maintain(TimestampMs(FROM + DAYS * DAY + 2 * HOUR))?;
+    let (mut random, mut exact, mut compared) = (Rng(Random(12)), 0, 0);
     for number in 0..QUERIES {
         if number == QUERIES / 2 {
-            thinned.maintain(TimestampMs(FROM + 50 * DAY))?;
+            downsampled.maintain(TimestampMs(FROM + 50 * DAY))?;
         }
         let (query, params) = query(&mut random);
         let expr = parse(&query).with_context(|| query.clone())?;
-        let (value, is_approximate) = evaluate_thinned(&thinned, &expr, params.clone())?;
+        let (value, is_approximate) = evaluate_downsampled(&downsampled, &expr, params.clone())?;
         if is_approximate {
             continue;
         }
         exact += 1;
-        let all = values(evaluate(&expr, &params, &Samples::new(&whole, true), &|| false)?.value);
+        let all = values(evaluate(&expr, &params, &EngineSource::new(&raw, true), &|| false)?.value);
         let value = values(value);
         ensure!(
             value.len() == all.len(),
@@ -406,12 +409,12 @@ fn is_same(query: &str, one: f64, other: f64) -> bool {
 }
 
 #[test]
-fn kept_samples_answer_as_all_samples_do() -> Result<()> {
+fn downsampled_data_gives_the_same_results_as_raw_samples() -> Result<()> {
     let queries = match std::env::var("SATURN_TEST_QUERIES") {
         Ok(text) => text.parse().context("SATURN_TEST_QUERIES")?,
         Err(_) => QUERIES,
     };
-    let mut random = Fate(Random(11));
+    let mut random = Rng(Random(11));
     let dir = tempfile::tempdir()?;
     let engine = filled(dir.path(), &mut random)?;
     let (mut compared, mut read, mut read_of_all, mut used) = (0_usize, 0, 0, 0);
@@ -426,7 +429,7 @@ fn kept_samples_answer_as_all_samples_do() -> Result<()> {
         let (query, params) = query(&mut random);
         let expr = parse(&query).with_context(|| query.clone())?;
         let evaluated = |needs_all| -> Result<_> {
-            let source = Samples::new(&engine, needs_all);
+            let source = EngineSource::new(&engine, needs_all);
             let value = evaluate(&expr, &params, &source, &|| false).with_context(|| query.clone())?.value;
             Ok((values(value), source.read.into_inner()))
         };

@@ -6,7 +6,9 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::placement::{equal_replicas, settled};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Answer, Cluster, ClusterOptions, Endpoint, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{
+    Cluster, ClusterOptions, Endpoint, LogTolerance, QueryResponse, eventually, now_ms,
+};
 
 const TENANT: &str = "old";
 const MINUTE: i64 = 60_000;
@@ -21,36 +23,36 @@ async fn fill(endpoint: &Endpoint, from: i64) -> Result<()> {
             let samples: Vec<(i64, f64)> =
                 minutes.iter().map(|minute| (from + minute * MINUTE, *minute as f64 * pace)).collect();
             let labels = [("__name__", "orders_total"), ("job", job)];
-            let reply = endpoint.write(&[Series::new(&labels, &samples)]).await?;
-            ensure!(reply.status == 204, "{reply:?}");
+            let response = endpoint.write(&[Series::new(&labels, &samples)]).await?;
+            ensure!(response.status == 204, "{response:?}");
         }
     }
     Ok(())
 }
 
 /// Runs typical dashboard queries over these days, with steps aligned to half-hours.
-async fn graphs(endpoint: &Endpoint, from: i64) -> Result<Vec<Answer>> {
-    let mut answers = Vec::new();
+async fn graphs(endpoint: &Endpoint, from: i64) -> Result<Vec<QueryResponse>> {
+    let mut results = Vec::new();
     for query in [
         "sum by (job) (rate(orders_total{job!=\"debug\"}[5m]))",
         "orders_total{job!=\"debug\"}",
         "max_over_time(orders_total{job=\"shop\"}[1h])",
         "increase(orders_total{job=\"audit\"}[1d])",
     ] {
-        let answer = endpoint.query_range(query, from + HOUR, from + 2 * DAY, 30 * MINUTE).await?;
-        ensure!(!answer.is_empty(), "{query} found nothing");
-        answers.push(answer.complete().with_context(|| query.to_owned())?);
+        let result = endpoint.query_range(query, from + HOUR, from + 2 * DAY, 30 * MINUTE).await?;
+        ensure!(!result.is_empty(), "{query} found nothing");
+        results.push(result.complete().with_context(|| query.to_owned())?);
     }
-    Ok(answers)
+    Ok(results)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn old_days_answer_the_same_from_a_few_samples_on_new_nodes_too() -> Result<()> {
+async fn downsampled_days_give_the_same_results_on_new_nodes_too() -> Result<()> {
     let extra_args = ["--web.enable-admin-api", "--cluster.shards=4", "--cluster.replication-factor=3"];
     let extra_args = extra_args.map(str::to_owned).to_vec();
     let options = ClusterOptions { nodes: 3, zones: 3, extra_args, ..ClusterOptions::default() };
     let mut cluster = Cluster::start_with(options).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     let set = |settings: &[&str]| {
         let args = [&["tenant", "set", "--tenant", TENANT], settings].concat();
         cluster.saturnctl(0, &args)
@@ -71,16 +73,16 @@ async fn old_days_answer_the_same_from_a_few_samples_on_new_nodes_too() -> Resul
     let between = || old.query("rate(orders_total{job=\"shop\"}[5m])", from + DAY + 17 * MINUTE + 123);
     eventually("all samples are too old", EXPIRED_WITHIN, async || {
         cluster.flush_and_compact().await?;
-        let answer = between().await?;
-        Ok(answer.warnings.iter().any(|warning| warning.contains("resolution of 30m")).then_some(()))
+        let result = between().await?;
+        Ok(result.warnings.iter().any(|warning| warning.contains("resolution of 30m")).then_some(()))
     })
     .await?;
     // The counter grows by three per minute, as it did in the last half-hour.
     ensure!(between().await?.single()?.parse::<f64>()? == 0.05, "{:?}", between().await?);
     eventually("series that are kept for a shorter time are gone", EXPIRED_WITHIN, async || {
         cluster.flush_and_compact().await?;
-        let answer = old.query("count_over_time(orders_total{job=\"debug\"}[3d])", from + 2 * DAY).await?;
-        Ok(answer.is_empty().then_some(()))
+        let result = old.query("count_over_time(orders_total{job=\"debug\"}[3d])", from + 2 * DAY).await?;
+        Ok(result.is_empty().then_some(()))
     })
     .await?;
     for index in 0..3 {

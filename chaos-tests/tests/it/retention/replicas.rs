@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::placement::equal_replicas;
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, eventually, now_ms};
 
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
@@ -31,7 +31,7 @@ async fn start() -> Result<Cluster> {
     let extra_args = vec!["--cluster.shards=2".to_owned(), "--web.enable-admin-api".to_owned()];
     let mut cluster =
         Cluster::start_with(ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() }).await?;
-    cluster.tolerate(Tolerance::Errors);
+    cluster.tolerate(LogTolerance::Errors);
     Ok(cluster)
 }
 
@@ -67,7 +67,7 @@ async fn a_downsampled_day_survives_an_outage_and_new_disks() -> Result<()> {
     ensure!(write(&nodes[2], day + 9 * HOUR + 10 * MINUTE + 1, 1).await? == 400);
     for index in 0..3 {
         cluster.kill9(index)?;
-        let empty = cluster.folder().join(format!("new-disk-{index}"));
+        let empty = cluster.dir().join(format!("new-disk-{index}"));
         cluster.set_data_dir(index, &empty);
         cluster.restart(index).await?;
         eventually("the new disk is filled", WITHIN, async || {
@@ -87,7 +87,7 @@ async fn an_old_copy_of_a_disk_is_noticed_after_all_nodes_were_stopped() -> Resu
     let (day, first) = (days_ago(4), cluster.endpoint(0, "old"));
     ensure!(write(&first, day, 60).await? == 204);
     cluster.terminate(0).await?;
-    let copy = cluster.folder().join("copy");
+    let copy = cluster.dir().join("copy");
     let copied =
         std::process::Command::new("cp").arg("-a").arg(&cluster.nodes()[0].data_dir).arg(&copy).status()?;
     ensure!(copied.success());

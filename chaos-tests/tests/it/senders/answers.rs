@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::{Series, encode};
-use saturn_chaos_tests::{Reply, now_ms};
+use saturn_chaos_tests::{HttpResponse, now_ms};
 use serde_json::{Value, json};
 
-use super::{JSON, cluster_with, post, set_ingest, shows};
+use super::{JSON, cluster_with, post, set_ingest, wait_for_value};
 
 /// Returns a case for each protocol: the path, a partly invalid body, the expected status, a string that the
 /// response must contain, and the series that is stored.
@@ -52,22 +52,25 @@ fn mixed() -> [(&'static str, String, u16, &'static str, &'static str); 8] {
     ]
 }
 
-fn expect(reply: &Reply, status: u16, named: &str) -> Result<()> {
-    ensure!(reply.status == status && reply.text.contains(named), "{reply:?} instead of {status} {named}");
+fn expect(response: &HttpResponse, status: u16, named: &str) -> Result<()> {
+    ensure!(
+        response.status == status && response.text.contains(named),
+        "{response:?} instead of {status} {named}"
+    );
     Ok(())
 }
 
 #[tokio::test]
-async fn valid_parts_are_stored_and_what_may_pass_is_to_come_again() -> Result<()> {
+async fn valid_parts_are_stored_and_temporary_failures_are_retryable() -> Result<()> {
     let mut cluster = cluster_with(&[json!({}), json!({}), json!({})]).await?;
     let shop = cluster.endpoint(0, "shop");
     for (path, body, status, named, series) in mixed() {
         expect(&post(&shop, path, JSON, body).await?, status, named)?;
-        shows(&shop, series, "1").await?;
+        wait_for_value(&shop, series, "1").await?;
     }
     let request = zstd::encode_all(&*encode(&[Series::new(&[("__name__", "zstd")], &[(now_ms(), 1.0)])]), 1)?;
     expect(&post(&shop, "/api/v1/write", &[("content-encoding", "zstd")], request).await?, 204, "")?;
-    shows(&shop, "zstd", "1").await?;
+    wait_for_value(&shop, "zstd", "1").await?;
     // A series named `agent` with one point of 1.0, encoded as Datadog's agent does.
     let payload = [&b"\x0a\x12\x12\x05agent\x22\x09\x09"[..], &1_f64.to_le_bytes()].concat();
     expect(
@@ -76,13 +79,13 @@ async fn valid_parts_are_stored_and_what_may_pass_is_to_come_again() -> Result<(
         202,
         "[]",
     )?;
-    shows(&shop, "agent", "1").await?;
+    wait_for_value(&shop, "agent", "1").await?;
 
     cluster.kill9(1)?;
     cluster.kill9(2)?;
     for (path, body, ..) in mixed() {
-        let reply = post(&shop, path, JSON, body).await?;
-        ensure!(reply.status == 503 && reply.retry_after.is_some(), "{path}: {reply:?}");
+        let response = post(&shop, path, JSON, body).await?;
+        ensure!(response.status == 503 && response.retry_after.is_some(), "{path}: {response:?}");
     }
     cluster.finish().await
 }
@@ -90,11 +93,11 @@ async fn valid_parts_are_stored_and_what_may_pass_is_to_come_again() -> Result<(
 #[tokio::test]
 async fn settings_change_the_samples_of_their_tenant_only() -> Result<()> {
     let mut cluster = cluster_with(&[json!({})]).await?;
-    let refused = format!(
+    let rejected = format!(
         "{:?}",
         set_ingest(&cluster, "shop", "metric_relabel_configs:\n  - {action: hashmod, target_label: a}")
     );
-    ensure!(refused.contains("hashmod needs a modulus"), "{refused}");
+    ensure!(rejected.contains("hashmod needs a modulus"), "{rejected}");
     let settings = r"created_timestamp_zero_ingestion: true
 influx: {db_label: db}
 metric_relabel_configs:
@@ -134,8 +137,8 @@ metric_relabel_configs:
         ensure!(found == [names, labels], "{tenant}: {found:?}");
     }
     let shop = cluster.endpoint(0, "shop");
-    shows(&shop, "load{host='web-1', db='d'}", "2").await?;
-    shows(&shop, &format!("increase(c_total[1m] @ {now})"), "5").await?;
+    wait_for_value(&shop, "load{host='web-1', db='d'}", "2").await?;
+    wait_for_value(&shop, &format!("increase(c_total[1m] @ {now})"), "5").await?;
     ensure!(
         cluster
             .saturnctl(0, &["tenant", "ingest", "--tenant", "shop", "--reset"])?
@@ -149,7 +152,7 @@ mod timing {
     use super::*;
 
     #[tokio::test]
-    async fn bombs_are_refused_quickly_and_by_name() -> Result<()> {
+    async fn amplification_payloads_are_rejected_quickly_and_name_the_limit() -> Result<()> {
         let cluster = cluster_with(&[json!({})]).await?;
         let fields: Vec<String> = (0..9000).map(|number| format!("f{number}=1")).collect();
         let nested = r#"{"resourceMetrics":{"resource":{"attributes":{"value":"#.to_owned()

@@ -7,23 +7,23 @@ use anyhow::{Result, ensure};
 use saturn_chaos_tests::{ObjectStore, Process, eventually, free_ports};
 use serde_json::json;
 
-use super::{LIMIT, cluster_with, python, shows};
+use super::{LIMIT, cluster_with, python, wait_for_value};
 
 /// Starts Tansu, a Kafka broker that keeps records and offsets in an object store.
-fn broker(address: &str, store: &ObjectStore, folder: &Path) -> Result<Process> {
+fn broker(address: &str, store: &ObjectStore, dir: &Path) -> Result<Process> {
     let (mut command, url) = (Command::new(python(&["broker_binary"])?), format!("tcp://{address}"));
     command
         .args(["broker", "--listener-url", &url, "--advertised-listener-url", &url])
         .envs(store.environment());
     command.arg(format!("--storage-engine=s3://{}/", ObjectStore::BUCKET));
-    Process::spawn("tansu", &mut command, &folder.join("tansu.log"))
+    Process::spawn("tansu", &mut command, &dir.join("tansu.log"))
 }
 
 #[tokio::test]
 async fn no_record_is_lost_or_stored_twice() -> Result<()> {
-    let (folder, address) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_ports(1)[0]));
-    let store = ObjectStore::start(folder.path()).await?;
-    let mut first = broker(&address, &store, folder.path())?;
+    let (dir, address) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_ports(1)[0]));
+    let store = ObjectStore::start(dir.path()).await?;
+    let mut first = broker(&address, &store, dir.path())?;
     eventually("the topic is there", LIMIT, async || python(&["create_topic", &address]).map(Some)).await?;
     let topic = json!({"brokers": [address], "topic": "lines", "format": "influx", "tenant": "shop", "session_timeout": "6s"});
     let mut cluster = cluster_with(&[json!({"kafka": [topic]}), json!({}), json!({})]).await?;
@@ -37,7 +37,7 @@ async fn no_record_is_lost_or_stored_twice() -> Result<()> {
     committed("502").await?;
     python(&["produce", &address, "500", "1000"])?;
     first.kill9()?;
-    let _second = broker(&address, &store, folder.path())?;
+    let _second = broker(&address, &store, dir.path())?;
     committed("1004").await?;
 
     // Only the consuming node gets these records, and then it is killed.
@@ -54,9 +54,9 @@ async fn no_record_is_lost_or_stored_twice() -> Result<()> {
     cluster.kill9(0)?;
     cluster.restart_all().await?;
     committed("1506").await?;
-    shows(&shop, "sum(count_over_time(record[1h]))", "1500").await?;
-    shows(&shop, "sum(last_over_time(record[1h]))", &(0..1500).sum::<u32>().to_string()).await?;
-    shows(&cluster.endpoint(0, "other"), "sum(count_over_time(elsewhere[1h]))", "3").await?;
+    wait_for_value(&shop, "sum(count_over_time(record[1h]))", "1500").await?;
+    wait_for_value(&shop, "sum(last_over_time(record[1h]))", &(0..1500).sum::<u32>().to_string()).await?;
+    wait_for_value(&cluster.endpoint(0, "other"), "sum(count_over_time(elsewhere[1h]))", "3").await?;
     ensure!(cluster.log_text(0)?.contains("offset 0: unable to parse"), "the bad record is not named");
     cluster.finish().await
 }

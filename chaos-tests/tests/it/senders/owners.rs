@@ -9,7 +9,7 @@ use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Endpoint, eventually, free_ports, now_ms};
 use serde_json::json;
 
-use super::{JSON, LIMIT, cluster_with, post, shows};
+use super::{JSON, LIMIT, cluster_with, post, wait_for_value};
 
 /// Enough targets that each node is the shard leader of some.
 const TARGETS: usize = 12;
@@ -39,12 +39,13 @@ async fn each_delta_counts_once_whichever_node_dies() -> Result<()> {
             let body = deltas(start_ms + sent.load(Ordering::Relaxed));
             // Send each request again, as if its first response were lost.
             for _ in 0..2 {
-                let reply = eventually("deltas are taken", LIMIT, async || {
-                    let reply = post(turns.next().expect("it cycles"), "/v1/metrics", JSON, &*body).await?;
-                    Ok((reply.status != 503).then_some(reply))
+                let response = eventually("deltas are taken", LIMIT, async || {
+                    let response =
+                        post(turns.next().expect("it cycles"), "/v1/metrics", JSON, &*body).await?;
+                    Ok((response.status != 503).then_some(response))
                 })
                 .await?;
-                ensure!(reply.text == "{}", "{reply:?}");
+                ensure!(response.text == "{}", "{response:?}");
             }
             sent.fetch_add(1, Ordering::Relaxed);
         }
@@ -62,7 +63,7 @@ async fn each_delta_counts_once_whichever_node_dies() -> Result<()> {
                 Ok((sent.load(Ordering::Relaxed) > before + 3).then_some(()))
             })
             .await?;
-            shows(
+            wait_for_value(
                 &nodes[(index + 1) % 3],
                 &format!("count(hits == {})", 2 * index + 2),
                 &TARGETS.to_string(),
@@ -76,14 +77,14 @@ async fn each_delta_counts_once_whichever_node_dies() -> Result<()> {
     tokio::try_join!(sending, killing)?;
     let sent = sent.into_inner();
     for query in ["orders_total", "count_over_time(orders_total[1h])", "histogram_count(wait)"] {
-        shows(&nodes[0], &format!("count({query} == {sent})"), &TARGETS.to_string()).await?;
+        wait_for_value(&nodes[0], &format!("count({query} == {sent})"), &TARGETS.to_string()).await?;
     }
-    shows(&nodes[0], "sum(resets(orders_total[1h])) + sum(resets(hits[1h]))", "0").await?;
+    wait_for_value(&nodes[0], "sum(resets(orders_total[1h])) + sum(resets(hits[1h]))", "0").await?;
     cluster.finish().await
 }
 
 #[tokio::test]
-async fn one_replica_of_a_pair_counts_at_a_time() -> Result<()> {
+async fn one_replica_of_an_ha_pair_is_accepted_at_a_time() -> Result<()> {
     let mut cluster = cluster_with(&[json!({}), json!({}), json!({})]).await?;
     let nodes: Vec<Endpoint> = (0..3).map(|index| cluster.endpoint(index, "shop")).collect();
     let start_ms = now_ms() - 600_000;
@@ -97,16 +98,16 @@ async fn one_replica_of_a_pair_counts_at_a_time() -> Result<()> {
         .await
     };
     let stored = async |wanted: &[u32]| {
-        let answer = nodes[0].query("up[1h]", now_ms()).await?.complete()?;
-        let values = answer.result[0]["values"]
+        let result = nodes[0].query("up[1h]", now_ms()).await?.complete()?;
+        let values = result.result[0]["values"]
             .as_array()
             .into_iter()
             .flatten()
             .filter_map(|pair| pair[1].as_str()?.parse::<u32>().ok());
         ensure!(
             values.eq(wanted.iter().copied())
-                && answer.result[0]["metric"] == json!({"__name__": "up", "cluster": "eu"}),
-            "{answer:?}"
+                && result.result[0]["metric"] == json!({"__name__": "up", "cluster": "eu"}),
+            "{result:?}"
         );
         Ok(())
     };

@@ -8,13 +8,13 @@ use anyhow::{Context as _, Result, ensure};
 use prost::Message as _;
 use saturn_chaos_tests::{Cluster, Endpoint, free_ports, now_ms};
 use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse};
-use saturn_proto::senders::Format;
+use saturn_proto::senders::IngestFormat;
 use saturn_proto::snappy;
 use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
 use super::expected::{Look, bytes, compare, files, items, otlp_settings, read, room, samples, text};
-use super::{JSON, cluster_with, post, set_ingest, shows};
+use super::{JSON, cluster_with, post, set_ingest, wait_for_value};
 
 /// Returns all samples of a tenant.
 async fn stored(endpoint: &Endpoint) -> Result<Vec<Value>> {
@@ -32,7 +32,7 @@ async fn stored(endpoint: &Endpoint) -> Result<Vec<Value>> {
     let (answer, mut points) =
         (ReadResponse::decode(&*snappy::decompress(&answer, 1 << 24)?)?, room(json!({}))?);
     // A write request has its series under the same protobuf field number.
-    Format::RemoteWrite.decode(&answer.results[0].encode_to_vec(), &mut points)?;
+    IngestFormat::RemoteWrite.decode(&answer.results[0].encode_to_vec(), &mut points)?;
     Ok(samples(&points))
 }
 
@@ -59,10 +59,10 @@ async fn replay(cluster: &Cluster, tenant: &str, request: &Value, case: &Value) 
     let body = request["body"].as_str().or(case["body"].as_str()).map(bytes).transpose()?.unwrap_or_default();
     if case["transport"] == "grpc" {
         let framed = [&[0][..], &u32::try_from(body.len())?.to_be_bytes(), &body].concat();
-        let reply =
+        let response =
             post(&endpoint, text(&request["method"]), &[("content-type", "application/grpc")], framed)
                 .await?;
-        ensure!(reply.text == "\0\0\0\0\0", "{reply:?}");
+        ensure!(response.text == "\0\0\0\0\0", "{response:?}");
         return Ok(());
     }
     let path = match tenant.split('-').next() {
@@ -76,9 +76,9 @@ async fn replay(cluster: &Cluster, tenant: &str, request: &Value, case: &Value) 
             sending = sending.header(name, text(value));
         }
     }
-    let (reply, answer) = (sending.body(body).send().await?, &case["answer"]);
-    let (status, headers) = (reply.status().as_u16(), reply.headers().clone());
-    let body = reply.text().await?;
+    let (response, answer) = (sending.body(body).send().await?, &case["answer"]);
+    let (status, headers) = (response.status().as_u16(), response.headers().clone());
+    let body = response.text().await?;
     ensure!(
         answer["status"] == status && answer["body"].as_str().is_none_or(|wanted| wanted == body),
         "{status} {body}"
@@ -121,13 +121,13 @@ async fn conformance_requests_are_stored_as_recorded() -> Result<()> {
         }
         let endpoint = cluster.endpoint(0, &tenant);
         for (request, expected) in items(&case["requests"]).iter().zip(items(&case["expect"])) {
-            let reply = post(&endpoint, "/v1/metrics", JSON, request.to_string()).await?;
-            let answer: Value = serde_json::from_str(&reply.text)?;
+            let response = post(&endpoint, "/v1/metrics", JSON, request.to_string()).await?;
+            let answer: Value = serde_json::from_str(&response.text)?;
             let rejected: u64 =
                 answer["partialSuccess"]["rejectedDataPoints"].as_str().unwrap_or("0").parse()?;
             ensure!(
-                expected["status"] == reply.status && expected["rejected_data_points"] == rejected,
-                "{name}: {reply:?}"
+                expected["status"] == response.status && expected["rejected_data_points"] == rejected,
+                "{name}: {response:?}"
             );
         }
         compare(&stored(&endpoint).await?, &wanted(case), Look::Stored).context(name)?;
@@ -163,7 +163,7 @@ async fn conformance_lines_are_stored_as_recorded_also_by_a_node_that_stops() ->
     let (at, (tenant, _)) =
         recordings.iter().enumerate().find(|(_, (name, _))| name.starts_with("graphite")).context("none")?;
     socket.send_to(b"last 1", &addresses[at])?;
-    shows(&cluster.endpoint(0, tenant), "last", "1").await?;
+    wait_for_value(&cluster.endpoint(0, tenant), "last", "1").await?;
     cluster.terminate(0).await?;
     cluster.restart(0).await?;
     for (tenant, case) in recordings {

@@ -20,7 +20,7 @@ fn requests(numbers: std::ops::Range<usize>) -> Vec<Series> {
 }
 
 #[tokio::test]
-async fn known_series_go_on_and_the_label_is_named() -> Result<()> {
+async fn existing_series_are_accepted_and_the_exploding_label_is_named() -> Result<()> {
     let cluster = Cluster::start_with(ClusterOptions {
         nodes: 3,
         with_default_shards: true,
@@ -53,9 +53,9 @@ async fn known_series_go_on_and_the_label_is_named() -> Result<()> {
 
     // Mimir's cardinality endpoints.
     let ask = async |path: &str, parameters: &[(&str, &str)]| {
-        let reply = endpoint.get(path, parameters).await?;
-        ensure!(reply.status == 200, "{reply:?}");
-        Ok(serde_json::from_str::<Value>(&reply.text)?)
+        let response = endpoint.get(path, parameters).await?;
+        ensure!(response.status == 200, "{response:?}");
+        Ok(serde_json::from_str::<Value>(&response.text)?)
     };
     let names = ask("/api/v1/cardinality/label_names", &[("limit", "1")]).await?;
     ensure!(

@@ -9,13 +9,13 @@ use saturn_chaos_tests::remote_write::{Series, compress, encode};
 use saturn_chaos_tests::{eventually, now_ms};
 use serde_json::Value;
 
-use crate::access::keys::{closed, closed_with};
+use crate::access::keys::{authenticated_cluster, authenticated_cluster_with};
 
 const USAGE_WITHIN: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn a_tenant_comes_rests_and_goes() -> Result<()> {
-    let cluster = closed_with(3, &[("usage", Duration::from_secs(2))]).await?;
+async fn tenant_is_created_suspended_resumed_and_deleted() -> Result<()> {
+    let cluster = authenticated_cluster_with(3, &[("usage", Duration::from_secs(2))]).await?;
     let key = cluster.saturnctl(0, &["tenant", "create", "payments", "series_max=1000"])?.trim().to_owned();
     ensure!(cluster.saturnctl(0, &["tenant", "create", "payments"]).is_err(), "it is there already");
     let write = async |count: usize| {
@@ -30,8 +30,8 @@ async fn a_tenant_comes_rests_and_goes() -> Result<()> {
     };
     let ask = async |query: &str| {
         let request = Client::new().get(format!("{}/api/v1/query", cluster.url(2))).bearer_auth(&key);
-        let reply = request.query(&[("query", query)]).send().await?;
-        anyhow::Ok((reply.status(), reply.text().await?))
+        let response = request.query(&[("query", query)]).send().await?;
+        anyhow::Ok((response.status(), response.text().await?))
     };
     ensure!(write(300).await? == 204 && write(300).await? == 204);
     let (status, text) = ask("count(orders)").await?;
@@ -76,8 +76,8 @@ async fn a_tenant_comes_rests_and_goes() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_query_that_takes_too_long_is_found_and_ended() -> Result<()> {
-    let cluster = closed(1).await?;
+async fn slow_query_is_listed_and_cancelled() -> Result<()> {
+    let cluster = authenticated_cluster(1).await?;
     let slow = "max_over_time(quantile_over_time(0.5, vector(time())[3h:1s])[3h:1s])";
     let query = cluster.spawn_saturnctl(0, &["query", "instant", slow]);
     let id = eventually("the query runs", Duration::from_secs(20), async || {

@@ -62,7 +62,7 @@ fn noise() -> String {
 
 impl Excess {
     async fn attempt(&self, endpoint: &Endpoint) -> Result<(u16, String)> {
-        let reply = match self {
+        let response = match self {
             Self::Write(label, value, age_seconds) => {
                 let text = match *value {
                     "alike" => "x".repeat(2000),
@@ -92,28 +92,28 @@ impl Excess {
             }
             Self::Stored => {
                 eventually("what is stored is counted", STORED_WITHIN, async || {
-                    let reply =
+                    let response =
                         endpoint.write(&[Series::new(&[("__name__", "few")], &[(now_ms(), 1.0)])]).await?;
-                    Ok((reply.status != 204).then_some(reply))
+                    Ok((response.status != 204).then_some(response))
                 })
                 .await?
             }
             Self::Queries => {
                 for _ in 0..30 {
-                    let reply = endpoint.get("/api/v1/labels", &[]).await?;
-                    if reply.status != 200 {
-                        return Ok((reply.status, reply.text));
+                    let response = endpoint.get("/api/v1/labels", &[]).await?;
+                    if response.status != 200 {
+                        return Ok((response.status, response.text));
                     }
                 }
                 bail!("none of 30 queries is refused")
             }
         };
-        Ok((reply.status, reply.text))
+        Ok((response.status, response.text))
     }
 }
 
 #[tokio::test]
-async fn every_limit_can_be_reached_and_its_refusal_names_it() -> Result<()> {
+async fn every_limit_is_enforced_and_named_in_the_error() -> Result<()> {
     let cluster = Cluster::start_with(ClusterOptions {
         nodes: 1,
         intervals: vec![("usage", Duration::from_secs(1))],

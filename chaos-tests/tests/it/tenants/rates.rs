@@ -4,39 +4,39 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use saturn_chaos_tests::remote_write::{Series, compress, encode};
-use saturn_chaos_tests::{Cluster, Endpoint, Tolerance, now_ms};
+use saturn_chaos_tests::{Cluster, Endpoint, LogTolerance, now_ms};
 
 const RATE: u32 = 200;
 const BURST: u32 = 1000;
 /// Samples per request. Each node gets ten requests per second.
 const SAMPLES: i64 = 50;
-const LASTING: Duration = Duration::from_secs(30);
+const FLOOD_DURATION: Duration = Duration::from_secs(30);
 /// Number of concurrent clients, more than a node can serve within a tenth of a second.
-const SENDERS: usize = 400;
+const CLIENTS: usize = 400;
 /// Series per client.
 const SERIES: usize = 500;
 
 /// Sends five times the tenant's rate limit to a node. Returns the number of accepted samples.
 async fn flood(endpoint: Endpoint, node: usize) -> Result<u32> {
-    let (begun, mut taken) = (Instant::now(), 0);
-    while begun.elapsed() < LASTING {
+    let (begun, mut accepted) = (Instant::now(), 0);
+    while begun.elapsed() < FLOOD_DURATION {
         let labels = [("__name__", "noise"), ("node", &node.to_string())];
         let samples: Vec<(i64, f64)> = (0..SAMPLES).map(|i| (now_ms() - SAMPLES + i, 1.0)).collect();
-        let reply = endpoint.write(&[Series::new(&labels, &samples)]).await?;
-        if reply.status == 204 {
-            taken += SAMPLES as u32;
+        let response = endpoint.write(&[Series::new(&labels, &samples)]).await?;
+        if response.status == 204 {
+            accepted += SAMPLES as u32;
         } else {
             let names_it =
-                reply.text.contains("write_rate_max") && reply.text.contains("200 samples per second");
-            ensure!(reply.status == 429 && names_it, "{reply:?}");
+                response.text.contains("write_rate_max") && response.text.contains("200 samples per second");
+            ensure!(response.status == 429 && names_it, "{response:?}");
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    Ok(taken)
+    Ok(accepted)
 }
 
 #[tokio::test]
-async fn nodes_share_a_limit_and_other_tenants_feel_nothing() -> Result<()> {
+async fn nodes_share_a_rate_limit_and_other_tenants_are_unaffected() -> Result<()> {
     let cluster = Cluster::start(3).await?;
     let (rate, burst) = (format!("write_rate_max={RATE}"), format!("write_burst_max={BURST}"));
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "noisy", &rate, &burst])?;
@@ -45,18 +45,18 @@ async fn nodes_share_a_limit_and_other_tenants_feel_nothing() -> Result<()> {
     let quiet = cluster.endpoint(0, "quiet");
     for i in 0..20 {
         let series = Series::new(&[("__name__", "m")], &[(now_ms(), f64::from(i))]);
-        let reply = quiet.write(&[series]).await?;
-        ensure!(reply.status == 204, "{reply:?}");
-        tokio::time::sleep(LASTING / 20).await;
+        let response = quiet.write(&[series]).await?;
+        ensure!(response.status == 204, "{response:?}");
+        tokio::time::sleep(FLOOD_DURATION / 20).await;
     }
-    let mut taken = 0;
+    let mut accepted = 0;
     for flood in noisy {
-        taken += flood.await??;
+        accepted += flood.await??;
     }
     // Until the nodes have exchanged their demand twice (six seconds), each allows the full rate and burst. A
     // single request may exceed the limit.
     let (least, most) = (RATE * 25, RATE * 45 + 3 * BURST);
-    ensure!((least..=most).contains(&taken), "{taken} samples were taken, not {least} to {most}");
+    ensure!((least..=most).contains(&accepted), "{accepted} samples were taken, not {least} to {most}");
 
     // With `delay_writes`, clients get a retryable error and keep their samples.
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "noisy", "delay_writes=yes", "write_burst_max=1"])?;
@@ -64,8 +64,8 @@ async fn nodes_share_a_limit_and_other_tenants_feel_nothing() -> Result<()> {
     let endpoint = cluster.endpoint(0, "noisy");
     let mut statuses = Vec::new();
     for _ in 0..3 {
-        let reply = endpoint.write(&[Series::new(&[("__name__", "last")], &samples)]).await?;
-        statuses.push(reply.status);
+        let response = endpoint.write(&[Series::new(&[("__name__", "last")], &samples)]).await?;
+        statuses.push(response.status);
     }
     ensure!(statuses.ends_with(&[503]), "{statuses:?}");
     cluster.finish().await
@@ -73,7 +73,7 @@ async fn nodes_share_a_limit_and_other_tenants_feel_nothing() -> Result<()> {
 
 #[tokio::test]
 async fn a_key_can_have_a_limit_of_its_own() -> Result<()> {
-    let cluster = crate::access::keys::closed(1).await?;
+    let cluster = crate::access::keys::authenticated_cluster(1).await?;
     let key = crate::access::keys::create(&cluster, &["--scope", "read", "--tenant", "a"])?;
     let id = crate::access::keys::id(&key)?;
     let ask = async || {
@@ -97,9 +97,9 @@ async fn a_key_can_have_a_limit_of_its_own() -> Result<()> {
 }
 
 #[tokio::test]
-async fn writes_that_were_not_stored_cost_a_tenant_nothing() -> Result<()> {
+async fn failed_writes_do_not_count_against_the_rate_limit() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "slow", "write_rate_max=1", "write_burst_max=1"])?;
     let endpoint = cluster.endpoint(0, "slow");
     // Send enough samples to put the tenant in debt for minutes.
@@ -110,55 +110,56 @@ async fn writes_that_were_not_stored_cost_a_tenant_nothing() -> Result<()> {
     cluster.kill9(1)?;
     cluster.kill9(2)?;
     for _ in 0..5 {
-        let reply = write().await?;
-        ensure!(reply.status == 503, "{reply:?}");
+        let response = write().await?;
+        ensure!(response.status == 503, "{response:?}");
     }
     cluster.restart(1).await?;
     cluster.restart(2).await?;
-    let reply = write().await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    let response = write().await?;
+    ensure!(response.status == 204, "{response:?}");
     cluster.finish().await
 }
 
 /// Sends requests back to back for three seconds. Returns how many were stored and how many were rejected.
-async fn hurry(endpoint: Endpoint, sender: String) -> Result<(usize, usize)> {
-    let (begun, mut stored, mut refused) = (Instant::now(), 0, 0);
+async fn write_continuously(endpoint: Endpoint, client: String) -> Result<(usize, usize)> {
+    let (begun, mut stored, mut rejected) = (Instant::now(), 0, 0);
     while begun.elapsed() < Duration::from_secs(3) {
         let labels =
-            |n: usize| [("__name__", "m".to_owned()), ("n", n.to_string()), ("sender", sender.clone())];
+            |n: usize| [("__name__", "m".to_owned()), ("n", n.to_string()), ("sender", client.clone())];
         let series = (0..SERIES).map(|n| {
             let labels = labels(n);
             Series::new(&labels.each_ref().map(|(name, value)| (*name, value.as_str())), &[(now_ms(), 1.0)])
         });
         let body = compress(&encode(&series.collect::<Vec<_>>()));
-        let reply = endpoint.write_request(body)?.send().await?;
+        let response = endpoint.write_request(body)?.send().await?;
         let wait =
-            reply.headers().get("retry-after").and_then(|wait| wait.to_str().ok()?.parse::<u64>().ok());
-        match (reply.status().as_u16(), wait) {
+            response.headers().get("retry-after").and_then(|wait| wait.to_str().ok()?.parse::<u64>().ok());
+        match (response.status().as_u16(), wait) {
             (204, None) => stored += 1,
-            (503, Some(1..=4)) => refused += 1,
-            other => bail!("{other:?}: {}", reply.text().await?),
+            (503, Some(1..=4)) => rejected += 1,
+            other => bail!("{other:?}: {}", response.text().await?),
         }
         // Samples with the same timestamp would be deduplicated.
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    Ok((stored, refused))
+    Ok((stored, rejected))
 }
 
 mod timing {
     use super::*;
 
     #[tokio::test]
-    async fn a_node_with_too_much_to_do_says_when_to_come_back() -> Result<()> {
+    async fn overloaded_node_responds_with_retry_after() -> Result<()> {
         let cluster = Cluster::start(1).await?;
         let endpoint = cluster.endpoint(0, "busy");
-        let senders = (0..SENDERS).map(|sender| tokio::spawn(hurry(endpoint.clone(), sender.to_string())));
-        let (mut stored, mut refused) = (0, 0);
-        for sender in senders.collect::<Vec<_>>() {
-            let (some, others) = sender.await??;
-            (stored, refused) = (stored + some, refused + others);
+        let clients =
+            (0..CLIENTS).map(|client| tokio::spawn(write_continuously(endpoint.clone(), client.to_string())));
+        let (mut stored, mut rejected) = (0, 0);
+        for client in clients.collect::<Vec<_>>() {
+            let (some, others) = client.await??;
+            (stored, rejected) = (stored + some, rejected + others);
         }
-        ensure!(stored > 0 && refused > 0, "{stored} requests were stored, and {refused} refused");
+        ensure!(stored > 0 && rejected > 0, "{stored} requests were stored, and {rejected} refused");
         let answer = endpoint.query("sum(count_over_time(m[5m]))", now_ms()).await?.complete()?;
         ensure!(answer.single()? == (stored * SERIES).to_string(), "{answer:?}, not {stored} times {SERIES}");
         cluster.finish().await

@@ -5,29 +5,29 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, ClusterOptions, SaturnBinaries, Tolerance, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, SaturnBinaries, now_ms};
 use serde_json::Value;
 
 const TENANT: &str = "scripts";
 
 /// Exit code and output of a command.
 #[derive(Debug)]
-struct Ended {
+struct CommandOutput {
     code: Option<i32>,
     out: String,
     err: String,
 }
 
-impl Ended {
+impl CommandOutput {
     fn lines(&self) -> Vec<&str> {
         self.out.lines().collect()
     }
 }
 
-fn run(cluster: &Cluster, args: &[&str]) -> Result<Ended> {
+fn run(cluster: &Cluster, args: &[&str]) -> Result<CommandOutput> {
     let output = command(cluster, args).output()?;
     let text = |bytes: Vec<u8>| String::from_utf8(bytes);
-    Ok(Ended { code: output.status.code(), out: text(output.stdout)?, err: text(output.stderr)? })
+    Ok(CommandOutput { code: output.status.code(), out: text(output.stdout)?, err: text(output.stderr)? })
 }
 
 fn command(cluster: &Cluster, args: &[&str]) -> Command {
@@ -49,9 +49,9 @@ async fn write(cluster: &Cluster) -> Result<()> {
 
 fn check_times(cluster: &Cluster) -> Result<()> {
     let points = |args: &[&str]| -> Result<usize> {
-        let ended = run(cluster, &[&["-o", "json", "query", "range", "sum(up)"], args].concat())?;
-        ensure!(ended.code == Some(0), "{args:?}: {ended:?}");
-        let answer: Value = serde_json::from_str(&ended.out)?;
+        let outcome = run(cluster, &[&["-o", "json", "query", "range", "sum(up)"], args].concat())?;
+        ensure!(outcome.code == Some(0), "{args:?}: {outcome:?}");
+        let answer: Value = serde_json::from_str(&outcome.out)?;
         Ok(answer["result"][0]["values"].as_array().context("values")?.len())
     };
     // The last hour in steps of 15 s, including both ends.
@@ -63,8 +63,8 @@ fn check_times(cluster: &Cluster) -> Result<()> {
     let old = run(cluster, &["query", "instant", "up", "--time", "now-3h"])?;
     ensure!(old.out.is_empty() && old.err == "nothing found for tenant scripts\n", "{old:?}");
     for wrong in [&["--last", "30"][..], &["--start", "1h"], &["--start", "now", "--end", "-1h"]] {
-        let ended = run(cluster, &[&["query", "range", "up"], wrong].concat())?;
-        ensure!(ended.code == Some(2) && !ended.err.is_empty(), "{wrong:?}: {ended:?}");
+        let outcome = run(cluster, &[&["query", "range", "up"], wrong].concat())?;
+        ensure!(outcome.code == Some(2) && !outcome.err.is_empty(), "{wrong:?}: {outcome:?}");
     }
     Ok(())
 }
@@ -88,8 +88,8 @@ fn check_series(cluster: &Cluster) -> Result<()> {
 
 /// Without a terminal, commands that change the cluster neither prompt nor proceed unconfirmed.
 fn check_codes(cluster: &Cluster) -> Result<()> {
-    let refused = run(cluster, &["ring", "drain", "node-4"])?;
-    ensure!(refused.code == Some(4) && refused.err.contains("add --yes"), "{refused:?}");
+    let rejected = run(cluster, &["ring", "drain", "node-4"])?;
+    ensure!(rejected.code == Some(4) && rejected.err.contains("add --yes"), "{rejected:?}");
     let status = run(cluster, &["ring", "status"])?;
     ensure!(!status.out.contains("draining"), "it was drained without an answer: {status:?}");
     let wrong = run(cluster, &["query", "instant", "sum("])?;
@@ -121,7 +121,7 @@ async fn scripts_can_rely_on_the_command_line() -> Result<()> {
         ..ClusterOptions::default()
     };
     let mut cluster = Cluster::start_with(options).await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     write(&cluster).await?;
     check_times(&cluster)?;
     check_series(&cluster)?;
@@ -147,7 +147,7 @@ async fn scripts_can_rely_on_the_command_line() -> Result<()> {
 
 /// Passing a Prometheus flag prints the name of Saturn's equivalent.
 #[test]
-fn flags_of_prometheus_are_answered() -> Result<()> {
+fn prometheus_flags_suggest_their_equivalents() -> Result<()> {
     let output = Command::new(&SaturnBinaries::locate().saturn).arg("--web.listen-address=:9090").output()?;
     let text = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(2) && text.contains("Saturn calls it --http.listen"), "{text}");

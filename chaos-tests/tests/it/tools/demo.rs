@@ -41,7 +41,7 @@ fn url_in(text: &str) -> Option<String> {
 
 /// Starts `saturn demo` with its data in a directory that does not exist yet, and waits for its URL. For
 /// `intervals`, see `ClusterOptions`.
-pub(crate) async fn started(data: &Path, intervals: &[(&str, Duration)]) -> Result<(Process, String)> {
+pub(crate) async fn start(data: &Path, intervals: &[(&str, Duration)]) -> Result<(Process, String)> {
     let port = free_ports(1)[0];
     let mut command = Command::new(SaturnBinaries::locate().saturn);
     command
@@ -61,14 +61,14 @@ pub(crate) async fn started(data: &Path, intervals: &[(&str, Duration)]) -> Resu
 }
 
 #[tokio::test]
-async fn the_demo_answers_and_leaves_nothing_behind() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let keep = folder.path().join("kept");
-    let (mut demo, url) = started(&keep, &[]).await?;
-    let endpoint = Endpoint::of_tenant(&url, "demo");
+async fn demo_serves_queries_and_cleans_up() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let keep = dir.path().join("kept");
+    let (mut demo, url) = start(&keep, &[]).await?;
+    let endpoint = Endpoint::for_tenant(&url, "demo");
     eventually("the demo's own figures", DEMO_LIMIT, async || {
-        let answer = endpoint.query(r#"count({__name__=~".+"})"#, now_ms()).await?.complete()?;
-        let count: f64 = answer.single()?.parse()?;
+        let result = endpoint.query(r#"count({__name__=~".+"})"#, now_ms()).await?.complete()?;
+        let count: f64 = result.single()?.parse()?;
         ensure!(count > 20.0, "{count} series");
         Ok(Some(()))
     })

@@ -12,13 +12,13 @@ use crate::api::queries::{compare_all, settled_time_ms};
 /// Every query of the end-to-end test has a result on Prometheus, and that result compares equal to itself.
 #[tokio::test]
 async fn prometheus_agrees_with_itself() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let exporter = NodeExporter::start(folder.path()).await?;
+    let dir = tempfile::tempdir()?;
+    let exporter = NodeExporter::start(dir.path()).await?;
     // This stands in for Saturn's nodes, which this test does not start.
     let scrape = [("node", exporter.address()), ("saturn", exporter.address())];
     let scrape = scrape.map(|(job, address)| (job.to_owned(), vec![address.to_owned()])).to_vec();
     let options = PrometheusOptions { scrape, ..PrometheusOptions::default() };
-    let prometheus = Prometheus::start(folder.path(), &options).await?;
+    let prometheus = Prometheus::start(dir.path(), &options).await?;
     let endpoint = prometheus.endpoint();
     eventually("20 scrapes", Duration::from_secs(60), async || {
         let answer = endpoint.query("min(count_over_time(up[1m]))", now_ms()).await?;
@@ -32,8 +32,8 @@ async fn prometheus_agrees_with_itself() -> Result<()> {
 
 #[tokio::test]
 async fn a_power_cut_loses_what_was_not_synced_and_nothing_else() -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let disk = PowerCutDisk::create(folder.path(), "disk")?;
+    let dir = tempfile::tempdir()?;
+    let disk = PowerCutDisk::create(dir.path(), "disk")?;
     let open = |name: &str| OpenOptions::new().create(true).append(true).open(disk.path().join(name));
     let mut synced = open("synced")?;
     synced.write_all(&[b'a'; 5000])?;

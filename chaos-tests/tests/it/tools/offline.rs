@@ -29,7 +29,7 @@ fn log_file(dir: &Path) -> Result<PathBuf> {
 }
 
 #[tokio::test]
-async fn a_data_directory_is_looked_at_from_outside() -> Result<()> {
+async fn data_directory_is_inspected_offline() -> Result<()> {
     // One tenant's samples are acknowledged before they are synced. A kill loses no samples of either tenant.
     let extra_args = ["--web.enable-admin-api", "--storage.durability.tenants=fast=interval"];
     let extra_args = extra_args.map(str::to_owned).to_vec();
@@ -84,7 +84,7 @@ async fn a_data_directory_is_looked_at_from_outside() -> Result<()> {
     ensure!(first.starts_with(&format!("DAMAGED  wal/{name}: byte ")), "{first}");
     fs::write(&log, &good)?;
     ensure!(storage(&["verify"], &dir)?.status.code() == Some(0), "whole again");
-    let nothing = storage(&["verify"], cluster.folder())?;
+    let nothing = storage(&["verify"], cluster.dir())?;
     ensure!(
         nothing.status.code() == Some(1) && text(&nothing.stderr).contains("not a data directory"),
         "{nothing:?}"

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, ClusterOptions, SaturnBinaries, Tolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, SaturnBinaries, eventually, now_ms};
 use serde_json::Value;
 
 const TENANT: &str = "operator";
@@ -47,7 +47,7 @@ fn expected_states(dead: Option<&str>) -> Vec<(String, String)> {
     ["node-1", "node-2", "node-3"].iter().map(|id| ((*id).to_owned(), state(id).to_owned())).collect()
 }
 
-fn check_whole_ring(cluster: &Cluster) -> Result<()> {
+fn check_healthy_ring(cluster: &Cluster) -> Result<()> {
     for index in 0..3 {
         let status = ring_status(cluster, index)?;
         ensure!(states(&status) == expected_states(None), "node {index} sees {status}");
@@ -96,7 +96,7 @@ fn check_queries(cluster: &Cluster, now: i64) -> Result<()> {
 }
 
 #[tokio::test]
-async fn saturnctl_shows_a_whole_and_a_damaged_cluster() -> Result<()> {
+async fn saturnctl_shows_a_healthy_and_a_degraded_cluster() -> Result<()> {
     let mut cluster = Cluster::start_with(ClusterOptions {
         nodes: 3,
         with_default_shards: true,
@@ -107,7 +107,7 @@ async fn saturnctl_shows_a_whole_and_a_damaged_cluster() -> Result<()> {
     let series = [Series::new(&[("__name__", "operator_test")], &[(now, 42.0)])];
     let reply = cluster.endpoint(0, TENANT).write(&series).await?;
     ensure!(reply.status == 204, "{reply:?}");
-    eventually("all nodes see all nodes", DETECTION_LIMIT, async || check_whole_ring(&cluster).map(Some))
+    eventually("all nodes see all nodes", DETECTION_LIMIT, async || check_healthy_ring(&cluster).map(Some))
         .await?;
     check_queries(&cluster, now)?;
     check_digests(&cluster).await?;
@@ -116,7 +116,7 @@ async fn saturnctl_shows_a_whole_and_a_damaged_cluster() -> Result<()> {
         ensure!(text.to_lowercase().contains(word), "{word} is not in:\n{text}");
     }
 
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     cluster.kill9(2)?;
     for index in [0, 1] {
         eventually("the dead node is seen as down", DETECTION_LIMIT, async || {
@@ -134,7 +134,7 @@ async fn saturnctl_shows_a_whole_and_a_damaged_cluster() -> Result<()> {
 
     cluster.restart(2).await?;
     eventually("the cluster is whole again", DETECTION_LIMIT, async || {
-        check_whole_ring(&cluster)?;
+        check_healthy_ring(&cluster)?;
         success(&cluster, 0, &["doctor"]).map(Some)
     })
     .await?;
@@ -177,7 +177,7 @@ fn check_queries_of_survivors(cluster: &Cluster, now: i64) -> Result<()> {
 }
 
 #[tokio::test]
-async fn saturnctl_says_when_nobody_answers() -> Result<()> {
+async fn saturnctl_reports_an_unreachable_node() -> Result<()> {
     let cluster = Cluster::new(ClusterOptions { nodes: 1, ..Default::default() })?;
     let output = saturnctl(&cluster, 0, &["ring", "status"])?;
     let text = String::from_utf8_lossy(&output.stderr).into_owned();

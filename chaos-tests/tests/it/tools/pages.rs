@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::{Series, compress, encode};
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, NodeExporter, Prometheus, PrometheusOptions, Signal, Tolerance,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, NodeExporter, Prometheus, PrometheusOptions, Signal,
     eventually, now_ms,
 };
 
@@ -20,10 +20,10 @@ const NAMES_AT_ONCE: usize = 50_000;
 
 /// Runs the end-to-end tests in files with this name. `environment` holds additional variables for them.
 #[expect(clippy::print_stdout, reason = "the times that journeys measure")]
-pub(crate) async fn travel(name: &str, url: &str, more: &[(&str, &str)]) -> Result<()> {
+pub(crate) async fn run_browser_tests(name: &str, url: &str, environment: &[(&str, &str)]) -> Result<()> {
     let mut command = Command::new("npm");
     command.args(["run", "--silent", "journeys", "--", name]).current_dir("../ui");
-    command.env("SATURN_URL", format!("{url}/")).env("NO_COLOR", "1").envs(more.iter().copied());
+    command.env("SATURN_URL", format!("{url}/")).env("NO_COLOR", "1").envs(environment.iter().copied());
     let output = tokio::task::spawn_blocking(move || command.output()).await?;
     let output = output.context("cannot start npm: `make test` installs what the journeys need")?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -47,34 +47,34 @@ async fn write_many_points(endpoint: &Endpoint) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn newcomers_find_their_way_through_the_demo() -> Result<()> {
-    travel_the_demo(&["tour"], &[]).await
+async fn tour_of_the_demo_works() -> Result<()> {
+    run_on_demo(&["tour"], &[]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn everybody_can_use_each_page_and_edit_dashboards() -> Result<()> {
-    travel_the_demo(&["pages", "dashboards"], &[]).await
+async fn each_page_is_usable_and_dashboards_can_be_edited() -> Result<()> {
+    run_on_demo(&["pages", "dashboards"], &[]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conformance_dashboards_of_grafana_are_drawn() -> Result<()> {
-    let folder = saturn_test_support::conformance::path("grafana/dashboards");
-    travel_the_demo(&["grafana"], &[("GRAFANA_DASHBOARDS", &folder.to_string_lossy())]).await
+    let dir = saturn_test_support::conformance::path("grafana/dashboards");
+    run_on_demo(&["grafana"], &[("GRAFANA_DASHBOARDS", &dir.to_string_lossy())]).await
 }
 
-async fn travel_the_demo(names: &[&str], environment: &[(&str, &str)]) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let (mut demo, url) = demo::started(&folder.path().join("data"), &[]).await?;
+async fn run_on_demo(names: &[&str], environment: &[(&str, &str)]) -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let (mut demo, url) = demo::start(&dir.path().join("data"), &[]).await?;
     // Third-party dashboards need the metrics of real hosts.
-    let exporter = NodeExporter::start(folder.path()).await?;
+    let exporter = NodeExporter::start(dir.path()).await?;
     let options = PrometheusOptions {
         scrape: vec![("node-exporter".to_owned(), vec![exporter.address().to_owned()])],
         remote_write: vec![format!("{url}/t/demo/api/v1/write")],
         ..PrometheusOptions::default()
     };
-    let prometheus = Prometheus::start(folder.path(), &options).await?;
+    let prometheus = Prometheus::start(dir.path(), &options).await?;
     for name in names {
-        travel(name, &url, environment).await?;
+        run_browser_tests(name, &url, environment).await?;
     }
     drop((prometheus, exporter));
     demo.signal(Signal::Interrupt)?;
@@ -93,7 +93,7 @@ async fn readers_read_and_operators_drain_a_node() -> Result<()> {
         ..ClusterOptions::default()
     })
     .await?;
-    cluster.tolerate(Tolerance::Warnings);
+    cluster.tolerate(LogTolerance::Warnings);
     let key = |args: &[&str]| {
         let created = cluster.saturnctl(0, &[&["key", "create", "a person"], args].concat())?;
         created
@@ -104,7 +104,7 @@ async fn readers_read_and_operators_drain_a_node() -> Result<()> {
     };
     let reader = key(&["--scope", "read", "--scope", "write", "--tenant", "shop"])?;
     let admin = key(&["--scope", "read", "--scope", "admin", "--all-tenants"])?;
-    let client = Endpoint::of_tenant(&cluster.url(0), "shop");
+    let client = Endpoint::for_tenant(&cluster.url(0), "shop");
     eventually("a sample", LIMIT, async || {
         let series = Series::new(&[("__name__", "up")], &[(now_ms() - 20_000, 1.0), (now_ms(), 1.0)]);
         let request = client.write_request(compress(&encode(&[series])))?;
@@ -113,7 +113,7 @@ async fn readers_read_and_operators_drain_a_node() -> Result<()> {
         Ok(Some(()))
     })
     .await?;
-    travel("cluster", &cluster.url(0), &[("READ_KEY", &reader), ("ADMIN_KEY", &admin)]).await?;
+    run_browser_tests("cluster", &cluster.url(0), &[("READ_KEY", &reader), ("ADMIN_KEY", &admin)]).await?;
     cluster.finish().await
 }
 
@@ -121,22 +121,22 @@ mod timing {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn newcomers_explore_the_demo() -> Result<()> {
-        travel_the_demo(&["explore"], &[]).await
+    async fn explore_page_works_on_the_demo() -> Result<()> {
+        run_on_demo(&["explore"], &[]).await
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_graph_of_many_points_is_drawn_quickly() -> Result<()> {
         let cluster = Cluster::start(1).await?;
         write_many_points(&cluster.endpoint(0, "anonymous")).await?;
-        travel("drawing", &cluster.url(0), &[]).await?;
+        run_browser_tests("drawing", &cluster.url(0), &[]).await?;
         cluster.finish().await
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_million_metric_names_do_not_slow_the_pages() -> Result<()> {
+    async fn a_million_metric_names_do_not_slow_the_web_ui() -> Result<()> {
         let mut cluster = Cluster::start(1).await?;
-        cluster.tolerate(Tolerance::Warnings);
+        cluster.tolerate(LogTolerance::Warnings);
         // Requests that name no tenant use this one.
         let endpoint = cluster.endpoint(0, "anonymous");
         let now = now_ms();
@@ -146,7 +146,7 @@ mod timing {
             let written = endpoint.write(&series).await?;
             ensure!(written.status == 204, "{written:?}");
         }
-        travel("names", &cluster.url(0), &[]).await?;
+        run_browser_tests("names", &cluster.url(0), &[]).await?;
         cluster.finish().await
     }
 }

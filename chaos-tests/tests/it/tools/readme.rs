@@ -19,7 +19,7 @@ use crate::markdown::{blocks, page};
 const LIMIT: Duration = Duration::from_secs(240);
 
 /// Shell setup that runs before the first command.
-const BEFORE: &str = r#"
+const PREAMBLE: &str = r#"
 set -euo pipefail
 ip link set lo up
 make() {
@@ -49,7 +49,7 @@ fn pages() -> Result<String> {
 /// Joins all blocks into one script. Each block writes its output to a file that is named after the block's
 /// number.
 fn script(pages: &str) -> String {
-    let mut script = BEFORE.to_owned();
+    let mut script = PREAMBLE.to_owned();
     for (number, (language, text)) in blocks(pages).enumerate() {
         let commands = match language {
             "sh" => text.to_owned(),
@@ -77,11 +77,11 @@ fn is_like(line: &str, shown: &str) -> bool {
     })
 }
 
-fn check_output(pages: &str, folder: &Path) -> Result<()> {
+fn check_output(pages: &str, dir: &Path) -> Result<()> {
     let mut printed = String::new();
     for (number, (language, text)) in blocks(pages).enumerate() {
         if language != "text" {
-            printed = std::fs::read_to_string(folder.join(number.to_string())).unwrap_or_default();
+            printed = std::fs::read_to_string(dir.join(number.to_string())).unwrap_or_default();
             continue;
         }
         let mut lines = printed.lines();
@@ -97,12 +97,12 @@ fn check_output(pages: &str, folder: &Path) -> Result<()> {
 
 #[tokio::test]
 async fn the_commands_of_the_readme_work() -> Result<()> {
-    follow(&pages()?).await
+    run_pages(&pages()?).await
 }
 
 #[tokio::test]
-async fn a_prometheus_moves_over_as_its_page_says() -> Result<()> {
-    move_over(
+async fn migration_guide_for_prometheus_works() -> Result<()> {
+    run_migration_guide(
         "prometheus",
         include_str!("moving/from_prometheus.sh"),
         include_str!("moving/after_prometheus.sh"),
@@ -111,49 +111,50 @@ async fn a_prometheus_moves_over_as_its_page_says() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_victoriametrics_moves_over_as_its_page_says() -> Result<()> {
+async fn migration_guide_for_victoriametrics_works() -> Result<()> {
     let (before, after) =
         (include_str!("moving/from_victoriametrics.sh"), include_str!("moving/after_victoriametrics.sh"));
-    move_over("victoriametrics", before, after).await
+    run_migration_guide("victoriametrics", before, after).await
 }
 
 #[tokio::test]
-async fn a_stand_in_for_mimir_moves_over_as_its_page_says() -> Result<()> {
-    move_over("mimir", include_str!("moving/from_mimir.sh"), include_str!("moving/after_mimir.sh")).await
+async fn migration_guide_for_mimir_works_on_a_stand_in() -> Result<()> {
+    run_migration_guide("mimir", include_str!("moving/from_mimir.sh"), include_str!("moving/after_mimir.sh"))
+        .await
 }
 
 /// Runs a guide from `docs/migrate/`. The script `before` sets up the old system, and `after` checks the
 /// migrated data.
-async fn move_over(from: &str, before: &str, after: &str) -> Result<()> {
+async fn run_migration_guide(from: &str, before: &str, after: &str) -> Result<()> {
     let (common, page) = (include_str!("moving/common.sh"), page(&format!("docs/migrate/{from}.md"))?);
-    follow(&format!("\n```sh\n{common}{before}```\n{page}\n```sh\nset -x\n{after}```\n")).await
+    run_pages(&format!("\n```sh\n{common}{before}```\n{page}\n```sh\nset -x\n{after}```\n")).await
 }
 
-async fn follow(pages: &str) -> Result<()> {
-    let folder = tempfile::tempdir()?;
+async fn run_pages(pages: &str) -> Result<()> {
+    let dir = tempfile::tempdir()?;
     let binaries = SaturnBinaries::locate();
-    std::fs::create_dir(folder.path().join("bin"))?;
-    symlink(&binaries.saturn, folder.path().join("bin/saturn"))?;
-    symlink(&binaries.saturnctl, folder.path().join("bin/saturnctl"))?;
-    std::fs::write(folder.path().join("script"), script(pages))?;
+    std::fs::create_dir(dir.path().join("bin"))?;
+    symlink(&binaries.saturn, dir.path().join("bin/saturn"))?;
+    symlink(&binaries.saturnctl, dir.path().join("bin/saturnctl"))?;
+    std::fs::write(dir.path().join("script"), script(pages))?;
 
     let mut command = Command::new("unshare");
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "script"]);
-    command.current_dir(folder.path()).env("TMPDIR", folder.path());
+    command.current_dir(dir.path()).env("TMPDIR", dir.path());
     command.envs(short_intervals(&[("demo_restart", Duration::from_secs(12))]));
-    let mut shell = Process::spawn("the README", &mut command, &folder.path().join("log"))?;
+    let mut shell = Process::spawn("the README", &mut command, &dir.path().join("log"))?;
     let ended = shell.wait_end(LIMIT).await;
     if !ended.as_ref().is_ok_and(ExitStatus::success) {
-        let printed = |number: usize| std::fs::read_to_string(folder.path().join(number.to_string())).ok();
+        let printed = |number: usize| std::fs::read_to_string(dir.path().join(number.to_string())).ok();
         let begun = blocks(pages).enumerate().filter_map(|(number, block)| Some((block.1, printed(number)?)));
         let (commands, printed) = begun.last().with_context(|| shell.log_text())?;
         bail!("these commands fail ({ended:?}):\n{commands}\n\nThey print:\n{printed}");
     }
-    check_output(pages, folder.path())
+    check_output(pages, dir.path())
 }
 
 #[test]
-fn what_the_readme_leaves_open_may_be_anything() {
+fn ellipsis_in_expected_output_matches_anything() {
     assert!(is_like("log:  /tmp/a.log at 9", "log: ... at 9"));
     assert!(!is_like("log: /tmp/a.log at 9", "log: ... at 8"));
 }

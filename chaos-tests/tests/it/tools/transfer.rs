@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::{self, NativeHistogram};
 use saturn_chaos_tests::{
-    Cluster, Endpoint, Process, Prometheus, PrometheusOptions, eventually, free_ports, now_ms, peer_binary,
+    Cluster, Endpoint, Process, Prometheus, PrometheusOptions, eventually, external_binary, free_ports,
+    now_ms,
 };
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -22,24 +23,24 @@ const QUERIES: [&str; 4] = [
     "sum(count_over_time(prometheus_http_request_duration_seconds_bucket[1h]))",
 ];
 
-async fn figures(endpoint: &Endpoint, queries: &[&str], time_ms: i64) -> Result<String> {
-    let mut figures = String::new();
+async fn query_results(endpoint: &Endpoint, queries: &[&str], time_ms: i64) -> Result<String> {
+    let mut results = String::new();
     for query in queries {
         let answer = endpoint.query(query, time_ms).await?.complete()?;
         let mut lines: Vec<String> = answer.series().iter().map(ToString::to_string).collect();
         lines.sort();
-        figures.push_str(&lines.join("\n"));
+        results.push_str(&lines.join("\n"));
     }
-    Ok(figures)
+    Ok(results)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn history_comes_from_other_systems_and_goes_to_them() -> Result<()> {
+async fn history_is_imported_from_and_exported_to_other_systems() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let folder = cluster.folder().to_owned();
+    let dir = cluster.dir().to_owned();
     let options =
         PrometheusOptions { scrape_interval: Duration::from_secs(1), ..PrometheusOptions::default() };
-    let prometheus = Prometheus::start(&folder, &options).await?;
+    let prometheus = Prometheus::start(&dir, &options).await?;
     let source = prometheus.endpoint();
     eventually("Prometheus has scraped itself", LIMIT, async || {
         let answer = source.query("sum(count_over_time(up[1h])) > 8", now_ms()).await?;
@@ -58,19 +59,19 @@ async fn history_comes_from_other_systems_and_goes_to_them() -> Result<()> {
     let text = import("prometheus", &url, "a")?;
     ensure!(text.starts_with("imported "), "{text}");
     let end_ms = end / 1000 * 1000;
-    let expected = figures(&source, &QUERIES, end_ms).await?;
-    let got = figures(&cluster.endpoint(0, "a"), &QUERIES, end_ms).await?;
+    let expected = query_results(&source, &QUERIES, end_ms).await?;
+    let got = query_results(&cluster.endpoint(0, "a"), &QUERIES, end_ms).await?;
     ensure!(got == expected, "{got}\ninstead of\n{expected}");
 
     // Export to a file, let Prometheus create blocks from it, and import those blocks.
-    let file = folder.join("samples.txt").display().to_string();
+    let file = dir.join("samples.txt").display().to_string();
     let args = ["export", "openmetrics", "--tenant", "a", "--file", &file, "--match", ALL];
     cluster.saturnctl(0, &[&args[..], &times[..]].concat())?;
     let exported = std::fs::read_to_string(&file)?;
     let samples = exported.lines().filter(|line| !line.starts_with('#')).count();
     ensure!(samples > 1000, "{samples} samples");
-    let blocks = folder.join("blocks");
-    let promtool = peer_binary("promtool", "prometheus")?;
+    let blocks = dir.join("blocks");
+    let promtool = external_binary("promtool", "prometheus")?;
     let create = ["tsdb", "create-blocks-from", "openmetrics", &file];
     let output = Command::new(&promtool).args(create).arg(&blocks).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -81,20 +82,20 @@ async fn history_comes_from_other_systems_and_goes_to_them() -> Result<()> {
     let in_blocks: usize = list.lines().skip(1).filter_map(count).sum();
     ensure!(in_blocks == samples, "{in_blocks} of {samples} samples: {list}");
     cluster.saturnctl(0, &["import", "openmetrics", &file, "--tenant", "b"])?;
-    let got = figures(&cluster.endpoint(0, "b"), &QUERIES, end_ms).await?;
+    let got = query_results(&cluster.endpoint(0, "b"), &QUERIES, end_ms).await?;
     ensure!(got == expected, "{got}\ninstead of\n{expected}");
 
     let text = cluster
         .saturnctl(0, &["import", "prometheus-blocks", &blocks.display().to_string(), "--tenant", "d"])?;
-    let got = figures(&cluster.endpoint(0, "d"), &QUERIES, end_ms).await?;
+    let got = query_results(&cluster.endpoint(0, "d"), &QUERIES, end_ms).await?;
     ensure!(got == expected && text.contains(&samples.to_string()), "{text}{got}\ninstead of\n{expected}");
 
     // The same round trip through VictoriaMetrics.
     let address = format!("127.0.0.1:{}", free_ports(1)[0]);
-    let mut command = Command::new(peer_binary("victoria-metrics", "victoria-metrics")?);
+    let mut command = Command::new(external_binary("victoria-metrics", "victoria-metrics")?);
     command.arg(format!("-httpListenAddr={address}"));
-    command.arg(format!("-storageDataPath={}", folder.join("victoria").display()));
-    let _victoria = Process::spawn("victoria-metrics", &mut command, &folder.join("victoria.log"))?;
+    command.arg(format!("-storageDataPath={}", dir.join("victoria").display()));
+    let _victoria = Process::spawn("victoria-metrics", &mut command, &dir.join("victoria.log"))?;
     let victoria = Endpoint::plain(&format!("http://{address}"));
     eventually("VictoriaMetrics answers", LIMIT, async || {
         Ok(victoria.get("/health", &[]).await.is_ok_and(|reply| reply.status == 200).then_some(()))
@@ -115,8 +116,8 @@ async fn history_comes_from_other_systems_and_goes_to_them() -> Result<()> {
     })
     .await?;
     import("victoriametrics", victoria.url(), "c")?;
-    let expected = figures(&source, &QUERIES[2..], end_ms).await?;
-    let got = figures(&cluster.endpoint(0, "c"), &QUERIES[2..], end_ms).await?;
+    let expected = query_results(&source, &QUERIES[2..], end_ms).await?;
+    let got = query_results(&cluster.endpoint(0, "c"), &QUERIES[2..], end_ms).await?;
     ensure!(got == expected, "{got}\ninstead of\n{expected}");
 
     drop(prometheus);
@@ -124,9 +125,9 @@ async fn history_comes_from_other_systems_and_goes_to_them() -> Result<()> {
 }
 
 #[tokio::test]
-async fn files_that_cannot_be_right_are_refused_in_words() -> Result<()> {
+async fn invalid_files_are_rejected_with_clear_errors() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let file = cluster.folder().join("samples.txt").display().to_string();
+    let file = cluster.dir().join("samples.txt").display().to_string();
     for (text, reason) in [
         ("a 1\n# EOF\n", "line 1: it has no time"),
         ("a 1 1767225600.000\n", "does not end with # EOF"),
@@ -155,7 +156,7 @@ fn mixed_request(start: i64) -> Vec<u8> {
         let histogram = |(timestamp_ms, value): (i64, f64)| NativeHistogram {
             timestamp_ms,
             schema: 0,
-            whole,
+            is_integer: whole,
             count: value * value + value + 4.0,
             zero_count: 0.0,
             sum: value / 3.0,
@@ -175,7 +176,7 @@ fn mixed_request(start: i64) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn blocks_come_with_their_histograms_and_without_what_was_deleted() -> Result<()> {
+async fn block_import_includes_histograms_and_honours_tombstones() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let flags = [
         "--web.enable-admin-api",
@@ -184,22 +185,22 @@ async fn blocks_come_with_their_histograms_and_without_what_was_deleted() -> Res
     ];
     let options =
         PrometheusOptions { extra_args: flags.map(str::to_owned).to_vec(), ..PrometheusOptions::default() };
-    let first = Prometheus::start(cluster.folder(), &options).await?;
+    let first = Prometheus::start(cluster.dir(), &options).await?;
     let start = now_ms() - 1_000_000;
     let reply = first.endpoint().write_body(mixed_request(start)).await?;
     ensure!(reply.status == 204, "{reply:?}");
     first.endpoint().post_form("/api/v1/admin/tsdb/snapshot", &[]).await?;
     let only_entry =
-        |folder: std::path::PathBuf| anyhow::Ok(folder.read_dir()?.next().context("it is empty")??.path());
-    let block = only_entry(only_entry(cluster.folder().join("prometheus/snapshots"))?)?;
+        |dir: std::path::PathBuf| anyhow::Ok(dir.read_dir()?.next().context("it is empty")??.path());
+    let block = only_entry(only_entry(cluster.dir().join("prometheus/snapshots"))?)?;
 
     // Only a block that a server has loaded gets tombstones.
-    let folder = cluster.folder().join("second");
-    let data = folder.join("prometheus");
+    let dir = cluster.dir().join("second");
+    let data = dir.join("prometheus");
     std::fs::create_dir_all(&data)?;
     let moved = data.join(block.file_name().context("a name")?);
     std::fs::rename(block, &moved)?;
-    let second = Prometheus::start(&folder, &options).await?;
+    let second = Prometheus::start(&dir, &options).await?;
     let form = [("match[]", r#"f{kind="whole"}"#.to_owned()), ("end", (start / 1000 + 100).to_string())];
     let reply = second.endpoint().post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
     ensure!(reply.status == 204, "{reply:?}");
@@ -223,8 +224,8 @@ async fn blocks_come_with_their_histograms_and_without_what_was_deleted() -> Res
     let (sent, end) = (cluster.endpoint(0, "sent"), now_ms());
     sent.write_body(mixed_request(start)).await?;
     for (query, source) in [("f[1h]", second.endpoint()), ("h[1h]", sent)] {
-        let expected = figures(&source, &[query], end).await?;
-        let got = figures(&cluster.endpoint(0, "a"), &[query], end).await?;
+        let expected = query_results(&source, &[query], end).await?;
+        let got = query_results(&cluster.endpoint(0, "a"), &[query], end).await?;
         ensure!(got == expected && got.lines().count() == 2, "{got}\ninstead of\n{expected}");
     }
     drop((first, second));

@@ -14,8 +14,8 @@ use openraft::{
 use saturn_proto::meta as message;
 
 use self::meta::{uuid, uuid_bytes};
-use super::format::{Coded, Result, missing};
-use super::state::{GroupState, Saved};
+use super::format::{ProtoCodec, Result, missing};
+use super::state::{GroupState, StoredState};
 use super::types::{MetaCommand, Types, Voter};
 
 fn log_id_message(id: &LogId<Voter>) -> message::LogId {
@@ -27,7 +27,7 @@ fn log_id(message: &message::LogId) -> Result<LogId<Voter>> {
     Ok(LogId::new(leader, message.index))
 }
 
-fn log_id_if(message: Option<&message::LogId>) -> Result<Option<LogId<Voter>>> {
+fn optional_log_id(message: Option<&message::LogId>) -> Result<Option<LogId<Voter>>> {
     message.map(log_id).transpose()
 }
 
@@ -64,10 +64,10 @@ fn stored_membership(
 ) -> Result<StoredMembership<Voter, EmptyNode>> {
     let message = message.ok_or_else(|| missing("a membership"))?;
     let members = message.membership.as_ref().ok_or_else(|| missing("a membership"))?;
-    Ok(StoredMembership::new(log_id_if(message.log_id.as_ref())?, membership(members)?))
+    Ok(StoredMembership::new(optional_log_id(message.log_id.as_ref())?, membership(members)?))
 }
 
-impl Coded for LogId<Voter> {
+impl ProtoCodec for LogId<Voter> {
     type Message = message::LogId;
 
     fn to_message(&self) -> Self::Message {
@@ -79,7 +79,7 @@ impl Coded for LogId<Voter> {
     }
 }
 
-impl Coded for Vote<Voter> {
+impl ProtoCodec for Vote<Voter> {
     type Message = message::Vote;
 
     fn to_message(&self) -> Self::Message {
@@ -97,7 +97,7 @@ impl Coded for Vote<Voter> {
     }
 }
 
-impl Coded for MetaCommand {
+impl ProtoCodec for MetaCommand {
     type Message = message::Command;
 
     fn to_message(&self) -> Self::Message {
@@ -109,7 +109,7 @@ impl Coded for MetaCommand {
     }
 }
 
-impl Coded for Entry<Types> {
+impl ProtoCodec for Entry<Types> {
     type Message = message::Entry;
 
     fn to_message(&self) -> Self::Message {
@@ -133,7 +133,7 @@ impl Coded for Entry<Types> {
     }
 }
 
-impl Coded for Saved {
+impl ProtoCodec for StoredState {
     type Message = message::GroupState;
 
     fn to_message(&self) -> Self::Message {
@@ -146,7 +146,7 @@ impl Coded for Saved {
             applied: self.applied.as_ref().map(log_id_message),
             membership: Some(stored_membership_message(&self.membership)),
             state: Some(state),
-            rows: meta::rows_message(&self.rows),
+            rows: meta::entries_message(&self.entries),
         }
     }
 
@@ -158,19 +158,19 @@ impl Coded for Saved {
             None => return Err(missing("a group's state")),
         };
         let membership = stored_membership(message.membership.as_ref())?;
-        let (applied, rows) = (log_id_if(message.applied.as_ref())?, meta::rows(message.rows));
-        Ok(Self { applied, membership, state, rows })
+        let (applied, rows) = (optional_log_id(message.applied.as_ref())?, meta::store_entries(message.rows));
+        Ok(Self { applied, membership, state, entries: rows })
     }
 }
 
-impl Coded for AppendEntriesRequest<Types> {
+impl ProtoCodec for AppendEntriesRequest<Types> {
     type Message = message::AppendRequest;
 
     fn to_message(&self) -> Self::Message {
         message::AppendRequest {
             vote: Some(self.vote.to_message()),
             previous: self.prev_log_id.as_ref().map(log_id_message),
-            entries: self.entries.iter().map(Coded::to_message).collect(),
+            entries: self.entries.iter().map(ProtoCodec::to_message).collect(),
             committed: self.leader_commit.as_ref().map(log_id_message),
         }
     }
@@ -178,14 +178,14 @@ impl Coded for AppendEntriesRequest<Types> {
     fn from_message(message: Self::Message) -> Result<Self> {
         Ok(Self {
             vote: vote(message.vote.as_ref())?,
-            prev_log_id: log_id_if(message.previous.as_ref())?,
-            entries: message.entries.into_iter().map(Coded::from_message).collect::<Result<_>>()?,
-            leader_commit: log_id_if(message.committed.as_ref())?,
+            prev_log_id: optional_log_id(message.previous.as_ref())?,
+            entries: message.entries.into_iter().map(ProtoCodec::from_message).collect::<Result<_>>()?,
+            leader_commit: optional_log_id(message.committed.as_ref())?,
         })
     }
 }
 
-impl Coded for AppendEntriesResponse<Voter> {
+impl ProtoCodec for AppendEntriesResponse<Voter> {
     type Message = message::AppendReply;
 
     fn to_message(&self) -> Self::Message {
@@ -211,7 +211,7 @@ impl Coded for AppendEntriesResponse<Voter> {
     }
 }
 
-impl Coded for VoteRequest<Voter> {
+impl ProtoCodec for VoteRequest<Voter> {
     type Message = message::VoteRequest;
 
     fn to_message(&self) -> Self::Message {
@@ -220,11 +220,11 @@ impl Coded for VoteRequest<Voter> {
     }
 
     fn from_message(message: Self::Message) -> Result<Self> {
-        Ok(Self::new(vote(message.vote.as_ref())?, log_id_if(message.last.as_ref())?))
+        Ok(Self::new(vote(message.vote.as_ref())?, optional_log_id(message.last.as_ref())?))
     }
 }
 
-impl Coded for VoteResponse<Voter> {
+impl ProtoCodec for VoteResponse<Voter> {
     type Message = message::VoteReply;
 
     fn to_message(&self) -> Self::Message {
@@ -233,12 +233,12 @@ impl Coded for VoteResponse<Voter> {
     }
 
     fn from_message(message: Self::Message) -> Result<Self> {
-        let (vote, last_log_id) = (vote(message.vote.as_ref())?, log_id_if(message.last.as_ref())?);
+        let (vote, last_log_id) = (vote(message.vote.as_ref())?, optional_log_id(message.last.as_ref())?);
         Ok(Self { vote, vote_granted: message.granted, last_log_id })
     }
 }
 
-impl Coded for SnapshotResponse<Voter> {
+impl ProtoCodec for SnapshotResponse<Voter> {
     type Message = message::SnapshotReply;
 
     fn to_message(&self) -> Self::Message {
@@ -254,7 +254,7 @@ impl Coded for SnapshotResponse<Voter> {
 /// it.
 pub(super) type SnapshotMessage = (Vote<Voter>, SnapshotMeta<Voter, EmptyNode>, Vec<u8>);
 
-impl Coded for SnapshotMessage {
+impl ProtoCodec for SnapshotMessage {
     type Message = message::SnapshotRequest;
 
     fn to_message(&self) -> Self::Message {
@@ -270,7 +270,7 @@ impl Coded for SnapshotMessage {
 
     fn from_message(message: Self::Message) -> Result<Self> {
         let meta = SnapshotMeta {
-            last_log_id: log_id_if(message.last.as_ref())?,
+            last_log_id: optional_log_id(message.last.as_ref())?,
             last_membership: stored_membership(message.membership.as_ref())?,
             snapshot_id: message.id,
         };

@@ -11,18 +11,18 @@ use saturn_proto::WireError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::membership::levels::Spoken;
+use crate::membership::levels::MetadataVersion;
 
 /// No bytes of version 0 begin with this. They begin with a small number or with a term, and the term would
 /// have to be 2^28 or more: an election every second for eight years.
-pub(super) const MARK: [u8; 4] = [0xff; 4];
+pub(super) const MAGIC: [u8; 4] = [0xff; 4];
 /// The format from version 1 on: a message of `meta.proto`.
 const PROTOBUF: u8 = 1;
 
 pub(super) type Result<T> = std::result::Result<T, WireError>;
 
 /// A type that converts to and from a protobuf message.
-pub(super) trait Coded: Serialize + DeserializeOwned {
+pub(super) trait ProtoCodec: Serialize + DeserializeOwned {
     type Message: Message + Default;
 
     fn to_message(&self) -> Self::Message;
@@ -30,20 +30,20 @@ pub(super) trait Coded: Serialize + DeserializeOwned {
     fn from_message(message: Self::Message) -> Result<Self>;
 }
 
-pub(super) fn encode<T: Coded>(value: &T, spoken: &Spoken) -> Vec<u8> {
-    if spoken.level() == 0 {
+pub(super) fn encode<T: ProtoCodec>(value: &T, metadata_version: &MetadataVersion) -> Vec<u8> {
+    if metadata_version.get() == 0 {
         return postcard::to_allocvec(value).expect("there are only types that postcard knows");
     }
     let message = value.to_message();
-    let mut bytes = Vec::with_capacity(MARK.len() + 1 + message.encoded_len());
-    bytes.extend_from_slice(&MARK);
+    let mut bytes = Vec::with_capacity(MAGIC.len() + 1 + message.encoded_len());
+    bytes.extend_from_slice(&MAGIC);
     bytes.push(PROTOBUF);
     message.encode(&mut bytes).expect("a vector takes all that is written to it");
     bytes
 }
 
-pub(super) fn decode<T: Coded>(bytes: &[u8]) -> Result<T> {
-    let Some(marked) = bytes.strip_prefix(&MARK) else {
+pub(super) fn decode<T: ProtoCodec>(bytes: &[u8]) -> Result<T> {
+    let Some(marked) = bytes.strip_prefix(&MAGIC) else {
         return postcard::from_bytes(bytes)
             .map_err(|error| invalid(format!("invalid metadata of level 0: {error}")));
     };

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{Entry, LogId, LogState, OptionalSend, RaftLogReader, StorageError, StorageIOError, Vote};
-use saturn_storage::{Change, Durable, GroupLog};
+use saturn_storage::{GroupLog, GroupLogChange, SyncMode};
 
-use super::format::{self, Coded, encode};
+use super::format::{self, ProtoCodec, encode};
 use super::types::{GroupId, Types, Voter};
-use crate::membership::levels::Spoken;
+use crate::membership::levels::MetadataVersion;
 
 /// Key of the vote.
 pub(super) const VOTE: u8 = 0;
@@ -20,39 +20,39 @@ pub(super) const PURGED: u8 = 1;
 
 /// The Raft log of one group. Clones share the database.
 #[derive(Clone)]
-pub(super) struct Log {
+pub(super) struct LogStore {
     group: GroupId,
     log: Arc<GroupLog>,
-    spoken: Spoken,
+    metadata_version: MetadataVersion,
 }
 
-type Failure = StorageError<Voter>;
+type RaftStorageError = StorageError<Voter>;
 
-impl Log {
-    pub(super) fn new(group: GroupId, log: Arc<GroupLog>, spoken: Spoken) -> Self {
-        Self { group, log, spoken }
+impl LogStore {
+    pub(super) fn new(group: GroupId, log: Arc<GroupLog>, metadata_version: MetadataVersion) -> Self {
+        Self { group, log, metadata_version }
     }
 
-    async fn write(&self, changes: Vec<Change>, durable: Durable) -> Result<(), Failure> {
+    async fn write(&self, changes: Vec<GroupLogChange>, durable: SyncMode) -> Result<(), RaftStorageError> {
         let written = self.log.write(self.group.0, changes, durable).await;
         written.map_err(|e| StorageIOError::write_logs(&e).into())
     }
 
-    fn value<T: Coded>(&self, name: u8) -> Result<Option<T>, Failure> {
+    fn value<T: ProtoCodec>(&self, name: u8) -> Result<Option<T>, RaftStorageError> {
         let bytes = self.log.value(self.group.0, name).map_err(|e| StorageIOError::read_logs(&e))?;
         bytes.map(|bytes| decode(&bytes)).transpose()
     }
 }
 
-fn decode<T: Coded>(bytes: &[u8]) -> Result<T, Failure> {
+fn decode<T: ProtoCodec>(bytes: &[u8]) -> Result<T, RaftStorageError> {
     format::decode(bytes).map_err(|e| StorageIOError::read_logs(&e).into())
 }
 
-impl RaftLogReader<Types> for Log {
+impl RaftLogReader<Types> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry<Types>>, Failure> {
+    ) -> Result<Vec<Entry<Types>>, RaftStorageError> {
         let from = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index + 1,
@@ -68,10 +68,10 @@ impl RaftLogReader<Types> for Log {
     }
 }
 
-impl RaftLogStorage<Types> for Log {
+impl RaftLogStorage<Types> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, Failure> {
+    async fn get_log_state(&mut self) -> Result<LogState<Types>, RaftStorageError> {
         let last_purged_log_id: Option<LogId<Voter>> = self.value(PURGED)?;
         let last = self.log.last_entry(self.group.0).map_err(|e| StorageIOError::read_logs(&e))?;
         let last = last.map(|(_, bytes)| decode::<Entry<Types>>(&bytes)).transpose()?;
@@ -83,22 +83,25 @@ impl RaftLogStorage<Types> for Log {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<Voter>) -> Result<(), Failure> {
-        self.write(vec![Change::Value(VOTE, encode(vote, &self.spoken))], Durable::Now).await
+    async fn save_vote(&mut self, vote: &Vote<Voter>) -> Result<(), RaftStorageError> {
+        self.write(vec![GroupLogChange::Value(VOTE, encode(vote, &self.metadata_version))], SyncMode::Now)
+            .await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote<Voter>>, Failure> {
+    async fn read_vote(&mut self) -> Result<Option<Vote<Voter>>, RaftStorageError> {
         self.value(VOTE)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), Failure>
+    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), RaftStorageError>
     where
         I: IntoIterator<Item = Entry<Types>> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let row = |entry: Entry<Types>| Change::Entry(entry.log_id.index, encode(&entry, &self.spoken));
+        let row = |entry: Entry<Types>| {
+            GroupLogChange::Entry(entry.log_id.index, encode(&entry, &self.metadata_version))
+        };
         let rows = entries.into_iter().map(row).collect();
-        let written = self.log.write(self.group.0, rows, Durable::Now).await;
+        let written = self.log.write(self.group.0, rows, SyncMode::Now).await;
         match &written {
             Ok(()) => callback.log_io_completed(Ok(())),
             Err(error) => callback.log_io_completed(Err(std::io::Error::other(error.to_string()))),
@@ -106,15 +109,17 @@ impl RaftLogStorage<Types> for Log {
         written.map_err(|e| StorageIOError::write_logs(&e).into())
     }
 
-    async fn truncate(&mut self, log_id: LogId<Voter>) -> Result<(), Failure> {
-        self.write(vec![Change::RemoveEntries(log_id.index, u64::MAX)], Durable::Now).await
+    async fn truncate(&mut self, log_id: LogId<Voter>) -> Result<(), RaftStorageError> {
+        self.write(vec![GroupLogChange::RemoveEntries(log_id.index, u64::MAX)], SyncMode::Now).await
     }
 
-    async fn purge(&mut self, log_id: LogId<Voter>) -> Result<(), Failure> {
+    async fn purge(&mut self, log_id: LogId<Voter>) -> Result<(), RaftStorageError> {
         let end = log_id.index + 1;
-        let changes =
-            vec![Change::Value(PURGED, encode(&log_id, &self.spoken)), Change::RemoveEntries(0, end)];
+        let changes = vec![
+            GroupLogChange::Value(PURGED, encode(&log_id, &self.metadata_version)),
+            GroupLogChange::RemoveEntries(0, end),
+        ];
         // The state that covers these entries was written before.
-        self.write(changes, Durable::Later).await
+        self.write(changes, SyncMode::Later).await
     }
 }

@@ -21,11 +21,11 @@ use saturn_ring::{ClusterId, Liveness, MemberState, NodeId, Placement, ShardReco
 use tokio::sync::watch;
 
 use super::codec::SnapshotMessage;
-use super::format::{Coded, decode, encode};
+use super::format::{ProtoCodec, decode, encode};
 use super::types::{GroupId, MetaCommand, ProposeError, Types, Voter};
-use crate::membership::gossip::View;
-use crate::membership::levels::Spoken;
-use crate::peers::clients::{Client, Connections};
+use crate::membership::gossip::GossipView;
+use crate::membership::levels::MetadataVersion;
+use crate::peers::clients::{Connections, RpcClient};
 use crate::peers::wire;
 
 /// How long a node may take to make a record durable.
@@ -35,29 +35,29 @@ const PUSH_ALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of a forwarded proposal. It is longer than the timeout on the leader.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(7);
 /// Timeout of a service request.
-const ASK_TIMEOUT: Duration = Duration::from_secs(10);
+const SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pauses between attempts to reach an unresponsive voter. The last one repeats.
 const BACKOFF_MS: [u64; 4] = [200, 500, 1000, 3000];
 
 /// The client for metadata calls to other nodes. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct Control {
+pub(crate) struct ControlClient {
     cluster: ClusterId,
-    view: watch::Receiver<View>,
+    view: watch::Receiver<GossipView>,
     connections: Arc<Connections>,
-    spoken: Spoken,
+    metadata_version: MetadataVersion,
     /// The groups in which a voter answered this node's vote request with a longer log.
     longer_logs: Arc<Mutex<HashSet<GroupId>>>,
 }
 
-impl Control {
+impl ControlClient {
     pub(crate) fn new(
         cluster: ClusterId,
-        view: watch::Receiver<View>,
+        view: watch::Receiver<GossipView>,
         connections: Arc<Connections>,
-        spoken: Spoken,
+        metadata_version: MetadataVersion,
     ) -> Self {
-        Self { cluster, view, connections, spoken, longer_logs: Arc::default() }
+        Self { cluster, view, connections, metadata_version, longer_logs: Arc::default() }
     }
 
     /// Whether a vote request in this group has met a longer log since the last call.
@@ -66,12 +66,12 @@ impl Control {
     }
 
     /// Returns the metadata version that all members support.
-    pub(crate) fn spoken(&self) -> &Spoken {
-        &self.spoken
+    pub(crate) fn metadata_version(&self) -> &MetadataVersion {
+        &self.metadata_version
     }
 
     /// Returns a receiver of the gossip view.
-    pub(crate) fn view(&self) -> watch::Receiver<View> {
+    pub(crate) fn view(&self) -> watch::Receiver<GossipView> {
         self.view.clone()
     }
 
@@ -85,24 +85,24 @@ impl Control {
     }
 
     /// Returns a client for a node that is not down.
-    pub(crate) fn client(&self, node: &NodeId) -> Result<Client, String> {
+    pub(crate) fn client(&self, node: &NodeId) -> Result<RpcClient, String> {
         let view = self.view.borrow();
         let state = view.member(node).ok_or_else(|| format!("gossip has not reported {node} yet"))?;
         self.client_of(state)
     }
 
-    fn client_of(&self, state: &MemberState) -> Result<Client, String> {
+    fn client_of(&self, state: &MemberState) -> Result<RpcClient, String> {
         if state.liveness == Liveness::Down {
             return Err(format!("{} is down", state.member.id));
         }
         Ok(self.connections.control(state.member.grpc_addr))
     }
 
-    async fn raft<Q: Coded, A: Coded>(
+    async fn raft<Q: ProtoCodec, A: ProtoCodec>(
         &self,
         (group, voter): (GroupId, Voter),
         kind: peer::RaftKind,
-        question: &Q,
+        request: &Q,
         timeout: Duration,
     ) -> Result<A, CallError> {
         let state = self
@@ -114,7 +114,7 @@ impl Control {
             group: group.0,
             generation: bytes::Bytes::copy_from_slice(voter.0.as_bytes()),
             kind: kind.into(),
-            payload: encode(question, &self.spoken).into(),
+            payload: encode(request, &self.metadata_version).into(),
         };
         let call = tokio::time::timeout(timeout, client.raft(message)).await;
         let reply = call.map_err(|_| CallError::Failed(format!("no answer within {timeout:?}")))?;
@@ -130,12 +130,12 @@ impl Control {
         command: &MetaCommand,
     ) -> Result<Option<ShardRecord>, ProposeError> {
         let mut client = self.client(node).map_err(ProposeError::Unavailable)?;
-        let command = encode(command, &self.spoken).into();
+        let command = encode(command, &self.metadata_version).into();
         let message = peer::ProposeRequest { cluster: self.cluster_bytes(), group: group.0, command };
-        let no_answer =
+        let timed_out =
             |_| ProposeError::Unavailable(format!("{node}: no answer within {PROPOSE_TIMEOUT:?}"));
         let reply =
-            tokio::time::timeout(PROPOSE_TIMEOUT, client.propose(message)).await.map_err(no_answer)?;
+            tokio::time::timeout(PROPOSE_TIMEOUT, client.propose(message)).await.map_err(timed_out)?;
         let reply = reply.map_err(|s| ProposeError::Unavailable(format!("{node}: {}", s.message())))?;
         let reply = reply.into_inner();
         match reply.outcome() {
@@ -143,28 +143,28 @@ impl Control {
                 let record = reply.record.map(wire::record_from).transpose();
                 record.map_err(|e| ProposeError::Unavailable(format!("{node}: {e}")))
             }
-            Outcome::Refused => Err(ProposeError::Refused(reply.text)),
+            Outcome::Refused => Err(ProposeError::Rejected(reply.text)),
             Outcome::NotLeader => Err(ProposeError::NotLeader(NodeId::new(&reply.leader).ok())),
             Outcome::Unavailable => Err(ProposeError::Unavailable(format!("{node}: {}", reply.text))),
         }
     }
 
     /// Sends a service request to a node. With `shard`, the node must be the leader of that shard's group.
-    pub(crate) async fn ask(
+    pub(crate) async fn call_service(
         &self,
         node: &NodeId,
         shard: Option<ShardId>,
-        question: bytes::Bytes,
+        request: bytes::Bytes,
     ) -> Result<bytes::Bytes, ProposeError> {
         use peer::ask_reply::Outcome;
         let unavailable = |text: &str| ProposeError::Unavailable(format!("{node}: {text}"));
         let mut client = self.client(node).map_err(ProposeError::Unavailable)?;
         let shard = shard.map(|shard| u32::from(shard.0));
-        let message = peer::AskRequest { cluster: self.cluster_bytes(), shard, question };
-        let reply = tokio::time::timeout(ASK_TIMEOUT, client.ask(message)).await;
-        let reply = reply.map_err(|_| unavailable(&format!("no answer within {ASK_TIMEOUT:?}")))?;
+        let message = peer::AskRequest { cluster: self.cluster_bytes(), shard, question: request };
+        let reply = tokio::time::timeout(SERVICE_TIMEOUT, client.ask(message)).await;
+        let reply = reply.map_err(|_| unavailable(&format!("no answer within {SERVICE_TIMEOUT:?}")))?;
         match reply.map_err(|status| unavailable(status.message()))?.into_inner().outcome {
-            Some(Outcome::Answer(answer)) => Ok(answer),
+            Some(Outcome::Answer(response)) => Ok(response),
             Some(Outcome::Leader(leader)) => Err(ProposeError::NotLeader(NodeId::new(&leader).ok())),
             Some(Outcome::Unavailable(text)) => Err(unavailable(&text)),
             None => Err(unavailable("an answer of a kind that this version does not know")),
@@ -218,18 +218,18 @@ impl CallError {
 }
 
 /// Makes the clients of one group.
-pub(super) struct Factory {
+pub(super) struct NetworkFactory {
     group: GroupId,
-    control: Control,
+    control: ControlClient,
 }
 
-impl Factory {
-    pub(super) fn new(group: GroupId, control: Control) -> Self {
+impl NetworkFactory {
+    pub(super) fn new(group: GroupId, control: ControlClient) -> Self {
         Self { group, control }
     }
 }
 
-impl RaftNetworkFactory<Types> for Factory {
+impl RaftNetworkFactory<Types> for NetworkFactory {
     type Network = VoterClient;
 
     async fn new_client(&mut self, target: Voter, _: &EmptyNode) -> VoterClient {
@@ -239,7 +239,7 @@ impl RaftNetworkFactory<Types> for Factory {
 
 /// Whether a Raft group may still need to be created, as far as this node knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Founding {
+pub(crate) enum BootstrapPhase {
     Possible,
     Over,
 }
@@ -248,7 +248,7 @@ pub(crate) enum Founding {
 pub(super) struct VoterClient {
     group: GroupId,
     target: Voter,
-    control: Control,
+    control: ControlClient,
 }
 
 impl RaftNetwork<Types> for VoterClient {

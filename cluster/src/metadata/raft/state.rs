@@ -14,18 +14,20 @@ use openraft::{
 };
 use parking_lot::RwLock;
 use saturn_ring::{ClusterMeta, ShardCommand, ShardMeta};
-use saturn_storage::{Change, Durable, GroupLog, StorageError as LogError};
+use saturn_storage::{GroupLog, GroupLogChange, StorageError as LogError, SyncMode};
 use serde::{Deserialize, Serialize};
 
 use super::format::{self, encode};
-use super::types::{Applied, Changes, GroupId, MetaCommand, Row, RowsCommand, Types, Voter};
-use crate::membership::levels::Spoken;
+use super::types::{
+    ChangedGroups, CommandResult, GroupId, MetaCommand, StoreCommand, StoreEntry, Types, Voter,
+};
+use crate::membership::levels::MetadataVersion;
 use crate::steps;
 
 /// Key of the stored state.
 pub(super) const STATE: u8 = 2;
 
-type Failure = StorageError<Voter>;
+type RaftStorageError = StorageError<Voter>;
 type Membership = StoredMembership<Voter, openraft::EmptyNode>;
 
 /// The state of one of the two kinds of groups.
@@ -50,8 +52,8 @@ impl GroupState {
         }
     }
 
-    fn apply(&mut self, command: MetaCommand) -> Applied {
-        let refusal = match (&mut *self, command) {
+    fn apply(&mut self, command: MetaCommand) -> CommandResult {
+        let rejection = match (&mut *self, command) {
             (Self::Cluster(meta), MetaCommand::Cluster(command)) => {
                 meta.apply(command).err().map(|e| e.to_string())
             }
@@ -63,19 +65,19 @@ impl GroupState {
             }
         };
         let record = self.shard().and_then(|meta| meta.record.clone());
-        Applied { refusal, record }
+        CommandResult { rejection, record }
     }
 }
 
 /// The stored state of a group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Saved {
+pub(super) struct StoredState {
     pub(super) applied: Option<LogId<Voter>>,
     pub(super) membership: Membership,
     pub(super) state: GroupState,
     /// The shard store's entries, in snapshots only.
     #[serde(skip)]
-    pub(super) rows: Vec<Row>,
+    pub(super) entries: Vec<StoreEntry>,
 }
 
 /// The state machine of one group. Clones share their state.
@@ -84,9 +86,9 @@ pub(super) struct StateMachine {
     group: GroupId,
     me: Voter,
     log: Arc<GroupLog>,
-    saved: Arc<RwLock<Saved>>,
-    changes: Arc<Changes>,
-    spoken: Spoken,
+    stored: Arc<RwLock<StoredState>>,
+    changes: Arc<ChangedGroups>,
+    metadata_version: MetadataVersion,
 }
 
 impl StateMachine {
@@ -94,10 +96,10 @@ impl StateMachine {
     pub(super) fn open(
         (group, me): (GroupId, Voter),
         log: Arc<GroupLog>,
-        changes: Arc<Changes>,
-        spoken: Spoken,
-    ) -> anyhow::Result<(Self, Arc<RwLock<Saved>>)> {
-        let saved = match log.value(group.0, STATE)? {
+        changes: Arc<ChangedGroups>,
+        metadata_version: MetadataVersion,
+    ) -> anyhow::Result<(Self, Arc<RwLock<StoredState>>)> {
+        let stored = match log.value(group.0, STATE)? {
             Some(bytes) => {
                 changes.add(group);
                 format::decode(&bytes)?
@@ -107,51 +109,55 @@ impl StateMachine {
                     None => GroupState::Cluster(ClusterMeta::default()),
                     Some(_) => GroupState::Shard(ShardMeta::default()),
                 };
-                Saved { applied: None, membership: Membership::default(), state, rows: Vec::new() }
+                StoredState { applied: None, membership: Membership::default(), state, entries: Vec::new() }
             }
         };
-        let saved = Arc::new(RwLock::new(saved));
-        let machine = Self { group, me, log, saved: Arc::clone(&saved), changes, spoken };
-        machine.learn_to_speak();
-        Ok((machine, saved))
+        let stored = Arc::new(RwLock::new(stored));
+        let machine = Self { group, me, log, stored: Arc::clone(&stored), changes, metadata_version };
+        machine.update_metadata_version();
+        Ok((machine, stored))
     }
 
     /// Triggers the failpoint for the move step that an entry commits. It fires on the leader, before any
     /// other node knows of the commit.
-    fn pass(&self, entry: &Entry<Types>) {
+    fn trigger_failpoints(&self, entry: &Entry<Types>) {
         match &entry.payload {
             _ if entry.log_id.leader_id.node_id != self.me => {}
             EntryPayload::Normal(MetaCommand::Shard(ShardCommand::Step { step, .. })) => {
-                steps::reach_in(step, "committed");
+                steps::hit_record_step(step, "committed");
             }
             EntryPayload::Membership(voters) if voters.get_joint_config().len() > 1 => {
-                steps::reach_in_voters(self.group.shard(), "joint");
+                steps::hit_voter_change(self.group.shard(), "joint");
             }
             EntryPayload::Normal(_) | EntryPayload::Membership(_) | EntryPayload::Blank => {}
         }
     }
 
     /// Raises the metadata version that this node writes to the one in the member list.
-    fn learn_to_speak(&self) {
-        let level = self.saved.read().state.cluster().map_or(0, |meta| meta.speaks);
-        self.spoken.raise(level);
+    fn update_metadata_version(&self) {
+        let version = self.stored.read().state.cluster().map_or(0, |meta| meta.metadata_version);
+        self.metadata_version.raise(version);
     }
 
     /// Writes the metadata, together with changes of the shard store.
-    async fn save(&self, mut changes: Vec<Change>, durable: Durable) -> Result<(), Failure> {
-        self.learn_to_speak();
-        changes.push(Change::Value(STATE, encode(&*self.saved.read(), &self.spoken)));
+    async fn save(
+        &self,
+        mut changes: Vec<GroupLogChange>,
+        durable: SyncMode,
+    ) -> Result<(), RaftStorageError> {
+        self.update_metadata_version();
+        changes.push(GroupLogChange::Value(STATE, encode(&*self.stored.read(), &self.metadata_version)));
         let written = self.log.write(self.group.0, changes, durable).await;
         written.map_err(|e| StorageIOError::write_state_machine(&e).into())
     }
 
     /// Returns the log position and the voters of the current state.
     fn snapshot_meta(&self) -> SnapshotMeta<Voter, openraft::EmptyNode> {
-        let saved = self.saved.read();
-        let index = saved.applied.as_ref().map_or(0, |id| id.index);
+        let stored = self.stored.read();
+        let index = stored.applied.as_ref().map_or(0, |id| id.index);
         SnapshotMeta {
-            last_log_id: saved.applied,
-            last_membership: saved.membership.clone(),
+            last_log_id: stored.applied,
+            last_membership: stored.membership.clone(),
             snapshot_id: format!("{}-{index}", self.group.0),
         }
     }
@@ -159,49 +165,49 @@ impl StateMachine {
 
 /// Adds a command's shard store changes to `changes`, unless the command is from another term than its log
 /// entry.
-fn changed_rows(command: RowsCommand, term: u64, changes: &mut Vec<Change>) -> Applied {
+fn apply_store_command(command: StoreCommand, term: u64, changes: &mut Vec<GroupLogChange>) -> CommandResult {
     if command.term != term {
-        let refusal = Some("another node has led the Raft group meanwhile".to_owned());
-        return Applied { refusal, record: None };
+        let rejection = Some("another node has led the Raft group meanwhile".to_owned());
+        return CommandResult { rejection, record: None };
     }
-    changes.extend(command.rows.into_iter().map(|row| Change::Row(row.key, row.value)));
-    Applied::default()
+    changes.extend(command.entries.into_iter().map(|row| GroupLogChange::StoreEntry(row.key, row.value)));
+    CommandResult::default()
 }
 
 impl RaftStateMachine<Types> for StateMachine {
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Result<(Option<LogId<Voter>>, Membership), Failure> {
-        let saved = self.saved.read();
-        Ok((saved.applied, saved.membership.clone()))
+    async fn applied_state(&mut self) -> Result<(Option<LogId<Voter>>, Membership), RaftStorageError> {
+        let stored = self.stored.read();
+        Ok((stored.applied, stored.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Applied>, Failure>
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<CommandResult>, RaftStorageError>
     where
         I: IntoIterator<Item = Entry<Types>> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let (mut replies, mut changes, mut has_metadata_changed) = (Vec::new(), Vec::new(), false);
         {
-            let mut saved = self.saved.write();
+            let mut stored = self.stored.write();
             for entry in entries {
-                self.pass(&entry);
-                saved.applied = Some(entry.log_id);
-                has_metadata_changed |= !matches!(entry.payload, EntryPayload::Normal(MetaCommand::Rows(_)));
+                self.trigger_failpoints(&entry);
+                stored.applied = Some(entry.log_id);
+                has_metadata_changed |= !matches!(entry.payload, EntryPayload::Normal(MetaCommand::Store(_)));
                 replies.push(match entry.payload {
-                    EntryPayload::Blank => Applied::default(),
-                    EntryPayload::Normal(MetaCommand::Rows(command)) => {
-                        changed_rows(command, entry.log_id.leader_id.term, &mut changes)
+                    EntryPayload::Blank => CommandResult::default(),
+                    EntryPayload::Normal(MetaCommand::Store(command)) => {
+                        apply_store_command(command, entry.log_id.leader_id.term, &mut changes)
                     }
-                    EntryPayload::Normal(command) => saved.state.apply(command),
+                    EntryPayload::Normal(command) => stored.state.apply(command),
                     EntryPayload::Membership(membership) => {
-                        saved.membership = Membership::new(Some(entry.log_id), membership);
-                        Applied::default()
+                        stored.membership = Membership::new(Some(entry.log_id), membership);
+                        CommandResult::default()
                     }
                 });
             }
         }
-        self.save(changes, Durable::Later).await?;
+        self.save(changes, SyncMode::Later).await?;
         if has_metadata_changed {
             self.changes.add(self.group);
         }
@@ -212,7 +218,7 @@ impl RaftStateMachine<Types> for StateMachine {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Vec<u8>>, Failure> {
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Vec<u8>>, RaftStorageError> {
         Ok(Box::default())
     }
 
@@ -220,29 +226,31 @@ impl RaftStateMachine<Types> for StateMachine {
         &mut self,
         meta: &SnapshotMeta<Voter, openraft::EmptyNode>,
         snapshot: Box<Vec<u8>>,
-    ) -> Result<(), Failure> {
-        let mut new: Saved =
+    ) -> Result<(), RaftStorageError> {
+        let mut new: StoredState =
             format::decode(&snapshot).map_err(|e| StorageIOError::read_snapshot(None, &e))?;
         new.applied.clone_from(&meta.last_log_id);
         new.membership.clone_from(&meta.last_membership);
-        let rows = std::mem::take(&mut new.rows).into_iter().map(|row| Change::Row(row.key, row.value));
-        let changes = std::iter::once(Change::RemoveRows).chain(rows).collect();
-        *self.saved.write() = new;
+        let rows = std::mem::take(&mut new.entries)
+            .into_iter()
+            .map(|row| GroupLogChange::StoreEntry(row.key, row.value));
+        let changes = std::iter::once(GroupLogChange::ClearStore).chain(rows).collect();
+        *self.stored.write() = new;
         // The log may be purged up to here.
-        self.save(changes, Durable::Now).await?;
+        self.save(changes, SyncMode::Now).await?;
         self.changes.add(self.group);
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, Failure> {
-        if self.saved.read().applied.is_none() {
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, RaftStorageError> {
+        if self.stored.read().applied.is_none() {
             return Ok(None);
         }
         let read = |e: LogError| StorageIOError::read_snapshot(None, &e);
-        let rows = self.log.rows(self.group.0, &[]).map_err(read)?;
-        let rows = rows.into_iter().map(|(key, value)| Row { key, value: Some(value) }).collect();
-        let whole = Saved { rows, ..self.saved.read().clone() };
-        let bytes = encode(&whole, &self.spoken);
+        let rows = self.log.store_entries(self.group.0, &[]).map_err(read)?;
+        let rows = rows.into_iter().map(|(key, value)| StoreEntry { key, value: Some(value) }).collect();
+        let whole = StoredState { entries: rows, ..self.stored.read().clone() };
+        let bytes = encode(&whole, &self.metadata_version);
         Ok(Some(Snapshot { meta: self.snapshot_meta(), snapshot: Box::new(bytes) }))
     }
 }
@@ -250,7 +258,7 @@ impl RaftStateMachine<Types> for StateMachine {
 impl RaftSnapshotBuilder<Types> for StateMachine {
     /// Only reports how far the stored state has come: openraft purges the log up to there, and takes the
     /// snapshot that it sends from [`RaftStateMachine::get_current_snapshot`].
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, Failure> {
+    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, RaftStorageError> {
         Ok(Snapshot { meta: self.snapshot_meta(), snapshot: Box::default() })
     }
 }
@@ -264,25 +272,28 @@ mod tests {
 
     fn machine(dir: &std::path::Path) -> StateMachine {
         let log = Arc::new(GroupLog::open(dir).expect("opens"));
-        let spoken = Spoken::default();
-        spoken.raise(crate::membership::levels::LEVEL);
+        let metadata_version = MetadataVersion::default();
+        metadata_version.raise(crate::membership::levels::SUPPORTED_VERSION);
         let id = (GroupId(1), Voter::default());
-        StateMachine::open(id, log, Arc::default(), spoken).expect("opens").0
+        StateMachine::open(id, log, Arc::default(), metadata_version).expect("opens").0
     }
 
     fn entry(index: u64, entry_term: u64, (term, key, value): (u64, &str, Option<&str>)) -> Entry<Types> {
-        let rows = vec![Row { key: key.into(), value: value.map(Into::into) }];
+        let rows = vec![StoreEntry { key: key.into(), value: value.map(Into::into) }];
         let log_id = LogId::new(CommittedLeaderId::new(entry_term, Voter(Uuid::nil())), index);
-        Entry { log_id, payload: EntryPayload::Normal(MetaCommand::Rows(RowsCommand { term, rows })) }
+        Entry {
+            log_id,
+            payload: EntryPayload::Normal(MetaCommand::Store(StoreCommand { term, entries: rows })),
+        }
     }
 
     fn keys(machine: &StateMachine) -> Vec<String> {
-        let rows = machine.log.rows(1, &[]).expect("reads").into_iter();
+        let rows = machine.log.store_entries(1, &[]).expect("reads").into_iter();
         rows.map(|(key, _)| String::from_utf8(key).expect("text")).collect()
     }
 
     #[tokio::test]
-    async fn only_the_leader_of_the_entrys_term_changes_rows() {
+    async fn only_the_leader_of_the_entrys_term_changes_the_store() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let mut machine = machine(dir.path());
         let entries = [
@@ -292,7 +303,7 @@ mod tests {
         ];
         let replies = machine.apply(entries).await.expect("applies");
         assert_eq!(
-            replies.iter().map(|reply| reply.refusal.is_some()).collect::<Vec<_>>(),
+            replies.iter().map(|reply| reply.rejection.is_some()).collect::<Vec<_>>(),
             [false, true, false]
         );
         assert_eq!(keys(&machine), ["a", "c"]);
@@ -301,7 +312,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_snapshot_brings_all_rows_and_removes_others() {
+    async fn snapshot_replaces_all_store_entries() {
         let dirs = [(); 2].map(|()| tempfile::tempdir().expect("temporary directory"));
         let [mut from, mut to] = dirs.each_ref().map(|dir| machine(dir.path()));
         from.apply([entry(1, 1, (1, "a", Some("1"))), entry(2, 1, (1, "b", Some("2")))])
@@ -311,7 +322,10 @@ mod tests {
         let Snapshot { meta, snapshot } =
             from.get_current_snapshot().await.expect("reads").expect("there is one");
         to.install_snapshot(&meta, snapshot).await.expect("installs");
-        assert_eq!(to.log.rows(1, &[]).expect("reads"), from.log.rows(1, &[]).expect("reads"));
-        assert_eq!(to.saved.read().applied, from.saved.read().applied);
+        assert_eq!(
+            to.log.store_entries(1, &[]).expect("reads"),
+            from.log.store_entries(1, &[]).expect("reads")
+        );
+        assert_eq!(to.stored.read().applied, from.stored.read().applied);
     }
 }

@@ -14,7 +14,7 @@ use uuid::Uuid;
 openraft::declare_raft_types!(
     pub(crate) Types:
         D = MetaCommand,
-        R = Applied,
+        R = CommandResult,
         NodeId = Voter,
         Node = EmptyNode,
         SnapshotData = Vec<u8>,
@@ -79,21 +79,23 @@ pub(crate) enum MetaCommand {
     /// A command for a shard's metadata.
     Shard(ShardCommand),
     /// A write to a shard's store, from its leader.
-    Rows(RowsCommand),
+    #[serde(rename = "Rows")]
+    Store(StoreCommand),
 }
 
 /// An atomic batch of writes to a shard store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RowsCommand {
+pub(crate) struct StoreCommand {
     /// The term of the proposing leader. In any other term the command has no effect, because another node
     /// may have led meanwhile.
     pub(crate) term: u64,
-    pub(crate) rows: Vec<Row>,
+    #[serde(rename = "rows")]
+    pub(crate) entries: Vec<StoreEntry>,
 }
 
 /// An entry of a shard store, or the removal of one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Row {
+pub struct StoreEntry {
     /// The key.
     pub key: Vec<u8>,
     /// The value. `None` removes the entry.
@@ -102,9 +104,10 @@ pub struct Row {
 
 /// The result of a command, which is the same on every replica.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Applied {
+pub(crate) struct CommandResult {
     /// The reason, if the command was rejected.
-    pub(crate) refusal: Option<String>,
+    #[serde(rename = "refusal")]
+    pub(crate) rejection: Option<String>,
     /// The shard's record, once it is applied to a shard's group.
     pub(crate) record: Option<ShardRecord>,
 }
@@ -114,7 +117,7 @@ pub(crate) struct Applied {
 pub(crate) enum ProposeError {
     /// The command contradicts the state. Trying again will not help.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// Another node is the leader. Its id is included if it is known.
     #[error("another node leads the Raft group")]
     NotLeader(Option<NodeId>),
@@ -125,12 +128,12 @@ pub(crate) enum ProposeError {
 
 /// The groups whose state has changed since they were last taken.
 #[derive(Debug, Default)]
-pub(crate) struct Changes {
+pub(crate) struct ChangedGroups {
     groups: Mutex<BTreeSet<GroupId>>,
     wake: Notify,
 }
 
-impl Changes {
+impl ChangedGroups {
     pub(crate) fn add(&self, group: GroupId) {
         self.groups.lock().insert(group);
         self.wake.notify_one();

@@ -7,7 +7,7 @@ use saturn_proto::peer;
 use saturn_ring::{Epoch, NodeId};
 use saturn_storage::{DayDigest, Engine};
 
-use super::{Ended, TransferError, Transfers, shard_message, source};
+use super::{StreamError, TransferError, Transfers, shard_message, source};
 use crate::peers::wire;
 
 const DAY_MS: i64 = 12 * WINDOW_MS;
@@ -24,7 +24,7 @@ pub(crate) struct RemoteDigests {
     pub(crate) windows: WindowDigests,
     pub(crate) days: DayDigests,
     /// Whether the node may lack data that it had acknowledged.
-    pub(crate) is_lacking: bool,
+    pub(crate) is_incomplete: bool,
 }
 
 impl RemoteDigests {
@@ -56,7 +56,7 @@ pub(crate) struct RemoteWindows {
 
 /// Selects the samples of a shard that digests cover.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Windows {
+pub(crate) struct DigestScope {
     /// Start timestamps of the windows. An empty list means all that have samples.
     pub(crate) starts: Vec<TimestampMs>,
     /// Samples from this timestamp on are excluded.
@@ -65,12 +65,12 @@ pub(crate) struct Windows {
     pub(crate) slice_ms: i64,
     /// Whether to wait for the appends in progress, before and after. Then everything that counts is durable, and
     /// no append that was admitted under an older record follows. Delays appends a little.
-    pub(crate) settled: bool,
+    pub(crate) drain_appends: bool,
     /// Days of which a [`DayDigest`] is wanted, too.
     pub(crate) days: Vec<TimestampMs>,
 }
 
-impl Windows {
+impl DigestScope {
     /// All samples.
     pub(crate) fn all() -> Self {
         Self::until(TimestampMs(i64::MAX))
@@ -78,7 +78,7 @@ impl Windows {
 
     /// All samples before a time.
     pub(crate) fn until(until: TimestampMs) -> Self {
-        Self { starts: Vec::new(), until, slice_ms: WINDOW_MS, settled: false, days: Vec::new() }
+        Self { starts: Vec::new(), until, slice_ms: WINDOW_MS, drain_appends: false, days: Vec::new() }
     }
 
     /// Selects only the digests of these days, and no windows.
@@ -109,26 +109,29 @@ impl Transfers {
         &self,
         (shard, epoch): (ShardId, Epoch),
         source: &NodeId,
-        windows: &Windows,
+        windows: &DigestScope,
     ) -> Result<RemoteDigests, TransferError> {
-        let broken = |last: String| TransferError::Broken { attempts: 1, last };
+        let broken = |last: String| TransferError::Interrupted { attempts: 1, last };
         let mut client = self.peers.transfer_client(source).map_err(|e| broken(e.to_string()))?;
         let request = peer::ShardDigestRequest {
             cluster: self.peers.cluster_bytes(),
             shard: Some(shard_message(shard, epoch)),
             start_ms: windows.starts.iter().map(|window| window.0).collect(),
             until_ms: windows.until.0,
-            settled: windows.settled,
+            settled: windows.drain_appends,
             slice_ms: windows.slice_ms,
             day_ms: windows.days.iter().map(|day| day.0).collect(),
         };
-        let reply = client.shard_digest(request).await.map_err(|status| match Ended::from(&status) {
-            Ended::Final(error) => error,
-            Ended::Broken(_) | Ended::Importer => broken(wire::peer_error(&status).to_string()),
-        })?;
+        let reply =
+            client.shard_digest(request).await.map_err(|status| match StreamError::from(&status) {
+                StreamError::Fatal(error) => error,
+                StreamError::Retryable(_) | StreamError::ImporterStopped => {
+                    broken(wire::peer_error(&status).to_string())
+                }
+            })?;
         let reply = reply.into_inner();
         if let Some(refusal) = reply.refusal {
-            return Err(wire::refusal_from(refusal).map_err(|e| broken(e.to_string()))?.into());
+            return Err(wire::rejection_from(refusal).map_err(|e| broken(e.to_string()))?.into());
         }
         let digest = |window: peer::WindowDigest| {
             let hash: [u8; 32] = window.sha256[..].try_into().ok()?;
@@ -143,7 +146,7 @@ impl Transfers {
         Ok(RemoteDigests {
             windows,
             days: reply.days.into_iter().map(day).collect(),
-            is_lacking: reply.lacking,
+            is_incomplete: reply.lacking,
         })
     }
 
@@ -155,7 +158,7 @@ impl Transfers {
         &self,
         shard: (ShardId, Epoch),
         source: &NodeId,
-        windows: &Windows,
+        windows: &DigestScope,
         mine: &WindowDigests,
     ) -> Result<(Vec<TimestampMs>, RemoteDigests), TransferError> {
         let theirs = self
@@ -168,8 +171,9 @@ impl Transfers {
         let mut differing = differing_windows(mine, &theirs.windows);
         if !theirs.days.is_empty() {
             differing.retain(|window| !theirs.days.contains_key(&day_of(*window)));
-            let own =
-                self.local_days(shard.0, &Windows::only_days(theirs.days.keys().copied().collect())).await?;
+            let own = self
+                .local_days(shard.0, &DigestScope::only_days(theirs.days.keys().copied().collect()))
+                .await?;
             let days = theirs
                 .days
                 .iter()
@@ -187,7 +191,7 @@ impl Transfers {
     pub(crate) async fn local_days(
         &self,
         shard: ShardId,
-        windows: &Windows,
+        windows: &DigestScope,
     ) -> Result<DayDigests, TransferError> {
         let (replica, windows) = (self.peers.replica.clone(), windows.clone());
         let digests =
@@ -205,7 +209,7 @@ impl Transfers {
         source: &NodeId,
         changed_since: u64,
     ) -> Result<RemoteWindows, TransferError> {
-        let broken = |last: String| TransferError::Broken { attempts: 1, last };
+        let broken = |last: String| TransferError::Interrupted { attempts: 1, last };
         let mut client = self.peers.transfer_client(source).map_err(|e| broken(e.to_string()))?;
         let request = peer::ListWindowsRequest {
             cluster: self.peers.cluster_bytes(),
@@ -215,7 +219,7 @@ impl Transfers {
         let reply = client.list_windows(request).await;
         let reply = reply.map_err(|status| broken(wire::peer_error(&status).to_string()))?.into_inner();
         match reply.refusal {
-            Some(refusal) => Err(wire::refusal_from(refusal).map_err(|e| broken(e.to_string()))?.into()),
+            Some(refusal) => Err(wire::rejection_from(refusal).map_err(|e| broken(e.to_string()))?.into()),
             None => {
                 let [all, changed] = [reply.start_ms, reply.changed_ms]
                     .map(|starts| starts.into_iter().map(TimestampMs).collect());
@@ -236,7 +240,7 @@ impl Transfers {
     pub(crate) async fn local_digests(
         &self,
         shard: ShardId,
-        windows: &Windows,
+        windows: &DigestScope,
     ) -> Result<WindowDigests, TransferError> {
         let (replica, windows) = (self.peers.replica.clone(), windows.clone());
         let digests = tokio::task::spawn_blocking(move || source::digests(&replica, shard, &windows)).await;

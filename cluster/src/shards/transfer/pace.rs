@@ -38,33 +38,33 @@ impl MovesRate {
 
 /// The token bucket that all transfers share.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct TransferLimiter {
     rate: MovesRate,
     /// The time at which the bucket is full again.
-    even_at: Mutex<Option<Instant>>,
+    full_at: Mutex<Option<Instant>>,
 }
 
-impl Pace {
+impl TransferLimiter {
     pub(crate) fn new(rate: MovesRate) -> Self {
-        Self { rate, even_at: Mutex::new(None) }
+        Self { rate, full_at: Mutex::new(None) }
     }
 
     /// Consumes received bytes, and waits until more may be received.
-    pub(super) async fn took(&self, bytes: usize) {
-        let wait = self.wait(Instant::now(), bytes);
+    pub(super) async fn consume(&self, bytes: usize) {
+        let wait = self.reserve(Instant::now(), bytes);
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
         }
     }
 
     /// Consumes bytes at `now`, and returns how long to wait.
-    fn wait(&self, now: Instant, bytes: usize) -> Duration {
+    fn reserve(&self, now: Instant, bytes: usize) -> Duration {
         let Some(rate) = self.rate.get() else { return Duration::ZERO };
         let cost = Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
-        let mut even_at = self.even_at.lock();
-        let even = even_at.filter(|even| *even > now).unwrap_or(now) + cost;
-        *even_at = Some(even);
-        (even - now).saturating_sub(BURST)
+        let mut full_at = self.full_at.lock();
+        let full = full_at.filter(|full| *full > now).unwrap_or(now) + cost;
+        *full_at = Some(full);
+        (full - now).saturating_sub(BURST)
     }
 }
 
@@ -73,25 +73,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_rate_holds_over_time_whoever_takes() {
-        let pace = Pace::new(MovesRate::new(NonZeroU64::new(1000)));
+    fn rate_holds_across_concurrent_transfers() {
+        let limiter = TransferLimiter::new(MovesRate::new(NonZeroU64::new(1000)));
         let start = Instant::now();
         let mut now = start;
         for bytes in [1, 250, 10, 5000, 700, 39].into_iter().cycle().take(600) {
-            now += pace.wait(now, bytes);
+            now += limiter.reserve(now, bytes);
         }
         // 100 rounds of 6,000 bytes at 1,000 bytes a second, less what an idle bucket holds.
         let took = (now - start).as_secs_f64();
         assert!((599.7..=600.0).contains(&took), "{took} s");
         // Idle time fills the bucket only up to its capacity.
         now += Duration::from_secs(60);
-        assert_eq!(pace.wait(now, 200), Duration::ZERO);
-        assert_eq!(pace.wait(now, 100), Duration::from_millis(100));
+        assert_eq!(limiter.reserve(now, 200), Duration::ZERO);
+        assert_eq!(limiter.reserve(now, 100), Duration::from_millis(100));
     }
 
     #[test]
-    fn without_a_rate_nobody_waits() {
-        let pace = Pace::new(MovesRate::default());
-        assert_eq!(pace.wait(Instant::now(), usize::MAX), Duration::ZERO);
+    fn unlimited_rate_never_waits() {
+        let limiter = TransferLimiter::new(MovesRate::default());
+        assert_eq!(limiter.reserve(Instant::now(), usize::MAX), Duration::ZERO);
     }
 }

@@ -7,9 +7,9 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use saturn_model::{Memory, ShardId, TakenMemory, TimestampMs, WINDOW_MS};
+use saturn_model::{MemoryPool, MemoryReservation, ShardId, TimestampMs, WINDOW_MS};
 use saturn_proto::{WireError, convert, peer};
-use saturn_replication::ShardRefusal;
+use saturn_replication::ShardRejection;
 use saturn_ring::Epoch;
 use saturn_storage::{
     DayDigest, EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX, ExportCursor, ExportScope, StorageError,
@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{DayDigests, WindowDigests, Windows};
+use super::{DayDigests, DigestScope, WindowDigests};
 use crate::peers::replica::Replica;
 use crate::peers::wire;
 use crate::steps;
@@ -36,13 +36,13 @@ pub(crate) type FrameStream = ReceiverStream<Result<peer::ShardFrame, Status>>;
 
 /// Serves shard streams and digests, within limits of concurrency and memory.
 #[derive(Clone, Debug)]
-pub(crate) struct Streams {
-    places: Arc<Semaphore>,
-    memory: Memory,
+pub(crate) struct TransferSource {
+    permits: Arc<Semaphore>,
+    memory: MemoryPool,
 }
 
 /// A stream's concurrency permit and memory reservation.
-type Permit = (OwnedSemaphorePermit, TakenMemory);
+type Permit = (OwnedSemaphorePermit, MemoryReservation);
 
 /// A validated request for a shard stream.
 #[derive(Clone, Debug)]
@@ -52,7 +52,7 @@ pub(crate) struct StreamRequest {
     cursor: Option<ExportCursor>,
     chunk_bytes: usize,
     /// Whether this node must have everything that it ever acknowledged.
-    whole: bool,
+    require_complete: bool,
     /// Start timestamps of the requested windows. An empty list means all.
     starts: Vec<TimestampMs>,
     /// Only samples in this time range are sent.
@@ -77,18 +77,23 @@ pub(crate) fn stream_request_from(message: &peer::StreamShardRequest) -> Result<
         0 => i64::MIN..=i64::MAX,
         until => message.from_ms..=until.saturating_sub(1),
     };
-    Ok(StreamRequest { shard, epoch, cursor, chunk_bytes, whole: message.whole, starts, times })
+    Ok(StreamRequest { shard, epoch, cursor, chunk_bytes, require_complete: message.whole, starts, times })
 }
 
 /// Checks a received request for digests: of which shard, and of which windows.
 pub(crate) fn digest_request_from(
     message: &peer::ShardDigestRequest,
-) -> Result<((ShardId, Epoch), Windows), WireError> {
+) -> Result<((ShardId, Epoch), DigestScope), WireError> {
     let starts = message.start_ms.iter().map(|start| TimestampMs(*start)).collect();
     let days = message.day_ms.iter().map(|day| TimestampMs(*day)).collect();
     let slice_ms = if message.slice_ms == 0 { WINDOW_MS } else { message.slice_ms };
-    let windows =
-        Windows { starts, until: TimestampMs(message.until_ms), slice_ms, settled: message.settled, days };
+    let windows = DigestScope {
+        starts,
+        until: TimestampMs(message.until_ms),
+        slice_ms,
+        drain_appends: message.settled,
+        days,
+    };
     Ok((shard_from(message.shard.as_ref())?, windows))
 }
 
@@ -105,8 +110,8 @@ pub(crate) fn list_windows(
             let start_ms = starts(replica.engine.windows_on_disk(shard));
             peer::ListWindowsReply { start_ms, changed_ms: starts(changed), marker, refusal: None }
         }
-        Err(refusal) => {
-            peer::ListWindowsReply { refusal: Some(wire::refusal_message(refusal)), ..Default::default() }
+        Err(rejection) => {
+            peer::ListWindowsReply { refusal: Some(wire::rejection_message(rejection)), ..Default::default() }
         }
     })
 }
@@ -116,18 +121,18 @@ fn shard_from(message: Option<&peer::ShardEpoch>) -> Result<(ShardId, Epoch), Wi
     Ok((convert::shard_from_number(message.shard)?, Epoch(message.epoch)))
 }
 
-impl Streams {
+impl TransferSource {
     /// Streams draw from `memory`.
-    pub(crate) fn new(memory: &Memory) -> Self {
-        Self { places: Arc::new(Semaphore::new(STREAMS_MAX)), memory: memory.where_others_come_first() }
+    pub(crate) fn new(memory: &MemoryPool) -> Self {
+        Self { permits: Arc::new(Semaphore::new(STREAMS_MAX)), memory: memory.low_priority() }
     }
 
     /// Starts to send a shard, no faster than the receiver reads the frames.
     pub(crate) fn start(&self, replica: Replica, request: StreamRequest) -> Result<FrameStream, Status> {
         let permit = self.permit()?;
-        let (frames, answer) = mpsc::channel(FRAMES_WAITING_MAX);
+        let (frames, receiver) = mpsc::channel(FRAMES_WAITING_MAX);
         tokio::task::spawn_blocking(move || run(&replica, &request, &frames, permit));
-        Ok(ReceiverStream::new(answer))
+        Ok(ReceiverStream::new(receiver))
     }
 
     /// Computes digests for another node that compares.
@@ -135,7 +140,7 @@ impl Streams {
         &self,
         replica: Replica,
         shard: (ShardId, Epoch),
-        windows: Windows,
+        windows: DigestScope,
     ) -> Result<peer::ShardDigestReply, Status> {
         let permit = self.permit()?;
         Ok(digest_reply(replica, shard, windows, permit).await)
@@ -143,29 +148,29 @@ impl Streams {
 
     fn permit(&self) -> Result<Permit, Status> {
         let busy = || format!("this node already sends or compares {STREAMS_MAX} shards: try again later");
-        let place = Arc::clone(&self.places).try_acquire_owned();
-        let place = place.map_err(|_| Status::resource_exhausted(busy()))?;
-        let memory = self.memory.take(STREAM_BYTES);
-        Ok((place, memory.map_err(|error| Status::resource_exhausted(error.to_string()))?))
+        let concurrency = Arc::clone(&self.permits).try_acquire_owned();
+        let concurrency = concurrency.map_err(|_| Status::resource_exhausted(busy()))?;
+        let memory = self.memory.reserve(STREAM_BYTES);
+        Ok((concurrency, memory.map_err(|error| Status::resource_exhausted(error.to_string()))?))
     }
 }
 
 /// Why a stream ended early.
-enum Stopped {
-    Refused(ShardRefusal),
+enum SendError {
+    Rejected(ShardRejection),
     /// The receiver has disconnected.
-    Gone,
+    Disconnected,
 }
 
-impl From<ShardRefusal> for Stopped {
-    fn from(refusal: ShardRefusal) -> Self {
-        Self::Refused(refusal)
+impl From<ShardRejection> for SendError {
+    fn from(rejection: ShardRejection) -> Self {
+        Self::Rejected(rejection)
     }
 }
 
-impl From<StorageError> for Stopped {
+impl From<StorageError> for SendError {
     fn from(error: StorageError) -> Self {
-        Self::Refused(ShardRefusal::Failed(error.to_string()))
+        Self::Rejected(ShardRejection::Failed(error.to_string()))
     }
 }
 
@@ -177,34 +182,34 @@ fn run(
 ) {
     let send = |part| {
         let frame = peer::ShardFrame { part: Some(part) };
-        frames.blocking_send(Ok(frame)).map_err(|_| Stopped::Gone)
+        frames.blocking_send(Ok(frame)).map_err(|_| SendError::Disconnected)
     };
-    let refusal = match give_out(replica, request, send) {
-        Ok(()) | Err(Stopped::Gone) => return,
-        Err(Stopped::Refused(refusal)) => refusal,
+    let rejection = match send_shard(replica, request, send) {
+        Ok(()) | Err(SendError::Disconnected) => return,
+        Err(SendError::Rejected(rejection)) => rejection,
     };
     tracing::info!(
-        shard = request.shard.0, epoch = request.epoch.0, %refusal,
+        shard = request.shard.0, epoch = request.epoch.0, refusal = %rejection,
         "cannot send a shard to another node"
     );
-    let refusal = peer::shard_frame::Part::Refusal(wire::refusal_message(refusal));
-    let _ = send(refusal);
+    let rejection = peer::shard_frame::Part::Refusal(wire::rejection_message(rejection));
+    let _ = send(rejection);
 }
 
-fn give_out(
+fn send_shard(
     replica: &Replica,
     request: &StreamRequest,
-    send: impl Fn(peer::shard_frame::Part) -> Result<(), Stopped>,
-) -> Result<(), Stopped> {
+    send: impl Fn(peer::shard_frame::Part) -> Result<(), SendError>,
+) -> Result<(), SendError> {
     use peer::shard_frame::Part;
     let StreamRequest { shard, epoch, cursor, chunk_bytes, ref times, .. } = *request;
     replica.check_source(shard, epoch)?;
-    if request.whole {
-        replica.check_whole(shard)?;
+    if request.require_complete {
+        replica.check_complete(shard)?;
     }
     // Otherwise a write that was admitted under an older record could be acknowledged, but missing from the
     // snapshot.
-    replica.settle(shard);
+    replica.drain_appends(shard);
     let snapshot = replica.engine.snapshot(shard);
     let mut windows = snapshot.windows();
     windows.retain(|window| request.starts.is_empty() || request.starts.binary_search(window).is_ok());
@@ -215,17 +220,17 @@ fn give_out(
     for chunk in exports.into_iter().flat_map(|export| export.within(times.clone())) {
         replica.check_source(shard, epoch)?;
         let chunk = chunk?;
-        let bytes = bounded(chunk.to_bytes())?;
+        let bytes = check_frame_size(chunk.to_bytes())?;
         sent.series += chunk.series.len() as u64;
         sent.samples += super::samples_of(&chunk);
         sent.bytes += bytes.len() as u64;
         send(Part::Samples(bytes.into()))?;
-        steps::reach("source: frame sent");
+        steps::hit("source: frame sent");
     }
     drop(snapshot);
-    for notes in replica.engine.export_notes(shard, chunk_bytes) {
+    for auxiliary in replica.engine.export_auxiliary(shard, chunk_bytes) {
         replica.check_source(shard, epoch)?;
-        let bytes = bounded(notes.to_bytes())?;
+        let bytes = check_frame_size(auxiliary.to_bytes())?;
         sent.bytes += bytes.len() as u64;
         send(Part::Notes(bytes.into()))?;
     }
@@ -234,12 +239,12 @@ fn give_out(
     send(Part::End(sent))
 }
 
-fn bounded(bytes: Vec<u8>) -> Result<Vec<u8>, Stopped> {
+fn check_frame_size(bytes: Vec<u8>) -> Result<Vec<u8>, SendError> {
     if bytes.len() <= EXPORT_BYTES_MAX {
         return Ok(bytes);
     }
     let text = format!("a frame of {} bytes is over the limit of {EXPORT_BYTES_MAX}", bytes.len());
-    Err(Stopped::Refused(ShardRefusal::Failed(text)))
+    Err(SendError::Rejected(ShardRejection::Failed(text)))
 }
 
 /// Returns the hash of a window's digest, which replicas compare.
@@ -251,11 +256,11 @@ fn hash_of(digest: &[u64; 256]) -> [u8; 32] {
 pub(super) fn digests(
     replica: &Replica,
     shard: ShardId,
-    windows: &Windows,
+    windows: &DigestScope,
 ) -> Result<WindowDigests, StorageError> {
     let engine = &replica.engine;
-    if windows.settled {
-        replica.settle(shard);
+    if windows.drain_appends {
+        replica.drain_appends(shard);
     }
     let mut all = windows.starts.clone();
     if all.is_empty() {
@@ -273,8 +278,8 @@ pub(super) fn digests(
             digests.insert(start, hash_of(&digest));
         }
     }
-    if windows.settled {
-        replica.settle(shard);
+    if windows.drain_appends {
+        replica.drain_appends(shard);
     }
     Ok(digests)
 }
@@ -283,7 +288,7 @@ pub(super) fn digests(
 pub(super) fn day_digests(
     replica: &Replica,
     shard: ShardId,
-    windows: &Windows,
+    windows: &DigestScope,
 ) -> Result<DayDigests, StorageError> {
     let days = windows.with_downsampled_days(&replica.engine, shard).days;
     days.into_iter().map(|day| Ok((day, replica.engine.day_digest(shard, day)?))).collect()
@@ -293,14 +298,14 @@ pub(super) fn day_digests(
 async fn digest_reply(
     replica: Replica,
     (shard, epoch): (ShardId, Epoch),
-    windows: Windows,
+    windows: DigestScope,
     permit: Permit,
 ) -> peer::ShardDigestReply {
     let compute = move || {
         let _permit = permit;
         replica.check_source(shard, epoch)?;
-        let lacking = replica.check_whole(shard).is_err();
-        let failed = |error: StorageError| ShardRefusal::Failed(error.to_string());
+        let lacking = replica.check_complete(shard).is_err();
+        let failed = |error: StorageError| ShardRejection::Failed(error.to_string());
         Ok((
             digests(&replica, shard, &windows).map_err(failed)?,
             day_digests(&replica, shard, &windows).map_err(failed)?,
@@ -308,7 +313,7 @@ async fn digest_reply(
         ))
     };
     let computed = tokio::task::spawn_blocking(compute).await;
-    match computed.unwrap_or_else(|e| Err(ShardRefusal::Failed(format!("the digest task failed: {e}")))) {
+    match computed.unwrap_or_else(|e| Err(ShardRejection::Failed(format!("the digest task failed: {e}")))) {
         Ok((digests, days, lacking)) => {
             let message = |(start, hash): (TimestampMs, [u8; 32])| peer::WindowDigest {
                 start_ms: start.0,
@@ -325,9 +330,9 @@ async fn digest_reply(
                 refusal: None,
             }
         }
-        Err(refusal) => {
-            let refusal = Some(wire::refusal_message(refusal));
-            peer::ShardDigestReply { refusal, ..peer::ShardDigestReply::default() }
+        Err(rejection) => {
+            let rejection = Some(wire::rejection_message(rejection));
+            peer::ShardDigestReply { refusal: rejection, ..peer::ShardDigestReply::default() }
         }
     }
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use saturn_model::{
-    Buckets, Exemplar, Fingerprint, Histogram, Labels, Memory, MetricMetadata, MetricType, Sample, Selection,
-    ShardBatch, TenantId, WINDOW_MS,
+    Buckets, Exemplar, Fingerprint, Histogram, Labels, MemoryPool, MetricMetadata, MetricType, Sample,
+    Selection, ShardBatch, TenantId, WINDOW_MS,
 };
 use saturn_proto::peer::peer_server::PeerServer;
 use saturn_replication::PlacementHandle;
@@ -23,21 +23,21 @@ use uuid::Uuid;
 
 use super::*;
 use crate::clock::Clock;
-use crate::membership::durability::Positions;
-use crate::membership::gossip::View;
-use crate::membership::identity::{DataDir, Role};
-use crate::membership::levels::Spoken;
-use crate::membership::neighbours::Neighbours;
-use crate::metadata::authority::Authority;
-use crate::metadata::raft::{Control, Groups, Voter};
+use crate::membership::durability::DurablePositions;
+use crate::membership::gossip::GossipView;
+use crate::membership::identity::{DataDir, NodeRole};
+use crate::membership::levels::MetadataVersion;
+use crate::membership::neighbours::PeerHealth;
+use crate::metadata::authority::LeaderClient;
+use crate::metadata::raft::{ControlClient, RaftGroups, Voter};
 use crate::peers::clients::Connections;
-use crate::peers::replica::{Admission, Replica};
-use crate::peers::rpc_auth::Token;
-use crate::recovery::Participant;
+use crate::peers::replica::{AppendLocks, Replica};
+use crate::peers::rpc_auth::ClusterToken;
+use crate::recovery::RecoveryParticipant;
 use crate::service::PeerService;
 use crate::shards::moves::Mover;
-use crate::stage::{Serving, Stage};
-use crate::{Coordinator, Doors};
+use crate::stage::{JoinStage, ServingState};
+use crate::{Coordinator, ServingHandles};
 use saturn_storage::EXPORT_BYTES_MAX;
 
 const SHARD: ShardId = ShardId(2);
@@ -58,43 +58,43 @@ fn placement() -> Placement {
 fn replica(name: &str, dir: &Path) -> Replica {
     let engine = Engine::open(EngineOptions::new(dir.join(name)), &mut Registry::default()).expect("opened");
     let placement = Arc::new(PlacementHandle::new(placement(), |_| Ok(None)));
-    Replica::new(node_id(name), engine, placement, Admission::new(64), Arc::default())
+    Replica::new(node_id(name), engine, placement, AppendLocks::new(64), Arc::default())
 }
 
-fn positions(replica: &Replica) -> Arc<Positions> {
-    Arc::new(Positions::new(replica.engine.clone(), Generation(Uuid::nil())))
+fn positions(replica: &Replica) -> Arc<DurablePositions> {
+    Arc::new(DurablePositions::new(replica.engine.clone(), Generation(Uuid::nil())))
 }
 
-fn neighbours(name: &str, engine: Engine) -> Arc<Neighbours> {
+fn peer_health(name: &str, engine: Engine) -> Arc<PeerHealth> {
     let mut registry = Registry::default();
     let clock = Arc::new(Clock::open("/nonexistent/clock.json".into(), &mut registry));
-    Arc::new(Neighbours::new((node_id(name), Role::Member), Vec::new(), clock, engine, &mut registry))
+    Arc::new(PeerHealth::new((node_id(name), NodeRole::Member), Vec::new(), clock, engine, &mut registry))
 }
 
 /// Serves the replica on loopback.
 async fn serve(replica: Replica) -> SocketAddr {
-    let (positions, neighbours) = (positions(&replica), neighbours("a", replica.engine.clone()));
+    let (positions, neighbours) = (positions(&replica), peer_health("a", replica.engine.clone()));
     let dir = tempfile::tempdir().expect("temporary directory");
     let stage = watch::channel(serving(replica, dir.path()).await).1;
     let me = member(([127, 0, 0, 1], 1).into());
-    let recovery = Participant {
+    let recovery = RecoveryParticipant {
         me: me.clone(),
         data: DataDir::open(&dir.path().join("node"), &me.id).expect("opened"),
-        neighbours: Arc::clone(&neighbours),
+        peer_health: Arc::clone(&neighbours),
         lost_shards: Arc::default(),
         restart: Arc::default(),
     };
     let service = PeerService {
         me,
         recovery,
-        view: watch::channel(View::default()).1,
-        is_founder: Arc::default(),
+        view: watch::channel(GossipView::default()).1,
+        is_initial_member: Arc::default(),
         stage,
-        streams: source::Streams::new(&Memory::unlimited()),
-        memory: Memory::unlimited(),
+        streams: source::TransferSource::new(&MemoryPool::unlimited()),
+        memory: MemoryPool::unlimited(),
         positions,
-        neighbours,
-        questions: mpsc::channel(1).0,
+        peer_health: neighbours,
+        service_requests: mpsc::channel(1).0,
         queries: mpsc::channel(1).0,
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
@@ -105,24 +105,29 @@ async fn serve(replica: Replica) -> SocketAddr {
 }
 
 /// The stage of a node with this replica.
-async fn serving(replica: Replica, dir: &Path) -> Stage {
-    let peers = Arc::new(peers(&replica, View::default()));
+async fn serving(replica: Replica, dir: &Path) -> JoinStage {
+    let peers = Arc::new(peers(&replica, GossipView::default()));
     let (me, placement) = (replica.id.clone(), Arc::clone(&replica.placement));
-    let view = watch::channel(View::default()).1;
-    let control = Control::new(peers.cluster, view, Arc::clone(&peers.connections), Spoken::default());
+    let view = watch::channel(GossipView::default()).1;
+    let control =
+        ControlClient::new(peers.cluster, view, Arc::clone(&peers.connections), MetadataVersion::default());
     let log = GroupLog::open(dir).expect("opened");
-    let groups = Groups::open(Voter::default(), log, control).await.expect("opened");
-    let authority = Authority { me: me.clone(), voter: Voter::default(), groups, placement };
-    let (settings, registry) = (saturn_replication::Settings::default(), &mut Registry::default());
+    let groups = RaftGroups::open(Voter::default(), log, control).await.expect("opened");
+    let leader_client = LeaderClient { me: me.clone(), voter: Voter::default(), groups, placement };
+    let (settings, registry) = (saturn_replication::CoordinatorSettings::default(), &mut Registry::default());
     let transfers = Arc::new(Transfers::new(Arc::clone(&peers), MovesRate::default(), registry));
     let coordinator = Coordinator::new(peers, me, Arc::clone(&replica.placement), settings, registry);
-    let mover = Mover::new(authority.clone(), transfers, replica.engine.clone());
-    Stage::Serving(Arc::new(Serving { authority, doors: Doors { coordinator, replica }, mover }))
+    let mover = Mover::new(leader_client.clone(), transfers, replica.engine.clone());
+    JoinStage::Serving(Arc::new(ServingState {
+        leader_client,
+        handles: ServingHandles { coordinator, replica },
+        mover,
+    }))
 }
 
 /// Starts a proxy to `to`. Its n-th connection breaks after `after[n]` response bytes, and the last number
 /// applies to all further connections.
-async fn breaking(to: SocketAddr, after: [usize; 4]) -> (SocketAddr, Arc<AtomicUsize>) {
+async fn flaky_proxy(to: SocketAddr, after: [usize; 4]) -> (SocketAddr, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
     let address = listener.local_addr().expect("bound");
     let count = Arc::new(AtomicUsize::new(0));
@@ -132,13 +137,13 @@ async fn breaking(to: SocketAddr, after: [usize; 4]) -> (SocketAddr, Arc<AtomicU
             let number = connections.fetch_add(1, Ordering::SeqCst);
             let server = TcpStream::connect(to).await.expect("the server listens");
             let left = after[number.min(after.len() - 1)];
-            tokio::spawn(pass_on(client, server, left));
+            tokio::spawn(forward(client, server, left));
         }
     });
     (address, count)
 }
 
-async fn pass_on(mut client: TcpStream, mut server: TcpStream, mut left: usize) {
+async fn forward(mut client: TcpStream, mut server: TcpStream, mut left: usize) {
     let (mut up, mut down) = (vec![0; 16 << 10], vec![0; 16 << 10]);
     while left > 0 {
         let passed = tokio::select! {
@@ -178,23 +183,23 @@ fn transfers(replica: &Replica, source: SocketAddr, bytes_per_second: Option<u64
     let member = member(source);
     let (liveness, since) = (Liveness::Alive, Duration::ZERO);
     let state = MemberState { member, liveness, since, placement_version: None };
-    let view = View { members: Arc::from([state]), ..View::default() };
+    let view = GossipView { members: Arc::from([state]), ..GossipView::default() };
     let moves_rate = MovesRate::new(bytes_per_second.and_then(NonZeroU64::new));
     Transfers::new(Arc::new(peers(replica, view)), moves_rate, &mut Registry::default())
 }
 
-fn peers(replica: &Replica, view: View) -> NodePeers {
+fn peers(replica: &Replica, view: GossipView) -> NodePeers {
     NodePeers {
         replica: replica.clone(),
         cluster: replica.placement.load().cluster,
         view: watch::channel(view).1,
         connections: Arc::new(Connections::new(
-            Token::derive(&[b"a secret of sixteen bytes"]),
+            ClusterToken::derive(&[b"a secret of sixteen bytes"]),
             None,
             Handle::current(),
         )),
         positions: positions(replica),
-        neighbours: neighbours("b", replica.engine.clone()),
+        peer_health: peer_health("b", replica.engine.clone()),
     }
 }
 
@@ -261,24 +266,24 @@ fn read(engine: &Engine) -> Vec<String> {
     all
 }
 
-struct Two {
+struct TwoReplicas {
     _dir: tempfile::TempDir,
     a: Replica,
     b: Replica,
     address: SocketAddr,
 }
 
-async fn two(windows: i64) -> Two {
+async fn two_replicas(windows: i64) -> TwoReplicas {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (a, b) = (replica("a", dir.path()), replica("b", dir.path()));
     fill(&a.engine, windows).await;
     let address = serve(a.clone()).await;
-    Two { _dir: dir, a, b, address }
+    TwoReplicas { _dir: dir, a, b, address }
 }
 
 /// Pulls the shard under the first epoch, which all nodes have.
-async fn pull(transfers: &Transfers) -> Result<Pulled, TransferError> {
-    let progress = watch::Sender::new(Progress::default());
+async fn pull(transfers: &Transfers) -> Result<PullResult, TransferError> {
+    let progress = watch::Sender::new(PullProgress::default());
     let (_keep, cancel) = watch::channel(false);
     transfers.pull_shard((SHARD, Epoch::FIRST), &node_id("a"), &progress, cancel).await
 }
@@ -290,10 +295,15 @@ async fn a_read_during_which_the_record_changes_does_not_count() {
 
     use saturn_replication::SelectRequest;
 
-    let Two { a, .. } = &two(1).await;
+    let TwoReplicas { a, .. } = &two_replicas(1).await;
     let shards = vec![(SHARD, Epoch::FIRST)];
-    let request =
-        SelectRequest { selection: everything("alpha"), shards, members: 0, series_max: 1000, only: None };
+    let request = SelectRequest {
+        selection: everything("alpha"),
+        shards,
+        members_version: 0,
+        series_max: 1000,
+        only: None,
+    };
     let mut series = 0;
     let read = a.read_shard((SHARD, Epoch::FIRST), &request, |_, _| {
         series += 1;
@@ -313,24 +323,24 @@ async fn a_read_during_which_the_record_changes_does_not_count() {
         ControlFlow::Continue(())
     });
     assert!(series < 300, "the copy is gone");
-    assert!(matches!(read, Err(ShardRefusal::Stale(record)) if record.epoch == Epoch(5)));
+    assert!(matches!(read, Err(ShardRejection::Stale(record)) if record.epoch == Epoch(5)));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shard_comes_over_whole_though_connections_break() {
-    let Two { a, b, address, .. } = &two(6).await;
-    let (between, connections) = breaking(*address, [60_000, 60_000, 60_000, usize::MAX]).await;
-    let transfers = transfers(b, between, None);
+async fn shard_transfer_completes_although_connections_break() {
+    let TwoReplicas { a, b, address, .. } = &two_replicas(6).await;
+    let (proxy, connections) = flaky_proxy(*address, [60_000, 60_000, 60_000, usize::MAX]).await;
+    let transfers = transfers(b, proxy, None);
     let pulled = pull(&transfers).await.expect("pulled");
     assert!(connections.load(Ordering::SeqCst) >= 4, "{connections:?}");
     assert_eq!(transfers.retries.get() as usize, connections.load(Ordering::SeqCst) - 1);
     assert_eq!(pulled.new_series, 600);
-    let Progress { samples, windows_done, windows_total, .. } = pulled.progress;
+    let PullProgress { samples, windows_done, windows_total, .. } = pulled.progress;
     assert_eq!((samples, windows_done, windows_total), (600 * 48, 6, 6));
     assert_eq!(read(&b.engine), read(&a.engine));
-    let local = transfers.local_digests(SHARD, &Windows::all()).await.expect("digests");
+    let local = transfers.local_digests(SHARD, &DigestScope::all()).await.expect("digests");
     let remote = transfers
-        .remote_digests((SHARD, Epoch::FIRST), &node_id("a"), &Windows::all())
+        .remote_digests((SHARD, Epoch::FIRST), &node_id("a"), &DigestScope::all())
         .await
         .expect("digests")
         .windows;
@@ -342,7 +352,7 @@ async fn a_shard_comes_over_whole_though_connections_break() {
     assert_eq!((again.new_series, again.progress.samples), (0, samples / 6));
     fill(&a.engine, 7).await;
     let remote = transfers
-        .remote_digests((SHARD, Epoch::FIRST), &node_id("a"), &Windows::all())
+        .remote_digests((SHARD, Epoch::FIRST), &node_id("a"), &DigestScope::all())
         .await
         .expect("digests")
         .windows;
@@ -352,7 +362,7 @@ async fn a_shard_comes_over_whole_though_connections_break() {
         .remote_digests(
             (SHARD, Epoch::FIRST),
             &node_id("a"),
-            &Windows { starts: one.to_vec(), ..Windows::all() },
+            &DigestScope { starts: one.to_vec(), ..DigestScope::all() },
         )
         .await
         .expect("digests")
@@ -364,11 +374,11 @@ async fn a_shard_comes_over_whole_though_connections_break() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn windows_come_over_one_by_one_and_those_on_disk_are_listed() {
-    let Two { a, b, address, .. } = &two(6).await;
-    let (between, connections) = breaking(*address, [60_000, usize::MAX, usize::MAX, usize::MAX]).await;
-    let transfers = transfers(b, between, None);
-    let progress = watch::Sender::new(Progress::default());
+async fn single_windows_are_transferred_and_listed() {
+    let TwoReplicas { a, b, address, .. } = &two_replicas(6).await;
+    let (proxy, connections) = flaky_proxy(*address, [60_000, usize::MAX, usize::MAX, usize::MAX]).await;
+    let transfers = transfers(b, proxy, None);
+    let progress = watch::Sender::new(PullProgress::default());
     let (_keep, cancel) = watch::channel(false);
     let wanted = [1, 4].map(|number| TimestampMs(number * WINDOW_MS));
     let source = node_id("a");
@@ -384,7 +394,7 @@ async fn windows_come_over_one_by_one_and_those_on_disk_are_listed() {
         .expect("pulled");
     assert!(connections.load(Ordering::SeqCst) >= 2, "{connections:?}");
     assert_eq!((pulled.progress.samples, pulled.progress.windows_total), (600 * 8 * 2, 2));
-    let local = transfers.local_digests(SHARD, &Windows::all()).await.expect("digests");
+    let local = transfers.local_digests(SHARD, &DigestScope::all()).await.expect("digests");
     assert!(local.keys().copied().eq(wanted), "{local:?}");
 
     a.engine.flush().expect("flushed");
@@ -400,46 +410,46 @@ async fn windows_come_over_one_by_one_and_those_on_disk_are_listed() {
 
 /// A node whose disk has lost data serves no reads and is no source of a move, but helps others to repair.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_lacks_something_gives_no_whole_shard_and_repairs_from_others() {
+async fn incomplete_replica_is_no_move_source_and_repairs_from_others() {
     use std::ops::ControlFlow;
 
-    use crate::shards::repair::{Comparison, Difference};
+    use crate::shards::repair::{ComparisonResult, ShardComparison};
 
-    let Two { a, b, address, .. } = &two(6).await;
+    let TwoReplicas { a, b, address, .. } = &two_replicas(6).await;
     let transfers = transfers(b, *address, None);
     let request = saturn_replication::SelectRequest {
         selection: everything("alpha"),
         shards: vec![(SHARD, Epoch::FIRST)],
-        members: 0,
+        members_version: 0,
         series_max: 1000,
         only: None,
     };
     let read_a = || a.read_shard((SHARD, Epoch::FIRST), &request, |_, _| ControlFlow::Continue(()));
     a.lost_shards.add([SHARD].into_iter());
     let refused = read_a().expect_err("it may miss data");
-    assert!(matches!(&refused, ShardRefusal::Failed(text) if text.contains("being repaired")), "{refused}");
+    assert!(matches!(&refused, ShardRejection::Failed(text) if text.contains("being repaired")), "{refused}");
     let refused = pull(&transfers).await.expect_err("it may miss data");
     assert!(matches!(&refused, TransferError::Source(text) if text.contains("being repaired")), "{refused}");
     assert_eq!(read(&b.engine), Vec::<String>::new());
 
     // Age does not matter: the windows are from 1970.
-    let compared = Comparison::new(&transfers, (SHARD, Epoch::FIRST), Windows::all()).await;
+    let compared = ShardComparison::new(&transfers, (SHARD, Epoch::FIRST), DigestScope::all()).await;
     let mut comparison = compared.expect("digests");
-    let compared = comparison.with(&node_id("a")).await.expect("taken");
-    assert_eq!(compared, Difference { differs: true, is_lacking: true });
+    let compared = comparison.compare_with(&node_id("a")).await.expect("taken");
+    assert_eq!(compared, ComparisonResult { differs: true, is_incomplete: true });
     assert_eq!(read(&b.engine), read(&a.engine));
     a.lost_shards.remove(SHARD);
-    let compared = comparison.with(&node_id("a")).await.expect("the same now");
-    assert_eq!(compared, Difference { differs: false, is_lacking: false });
+    let compared = comparison.compare_with(&node_id("a")).await.expect("the same now");
+    assert_eq!(compared, ComparisonResult { differs: false, is_incomplete: false });
     read_a().expect("it has all again");
     assert_eq!(pull(&transfers).await.expect("pulled").new_series, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_source_gives_only_under_exactly_its_own_record() {
-    let Two { a, b, address, .. } = &two(1).await;
+async fn source_serves_only_its_exact_epoch() {
+    let TwoReplicas { a, b, address, .. } = &two_replicas(1).await;
     let transfers = transfers(b, *address, None);
-    let progress = watch::Sender::new(Progress::default());
+    let progress = watch::Sender::new(PullProgress::default());
     let (_keep, cancel) = watch::channel(false);
     let first = a.placement.load().shards[usize::from(SHARD.0)].clone();
     let at = |epoch: u64| ShardRecord { epoch: Epoch(epoch), ..first.clone() };
@@ -447,7 +457,7 @@ async fn the_source_gives_only_under_exactly_its_own_record() {
         let shard = (SHARD, Epoch(epoch));
         b.placement.adopt(SHARD, at(epoch)).expect("stored");
         let pulled = transfers.pull_shard(shard, &node_id("a"), &progress, cancel.clone()).await;
-        (pulled, transfers.remote_digests(shard, &node_id("a"), &Windows::all()).await)
+        (pulled, transfers.remote_digests(shard, &node_id("a"), &DigestScope::all()).await)
     };
     let (pulled, digests) = with(2).await;
     assert!(matches!(pulled, Err(TransferError::Behind)), "{pulled:?}");
@@ -463,7 +473,7 @@ async fn the_source_gives_only_under_exactly_its_own_record() {
     assert!(matches!(past, Err(TransferError::Changed)), "{past:?}");
     // A source that gossip does not know fails the call.
     let nobody = transfers
-        .remote_digests((SHARD, Epoch(3)), &node_id("c"), &Windows::all())
+        .remote_digests((SHARD, Epoch(3)), &node_id("c"), &DigestScope::all())
         .await
         .expect_err("unknown");
     assert!(nobody.to_string().contains("gossip has not reported c yet"), "{nobody}");
@@ -471,9 +481,9 @@ async fn the_source_gives_only_under_exactly_its_own_record() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_can_be_cancelled_and_gives_up_on_a_source_that_is_gone() {
-    let Two { b, address, .. } = &two(6).await;
+    let TwoReplicas { b, address, .. } = &two_replicas(6).await;
     let slow = transfers(b, *address, Some(1));
-    let progress = watch::Sender::new(Progress::default());
+    let progress = watch::Sender::new(PullProgress::default());
     let mut seen = progress.subscribe();
     let (cancel, cancelled) = watch::channel(false);
     let stop = async {
@@ -492,8 +502,8 @@ async fn a_pull_can_be_cancelled_and_gives_up_on_a_source_that_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn frames_that_are_damaged_too_large_or_missing_are_not_taken() {
-    let Two { a, b, address, .. } = &two(1).await;
+async fn damaged_oversized_or_missing_frames_are_rejected() {
+    let TwoReplicas { a, b, address, .. } = &two_replicas(1).await;
     let good = {
         let snapshot = a.engine.snapshot(SHARD);
         let mut chunks = snapshot.export(saturn_storage::ExportScope::Shard, None, 10_000).expect("valid");
@@ -520,7 +530,7 @@ async fn frames_that_are_damaged_too_large_or_missing_are_not_taken() {
         (vec![samples(good.to_bytes()), Part::End(peer::ShardEnd::default())], "the source reports"),
     ];
     let transfers = transfers(b, *address, None);
-    let (source, progress) = (node_id("a"), watch::Sender::new(Progress::default()));
+    let (source, progress) = (node_id("a"), watch::Sender::new(PullProgress::default()));
     for (parts, text) in cases {
         let (work, mut inbox) = mpsc::channel(10);
         let mut pull = Pull {
@@ -531,30 +541,34 @@ async fn frames_that_are_damaged_too_large_or_missing_are_not_taken() {
             progress: &progress,
             work,
             cursor: None,
-            extent: Extent { windows: Vec::new(), times: None, whole: true },
+            scope: PullScope { windows: Vec::new(), times: None, require_complete: true },
         };
         let frames = parts.into_iter().map(|part| Ok(peer::ShardFrame { part: Some(part) }));
-        let ended = pull.take_frames(tokio_stream::iter(frames)).await;
-        assert!(matches!(&ended, Err(Ended::Broken(got)) if got.contains(text)), "{text}: {ended:?}");
+        let ended = pull.receive_frames(tokio_stream::iter(frames)).await;
+        assert!(
+            matches!(&ended, Err(StreamError::Retryable(got)) if got.contains(text)),
+            "{text}: {ended:?}"
+        );
         drop(pull);
         while let Some(work) = inbox.recv().await {
-            assert!(!matches!(work, Work::Finish), "{text}: it was not the whole shard");
+            assert!(!matches!(work, ImportTask::Finish), "{text}: it was not the whole shard");
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_missed_a_moment_fetches_that_moment() {
-    let Two { a, b, address, .. } = &two(3).await;
+async fn replica_fetches_only_the_time_range_that_it_missed() {
+    let TwoReplicas { a, b, address, .. } = &two_replicas(3).await;
     let transfers = transfers(b, *address, None);
     let source = node_id("a");
     let compare = || async {
         let before = transfers.received_samples.get();
         let shard = (SHARD, Epoch::FIRST);
-        let mut comparison = crate::shards::repair::Comparison::new(&transfers, shard, Windows::all())
-            .await
-            .expect("compared");
-        let differs = comparison.with(&source).await.expect("taken").differs;
+        let mut comparison =
+            crate::shards::repair::ShardComparison::new(&transfers, shard, DigestScope::all())
+                .await
+                .expect("compared");
+        let differs = comparison.compare_with(&source).await.expect("taken").differs;
         (differs, transfers.received_samples.get() - before)
     };
     assert!(compare().await.0);

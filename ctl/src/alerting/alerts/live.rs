@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
-use saturn_ruler::alertmanager::matchers::{Syntax, parse_matchers};
+use saturn_ruler::alertmanager::matchers::{MatcherSyntax, parse_matchers};
 use serde_json::{Value, json};
 
-use super::files::Files;
-use crate::alerting::rules::live::{Source, changes, text_of, versions};
-use crate::api::{Api, Refused, Tenant};
-use crate::terminal::exit::{Exit, WrongUsage, warned};
+use super::files::ConfigFiles;
+use crate::alerting::rules::live::{ReadSource, content_of, describe_changes, versions};
+use crate::api::{ApiClient, ApiError, TenantArg};
+use crate::terminal::exit::{Exit, UsageError, report_warnings};
 use crate::terminal::output::{self, Output};
-use crate::terminal::table::{counted, layout};
-use crate::time::{self, DefaultRange, Range, now_ms, rfc3339, unix_seconds};
+use crate::terminal::table::{format_table, pluralize};
+use crate::time::{self, DefaultRange, RangeArgs, now_ms, rfc3339, unix_seconds};
 
 /// The API path of a tenant's Alertmanager configuration.
 pub(crate) const CONFIGURATION: &str = "/am/api/v1/alerts";
@@ -22,37 +22,37 @@ pub(crate) const CONFIGURATION: &str = "/am/api/v1/alerts";
 #[derive(Subcommand)]
 pub(crate) enum LiveCommand {
     /// List the alerts of rules that are pending or firing.
-    Ls(Tenant),
+    Ls(TenantArg),
     /// Show what happened: alerts, notifications, silences and who takes care, the newest first.
-    History(History),
+    History(HistoryArgs),
     /// Explain, evaluation by evaluation, why an alert fired or not.
     #[command(after_help = "\
 Example:
   saturnctl alerts why web latency HighLatency --last 30m")]
-    Why(Why),
+    Why(WhyArgs),
     /// Take care of alerts: repeats stop until they are over.
     #[command(after_help = "\
 Example:
   saturnctl alerts ack '{alertname=\"DiskFull\", instance=\"db-1\"}' --comment 'adding a disk'")]
-    Ack(Ack),
+    Ack(AckArgs),
     /// Silence alerts, and list and end silences.
     #[command(subcommand)]
     Silence(SilenceCommand),
 }
 
 #[derive(Args)]
-pub(crate) struct History {
+pub(crate) struct HistoryArgs {
     /// Only what is about alerts that match, such as '{severity="page"}'.
     #[arg(long = "match", value_name = "SELECTOR")]
     selectors: Vec<String>,
     #[command(flatten)]
-    range: Range,
+    range: RangeArgs,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 #[derive(Args)]
-pub(crate) struct Why {
+pub(crate) struct WhyArgs {
     /// Namespace of the rule, as `saturnctl rules ls` shows it.
     namespace: String,
     /// Its group.
@@ -60,13 +60,13 @@ pub(crate) struct Why {
     /// Name of the alert.
     alert: String,
     #[command(flatten)]
-    range: Range,
+    range: RangeArgs,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 #[derive(Args)]
-pub(crate) struct Ack {
+pub(crate) struct AckArgs {
     /// The alerts, such as '{alertname="DiskFull"}'.
     #[arg(value_name = "SELECTOR")]
     selector: String,
@@ -77,7 +77,7 @@ pub(crate) struct Ack {
     #[arg(long = "for", value_name = "DURATION", value_parser = time::duration, default_value = "1d")]
     duration: Duration,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 #[derive(Subcommand)]
@@ -86,20 +86,20 @@ pub(crate) enum SilenceCommand {
     #[command(after_help = "\
 Example:
   saturnctl alerts silence add alertname=DiskFull 'instance=~db.*' --for 2h --comment 'known, #123'")]
-    Add(Silence),
+    Add(SilenceArgs),
     /// List the silences that are active or will be.
-    Ls(Tenant),
+    Ls(TenantArg),
     /// End a silence.
     Expire {
         /// Its id, as `saturnctl alerts silence ls` shows it.
         id: String,
         #[command(flatten)]
-        tenant: Tenant,
+        tenant: TenantArg,
     },
 }
 
 #[derive(Args)]
-pub(crate) struct Silence {
+pub(crate) struct SilenceArgs {
     /// Label matcher: NAME=VALUE, NAME!=VALUE, NAME=~REGEX or NAME!~REGEX.
     #[arg(required = true, value_name = "MATCHER")]
     matchers: Vec<String>,
@@ -113,32 +113,32 @@ pub(crate) struct Silence {
     #[arg(long, value_name = "NAME", env = "USER", default_value = "saturnctl")]
     author: String,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 /// The configuration that the cluster has.
 #[derive(Subcommand)]
 pub(crate) enum ConfigurationCommand {
     /// Print the configuration that is in force, as it was stored.
-    Get(Source),
+    Get(ReadSource),
     /// Store a configuration file of Alertmanager. It is in force at once.
     Load {
         #[command(flatten)]
-        files: Files,
+        files: ConfigFiles,
         #[command(flatten)]
-        tenant: Tenant,
+        tenant: TenantArg,
     },
     /// Delete the configuration: nobody is notified, or whom the cluster's default names.
-    Delete(Tenant),
+    Delete(TenantArg),
     /// Show who changed the configuration, when, and what.
-    History(Tenant),
+    History(TenantArg),
     /// Bring back an older version.
     Restore {
         /// Version, as `saturnctl alerts config history` shows it.
         #[arg(long, value_name = "NUMBER")]
         version: u64,
         #[command(flatten)]
-        tenant: Tenant,
+        tenant: TenantArg,
     },
 }
 
@@ -153,11 +153,11 @@ fn labels(value: &Value) -> String {
     format!("{{{}}}", pairs.join(", "))
 }
 
-pub(crate) async fn run(api: &Api, command: &LiveCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &LiveCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         LiveCommand::Ls(tenant) => {
-            let answer = api.get("/api/v1/alerts", tenant.name(), &[]).await?;
-            output.print(&answer.data, |data| {
+            let response = api.get("/api/v1/alerts", tenant.name(), &[]).await?;
+            output.print(&response.data, |data| {
                 let alerts = data["alerts"].as_array().into_iter().flatten();
                 let row = |alert: &Value| {
                     vec![
@@ -167,9 +167,9 @@ pub(crate) async fn run(api: &Api, command: &LiveCommand, output: Output) -> any
                         labels(&alert["labels"]),
                     ]
                 };
-                layout(&["STATE", "SINCE", "VALUE", "ALERT"], &alerts.map(row).collect::<Vec<_>>())
+                format_table(&["STATE", "SINCE", "VALUE", "ALERT"], &alerts.map(row).collect::<Vec<_>>())
             })?;
-            Ok(warned(&answer.warnings))
+            Ok(report_warnings(&response.warnings))
         }
         LiveCommand::History(args) => history(api, args, output).await,
         LiveCommand::Why(args) => why(api, args, output).await,
@@ -179,9 +179,9 @@ pub(crate) async fn run(api: &Api, command: &LiveCommand, output: Output) -> any
                 ("comment", args.comment.clone()),
                 ("for", format!("{}s", args.duration.as_secs())),
             ];
-            let answer = api.query("/api/v1/alerts/acknowledge", args.tenant.name(), &form).await?;
-            output.print(&answer.data, |data| {
-                format!("acknowledged {}\n", counted(data["alerts"].as_u64().unwrap_or(0), "alert"))
+            let response = api.query("/api/v1/alerts/acknowledge", args.tenant.name(), &form).await?;
+            output.print(&response.data, |data| {
+                format!("acknowledged {}\n", pluralize(data["alerts"].as_u64().unwrap_or(0), "alert"))
             })?;
             Ok(Exit::Success)
         }
@@ -189,13 +189,13 @@ pub(crate) async fn run(api: &Api, command: &LiveCommand, output: Output) -> any
     }
 }
 
-async fn history(api: &Api, args: &History, output: Output) -> anyhow::Result<Exit> {
+async fn history(api: &ApiClient, args: &HistoryArgs, output: Output) -> anyhow::Result<Exit> {
     let (start, end) =
         args.range.bounds_ms(&DefaultRange { length: Duration::from_secs(86_400), age: Duration::ZERO })?;
     let mut parameters = vec![("start", unix_seconds(start)), ("end", unix_seconds(end))];
     parameters.extend(args.selectors.iter().map(|selector| ("match[]", selector.clone())));
-    let answer = api.get("/api/v1/alerts/history", args.tenant.name(), &parameters).await?;
-    output.print(&answer.data, |data| {
+    let response = api.get("/api/v1/alerts/history", args.tenant.name(), &parameters).await?;
+    output.print(&response.data, |data| {
         let events = data["events"].as_array().into_iter().flatten();
         let row = |event: &Value| {
             vec![
@@ -206,12 +206,12 @@ async fn history(api: &Api, args: &History, output: Output) -> anyhow::Result<Ex
                 text(&event["detail"]),
             ]
         };
-        layout(&["TIME", "EVENT", "ALERT", "BY", "DETAIL"], &events.map(row).collect::<Vec<_>>())
+        format_table(&["TIME", "EVENT", "ALERT", "BY", "DETAIL"], &events.map(row).collect::<Vec<_>>())
     })?;
-    Ok(warned(&answer.warnings))
+    Ok(report_warnings(&response.warnings))
 }
 
-async fn why(api: &Api, args: &Why, output: Output) -> anyhow::Result<Exit> {
+async fn why(api: &ApiClient, args: &WhyArgs, output: Output) -> anyhow::Result<Exit> {
     let (start, end) = args.range.bounds_ms(&DefaultRange::LAST_HOUR)?;
     let parameters = [
         ("namespace", args.namespace.clone()),
@@ -220,30 +220,33 @@ async fn why(api: &Api, args: &Why, output: Output) -> anyhow::Result<Exit> {
         ("start", unix_seconds(start)),
         ("end", unix_seconds(end)),
     ];
-    let answer = api.get("/api/v1/alerts/why", args.tenant.name(), &parameters).await?;
-    output.print(&answer.data, |data| {
-        let slots = data["slots"].as_array().into_iter().flatten();
-        let row = |slot: &Value| {
-            let time = rfc3339(slot["slot"].as_i64().unwrap_or_default());
+    let response = api.get("/api/v1/alerts/why", args.tenant.name(), &parameters).await?;
+    output.print(&response.data, |data| {
+        let evaluations = data["slots"].as_array().into_iter().flatten();
+        let row = |evaluation: &Value| {
+            let time = rfc3339(evaluation["slot"].as_i64().unwrap_or_default());
             vec![
                 time,
-                text(&slot["state"]),
-                text(&slot["value"]),
-                text(&slot["series"]),
-                text(&slot["reason"]),
+                text(&evaluation["state"]),
+                text(&evaluation["value"]),
+                text(&evaluation["series"]),
+                text(&evaluation["reason"]),
             ]
         };
-        layout(&["TIME", "STATE", "VALUE", "SERIES", "REASON"], &slots.map(row).collect::<Vec<_>>())
+        format_table(
+            &["TIME", "STATE", "VALUE", "SERIES", "REASON"],
+            &evaluations.map(row).collect::<Vec<_>>(),
+        )
     })?;
-    Ok(warned(&answer.warnings))
+    Ok(report_warnings(&response.warnings))
 }
 
-async fn silence(api: &Api, command: &SilenceCommand, output: Output) -> anyhow::Result<Exit> {
+async fn silence(api: &ApiClient, command: &SilenceCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         SilenceCommand::Add(args) => {
             let mut matchers = Vec::new();
             for text in &args.matchers {
-                for matcher in parse_matchers(text, Syntax::Either).map_err(WrongUsage)? {
+                for matcher in parse_matchers(text, MatcherSyntax::Either).map_err(UsageError)? {
                     let op = matcher.op().to_string();
                     matchers.push(json!({
                         "name": matcher.name(),
@@ -262,21 +265,23 @@ async fn silence(api: &Api, command: &SilenceCommand, output: Output) -> anyhow:
                 "createdBy": args.author,
                 "comment": args.comment,
             });
-            let answer =
-                api.plain((Method::POST, "/api/v2/silences"), args.tenant.name(), body.to_string()).await?;
-            let answer: Value = serde_json::from_str(&answer)?;
-            output.print(&answer, |answer| text(&answer["silenceID"]) + "\n")?;
+            let response = api
+                .request_plain((Method::POST, "/api/v2/silences"), args.tenant.name(), body.to_string())
+                .await?;
+            let response: Value = serde_json::from_str(&response)?;
+            output.print(&response, |response| text(&response["silenceID"]) + "\n")?;
         }
         SilenceCommand::Ls(tenant) => {
-            let answer = api.plain((Method::GET, "/api/v2/silences"), tenant.name(), String::new()).await?;
-            let silences: Vec<Value> = serde_json::from_str(&answer)?;
+            let response =
+                api.request_plain((Method::GET, "/api/v2/silences"), tenant.name(), String::new()).await?;
+            let silences: Vec<Value> = serde_json::from_str(&response)?;
             let live = silences.into_iter().filter(|silence| silence["status"]["state"] != "expired");
             output.print(&live.collect::<Vec<_>>(), |silences| silence_table(silences))?;
         }
         SilenceCommand::Expire { id, tenant } => {
             let path = format!("/api/v2/silence/{id}");
-            api.plain((Method::DELETE, &path), tenant.name(), String::new()).await?;
-            output::tell(&format!("ended silence {id}\n"));
+            api.request_plain((Method::DELETE, &path), tenant.name(), String::new()).await?;
+            output::print_stderr(&format!("ended silence {id}\n"));
         }
     }
     Ok(Exit::Success)
@@ -297,11 +302,11 @@ fn silence_table(silences: &[Value]) -> String {
         let field = |name: &str| text(&silence[name]);
         vec![field("id"), field("endsAt"), matchers.join(" "), field("createdBy"), field("comment")]
     };
-    layout(&["ID", "UNTIL", "ALERTS", "BY", "COMMENT"], &silences.iter().map(row).collect::<Vec<_>>())
+    format_table(&["ID", "UNTIL", "ALERTS", "BY", "COMMENT"], &silences.iter().map(row).collect::<Vec<_>>())
 }
 
 pub(crate) async fn configure(
-    api: &Api,
+    api: &ApiClient,
     command: &ConfigurationCommand,
     output: Output,
 ) -> anyhow::Result<Exit> {
@@ -309,7 +314,7 @@ pub(crate) async fn configure(
         ConfigurationCommand::Get(source) => {
             let text = source.get(api, CONFIGURATION).await;
             let is_missing =
-                text.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(Refused::is_not_found));
+                text.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(ApiError::is_not_found));
             anyhow::ensure!(
                 !is_missing,
                 "the tenant has no configuration: store one with `saturnctl alerts config load`"
@@ -318,21 +323,21 @@ pub(crate) async fn configure(
         }
         ConfigurationCommand::Load { files, tenant } => {
             let body = serde_saphyr::to_string(&files.read()?.1)?;
-            api.plain((Method::POST, CONFIGURATION), tenant.name(), body).await?;
-            output::tell("the configuration is in force\n");
+            api.request_plain((Method::POST, CONFIGURATION), tenant.name(), body).await?;
+            output::print_stderr("the configuration is in force\n");
         }
         ConfigurationCommand::Delete(tenant) => {
-            api.plain((Method::DELETE, CONFIGURATION), tenant.name(), String::new()).await?;
-            output::tell("deleted the configuration\n");
+            api.request_plain((Method::DELETE, CONFIGURATION), tenant.name(), String::new()).await?;
+            output::print_stderr("deleted the configuration\n");
         }
         ConfigurationCommand::History(tenant) => {
             let versions = versions(api, Vec::new(), tenant).await?;
-            output.print(&versions, |versions| changes(versions))?;
+            output.print(&versions, |versions| describe_changes(versions))?;
         }
         ConfigurationCommand::Restore { version, tenant } => {
-            let text = text_of(versions(api, Vec::new(), tenant).await?, *version)?;
-            api.plain((Method::POST, CONFIGURATION), tenant.name(), text).await?;
-            output::tell(&format!("restored version {version}\n"));
+            let text = content_of(versions(api, Vec::new(), tenant).await?, *version)?;
+            api.request_plain((Method::POST, CONFIGURATION), tenant.name(), text).await?;
+            output::print_stderr(&format!("restored version {version}\n"));
         }
     }
     Ok(Exit::Success)

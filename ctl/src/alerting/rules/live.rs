@@ -6,76 +6,77 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use reqwest::{Method, Url};
-use saturn_ruler::rules::Group;
+use saturn_ruler::rules::RuleGroup;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use similar::TextDiff;
 
-use super::{complain_of, load};
-use crate::api::{Api, Tenant, parse_label};
-use crate::terminal::exit::{Exit, WrongUsage, warned};
+use super::{load, report_errors};
+use crate::api::{ApiClient, TenantArg, parse_label};
+use crate::terminal::exit::{Exit, UsageError, report_warnings};
 use crate::terminal::output::{self, Output};
-use crate::terminal::table::{counted, layout};
+use crate::terminal::table::{format_table, pluralize};
 
 #[derive(Subcommand)]
 pub(crate) enum LiveCommand {
     /// List the rules with their states.
-    Ls(Tenant),
+    Ls(TenantArg),
     /// Print groups of rules as YAML: all, one, or those of a namespace as a rule file.
-    Get(Place),
+    Get(GetArgs),
     /// Store the groups of rule files. Each replaces the group of its name.
     #[command(after_help = "\
 Example:
   saturnctl rules load alerts.yml --namespace web")]
-    Load(Load),
+    Load(LoadArgs),
     /// Delete a group, or all groups of a namespace.
-    Delete(Named),
+    Delete(GroupArgs),
     /// Show who changed a group, when, and what.
-    History(Named),
+    History(GroupArgs),
     /// Bring back an older version of a group.
-    Restore(Restore),
+    Restore(RestoreArgs),
 }
 
 #[derive(Args)]
-pub(crate) struct Place {
+pub(crate) struct GetArgs {
     /// Namespace, as `saturnctl rules ls` shows it.
     namespace: Option<String>,
     /// Group in it.
     group: Option<String>,
     #[command(flatten)]
-    source: Source,
+    source: ReadSource,
 }
 
 /// Whose text is printed, and from where.
 #[derive(Args)]
-pub(crate) struct Source {
+pub(crate) struct ReadSource {
     /// If the cluster has lost its quorum: take what this node has. It may lack the last changes.
     #[arg(long)]
     partial: bool,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
-impl Source {
+impl ReadSource {
     /// Fetches the body at a path of the API.
-    pub(crate) async fn get(&self, api: &Api, path: &str) -> anyhow::Result<String> {
+    pub(crate) async fn get(&self, api: &ApiClient, path: &str) -> anyhow::Result<String> {
         let parameters = if self.partial { "?partial_response=true" } else { "" };
-        api.plain((Method::GET, &format!("{path}{parameters}")), self.tenant.name(), String::new()).await
+        api.request_plain((Method::GET, &format!("{path}{parameters}")), self.tenant.name(), String::new())
+            .await
     }
 }
 
 #[derive(Args)]
-pub(crate) struct Named {
+pub(crate) struct GroupArgs {
     /// Namespace, as `saturnctl rules ls` shows it.
     namespace: String,
     /// Group in it.
     group: Option<String>,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 #[derive(Args)]
-pub(crate) struct Load {
+pub(crate) struct LoadArgs {
     /// Rule file.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
@@ -86,13 +87,13 @@ pub(crate) struct Load {
     #[arg(long, value_name = "TEXT", value_parser = parse_label)]
     label: Vec<(String, String)>,
     #[command(flatten)]
-    tenant: Tenant,
+    tenant: TenantArg,
 }
 
 #[derive(Args)]
-pub(crate) struct Restore {
+pub(crate) struct RestoreArgs {
     #[command(flatten)]
-    group: Named,
+    group: GroupArgs,
     /// Version, as `saturnctl rules history` shows it.
     #[arg(long, value_name = "NUMBER")]
     version: u64,
@@ -100,7 +101,8 @@ pub(crate) struct Restore {
 
 /// One version of a stored document.
 #[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct Version {
+#[serde(rename = "Version")]
+pub(crate) struct DocumentVersion {
     pub(crate) version: u64,
     pub(crate) time: String,
     pub(crate) by: String,
@@ -108,8 +110,9 @@ pub(crate) struct Version {
 }
 
 #[derive(Deserialize)]
-struct Versions {
-    versions: Vec<Version>,
+#[serde(rename = "Versions")]
+struct VersionList {
+    versions: Vec<DocumentVersion>,
 }
 
 /// The path of a namespace, or of a group in it.
@@ -121,10 +124,10 @@ pub(crate) fn path(namespace: &str, group: Option<&str>) -> anyhow::Result<Strin
     Ok(url.path().to_owned())
 }
 
-pub(crate) async fn run(api: &Api, command: &LiveCommand, output: Output) -> anyhow::Result<Exit> {
+pub(crate) async fn run(api: &ApiClient, command: &LiveCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         LiveCommand::Ls(tenant) => list(api, tenant, output).await,
-        LiveCommand::Get(Place { namespace, group, source }) => {
+        LiveCommand::Get(GetArgs { namespace, group, source }) => {
             let path = match namespace {
                 Some(namespace) => path(namespace, group.as_deref())?,
                 None => "/config/v1/rules".to_owned(),
@@ -137,57 +140,59 @@ pub(crate) async fn run(api: &Api, command: &LiveCommand, output: Output) -> any
             Ok(Exit::Success)
         }
         LiveCommand::Load(args) => store(api, args, output).await,
-        LiveCommand::Delete(Named { namespace, group, tenant }) => {
+        LiveCommand::Delete(GroupArgs { namespace, group, tenant }) => {
             let path = path(namespace, group.as_deref())?;
-            api.plain((Method::DELETE, &path), tenant.name(), String::new()).await?;
+            api.request_plain((Method::DELETE, &path), tenant.name(), String::new()).await?;
             let what =
                 group.as_ref().map_or_else(|| namespace.clone(), |group| format!("{namespace}/{group}"));
-            output::tell(&format!("deleted {what}\n"));
+            output::print_stderr(&format!("deleted {what}\n"));
             Ok(Exit::Success)
         }
         LiveCommand::History(args) => {
-            let versions = versions(api, place(args)?, &args.tenant).await?;
-            output.print(&versions, |versions| changes(versions))?;
+            let versions = versions(api, group_parameters(args)?, &args.tenant).await?;
+            output.print(&versions, |versions| describe_changes(versions))?;
             Ok(Exit::Success)
         }
-        LiveCommand::Restore(Restore { group, version }) => {
-            let versions = versions(api, place(group)?, &group.tenant).await?;
-            let text = text_of(versions, *version)?;
-            api.plain((Method::POST, &path(&group.namespace, None)?), group.tenant.name(), text).await?;
-            output::tell(&format!("restored version {version}\n"));
+        LiveCommand::Restore(RestoreArgs { group, version }) => {
+            let versions = versions(api, group_parameters(group)?, &group.tenant).await?;
+            let text = content_of(versions, *version)?;
+            api.request_plain((Method::POST, &path(&group.namespace, None)?), group.tenant.name(), text)
+                .await?;
+            output::print_stderr(&format!("restored version {version}\n"));
             Ok(Exit::Success)
         }
     }
 }
 
-fn place(args: &Named) -> Result<Vec<(&'static str, String)>, WrongUsage> {
-    let group = args.group.clone().ok_or_else(|| WrongUsage("expected a namespace and a group".into()))?;
+fn group_parameters(args: &GroupArgs) -> Result<Vec<(&'static str, String)>, UsageError> {
+    let group = args.group.clone().ok_or_else(|| UsageError("expected a namespace and a group".into()))?;
     Ok(vec![("namespace", args.namespace.clone()), ("group", group)])
 }
 
 /// Fetches all versions of a document, newest first.
 pub(crate) async fn versions(
-    api: &Api,
-    place: Vec<(&'static str, String)>,
-    tenant: &Tenant,
-) -> anyhow::Result<Vec<Version>> {
-    let found: Versions = api.report_of("/api/v1/alerting/versions", tenant.name(), &place).await?;
+    api: &ApiClient,
+    key: Vec<(&'static str, String)>,
+    tenant: &TenantArg,
+) -> anyhow::Result<Vec<DocumentVersion>> {
+    let found: VersionList = api.report_with("/api/v1/alerting/versions", tenant.name(), &key).await?;
     Ok(found.versions)
 }
 
 /// The content of the version with this number.
-pub(crate) fn text_of(versions: Vec<Version>, wanted: u64) -> anyhow::Result<String> {
+pub(crate) fn content_of(versions: Vec<DocumentVersion>, wanted: u64) -> anyhow::Result<String> {
     let found = versions.into_iter().find(|version| version.version == wanted);
     found.and_then(|version| version.text).with_context(|| format!("there is no text of version {wanted}"))
 }
 
 /// Formats each version with its diff from the previous one.
-pub(crate) fn changes(versions: &[Version]) -> String {
+pub(crate) fn describe_changes(versions: &[DocumentVersion]) -> String {
     let empty = String::new();
-    let text =
-        |version: Option<&Version>| version.and_then(|version| version.text.clone()).unwrap_or_default();
-    let describe = |(place, version): (usize, &Version)| {
-        let (old, new) = (text(versions.get(place + 1)), text(Some(version)));
+    let text = |version: Option<&DocumentVersion>| {
+        version.and_then(|version| version.text.clone()).unwrap_or_default()
+    };
+    let describe = |(key, version): (usize, &DocumentVersion)| {
+        let (old, new) = (text(versions.get(key + 1)), text(Some(version)));
         let diff = TextDiff::from_lines(&old, &new).unified_diff().context_radius(3).to_string();
         let what = if version.text.is_some() { &empty } else { &" deleted it".to_owned() };
         format!("version {}, {}, {}{what}\n{diff}\n", version.version, version.time, version.by)
@@ -195,17 +200,20 @@ pub(crate) fn changes(versions: &[Version]) -> String {
     versions.iter().enumerate().map(describe).collect()
 }
 
-async fn list(api: &Api, tenant: &Tenant, output: Output) -> anyhow::Result<Exit> {
-    let answer = api.get("/api/v1/rules", tenant.name(), &[("exclude_alerts", "true".into())]).await?;
-    output.print(&answer.data, |data| {
+async fn list(api: &ApiClient, tenant: &TenantArg, output: Output) -> anyhow::Result<Exit> {
+    let response = api.get("/api/v1/rules", tenant.name(), &[("exclude_alerts", "true".into())]).await?;
+    output.print(&response.data, |data| {
         let groups = data["groups"].as_array().into_iter().flatten();
         let rows = groups.flat_map(|group| {
             let rules = group["rules"].as_array().into_iter().flatten();
             rules.map(move |rule| row(group, rule))
         });
-        layout(&["NAMESPACE", "GROUP", "RULE", "STATE", "HEALTH", "LAST ERROR"], &rows.collect::<Vec<_>>())
+        format_table(
+            &["NAMESPACE", "GROUP", "RULE", "STATE", "HEALTH", "LAST ERROR"],
+            &rows.collect::<Vec<_>>(),
+        )
     })?;
-    Ok(warned(&answer.warnings))
+    Ok(report_warnings(&response.warnings))
 }
 
 fn row(group: &Value, rule: &Value) -> Vec<String> {
@@ -217,17 +225,18 @@ fn row(group: &Value, rule: &Value) -> Vec<String> {
 
 /// A group that was stored.
 #[derive(Serialize)]
-struct Stored {
+#[serde(rename = "Stored")]
+struct StoredGroup {
     namespace: String,
     group: String,
     rules: usize,
 }
 
-async fn store(api: &Api, args: &Load, output: Output) -> anyhow::Result<Exit> {
+async fn store(api: &ApiClient, args: &LoadArgs, output: Output) -> anyhow::Result<Exit> {
     let files = args.files.iter().map(|path| load(path)).collect::<anyhow::Result<Vec<_>>>()?;
     if files.iter().any(|file| !file.mistakes.is_empty()) {
-        output::tell(&files.iter().map(super::describe).collect::<String>());
-        return Ok(complain_of(&files));
+        output::print_stderr(&files.iter().map(super::describe).collect::<String>());
+        return Ok(report_errors(&files));
     }
     let (mut groups, mut origins) = (Vec::new(), HashMap::new());
     for file in &files {
@@ -241,17 +250,19 @@ async fn store(api: &Api, args: &Load, output: Output) -> anyhow::Result<Exit> {
                 );
             }
             let labels = args.label.iter().cloned().chain(group.labels.clone()).collect();
-            groups.push((namespace.clone(), Group { labels, ..group.clone() }));
+            groups.push((namespace.clone(), RuleGroup { labels, ..group.clone() }));
         }
     }
     let mut stored = Vec::new();
     for (namespace, group) in groups {
-        api.plain((Method::POST, &path(&namespace, None)?), args.tenant.name(), group.to_yaml()).await?;
-        stored.push(Stored { namespace, rules: group.rules.len(), group: group.name });
+        api.request_plain((Method::POST, &path(&namespace, None)?), args.tenant.name(), group.to_yaml())
+            .await?;
+        stored.push(StoredGroup { namespace, rules: group.rules.len(), group: group.name });
     }
     output.print(&stored, |stored| {
-        let line =
-            |one: &Stored| format!("{}/{}: {}\n", one.namespace, one.group, counted(one.rules, "rule"));
+        let line = |one: &StoredGroup| {
+            format!("{}/{}: {}\n", one.namespace, one.group, pluralize(one.rules, "rule"))
+        };
         stored.iter().map(line).collect()
     })?;
     Ok(Exit::Success)
@@ -262,19 +273,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_cannot_leave_their_place_in_a_path() {
+    fn names_are_escaped_in_paths() {
         assert_eq!(path("a/b c", Some("x%2Fy")).expect("valid"), "/config/v1/rules/a%2Fb%20c/x%252Fy");
     }
 
     #[test]
     fn a_version_shows_what_it_changed() {
-        let version = |version: u64, text: Option<&str>| Version {
+        let version = |version: u64, text: Option<&str>| DocumentVersion {
             version,
             time: "2026-01-01T00:00:00Z".into(),
             by: "ann".into(),
             text: text.map(str::to_owned),
         };
-        let text = changes(&[version(3, None), version(2, Some("a\nc\n")), version(1, Some("a\nb\n"))]);
+        let text =
+            describe_changes(&[version(3, None), version(2, Some("a\nc\n")), version(1, Some("a\nb\n"))]);
         assert!(text.starts_with("version 3, 2026-01-01T00:00:00Z, ann deleted it\n"), "{text}");
         assert!(
             text.contains("version 2, 2026-01-01T00:00:00Z, ann\n@@ -1,2 +1,2 @@\n a\n-b\n+c\n"),

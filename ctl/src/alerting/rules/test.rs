@@ -6,20 +6,20 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use saturn_model::TimestampMs;
 use saturn_promql::format_duration;
-use saturn_ruler::rules::{Explain, Explanation, Group, TestFailure, TestReport, parse_test_file};
+use saturn_ruler::rules::{Explain, Explanation, RuleGroup, TestFailure, TestReport, parse_test_file};
 use serde::Serialize;
 
 use super::{describe as describe_rules, load};
 use crate::read;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output};
-use crate::terminal::table::{counted, layout};
+use crate::terminal::table::{format_table, pluralize};
 
 /// Maximum number of lines that explain one failure; the last ones are shown.
 const EXPLANATIONS_MAX: usize = 40;
 
 #[derive(Args)]
-pub(crate) struct Test {
+pub(crate) struct TestArgs {
     /// File with rule tests.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
@@ -30,33 +30,34 @@ pub(crate) struct Test {
 
 /// The results of one test file.
 #[derive(Debug, Serialize)]
-struct Tested {
+#[serde(rename = "Tested")]
+struct FileResult {
     file: String,
     /// The error that kept the file from being run.
     error: Option<String>,
     tests: Vec<TestReport>,
 }
 
-pub(super) fn run(args: &Test, output: Output) -> anyhow::Result<Exit> {
+pub(super) fn run(args: &TestArgs, output: Output) -> anyhow::Result<Exit> {
     let explain = if args.explain { Explain::Yes } else { Explain::No };
     let test = |path: &PathBuf| {
         let (error, tests) = match run_file(path, explain) {
             Ok(tests) => (None, tests),
             Err(error) => (Some(format!("{error:#}")), Vec::new()),
         };
-        Tested { file: path.display().to_string(), error, tests }
+        FileResult { file: path.display().to_string(), error, tests }
     };
-    let files: Vec<Tested> = args.files.iter().map(test).collect();
+    let files: Vec<FileResult> = args.files.iter().map(test).collect();
     output.print(&files, |files| files.iter().map(describe).collect())?;
     let failed = files.iter().filter(|file| file.is_failed()).count();
     if failed == 0 {
         return Ok(Exit::Success);
     }
-    output::complain(&format!("{failed} of {} failed", counted(files.len(), "file")));
+    output::print_error(&format!("{failed} of {} failed", pluralize(files.len(), "file")));
     Ok(Exit::Failure)
 }
 
-impl Tested {
+impl FileResult {
     fn is_failed(&self) -> bool {
         self.error.is_some() || self.tests.iter().any(|test| !test.failures.is_empty())
     }
@@ -65,14 +66,14 @@ impl Tested {
 fn run_file(path: &Path, explain: Explain) -> anyhow::Result<Vec<TestReport>> {
     let text = String::from_utf8(read(path)?).context("the file is no text")?;
     let file = parse_test_file(&text).map_err(anyhow::Error::msg)?;
-    let folder = path.parent().unwrap_or(Path::new(""));
-    let mut groups: Vec<Group> = Vec::new();
+    let dir = path.parent().unwrap_or(Path::new(""));
+    let mut groups: Vec<RuleGroup> = Vec::new();
     for pattern in &file.rule_files {
-        let pattern = folder.join(pattern).display().to_string();
+        let pattern = dir.join(pattern).display().to_string();
         let found = glob::glob(&pattern).with_context(|| format!("rule_files: {pattern}"))?;
         let found = found.collect::<Result<Vec<PathBuf>, _>>()?;
         if found.is_empty() {
-            output::complain(&format!("{}: no file matches {pattern}", path.display()));
+            output::print_error(&format!("{}: no file matches {pattern}", path.display()));
         }
         for rules in found {
             let checked = load(&rules)?;
@@ -85,8 +86,8 @@ fn run_file(path: &Path, explain: Explain) -> anyhow::Result<Vec<TestReport>> {
     Ok(file.run(&groups, explain))
 }
 
-fn describe(tested: &Tested) -> String {
-    let Tested { file, error, tests } = tested;
+fn describe(result: &FileResult) -> String {
+    let FileResult { file, error, tests } = result;
     if let Some(error) = error {
         return format!("FAILED  {file}: {error}\n");
     }
@@ -99,7 +100,7 @@ fn describe(tested: &Tested) -> String {
     let passed = tests.iter().filter(|test| test.failures.is_empty()).count();
     let checks: usize = tests.iter().map(|test| test.checks).sum();
     let failed = tests.len() - passed;
-    text + &format!("{file}: {passed} passed, {failed} failed ({})\n", counted(checks, "check"))
+    text + &format!("{file}: {passed} passed, {failed} failed ({})\n", pluralize(checks, "check"))
 }
 
 fn describe_failure(failure: &TestFailure, start: TimestampMs) -> String {
@@ -111,8 +112,8 @@ fn describe_failure(failure: &TestFailure, start: TimestampMs) -> String {
     for (head, items) in [("expected", expected), ("found", found)] {
         let nothing = [String::from("nothing")];
         let items = if items.is_empty() { nothing.as_slice() } else { items };
-        for (place, item) in items.iter().enumerate() {
-            lines += &format!("  {:<9} {item}\n", if place == 0 { head } else { "" });
+        for (index, item) in items.iter().enumerate() {
+            lines += &format!("  {:<9} {item}\n", if index == 0 { head } else { "" });
         }
     }
     if explanation.is_empty() {
@@ -120,7 +121,7 @@ fn describe_failure(failure: &TestFailure, start: TimestampMs) -> String {
     }
     let first = explanation.len().saturating_sub(EXPLANATIONS_MAX);
     let rows: Vec<Vec<String>> = explanation[first..].iter().map(|one| row(one, start)).collect();
-    let table = layout(&["TIME", "SERIES", "VALUE", "STATE", "REASON"], &rows);
+    let table = format_table(&["TIME", "SERIES", "VALUE", "STATE", "REASON"], &rows);
     lines + &table.lines().map(|line| format!("  {line}\n")).collect::<String>()
 }
 

@@ -5,14 +5,14 @@ use clap::Args;
 use saturn_promql::format_duration;
 use saturn_proto::report::PlanReport;
 
-use super::waiting::{Goal, Waiting, until};
-use crate::api::Api;
+use super::waiting::{WaitArgs, WaitGoal, wait_until};
+use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, complain, is_confirmed, print, tell};
-use crate::terminal::table::{counted, layout};
+use crate::terminal::output::{Output, confirm, print, print_error, print_stderr};
+use crate::terminal::table::{format_table, pluralize};
 
 /// A change of the member list.
-pub(super) enum Change {
+pub(super) enum MembershipChange {
     Drain(String),
     Undrain(String),
     Replace { old: String, new: String },
@@ -23,7 +23,7 @@ pub(super) enum Change {
 }
 
 #[derive(Args)]
-pub(crate) struct How {
+pub(crate) struct ChangeOptions {
     /// Do not ask for confirmation. Needed where there is no terminal.
     #[arg(long)]
     yes: bool,
@@ -31,10 +31,10 @@ pub(crate) struct How {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    waiting: Waiting,
+    waiting: WaitArgs,
 }
 
-impl Change {
+impl MembershipChange {
     /// The name of the change in the API.
     fn action(&self) -> &'static str {
         match self {
@@ -61,7 +61,7 @@ impl Change {
         }
     }
 
-    fn question(&self) -> String {
+    fn prompt(&self) -> String {
         match self {
             Self::Drain(node) => format!("Move all shards away from {node}?"),
             Self::Undrain(node) => format!("Give {node} its share of the shards again?"),
@@ -70,14 +70,14 @@ impl Change {
             }
             Self::Replace { old, new } => format!("Replace {old} with {new}?"),
             Self::Forget(node) => format!("Remove {node} from the cluster?"),
-            Self::Replication(factor) => format!("Keep {} of each sample?", counted(factor, "replica")),
+            Self::Replication(factor) => format!("Keep {} of each sample?", pluralize(factor, "replica")),
             Self::Pause => "Pause rebalancing?".to_owned(),
             Self::Resume => "Resume rebalancing?".to_owned(),
         }
     }
 
     /// The message for a change that the cluster has accepted, before its moves have run.
-    fn accepted(&self) -> String {
+    fn accepted_message(&self) -> String {
         match self {
             Self::Drain(node) => format!("{node} is draining."),
             Self::Undrain(node) => format!("{node} takes shards again."),
@@ -87,7 +87,7 @@ impl Change {
             Self::Replace { old, new } => format!("{new} takes over the shards of {old}."),
             Self::Forget(node) => format!("{node} is no longer a member."),
             Self::Replication(factor) => {
-                format!("The cluster keeps {} of each sample.", counted(factor, "replica"))
+                format!("The cluster keeps {} of each sample.", pluralize(factor, "replica"))
             }
             Self::Pause => "Rebalancing is paused.".to_owned(),
             Self::Resume => "Rebalancing is resumed.".to_owned(),
@@ -95,42 +95,52 @@ impl Change {
     }
 }
 
-pub(super) async fn show_plan(api: &Api, change: Option<Change>, output: Output) -> anyhow::Result<Exit> {
+pub(super) async fn show_plan(
+    api: &ApiClient,
+    change: Option<MembershipChange>,
+    output: Output,
+) -> anyhow::Result<Exit> {
     output.print(&plan(api, change.as_ref()).await?, describe)?;
     Ok(Exit::Success)
 }
 
-async fn plan(api: &Api, change: Option<&Change>) -> anyhow::Result<PlanReport> {
+async fn plan(api: &ApiClient, change: Option<&MembershipChange>) -> anyhow::Result<PlanReport> {
     let mut parameters = Vec::new();
     if let Some(change) = change {
         parameters.push(("action", change.action().to_owned()));
         parameters.extend(change.parameters());
     }
-    api.report_of("/api/v1/status/ring/plan", None, &parameters).await
+    api.report_with("/api/v1/status/ring/plan", None, &parameters).await
 }
 
 /// Shows the plan, asks for confirmation, applies the change, and waits if requested.
-pub(super) async fn make(api: &Api, change: &Change, how: &How, output: Output) -> anyhow::Result<Exit> {
+pub(super) async fn apply(
+    api: &ApiClient,
+    change: &MembershipChange,
+    options: &ChangeOptions,
+    output: Output,
+) -> anyhow::Result<Exit> {
     let planned = plan(api, Some(change)).await?;
     if change.starts_moves() {
-        tell(&describe(&planned));
+        print_stderr(&describe(&planned));
     }
-    if !planned.losses.is_empty() && !how.force {
-        complain("nothing was changed, because of the losses above; --force accepts them");
-        return Ok(Exit::Refused);
+    if !planned.losses.is_empty() && !options.force {
+        print_error("nothing was changed, because of the losses above; --force accepts them");
+        return Ok(Exit::Aborted);
     }
-    if !how.yes && !is_confirmed(&change.question())? {
-        return Ok(Exit::Refused);
+    if !options.yes && !confirm(&change.prompt())? {
+        return Ok(Exit::Aborted);
     }
     let mut form = change.parameters();
-    if how.force {
+    if options.force {
         form.push(("force", "true".to_owned()));
     }
-    let accepted: PlanReport = api.operate(&format!("/api/v1/admin/ring/{}", change.action()), &form).await?;
-    if how.waiting.wait {
-        tell(&format!("{}\n", change.accepted()));
-        let goal = if change.starts_moves() { Goal::Placed } else { Goal::Still };
-        return until(goal, api, &how.waiting, output).await;
+    let accepted: PlanReport =
+        api.admin_post(&format!("/api/v1/admin/ring/{}", change.action()), &form).await?;
+    if options.waiting.wait {
+        print_stderr(&format!("{}\n", change.accepted_message()));
+        let goal = if change.starts_moves() { WaitGoal::Placed } else { WaitGoal::NoMoves };
+        return wait_until(goal, api, &options.waiting, output).await;
     }
     match output {
         Output::Json => output.print(&accepted, describe)?,
@@ -139,10 +149,10 @@ pub(super) async fn make(api: &Api, change: &Change, how: &How, output: Output) 
     Ok(Exit::Success)
 }
 
-fn outcome(change: &Change, accepted: &PlanReport) -> String {
-    let mut text = change.accepted();
+fn outcome(change: &MembershipChange, accepted: &PlanReport) -> String {
+    let mut text = change.accepted_message();
     if !accepted.moves.is_empty() && change.starts_moves() {
-        let moves = counted(accepted.moves.len(), "shard");
+        let moves = pluralize(accepted.moves.len(), "shard");
         text += &format!(" {moves} will move in the background: saturnctl ring status --watch");
     }
     text + "\n"
@@ -161,12 +171,12 @@ fn describe(plan: &PlanReport) -> String {
         pairs.into_iter().map(|(from, to, count)| vec![from, to, count.to_string()]).collect();
     let mut text = "No shards have to move.\n".to_owned();
     if !rows.is_empty() {
-        text = layout(&["FROM", "TO", "SHARDS"], &rows);
+        text = format_table(&["FROM", "TO", "SHARDS"], &rows);
         let size = match plan.bytes >> 20 {
             0 => "less than 1 MiB".to_owned(),
             size => format!("about {size} MiB"),
         };
-        text += &format!("\n{} to move, {size}", counted(plan.moves.len(), "shard"));
+        text += &format!("\n{} to move, {size}", pluralize(plan.moves.len(), "shard"));
         if let Some(seconds) = plan.seconds.filter(|seconds| *seconds >= 1.0) {
             let time = format_duration(1000 * seconds as i64);
             text += &format!(", at least {time} at the configured rate");
@@ -197,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_is_summed_up() {
+    fn plan_is_summarized() {
         let text = describe(&plan());
         assert!(
             text.contains("n1    n4  2\nn1    n5  1\n\n3 shards to move, about 5 MiB, at least 2s at"),
@@ -207,14 +217,14 @@ mod tests {
     }
 
     #[test]
-    fn what_only_began_is_not_called_done() {
-        let drain = Change::Drain("n1".into());
+    fn started_change_is_not_reported_as_done() {
+        let drain = MembershipChange::Drain("n1".into());
         assert_eq!(
             outcome(&drain, &plan()),
             "n1 is draining. 3 shards will move in the background: saturnctl ring status --watch\n"
         );
         let nothing = PlanReport { moves: Vec::new(), ..plan() };
         assert_eq!(outcome(&drain, &nothing), "n1 is draining.\n");
-        assert_eq!(outcome(&Change::Pause, &plan()), "Rebalancing is paused.\n");
+        assert_eq!(outcome(&MembershipChange::Pause, &plan()), "Rebalancing is paused.\n");
     }
 }

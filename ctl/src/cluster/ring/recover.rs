@@ -7,27 +7,27 @@ use reqwest::Method;
 use saturn_proto::report::{RecoveryReport, RingReport};
 
 use super::STATUS;
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, is_confirmed, tell};
-use crate::terminal::table::counted;
+use crate::terminal::output::{Output, confirm, print_stderr};
+use crate::terminal::table::pluralize;
 
 const PATH: &str = "/api/v1/admin/recover";
 /// How long the surviving nodes may take to restart.
 const RESTART_WITHIN: Duration = Duration::from_secs(600);
 
-pub(super) async fn run(api: &Api, dry_run: bool, yes: bool, output: Output) -> anyhow::Result<Exit> {
-    let plan: RecoveryReport = api.operate(PATH, &[("dry_run", "true".to_owned())]).await?;
+pub(super) async fn run(api: &ApiClient, dry_run: bool, yes: bool, output: Output) -> anyhow::Result<Exit> {
+    let plan: RecoveryReport = api.admin_post(PATH, &[("dry_run", "true".to_owned())]).await?;
     if dry_run {
         output.print(&plan, describe)?;
         return Ok(Exit::Success);
     }
-    tell(&describe(&plan));
-    if !yes && !is_confirmed(&format!("Are the disks of {} lost for good?", plan.lost.join(", ")))? {
-        return Ok(Exit::Refused);
+    print_stderr(&describe(&plan));
+    if !yes && !confirm(&format!("Are the disks of {} lost for good?", plan.lost.join(", ")))? {
+        return Ok(Exit::Aborted);
     }
-    let done: RecoveryReport = api.operate(PATH, &[("lost", plan.lost.join(","))]).await?;
-    tell("The surviving nodes are restarting.\n");
+    let done: RecoveryReport = api.admin_post(PATH, &[("lost", plan.lost.join(","))]).await?;
+    print_stderr("The surviving nodes are restarting.\n");
     let started = Instant::now();
     while !is_recovered(api, &done).await {
         if started.elapsed() > RESTART_WITHIN {
@@ -39,10 +39,10 @@ pub(super) async fn run(api: &Api, dry_run: bool, yes: bool, output: Output) -> 
     Ok(Exit::Success)
 }
 
-async fn is_recovered(api: &Api, done: &RecoveryReport) -> bool {
+async fn is_recovered(api: &ApiClient, done: &RecoveryReport) -> bool {
     let ring = api.report::<RingReport>(STATUS).await;
     ring.is_ok_and(|ring| ring.cluster.is_some_and(|cluster| cluster != done.former_cluster))
-        && api.plain((Method::GET, "/-/ready"), None, String::new()).await.is_ok()
+        && api.request_plain((Method::GET, "/-/ready"), None, String::new()).await.is_ok()
 }
 
 fn describe(plan: &RecoveryReport) -> String {
@@ -51,7 +51,7 @@ fn describe(plan: &RecoveryReport) -> String {
          dashboards, tenants and keys.\nThe lost nodes must never start with their old data directories again.\n",
         plan.survivors.join(", "),
         plan.lost.join(", "),
-        counted(plan.replication_factor, "replica"),
+        pluralize(plan.replication_factor, "replica"),
     );
     plan.losses.iter().for_each(|loss| text += &format!("Loss: {loss}.\n"));
     text

@@ -6,22 +6,22 @@ use std::time::Duration;
 use saturn_proto::report::{MemberReport, RingReport};
 
 use super::STATUS;
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, complain, is_unread, print};
-use crate::terminal::table::layout;
+use crate::terminal::output::{Output, is_stdout_closed, print, print_error};
+use crate::terminal::table::format_table;
 
 /// Interval between the polls of `--watch`.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) async fn show(api: &Api, output: Output) -> anyhow::Result<Exit> {
+pub(super) async fn show(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
     let report: RingReport = api.report(STATUS).await?;
     output.print(&report, describe)?;
     Ok(Exit::Success)
 }
 
 /// Runs `--watch`. On a terminal it redraws the status; otherwise it prints the status whenever it changes.
-pub(super) async fn watch(api: &Api, output: Output) -> anyhow::Result<Exit> {
+pub(super) async fn watch(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
     let redraws = output == Output::Table && io::stdout().is_terminal();
     let mut latest = Some(api.report::<RingReport>(STATUS).await?);
     while let Some(report) = latest {
@@ -40,15 +40,15 @@ pub(super) async fn watch(api: &Api, output: Output) -> anyhow::Result<Exit> {
 
 /// Waits for the first report that differs from the one shown. Returns `None` once standard output is closed.
 /// The node may restart meanwhile.
-async fn next(api: &Api, shown: &RingReport) -> Option<RingReport> {
-    let mut is_silent = false;
-    while !is_unread() {
-        tokio::time::sleep(LOOK_EVERY).await;
+async fn next(api: &ApiClient, shown: &RingReport) -> Option<RingReport> {
+    let mut is_unreachable = false;
+    while !is_stdout_closed() {
+        tokio::time::sleep(POLL_INTERVAL).await;
         match api.report::<RingReport>(STATUS).await {
-            Ok(report) if is_silent || report != *shown => return Some(report),
-            Err(e) if !is_silent => {
-                complain(&format!("{e:#}; trying again"));
-                is_silent = true;
+            Ok(report) if is_unreachable || report != *shown => return Some(report),
+            Err(e) if !is_unreachable => {
+                print_error(&format!("{e:#}; trying again"));
+                is_unreachable = true;
             }
             _ => {}
         }
@@ -67,7 +67,7 @@ pub(super) fn describe(report: &RingReport) -> String {
     }
     text += "\n\n";
     let header = ["NODE", "ZONE", "HEALTH", "SINCE", "MEMBERSHIP", "SHARDS", "HTTP ADDRESS"];
-    text += &layout(&header, &report.members.iter().map(row).collect::<Vec<_>>());
+    text += &format_table(&header, &report.members.iter().map(row).collect::<Vec<_>>());
     text.push('\n');
     text += &match (report.shards_without_quorum, report.under_replicated_shards) {
         (0, 0) => "All replicas of all shards are up.\n".to_owned(),
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_says_what_matters() {
+    fn table_shows_members_and_problems() {
         assert_eq!(
             describe(&report()),
             "cluster c, 64 shards, replication factor 3, leader n1\n\n\

@@ -10,22 +10,22 @@ use saturn_proto::report::RingReport;
 
 use super::STATUS;
 use super::status::describe;
-use crate::api::Api;
+use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, complain};
+use crate::terminal::output::{Output, print_error};
 use crate::terminal::progress::Progress;
-use crate::terminal::table::counted;
+use crate::terminal::table::pluralize;
 use crate::time::duration;
 
 /// Interval between status polls.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum time for a change to reach the polled node.
 const CHANGE_ARRIVES_WITHIN: Duration = Duration::from_secs(2);
 /// How long the polled node may be unreachable, for example while it restarts.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
-pub(crate) struct Waiting {
+pub(crate) struct WaitArgs {
     /// Return when all shards have moved. Interrupting the command does not stop the moves.
     #[arg(long)]
     pub(super) wait: bool,
@@ -37,7 +37,7 @@ pub(crate) struct Waiting {
     wait_seconds: Option<u64>,
 }
 
-impl Waiting {
+impl WaitArgs {
     fn timeout(&self) -> Duration {
         self.wait_seconds.map_or(self.timeout, Duration::from_secs)
     }
@@ -45,20 +45,20 @@ impl Waiting {
 
 /// The condition that `--wait` waits for.
 #[derive(Clone, Copy)]
-pub(super) enum Goal<'a> {
+pub(super) enum WaitGoal<'a> {
     /// All shards are on the nodes that the member list requires.
     Placed,
     /// All shards are placed, and this node is a member.
     Joined(&'a str),
     /// No shard is moving, regardless of where it belongs.
-    Still,
+    NoMoves,
 }
 
-impl Goal<'_> {
+impl WaitGoal<'_> {
     /// The number of moves that must finish first, or `None` if that is not known yet.
     fn moves_left(self, report: &RingReport) -> Option<usize> {
         match self {
-            Self::Still => Some(report.moves_under_way),
+            Self::NoMoves => Some(report.moves_under_way),
             Self::Joined(node) if !is_member(report, node) => None,
             Self::Placed | Self::Joined(_) => Some(report.moves_planned? + report.moves_under_way),
         }
@@ -69,17 +69,17 @@ impl Goal<'_> {
         match (self.moves_left(report), self) {
             (None, Self::Joined(node)) if !is_member(report, node) => format!("{node} is not a member yet"),
             (None, _) => "fewer nodes can hold shards than there are replicas".to_owned(),
-            (Some(0), Self::Still) => "no shard is moving".to_owned(),
+            (Some(0), Self::NoMoves) => "no shard is moving".to_owned(),
             (Some(0), _) => "all shards are in place".to_owned(),
             (Some(left), _) => {
-                format!("{} left, {} under way", counted(left, "move"), report.moves_under_way)
+                format!("{} left, {} under way", pluralize(left, "move"), report.moves_under_way)
             }
         }
     }
 
     /// The reason why the goal can never be reached, if there is one.
     fn obstacle(self, report: &RingReport) -> Option<&'static str> {
-        let waits = !matches!(self, Self::Still) && report.moves_planned != Some(0);
+        let waits = !matches!(self, Self::NoMoves) && report.moves_planned != Some(0);
         let is_stuck = report.is_paused && report.moves_under_way == 0 && waits;
         is_stuck.then_some(
             "rebalancing is paused, so the remaining moves do not start: run saturnctl ring rebalance --resume",
@@ -95,13 +95,18 @@ fn is_member(report: &RingReport, node: &str) -> bool {
     membership(report, node).is_some_and(|standing| !["stranger", "frontend"].contains(&standing))
 }
 
-pub(super) async fn join(api: &Api, node: &str, waiting: &Waiting, output: Output) -> anyhow::Result<Exit> {
+pub(super) async fn join(
+    api: &ApiClient,
+    node: &str,
+    waiting: &WaitArgs,
+    output: Output,
+) -> anyhow::Result<Exit> {
     let report: RingReport = api.report(STATUS).await?;
     if membership(&report, node) == Some("frontend") {
         bail!("{node} runs as a frontend, which holds no shards: start it without --roles=frontend");
     }
     if waiting.wait {
-        return until(Goal::Joined(node), api, waiting, output).await;
+        return wait_until(WaitGoal::Joined(node), api, waiting, output).await;
     }
     if !is_member(&report, node) {
         bail!(
@@ -113,19 +118,19 @@ pub(super) async fn join(api: &Api, node: &str, waiting: &Waiting, output: Outpu
 }
 
 /// Polls the ring until the goal is reached, and then shows its status.
-pub(super) async fn until(
-    goal: Goal<'_>,
-    api: &Api,
-    waiting: &Waiting,
+pub(super) async fn wait_until(
+    goal: WaitGoal<'_>,
+    api: &ApiClient,
+    waiting: &WaitArgs,
     output: Output,
 ) -> anyhow::Result<Exit> {
-    let (started, mut answered) = (Instant::now(), Instant::now());
+    let (started, mut last_response) = (Instant::now(), Instant::now());
     let mut progress = Progress::start();
     let (mut most, mut state) = (0, String::new());
     while started.elapsed() < waiting.timeout() {
         match api.report::<RingReport>(STATUS).await {
             Ok(report) => {
-                answered = Instant::now();
+                last_response = Instant::now();
                 let left = goal.moves_left(&report);
                 most = most.max(left.unwrap_or_default());
                 state = goal.describe(&report);
@@ -140,14 +145,14 @@ pub(super) async fn until(
                 }
                 progress.show(most - left.unwrap_or(most), most, &state);
             }
-            Err(e) if answered.elapsed() > SILENCE_MAX => return Err(e),
+            Err(e) if last_response.elapsed() > UNREACHABLE_MAX => return Err(e),
             Err(_) => progress.show(0, 0, &format!("{} does not answer, trying again", api.address())),
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     drop(progress);
     let waited = format_duration(i64::try_from(waiting.timeout().as_millis()).unwrap_or(i64::MAX));
-    complain(&format!("gave up waiting after {waited} ({state}); the moves go on in the background"));
+    print_error(&format!("gave up waiting after {waited} ({state}); the moves go on in the background"));
     Ok(Exit::TimedOut)
 }
 
@@ -175,26 +180,26 @@ mod tests {
     #[test]
     fn each_goal_counts_its_moves() {
         let report = report(Some(3), 2, false);
-        assert_eq!(Goal::Placed.moves_left(&report), Some(5));
-        assert_eq!(Goal::Still.moves_left(&report), Some(2));
-        assert_eq!(Goal::Joined("n9").moves_left(&report), None, "it is no member yet");
+        assert_eq!(WaitGoal::Placed.moves_left(&report), Some(5));
+        assert_eq!(WaitGoal::NoMoves.moves_left(&report), Some(2));
+        assert_eq!(WaitGoal::Joined("n9").moves_left(&report), None, "it is no member yet");
     }
 
     #[test]
-    fn nobody_waits_for_moves_that_are_paused() {
-        assert!(Goal::Placed.obstacle(&report(Some(3), 0, true)).is_some());
-        assert!(Goal::Placed.obstacle(&report(Some(3), 1, true)).is_none(), "one is still under way");
-        assert!(Goal::Placed.obstacle(&report(Some(0), 0, true)).is_none(), "all is in place");
-        assert!(Goal::Still.obstacle(&report(Some(3), 0, true)).is_none());
+    fn waiting_fails_if_moves_are_paused() {
+        assert!(WaitGoal::Placed.obstacle(&report(Some(3), 0, true)).is_some());
+        assert!(WaitGoal::Placed.obstacle(&report(Some(3), 1, true)).is_none(), "one is still under way");
+        assert!(WaitGoal::Placed.obstacle(&report(Some(0), 0, true)).is_none(), "all is in place");
+        assert!(WaitGoal::NoMoves.obstacle(&report(Some(3), 0, true)).is_none());
     }
 
     #[test]
-    fn progress_is_told_in_moves() {
-        let told = |planned, under_way| Goal::Placed.describe(&report(planned, under_way, false));
-        assert_eq!(told(Some(9), 1), "10 moves left, 1 under way");
-        assert_eq!(told(Some(0), 0), "all shards are in place");
-        assert_eq!(Goal::Still.describe(&report(Some(9), 0, true)), "no shard is moving");
-        let text = Goal::Joined("n9").describe(&report(Some(0), 0, false));
+    fn progress_is_reported_in_moves() {
+        let described = |planned, under_way| WaitGoal::Placed.describe(&report(planned, under_way, false));
+        assert_eq!(described(Some(9), 1), "10 moves left, 1 under way");
+        assert_eq!(described(Some(0), 0), "all shards are in place");
+        assert_eq!(WaitGoal::NoMoves.describe(&report(Some(9), 0, true)), "no shard is moving");
+        let text = WaitGoal::Joined("n9").describe(&report(Some(0), 0, false));
         assert_eq!(text, "n9 is not a member yet");
     }
 }

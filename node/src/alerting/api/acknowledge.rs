@@ -6,12 +6,12 @@ use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY};
 use axum::response::{Html, IntoResponse as _, Response};
 use saturn_cluster::clock;
-use saturn_ruler::template::{Alert, Data, NotificationTemplates};
+use saturn_ruler::template::{NotificationTemplates, TemplateAlert, TemplateData};
 
-use super::history::until;
-use super::refused;
+use super::error_response;
+use super::history::acknowledgement_end;
 use crate::alerting::Alerting;
-use crate::alerting::questions::{Care, Chosen, Request};
+use crate::alerting::questions::{AcknowledgeRequest, AlertSelection, TenantRequest};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 
@@ -30,18 +30,18 @@ pub(super) async fn show(
     params: Params,
 ) -> Result<Response, ApiError> {
     let link = link(&params)?;
-    let invitation = alerting.invitation(link)?;
-    let reply = alerting.ask_desk(&invitation.tenant, Request::Group(invitation.group)).await?;
+    let target = alerting.verify_ack_link(link)?;
+    let reply = alerting.call_tenant_store(&target.tenant, TenantRequest::Group(target.group)).await?;
     let alerts: Vec<(_, _)> =
         serde_json::from_value(reply.body).map_err(|error| ApiError::internal(error.to_string()))?;
-    let alert = |(labels, annotations)| Alert { labels, annotations, ..Alert::default() };
-    let data = Data {
+    let alert = |(labels, annotations)| TemplateAlert { labels, annotations, ..TemplateAlert::default() };
+    let data = TemplateData {
         alerts: alerts.into_iter().map(alert).collect(),
         acknowledge_url: format!("?link={link}"),
-        ..Data::default()
+        ..TemplateData::default()
     };
     let expanded = NotificationTemplates::new([])
-        .and_then(|templates| templates.expand_html(PAGE, &data, alerting.time()));
+        .and_then(|templates| templates.expand_html(PAGE, &data, alerting.now()));
     let page = Html(expanded.map_err(|error| ApiError::internal(error.to_string()))?);
     let headers =
         [(CACHE_CONTROL, "no-store"), (REFERRER_POLICY, "no-referrer"), (CONTENT_SECURITY_POLICY, POLICY)];
@@ -49,22 +49,23 @@ pub(super) async fn show(
 }
 
 /// `POST /-/acknowledge`: acknowledges the alerts.
-pub(super) async fn take(
+pub(super) async fn submit(
     State(alerting): State<Arc<Alerting>>,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let invitation = alerting.invitation(link(&params)?)?;
+    let target = alerting.verify_ack_link(link(&params)?)?;
     let by = params.get("by").ok_or_else(|| ApiError::parameter("by", "your name is missing"))?;
-    let until = until(&alerting, &params)?;
-    let care = Care {
-        alerts: Chosen::Group(invitation.group),
+    let until = acknowledgement_end(&alerting, &params)?;
+    let acknowledgement = AcknowledgeRequest {
+        alerts: AlertSelection::Group(target.group),
         by: format!("{by} (by a link)"),
         comment: params.get("comment").unwrap_or_default().to_owned(),
         until,
     };
-    let reply = alerting.ask_desk(&invitation.tenant, Request::Acknowledge(care)).await?;
+    let reply =
+        alerting.call_tenant_store(&target.tenant, TenantRequest::Acknowledge(acknowledgement)).await?;
     if reply.status != 200 {
-        return Ok(refused(&reply));
+        return Ok(error_response(&reply));
     }
     let until = clock::rfc3339(until.0);
     let text = format!(

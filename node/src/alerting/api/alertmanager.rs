@@ -11,11 +11,11 @@ use serde::Deserialize;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::{plain, refused, source_of_yaml, yaml};
+use super::{error_response, plain, yaml, yaml_consistency};
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenant;
 use crate::alerting::Alerting;
-use crate::alerting::questions::{Reply, Request};
+use crate::alerting::questions::{Reply, TenantRequest};
 use crate::alerting::stored::Document;
 use crate::api::error::ApiError;
 use crate::api::params::Params;
@@ -39,7 +39,7 @@ fn json(body: &str) -> Result<Value, Reply> {
 }
 
 /// `GET` of any path below `/api/v2`.
-pub(super) async fn page(
+pub(super) async fn read(
     State(alerting): State<Arc<Alerting>>,
     uri: Uri,
     Tenant(tenant): Tenant,
@@ -47,7 +47,11 @@ pub(super) async fn page(
 ) -> Result<Response, ApiError> {
     let page = uri.path().split_once("/api/v2/").map_or("", |(_, page)| page).to_owned();
     let parameters = params.pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    Ok(respond(alerting.ask_desk(&tenant.id, Request::Alertmanager { page, parameters }).await?))
+    Ok(respond(
+        alerting
+            .call_tenant_store(&tenant.id, TenantRequest::Alertmanager { path: page, parameters })
+            .await?,
+    ))
 }
 
 /// `POST /api/v2/alerts`
@@ -57,7 +61,9 @@ pub(super) async fn post_alerts(
     body: String,
 ) -> Result<Response, ApiError> {
     match json(&body) {
-        Ok(alerts) => Ok(respond(alerting.ask_desk(&tenant.id, Request::Alerts(alerts)).await?)),
+        Ok(alerts) => {
+            Ok(respond(alerting.call_tenant_store(&tenant.id, TenantRequest::Alerts(alerts)).await?))
+        }
         Err(reply) => Ok(respond(reply)),
     }
 }
@@ -70,14 +76,16 @@ pub(super) async fn post_silence(
 ) -> Result<Response, ApiError> {
     let new_id = Uuid::new_v4().to_string();
     match json(&body) {
-        Ok(body) => Ok(respond(alerting.ask_desk(&tenant.id, Request::SetSilence { body, new_id }).await?)),
+        Ok(body) => Ok(respond(
+            alerting.call_tenant_store(&tenant.id, TenantRequest::SetSilence { body, new_id }).await?,
+        )),
         Err(reply) => Ok(respond(reply)),
     }
 }
 
 /// The silence id in a path, which may also contain the tenant.
 #[derive(Deserialize)]
-pub(super) struct OfSilence {
+pub(super) struct SilencePath {
     id: String,
 }
 
@@ -85,11 +93,11 @@ pub(super) struct OfSilence {
 pub(super) async fn delete_silence(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
-    Path(OfSilence { id }): Path<OfSilence>,
+    Path(SilencePath { id }): Path<SilencePath>,
     caller: Caller,
 ) -> Result<Response, ApiError> {
-    let request = Request::EndSilence { id, by: caller.name };
-    Ok(respond(alerting.ask_desk(&tenant.id, request).await?))
+    let request = TenantRequest::EndSilence { id, by: caller.name };
+    Ok(respond(alerting.call_tenant_store(&tenant.id, request).await?))
 }
 
 /// The routes that get, set and delete the Alertmanager configuration.
@@ -102,7 +110,9 @@ async fn show(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let (reply, _) = alerting.read_desk(&tenant.id, Request::Configuration, source_of_yaml(&params)).await?;
+    let (reply, _) = alerting
+        .read_tenant_store(&tenant.id, TenantRequest::Configuration, yaml_consistency(&params))
+        .await?;
     let document: Option<Document> =
         serde_json::from_value(reply.body).map_err(|error| ApiError::internal(error.to_string()))?;
     let text = document.and_then(|document| document.text);
@@ -116,9 +126,9 @@ async fn set(
     caller: Caller,
     text: String,
 ) -> Result<Response, ApiError> {
-    let request = Request::SetConfiguration { text: Some(text), by: caller.name };
-    let reply = alerting.ask_desk(&tenant.id, request).await?;
-    Ok(if reply.status == 200 { StatusCode::CREATED.into_response() } else { refused(&reply) })
+    let request = TenantRequest::SetConfiguration { text: Some(text), by: caller.name };
+    let reply = alerting.call_tenant_store(&tenant.id, request).await?;
+    Ok(if reply.status == 200 { StatusCode::CREATED.into_response() } else { error_response(&reply) })
 }
 
 async fn remove(
@@ -126,6 +136,8 @@ async fn remove(
     Tenant(tenant): Tenant,
     caller: Caller,
 ) -> Result<Response, ApiError> {
-    alerting.ask_desk(&tenant.id, Request::SetConfiguration { text: None, by: caller.name }).await?;
+    alerting
+        .call_tenant_store(&tenant.id, TenantRequest::SetConfiguration { text: None, by: caller.name })
+        .await?;
     Ok(StatusCode::OK.into_response())
 }

@@ -16,8 +16,8 @@ use uuid::Uuid;
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenant;
 use crate::alerting::Alerting;
-use crate::alerting::questions::{OfDashboards, Reply, Request, Source};
-use crate::alerting::stored::{Dashboard, Document, pack, unpack};
+use crate::alerting::questions::{DashboardRequest, ReadConsistency, Reply, TenantRequest};
+use crate::alerting::stored::{Dashboard, Document, compress, decompress};
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
@@ -30,7 +30,7 @@ const UID_BYTES_MAX: usize = 40;
 struct Files;
 
 /// A built-in dashboard, which every tenant has.
-struct Shipped {
+struct BuiltInDashboard {
     uid: String,
     title: String,
     tags: Vec<String>,
@@ -39,21 +39,27 @@ struct Shipped {
     text: String,
 }
 
-static SHIPPED: LazyLock<Vec<Shipped>> = LazyLock::new(|| {
+static BUILT_IN: LazyLock<Vec<BuiltInDashboard>> = LazyLock::new(|| {
     let read = |name: std::borrow::Cow<'static, str>| {
         let file = Files::get(&name)?;
         let text = String::from_utf8_lossy(&file.data).into_owned();
         let json: Value = serde_json::from_str(&text).ok()?;
         let (uid, title, tags) = about(&json).ok()?;
-        Some(Shipped { uid: uid?, title, tags, needs: needs(&json).unwrap_or_default(), text })
+        Some(BuiltInDashboard {
+            uid: uid?,
+            title,
+            tags,
+            needs: required_series(&json).unwrap_or_default(),
+            text,
+        })
     };
-    let mut all: Vec<Shipped> = Files::iter().filter_map(read).collect();
+    let mut all: Vec<BuiltInDashboard> = Files::iter().filter_map(read).collect();
     all.sort_by(|a, b| a.title.cmp(&b.title));
     all
 });
 
 /// The selector of the series that the dashboard's first variable queries.
-fn needs(dashboard: &Value) -> Option<String> {
+fn required_series(dashboard: &Value) -> Option<String> {
     let variables = dashboard["templating"]["list"].as_array()?;
     let queries = variables.iter().filter_map(|variable| variable["query"].as_str());
     let selector = |query: &str| {
@@ -78,18 +84,20 @@ fn about(dashboard: &Value) -> Result<(Option<String>, String, Vec<String>), Api
 async fn ask<A: DeserializeOwned>(
     alerting: &Alerting,
     tenant: &Tenant,
-    request: OfDashboards,
+    request: DashboardRequest,
 ) -> Result<A, ApiError> {
-    content(alerting.ask_desk(&tenant.0.id, Request::Dashboards(request)).await?)
+    content(alerting.call_tenant_store(&tenant.0.id, TenantRequest::Dashboards(request)).await?)
 }
 
 /// Reads from a replica if necessary, because dashboards are needed most when nodes are down.
 async fn read(
     alerting: &Arc<Alerting>,
     tenant: &Tenant,
-    request: OfDashboards,
+    request: DashboardRequest,
 ) -> Result<(Reply, Warnings), ApiError> {
-    alerting.read_desk(&tenant.0.id, Request::Dashboards(request), Source::OwnerOrReplica).await
+    alerting
+        .read_tenant_store(&tenant.0.id, TenantRequest::Dashboards(request), ReadConsistency::LeaderOrReplica)
+        .await
 }
 
 fn content<A: DeserializeOwned>(Reply { status, body }: Reply) -> Result<A, ApiError> {
@@ -109,23 +117,23 @@ pub(super) async fn list(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
 ) -> Result<Response, ApiError> {
-    let (reply, warnings) = read(&alerting, &tenant, OfDashboards::List).await?;
+    let (reply, warnings) = read(&alerting, &tenant, DashboardRequest::List).await?;
     let own: Vec<Dashboard> = content(reply)?;
-    let shipped = SHIPPED.iter().filter(|shipped| own.iter().all(|own| own.uid != shipped.uid));
-    let shipped = shipped.map(|shipped| {
-        json!({"uid": shipped.uid, "title": shipped.title, "tags": shipped.tags, "version": 0, "needs": shipped.needs})
+    let built_in = BUILT_IN.iter().filter(|built_in| own.iter().all(|own| own.uid != built_in.uid));
+    let built_in = built_in.map(|built_in| {
+        json!({"uid": built_in.uid, "title": built_in.title, "tags": built_in.tags, "version": 0, "needs": built_in.needs})
     });
     let own = own.iter().map(|Dashboard { uid, title, tags, document }| {
         let (time, by) = (clock::rfc3339(document.at.0), &document.by);
         json!({"uid": uid, "title": title, "tags": tags, "version": document.version, "time": time, "by": by})
     });
-    let all: Vec<Value> = own.chain(shipped).collect();
+    let all: Vec<Value> = own.chain(built_in).collect();
     Ok(success_of(&json!({ "dashboards": all }), &warnings))
 }
 
 /// The dashboard uid in a path, which may also contain the tenant.
 #[derive(Deserialize)]
-pub(super) struct OfUid {
+pub(super) struct DashboardPath {
     uid: String,
 }
 
@@ -133,19 +141,21 @@ pub(super) struct OfUid {
 pub(super) async fn show(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
-    Path(OfUid { uid }): Path<OfUid>,
+    Path(DashboardPath { uid }): Path<DashboardPath>,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let version = number(&params, "version")?;
-    let request = OfDashboards::Show { uid: uid.clone(), version };
+    let version = version_parameter(&params, "version")?;
+    let request = DashboardRequest::Show { uid: uid.clone(), version };
     let (reply, warnings) = read(&alerting, &tenant, request).await?;
     let (text, version) = match content::<Dashboard>(reply) {
         Ok(Dashboard { document, .. }) => {
-            let text = unpack(document.text.as_deref().unwrap_or_default()).map_err(ApiError::internal)?;
+            let text =
+                decompress(document.text.as_deref().unwrap_or_default()).map_err(ApiError::internal)?;
             (text, document.version)
         }
-        Err(error) => match SHIPPED.iter().find(|shipped| shipped.uid == uid && version.unwrap_or(0) == 0) {
-            Some(shipped) if error.is_not_found() => (shipped.text.clone(), 0),
+        Err(error) => match BUILT_IN.iter().find(|built_in| built_in.uid == uid && version.unwrap_or(0) == 0)
+        {
+            Some(built_in) if error.is_not_found() => (built_in.text.clone(), 0),
             _ => return Err(error),
         },
     };
@@ -154,7 +164,7 @@ pub(super) async fn show(
     Ok(success_of(&json!({"dashboard": dashboard, "version": version}), &warnings))
 }
 
-fn number(params: &Params, name: &'static str) -> Result<Option<u64>, ApiError> {
+fn version_parameter(params: &Params, name: &'static str) -> Result<Option<u64>, ApiError> {
     let number = params.get(name).map(str::parse).transpose();
     number.map_err(|_| ApiError::parameter(name, "expected the number of a version"))
 }
@@ -185,10 +195,10 @@ pub(super) async fn set(
         version: 0,
         at: TimestampMs(0),
         by: caller.name,
-        text: Some(pack(&json.to_string()).map_err(ApiError::internal)?),
+        text: Some(compress(&json.to_string()).map_err(ApiError::internal)?),
     };
     let dashboard = Dashboard { uid: uid.clone(), title, tags, document };
-    let request = OfDashboards::Set { dashboard, based_on: number(&params, "version")? };
+    let request = DashboardRequest::Set { dashboard, based_on: version_parameter(&params, "version")? };
     let version: u64 = ask(&alerting, &tenant, request).await?;
     Ok(success_of(&json!({"uid": uid, "version": version}), &Warnings::default()))
 }
@@ -199,9 +209,9 @@ pub(super) async fn delete(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
     caller: Caller,
-    Path(OfUid { uid }): Path<OfUid>,
+    Path(DashboardPath { uid }): Path<DashboardPath>,
 ) -> Result<Response, ApiError> {
-    let request = OfDashboards::Delete { uid: uid.clone(), by: caller.name };
+    let request = DashboardRequest::Delete { uid: uid.clone(), by: caller.name };
     let version: u64 = ask(&alerting, &tenant, request).await?;
     Ok(success_of(&json!({"uid": uid, "version": version}), &Warnings::default()))
 }
@@ -210,9 +220,9 @@ pub(super) async fn delete(
 pub(super) async fn versions(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
-    Path(OfUid { uid }): Path<OfUid>,
+    Path(DashboardPath { uid }): Path<DashboardPath>,
 ) -> Result<Response, ApiError> {
-    let versions: Vec<Document> = ask(&alerting, &tenant, OfDashboards::Versions(uid)).await?;
+    let versions: Vec<Document> = ask(&alerting, &tenant, DashboardRequest::Versions(uid)).await?;
     let shown = versions.iter().map(|document| {
         let time = clock::rfc3339(document.at.0);
         json!({"version": document.version, "time": time, "by": document.by, "isDeleted": document.text.is_none()})
@@ -225,10 +235,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_saturn_has_can_be_read_and_names_what_it_needs() {
-        assert_eq!(SHIPPED.len(), Files::iter().count(), "a file is no dashboard");
-        for shipped in SHIPPED.iter() {
-            assert!(!shipped.needs.is_empty(), "{} needs nothing", shipped.uid);
+    fn built_in_dashboards_parse_and_name_their_required_series() {
+        assert_eq!(BUILT_IN.len(), Files::iter().count(), "a file is no dashboard");
+        for built_in in BUILT_IN.iter() {
+            assert!(!built_in.needs.is_empty(), "{} needs nothing", built_in.uid);
         }
     }
 }

@@ -12,22 +12,24 @@ use saturn_model::TimestampMs;
 use serde::Serialize;
 use serde_json::json;
 
-use super::refused;
+use super::error_response;
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenant;
 use crate::alerting::Alerting;
-use crate::alerting::questions::{Ask, Care, Chosen, EVENTS_MAX, Request};
-use crate::alerting::stored::{Document, Event, What};
+use crate::alerting::questions::{
+    AcknowledgeRequest, AlertSelection, AlertingRequest, EVENTS_MAX, TenantRequest,
+};
+use crate::alerting::stored::{Document, Event, EventKind};
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 
 /// Default time range of the history.
-const SHOWN_MS: i64 = 86_400_000;
+const DEFAULT_RANGE_MS: i64 = 86_400_000;
 /// Maximum size of the text and labels of an annotation.
-const MARK_BYTES_MAX: usize = 4000;
+const ANNOTATION_BYTES_MAX: usize = 4000;
 /// Default duration of an acknowledgement.
-const CARE_MS: i64 = 86_400_000;
+const DEFAULT_ACKNOWLEDGEMENT_MS: i64 = 86_400_000;
 
 /// `GET /api/v1/alerts/history`: events, newest first.
 pub(super) async fn history(
@@ -39,7 +41,7 @@ pub(super) async fn history(
 }
 
 /// `GET /api/v1/annotations`: annotations, newest first.
-pub(super) async fn marks(
+pub(super) async fn annotations(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
     params: Params,
@@ -48,7 +50,7 @@ pub(super) async fn marks(
 }
 
 /// `POST /api/v1/annotations`: `text`, `label=NAME=VALUE`, and an optional `time`.
-pub(super) async fn mark(
+pub(super) async fn annotate(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     caller: Caller,
@@ -58,14 +60,15 @@ pub(super) async fn mark(
     let labels = labels(&params)?;
     let bytes: usize =
         text.len() + labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
-    if bytes > MARK_BYTES_MAX {
-        let text =
-            format!("text and labels have {bytes} bytes, over the limit of {MARK_BYTES_MAX}: shorten them");
+    if bytes > ANNOTATION_BYTES_MAX {
+        let text = format!(
+            "text and labels have {bytes} bytes, over the limit of {ANNOTATION_BYTES_MAX}: shorten them"
+        );
         return Err(ApiError::bad_data(text));
     }
-    let at = params.time("time")?.unwrap_or(alerting.time());
-    let event = Event { at, what: What::Marked, labels, by: caller.name, detail: text.to_owned() };
-    alerting.ask_desk(&tenant.id, Request::Mark(event)).await?;
+    let at = params.time("time")?.unwrap_or(alerting.now());
+    let event = Event { at, kind: EventKind::Annotation, labels, by: caller.name, detail: text.to_owned() };
+    alerting.call_tenant_store(&tenant.id, TenantRequest::Annotate(event)).await?;
     Ok(success_of(&json!({"time": clock::rfc3339(at.0)}), &Warnings::default()))
 }
 
@@ -85,7 +88,7 @@ pub(super) async fn route(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let reply = alerting.ask_desk(&tenant.id, Request::Route(labels(&params)?)).await?;
+    let reply = alerting.call_tenant_store(&tenant.id, TenantRequest::Route(labels(&params)?)).await?;
     Ok(success_of(&reply.body, &Warnings::default()))
 }
 
@@ -93,24 +96,24 @@ async fn events(
     alerting: &Alerting,
     Tenant(tenant): Tenant,
     params: &Params,
-    are_marks: bool,
+    are_annotations: bool,
 ) -> Result<Response, ApiError> {
-    let end = params.time("end")?.unwrap_or(alerting.time());
-    let start = params.time("start")?.unwrap_or(TimestampMs(end.0 - SHOWN_MS));
+    let end = params.time("end")?.unwrap_or(alerting.now());
+    let start = params.time("start")?.unwrap_or(TimestampMs(end.0 - DEFAULT_RANGE_MS));
     let (selectors, limit) = (params.selectors()?, params.limit()?.unwrap_or(EVENTS_MAX));
-    let ask = Ask::Events { tenant: tenant.id.clone(), start, end, are_marks };
-    let (events, missing) = alerting.ask_all::<Vec<Event>>(&ask).await?;
+    let request = AlertingRequest::Events { tenant: tenant.id.clone(), start, end, are_annotations };
+    let (events, missing) = alerting.call_all::<Vec<Event>>(&request).await?;
     let mut events: Vec<Event> = events.into_iter().flatten().collect();
     events.sort_by_key(|event| std::cmp::Reverse(event.at));
-    let is_meant = |event: &&Event| {
+    let is_selected = |event: &&Event| {
         let value = |name: &str| event.labels.get(name).map_or("", String::as_str);
         selectors.is_empty()
             || selectors.iter().any(|matchers| matchers.iter().all(|one| one.matches(value(one.name()))))
     };
-    let shown = events.iter().filter(is_meant).take(limit).map(|event| {
+    let shown = events.iter().filter(is_selected).take(limit).map(|event| {
         json!({
             "time": clock::rfc3339(event.at.0),
-            "event": event.what,
+            "event": event.kind,
             "labels": event.labels,
             "by": event.by,
             "detail": event.detail,
@@ -121,8 +124,8 @@ async fn events(
 }
 
 /// The end of an acknowledgement, from the parameter `for`.
-pub(super) fn until(alerting: &Alerting, params: &Params) -> Result<TimestampMs, ApiError> {
-    Ok(TimestampMs(alerting.time().0 + params.duration_ms("for")?.unwrap_or(CARE_MS)))
+pub(super) fn acknowledgement_end(alerting: &Alerting, params: &Params) -> Result<TimestampMs, ApiError> {
+    Ok(TimestampMs(alerting.now().0 + params.duration_ms("for")?.unwrap_or(DEFAULT_ACKNOWLEDGEMENT_MS)))
 }
 
 /// `POST /api/v1/alerts/acknowledge`: `match`, `comment`, and the duration `for`.
@@ -135,17 +138,17 @@ pub(super) async fn acknowledge(
     let selector = params.get("match").ok_or_else(|| {
         ApiError::parameter("match", "expected a selector of alerts, such as {alertname=\"Down\"}")
     })?;
-    let care = Care {
-        alerts: Chosen::Selected(selector.to_owned()),
+    let acknowledgement = AcknowledgeRequest {
+        alerts: AlertSelection::Selected(selector.to_owned()),
         by: params.get("by").unwrap_or(&caller.name).to_owned(),
         comment: params.get("comment").unwrap_or_default().to_owned(),
-        until: until(&alerting, &params)?,
+        until: acknowledgement_end(&alerting, &params)?,
     };
-    let reply = alerting.ask_desk(&tenant.id, Request::Acknowledge(care)).await?;
+    let reply = alerting.call_tenant_store(&tenant.id, TenantRequest::Acknowledge(acknowledgement)).await?;
     match reply.status {
         200 => Ok(success_of(&json!({"alerts": reply.body}), &Warnings::default())),
         404 => Err(ApiError::not_found(reply.body.as_str().unwrap_or_default())),
-        _ => Ok(refused(&reply)),
+        _ => Ok(error_response(&reply)),
     }
 }
 
@@ -166,14 +169,14 @@ pub(super) async fn versions(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let place = match (params.get("namespace"), params.get("group")) {
+    let group_key = match (params.get("namespace"), params.get("group")) {
         (Some(namespace), Some(group)) => Some((namespace.to_owned(), group.to_owned())),
         (None, None) => None,
         _ => return Err(ApiError::bad_data("expected both namespace and group, or neither")),
     };
-    let reply = alerting.ask_desk(&tenant.id, Request::Versions(place)).await?;
+    let reply = alerting.call_tenant_store(&tenant.id, TenantRequest::Versions(group_key)).await?;
     if reply.status != StatusCode::OK {
-        return Ok(refused(&reply).into_response());
+        return Ok(error_response(&reply).into_response());
     }
     let versions: Vec<Document> =
         serde_json::from_value(reply.body).map_err(|error| ApiError::internal(error.to_string()))?;

@@ -9,34 +9,34 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get};
 use saturn_model::TenantId;
 use saturn_ruler::rules::{
-    Group, GroupState, GroupView, RulesFilter, Schedule, Timing, alerts_answer, namespaces_to_yaml,
-    parse_group, rules_answer,
+    EvaluationTiming, GroupState, GroupView, RuleGroup, RulesFilter, Schedule, alerts_response,
+    namespaces_to_yaml, parse_group, rules_response,
 };
 use serde::Deserialize;
 
-use super::{plain, refused, source_of_yaml, yaml};
+use super::{error_response, plain, yaml, yaml_consistency};
 use crate::access::caller::Caller;
 use crate::access::tenant::Tenant;
-use crate::alerting::questions::{Ask, GroupReport, Reply, Request, Source};
+use crate::alerting::questions::{AlertingRequest, GroupReport, ReadConsistency, Reply, TenantRequest};
 use crate::alerting::stored::{GroupName, StoredGroup};
 use crate::alerting::{Alerting, INTERVAL_MS};
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
-use crate::ingest::delays::{Counts, late_percent};
+use crate::ingest::delays::{DelayHistogram, late_percent};
 
 /// Percentage of late write requests from which the response carries a warning.
 const LATE_PERCENT_MAX: f64 = 1.0;
 
 /// A rule group with its evaluation state.
-struct Known {
+struct GroupWithState {
     stored: StoredGroup,
-    group: Group,
+    group: RuleGroup,
     state: GroupState,
-    timings: Vec<Timing>,
+    timings: Vec<EvaluationTiming>,
 }
 
-impl Known {
+impl GroupWithState {
     fn view(&self) -> GroupView<'_> {
         let name = &self.stored.name;
         let schedule = Schedule::of(&name.tenant, &name.namespace, &self.group, INTERVAL_MS);
@@ -54,9 +54,9 @@ impl Alerting {
     pub(super) async fn stored_groups(
         self: &Arc<Self>,
         tenant: &TenantId,
-        source: Source,
-    ) -> Result<Vec<(StoredGroup, Group)>, ApiError> {
-        let (Reply { body, .. }, _) = self.read_desk(tenant, Request::Rules, source).await?;
+        source: ReadConsistency,
+    ) -> Result<Vec<(StoredGroup, RuleGroup)>, ApiError> {
+        let (Reply { body, .. }, _) = self.read_tenant_store(tenant, TenantRequest::Rules, source).await?;
         let groups: Vec<StoredGroup> =
             serde_json::from_value(body).map_err(|error| ApiError::internal(error.to_string()))?;
         let parsed = |stored: StoredGroup| {
@@ -67,39 +67,42 @@ impl Alerting {
     }
 
     /// The tenant's groups with their states. A group that no node currently evaluates has an initial state.
-    async fn known_groups(self: &Arc<Self>, tenant: &TenantId) -> Result<(Vec<Known>, Warnings), ApiError> {
-        let (ask, only) = (Ask::States(tenant.clone()), [tenant.clone()]);
+    async fn groups_with_state(
+        self: &Arc<Self>,
+        tenant: &TenantId,
+    ) -> Result<(Vec<GroupWithState>, Warnings), ApiError> {
+        let (request, only) = (AlertingRequest::States(tenant.clone()), [tenant.clone()]);
         let (groups, states, delays) = tokio::join!(
-            self.stored_groups(tenant, Source::Owner),
-            self.ask_all::<Vec<GroupReport>>(&ask),
+            self.stored_groups(tenant, ReadConsistency::Leader),
+            self.call_all::<Vec<GroupReport>>(&request),
             self.delays(&only)
         );
         let (reports, mut warnings) = states?;
         let mut reports: BTreeMap<GroupName, GroupReport> =
             reports.into_iter().flatten().map(|report| (report.name.clone(), report)).collect();
-        let known = |(stored, group): (StoredGroup, Group)| {
+        let with_state = |(stored, group): (StoredGroup, RuleGroup)| {
             let report = reports.remove(&stored.name);
             let report = report.filter(|report| report.version == stored.document.version);
             let (state, timings) = match report {
                 Some(report) => (report.state, report.timings),
                 None => (GroupState::new(&group), Vec::new()),
             };
-            Known { stored, group, state, timings }
+            GroupWithState { stored, group, state, timings }
         };
-        let known: Vec<Known> = groups?.into_iter().map(known).collect();
-        if known.iter().all(|known| known.state.last_slot.is_some()) {
+        let with_state: Vec<GroupWithState> = groups?.into_iter().map(with_state).collect();
+        if with_state.iter().all(|with_state| with_state.state.last_evaluation.is_some()) {
             // Other nodes have taken over the groups of the nodes that did not respond.
             warnings.clear();
         }
-        if !known.is_empty() {
-            warnings.extend(delays.get(tenant).and_then(lateness));
+        if !with_state.is_empty() {
+            warnings.extend(delays.get(tenant).and_then(late_samples_warning));
         }
-        Ok((known, Warnings { warnings, ..Warnings::default() }))
+        Ok((with_state, Warnings { warnings, ..Warnings::default() }))
     }
 }
 
 /// A warning if rules miss samples that arrive too late.
-fn lateness(counts: &Counts) -> Option<String> {
+fn late_samples_warning(counts: &DelayHistogram) -> Option<String> {
     let percent = late_percent(counts);
     (percent >= LATE_PERCENT_MAX).then(|| {
         format!(
@@ -117,10 +120,10 @@ pub(super) async fn rules(
 ) -> Result<Response, ApiError> {
     let filter = RulesFilter::from_parameters(params.pairs())
         .map_err(|error| ApiError::bad_data(error.to_string()))?;
-    let (known, warnings) = alerting.known_groups(&tenant.id).await?;
-    let views: Vec<GroupView<'_>> = known.iter().map(Known::view).collect();
-    let answer = rules_answer(&views, &filter).map_err(|error| ApiError::bad_data(error.to_string()))?;
-    Ok(success_of(&answer, &warnings))
+    let (with_state, warnings) = alerting.groups_with_state(&tenant.id).await?;
+    let views: Vec<GroupView<'_>> = with_state.iter().map(GroupWithState::view).collect();
+    let response = rules_response(&views, &filter).map_err(|error| ApiError::bad_data(error.to_string()))?;
+    Ok(success_of(&response, &warnings))
 }
 
 /// `GET /api/v1/alerts`
@@ -128,9 +131,9 @@ pub(super) async fn alerts(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
 ) -> Result<Response, ApiError> {
-    let (known, warnings) = alerting.known_groups(&tenant.id).await?;
-    let views: Vec<GroupView<'_>> = known.iter().map(Known::view).collect();
-    Ok(success_of(&alerts_answer(&views), &warnings))
+    let (with_state, warnings) = alerting.groups_with_state(&tenant.id).await?;
+    let views: Vec<GroupView<'_>> = with_state.iter().map(GroupWithState::view).collect();
+    Ok(success_of(&alerts_response(&views), &warnings))
 }
 
 /// The tenant's groups as YAML, by namespace. `None` if there are none.
@@ -140,8 +143,8 @@ async fn listed(
     namespace: Option<&str>,
     params: &Params,
 ) -> Result<Option<Response>, ApiError> {
-    let groups = alerting.stored_groups(tenant, source_of_yaml(params)).await?;
-    let mut namespaces: BTreeMap<&str, Vec<&Group>> = BTreeMap::new();
+    let groups = alerting.stored_groups(tenant, yaml_consistency(params)).await?;
+    let mut namespaces: BTreeMap<&str, Vec<&RuleGroup>> = BTreeMap::new();
     for (stored, group) in &groups {
         if namespace.is_none_or(|wanted| wanted == stored.name.namespace) {
             namespaces.entry(&stored.name.namespace).or_default().push(group);
@@ -181,13 +184,13 @@ fn accepted() -> Response {
 
 /// The namespace in a path, which may also contain the tenant.
 #[derive(Deserialize)]
-struct InNamespace {
+struct NamespacePath {
     namespace: String,
 }
 
 /// The namespace and group in a path.
 #[derive(Deserialize)]
-struct OfGroup {
+struct GroupPath {
     namespace: String,
     group: String,
 }
@@ -196,7 +199,7 @@ struct OfGroup {
 pub(super) fn namespace() -> MethodRouter<Arc<Alerting>> {
     let show = async |State(alerting): State<Arc<Alerting>>,
                       Tenant(tenant): Tenant,
-                      Path(InNamespace { namespace }): Path<InNamespace>,
+                      Path(NamespacePath { namespace }): Path<NamespacePath>,
                       params: Params| {
         let listed = listed(&alerting, &tenant.id, Some(&namespace), &params).await?;
         Ok::<_, ApiError>(listed.unwrap_or_else(no_groups))
@@ -207,22 +210,24 @@ pub(super) fn namespace() -> MethodRouter<Arc<Alerting>> {
 async fn set_group(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
-    Path(InNamespace { namespace }): Path<InNamespace>,
+    Path(NamespacePath { namespace }): Path<NamespacePath>,
     caller: Caller,
     text: String,
 ) -> Result<Response, ApiError> {
-    let reply = alerting.ask_desk(&tenant.id, Request::SetRules { namespace, text, by: caller.name }).await?;
-    Ok(if reply.status == 200 { accepted() } else { refused(&reply) })
+    let reply = alerting
+        .call_tenant_store(&tenant.id, TenantRequest::SetRules { namespace, text, by: caller.name })
+        .await?;
+    Ok(if reply.status == 200 { accepted() } else { error_response(&reply) })
 }
 
 async fn delete_namespace(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
-    Path(InNamespace { namespace }): Path<InNamespace>,
+    Path(NamespacePath { namespace }): Path<NamespacePath>,
     caller: Caller,
 ) -> Result<Response, ApiError> {
-    let request = Request::DeleteRules { namespace, group: None, by: caller.name };
-    let reply = alerting.ask_desk(&tenant.id, request).await?;
+    let request = TenantRequest::DeleteRules { namespace, group: None, by: caller.name };
+    let reply = alerting.call_tenant_store(&tenant.id, request).await?;
     let is_there = reply.body.as_u64().is_some_and(|count| count > 0);
     Ok(if is_there { accepted() } else { plain(StatusCode::NOT_FOUND, "group namespace does not exist") })
 }
@@ -235,10 +240,10 @@ pub(super) fn group() -> MethodRouter<Arc<Alerting>> {
 async fn show_group(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
-    Path(OfGroup { namespace, group: name }): Path<OfGroup>,
+    Path(GroupPath { namespace, group: name }): Path<GroupPath>,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let groups = alerting.stored_groups(&tenant.id, source_of_yaml(&params)).await?;
+    let groups = alerting.stored_groups(&tenant.id, yaml_consistency(&params)).await?;
     let found =
         groups.iter().find(|(stored, group)| stored.name.namespace == namespace && group.name == name);
     let missing = || plain(StatusCode::NOT_FOUND, "group does not exist");
@@ -248,10 +253,10 @@ async fn show_group(
 async fn delete_group(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
-    Path(OfGroup { namespace, group }): Path<OfGroup>,
+    Path(GroupPath { namespace, group }): Path<GroupPath>,
     caller: Caller,
 ) -> Result<Response, ApiError> {
-    let request = Request::DeleteRules { namespace, group: Some(group), by: caller.name };
-    alerting.ask_desk(&tenant.id, request).await?;
+    let request = TenantRequest::DeleteRules { namespace, group: Some(group), by: caller.name };
+    alerting.call_tenant_store(&tenant.id, request).await?;
     Ok(accepted())
 }

@@ -7,13 +7,14 @@ use axum::response::Response;
 use saturn_model::{TenantId, TimestampMs};
 use saturn_promql::Value;
 use saturn_ruler::rules::{
-    Answer, Condition, Evaluation, Explanation, Group, GroupState, RuleKind, Schedule, Step,
+    AlertCondition, EvaluationStep, Explanation, GroupEvaluation, GroupState, RuleGroup, RuleKind,
+    RuleQueryResult, Schedule,
 };
 use serde_json::json;
 
 use crate::access::tenant::Tenant;
 use crate::alerting::query::query;
-use crate::alerting::questions::Source;
+use crate::alerting::questions::ReadConsistency;
 use crate::alerting::{Alerting, INTERVAL_MS};
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
@@ -21,21 +22,21 @@ use crate::api::params::Params;
 use crate::life::Serving;
 
 /// Default time range.
-const SHOWN_MS: i64 = 3_600_000;
+const DEFAULT_RANGE_MS: i64 = 3_600_000;
 /// Maximum number of evaluations per request.
-const SLOTS_MAX: i64 = 2_000;
+const EVALUATIONS_MAX: i64 = 2_000;
 
 /// `GET /api/v1/alerts/why`: explains the alert `rule` in `namespace` and `group`.
-pub(super) async fn why(
+pub(super) async fn explain_alert(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
     let required = |name| params.get(name).ok_or_else(|| ApiError::parameter(name, "it is missing"));
     let (namespace, group_name, name) = (required("namespace")?, required("group")?, required("rule")?);
-    let end = params.time("end")?.unwrap_or(alerting.time());
-    let start = params.time("start")?.unwrap_or(TimestampMs(end.0 - SHOWN_MS));
-    let groups = alerting.stored_groups(&tenant.id, Source::Owner).await?;
+    let end = params.time("end")?.unwrap_or(alerting.now());
+    let start = params.time("start")?.unwrap_or(TimestampMs(end.0 - DEFAULT_RANGE_MS));
+    let groups = alerting.stored_groups(&tenant.id, ReadConsistency::Leader).await?;
     let mut found = groups
         .into_iter()
         .filter(|(stored, group)| stored.name.namespace == namespace && group.name == group_name);
@@ -51,20 +52,21 @@ pub(super) async fn why(
     let schedule = Schedule::of(&tenant.id, namespace, &group, INTERVAL_MS);
     // The alert may have become active before the requested range.
     let first = schedule.at_or_before(TimestampMs(start.0 - alert.for_ms - alert.keep_firing_for_ms));
-    if (end.0 - first.0) / schedule.interval_ms > SLOTS_MAX {
-        let text =
-            format!("the range has more than {SLOTS_MAX} evaluations of this rule: choose a shorter one");
+    if (end.0 - first.0) / schedule.interval_ms > EVALUATIONS_MAX {
+        let text = format!(
+            "the range has more than {EVALUATIONS_MAX} evaluations of this rule: choose a shorter one"
+        );
         return Err(ApiError::bad_data(text));
     }
-    let serving = alerting.now.serving()?;
-    let (mut state, mut slot, mut explained) = (GroupState::new(&group), first, Vec::new());
-    while slot <= end {
-        let (next, reasons) = explain(&alerting, &serving, &tenant.id, &group, (&state, slot)).await?;
-        if slot >= start {
+    let serving = alerting.state.serving()?;
+    let (mut state, mut at, mut explained) = (GroupState::new(&group), first, Vec::new());
+    while at <= end {
+        let (next, reasons) = explain(&alerting, &serving, &tenant.id, &group, (&state, at)).await?;
+        if at >= start {
             explained.extend(reasons);
         }
         state = next;
-        slot = schedule.next_after(slot);
+        at = schedule.next_after(at);
     }
     Ok(success_of(&json!({ "slots": explained }), &Warnings::default()))
 }
@@ -74,34 +76,34 @@ async fn explain(
     alerting: &Alerting,
     serving: &Serving,
     tenant: &TenantId,
-    group: &Group,
-    (before, slot): (&GroupState, TimestampMs),
+    group: &RuleGroup,
+    (before, at): (&GroupState, TimestampMs),
 ) -> Result<(GroupState, Vec<Explanation>), ApiError> {
-    let mut evaluation = Evaluation::new(group, before, slot, 0, alerting.surroundings());
-    let mut time = slot;
+    let mut evaluation = GroupEvaluation::new(group, before, at, 0, alerting.external());
+    let mut time = at;
     loop {
-        let answer = match evaluation.next() {
-            Step::Query { text, time: asked } => {
-                time = asked;
-                Some(query(serving, tenant, text, asked, None).await)
+        let result = match evaluation.next() {
+            EvaluationStep::Query { text, time: query_time } => {
+                time = query_time;
+                Some(query(serving, tenant, text, query_time, None).await)
             }
-            Step::Write(_) => None,
-            Step::Done => break,
+            EvaluationStep::Write(_) => None,
+            EvaluationStep::Done => break,
         };
-        match answer {
-            Some(answer) => evaluation.answer(answer),
-            None => evaluation.written(Ok(())),
+        match result {
+            Some(result) => evaluation.complete_query(result),
+            None => evaluation.complete_write(Ok(())),
         }
     }
     let (after, _) = evaluation.finish();
     let rule = &group.rules[0];
-    let condition = Condition::of(rule);
+    let condition = AlertCondition::of(rule);
     let operand = match query(serving, tenant, &condition.operand, time, None).await {
-        Answer::Complete(Value::Vector(samples)) => samples,
-        Answer::Complete(_) => Vec::new(),
-        Answer::Incomplete(reason) => return Err(ApiError::unavailable(reason)),
-        Answer::Failed(reason) => return Err(ApiError::bad_data(reason)),
+        RuleQueryResult::Complete(Value::Vector(samples)) => samples,
+        RuleQueryResult::Complete(_) => Vec::new(),
+        RuleQueryResult::Incomplete(reason) => return Err(ApiError::unavailable(reason)),
+        RuleQueryResult::Failed(reason) => return Err(ApiError::bad_data(reason)),
     };
-    let reasons = condition.explain(group, rule, &operand, &after.rules[0], slot);
+    let reasons = condition.explain(group, rule, &operand, &after.rules[0], at);
     Ok((after, reasons))
 }

@@ -3,8 +3,8 @@
 
 use saturn_model::TimestampMs;
 
-use super::Desk;
-use crate::alerting::questions::{OfDashboards, Reply};
+use super::TenantStore;
+use crate::alerting::questions::{DashboardRequest, Reply};
 use crate::alerting::stored::{Dashboard, Document, key, put, read};
 
 /// Maximum number of dashboards per tenant.
@@ -15,25 +15,25 @@ fn place(uid: &str) -> String {
 }
 
 fn missing(uid: &str) -> Reply {
-    Reply::refused(404, format!("there is no dashboard {uid}"))
+    Reply::error(404, format!("there is no dashboard {uid}"))
 }
 
-impl Desk {
+impl TenantStore {
     /// Answers a question. The caller has locked the papers, so nobody else changes anything meanwhile.
     pub(super) async fn ask_dashboards(
         &self,
-        request: OfDashboards,
+        request: DashboardRequest,
         now: TimestampMs,
     ) -> Result<Reply, String> {
         match request {
-            OfDashboards::List => {
+            DashboardRequest::List => {
                 let mut live = self.dashboards("")?;
                 live.retain(|dashboard| dashboard.document.text.is_some());
                 // The list omits the JSON.
                 live.iter_mut().for_each(|dashboard| dashboard.document.text = None);
                 Ok(Reply::ok(&live))
             }
-            OfDashboards::Show { uid, version } => {
+            DashboardRequest::Show { uid, version } => {
                 let Some(mut dashboard) = self.dashboard(&uid)? else { return Ok(missing(&uid)) };
                 if let Some(version) = version.filter(|version| *version != dashboard.document.version) {
                     match self.past_of(&uid)?.into_iter().find(|document| document.version == version) {
@@ -44,14 +44,16 @@ impl Desk {
                 let is_there = dashboard.document.text.is_some();
                 Ok(if is_there { Reply::ok(&dashboard) } else { missing(&uid) })
             }
-            OfDashboards::Set { dashboard, based_on } => self.set_dashboard(dashboard, based_on, now).await,
-            OfDashboards::Delete { uid, by } => {
+            DashboardRequest::Set { dashboard, based_on } => {
+                self.set_dashboard(dashboard, based_on, now).await
+            }
+            DashboardRequest::Delete { uid, by } => {
                 let old = self.dashboard(&uid)?.filter(|old| old.document.text.is_some());
                 let Some(mut dashboard) = old else { return Ok(missing(&uid)) };
                 dashboard.document = Document { version: 0, at: now, by, text: None };
                 self.store_dashboard(dashboard).await
             }
-            OfDashboards::Versions(uid) => {
+            DashboardRequest::Versions(uid) => {
                 let current = self.dashboard(&uid)?.map(|dashboard| dashboard.document);
                 let past = self.past_of(&uid)?.into_iter().rev();
                 let all = current.into_iter().chain(past);
@@ -80,19 +82,19 @@ impl Desk {
                 "{} has changed the dashboard meanwhile: yours is based on version {based_on}, and it has version {} now",
                 current.by, current.version
             );
-            return Ok(Reply::refused(409, text));
+            return Ok(Reply::error(409, text));
         }
         if current.is_none() {
             let count = self.dashboards("")?.iter().filter(|other| other.document.text.is_some()).count();
             if count >= DASHBOARDS_MAX {
-                return Ok(Reply::refused(
+                return Ok(Reply::error(
                     400,
                     format!("the tenant has {count} dashboards, which is the limit"),
                 ));
             }
         }
-        if let Some(reason) = self.ledger.is_full()? {
-            return Ok(Reply::refused(400, reason));
+        if let Some(reason) = self.store.is_full()? {
+            return Ok(Reply::error(400, reason));
         }
         // A client may repeat a request whose response was lost.
         if current.is_some_and(|current| current.text == dashboard.document.text) {
@@ -108,7 +110,7 @@ impl Desk {
         dashboard.document.version = old.as_ref().map_or(0, |old| old.version) + 1;
         let mut rows = self.versions(&place(&dashboard.uid), old.as_ref())?;
         rows.push(put(format!("desk/{}/{}", self.tenant, place(&dashboard.uid)), &dashboard));
-        self.ledger.commit(rows).await?;
+        self.store.commit(rows).await?;
         Ok(Reply::ok(&dashboard.document.version))
     }
 
@@ -118,7 +120,7 @@ impl Desk {
 
     /// The dashboards whose uid starts with a prefix, including deleted ones.
     fn dashboards(&self, uid: &str) -> Result<Vec<Dashboard>, String> {
-        let rows = self.ledger.rows(&format!("desk/{}/{}", self.tenant, place(uid)))?;
+        let rows = self.store.scan(&format!("desk/{}/{}", self.tenant, place(uid)))?;
         rows.iter().map(|(key, value)| read(key, value)).collect()
     }
 

@@ -4,29 +4,31 @@ use std::sync::Arc;
 
 use saturn_model::TenantId;
 
-use super::Desk;
+use super::TenantStore;
 use crate::alerting::Alerting;
-use crate::alerting::ledger::Ledger;
-use crate::alerting::questions::{Reply, Request, Source};
-use crate::alerting::stored::desk_shard;
+use crate::alerting::ledger::ShardStore;
+use crate::alerting::questions::{ReadConsistency, Reply, TenantRequest};
+use crate::alerting::stored::tenant_shard;
 use crate::api::answer::Warnings;
 use crate::api::error::ApiError;
 
 impl Alerting {
     /// Sends a read-only request to a tenant store. A warning says if a replica responded.
-    pub(in crate::alerting) async fn read_desk(
+    pub(in crate::alerting) async fn read_tenant_store(
         self: &Arc<Self>,
         tenant: &TenantId,
-        request: Request,
-        source: Source,
+        request: TenantRequest,
+        consistency: ReadConsistency,
     ) -> Result<(Reply, Warnings), ApiError> {
-        let (cluster, shard) = (self.now.cluster()?, desk_shard(tenant, self.shards(tenant)?));
-        let Some(lead) = cluster.stand_in(shard).filter(|_| source == Source::OwnerOrReplica) else {
-            return Ok((self.ask_desk(tenant, request).await?, Warnings::default()));
+        let (cluster, shard) = (self.state.cluster()?, tenant_shard(tenant, self.shards(tenant)?));
+        let Some(lead) =
+            cluster.read_only_access(shard).filter(|_| consistency == ReadConsistency::LeaderOrReplica)
+        else {
+            return Ok((self.call_tenant_store(tenant, request).await?, Warnings::default()));
         };
-        let ledger = Arc::new(Ledger::new(Arc::clone(self), cluster.clone(), lead));
-        let desk = Desk::open(ledger, tenant.clone()).map_err(ApiError::unavailable)?;
-        let reply = desk.answer(request).await.map_err(ApiError::unavailable)?;
+        let store = Arc::new(ShardStore::new(Arc::clone(self), cluster.clone(), lead));
+        let tenant_store = TenantStore::open(store, tenant.clone()).map_err(ApiError::unavailable)?;
+        let reply = tenant_store.handle(request).await.map_err(ApiError::unavailable)?;
         let warning = format!("shard {shard} has no quorum: the answer may lack the last changes");
         Ok((reply, Warnings { missing: vec![warning], ..Warnings::default() }))
     }

@@ -7,52 +7,52 @@ use std::time::Duration;
 use saturn_model::{TenantId, TimestampMs};
 use saturn_promql::{Value, VectorSample};
 use saturn_query_frontend::QueryTime;
-use saturn_ruler::rules::{Answer, Group, instants};
+use saturn_ruler::rules::{RuleGroup, RuleQueryResult, split_by_timestamp};
 
 use crate::alerting::query::query_at;
 use crate::life::Serving;
 
 /// Maximum number of evaluations whose results are held at once.
-pub(super) const SLOTS_MAX: usize = 60;
+pub(super) const EVALUATIONS_MAX: usize = 60;
 
 /// Query results for upcoming evaluations, by query and time.
 #[derive(Default)]
-pub(super) struct Ahead(HashMap<String, BTreeMap<TimestampMs, Vec<VectorSample>>>);
+pub(super) struct PrefetchedResults(HashMap<String, BTreeMap<TimestampMs, Vec<VectorSample>>>);
 
-impl Ahead {
+impl PrefetchedResults {
     /// Runs the queries of a group for consecutive evaluation times. Queries with an incomplete result, or
     /// that cannot be run as range queries, run at each evaluation as usual.
-    pub(super) async fn ask(
+    pub(super) async fn fetch(
         serving: &Serving,
         tenant: &TenantId,
-        group: &Group,
-        slots: &[TimestampMs],
+        group: &RuleGroup,
+        times: &[TimestampMs],
     ) -> Self {
-        let [first, second, ..] = slots else { return Self::default() };
+        let [first, second, ..] = times else { return Self::default() };
         let offset_ms = group.query_offset_ms.unwrap_or(0);
         let time = QueryTime::Range {
             start: TimestampMs(first.0 - offset_ms),
-            end: TimestampMs(slots[slots.len() - 1].0 - offset_ms),
+            end: TimestampMs(times[times.len() - 1].0 - offset_ms),
             step_ms: second.0 - first.0,
         };
-        let mut answers = HashMap::new();
-        for text in group.queries_ahead() {
-            if let Answer::Complete(Value::Matrix(series)) =
+        let mut results = HashMap::new();
+        for text in group.prefetchable_queries() {
+            if let RuleQueryResult::Complete(Value::Matrix(series)) =
                 query_at(serving, tenant, text, time, (None, Duration::ZERO)).await
             {
-                let mut found = instants(&series);
-                let none = slots.iter().map(|slot| (TimestampMs(slot.0 - offset_ms), Vec::new()));
+                let mut found = split_by_timestamp(&series);
+                let none = times.iter().map(|at| (TimestampMs(at.0 - offset_ms), Vec::new()));
                 let mut all: BTreeMap<_, _> = none.collect();
                 all.append(&mut found);
-                answers.insert(text.to_owned(), all);
+                results.insert(text.to_owned(), all);
             }
         }
-        Self(answers)
+        Self(results)
     }
 
     /// Removes and returns the result of a query at one time, if it was prefetched.
-    pub(super) fn take(&mut self, text: &str, time: TimestampMs) -> Option<Answer> {
+    pub(super) fn take(&mut self, text: &str, time: TimestampMs) -> Option<RuleQueryResult> {
         let samples = self.0.get_mut(text)?.remove(&time)?;
-        Some(Answer::Complete(Value::Vector(samples)))
+        Some(RuleQueryResult::Complete(Value::Vector(samples)))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use saturn_model::{Labels, METRIC_NAME, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value};
-use saturn_ruler::rules::{AlertState, Answer, Changes, Group, GroupState, RuleKind};
+use saturn_ruler::rules::{AlertState, GroupChanges, GroupState, RuleGroup, RuleKind, RuleQueryResult};
 
 use crate::alerting::query::query;
 use crate::life::Serving;
@@ -17,25 +17,25 @@ const LOOKBACK_MS: i64 = 3_600_000;
 pub(super) async fn from_series(
     serving: &Serving,
     tenant: &TenantId,
-    group: &Group,
+    group: &RuleGroup,
     state: &mut GroupState,
-    changes: &mut Changes,
+    changes: &mut GroupChanges,
 ) {
-    for (place, (rule, state)) in group.rules.iter().zip(&mut state.rules).enumerate() {
+    for (index, (rule, state)) in group.rules.iter().zip(&mut state.rules).enumerate() {
         let RuleKind::Alerting(alerting) = &rule.kind else { continue };
         if !state.alerts.values().any(|alert| alert.state == AlertState::Pending) {
             continue;
         }
         let series = format!("ALERTS_FOR_STATE{{alertname={:?}}}", rule.name);
         // This evaluation has already written its own sample.
-        let before = TimestampMs(changes.slot.0 - 1);
+        let before = TimestampMs(changes.eval_time.0 - 1);
         let began = values(serving, tenant, &series, before).await;
         let seen = values(serving, tenant, &format!("timestamp({series})"), before).await;
         for (labels, alert) in &mut state.alerts {
             let Some((began, seen)) = began.get(labels).zip(seen.get(labels)) else { continue };
-            alert.restore(alerting, milliseconds(*began), milliseconds(*seen), changes.slot);
+            alert.restore(alerting, milliseconds(*began), milliseconds(*seen), changes.eval_time);
             let change =
-                changes.alerts.iter_mut().find(|change| change.rule == place && change.labels == *labels);
+                changes.alerts.iter_mut().find(|change| change.rule == index && change.labels == *labels);
             if let Some(change) = change {
                 change.after = Some(alert.clone());
             }
@@ -51,7 +51,7 @@ async fn values(
     text: &str,
     time: TimestampMs,
 ) -> BTreeMap<Labels, f64> {
-    let Answer::Complete(Value::Vector(samples)) =
+    let RuleQueryResult::Complete(Value::Vector(samples)) =
         query(serving, tenant, text, time, Some(LOOKBACK_MS)).await
     else {
         return BTreeMap::new();

@@ -24,11 +24,11 @@ pub(crate) enum Kind {
     /// One of these words.
     Choice(&'static [&'static str]),
     /// A Prometheus duration, or `forever`; minimum and maximum count hours.
-    Kept,
+    Retention,
     /// A Prometheus duration; minimum and maximum count milliseconds.
     Duration,
     /// `N`, or `N/M` with N up to M, both up to the maximum; 0 is all.
-    Spread,
+    ShuffleShardSize,
     /// `true` or `false`; the flag alone is `true`.
     Switch,
     /// `NAME=VALUE,...`; minimum and maximum count entries.
@@ -72,7 +72,7 @@ impl Setting {
     }
 
     /// A description of the accepted values, for error messages.
-    pub(crate) fn wants(&self) -> String {
+    pub(crate) fn expected(&self) -> String {
         let Self { min, max, .. } = self;
         match self.kind {
             Kind::Path => "a path".to_owned(),
@@ -83,9 +83,9 @@ impl Setting {
             Kind::AddressList => format!("{min} to {max} addresses HOST:PORT"),
             Kind::Integer => format!("a whole number from {min} to {max}"),
             Kind::Choice(words) => format!("one of {}", words.join(", ")),
-            Kind::Kept => format!("a duration such as 15d, from {min} to {max} hours, or forever"),
+            Kind::Retention => format!("a duration such as 15d, from {min} to {max} hours, or forever"),
             Kind::Duration => format!("a duration such as 1m30s, from {min} to {max} milliseconds"),
-            Kind::Spread => {
+            Kind::ShuffleShardSize => {
                 format!("a number of shards N up to {max}, or N/M with M at least N; 0 stands for all shards")
             }
             Kind::Switch => "true or false".to_owned(),
@@ -126,8 +126,8 @@ impl Setting {
             Kind::AddressList => "HOST:PORT,...",
             Kind::Integer => "NUMBER",
             Kind::Choice(_) => "WORD",
-            Kind::Kept | Kind::Duration => "DURATION",
-            Kind::Spread => "N/M",
+            Kind::Retention | Kind::Duration => "DURATION",
+            Kind::ShuffleShardSize => "N/M",
             Kind::Switch => "true|false",
             Kind::Pairs => "NAME=VALUE,...",
             Kind::Urls if self.max == 1 => "URL",

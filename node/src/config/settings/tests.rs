@@ -1,6 +1,6 @@
 //! Checks that the table of settings is consistent and matches the reference documentation.
 
-use saturn_ring::{TENANT_SETTINGS, TenantSetting, Tenants};
+use saturn_ring::{TENANT_SETTINGS, TenantConfigs, TenantSetting};
 use saturn_test_support::interface;
 
 use super::*;
@@ -19,8 +19,8 @@ fn row(setting: &Setting) -> String {
 }
 
 fn row_of_tenants(setting: &TenantSetting) -> String {
-    let [default, min, max] =
-        [Tenants::default().value(None, setting), setting.min, setting.max].map(|value| setting.text(value));
+    let [default, min, max] = [TenantConfigs::default().value(None, setting), setting.min, setting.max]
+        .map(|value| setting.format_value(value));
     format!("| `{}` | {default} | {min} | {max} | {} |\n", setting.name, setting.help)
 }
 

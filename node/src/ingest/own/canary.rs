@@ -16,7 +16,7 @@ use saturn_ring::NodeId;
 use crate::ingest::{Ingest, own};
 
 /// Time between two samples.
-const EVERY: Duration = Duration::from_secs(10);
+const INTERVAL: Duration = Duration::from_secs(10);
 /// The metric that is written.
 const METRIC: &str = "saturn_canary";
 
@@ -53,7 +53,7 @@ impl Canary {
     /// Runs the checks. Never returns.
     pub(crate) async fn run(self) {
         for turn in 0_usize.. {
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(INTERVAL).await;
             let begun = Instant::now();
             let outcome = match self.check(turn).await {
                 Ok(None) => continue,
@@ -76,7 +76,7 @@ impl Canary {
 
     /// Writes a sample and returns whether another node finds it. `None` if the check is not possible yet.
     async fn check(&self, turn: usize) -> Result<Option<bool>, String> {
-        let Ok(serving) = self.ingest.now.serving() else { return Ok(None) };
+        let Ok(serving) = self.ingest.state.serving() else { return Ok(None) };
         let timestamp = TimestampMs(clock::unix_ms());
         let labels = [(METRIC_NAME, METRIC), ("node", self.node.as_str())];
         let sample = VectorSample {

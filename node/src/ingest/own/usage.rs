@@ -16,8 +16,8 @@ use saturn_cluster::clock::{self, rfc3339};
 use saturn_model::{Labels, Limits, METRIC_NAME, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value, VectorSample};
 use saturn_proto::report::UsageReport;
-use saturn_query_frontend::{Asker, Detail, EarlierAnswers, LabelFilters, QueryRequest, QueryTime};
-use saturn_ring::{RETENTION, TenantSetting, Tenants};
+use saturn_query_frontend::{CacheMode, LabelFilters, QueryContext, QueryRequest, QueryTime, ReadResolution};
+use saturn_ring::{RETENTION, TenantConfigs, TenantSetting};
 
 use crate::api::error::ApiError;
 use crate::ingest::{Ingest, own};
@@ -32,29 +32,29 @@ const REFUSED_REQUESTS: &str = "saturn_usage_refused_requests";
 const REFUSED_SAMPLES: &str = "saturn_usage_refused_samples";
 const MINUTE_MS: i64 = 60_000;
 /// How long a failed write is retried.
-const RETRIED_MS: i64 = 3_600_000;
+const RETRY_MS: i64 = 3_600_000;
 /// How often the disk usage of tenants is estimated, unless their settings change.
-const WEIGHED_EVERY: Duration = Duration::from_secs(600);
+const DISK_USAGE_INTERVAL: Duration = Duration::from_secs(600);
 /// The longest time range over which usage is summed.
-const LONGEST_MS: u64 = 10 * 365 * 24 * 3_600_000;
+const RANGE_MS_MAX: u64 = 10 * 365 * 24 * 3_600_000;
 
 fn usage_tenant() -> TenantId {
     TenantId::new(USAGE_TENANT).expect("a valid name")
 }
 
 /// Writes the usage series every minute. Never returns.
-pub(crate) async fn keep(ingest: Ingest) {
+pub(crate) async fn record(ingest: Ingest) {
     let tenant = usage_tenant();
     let mut unwritten: Vec<VectorSample> = Vec::new();
-    let mut weighed = (Arc::default(), Instant::now());
+    let mut measured = (Arc::default(), Instant::now());
     let interval_ms = i64::try_from(Intervals::get().usage.as_millis()).unwrap_or(MINUTE_MS);
     loop {
         let now_ms = ingest.clock.now_ms();
         let rest = interval_ms - now_ms.rem_euclid(interval_ms);
         tokio::time::sleep(Duration::from_millis(rest.unsigned_abs())).await;
-        let Ok(serving) = ingest.now.serving() else { continue };
+        let Ok(serving) = ingest.state.serving() else { continue };
         // Samples that may be stored already are resent unchanged, so that nothing counts twice.
-        unwritten.retain(|sample| sample.timestamp.0 > now_ms - RETRIED_MS);
+        unwritten.retain(|sample| sample.timestamp.0 > now_ms - RETRY_MS);
         unwritten.extend(samples(&ingest, &serving, TimestampMs(now_ms + rest)));
         match own::write(&ingest, &serving, &tenant, &unwritten).await {
             Ok(()) => unwritten.clear(),
@@ -63,32 +63,33 @@ pub(crate) async fn keep(ingest: Ingest) {
             }
         }
         let settings = serving.coordinator.tenants();
-        if !Arc::ptr_eq(&settings, &weighed.0) || weighed.1.elapsed() > WEIGHED_EVERY {
-            ingest.quotas.set_stored(stored(&serving, &settings).await);
-            weighed = (settings, Instant::now());
+        if !Arc::ptr_eq(&settings, &measured.0) || measured.1.elapsed() > DISK_USAGE_INTERVAL {
+            ingest.limits.set_stored(stored_bytes(&serving, &settings).await);
+            measured = (settings, Instant::now());
         }
     }
 }
 
 /// Estimates the disk usage of the tenants that have a limit: the samples written within their retention,
 /// times the mean sample size on this node. Tenants whose query fails are omitted.
-async fn stored(serving: &Serving, settings: &Tenants) -> HashMap<TenantId, u64> {
+async fn stored_bytes(serving: &Serving, settings: &TenantConfigs) -> HashMap<TenantId, u64> {
     let stats = serving.engine.stats();
     let sample_bytes =
         if stats.disk_samples == 0 { 1.0 } else { stats.disk_bytes as f64 / stats.disk_samples as f64 };
-    let held = serving.cluster.held().unwrap_or_default().into_iter().map(|held| held.tenant);
+    let held = serving.cluster.tenant_usage().unwrap_or_default().into_iter().map(|held| held.tenant);
     let tenants: BTreeSet<TenantId> = settings.records.keys().cloned().chain(held).collect();
-    let retention = TenantSetting::named(RETENTION).expect("it is in the table");
+    let retention = TenantSetting::by_name(RETENTION).expect("it is in the table");
     let mut found = HashMap::new();
     for tenant in tenants {
         if settings.limits(&tenant).stored_bytes_max == u64::MAX {
             continue;
         }
-        let kept_ms = settings.value(Some(&tenant), retention).min(LONGEST_MS);
-        let text = format!("sum(sum_over_time(saturn_usage_samples{{tenant=\"{tenant}\"}}[{kept_ms}ms]))");
+        let retention_ms = settings.value(Some(&tenant), retention).min(RANGE_MS_MAX);
+        let text =
+            format!("sum(sum_over_time(saturn_usage_samples{{tenant=\"{tenant}\"}}[{retention_ms}ms]))");
         // The latest usage sample may be slightly ahead of this clock.
         let time = QueryTime::Instant(TimestampMs(clock::unix_ms() + MINUTE_MS));
-        match ask(serving, text, time).await {
+        match query(serving, text, time).await {
             Ok(Value::Vector(samples)) => {
                 let count = samples.first().map_or(0.0, |sample| match sample.value {
                     SampleValue::Float(count) => count,
@@ -114,7 +115,7 @@ pub(crate) async fn read_metrics(
     let of = |name: &str| format!("{name}{{tenant=\"{tenant}\"}}");
     let read = format!("count by (metric) (last_over_time({}[{last_ms}ms]))", of(METRIC_READ));
     let known = format!("min_over_time(min(timestamp({}))[{last_ms}ms:1h])", of("saturn_usage_series"));
-    let vector = async |text| match ask(serving, text, now).await.map_err(ApiError::unavailable)? {
+    let vector = async |text| match query(serving, text, now).await.map_err(ApiError::unavailable)? {
         Value::Vector(samples) => Ok(samples),
         _ => Ok::<_, ApiError>(Vec::new()),
     };
@@ -128,26 +129,26 @@ pub(crate) async fn read_metrics(
 }
 
 /// Queries the usage tenant. An incomplete result is an error.
-async fn ask(serving: &Serving, text: String, time: QueryTime) -> Result<Value, String> {
-    let asker = Asker {
+async fn query(serving: &Serving, text: String, time: QueryTime) -> Result<Value, String> {
+    let context = QueryContext {
         tenants: vec![usage_tenant()],
         limits: Limits::default(),
         is_critical: false,
-        by: "usage".into(),
+        caller: "usage".into(),
     };
     let request = QueryRequest {
-        asker,
+        context,
         text,
         time,
         timeout: None,
         lookback_ms: None,
-        answers: EarlierAnswers::Used,
+        cache: CacheMode::Use,
         age_max: Duration::ZERO,
-        detail: Detail::Enough,
+        resolution: ReadResolution::Auto,
         filters: LabelFilters::default(),
     };
-    let answer = serving.frontend.query(request).await.map_err(|error| error.to_string())?;
-    answer.missing.into_iter().next().map_or(Ok(answer.value), Err)
+    let response = serving.frontend.query(request).await.map_err(|error| error.to_string())?;
+    response.missing.into_iter().next().map_or(Ok(response.value), Err)
 }
 
 fn samples(ingest: &Ingest, serving: &Serving, time: TimestampMs) -> Vec<VectorSample> {
@@ -160,15 +161,15 @@ fn samples(ingest: &Ingest, serving: &Serving, time: TimestampMs) -> Vec<VectorS
     };
     let sample = |tenant: &TenantId, name: &str, value: f64| sample_of(tenant, name, None, value);
     let mut samples = Vec::new();
-    for (tenant, counted) in ingest.quotas.take_counted() {
+    for (tenant, usage) in ingest.limits.take_usage() {
         let counts = [
-            ("saturn_usage_samples", counted.samples),
-            ("saturn_usage_queries", counted.queries),
-            ("saturn_usage_read_samples", counted.read_samples),
+            ("saturn_usage_samples", usage.samples),
+            ("saturn_usage_queries", usage.queries),
+            ("saturn_usage_read_samples", usage.read_samples),
         ];
         let counts = counts.into_iter().filter(|(_, count)| *count > 0);
         samples.extend(counts.map(|(name, count)| sample(&tenant, name, count as f64)));
-        for (limit, refused) in &counted.refused {
+        for (limit, refused) in &usage.rejected {
             let counts = [(REFUSED_REQUESTS, refused.requests), (REFUSED_SAMPLES, refused.samples)];
             let counts = counts.into_iter().filter(|(_, count)| *count > 0);
             samples.extend(counts.map(|(name, count)| sample_of(&tenant, name, Some(limit), count as f64)));
@@ -179,7 +180,7 @@ fn samples(ingest: &Ingest, serving: &Serving, time: TimestampMs) -> Vec<VectorS
         let labels = Labels::from_pairs(labels).expect("sorted names");
         samples.push(VectorSample { labels, timestamp: time, value: SampleValue::Float(1.0) });
     }
-    for held in serving.cluster.held().unwrap_or_default() {
+    for held in serving.cluster.tenant_usage().unwrap_or_default() {
         samples.push(sample(&held.tenant, "saturn_usage_series", held.series));
         samples.push(sample(&held.tenant, "saturn_usage_hosts", held.hosts as f64));
     }
@@ -196,7 +197,7 @@ fn pattern(tenant: &TenantId) -> String {
 }
 
 /// Selects a field of a report, by limit name if it has one.
-type Place = for<'a> fn(&'a mut UsageReport, &str) -> &'a mut u64;
+type ReportField = for<'a> fn(&'a mut UsageReport, &str) -> &'a mut u64;
 
 /// The usage in each step of a time range. `None` means all tenants.
 pub(crate) async fn usage(
@@ -211,7 +212,7 @@ pub(crate) async fn usage(
     });
     let matcher = names.unwrap_or_default();
     let sum = |by, name| format!("sum by ({by}) (sum_over_time({name}{matcher}[{step_ms}ms]))");
-    let asks: [(String, Place); 7] = [
+    let queries: [(String, ReportField); 7] = [
         (sum("tenant", "saturn_usage_samples"), |usage, _| &mut usage.samples),
         (sum("tenant", "saturn_usage_queries"), |usage, _| &mut usage.queries),
         (sum("tenant", "saturn_usage_read_samples"), |usage, _| &mut usage.read_samples),
@@ -233,8 +234,8 @@ pub(crate) async fn usage(
     let last = (end_ms - 1).div_euclid(step_ms) * step_ms + step_ms;
     let time = QueryTime::Range { start: TimestampMs(first), end: TimestampMs(last.max(first)), step_ms };
     let mut found: BTreeMap<(i64, String), UsageReport> = BTreeMap::new();
-    for (text, place) in asks {
-        let Value::Matrix(series) = ask(serving, text, time).await.map_err(ApiError::unavailable)? else {
+    for (text, field) in queries {
+        let Value::Matrix(series) = query(serving, text, time).await.map_err(ApiError::unavailable)? else {
             continue;
         };
         for series in series {
@@ -246,7 +247,7 @@ pub(crate) async fn usage(
                     until: rfc3339(*end),
                     ..UsageReport::default()
                 });
-                *place(usage, label("limit")) = value.round() as u64;
+                *field(usage, label("limit")) = value.round() as u64;
             }
         }
     }

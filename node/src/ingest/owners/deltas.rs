@@ -10,39 +10,40 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use saturn_cluster::Lead;
+use saturn_cluster::Leadership;
 use saturn_model::{
     Exemplar, Fingerprint, Histogram, Labels, Limits, MatchOp, Matcher, Selection, TimestampMs,
     append_label_pair, decode_label_pairs,
 };
-use saturn_proto::senders::{Kind, Point, Value};
+use saturn_proto::senders::{Point, PointValue, Temporality};
 use saturn_replication::{Completeness, Freshness};
 use serde::{Deserialize, Serialize};
 
-use super::known::{Target, Totals};
-pub(crate) use super::total::Sender;
-use super::total::{self, Fate, Total};
-use super::{Question, ask};
-use crate::ingest::intake::{Written, allowed_times};
-use crate::ingest::store::{Refused, Store};
+use super::known::{TargetTotals, Totals};
+pub(crate) use super::total::DeltaSource;
+use super::total::{self, DeltaOutcome, Total};
+use super::{LeaderRequest, call_leader};
+use crate::ingest::intake::{WriteSummary, allowed_times};
+use crate::ingest::store::{IngestError, TenantWriter};
 
 /// Series with the same values of these labels have the same leader, so most requests need only one.
 const TARGET_LABELS: [&str; 3] = ["host", "instance", "job"];
 /// A total without a sample for this long starts again from zero.
 const LOOK_BACK_MS: i64 = 3_600_000;
 /// Maximum number of deltas per call, concurrent calls per request, and totals per read.
-const DELTAS_TOGETHER: usize = 2000;
-const QUESTIONS_AT_ONCE: usize = 32;
-const READ_TOGETHER: usize = 250;
+const DELTAS_PER_CALL: usize = 2000;
+const CALL_CONCURRENCY: usize = 32;
+const TOTALS_PER_READ: usize = 250;
 /// A read filters by a label only if the pattern of its values is at most this long.
 const PATTERN_BYTES_MAX: usize = 32 << 10;
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A request to add the deltas of one target.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Addition {
+pub(super) struct AddDeltas {
     target: String,
-    sender: Sender,
+    #[serde(rename = "sender")]
+    source: DeltaSource,
     deltas: Vec<Delta>,
 }
 
@@ -59,8 +60,8 @@ struct Delta {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Added {
-    written: Written,
+pub(super) struct AddDeltasResponse {
+    written: WriteSummary,
     /// The indexes of the deltas that are [`DeltaOutcome::Late`], each with the timestamp of its total.
     late: Vec<(usize, i64)>,
 }
@@ -68,7 +69,7 @@ pub(super) struct Added {
 impl Delta {
     fn of((labels, point): &(&str, Point)) -> Self {
         let mut histogram = Vec::new();
-        if let Some(Value::Histogram(value)) = &point.value {
+        if let Some(PointValue::Histogram(value)) = &point.value {
             value.append_bytes(&mut histogram);
         }
         let exemplar = |exemplar: &Exemplar| {
@@ -77,8 +78,8 @@ impl Delta {
         Self {
             labels: (*labels).to_owned(),
             times_ms: (point.start_ms, point.time_ms),
-            layout: if let Kind::Delta(layout) = point.kind { layout } else { 0 },
-            float: point.value.as_ref().map_or(0.0, Value::sum),
+            layout: if let Temporality::Delta(layout) = point.temporality { layout } else { 0 },
+            float: point.value.as_ref().map_or(0.0, PointValue::sum),
             histogram,
             exemplars: point.exemplars.iter().map(exemplar).collect(),
         }
@@ -86,8 +87,8 @@ impl Delta {
 
     fn point(&self) -> Option<(Labels, Point)> {
         let value = match &self.histogram[..] {
-            [] => Value::Float(self.float),
-            mut bytes => Value::Histogram(Arc::new(Histogram::take_bytes(&mut bytes)?)),
+            [] => PointValue::Float(self.float),
+            mut bytes => PointValue::Histogram(Arc::new(Histogram::take_bytes(&mut bytes)?)),
         };
         let exemplars = self.exemplars.iter().filter_map(|(time_ms, value, labels)| {
             Some(Exemplar {
@@ -96,10 +97,16 @@ impl Delta {
                 labels: Labels::from_encoded(labels).ok()?,
             })
         });
-        let ((start_ms, time_ms), kind) = (self.times_ms, Kind::Delta(self.layout));
+        let ((start_ms, time_ms), kind) = (self.times_ms, Temporality::Delta(self.layout));
         Some((
             Labels::from_encoded(&self.labels).ok()?,
-            Point { time_ms, start_ms, value: Some(value), kind, exemplars: exemplars.collect() },
+            Point {
+                time_ms,
+                start_ms,
+                value: Some(value),
+                temporality: kind,
+                exemplars: exemplars.collect(),
+            },
         ))
     }
 }
@@ -107,10 +114,10 @@ impl Delta {
 /// Sends deltas to their leaders. For a socket listener it retries instead of failing, because only this
 /// function knows the timestamps that late deltas were given.
 pub(in crate::ingest) async fn add(
-    store: &Store,
+    writer: &TenantWriter,
     deltas: Vec<(&str, &Point)>,
-    sender: Sender,
-) -> Result<Written, Refused> {
+    source: DeltaSource,
+) -> Result<WriteSummary, IngestError> {
     let mut by_target: HashMap<String, Vec<(&str, Point)>> = HashMap::new();
     for (labels, point) in deltas {
         let mut target = String::new();
@@ -119,9 +126,9 @@ pub(in crate::ingest) async fn add(
         by_target.entry(target).or_default().push((labels, point.clone()));
     }
     let adding: Vec<_> =
-        by_target.into_iter().map(|(target, deltas)| add_of_target(store, target, deltas, sender)).collect();
+        by_target.into_iter().map(|(target, deltas)| add_of_target(writer, target, deltas, source)).collect();
     let (mut adding, mut written) =
-        (futures::stream::iter(adding).buffer_unordered(QUESTIONS_AT_ONCE), Written::default());
+        (futures::stream::iter(adding).buffer_unordered(CALL_CONCURRENCY), WriteSummary::default());
     while let Some(more) = adding.try_next().await? {
         written.join(more);
     }
@@ -129,89 +136,101 @@ pub(in crate::ingest) async fn add(
 }
 
 async fn add_of_target(
-    store: &Store,
+    writer: &TenantWriter,
     target: String,
     mut deltas: Vec<(&str, Point)>,
-    sender: Sender,
-) -> Result<Written, Refused> {
+    source: DeltaSource,
+) -> Result<WriteSummary, IngestError> {
     deltas.sort_by_key(|(labels, point)| (*labels, point.time_ms));
-    if sender != Sender::Only {
+    if source != DeltaSource::Client {
         // Relabel rules may have merged several series into one.
         deltas.dedup_by(|next, kept| {
             let both = kept.1.value.as_ref().zip(next.1.value.as_ref()).filter(|_| next.0 == kept.0);
             both.and_then(|(a, b)| total::sum(a, b)).map(|sum| kept.1.value = Some(sum)).is_some()
         });
     }
-    let (key, mut written, mut done) = (Fingerprint::of(&store.tenant.id, &target), Written::default(), 0);
+    let (key, mut written, mut done) =
+        (Fingerprint::of(&writer.tenant.id, &target), WriteSummary::default(), 0);
     while done < deltas.len() {
-        let end = deltas.len().min(done + DELTAS_TOGETHER);
-        let addition = Addition {
+        let end = deltas.len().min(done + DELTAS_PER_CALL);
+        let request = AddDeltas {
             target: target.clone(),
-            sender,
+            source,
             deltas: deltas[done..end].iter().map(Delta::of).collect(),
         };
-        match ask::<Added>(store, key, &Question::Add(addition)).await {
+        match call_leader::<AddDeltasResponse>(writer, key, &LeaderRequest::Add(request)).await {
             Ok(added) => {
                 written.join(added.written);
                 for (at, last_ms) in added.late {
                     let (labels, point) = deltas[done + at].clone();
                     deltas.push((
                         labels,
-                        Point { time_ms: store.ingest.clock.now_ms().max(last_ms + 1), ..point },
+                        Point { time_ms: writer.ingest.clock.now_ms().max(last_ms + 1), ..point },
                     ));
                 }
                 done = end;
             }
-            Err(refused) if sender == Sender::Only => return Err(refused),
-            Err(_) => tokio::time::sleep(TRY_AGAIN).await,
+            Err(error) if source == DeltaSource::Client => return Err(error),
+            Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
         }
     }
     Ok(written)
 }
 
 impl Totals {
-    pub(super) async fn add(&self, store: &Store, lead: Lead, addition: Addition) -> Result<Added, Refused> {
-        let deltas: Option<Vec<_>> = addition.deltas.iter().map(Delta::point).collect();
-        let deltas = deltas.ok_or_else(|| Refused::unavailable("another node sent damaged deltas"))?;
+    pub(super) async fn add(
+        &self,
+        writer: &TenantWriter,
+        lead: Leadership,
+        request: AddDeltas,
+    ) -> Result<AddDeltasResponse, IngestError> {
+        let deltas: Option<Vec<_>> = request.deltas.iter().map(Delta::point).collect();
+        let deltas = deltas.ok_or_else(|| IngestError::unavailable("another node sent damaged deltas"))?;
         let target =
-            Arc::clone(self.0.lock().entry(Fingerprint::of(&store.tenant.id, &addition.target)).or_default());
-        let (mut target, cluster) = (target.lock().await, &store.serving.cluster);
-        cluster.confirm(lead).await.map_err(Refused::unavailable)?;
+            Arc::clone(self.0.lock().entry(Fingerprint::of(&writer.tenant.id, &request.target)).or_default());
+        let (mut target, cluster) = (target.lock().await, &writer.serving.cluster);
+        cluster.confirm_leadership(lead).await.map_err(IngestError::unavailable)?;
         if target.lead != Some(lead) {
-            *target = Target { lead: Some(lead), ..Target::default() };
+            *target = TargetTotals { lead: Some(lead), ..TargetTotals::default() };
         }
-        target.write(store).await?;
+        target.write(writer).await?;
         let unknown: Vec<_> =
             deltas.iter().filter(|(labels, _)| !target.totals.contains_key(labels)).cloned().collect();
-        for some in unknown.chunks(READ_TOGETHER) {
-            target.read(store, some).await?;
+        for some in unknown.chunks(TOTALS_PER_READ) {
+            target.read(writer, some).await?;
         }
-        let mut added = target.add(store, deltas, addition.sender).inspect_err(|_| target.totals.clear())?;
-        let written = target.write(store).await?;
+        let mut added = target.add(writer, deltas, request.source).inspect_err(|_| target.totals.clear())?;
+        let written = target.write(writer).await?;
         if written.rejects.series > 0 {
             // Series that a limit rejects must not accumulate here. The others are read again.
             unknown.iter().for_each(|(labels, _)| _ = target.totals.remove(labels));
         }
         added.written.join(written);
-        cluster.confirm(lead).await.map_err(Refused::unavailable)?;
+        cluster.confirm_leadership(lead).await.map_err(IngestError::unavailable)?;
         Ok(added)
     }
 }
 
-impl Target {
-    fn add(&mut self, store: &Store, deltas: Vec<(Labels, Point)>, sender: Sender) -> Result<Added, Refused> {
-        let (mut added, mut points, now) = (Added::default(), store.room(usize::MAX), Instant::now());
+impl TargetTotals {
+    fn add(
+        &mut self,
+        writer: &TenantWriter,
+        deltas: Vec<(Labels, Point)>,
+        source: DeltaSource,
+    ) -> Result<AddDeltasResponse, IngestError> {
+        let (mut added, mut points, now) =
+            (AddDeltasResponse::default(), writer.buffer(usize::MAX), Instant::now());
         for (at, (labels, delta)) in deltas.into_iter().enumerate() {
             let (total, used) = self.totals.entry(labels.clone()).or_insert_with(|| (Total::default(), now));
             *used = now;
-            match total.add(&delta, sender) {
+            match total.add(&delta, source) {
                 // A total that was read back may be on only one replica, so it is written again.
-                Fate::Added | Fate::Repeated => points.push_encoded(
+                DeltaOutcome::Added | DeltaOutcome::Repeated => points.push_encoded(
                     labels.as_encoded(),
                     Point { exemplars: delta.exemplars, ..total.last.clone() },
                 )?,
-                Fate::Late => added.late.push((at, total.last.time_ms)),
-                Fate::Refused(reason) => {
+                DeltaOutcome::Late => added.late.push((at, total.last.time_ms)),
+                DeltaOutcome::Rejected(reason) => {
                     added.written.rejects.add(1, || format!("{:.500}: {reason}", labels.to_string()))
                 }
             }
@@ -220,23 +239,23 @@ impl Target {
         Ok(added)
     }
 
-    async fn write(&mut self, store: &Store) -> Result<Written, Refused> {
-        let Some(points) = &self.unwritten else { return Ok(Written::default()) };
-        let written = store.write_points(points, |_| true).await?;
+    async fn write(&mut self, writer: &TenantWriter) -> Result<WriteSummary, IngestError> {
+        let Some(points) = &self.unwritten else { return Ok(WriteSummary::default()) };
+        let written = writer.write_points(points, |_| true).await?;
         self.unwritten = None;
         Ok(written)
     }
 
     /// Reads the totals of these deltas from a quorum.
-    async fn read(&mut self, store: &Store, deltas: &[(Labels, Point)]) -> Result<(), Refused> {
+    async fn read(&mut self, writer: &TenantWriter, deltas: &[(Labels, Point)]) -> Result<(), IngestError> {
         let wanted: BTreeSet<&Labels> = deltas.iter().map(|(labels, _)| labels).collect();
         let first_ms = deltas.iter().map(|(_, delta)| delta.time_ms).min().unwrap_or_default();
         let (start, end) = (
             TimestampMs(first_ms - LOOK_BACK_MS),
-            TimestampMs(*allowed_times(&store.tenant.limits, store.ingest.clock.latest_ms()).end()),
+            TimestampMs(*allowed_times(&writer.tenant.limits, writer.ingest.clock.latest_ms()).end()),
         );
         let selection = Selection {
-            tenant: store.tenant.id.clone(),
+            tenant: writer.tenant.id.clone(),
             matchers: matchers(&wanted),
             start,
             end,
@@ -244,16 +263,19 @@ impl Target {
         };
         // The tenant's limits apply only to its queries.
         let limits = Limits::default();
-        let budget = store.serving.frontend.budget(&limits);
-        let found = store
+        let budget = writer.serving.frontend.budget(&limits);
+        let found = writer
             .serving
             .coordinator
             .select(&selection, limits.query_series_max, &budget, Freshness::default())
             .await;
-        let found = found
-            .map_err(|error| Refused::unavailable(format!("cannot read the totals of deltas: {error}")))?;
+        let found = found.map_err(|error| {
+            IngestError::unavailable(format!("cannot read the totals of deltas: {error}"))
+        })?;
         if matches!(found.completeness, Completeness::Partial { .. }) {
-            return Err(Refused::unavailable("cannot read the totals of deltas: some shards have no quorum"));
+            return Err(IngestError::unavailable(
+                "cannot read the totals of deltas: some shards have no quorum",
+            ));
         }
         let own = found.value.iter().filter(|series| wanted.contains(&series.labels));
         self.totals

@@ -18,7 +18,7 @@ pub(super) struct Election {
 
 impl Election {
     /// Whether `replica` is elected at this time.
-    pub(super) fn counts(&self, replica: &str, time_ms: i64) -> bool {
+    pub(super) fn is_elected(&self, replica: &str, time_ms: i64) -> bool {
         self.terms
             .iter()
             .rfind(|(from_ms, _)| *from_ms <= time_ms)
@@ -28,16 +28,16 @@ impl Election {
 
     /// Whether the leader must be told of a replica's newest sample. If not, no later decision of the leader
     /// affects that sample.
-    pub(super) fn is_news(&self, replica: &str, newest_ms: i64, timeout_ms: i64) -> bool {
-        let is_elected = self.counts(replica, i64::MAX);
+    pub(super) fn needs_report(&self, replica: &str, newest_ms: i64, timeout_ms: i64) -> bool {
+        let is_elected = self.is_elected(replica, i64::MAX);
         newest_ms > self.newest_ms + if is_elected { timeout_ms / REPORTS_PER_TIMEOUT } else { timeout_ms }
     }
 
     /// Records a replica's newest sample, and fails over if the elected replica is behind by the timeout.
-    pub(super) fn hear(&mut self, replica: &str, newest_ms: i64, timeout_ms: i64) {
-        if self.counts(replica, i64::MAX) {
+    pub(super) fn observe(&mut self, replica: &str, newest_ms: i64, timeout_ms: i64) {
+        if self.is_elected(replica, i64::MAX) {
             self.newest_ms = self.newest_ms.max(newest_ms);
-        } else if self.terms.is_empty() || self.is_news(replica, newest_ms, timeout_ms) {
+        } else if self.terms.is_empty() || self.needs_report(replica, newest_ms, timeout_ms) {
             self.terms.push((self.newest_ms + timeout_ms + 1, replica.to_owned()));
             self.terms.drain(..self.terms.len().saturating_sub(TERMS_MAX));
             self.newest_ms = newest_ms;
@@ -50,12 +50,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_moment_belongs_to_one_replica() {
+    fn each_timestamp_belongs_to_one_replica() {
         let mut election = Election::default();
         for (replica, newest_ms) in [("a", 100), ("b", 130), ("a", 110), ("b", 140), ("b", 150), ("a", 160)] {
-            election.hear(replica, newest_ms, 30);
+            election.observe(replica, newest_ms, 30);
         }
-        let counted = |time_ms| ["a", "b"].map(|replica| election.counts(replica, time_ms));
+        let counted = |time_ms| ["a", "b"].map(|replica| election.is_elected(replica, time_ms));
         assert_eq!(
             [0, 140, 141, 160].map(counted),
             [[true, false], [true, false], [false, true], [false, true]]

@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use saturn_model::{Labels, LabelsBuilder, METRIC_NAME, STALE_NAN_BITS};
-use saturn_proto::fleet::{AgentReport, FleetReport, Heartbeat, HeartbeatAnswer};
+use saturn_proto::fleet::{AgentReport, FleetReport, Heartbeat, HeartbeatResponse};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::rollout::{Order, Rollout, Version, selects};
+use super::rollout::{Rollout, RolloutSpec, Version, selects};
 
 const FORGOTTEN_AFTER_MS: i64 = 7 * 86_400_000;
 /// The heartbeat interval that is assumed until an agent reports its own.
@@ -25,8 +25,9 @@ type Pairs = BTreeMap<String, String>;
 
 /// A request to the leader of an inventory.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Request {
-    Hear(Box<Heartbeat>),
+pub(crate) enum FleetRequest {
+    #[serde(rename = "Hear")]
+    Heartbeat(Box<Heartbeat>),
     List {
         selector: Pairs,
         only_silent: bool,
@@ -36,7 +37,7 @@ pub(crate) enum Request {
     Tag(String, Pairs),
     Retire(String),
     GetConfig(String),
-    SetConfig(String, Order),
+    SetConfig(String, RolloutSpec),
     DeleteConfig(String),
     /// Removes all agents and configurations.
     Clear,
@@ -44,17 +45,17 @@ pub(crate) enum Request {
 
 /// The reason why an inventory rejects a request.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Refusal {
+pub(crate) enum InventoryError {
     NotFound(String),
     OverLimit(String),
 }
 
 /// The stored entry of an agent: its labels, its tags, and when it was last seen if it is silent.
 #[derive(Serialize, Deserialize)]
-struct Stored(Pairs, Pairs, Option<i64>);
+struct StoredAgent(Pairs, Pairs, Option<i64>);
 
-fn row_of(agent: &AgentReport) -> String {
-    json!(Stored(
+fn encode_agent(agent: &AgentReport) -> String {
+    json!(StoredAgent(
         agent.heartbeat.labels.clone(),
         agent.tags.clone(),
         agent.is_silent.then_some(agent.last_seen_ms)
@@ -86,11 +87,13 @@ pub(super) struct Inventory {
 
 impl Inventory {
     /// Loads an entry that a previous leader stored.
-    pub(super) fn load(&mut self, key: &str, row: &[u8], now_ms: i64) -> serde_json::Result<()> {
+    pub(super) fn load(&mut self, key: &str, entry: &[u8], now_ms: i64) -> serde_json::Result<()> {
         match key.split_once('/') {
-            Some(("configs", name)) => _ = self.configs.insert(name.to_owned(), serde_json::from_slice(row)?),
+            Some(("configs", name)) => {
+                _ = self.configs.insert(name.to_owned(), serde_json::from_slice(entry)?)
+            }
             Some(("agents", name)) => {
-                let Stored(labels, tags, last_seen_ms) = serde_json::from_slice(row)?;
+                let StoredAgent(labels, tags, last_seen_ms) = serde_json::from_slice(entry)?;
                 let heartbeat = Heartbeat {
                     name: name.to_owned(),
                     labels,
@@ -100,7 +103,7 @@ impl Inventory {
                 let (is_silent, last_seen_ms) = (last_seen_ms.is_some(), last_seen_ms.unwrap_or(now_ms));
                 let (report, bytes) = (
                     AgentReport { heartbeat, tags, is_silent, last_seen_ms, offered: None },
-                    key.len() + row.len(),
+                    key.len() + entry.len(),
                 );
                 self.agents.insert(name.to_owned(), Agent { report, bytes, former_boot_id: None });
                 self.bytes += bytes;
@@ -113,23 +116,26 @@ impl Inventory {
     /// Returns the changed entries by key. `None` removes an entry.
     pub(super) fn take_changes(&mut self) -> Vec<(String, Option<String>)> {
         let changed = std::mem::take(&mut self.changed);
-        let row = |key: &str| match key.split_once('/')? {
-            ("agents", name) => Some(row_of(&self.agents.get(name)?.report)),
+        let entry = |key: &str| match key.split_once('/')? {
+            ("agents", name) => Some(encode_agent(&self.agents.get(name)?.report)),
             (_, name) => Some(json!(self.configs.get(name)?).to_string()),
         };
-        changed.iter().map(|key| (key.clone(), row(key))).collect()
+        changed.iter().map(|key| (key.clone(), entry(key))).collect()
     }
 
-    pub(super) fn answer(
+    pub(super) fn handle(
         &mut self,
-        request: Request,
+        request: FleetRequest,
         agents_max: u64,
         now_ms: i64,
-    ) -> Result<Value, Refusal> {
-        let missing = |what: &str, name: &str| Refusal::NotFound(format!("there is no {what} {name:?}"));
+    ) -> Result<Value, InventoryError> {
+        let missing =
+            |what: &str, name: &str| InventoryError::NotFound(format!("there is no {what} {name:?}"));
         match request {
-            Request::Hear(heartbeat) => return Ok(json!(self.hear(*heartbeat, agents_max, now_ms)?)),
-            Request::List { selector, only_silent, limit } => {
+            FleetRequest::Heartbeat(heartbeat) => {
+                return Ok(json!(self.heartbeat(*heartbeat, agents_max, now_ms)?));
+            }
+            FleetRequest::List { selector, only_silent, limit } => {
                 return Ok(json!(
                     self.report(
                         |agent| selects(&selector, agent) && (agent.is_silent || !only_silent),
@@ -137,39 +143,39 @@ impl Inventory {
                     )
                 ));
             }
-            Request::GetConfig(name) => {
-                let Version { id, order } =
+            FleetRequest::GetConfig(name) => {
+                let Version { id, spec } =
                     &self.configs.get(&name).ok_or_else(|| missing("configuration", &name))?.latest;
-                return Ok(json!({"id": id, "text": order.text}));
+                return Ok(json!({"id": id, "text": spec.text}));
             }
-            Request::Tag(name, mut tags) => {
+            FleetRequest::Tag(name, mut tags) => {
                 let mut report =
                     self.agents.get(&name).ok_or_else(|| missing("agent", &name))?.report.clone();
                 report.tags.append(&mut tags);
                 report.tags.retain(|_, value| !value.is_empty());
                 self.put(report)?;
             }
-            Request::Retire(name) => self.remove(&name).ok_or_else(|| missing("agent", &name))?,
-            Request::SetConfig(name, _)
+            FleetRequest::Retire(name) => self.remove(&name).ok_or_else(|| missing("agent", &name))?,
+            FleetRequest::SetConfig(name, _)
                 if self.configs.len() >= CONFIGS_MAX && !self.configs.contains_key(&name) =>
             {
-                return Err(Refusal::OverLimit(format!(
+                return Err(InventoryError::OverLimit(format!(
                     "the tenant has {CONFIGS_MAX} configurations for agents: delete one first"
                 )));
             }
-            Request::SetConfig(name, order) => {
+            FleetRequest::SetConfig(name, spec) => {
                 self.last_version += 1;
                 let (id, before) = (format!("{name}@{}", self.last_version), self.configs.remove(&name));
                 self.changed.insert(format!("configs/{name}"));
-                self.configs.insert(name, Rollout::new(Version { id: id.clone(), order }, before, now_ms));
+                self.configs.insert(name, Rollout::new(Version { id: id.clone(), spec }, before, now_ms));
                 return Ok(json!({"id": id}));
             }
-            Request::Clear => {
+            FleetRequest::Clear => {
                 self.agents.keys().cloned().collect::<Vec<_>>().iter().for_each(|name| _ = self.remove(name));
                 self.changed
                     .extend(std::mem::take(&mut self.configs).keys().map(|name| format!("configs/{name}")));
             }
-            Request::DeleteConfig(name) => {
+            FleetRequest::DeleteConfig(name) => {
                 self.configs.remove(&name).ok_or_else(|| missing("configuration", &name))?;
                 self.changed.insert(format!("configs/{name}"));
             }
@@ -177,21 +183,21 @@ impl Inventory {
         Ok(json!({}))
     }
 
-    fn put(&mut self, report: AgentReport) -> Result<(), Refusal> {
-        let (key, row, before) = (
+    fn put(&mut self, report: AgentReport) -> Result<(), InventoryError> {
+        let (key, entry, before) = (
             format!("agents/{}", report.heartbeat.name),
-            row_of(&report),
+            encode_agent(&report),
             self.agents.get(&report.heartbeat.name),
         );
-        let bytes = key.len() + row.len() + json!(report).to_string().len() / 16;
+        let bytes = key.len() + entry.len() + json!(report).to_string().len() / 16;
         let all_bytes = self.bytes + bytes - before.map_or(0, |before| before.bytes);
         // Known agents have room to grow, so that new agents cannot make them look silent.
         if all_bytes > if before.is_some() { BYTES_MAX } else { BYTES_MAX / 8 * 7 } {
-            return Err(Refusal::OverLimit(
+            return Err(InventoryError::OverLimit(
                 "the inventory of this tenant is full: retire agents, or give them fewer labels".into(),
             ));
         }
-        self.changed.extend(before.is_none_or(|before| row_of(&before.report) != row).then_some(key));
+        self.changed.extend(before.is_none_or(|before| encode_agent(&before.report) != entry).then_some(key));
         let agent = self.agents.entry(report.heartbeat.name.clone()).or_default();
         if agent.report.heartbeat.boot_id != report.heartbeat.boot_id {
             agent.former_boot_id = Some(agent.report.heartbeat.boot_id.clone());
@@ -206,19 +212,19 @@ impl Inventory {
         Some(())
     }
 
-    fn hear(
+    fn heartbeat(
         &mut self,
         mut heartbeat: Heartbeat,
         agents_max: u64,
         now_ms: i64,
-    ) -> Result<HeartbeatAnswer, Refusal> {
+    ) -> Result<HeartbeatResponse, InventoryError> {
         if heartbeat.retires {
             self.remove(&heartbeat.name);
-            return Ok(HeartbeatAnswer { now_ms, offer: None });
+            return Ok(HeartbeatResponse { now_ms, offer: None });
         }
         let known = self.agents.get(&heartbeat.name);
         if known.is_none() && self.agents.len() as u64 >= agents_max {
-            return Err(Refusal::OverLimit(format!(
+            return Err(InventoryError::OverLimit(format!(
                 "the tenant has {agents_max} agents (tenant setting hosts_max): retire some"
             )));
         }
@@ -231,12 +237,12 @@ impl Inventory {
         // The longest selector wins, then the first name.
         let versions = self.configs.values().rev().filter_map(|rollout| rollout.version_for(&report));
         let offer =
-            versions.max_by_key(|version| version.order.selector.len()).map(|version| version.offer(&report));
+            versions.max_by_key(|version| version.spec.selector.len()).map(|version| version.offer(&report));
         report.offered = offer.as_ref().map(|offer| offer.id.clone());
         for (name, rollout) in &mut self.configs {
-            self.changed.extend(rollout.note_offer(&report, now_ms).then(|| format!("configs/{name}")));
+            self.changed.extend(rollout.record_offer(&report, now_ms).then(|| format!("configs/{name}")));
         }
-        self.put(report).map(|()| HeartbeatAnswer { now_ms, offer })
+        self.put(report).map(|()| HeartbeatResponse { now_ms, offer })
     }
 
     fn report(&self, is_wanted: impl Fn(&AgentReport) -> bool, limit: usize) -> FleetReport {
@@ -318,7 +324,7 @@ impl Inventory {
 
 #[cfg(test)]
 mod tests {
-    use saturn_proto::fleet::RefusedConfig;
+    use saturn_proto::fleet::RejectedConfig;
 
     use super::*;
 
@@ -334,24 +340,24 @@ mod tests {
     /// Rolls out a version that the first `tolerated` agents accept. Returns how many agents ran it in each
     /// minute.
     fn roll_out(inventory: &mut Inventory, agents: &mut [Heartbeat], tolerated: usize) -> Vec<usize> {
-        let order = Order {
+        let spec = RolloutSpec {
             text: "t".into(),
             selector: Pairs::new(),
             by: "me".into(),
             step_ms: 120_000,
             is_at_once: false,
         };
-        let id = inventory.answer(Request::SetConfig("c".into(), order), 0, 0).expect("room")["id"]
+        let id = inventory.handle(FleetRequest::SetConfig("c".into(), spec), 0, 0).expect("room")["id"]
             .as_str()
             .map(str::to_owned);
         let (mut counts, mut takers) = (Vec::new(), 0);
         for now_ms in (0..10).map(|minute| minute * 60_000) {
             for agent in agents.iter_mut() {
-                let offer = inventory.hear(agent.clone(), 1000, now_ms).expect("room").offer;
+                let offer = inventory.heartbeat(agent.clone(), 1000, now_ms).expect("room").offer;
                 let Some(offer) = offer.filter(|offer| !offer.text.is_empty()) else { continue };
                 takers += 1;
                 if takers > tolerated && Some(&offer.id) == id.as_ref() {
-                    agent.refused = Some(RefusedConfig { id: offer.id, reason: "no".into() });
+                    agent.refused = Some(RejectedConfig { id: offer.id, reason: "no".into() });
                 } else {
                     agent.running = Some(offer.id);
                 }
@@ -364,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_good_version_reaches_all_in_steps_and_a_bad_one_is_taken_back() {
+    fn a_good_version_reaches_all_in_steps_and_a_bad_one_is_rolled_back() {
         let (mut inventory, mut agents) =
             (Inventory::default(), (0..1000).map(heartbeat).collect::<Vec<_>>());
         let counts = roll_out(&mut inventory, &mut agents, 1000);
@@ -376,18 +382,18 @@ mod tests {
     }
 
     #[test]
-    fn the_next_owner_knows_who_is_silent_for_a_week() {
+    fn the_next_leader_remembers_silent_agents_for_a_week() {
         let (mut first, mut next) = <(Inventory, Inventory)>::default();
         for (number, now_ms) in [(0, 5000), (1, 200_000)] {
-            first.hear(heartbeat(number), 2, now_ms).expect("room");
+            first.heartbeat(heartbeat(number), 2, now_ms).expect("room");
         }
-        assert!(first.hear(heartbeat(2), 2, 0).is_err());
+        assert!(first.heartbeat(heartbeat(2), 2, 0).is_err());
         first.advance(200_000);
-        first.take_changes().iter().for_each(|(key, row)| {
-            next.load(key, row.as_ref().expect("new").as_bytes(), 900_000).expect("valid")
+        first.take_changes().iter().for_each(|(key, entry)| {
+            next.load(key, entry.as_ref().expect("new").as_bytes(), 900_000).expect("valid")
         });
         assert_eq!(next.samples().iter().map(|(_, seconds)| *seconds).collect::<Vec<_>>(), [5.0, 900.0]);
-        next.hear(heartbeat(1), 2, FORGOTTEN_AFTER_MS).expect("known");
+        next.heartbeat(heartbeat(1), 2, FORGOTTEN_AFTER_MS).expect("known");
         next.advance(FORGOTTEN_AFTER_MS + 6000);
         assert_eq!(next.take_changes(), [("agents/h0".to_owned(), None)]);
         assert_eq!(next.samples()[1].1.to_bits(), STALE_NAN_BITS);

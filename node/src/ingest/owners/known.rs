@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use saturn_cluster::Lead;
+use saturn_cluster::Leadership;
 use saturn_model::{Fingerprint, Labels, TenantId};
 use saturn_proto::senders::Points;
 
@@ -14,44 +14,44 @@ use super::inventory::Inventory;
 use super::total::Total;
 
 /// Entries that are unused for this long are evicted.
-const UNUSED_FOR: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The state that this node holds as a leader, and the elections that other leaders have reported.
 #[derive(Default)]
-pub(crate) struct Owners {
+pub(crate) struct LeaderCache {
     pub(super) totals: Totals,
     pub(super) elections: Elections,
-    pub(super) fleets: Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<Option<Fleet>>>>>,
+    pub(super) fleets: Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<Option<LoadedFleet>>>>>,
 }
 
 /// The loaded inventory of a tenant.
-pub(super) struct Fleet {
-    pub(super) lead: Lead,
+pub(super) struct LoadedFleet {
+    pub(super) lead: Leadership,
     pub(super) inventory: Inventory,
     /// When the agents' series were last written.
     pub(super) written_at: Option<Instant>,
 }
 
-impl Owners {
+impl LeaderCache {
     /// Evicts idle entries. Never returns.
-    pub(crate) async fn forget_unused(&self) {
+    pub(crate) async fn evict_idle(&self) {
         loop {
-            tokio::time::sleep(UNUSED_FOR).await;
-            self.totals.forget_unused();
-            self.elections.forget_unused();
+            tokio::time::sleep(IDLE_TIMEOUT).await;
+            self.totals.evict_idle();
+            self.elections.evict_idle();
         }
     }
 }
 
 /// The totals of the targets that this node leads.
 #[derive(Default)]
-pub(super) struct Totals(pub(super) Mutex<HashMap<Fingerprint, Arc<tokio::sync::Mutex<Target>>>>);
+pub(super) struct Totals(pub(super) Mutex<HashMap<Fingerprint, Arc<tokio::sync::Mutex<TargetTotals>>>>);
 
 /// The totals of one target.
 #[derive(Default)]
-pub(super) struct Target {
+pub(super) struct TargetTotals {
     /// The leadership term in which the totals were read. Other leaders may add to them between terms.
-    pub(super) lead: Option<Lead>,
+    pub(super) lead: Option<Leadership>,
     /// The totals, each with the time of its last use.
     pub(super) totals: HashMap<Labels, (Total, Instant)>,
     /// Totals whose write failed. Some replicas may have them, so they are written before anything else is added.
@@ -59,10 +59,10 @@ pub(super) struct Target {
 }
 
 impl Totals {
-    fn forget_unused(&self) {
+    fn evict_idle(&self) {
         self.0.lock().retain(|_, target| {
             Arc::get_mut(target).map(tokio::sync::Mutex::get_mut).is_none_or(|target| {
-                target.totals.retain(|_, (_, used)| used.elapsed() < UNUSED_FOR);
+                target.totals.retain(|_, (_, used)| used.elapsed() < IDLE_TIMEOUT);
                 !target.totals.is_empty()
             })
         });
@@ -70,22 +70,22 @@ impl Totals {
 }
 
 /// An election that this node decides, with its leadership term and the time of the last report.
-type Owned = Arc<tokio::sync::Mutex<Option<(Election, Lead, Instant)>>>;
+type LedElection = Arc<tokio::sync::Mutex<Option<(Election, Leadership, Instant)>>>;
 
 /// The elections, by tenant and cluster label.
 #[derive(Default)]
 pub(super) struct Elections {
     /// The latest responses of their leaders.
-    pub(super) heard: Mutex<HashMap<Fingerprint, Election>>,
-    pub(super) owned: Mutex<HashMap<Fingerprint, Owned>>,
+    pub(super) cached: Mutex<HashMap<Fingerprint, Election>>,
+    pub(super) led: Mutex<HashMap<Fingerprint, LedElection>>,
 }
 
 impl Elections {
-    fn forget_unused(&self) {
-        self.heard.lock().clear();
-        self.owned.lock().retain(|_, owned| {
-            Arc::get_mut(owned).is_none_or(|owned| {
-                owned.get_mut().as_ref().is_some_and(|(.., used)| used.elapsed() < UNUSED_FOR)
+    fn evict_idle(&self) {
+        self.cached.lock().clear();
+        self.led.lock().retain(|_, led| {
+            Arc::get_mut(led).is_none_or(|led| {
+                led.get_mut().as_ref().is_some_and(|(.., used)| used.elapsed() < IDLE_TIMEOUT)
             })
         });
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use saturn_proto::fleet::{AgentReport, ConfigReport, Offer};
+use saturn_proto::fleet::{AgentReport, ConfigOffer, ConfigReport};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -12,7 +12,7 @@ const PERCENTS: [u64; 4] = [0, 1, 10, 100];
 
 /// A remote configuration and its rollout options.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct RolloutSpec {
     pub(crate) text: String,
     pub(crate) selector: BTreeMap<String, String>,
     pub(crate) by: String,
@@ -24,7 +24,8 @@ pub(crate) struct Order {
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Version {
     pub(super) id: String,
-    pub(super) order: Order,
+    #[serde(rename = "order")]
+    pub(super) spec: RolloutSpec,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -59,7 +60,7 @@ pub(super) fn selects(selector: &BTreeMap<String, String>, agent: &AgentReport) 
 
 impl Version {
     fn is_for(&self, agent: &AgentReport) -> bool {
-        agent.heartbeat.takes_config && selects(&self.order.selector, agent)
+        agent.heartbeat.takes_config && selects(&self.spec.selector, agent)
     }
 
     fn runs_on(&self, agent: &AgentReport) -> bool {
@@ -68,21 +69,24 @@ impl Version {
 
     /// The reason why this version failed on an agent, if it did.
     fn failure<'a>(&self, agent: &'a AgentReport) -> Option<&'a str> {
-        let refusal = agent.heartbeat.refused.as_ref().filter(|refused| refused.id == self.id);
-        refusal
+        let rejection = agent.heartbeat.refused.as_ref().filter(|refused| refused.id == self.id);
+        rejection
             .map(|refused| &refused.reason[..])
             .or((agent.is_silent && agent.offered.as_ref() == Some(&self.id)).then_some("it fell silent"))
     }
 
-    pub(super) fn offer(&self, agent: &AgentReport) -> Offer {
+    pub(super) fn offer(&self, agent: &AgentReport) -> ConfigOffer {
         let is_known = self.runs_on(agent) || self.failure(agent).is_some();
-        Offer { id: self.id.clone(), text: if is_known { String::new() } else { self.order.text.clone() } }
+        ConfigOffer {
+            id: self.id.clone(),
+            text: if is_known { String::new() } else { self.spec.text.clone() },
+        }
     }
 }
 
 impl Rollout {
     pub(super) fn new(latest: Version, before: Option<Self>, now_ms: i64) -> Self {
-        let step = if latest.order.is_at_once { PERCENTS.len() - 1 } else { 0 };
+        let step = if latest.spec.is_at_once { PERCENTS.len() - 1 } else { 0 };
         let proven = before
             .and_then(|before| if before.state == State::Done { Some(before.latest) } else { before.proven });
         Self { latest, proven, state: State::Rolling { step, since_ms: now_ms }, canary: None }
@@ -106,7 +110,7 @@ impl Rollout {
     }
 
     /// Records the version that an agent was offered. Returns whether the state changed.
-    pub(super) fn note_offer(&mut self, agent: &AgentReport, now_ms: i64) -> bool {
+    pub(super) fn record_offer(&mut self, agent: &AgentReport, now_ms: i64) -> bool {
         let (State::Rolling { since_ms, .. }, None) = (&mut self.state, &self.canary) else { return false };
         if agent.offered.as_ref() == Some(&self.latest.id) {
             (self.canary, *since_ms) = (Some(agent.heartbeat.name.clone()), now_ms);
@@ -131,7 +135,7 @@ impl Rollout {
             Some((name, reason)) if 100 * failures.len() > reached.len() => {
                 State::Stopped(format!("{name}: {reason}"))
             }
-            _ if now_ms - since_ms < latest.order.step_ms => return false,
+            _ if now_ms - since_ms < latest.spec.step_ms => return false,
             // The canary was retired, or is no longer selected.
             _ if reached.is_empty() => return self.canary.take().is_some(),
             _ if 10 * kept < 9 * reached.len() => return false,
@@ -155,8 +159,8 @@ impl Rollout {
         let agents: Vec<_> = agents.filter(|agent| latest.is_for(agent)).collect();
         ConfigReport {
             id: latest.id.clone(),
-            selector: latest.order.selector.clone(),
-            by: latest.order.by.clone(),
+            selector: latest.spec.selector.clone(),
+            by: latest.spec.by.clone(),
             state,
             reason,
             agents: agents.len(),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use saturn_model::{CountKind, SeriesColumns};
-use saturn_proto::senders::{Kind, Point, Value};
+use saturn_proto::senders::{Point, PointValue, Temporality};
 use serde::{Deserialize, Serialize};
 
 /// A total remembers the timestamps of its deltas for this long, and up to this number.
@@ -13,22 +13,23 @@ const REMEMBERED_MAX: usize = 1024;
 
 /// The origin of a series' deltas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Sender {
+pub(crate) enum DeltaSource {
     /// A single client, whose timestamps are authoritative.
-    Only,
+    #[serde(rename = "Only")]
+    Client,
     /// One of several StatsD listeners, identified by a random number. It may give a delta a later timestamp.
     Listener(u32),
 }
 
 /// The outcome of adding a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum DeltaOutcome {
     Added,
     /// The total already includes it.
     Repeated,
     /// Another listener was first. The delta must be sent again with a later timestamp.
     Late,
-    Refused(&'static str),
+    Rejected(&'static str),
 }
 
 /// The cumulative value of a series, and its recent deltas.
@@ -39,19 +40,19 @@ pub(super) struct Total {
     /// Unknown for a total that was read back from storage.
     layout: Option<u32>,
     /// The timestamps of all deltas after `forgotten_ms`, with their sources if those are known.
-    remembered: VecDeque<(i64, Option<Sender>)>,
+    remembered: VecDeque<(i64, Option<DeltaSource>)>,
     forgotten_ms: i64,
 }
 
 impl Total {
     /// Continues from stored samples. Each sample stands for a delta with its timestamp.
     pub(super) fn of_samples(series: &SeriesColumns) -> Self {
-        let floats = series.timestamps.iter().zip(series.values.iter().copied().map(Value::Float));
+        let floats = series.timestamps.iter().zip(series.values.iter().copied().map(PointValue::Float));
         let histograms = series
             .histograms
             .timestamps
             .iter()
-            .zip(series.histograms.values.iter().cloned().map(Value::Histogram));
+            .zip(series.histograms.values.iter().cloned().map(PointValue::Histogram));
         let mut samples: Vec<_> =
             floats.chain(histograms).filter(|(_, value)| value.sum().is_finite()).collect();
         samples.sort_by_key(|(time_ms, _)| **time_ms);
@@ -60,40 +61,41 @@ impl Total {
         total
     }
 
-    pub(super) fn add(&mut self, delta: &Point, sender: Sender) -> Fate {
-        let (Some(value), Kind::Delta(layout)) = (&delta.value, delta.kind) else {
-            return Fate::Refused("it is not a delta");
+    pub(super) fn add(&mut self, delta: &Point, source: DeltaSource) -> DeltaOutcome {
+        let (Some(value), Temporality::Delta(layout)) = (&delta.value, delta.temporality) else {
+            return DeltaOutcome::Rejected("it is not a delta");
         };
         if !value.sum().is_finite() {
-            return Fate::Refused("a delta must be a finite number");
+            return DeltaOutcome::Rejected("a delta must be a finite number");
         }
         if delta.time_ms <= self.last.time_ms {
-            let is_same = |(time_ms, from): &(i64, Option<Sender>)| {
-                *time_ms == delta.time_ms && from.is_none_or(|from| from == sender)
+            let is_same = |(time_ms, from): &(i64, Option<DeltaSource>)| {
+                *time_ms == delta.time_ms && from.is_none_or(|from| from == source)
             };
-            return match sender {
-                _ if self.remembered.iter().any(is_same) => Fate::Repeated,
-                Sender::Listener(_) if delta.time_ms > self.forgotten_ms => Fate::Late,
-                _ => Fate::Refused("the delta is older than the last one of its series"),
+            return match source {
+                _ if self.remembered.iter().any(is_same) => DeltaOutcome::Repeated,
+                DeltaSource::Listener(_) if delta.time_ms > self.forgotten_ms => DeltaOutcome::Late,
+                _ => DeltaOutcome::Rejected("the delta is older than the last one of its series"),
             };
         }
-        if sender == Sender::Only && (1..self.last.start_ms).contains(&delta.start_ms) {
-            return Fate::Refused(
+        if source == DeltaSource::Client && (1..self.last.start_ms).contains(&delta.start_ms) {
+            return DeltaOutcome::Rejected(
                 "the delta begins before its series: two programs may send the same labels",
             );
         }
-        let goes_on = self.layout.replace(layout).is_none_or(|known| known == layout);
-        let sum = self.last.value.as_ref().filter(|_| goes_on).and_then(|total| sum(total, value));
+        let continues = self.layout.replace(layout).is_none_or(|known| known == layout);
+        let sum = self.last.value.as_ref().filter(|_| continues).and_then(|total| sum(total, value));
         if sum.is_none() {
             self.last.start_ms = delta.start_ms;
         }
-        self.set(delta.time_ms, sum.unwrap_or_else(|| value.clone()), Some(sender));
-        Fate::Added
+        self.set(delta.time_ms, sum.unwrap_or_else(|| value.clone()), Some(source));
+        DeltaOutcome::Added
     }
 
-    fn set(&mut self, time_ms: i64, value: Value, sender: Option<Sender>) {
-        (self.last.time_ms, self.last.value, self.last.kind) = (time_ms, Some(value), Kind::Total);
-        self.remembered.push_back((time_ms, sender));
+    fn set(&mut self, time_ms: i64, value: PointValue, source: Option<DeltaSource>) {
+        (self.last.time_ms, self.last.value, self.last.temporality) =
+            (time_ms, Some(value), Temporality::Cumulative);
+        self.remembered.push_back((time_ms, source));
         while self.remembered.len() > REMEMBERED_MAX || self.remembered[0].0 < time_ms - REMEMBERED_MS {
             self.forgotten_ms = self.remembered[0].0;
             self.remembered.pop_front();
@@ -102,12 +104,14 @@ impl Total {
 }
 
 /// Adds two values. Returns `None` if their types or buckets are incompatible.
-pub(super) fn sum(a: &Value, b: &Value) -> Option<Value> {
+pub(super) fn sum(a: &PointValue, b: &PointValue) -> Option<PointValue> {
     match (a, b) {
-        (Value::Float(a), Value::Float(b)) => Some(Value::Float(a + b)),
-        (Value::Histogram(a), Value::Histogram(b)) if a.custom_values == b.custom_values => Some(
-            Value::Histogram(Arc::new(saturn_promql::histogram_sum(a, b)?.admit(CountKind::Float).ok()?)),
-        ),
+        (PointValue::Float(a), PointValue::Float(b)) => Some(PointValue::Float(a + b)),
+        (PointValue::Histogram(a), PointValue::Histogram(b)) if a.custom_values == b.custom_values => {
+            Some(PointValue::Histogram(Arc::new(
+                saturn_promql::histogram_sum(a, b)?.validate(CountKind::Float).ok()?,
+            )))
+        }
         _ => None,
     }
 }
@@ -118,9 +122,10 @@ mod tests {
 
     use super::*;
 
-    fn add(total: &mut Total, time_ms: i64, sender: Sender) -> (Fate, f64) {
-        let fate = total.add(&Point { kind: Kind::Delta(0), ..Point::float(time_ms, 1.0) }, sender);
-        (fate, total.last.value.as_ref().map_or(0.0, Value::sum))
+    fn add(total: &mut Total, time_ms: i64, source: DeltaSource) -> (DeltaOutcome, f64) {
+        let outcome =
+            total.add(&Point { temporality: Temporality::Delta(0), ..Point::float(time_ms, 1.0) }, source);
+        (outcome, total.last.value.as_ref().map_or(0.0, PointValue::sum))
     }
 
     #[test]
@@ -130,18 +135,21 @@ mod tests {
             vec![10, 20, 25],
             vec![4.0, 7.0, f64::NAN],
         ));
-        assert_eq!(add(total, 10, Sender::Only), (Fate::Repeated, 7.0));
-        assert_eq!(add(total, 20, Sender::Listener(1)), (Fate::Repeated, 7.0));
-        assert!(matches!(add(total, 15, Sender::Only), (Fate::Refused(_), 7.0)));
-        assert_eq!(add(total, 30, Sender::Only), (Fate::Added, 8.0));
+        assert_eq!(add(total, 10, DeltaSource::Client), (DeltaOutcome::Repeated, 7.0));
+        assert_eq!(add(total, 20, DeltaSource::Listener(1)), (DeltaOutcome::Repeated, 7.0));
+        assert!(matches!(add(total, 15, DeltaSource::Client), (DeltaOutcome::Rejected(_), 7.0)));
+        assert_eq!(add(total, 30, DeltaSource::Client), (DeltaOutcome::Added, 8.0));
     }
 
     #[test]
-    fn a_listener_comes_again_only_with_what_is_surely_missing() {
-        let (total, [one, other]) = (&mut Total::default(), [1, 2].map(Sender::Listener));
-        assert_eq!(add(total, 10, one), (Fate::Added, 1.0));
-        assert_eq!([add(total, 10, one), add(total, 10, other)], [(Fate::Repeated, 1.0), (Fate::Late, 1.0)]);
-        assert_eq!(add(total, 11 + REMEMBERED_MS, other), (Fate::Added, 2.0));
-        assert!(matches!(add(total, 10, one), (Fate::Refused(_), 2.0)));
+    fn a_listener_resends_only_deltas_that_are_certainly_missing() {
+        let (total, [one, other]) = (&mut Total::default(), [1, 2].map(DeltaSource::Listener));
+        assert_eq!(add(total, 10, one), (DeltaOutcome::Added, 1.0));
+        assert_eq!(
+            [add(total, 10, one), add(total, 10, other)],
+            [(DeltaOutcome::Repeated, 1.0), (DeltaOutcome::Late, 1.0)]
+        );
+        assert_eq!(add(total, 11 + REMEMBERED_MS, other), (DeltaOutcome::Added, 2.0));
+        assert!(matches!(add(total, 10, one), (DeltaOutcome::Rejected(_), 2.0)));
     }
 }

@@ -2,17 +2,17 @@
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use saturn_proto::senders::Format;
+use saturn_proto::senders::IngestFormat;
 
-use crate::ingest::push::{Push, plain_answer};
-use crate::ingest::store::Refused;
+use crate::ingest::push::{PushRequest, plain_response};
+use crate::ingest::store::IngestError;
 
-pub(super) async fn write(push: Push) -> Response {
+pub(super) async fn write(push: PushRequest) -> Response {
     let format = match push.media_type().as_str() {
-        "text/plain" => Err(Refused::unsupported(
+        "text/plain" => Err(IngestError::unsupported(
             "PUTVAL commands are not supported: give write_http the option Format \"JSON\"",
         )),
-        _ => Ok(Format::Collectd),
+        _ => Ok(IngestFormat::Collectd),
     };
-    plain_answer(push.store(format).await, StatusCode::NO_CONTENT)
+    plain_response(push.store(format).await, StatusCode::NO_CONTENT)
 }

@@ -3,37 +3,37 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use saturn_proto::senders::Format;
+use saturn_proto::senders::IngestFormat;
 use serde_json::json;
 
 use crate::api::params::Params;
-use crate::ingest::push::Push;
-use crate::ingest::store::Refused;
+use crate::ingest::push::PushRequest;
+use crate::ingest::store::IngestError;
 
 /// Telegraf and other clients require this header.
 const VERSION: [(&str, &str); 1] = [("x-influxdb-version", "1.8.0")];
 
-pub(super) async fn write_1(push: Push) -> Result<impl IntoResponse, Response> {
-    write(push).await.map_err(|refused| {
-        let printable = format!("{:.500}", refused.text.replace(|next: char| !next.is_ascii_graphic(), " "));
-        refused.with(([("x-influxdb-error", printable)], Json(json!({"error": refused.text}))))
+pub(super) async fn write_v1(push: PushRequest) -> Result<impl IntoResponse, Response> {
+    write(push).await.map_err(|error| {
+        let printable = format!("{:.500}", error.message.replace(|next: char| !next.is_ascii_graphic(), " "));
+        error.response(([("x-influxdb-error", printable)], Json(json!({"error": error.message}))))
     })
 }
 
-pub(super) async fn write_2(push: Push) -> Result<impl IntoResponse, Response> {
-    write(push).await.map_err(|refused| {
-        let code = match refused.status {
+pub(super) async fn write_v2(push: PushRequest) -> Result<impl IntoResponse, Response> {
+    write(push).await.map_err(|error| {
+        let code = match error.status {
             StatusCode::SERVICE_UNAVAILABLE => "unavailable",
             StatusCode::TOO_MANY_REQUESTS => "too many requests",
             StatusCode::PAYLOAD_TOO_LARGE => "request too large",
             StatusCode::FORBIDDEN => "forbidden",
             _ => "invalid",
         };
-        refused.with(Json(json!({"code": code, "message": refused.text})))
+        error.response(Json(json!({"code": code, "message": error.message})))
     })
 }
 
-async fn write(push: Push) -> Result<impl IntoResponse, Refused> {
+async fn write(push: PushRequest) -> Result<impl IntoResponse, IngestError> {
     let precision_ns = match push.parameters("precision").pop().unwrap_or_default().as_str() {
         "" => Ok(None),
         "n" | "ns" => Ok(Some(1)),
@@ -43,18 +43,20 @@ async fn write(push: Push) -> Result<impl IntoResponse, Refused> {
         "m" => Ok(Some(60_000_000_000)),
         "h" => Ok(Some(3_600_000_000_000)),
         other => {
-            Err(Refused::invalid(format!("invalid precision {other:?}: expected ns, us, ms, s, m or h")))
+            Err(IngestError::invalid(format!("invalid precision {other:?}: expected ns, us, ms, s, m or h")))
         }
     };
     let database =
         push.parameters("db").pop().or_else(|| push.parameters("bucket").pop()).unwrap_or_default();
-    let rejects =
-        push.store(precision_ns.map(|precision_ns| Format::Influx { precision_ns, database })).await?.rejects;
+    let rejects = push
+        .store(precision_ns.map(|precision_ns| IngestFormat::Influx { precision_ns, database }))
+        .await?
+        .rejects;
     if rejects.series > 0 {
         // Telegraf does not retry a request whose error contains these words.
-        return Err(Refused::invalid(format!(
+        return Err(IngestError::invalid(format!(
             "partial write: {} dropped={}",
-            rejects.texts.join("\n"),
+            rejects.messages.join("\n"),
             rejects.samples
         )));
     }

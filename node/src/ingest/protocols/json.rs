@@ -3,19 +3,19 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use saturn_proto::senders::Format;
+use saturn_proto::senders::IngestFormat;
 use serde_json::json;
 
-use crate::ingest::intake::Written;
-use crate::ingest::push::Push;
+use crate::ingest::intake::WriteSummary;
+use crate::ingest::push::PushRequest;
 
-pub(super) async fn write(push: Push) -> Response {
-    match push.store(Ok(Format::Json)).await {
-        Ok(Written { samples, dropped, rejects, .. }) => {
+pub(super) async fn write(push: PushRequest) -> Response {
+    match push.store(Ok(IngestFormat::Json)).await {
+        Ok(WriteSummary { samples, dropped, rejects, .. }) => {
             let (received, rejected) = (samples + dropped + rejects.samples, rejects.samples);
-            let answer = json!({"received": received, "stored": samples, "rejected": rejected, "errors": rejects.texts});
-            (StatusCode::ACCEPTED, Json(answer)).into_response()
+            let body = json!({"received": received, "stored": samples, "rejected": rejected, "errors": rejects.messages});
+            (StatusCode::ACCEPTED, Json(body)).into_response()
         }
-        Err(refused) => refused.with(Json(json!({"errors": [refused.text]}))),
+        Err(error) => error.response(Json(json!({"errors": [error.message]}))),
     }
 }

@@ -16,12 +16,12 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use prost::Message;
-use saturn_proto::senders::{Exported, Format, unframe};
+use saturn_proto::senders::{ExportResponse, IngestFormat, unframe};
 use serde_json::json;
 
-use crate::ingest::intake::Written;
-use crate::ingest::push::Push;
-use crate::ingest::store::Refused;
+use crate::ingest::intake::WriteSummary;
+use crate::ingest::push::PushRequest;
+use crate::ingest::store::IngestError;
 
 const PROTOBUF: &str = "application/x-protobuf";
 
@@ -52,17 +52,17 @@ struct RetryInfo {
     seconds: u64,
 }
 
-fn exported(Written { rejects, .. }: Written) -> Exported {
-    Exported::new(rejects.samples, &rejects.texts)
+fn exported(WriteSummary { rejects, .. }: WriteSummary) -> ExportResponse {
+    ExportResponse::new(rejects.samples, &rejects.messages)
 }
 
 impl Status {
-    fn of(refused: &Refused) -> Self {
+    fn of(error: &IngestError) -> Self {
         const INVALID_ARGUMENT: i32 = 3;
         const PERMISSION_DENIED: i32 = 7;
         const RESOURCE_EXHAUSTED: i32 = 8;
         const UNAVAILABLE: i32 = 14;
-        let code = match refused.status {
+        let code = match error.status {
             StatusCode::SERVICE_UNAVAILABLE => UNAVAILABLE,
             StatusCode::TOO_MANY_REQUESTS => RESOURCE_EXHAUSTED,
             StatusCode::FORBIDDEN => PERMISSION_DENIED,
@@ -73,32 +73,32 @@ impl Status {
             type_url: "type.googleapis.com/google.rpc.RetryInfo".to_owned(),
             value: RetryInfo { seconds },
         };
-        Self { code, message: format!("{:.1000}", refused.text), details: refused.wait_seconds.map(retry) }
+        Self { code, message: format!("{:.1000}", error.message), details: error.wait_seconds.map(retry) }
     }
 }
 
-pub(super) async fn http(push: Push) -> Response {
+pub(super) async fn http(push: PushRequest) -> Response {
     let format = match push.media_type().as_str() {
-        PROTOBUF => Ok(Format::Otlp),
-        "application/json" => Ok(Format::OtlpJson),
-        other => Err(Refused::unsupported(format!(
+        PROTOBUF => Ok(IngestFormat::Otlp),
+        "application/json" => Ok(IngestFormat::OtlpJson),
+        other => Err(IngestError::unsupported(format!(
             "content type {other:?} is not supported: expected {PROTOBUF} or application/json"
         ))),
     };
-    let is_protobuf = matches!(format, Ok(Format::Otlp));
+    let is_protobuf = matches!(format, Ok(IngestFormat::Otlp));
     match push.store(format).await.map(exported) {
         Ok(exported) if is_protobuf => ([(CONTENT_TYPE, PROTOBUF)], exported.encode_to_vec()).into_response(),
-        Err(refused) if is_protobuf => {
-            refused.with(([(CONTENT_TYPE, PROTOBUF)], Status::of(&refused).encode_to_vec()))
+        Err(error) if is_protobuf => {
+            error.response(([(CONTENT_TYPE, PROTOBUF)], Status::of(&error).encode_to_vec()))
         }
         Ok(exported) => Json(exported.to_json()).into_response(),
-        Err(refused) => {
-            refused.with(Json(json!({"code": Status::of(&refused).code, "message": refused.text})))
+        Err(error) => {
+            error.response(Json(json!({"code": Status::of(&error).code, "message": error.message})))
         }
     }
 }
 
-pub(super) async fn grpc(mut push: Push) -> Response {
+pub(super) async fn grpc(mut push: PushRequest) -> Response {
     if !push.media_type().starts_with("application/grpc") {
         return (
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -107,9 +107,9 @@ pub(super) async fn grpc(mut push: Push) -> Response {
             .into_response();
     }
     push.encoding = push.header("grpc-encoding");
-    push.framing = |body, encoding| unframe(&body, encoding).map_err(Refused::invalid);
+    push.framing = |body, encoding| unframe(&body, encoding).map_err(IngestError::invalid);
     let content_type = [(CONTENT_TYPE, "application/grpc")];
-    match push.store(Ok(Format::Otlp)).await {
+    match push.store(Ok(IngestFormat::Otlp)).await {
         Ok(written) => {
             let mut trailers = HeaderMap::new();
             trailers.insert("grpc-status", HeaderValue::from(0));
@@ -117,8 +117,8 @@ pub(super) async fn grpc(mut push: Push) -> Response {
             (content_type, Body::new(StreamBody::new(futures::stream::iter(frames.map(Ok::<_, Infallible>)))))
                 .into_response()
         }
-        Err(refused) => {
-            let status = Status::of(&refused);
+        Err(error) => {
+            let status = Status::of(&error);
             let headers = [
                 ("grpc-status", status.code.to_string()),
                 (

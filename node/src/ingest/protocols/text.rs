@@ -5,30 +5,32 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use percent_encoding::percent_decode_str;
-use saturn_proto::senders::{Format, Syntax};
+use saturn_proto::senders::{ExpositionFormat, IngestFormat};
 
-use crate::ingest::push::{Push, plain_answer};
-use crate::ingest::store::Refused;
+use crate::ingest::push::{PushRequest, plain_response};
+use crate::ingest::store::IngestError;
 
-fn syntax(push: &Push) -> Syntax {
+fn syntax(push: &PushRequest) -> ExpositionFormat {
     match push.media_type().as_str() {
-        "application/openmetrics-text" => Syntax::OpenMetrics,
-        "application/vnd.google.protobuf" => Syntax::Protobuf,
-        _ => Syntax::Classic,
+        "application/openmetrics-text" => ExpositionFormat::OpenMetrics,
+        "application/vnd.google.protobuf" => ExpositionFormat::Protobuf,
+        _ => ExpositionFormat::Classic,
     }
 }
 
-pub(super) async fn import(push: Push) -> Response {
-    let format = Ok(Format::Text(syntax(&push)));
-    plain_answer(push.store(format).await, StatusCode::NO_CONTENT)
+pub(super) async fn import(push: PushRequest) -> Response {
+    let format = Ok(IngestFormat::Text(syntax(&push)));
+    plain_response(push.store(format).await, StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn push(push: Push) -> Response {
+pub(super) async fn push(push: PushRequest) -> Response {
     let group = push.parts.uri.path().split_once("/metrics/").and_then(|(_, path)| group(path));
     let wrong =
         "invalid path: expected /metrics/job/JOB, then pairs /LABEL/VALUE whose labels do not begin with __";
-    let format = group.map(|group| Format::Push(syntax(&push), group)).ok_or_else(|| Refused::invalid(wrong));
-    plain_answer(push.store(format).await, StatusCode::OK)
+    let format = group
+        .map(|group| IngestFormat::Push(syntax(&push), group))
+        .ok_or_else(|| IngestError::invalid(wrong));
+    plain_response(push.store(format).await, StatusCode::OK)
 }
 
 /// Accepts a Pushgateway deletion without effect: Saturn holds no group state, and keeps the history.

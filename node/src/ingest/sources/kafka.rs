@@ -12,17 +12,17 @@ use krafka::Kafka;
 use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::consumer::{AutoOffsetReset, Consumer, ConsumerRecord};
 use saturn_cluster::tasks::until_true;
-use saturn_model::{Memory, TenantId};
+use saturn_model::{MemoryPool, TenantId};
 use saturn_proto::senders::isolation::TENANT_HEADERS;
-use saturn_proto::senders::{Encoding, Format, Points, Syntax};
+use saturn_proto::senders::{ContentEncoding, ExpositionFormat, IngestFormat, Points};
 
-use super::{GATHERED_BYTES, Source, TRY_AGAIN, refuse};
+use super::{FLUSH_BYTES, RETRY_INTERVAL, Source, reject};
 use crate::config::sources::{KafkaSasl, KafkaTls, RecordFormat, SaslMechanism, TopicConfig};
-use crate::ingest::owners::deltas::Sender;
+use crate::ingest::owners::deltas::DeltaSource;
 
-const POLL: Duration = Duration::from_secs(1);
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for leaving the consumer group.
-const LEAVE_WITHIN: Duration = Duration::from_secs(3);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of records per poll.
 const RECORDS_MAX: i32 = 5000;
 const FETCH_BYTES_MAX: i32 = 8 << 20;
@@ -34,13 +34,13 @@ pub(super) async fn run(source: Source, config: TopicConfig) {
     let mut topic = Topic { source: &source, config: &config, consumer: None, reported: Vec::new() };
     let reading = async {
         // A node that cannot store samples must not take partitions from nodes that can.
-        source.room(&config.tenant).await;
+        source.buffer(&config.tenant).await;
         loop {
             if let Err(error) = topic.read().await {
                 source.ingest.metrics.kafka_failures.inc();
                 source.warn("cannot read from Kafka; connecting again", &format!("{error:#}"));
                 topic.leave().await;
-                tokio::time::sleep(TRY_AGAIN).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
     };
@@ -64,7 +64,7 @@ impl Topic<'_> {
         self.report(Vec::new());
         if let Some(consumer) = self.consumer.take() {
             // If this fails, the group notices after the session timeout.
-            let _ = tokio::time::timeout(LEAVE_WITHIN, consumer.close()).await;
+            let _ = tokio::time::timeout(LEAVE_TIMEOUT, consumer.close()).await;
         }
     }
 
@@ -74,7 +74,7 @@ impl Topic<'_> {
             self.consumer = Some(connect(self.config).await?);
             return Ok(());
         };
-        let records = consumer.poll(POLL).await?;
+        let records = consumer.poll(POLL_TIMEOUT).await?;
         if !records.is_empty() {
             self.store(&records).await;
             consumer.commit().await.context("cannot commit offsets")?;
@@ -109,23 +109,23 @@ impl Topic<'_> {
         for (tenant, records) in by_tenant {
             let mut records = records.into_iter();
             while records.len() > 0 {
-                let mut points = source.room(&tenant).await;
-                while points.bytes() < GATHERED_BYTES
+                let mut points = source.buffer(&tenant).await;
+                while points.bytes() < FLUSH_BYTES
                     && let Some(record) = records.next()
                 {
                     points.now_ms =
                         if record.timestamp > 0 { record.timestamp } else { source.ingest.clock.now_ms() };
-                    let (named, place) = (points.refusals.texts.len(), || {
+                    let (named, position) = (points.skipped.messages.len(), || {
                         format!("partition {}, offset {}", record.partition, record.offset)
                     });
                     match tenant_of(config, record).and_then(|_| decode(config.format, record, &mut points)) {
-                        Ok(()) => points.refusals.texts[named..]
+                        Ok(()) => points.skipped.messages[named..]
                             .iter_mut()
-                            .for_each(|text| *text = format!("{}: {text}", place())),
-                        Err(error) => refuse(&mut points, format!("{}: {error}", place())),
+                            .for_each(|text| *text = format!("{}: {text}", position())),
+                        Err(error) => reject(&mut points, format!("{}: {error}", position())),
                     }
                 }
-                source.store(&tenant, points, Sender::Only).await;
+                source.store(&tenant, points, DeltaSource::Client).await;
             }
         }
     }
@@ -144,9 +144,11 @@ fn decode(format: RecordFormat, record: &ConsumerRecord, points: &mut Points) ->
     let Some(value) = &record.value else { return Ok(()) };
     let format = match format {
         RecordFormat::RemoteWrite => {
-            let encoding = if value.starts_with(&ZSTD_MAGIC) { Encoding::Zstd } else { Encoding::Snappy };
-            let request = encoding.unpack(value, RECORD_BYTES_MAX, &Memory::unlimited().take_nothing())?;
-            return Ok(Format::RemoteWrite.decode(&request, points)?);
+            let encoding =
+                if value.starts_with(&ZSTD_MAGIC) { ContentEncoding::Zstd } else { ContentEncoding::Snappy };
+            let request =
+                encoding.decompress(value, RECORD_BYTES_MAX, &MemoryPool::unlimited().empty_reservation())?;
+            return Ok(IngestFormat::RemoteWrite.decode(&request, points)?);
         }
         RecordFormat::Mimir => {
             let is_known = record
@@ -154,15 +156,15 @@ fn decode(format: RecordFormat, record: &ConsumerRecord, points: &mut Points) ->
                 .flatten()
                 .is_none_or(|version| matches!(version[..], [0, 0, 0, 0 | 1]));
             ensure!(is_known, "only versions 0 and 1 of Mimir's records are supported");
-            Format::RemoteWrite
+            IngestFormat::RemoteWrite
         }
-        RecordFormat::OtlpProto => Format::Otlp,
-        RecordFormat::OtlpJson => Format::OtlpJson,
-        RecordFormat::Influx => Format::Influx { precision_ns: None, database: String::new() },
-        RecordFormat::Graphite => Format::Graphite,
-        RecordFormat::Text => Format::Text(Syntax::Classic),
-        RecordFormat::Json => Format::Json,
-        RecordFormat::PrometheusKafkaAdapter => Format::KafkaAdapter,
+        RecordFormat::OtlpProto => IngestFormat::Otlp,
+        RecordFormat::OtlpJson => IngestFormat::OtlpJson,
+        RecordFormat::Influx => IngestFormat::Influx { precision_ns: None, database: String::new() },
+        RecordFormat::Graphite => IngestFormat::Graphite,
+        RecordFormat::Text => IngestFormat::Text(ExpositionFormat::Classic),
+        RecordFormat::Json => IngestFormat::Json,
+        RecordFormat::PrometheusKafkaAdapter => IngestFormat::KafkaAdapter,
     };
     Ok(format.decode(value, points)?)
 }

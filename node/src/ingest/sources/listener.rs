@@ -7,26 +7,26 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::FusedFuture as _;
 use saturn_cluster::tasks::until_true;
-use saturn_proto::senders::{Dialect, Format, Points, Statsd};
+use saturn_proto::senders::{IngestFormat, Points, Statsd, StatsdDialect};
 
-use super::sockets::{Lines, Piece};
-use super::{GATHERED_BYTES, Source, refuse};
+use super::sockets::{Chunk, Lines};
+use super::{FLUSH_BYTES, Source, reject};
 use crate::config::sources::{LineProtocol, ListenerConfig};
-use crate::ingest::owners::deltas::Sender;
+use crate::ingest::owners::deltas::DeltaSource;
 
 /// Memory of all series of a StatsD listener.
 const STATSD_BYTES_MAX: usize = 128 << 20;
 /// The flush interval of protocols whose lines are samples.
-const ROUND: Duration = Duration::from_millis(250);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(250);
 
 enum Decoder {
-    Samples(Format),
+    Samples(IngestFormat),
     Statsd(Statsd),
 }
 
 impl Decoder {
-    fn take(&mut self, piece: Piece, points: &mut Points) {
-        let decoded = piece.map_err(str::to_owned).and_then(|lines| {
+    fn decode(&mut self, chunk: Chunk, points: &mut Points) {
+        let decoded = chunk.map_err(str::to_owned).and_then(|lines| {
             let decoded = match self {
                 Self::Samples(format) => format.decode(&lines, points),
                 Self::Statsd(statsd) => statsd.decode(&lines, points),
@@ -34,55 +34,56 @@ impl Decoder {
             decoded.map_err(|error| error.to_string())
         });
         if let Err(text) = decoded {
-            refuse(points, text);
+            reject(points, text);
         }
     }
 }
 
 pub(super) async fn run(source: Source, config: ListenerConfig, mut lines: Lines) {
-    let (mut decoder, round) = match config.protocol {
+    let (mut decoder, interval) = match config.protocol {
         LineProtocol::Statsd => {
-            (Decoder::Statsd(Statsd::new(Dialect::Statsd, STATSD_BYTES_MAX)), config.interval)
+            (Decoder::Statsd(Statsd::new(StatsdDialect::Statsd, STATSD_BYTES_MAX)), config.interval)
         }
         LineProtocol::Dogstatsd => {
-            (Decoder::Statsd(Statsd::new(Dialect::Dogstatsd, STATSD_BYTES_MAX)), config.interval)
+            (Decoder::Statsd(Statsd::new(StatsdDialect::Dogstatsd, STATSD_BYTES_MAX)), config.interval)
         }
-        LineProtocol::Graphite => (Decoder::Samples(Format::Graphite), ROUND),
-        LineProtocol::Influx => {
-            (Decoder::Samples(Format::Influx { precision_ns: None, database: String::new() }), ROUND)
-        }
+        LineProtocol::Graphite => (Decoder::Samples(IngestFormat::Graphite), FLUSH_INTERVAL),
+        LineProtocol::Influx => (
+            Decoder::Samples(IngestFormat::Influx { precision_ns: None, database: String::new() }),
+            FLUSH_INTERVAL,
+        ),
     };
-    let sender = Sender::Listener(getrandom::u32().expect("the system has random bytes"));
+    let origin = DeltaSource::Listener(getrandom::u32().expect("the system has random bytes"));
     let (tenant, clock) = (&config.tenant, &source.ingest.clock);
-    let (mut gathered, mut is_last) = (source.room(tenant).await, false);
+    let (mut buffer, mut is_last) = (source.buffer(tenant).await, false);
     while !is_last {
-        let flushed_ms = gathered.now_ms;
-        let mut storing = pin!(source.store(tenant, gathered, sender).fuse());
-        let mut over = pin!(tokio::time::timeout(round, until_true(source.stop.clone())).fuse());
-        gathered = source.room(tenant).await;
-        while !(storing.is_terminated() && (over.is_terminated() || gathered.bytes() >= GATHERED_BYTES)) {
+        let flushed_ms = buffer.now_ms;
+        let mut storing = pin!(source.store(tenant, buffer, origin).fuse());
+        let mut over = pin!(tokio::time::timeout(interval, until_true(source.stop.clone())).fuse());
+        buffer = source.buffer(tenant).await;
+        while !(storing.is_terminated() && (over.is_terminated() || buffer.bytes() >= FLUSH_BYTES)) {
             tokio::select! {
                 () = &mut storing => {}
                 stopped = &mut over => is_last = stopped.is_ok(),
-                Some(piece) = lines.pieces.recv(), if gathered.bytes() < GATHERED_BYTES => {
-                    gathered.now_ms = clock.now_ms();
-                    decoder.take(piece, &mut gathered);
+                Some(chunk) = lines.chunks.recv(), if buffer.bytes() < FLUSH_BYTES => {
+                    buffer.now_ms = clock.now_ms();
+                    decoder.decode(chunk, &mut buffer);
                 }
             }
         }
         // Two flushes with the same timestamp would count as one.
         let now_ms = clock.now_ms();
-        gathered.now_ms = now_ms + i64::from(now_ms == flushed_ms);
+        buffer.now_ms = now_ms + i64::from(now_ms == flushed_ms);
         if is_last {
-            lines.pieces.close();
-            std::iter::from_fn(|| lines.pieces.try_recv().ok())
-                .for_each(|piece| decoder.take(piece, &mut gathered));
+            lines.chunks.close();
+            std::iter::from_fn(|| lines.chunks.try_recv().ok())
+                .for_each(|chunk| decoder.decode(chunk, &mut buffer));
         }
         if let Decoder::Statsd(statsd) = &mut decoder
-            && let Err(error) = statsd.flush(&mut gathered)
+            && let Err(error) = statsd.flush(&mut buffer)
         {
-            refuse(&mut gathered, error.to_string());
+            reject(&mut buffer, error.to_string());
         }
     }
-    source.store(tenant, gathered, sender).await;
+    source.store(tenant, buffer, origin).await;
 }

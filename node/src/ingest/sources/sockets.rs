@@ -6,7 +6,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use saturn_cluster::tasks::Task;
+use saturn_cluster::tasks::TaskGuard;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::net::{TcpListener, UdpSocket, UnixDatagram};
 use tokio::sync::mpsc;
@@ -23,27 +23,27 @@ const CONNECTIONS_MAX: usize = 4096;
 const READ_BYTES: usize = 8 << 10;
 /// The requested receive buffer for datagrams. The kernel grants at most `net.core.rmem_max`.
 const RECEIVE_BUFFER_BYTES: usize = 16 << 20;
-const COUNT_DROPS_EVERY: Duration = Duration::from_secs(10);
+const DROP_COUNT_INTERVAL: Duration = Duration::from_secs(10);
 /// Pause after an error of a socket, such as too many open files.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Whole lines, or the reason why one was skipped.
-pub(super) type Piece = Result<Vec<u8>, &'static str>;
+pub(super) type Chunk = Result<Vec<u8>, &'static str>;
 
 /// The lines that arrive at one address. Dropping this closes its sockets.
 pub(super) struct Lines {
-    pub(super) pieces: mpsc::Receiver<Piece>,
-    _reading: Task,
+    pub(super) chunks: mpsc::Receiver<Chunk>,
+    _reading: TaskGuard,
 }
 
 pub(super) async fn open(address: &str, metrics: &Arc<WriteMetrics>) -> io::Result<Lines> {
-    let (queue, pieces) = mpsc::channel(QUEUE_MAX);
+    let (queue, chunks) = mpsc::channel(QUEUE_MAX);
     if address.starts_with('/') {
         if std::fs::metadata(address).is_ok_and(|left| left.file_type().is_socket()) {
             std::fs::remove_file(address)?;
         }
         let socket = Datagrams::Unix(UnixDatagram::bind(address)?);
-        return Ok(Lines { pieces, _reading: Task::spawn("socket", socket.read(queue)) });
+        return Ok(Lines { chunks, _reading: TaskGuard::spawn("socket", socket.read(queue)) });
     }
     let (tcp, udp, metrics) =
         (TcpListener::bind(address).await?, UdpSocket::bind(address).await?, Arc::clone(metrics));
@@ -56,7 +56,7 @@ pub(super) async fn open(address: &str, metrics: &Arc<WriteMetrics>) -> io::Resu
             count_drops(inode, &metrics)
         );
     };
-    Ok(Lines { pieces, _reading: Task::spawn("sockets", reading) })
+    Ok(Lines { chunks, _reading: TaskGuard::spawn("sockets", reading) })
 }
 
 enum Datagrams {
@@ -65,23 +65,23 @@ enum Datagrams {
 }
 
 impl Datagrams {
-    async fn read(self, queue: mpsc::Sender<Piece>) {
+    async fn read(self, queue: mpsc::Sender<Chunk>) {
         let mut buffer = vec![0; LINE_BYTES_MAX];
-        while let Ok(place) = queue.reserve().await {
+        while let Ok(permit) = queue.reserve().await {
             let received = match &self {
                 Self::Udp(socket) => socket.recv(&mut buffer).await,
                 Self::Unix(socket) => socket.recv(&mut buffer).await,
             };
             match received {
-                Ok(LINE_BYTES_MAX) => place.send(Err("a datagram has 64 KiB or more")),
-                Ok(len) => place.send(Ok(buffer[..len].to_vec())),
+                Ok(LINE_BYTES_MAX) => permit.send(Err("a datagram has 64 KiB or more")),
+                Ok(len) => permit.send(Ok(buffer[..len].to_vec())),
                 Err(_) => tokio::time::sleep(PAUSE).await,
             }
         }
     }
 }
 
-async fn accept(listener: TcpListener, queue: mpsc::Sender<Piece>) {
+async fn accept(listener: TcpListener, queue: mpsc::Sender<Chunk>) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -99,7 +99,7 @@ async fn accept(listener: TcpListener, queue: mpsc::Sender<Piece>) {
 }
 
 /// Reads the lines of one connection. Returns `None` if the connection broke or the listener has stopped.
-async fn read_lines(mut stream: impl AsyncRead + Unpin, queue: mpsc::Sender<Piece>) -> Option<()> {
+async fn read_lines(mut stream: impl AsyncRead + Unpin, queue: mpsc::Sender<Chunk>) -> Option<()> {
     let (mut bytes, mut is_skipping) = (Vec::new(), false);
     loop {
         let before = bytes.len();
@@ -126,7 +126,7 @@ async fn read_lines(mut stream: impl AsyncRead + Unpin, queue: mpsc::Sender<Piec
 async fn count_drops(inode: u64, metrics: &WriteMetrics) {
     let (inode, mut counted) = (inode.to_string(), 0);
     loop {
-        tokio::time::sleep(COUNT_DROPS_EVERY).await;
+        tokio::time::sleep(DROP_COUNT_INTERVAL).await;
         for table in ["/proc/net/udp", "/proc/net/udp6"] {
             let table = tokio::fs::read_to_string(table).await.unwrap_or_default();
             let own = table.lines().find(|line| line.split_whitespace().nth(9) == Some(&inode));
@@ -142,12 +142,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_line_without_end_costs_only_itself() {
+    async fn an_overlong_line_loses_only_itself() {
         let text = format!("{}{}\nlast", "first\n".repeat(5000), "x".repeat(3 * LINE_BYTES_MAX));
-        let (queue, mut pieces) = mpsc::channel(QUEUE_MAX);
+        let (queue, mut chunks) = mpsc::channel(QUEUE_MAX);
         read_lines(text.as_bytes(), queue).await.expect("read");
         let (read, skipped): (Vec<_>, Vec<_>) =
-            std::iter::from_fn(|| pieces.try_recv().ok()).partition(Result::is_ok);
+            std::iter::from_fn(|| chunks.try_recv().ok()).partition(Result::is_ok);
         let lines = read.iter().flatten().flat_map(|piece| piece.split(|byte| *byte == b'\n'));
         let lines: Vec<&[u8]> = lines.filter(|line| !line.is_empty()).collect();
         assert_eq!((lines.len(), lines[5000], skipped.len()), (5001, &b"last"[..], 1));

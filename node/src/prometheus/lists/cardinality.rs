@@ -11,18 +11,22 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
 use saturn_cluster::clock;
-use saturn_model::{Cardinality, CountedSeries, LabelCardinality, METRIC_NAME, MatchOp, Matcher, largest};
-use saturn_proto::report::{CardinalityReport, LabelReport, MetricReport, RefusedReport, UnusedReport};
+use saturn_model::{
+    Cardinality, CardinalityFilter, LabelCardinality, METRIC_NAME, MatchOp, Matcher, top_counts,
+};
+use saturn_proto::report::{
+    CardinalityReport, LabelReport, MetricReport, RejectedSeriesReport, UnusedReport,
+};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::access::tenant::{Tenant, asker};
+use crate::access::tenant::{Tenant, query_context};
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::ingest::own::usage::read_metrics;
 use crate::life::Serving;
-use crate::prometheus::Queries;
+use crate::prometheus::QueryApi;
 use crate::prometheus::query::missing;
 
 /// The default and the maximum of `limit`, as in Prometheus.
@@ -39,7 +43,7 @@ const LABELS_MAX: usize = 100;
 /// Number of labels that are shown for each metric.
 const LABELS_NAMED: usize = 3;
 /// Minimum length of each node's lists, so that they include the entries that rank high in the sum.
-const LISTED_MIN: usize = 1000;
+const NODE_ENTRIES_MIN: usize = 1000;
 
 /// A name and its count.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -73,7 +77,7 @@ struct TsdbStatus {
 
 /// `GET /api/v1/status/tsdb`
 pub(crate) async fn tsdb(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
@@ -84,35 +88,35 @@ pub(crate) async fn tsdb(
             return Err(ApiError::bad_data(format!("limit must be a number from 1 to {ENTRIES_MAX}")));
         }
     };
-    let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
-    let _turn = frontend.turn(&asker(&tenant)).await?;
-    let counted = CountedSeries { matchers: filtered(&params, &[])?, ..CountedSeries::default() };
-    let answer = coordinator.cardinality(&tenant.id, &counted, limit.max(LISTED_MIN)).await?;
-    let missing = missing(&params, &answer.completeness, tenant.read.len())?;
-    Ok(success_of(&status(answer.value, limit), &Warnings { missing, ..Warnings::default() }))
+    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
+    let _permit = frontend.admit(&query_context(&tenant)).await?;
+    let counted = CardinalityFilter { matchers: filtered(&params, &[])?, ..CardinalityFilter::default() };
+    let response = coordinator.cardinality(&tenant.id, &counted, limit.max(NODE_ENTRIES_MIN)).await?;
+    let missing = missing(&params, &response.completeness, tenant.read_shards.len())?;
+    Ok(success_of(&status(response.value, limit), &Warnings { missing, ..Warnings::default() }))
 }
 
 /// `GET /api/v1/cardinality/label_names`: the labels with the most values, in Mimir's format.
 pub(crate) async fn label_names(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
     let limit = mimir_limit(&params)?;
-    let counted = CountedSeries { matchers: selector(&params)?, ..CountedSeries::default() };
-    let found = count(&queries, &tenant, &params, &counted, LISTED_MIN).await?;
+    let counted = CardinalityFilter { matchers: selector(&params)?, ..CardinalityFilter::default() };
+    let counts = count(&api, &tenant, &params, &counted, NODE_ENTRIES_MIN).await?;
     let entry = |label: &LabelCardinality| json!({"label_name": label.name, "label_values_count": label.values.count()});
     Ok(Json(json!({
-        "label_values_count_total": found.label_pairs.count(),
-        "label_names_count": found.labels.len(),
-        "cardinality": found.labels.iter().take(limit).map(entry).collect::<Vec<_>>(),
+        "label_values_count_total": counts.label_pairs.count(),
+        "label_names_count": counts.labels.len(),
+        "cardinality": counts.labels.iter().take(limit).map(entry).collect::<Vec<_>>(),
     }))
     .into_response())
 }
 
 /// `GET /api/v1/cardinality/label_values`: the values of the `label_names[]` with the most series, in Mimir's format.
 pub(crate) async fn label_values(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
@@ -122,26 +126,26 @@ pub(crate) async fn label_values(
     if names.is_empty() {
         return Err(ApiError::parameter("label_names[]", "missing: name the labels"));
     }
-    let of_all = CountedSeries { matchers: matchers.clone(), ..CountedSeries::default() };
-    let total = count(&queries, &tenant, &params, &of_all, 1).await?.series;
+    let of_all = CardinalityFilter { matchers: matchers.clone(), ..CardinalityFilter::default() };
+    let total = count(&api, &tenant, &params, &of_all, 1).await?.series;
     let mut labels = Vec::new();
     for name in names.into_iter().take(LABELS_MAX) {
         let has_label = Matcher::new(name, MatchOp::NotEqual, "").expect("no regular expression");
-        let counted = CountedSeries {
+        let counted = CardinalityFilter {
             matchers: matchers.iter().cloned().chain([has_label]).collect(),
             labels: vec![name.to_owned()],
             since: None,
         };
-        let found = count(&queries, &tenant, &params, &counted, limit.max(LISTED_MIN)).await?;
+        let counts = count(&api, &tenant, &params, &counted, limit.max(NODE_ENTRIES_MIN)).await?;
         let entry = |(pair, series): &(String, u64)| {
             let value = pair.split_once('=').map_or("", |(_, value)| value);
             json!({"label_value": value, "series_count": series})
         };
         labels.push(json!({
             "label_name": name,
-            "label_values_count": found.labels.first().map_or(0, |label| label.values.count()),
-            "series_count": found.series,
-            "cardinality": found.series_by_pair.iter().take(limit).map(entry).collect::<Vec<_>>(),
+            "label_values_count": counts.labels.first().map_or(0, |label| label.values.count()),
+            "series_count": counts.series,
+            "cardinality": counts.series_by_pair.iter().take(limit).map(entry).collect::<Vec<_>>(),
         }));
     }
     Ok(Json(json!({"series_count_total": total, "labels": labels})).into_response())
@@ -150,34 +154,34 @@ pub(crate) async fn label_values(
 /// `GET /api/v1/cardinality/metrics`: the metrics with the most active series, their labels with the most
 /// values, and the rejected series. With `since`, only series created after that time count.
 pub(crate) async fn metrics(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
     let limit = mimir_limit(&params)?;
     let (matchers, since) = (selector(&params)?, params.time("since")?);
-    let counted = CountedSeries { matchers: matchers.clone(), since, labels: Vec::new() };
-    let found = count(&queries, &tenant, &params, &counted, LISTED_MIN).await?;
+    let counted = CardinalityFilter { matchers: matchers.clone(), since, labels: Vec::new() };
+    let counts = count(&api, &tenant, &params, &counted, NODE_ENTRIES_MIN).await?;
     let mut metrics = Vec::new();
-    for (metric, series) in found.series_by_metric.into_iter().take(limit) {
+    for (metric, series) in counts.series_by_metric.into_iter().take(limit) {
         let named = Matcher::new(METRIC_NAME, MatchOp::Equal, &metric).expect("no regular expression");
         let matchers = matchers.iter().cloned().chain([named]).collect();
-        let of_metric = CountedSeries { matchers, since, labels: Vec::new() };
-        let of_metric = count(&queries, &tenant, &params, &of_metric, LABELS_MAX).await?;
+        let of_metric = CardinalityFilter { matchers, since, labels: Vec::new() };
+        let of_metric = count(&api, &tenant, &params, &of_metric, LABELS_MAX).await?;
         metrics.push(MetricReport { metric, series, labels: labels(of_metric.labels) });
     }
-    let refused = RefusedReport {
-        metrics: found.refused.metrics.iter().take(limit).map(entry_of).collect(),
-        labels: labels(found.refused.labels),
+    let refused = RejectedSeriesReport {
+        metrics: counts.rejected.metrics.iter().take(limit).map(entry_of).collect(),
+        labels: labels(counts.rejected.labels),
     };
     let series_max = Some(tenant.limits.series_max).filter(|max| *max < u64::MAX);
-    let report = CardinalityReport { series: found.series, series_max, metrics, refused };
+    let report = CardinalityReport { series: counts.series, series_max, metrics, refused };
     Ok(success_of(&report, &Warnings::default()))
 }
 
 /// `GET /api/v1/cardinality/unused`: the active metrics that no query and no rule has read within `last`.
 pub(crate) async fn unused(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
@@ -185,12 +189,12 @@ pub(crate) async fn unused(
     if last_ms < HOUR_MS {
         return Err(ApiError::parameter("last", "expected at least 1h"));
     }
-    let counted = CountedSeries { labels: vec![METRIC_NAME.to_owned()], ..CountedSeries::default() };
-    let found = count(&queries, &tenant, &params, &counted, ENTRIES_MAX).await?;
-    let (read, since) = read_metrics(&*queries.now.serving()?, &tenant.id, last_ms).await?;
-    let unread = found.series_by_metric.into_iter().filter(|(metric, _)| !read.contains(metric));
+    let counted = CardinalityFilter { labels: vec![METRIC_NAME.to_owned()], ..CardinalityFilter::default() };
+    let counts = count(&api, &tenant, &params, &counted, ENTRIES_MAX).await?;
+    let (read, since) = read_metrics(&*api.state.serving()?, &tenant.id, last_ms).await?;
+    let unread = counts.series_by_metric.into_iter().filter(|(metric, _)| !read.contains(metric));
     let report = UnusedReport {
-        series: found.series,
+        series: counts.series,
         metrics: unread.map(|(name, count)| LabelReport { name, count }).collect(),
         since: since.map(clock::rfc3339),
     };
@@ -209,17 +213,17 @@ fn entry_of(label: &LabelCardinality) -> LabelReport {
 
 /// Counts a tenant's series. All shards must respond, because partial counts would mislead.
 async fn count(
-    queries: &Queries,
+    api: &QueryApi,
     tenant: &saturn_replication::Tenant,
     params: &Params,
-    counted: &CountedSeries,
+    counted: &CardinalityFilter,
     top: usize,
 ) -> Result<Cardinality, ApiError> {
-    let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
-    let _turn = frontend.turn(&asker(tenant)).await?;
-    let answer = coordinator.cardinality(&tenant.id, counted, top).await?;
-    match missing(params, &answer.completeness, tenant.read.len())?.first() {
-        None => Ok(answer.value),
+    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
+    let _permit = frontend.admit(&query_context(tenant)).await?;
+    let response = coordinator.cardinality(&tenant.id, counted, top).await?;
+    match missing(params, &response.completeness, tenant.read_shards.len())?.first() {
+        None => Ok(response.value),
         Some(missing) => Err(ApiError::unavailable(missing)),
     }
 }
@@ -269,7 +273,7 @@ fn status(counted: Cardinality, limit: usize) -> TsdbStatus {
 }
 
 fn entries(counts: impl IntoIterator<Item = (String, u64)>, limit: usize) -> Vec<Entry> {
-    largest(counts, limit).into_iter().map(|(name, value)| Entry { name, value }).collect()
+    top_counts(counts, limit).into_iter().map(|(name, value)| Entry { name, value }).collect()
 }
 
 #[cfg(test)]
@@ -277,7 +281,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_head_has_prometheus_times_and_lists_are_cut() {
+    fn an_empty_head_has_prometheus_times_and_lists_are_truncated() {
         let stats = status(Cardinality::default(), 10).head_stats;
         assert_eq!((stats.min_time, stats.max_time), (i64::MAX, i64::MIN));
         let counted = Cardinality {

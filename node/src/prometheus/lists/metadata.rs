@@ -8,12 +8,12 @@ use saturn_model::{METRIC_NAME, MetricMetadata, Selection, TimestampMs};
 use saturn_replication::ListBounds;
 use serde::Serialize;
 
-use crate::access::tenant::{Tenant, asker};
+use crate::access::tenant::{Tenant, query_context};
 use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::life::Serving;
-use crate::prometheus::Queries;
+use crate::prometheus::QueryApi;
 use crate::prometheus::query::missing;
 
 /// The suffixes that the series of a metric family can have.
@@ -29,22 +29,22 @@ struct Entry {
 
 /// `GET /api/v1/metadata`
 pub(crate) async fn metadata(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
     let limit = number(&params, "limit")?;
     let per_metric = number(&params, "limit_per_metric")?.filter(|limit| *limit > 0);
-    let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
-    let (_turn, budget) = (frontend.turn(&asker(&tenant)).await?, frontend.budget(&tenant.limits));
+    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
+    let (_permit, budget) = (frontend.admit(&query_context(&tenant)).await?, frontend.budget(&tenant.limits));
     let limit = limit.unwrap_or(usize::MAX);
     let filters = params.filters()?;
     // With label filters, the limit applies to the visible metrics.
     let bounds =
         ListBounds { limit: if filters.is_unrestricted() { limit } else { usize::MAX }, budget: &budget };
-    let answer = coordinator.metadata(&tenant.id, params.get("metric"), bounds).await?;
-    let mut unanswered = missing(&params, &answer.completeness, tenant.read.len())?;
-    let mut all = answer.value.items;
+    let response = coordinator.metadata(&tenant.id, params.get("metric"), bounds).await?;
+    let mut incomplete = missing(&params, &response.completeness, tenant.read_shards.len())?;
+    let mut all = response.value.items;
     if !filters.is_unrestricted() {
         let mut visible = HashSet::new();
         for matchers in filters.apply(&[]).collect::<Vec<_>>() {
@@ -52,17 +52,17 @@ pub(crate) async fn metadata(
             let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
             let bounds = ListBounds { limit: usize::MAX, budget: &budget };
             let names = coordinator.label_values(&selection, METRIC_NAME, bounds).await?;
-            unanswered.extend(missing(&params, &names.completeness, tenant.read.len())?);
+            incomplete.extend(missing(&params, &names.completeness, tenant.read_shards.len())?);
             visible.extend(names.value.items);
         }
         all.retain(|family| {
             SUFFIXES.iter().any(|suffix| visible.contains(&format!("{}{suffix}", family.metric)))
         });
-        unanswered.sort();
-        unanswered.dedup();
+        incomplete.sort();
+        incomplete.dedup();
     }
     let metrics = by_metric(all, limit, per_metric.unwrap_or(usize::MAX));
-    Ok(success_of(&metrics, &Warnings { missing: unanswered, ..Warnings::default() }))
+    Ok(success_of(&metrics, &Warnings { missing: incomplete, ..Warnings::default() }))
 }
 
 /// Parses a limit. As in Prometheus, a negative value means no limit.
@@ -92,16 +92,16 @@ mod tests {
     use saturn_model::MetricType;
 
     #[test]
-    fn metrics_and_what_is_said_of_each_are_limited() {
-        let said = |metric: &str, help: &str| MetricMetadata {
+    fn metrics_and_their_variants_are_limited() {
+        let entry = |metric: &str, help: &str| MetricMetadata {
             metric: metric.into(),
             kind: MetricType::GaugeHistogram,
             help: help.into(),
             unit: "s".into(),
         };
-        let all = || vec![said("a", "1"), said("a", "2"), said("b", "1"), said("c", "1")];
+        let all = || vec![entry("a", "1"), entry("a", "2"), entry("b", "1"), entry("c", "1")];
         let counts = |limit, per_metric| -> Vec<(String, usize)> {
-            by_metric(all(), limit, per_metric).into_iter().map(|(name, said)| (name, said.len())).collect()
+            by_metric(all(), limit, per_metric).into_iter().map(|(name, entry)| (name, entry.len())).collect()
         };
         assert_eq!(counts(9, 9), [("a".into(), 2), ("b".into(), 1), ("c".into(), 1)]);
         assert_eq!(counts(2, 1), [("a".into(), 1), ("b".into(), 1)]);

@@ -8,22 +8,22 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use saturn_model::{METRIC_NAME, MatchOp, Matcher, TimestampMs};
-use saturn_replication::{ListBounds, ReadAnswer};
+use saturn_replication::{ListBounds, ReadResult};
 use serde_json::{Map, Value, json};
 
 use crate::access::tenant::Tenants;
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::life::Serving;
-use crate::prometheus::Queries;
-use crate::prometheus::query::{Unselected, missing, selections};
+use crate::prometheus::QueryApi;
+use crate::prometheus::query::{WithoutMatch, missing, selections};
 
 /// The default number of results, and of results per line.
 const RESULTS: usize = 100;
 /// Maximum number of search terms per request.
 const TERMS_MAX: usize = 32;
 /// The default time range of a search.
-const PAST_MS: i64 = 3_600_000;
+const DEFAULT_RANGE_MS: i64 = 3_600_000;
 
 /// The highest score of a string that contains the characters of a term in order, but not the term itself.
 const SUBSEQUENCE_MAX: f64 = 0.8;
@@ -167,16 +167,16 @@ fn order(params: &Params) -> Result<Order, ApiError> {
 
 /// `/api/v1/search/metric_names`
 pub(crate) async fn metric_names(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
     let with_metadata = flag(&params, "include_metadata", false)?;
-    let (mut results, rest) = found(&queries, &tenants, &params, Some(METRIC_NAME), "name").await?;
+    let (mut results, rest) = search(&api, &tenants, &params, Some(METRIC_NAME), "name").await?;
     if with_metadata {
-        let said = metadata(&queries, &tenants).await?;
+        let by_metric = metadata(&api, &tenants).await?;
         for result in &mut results {
-            let more = result.get("name").and_then(Value::as_str).and_then(|name| said.get(name));
+            let more = result.get("name").and_then(Value::as_str).and_then(|name| by_metric.get(name));
             result.extend(more.cloned().into_iter().flatten());
         }
     }
@@ -185,22 +185,22 @@ pub(crate) async fn metric_names(
 
 /// `/api/v1/search/label_names`
 pub(crate) async fn label_names(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let (results, rest) = found(&queries, &tenants, &params, None, "name").await?;
+    let (results, rest) = search(&api, &tenants, &params, None, "name").await?;
     lines(&params, results, rest)
 }
 
 /// `/api/v1/search/label_values`
 pub(crate) async fn label_values(
-    State(queries): State<Queries>,
+    State(api): State<QueryApi>,
     tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
     let label = params.get("label").ok_or_else(|| ApiError::parameter("label", "missing: name the label"))?;
-    let (results, rest) = found(&queries, &tenants, &params, Some(label), "value").await?;
+    let (results, rest) = search(&api, &tenants, &params, Some(label), "value").await?;
     lines(&params, results, rest)
 }
 
@@ -208,8 +208,8 @@ type Results = Vec<Map<String, Value>>;
 
 /// Searches label names, or the values of a label. Returns the results as objects with the string under
 /// `key`, and the final line of the response.
-async fn found(
-    queries: &Queries,
+async fn search(
+    api: &QueryApi,
     tenants: &Tenants,
     params: &Params,
     label: Option<&str>,
@@ -218,24 +218,24 @@ async fn found(
     let (search, order, scored) =
         (Search::new(params)?, order(params)?, flag(params, "include_score", false)?);
     let limit = number(params, "limit")?.unwrap_or(RESULTS).max(1);
-    let mut selections = selections(tenants, params, Unselected::Everything)?;
-    let (asker, now) = (tenants.asker(), queries.clock.now_ms());
-    let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
-    let _turn = frontend.turn(&asker).await?;
-    let budget = frontend.budget(&asker.limits);
+    let mut selections = selections(tenants, params, WithoutMatch::MatchAll)?;
+    let (context, now) = (tenants.query_context(), api.clock.now_ms());
+    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
+    let _permit = frontend.admit(&context).await?;
+    let budget = frontend.budget(&context.limits);
     let (mut texts, mut warnings) = (BTreeSet::new(), BTreeSet::new());
     for selection in &mut selections {
         if params.get("start").is_none() {
-            selection.start = TimestampMs(selection.end.0.min(now) - PAST_MS);
+            selection.start = TimestampMs(selection.end.0.min(now) - DEFAULT_RANGE_MS);
         }
         selection.matchers.extend(label.and_then(|label| search.matcher(label)));
         let bounds = ListBounds { limit: usize::MAX, budget: &budget };
-        let answer = match label {
+        let response = match label {
             Some(label) => coordinator.label_values(selection, label, bounds).await,
             None => coordinator.label_names(selection, bounds).await,
         };
-        let ReadAnswer { value, completeness } = answer.map_err(ApiError::from)?;
-        warnings.extend(missing(params, &completeness, tenants.named(&selection.tenant).read.len())?);
+        let ReadResult { value, completeness } = response.map_err(ApiError::from)?;
+        warnings.extend(missing(params, &completeness, tenants.get(&selection.tenant).read_shards.len())?);
         texts.extend(value.items);
     }
     let mut best: Vec<(String, f64)> =
@@ -263,24 +263,25 @@ async fn found(
 
 /// The metadata of each metric.
 async fn metadata(
-    queries: &Queries,
+    api: &QueryApi,
     tenants: &Tenants,
 ) -> Result<HashMap<String, Map<String, Value>>, ApiError> {
-    let Serving { coordinator, frontend, .. } = &*queries.now.serving()?;
-    let budget = frontend.budget(&tenants.asker().limits);
-    let mut said = HashMap::new();
+    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
+    let budget = frontend.budget(&tenants.query_context().limits);
+    let mut by_metric = HashMap::new();
     for tenant in tenants.iter() {
         let bounds = ListBounds { limit: usize::MAX, budget: &budget };
-        let answer = coordinator.metadata(&tenant.id, None, bounds).await.map_err(ApiError::from)?;
-        for metadata in answer.value.items {
+        let response = coordinator.metadata(&tenant.id, None, bounds).await.map_err(ApiError::from)?;
+        for metadata in response.value.items {
             let texts =
                 [("type", metadata.kind.to_string()), ("help", metadata.help), ("unit", metadata.unit)];
             let texts = texts.into_iter().filter(|(_, text)| !text.is_empty());
-            said.entry(metadata.metric)
+            by_metric
+                .entry(metadata.metric)
                 .or_insert_with(|| texts.map(|(name, text)| (name.to_owned(), Value::from(text))).collect());
         }
     }
-    Ok(said)
+    Ok(by_metric)
 }
 
 /// Formats the results in batches, one per line, followed by the final line.

@@ -16,7 +16,7 @@ use crate::go_text::{format_general, to_integer};
 use crate::span::Span;
 
 impl Evaluator<'_> {
-    pub(in crate::eval) fn pick_series(
+    pub(in crate::eval) fn select_series(
         &self,
         aggregate: &Aggregate,
         span: Span,
@@ -32,7 +32,7 @@ impl Evaluator<'_> {
         // 1.
         let max = params.iter().copied().reduce(|a, b| if a.is_nan() || a > b { a } else { b });
         if max.is_none_or(|max| max < 1.0) {
-            return Ok(block.like());
+            return Ok(block.empty_like());
         }
         check_count_params(&params)?;
         if matches!(aggregate.op, AggregateOp::Topk | AggregateOp::Bottomk) {

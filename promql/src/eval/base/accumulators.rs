@@ -33,7 +33,7 @@ impl Accumulator for KahanSum {
 
 impl Mergeable for KahanSum {
     fn merge(&mut self, other: Self) {
-        *self = self.joined(other);
+        *self = self.combined(other);
     }
 }
 
@@ -43,13 +43,13 @@ impl Accumulator for Mean {
     }
 
     fn finish(self) -> f64 {
-        self.in_any_order()
+        self.order_independent()
     }
 }
 
 impl Mergeable for Mean {
     fn merge(&mut self, other: Self) {
-        *self = self.joined(other);
+        *self = self.combined(other);
     }
 }
 
@@ -75,9 +75,9 @@ impl Mergeable for Count {
 
 /// Accumulator for `group`, whose result is always 1.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct One;
+pub(crate) struct Presence;
 
-impl Accumulator for One {
+impl Accumulator for Presence {
     fn add(&mut self, _: f64) {}
 
     fn finish(self) -> f64 {
@@ -87,15 +87,15 @@ impl Accumulator for One {
 
 /// Accumulator for `min`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Least(f64);
+pub(crate) struct Minimum(f64);
 
-impl Default for Least {
+impl Default for Minimum {
     fn default() -> Self {
         Self(f64::NAN)
     }
 }
 
-impl Accumulator for Least {
+impl Accumulator for Minimum {
     fn add(&mut self, value: f64) {
         self.0 = smaller(self.0, value);
     }
@@ -105,7 +105,7 @@ impl Accumulator for Least {
     }
 }
 
-impl Mergeable for Least {
+impl Mergeable for Minimum {
     fn merge(&mut self, other: Self) {
         self.add(other.0);
     }
@@ -113,15 +113,15 @@ impl Mergeable for Least {
 
 /// Accumulator for `max`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Greatest(f64);
+pub(crate) struct Maximum(f64);
 
-impl Default for Greatest {
+impl Default for Maximum {
     fn default() -> Self {
         Self(f64::NAN)
     }
 }
 
-impl Accumulator for Greatest {
+impl Accumulator for Maximum {
     fn add(&mut self, value: f64) {
         self.0 = larger(self.0, value);
     }
@@ -131,7 +131,7 @@ impl Accumulator for Greatest {
     }
 }
 
-impl Mergeable for Greatest {
+impl Mergeable for Maximum {
     fn merge(&mut self, other: Self) {
         self.add(other.0);
     }
@@ -202,9 +202,9 @@ mod tests {
         let mut merged = A::default();
         let mut rest = values;
         for cut in cuts {
-            let (part, behind) = rest.split_at(cut % (rest.len() + 1));
+            let (part, tail) = rest.split_at(cut % (rest.len() + 1));
             merged.merge(folded(part));
-            rest = behind;
+            rest = tail;
         }
         merged.merge(folded(rest));
         (folded::<A>(values).finish(), merged.finish())
@@ -212,14 +212,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parts_make_the_whole(
+        fn merged_partials_equal_the_whole(
             values in proptest::collection::vec(value(), 1..60),
             cuts in proptest::collection::vec(any::<usize>(), 0..5),
         ) {
             for (whole, parts) in [
                 both_ways::<Count>(&values, &cuts),
-                both_ways::<Least>(&values, &cuts),
-                both_ways::<Greatest>(&values, &cuts),
+                both_ways::<Minimum>(&values, &cuts),
+                both_ways::<Maximum>(&values, &cuts),
             ] {
                 prop_assert!(whole == parts || whole.is_nan() && parts.is_nan(), "{} {}", whole, parts);
             }
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn merged_sums_keep_what_rounding_took() {
+    fn merged_sums_keep_their_compensation() {
         let (mut small, mut large) = (folded::<KahanSum>(&[1.0, 1e100]), folded::<KahanSum>(&[1.0, -1e100]));
         small.merge(large);
         assert_eq!(small.finish(), 2.0);

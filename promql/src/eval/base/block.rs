@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use saturn_model::{Histogram, Labels, Memory, TakenMemory};
+use saturn_model::{Histogram, Labels, MemoryPool, MemoryReservation};
 
 use crate::error::EvalError;
 use crate::eval::base::params::SampleValue;
@@ -20,29 +20,29 @@ const SERIES_BYTES: usize = 64;
 
 /// Limits the number of samples that a query holds at one time, and accounts for their memory.
 #[derive(Clone, Debug)]
-pub(crate) struct Budget {
-    live: Arc<Live>,
+pub(crate) struct SampleBudget {
+    live: Arc<Usage>,
     limit: usize,
-    memory: Memory,
+    memory: MemoryPool,
 }
 
 /// The current and peak number of samples held.
 #[derive(Debug, Default)]
-struct Live {
+struct Usage {
     now: AtomicUsize,
     peak: AtomicUsize,
 }
 
 /// A reservation of samples from a [`SampleBudget`], released on drop.
 #[derive(Debug)]
-pub(crate) struct Charge {
-    budget: Budget,
+pub(crate) struct SampleReservation {
+    budget: SampleBudget,
     samples: usize,
-    memory: TakenMemory,
+    memory: MemoryReservation,
 }
 
-impl Budget {
-    pub(crate) fn new(limit: usize, memory: Memory) -> Self {
+impl SampleBudget {
+    pub(crate) fn new(limit: usize, memory: MemoryPool) -> Self {
         Self { live: Arc::default(), limit, memory }
     }
 
@@ -52,19 +52,19 @@ impl Budget {
     }
 
     /// Returns an empty reservation, to be extended with [`SampleReservation::grow`].
-    pub(crate) fn charge(&self) -> Charge {
-        Charge { budget: self.clone(), samples: 0, memory: self.memory.take_nothing() }
+    pub(crate) fn reservation(&self) -> SampleReservation {
+        SampleReservation { budget: self.clone(), samples: 0, memory: self.memory.empty_reservation() }
     }
 }
 
-impl Charge {
+impl SampleReservation {
     /// Reserves `samples` more samples.
     pub(crate) fn grow(&mut self, samples: usize) -> Result<(), EvalError> {
-        let Budget { live, limit, .. } = &self.budget;
+        let SampleBudget { live: usage, limit, .. } = &self.budget;
         let within = |now: usize| now.checked_add(samples).filter(|wanted| wanted <= limit);
-        let before = live.now.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within);
+        let before = usage.now.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within);
         let before = before.map_err(|_| EvalError::TooManySamples { limit: *limit })?;
-        live.peak.fetch_max(before + samples, Ordering::Relaxed);
+        usage.peak.fetch_max(before + samples, Ordering::Relaxed);
         // Count the samples first, so that they are released on drop even if the memory reservation fails.
         self.samples += samples;
         self.memory.grow(samples.saturating_mul(SAMPLE_BYTES))?;
@@ -78,7 +78,7 @@ impl Charge {
     }
 }
 
-impl Drop for Charge {
+impl Drop for SampleReservation {
     fn drop(&mut self) {
         self.budget.live.now.fetch_sub(self.samples, Ordering::Relaxed);
     }
@@ -107,7 +107,7 @@ pub(crate) struct Block {
     present: Vec<bool>,
     /// One entry per series. Only series that contain a histogram have a column of histogram cells.
     histograms: Vec<Option<HistogramCells>>,
-    charge: Charge,
+    reservation: SampleReservation,
 }
 
 /// The histograms of one series by step. If a present cell has a histogram, its float is ignored.
@@ -151,14 +151,14 @@ pub(crate) fn histogram_cost(histogram: &Histogram) -> usize {
 
 impl Block {
     /// Creates a block without series.
-    pub(crate) fn new(steps: usize, budget: &Budget) -> Self {
+    pub(crate) fn new(steps: usize, budget: &SampleBudget) -> Self {
         Self {
             steps,
             names: Vec::new(),
             values: Vec::new(),
             present: Vec::new(),
             histograms: Vec::new(),
-            charge: budget.charge(),
+            reservation: budget.reservation(),
         }
     }
 
@@ -178,13 +178,13 @@ impl Block {
         self.values.append(&mut other.values);
         self.present.append(&mut other.present);
         self.histograms.append(&mut other.histograms);
-        self.charge.absorb(other.charge);
+        self.reservation.absorb(other.reservation);
     }
 
     /// Adds a series of empty cells.
     pub(crate) fn push(&mut self, name: SeriesName) -> Result<RowMut<'_>, EvalError> {
-        self.charge.grow(self.steps)?;
-        self.charge.memory.grow(SERIES_BYTES)?;
+        self.reservation.grow(self.steps)?;
+        self.reservation.memory.grow(SERIES_BYTES)?;
         self.names.push(name);
         self.values.resize(self.names.len() * self.steps, 0.0);
         self.present.resize(self.names.len() * self.steps, false);
@@ -196,7 +196,8 @@ impl Block {
     pub(crate) fn push_row(&mut self, name: SeriesName, row: Row<'_>) -> Result<(), EvalError> {
         if let Some(histograms) = row.histograms {
             // The histograms are shared with `row`, but are charged again because `row` may be dropped first.
-            self.charge.grow(histograms.iter().flatten().map(|histogram| histogram_cost(histogram)).sum())?;
+            self.reservation
+                .grow(histograms.iter().flatten().map(|histogram| histogram_cost(histogram)).sum())?;
         }
         let new = self.push(name)?;
         new.values.copy_from_slice(row.values);
@@ -230,7 +231,7 @@ impl Block {
     /// Sets a cell, charging the budget if the value is a histogram.
     pub(crate) fn set(&mut self, row: usize, step: usize, value: SampleValue) -> Result<(), EvalError> {
         if let SampleValue::Histogram(histogram) = &value {
-            self.charge.grow(histogram_cost(histogram))?;
+            self.reservation.grow(histogram_cost(histogram))?;
         }
         self.row_mut(row).set(step, value);
         Ok(())
@@ -275,7 +276,7 @@ impl Block {
 
     /// A new block with the series at `indexes`, in that order.
     pub(crate) fn select(&self, indexes: &[usize]) -> Result<Block, EvalError> {
-        let mut block = Block::new(self.steps, &self.charge.budget);
+        let mut block = Block::new(self.steps, &self.reservation.budget);
         for index in indexes {
             block.push_row(self.names[*index].clone(), self.row(*index))?;
         }
@@ -284,7 +285,7 @@ impl Block {
 
     /// Repeats this block's single step `steps` times.
     pub(crate) fn repeated(&self, steps: usize) -> Result<Block, EvalError> {
-        let mut block = Block::new(steps, &self.charge.budget);
+        let mut block = Block::new(steps, &self.reservation.budget);
         for (name, row) in self.rows() {
             let Some(cell) = row.get(0) else { continue };
             let mut column = Column::new(steps);
@@ -295,8 +296,8 @@ impl Block {
     }
 
     /// Creates an empty block with the same steps and budget.
-    pub(crate) fn like(&self) -> Block {
-        Block::new(self.steps, &self.charge.budget)
+    pub(crate) fn empty_like(&self) -> Block {
+        Block::new(self.steps, &self.reservation.budget)
     }
 }
 
@@ -406,8 +407,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_charge_and_give_back() {
-        let budget = Budget::new(10, Memory::unlimited());
+    fn blocks_reserve_and_release_samples() {
+        let budget = SampleBudget::new(10, MemoryPool::unlimited());
         let mut block = Block::new(4, &budget);
         for _ in 0..2 {
             block.push(Labels::empty().into()).expect("within the limit").set_float(1, 5.0);

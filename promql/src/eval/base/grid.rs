@@ -3,12 +3,12 @@
 //! The evaluator and [`selector_requests`](crate::selector_requests) both use these functions, so that the
 //! fetched data is exactly what the evaluation reads.
 
-use saturn_model::{Figure, Matcher, Resolutions, TimestampMs, Windows};
+use saturn_model::{GapAggregate, Matcher, QueryWindows, Resolutions, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::error::EvalError;
 use crate::eval::base::params::{EvalParams, SelectorHints, SelectorRequest};
-use crate::eval::functions::thinned::Look;
+use crate::eval::functions::thinned::SampleUse;
 use crate::syntax::ast::{At, DurationSetting, Extension, Subquery, TimeModifiers, VectorSelector};
 
 /// A sequence of `count` timestamps: `start`, `start + step_ms`, and so on.
@@ -51,12 +51,12 @@ impl Grid {
 
 /// How far an `anchored` or `smoothed` selector reads beyond its range.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Reach {
+pub(crate) struct RangeMargins {
     pub(crate) back_ms: i64,
     pub(crate) ahead_ms: i64,
 }
 
-impl Reach {
+impl RangeMargins {
     pub(crate) fn of(extension: Option<Extension>, params: &EvalParams) -> Self {
         match extension {
             None => Self::default(),
@@ -68,7 +68,7 @@ impl Reach {
 
 /// Maps each step to the time that a selector reads: shifted by `offset`, or pinned by `@`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Reference {
+pub(crate) struct ReferenceTime {
     pinned: Option<i64>,
     offset_ms: i64,
     /// The downsampling resolutions of the selected samples.
@@ -76,7 +76,7 @@ pub(crate) struct Reference {
     resolutions: Resolutions,
 }
 
-impl Reference {
+impl ReferenceTime {
     pub(crate) fn new(time: &TimeModifiers, params: &EvalParams) -> Self {
         let pinned = time.at.map(|at| match at {
             At::Timestamp(timestamp) => timestamp,
@@ -112,11 +112,11 @@ impl Reference {
     /// The time to read for the evaluation time `time`. In downsampled data, it is rounded down to a period
     /// boundary.
     pub(crate) fn at(self, time: i64) -> i64 {
-        self.resolutions.floor(self.wanted_at(time))
+        self.resolutions.floor(self.exact_at(time))
     }
 
     /// Like [`Self::at`], but without rounding for downsampled data.
-    pub(crate) fn wanted_at(self, time: i64) -> i64 {
+    pub(crate) fn exact_at(self, time: i64) -> i64 {
         self.pinned.unwrap_or(time).saturating_sub(self.offset_ms)
     }
 
@@ -128,7 +128,7 @@ impl Reference {
     }
 
     /// Whether this mapping already accounts for the given downsampling resolutions.
-    pub(crate) fn knows(self, resolutions: &Resolutions) -> bool {
+    pub(crate) fn covers(self, resolutions: &Resolutions) -> bool {
         self.resolutions.cover(resolutions)
     }
 }
@@ -143,41 +143,43 @@ pub(crate) fn positive_duration(setting: &DurationSetting, params: &EvalParams) 
 
 /// Selectors that span at most this time read all raw samples, if these still exist. Selectors that differ
 /// only in their enclosing functions are then read once.
-const FEW_MS: i64 = 24 * 3_600_000;
+const RAW_READ_MS_MAX: i64 = 24 * 3_600_000;
 
 /// Builds the read request for a selector that is evaluated on `grid`. `range_ms` is 0 for an instant
 /// selector.
 pub(crate) fn request_of(
     selector: &VectorSelector,
-    (range_ms, look): (i64, Look),
+    (range_ms, sample_use): (i64, SampleUse),
     grid: &Grid,
     params: &EvalParams,
 ) -> SelectorRequest {
-    let reference = Reference::of_selector(&selector.time, params);
-    let reach = Reach::of(selector.extension, params);
+    let reference = ReferenceTime::of_selector(&selector.time, params);
+    let margins = RangeMargins::of(selector.extension, params);
     let back_ms = match range_ms {
         // An instant selector always uses the lookback.
         0 => params.lookback_ms,
-        _ => range_ms.saturating_add(reach.back_ms),
+        _ => range_ms.saturating_add(margins.back_ms),
     };
-    let (first_ms, last_ms) = (reference.wanted_at(grid.start), reference.wanted_at(grid.last()));
+    let (first_ms, last_ms) = (reference.exact_at(grid.start), reference.exact_at(grid.last()));
     let step_ms = if grid.count > 1 { grid.step_ms } else { 0 };
     let mut start = reference.at(grid.start).saturating_sub(back_ms).saturating_add(1);
-    let mut end = last_ms.saturating_add(reach.ahead_ms);
+    let mut end = last_ms.saturating_add(margins.ahead_ms);
     let widened = reference.widen(first_ms.saturating_sub(range_ms), last_ms).filter(|_| range_ms > 0);
     if let Some(((first, last), period_ms)) = widened {
         start = start.min(first.saturating_sub(period_ms).saturating_add(1));
         end = end.max(last.saturating_add(period_ms));
     }
-    let is_old = start < params.all_since.0;
-    let is_told = last_ms - first_ms + back_ms > FEW_MS || is_old;
-    let windows = |figure| {
+    let is_old = start < params.raw_since.0;
+    let sends_windows = last_ms - first_ms + back_ms > RAW_READ_MS_MAX || is_old;
+    let windows = |gap_aggregate| {
         let step_ms = if first_ms == last_ms { 0 } else { step_ms };
-        Some(Windows { first_ms, last_ms, step_ms, range_ms, figure })
+        Some(QueryWindows { first_ms, last_ms, step_ms, range_ms, aggregate: gap_aggregate })
     };
-    let windows = match look {
-        Look::Windows(figure) if selector.extension.is_none() && is_told => windows(figure),
-        _ if is_old => windows(Some(Figure::Values)),
+    let windows = match sample_use {
+        SampleUse::Windows(gap_aggregate) if selector.extension.is_none() && sends_windows => {
+            windows(gap_aggregate)
+        }
+        _ if is_old => windows(Some(GapAggregate::Values)),
         _ => None,
     };
     SelectorRequest {
@@ -210,7 +212,7 @@ pub(crate) fn subquery_grid(
         Some(step) => positive_duration(step, params)?,
         None => params.default_subquery_step_ms.max(1),
     };
-    let reference = Reference::new(&subquery.time, params);
+    let reference = ReferenceTime::new(&subquery.time, params);
     let after = reference.at(grid.start).saturating_sub(range_ms);
     // Smallest multiple strictly greater than `after`.
     let first = after.div_euclid(step_ms).saturating_add(1).saturating_mul(step_ms);

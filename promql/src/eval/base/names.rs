@@ -16,7 +16,7 @@ pub(crate) const SAME_LABELSET: &str = "vector cannot contain metrics with the s
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Duplicates {
     /// Fail with an error.
-    Refuse,
+    Reject,
     /// Merge them, provided that they never have a value at the same step.
     MergeDisjoint,
 }
@@ -56,18 +56,18 @@ pub(crate) fn merge_duplicates(block: Block, duplicates: Duplicates) -> Result<B
     if kept.len() < block.len() {
         return merge_duplicates(block.select(&kept)?, duplicates);
     }
-    if duplicates == Duplicates::Refuse {
+    if duplicates == Duplicates::Reject {
         return Err(EvalError::Execution(SAME_LABELSET.into()));
     }
-    let mut merged = block.like();
-    let mut place = vec![0; block.len()];
+    let mut merged = block.empty_like();
+    let mut merged_row = vec![0; block.len()];
     for (index, (name, row)) in block.rows().enumerate() {
         if target[index] == index {
-            place[index] = merged.len();
+            merged_row[index] = merged.len();
             merged.push_row(name.clone(), row)?;
             continue;
         }
-        let into = place[target[index]];
+        let into = merged_row[target[index]];
         for (step, cell) in row.cells() {
             if merged.row(into).present[step] {
                 return Err(EvalError::Execution(SAME_LABELSET.into()));

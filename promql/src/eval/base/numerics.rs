@@ -40,13 +40,13 @@ impl Mean {
     }
 
     /// Combines two running means.
-    pub(crate) fn joined(self, other: Self) -> Self {
+    pub(crate) fn combined(self, other: Self) -> Self {
         if self.count == 0.0 || other.count == 0.0 {
             return if self.count == 0.0 { other } else { self };
         }
         let count = self.count + other.count;
         if !self.incremental && !other.incremental {
-            let sum = self.sum.joined(other.sum);
+            let sum = self.sum.combined(other.sum);
             if !sum.sum.is_infinite() {
                 return Self { count, sum, incremental: false };
             }
@@ -55,7 +55,7 @@ impl Mean {
             let share = if mean.incremental { mean.count / count } else { 1.0 / count };
             KahanSum { sum: mean.sum.sum * share, compensation: mean.sum.compensation * share }
         };
-        Self { count, sum: part(self).joined(part(other)), incremental: true }
+        Self { count, sum: part(self).combined(part(other)), incremental: true }
     }
 
     /// The mean; NaN without values.
@@ -71,7 +71,7 @@ impl Mean {
 impl Mean {
     /// The mean, computed so that it does not depend on the order of the values. [`Mean::mean`] rounds twice,
     /// as Prometheus does.
-    pub(crate) fn in_any_order(self) -> f64 {
+    pub(crate) fn order_independent(self) -> f64 {
         if self.incremental { self.mean() } else { self.sum.corrected() / self.count }
     }
 }
@@ -96,13 +96,13 @@ pub(crate) fn means(windows: [&[f64]; LANES]) -> [f64; LANES] {
     } else {
         means = [f64::NAN; LANES];
     }
-    settle(means, windows, mean)
+    recompute_non_finite(means, windows, mean)
 }
 
 /// Computes the sums of several windows at once. `one` is the fallback that sums a single window.
 pub(crate) fn sums(windows: [&[f64]; LANES], one: fn(&[f64]) -> f64) -> [f64; LANES] {
     let sums = sums_from([KahanSum::default(); LANES], windows);
-    settle(sums.map(KahanSum::corrected), windows, one)
+    recompute_non_finite(sums.map(KahanSum::corrected), windows, one)
 }
 
 /// Adds the values of each window to its sum. The windows are interleaved because each addition depends on
@@ -129,7 +129,11 @@ fn sums_from(mut sums: [KahanSum; LANES], windows: [&[f64]; LANES]) -> [KahanSum
 
 /// Recomputes non-finite results with `one`, which handles overflow differently. Checking the result is
 /// enough, because a sum that becomes infinite stays infinite or becomes NaN.
-fn settle(mut results: [f64; LANES], windows: [&[f64]; LANES], one: fn(&[f64]) -> f64) -> [f64; LANES] {
+fn recompute_non_finite(
+    mut results: [f64; LANES],
+    windows: [&[f64]; LANES],
+    one: fn(&[f64]) -> f64,
+) -> [f64; LANES] {
     for (result, values) in results.iter_mut().zip(windows).filter(|(result, _)| !result.is_finite()) {
         *result = one(values);
     }
@@ -212,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_numbers_survive_large_ones() {
+    fn small_values_are_not_lost_next_to_large_ones() {
         let mut sum = KahanSum::default();
         [1.0, 1e100, 1.0, -1e100].into_iter().for_each(|value| sum.add(value));
         assert_eq!(sum.total(), 2.0);
@@ -220,7 +224,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn several_at_a_time_are_as_one_by_one(
+        fn interleaved_results_equal_sequential_ones(
             windows in proptest::collection::vec(
                 proptest::collection::vec(
                     proptest::prop_oneof![

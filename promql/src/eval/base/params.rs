@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use saturn_model::{Histogram, Labels, Matcher, Resolutions, SeriesColumns, TimestampMs, Windows};
+use saturn_model::{Histogram, Labels, Matcher, QueryWindows, Resolutions, SeriesColumns, TimestampMs};
 use serde::{Deserialize, Serialize};
 
 use crate::annotations::Annotations;
 use crate::eval::base::grid::Grid;
-use crate::eval::selector_aggregate::{PartialGroups, SelectorAggregate};
+use crate::eval::selector_aggregate::{PartialAggregate, SelectorAggregate};
 use crate::syntax::durations::DurationContext;
 
 /// Time range and settings of one evaluation.
@@ -31,7 +31,7 @@ pub struct EvalParams {
     pub start_timestamps: StartTimestamps,
     /// The time from which the source has all raw samples. Earlier data may be downsampled, so requests for
     /// it describe the windows that the evaluation needs.
-    pub all_since: TimestampMs,
+    pub raw_since: TimestampMs,
     /// The time ranges in which the source has only downsampled data. There, instant selectors read the end
     /// of the previous period, and windows are widened.
     pub resolutions: Resolutions,
@@ -77,19 +77,19 @@ pub struct SelectorHints {
     /// The range of a range selector; 0 for an instant selector.
     pub range_ms: i64,
     /// The windows that the evaluation reads, if it does not need every sample.
-    pub windows: Option<Windows>,
+    pub windows: Option<QueryWindows>,
 }
 
 /// The data source of an evaluation. The evaluation makes exactly the requests listed by
 /// [`selector_requests`](crate::selector_requests), possibly more than once each.
-pub trait Source: Sync {
+pub trait Queryable: Sync {
     /// Returns the series for a request, each at most once, in any order. Samples outside the requested range
     /// are allowed. Stale markers must be included.
     fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError>;
 
     /// Returns the result of a pushed-down aggregation, if the source has computed it. Otherwise, the
     /// evaluator reads the selector and aggregates it itself.
-    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialGroups>>, SourceError> {
+    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialAggregate>>, SourceError> {
         let _ = aggregate;
         Ok(None)
     }
@@ -190,7 +190,7 @@ impl EvalParams {
             samples_max: 50_000_000,
             name_removal: NameRemoval::Immediate,
             start_timestamps: StartTimestamps::Ignored,
-            all_since: TimestampMs(i64::MIN),
+            raw_since: TimestampMs(i64::MIN),
             resolutions: Resolutions::NONE,
         }
     }

@@ -6,12 +6,12 @@ use saturn_model::Histogram;
 
 use crate::eval::engine::Evaluator;
 use crate::go_text::quote;
-use crate::histogram::{Added, HistogramSum, IncompatibleSchemas, NanObservations};
+use crate::histogram::{AdditionOutcome, HistogramSum, IncompatibleSchemas, NanObservations};
 use crate::span::Span;
 
 /// Emits annotations about one series at one position in the query.
 #[derive(Clone, Copy)]
-pub(crate) struct Remarks<'a> {
+pub(crate) struct Annotator<'a> {
     pub(crate) evaluator: &'a Evaluator<'a>,
     /// The metric's name.
     pub(crate) metric: &'a str,
@@ -41,13 +41,13 @@ pub(crate) fn for_metric(name: &str) -> String {
     if name.is_empty() { String::new() } else { format!(" for metric name {}", quote(name.as_bytes())) }
 }
 
-impl Remarks<'_> {
+impl Annotator<'_> {
     fn warn(&self, text: &str) {
         self.evaluator.annotations().warn(self.span, text);
     }
 
-    fn inform(&self, text: &str) {
-        self.evaluator.annotations().inform(self.span, text);
+    fn info(&self, text: &str) {
+        self.evaluator.annotations().info(self.span, text);
     }
 
     fn quoted_metric(&self) -> String {
@@ -63,7 +63,7 @@ impl Remarks<'_> {
     /// Reports that the function ignored the histograms in a range that also has floats.
     pub(crate) fn ignored_histograms(&self) {
         let metric = self.quoted_metric();
-        self.inform(&format!(
+        self.info(&format!(
             "ignored histograms in a range containing both floats and histograms for metric name {metric}"
         ));
     }
@@ -90,9 +90,9 @@ impl Remarks<'_> {
     }
 
     /// Reports that the metric name does not look like a counter's.
-    pub(crate) fn name_is_no_counters(&self) {
+    pub(crate) fn possible_non_counter(&self) {
         let metric = self.quoted_metric();
-        self.inform(&format!(
+        self.info(&format!(
             "metric might not be a counter, name does not end in _total/_sum/_count/_bucket: {metric}"
         ));
     }
@@ -107,7 +107,7 @@ impl Remarks<'_> {
 
     /// Reports that mismatched custom buckets were reconciled.
     pub(crate) fn reconciled(&self, operation: Operation) {
-        self.inform(&format!("mismatched custom buckets were reconciled during {}", operation.name()));
+        self.info(&format!("mismatched custom buckets were reconciled during {}", operation.name()));
     }
 
     /// Warns that the counter reset hints of the histograms conflict.
@@ -117,7 +117,7 @@ impl Remarks<'_> {
 
     /// Reports that an aggregation ignored histograms.
     pub(crate) fn ignored_in_aggregation(&self, aggregation: &str) {
-        self.inform(&format!("ignored histogram in {aggregation} aggregation"));
+        self.info(&format!("ignored histogram in {aggregation} aggregation"));
     }
 
     /// Warns that a group mixes floats and histograms.
@@ -142,7 +142,7 @@ impl Remarks<'_> {
                 "input to histogram_fraction has NaN observations, which are excluded from all fractions"
             }
         };
-        self.inform(&format!("{text}{}", for_metric(self.metric)));
+        self.info(&format!("{text}{}", for_metric(self.metric)));
     }
 
     /// Adds a histogram to a sum, and annotates mismatched schemas or buckets. Reset collisions are not
@@ -156,14 +156,18 @@ impl Remarks<'_> {
         self.check(sum.subtract(other), Operation::Subtraction)
     }
 
-    fn check(&self, added: Result<Added, IncompatibleSchemas>, operation: Operation) -> Option<()> {
-        match added {
+    fn check(
+        &self,
+        outcome: Result<AdditionOutcome, IncompatibleSchemas>,
+        operation: Operation,
+    ) -> Option<()> {
+        match outcome {
             Err(IncompatibleSchemas) => {
                 self.mixed_schemas();
                 None
             }
-            Ok(added) => {
-                if added.bounds_reconciled {
+            Ok(outcome) => {
+                if outcome.bounds_reconciled {
                     self.reconciled(operation);
                 }
                 Some(())

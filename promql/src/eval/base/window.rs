@@ -7,18 +7,21 @@
 use std::sync::Arc;
 
 use saturn_model::{
-    CounterResetHint, Histogram, HistogramColumns, Labels, LeftOut, METRIC_NAME, SeriesColumns, is_stale_nan,
+    CounterResetHint, Histogram, HistogramColumns, Labels, METRIC_NAME, OmittedSamples, SeriesColumns,
+    is_stale_nan,
 };
 
 use crate::ast::{Expr, ExprKind, Extension, MatrixSelector, Subquery};
 use crate::error::EvalError;
-use crate::eval::base::block::{Block, Cell, Charge, Column, Row, SeriesName, histogram_cost};
+use crate::eval::base::block::{Block, Cell, Column, Row, SampleReservation, SeriesName, histogram_cost};
 use crate::eval::base::counts::{SampleCounts, StepCounts};
-use crate::eval::base::grid::{Grid, Reach, Reference, positive_duration, request_of, subquery_grid};
+use crate::eval::base::grid::{
+    Grid, RangeMargins, ReferenceTime, positive_duration, request_of, subquery_grid,
+};
 use crate::eval::base::params::{SampleValue, StartTimestamps};
 use crate::eval::engine::{Evaluator, ResetHints};
-use crate::eval::functions::prorated::{self, Fitting, Requested};
-use crate::eval::functions::thinned::{self, LeftOutWindow, Look};
+use crate::eval::functions::prorated::{self, RequestedRange, WindowFit};
+use crate::eval::functions::thinned::{self, OmittedWindow, SampleUse};
 use crate::eval::select::{advance, sample_cost, sorted_by_labels};
 use crate::functions::FunctionId;
 use crate::histogram::detect_reset;
@@ -36,9 +39,9 @@ pub(crate) struct Window<'a> {
     pub(crate) starts: &'a [i64],
     pub(crate) histograms: HistogramWindow<'a>,
     /// Information about the samples that were omitted between the floats.
-    pub(crate) left_out: LeftOutWindow<'a>,
+    pub(crate) omitted: OmittedWindow<'a>,
     /// Whether any float of the series, in this window or not, is smaller than its predecessor.
-    pub(crate) falls: bool,
+    pub(crate) has_decrease: bool,
     /// The evaluation time of the step.
     pub(crate) time: i64,
     /// The start of the range, exclusive.
@@ -46,7 +49,7 @@ pub(crate) struct Window<'a> {
     /// The end of the range, inclusive.
     pub(crate) end: i64,
     /// The range that the query requested, if this window is wider and its result must be prorated.
-    pub(crate) requested: Option<Requested>,
+    pub(crate) requested: Option<RequestedRange>,
 }
 
 /// The native histograms of a window.
@@ -56,7 +59,7 @@ pub(crate) struct HistogramWindow<'a> {
     pub(crate) values: &'a [Arc<Histogram>],
     pub(crate) starts: &'a [i64],
     /// The number of samples omitted before each histogram; empty for raw data.
-    pub(crate) left_out: &'a [u32],
+    pub(crate) omitted: &'a [u32],
 }
 
 /// One sample of a window.
@@ -69,20 +72,20 @@ pub(crate) struct WindowSample<'a> {
 }
 
 /// The input of a range function: all samples that a range selector or subquery may need, by series.
-pub(crate) struct Ranges {
+pub(crate) struct RangeInput {
     series: Vec<RangeSeries>,
-    reference: Reference,
+    reference: ReferenceTime,
     range_ms: i64,
-    reach: Reach,
+    margins: RangeMargins,
     pub(crate) extension: Option<Extension>,
     starts: StartTimestamps,
     /// The function that consumes this input, if its result depends on omitted samples.
-    counted_by: Option<FunctionId>,
-    fitting: Fitting,
+    omitted_aware_function: Option<FunctionId>,
+    fitting: WindowFit,
     /// Whether the samples are subquery results instead of stored samples.
     is_subquery: bool,
     /// Keeps the samples reserved in the budget.
-    _charge: Charge,
+    _reservation: SampleReservation,
 }
 
 struct RangeSeries {
@@ -186,7 +189,7 @@ impl<'a> HistogramWindow<'a> {
 
     /// The number of histograms, including omitted ones.
     pub(crate) fn count(&self) -> usize {
-        thinned::count(self.values.len(), self.left_out)
+        thinned::count(self.values.len(), self.omitted)
     }
 }
 
@@ -197,7 +200,7 @@ impl Evaluator<'_> {
         &self,
         (function, expr): (Option<FunctionId>, &Expr),
         grid: &Grid,
-    ) -> Result<Ranges, EvalError> {
+    ) -> Result<RangeInput, EvalError> {
         match &expr.without_parens().kind {
             ExprKind::MatrixSelector(matrix) => self.ranges_of_selector((function, matrix), grid),
             ExprKind::Subquery(subquery) => self.ranges_of_subquery(subquery, grid),
@@ -209,21 +212,21 @@ impl Evaluator<'_> {
         &self,
         (function, matrix): (Option<FunctionId>, &MatrixSelector),
         grid: &Grid,
-    ) -> Result<Ranges, EvalError> {
+    ) -> Result<RangeInput, EvalError> {
         let range_ms = positive_duration(&matrix.range, self.params)?;
-        let reference = Reference::of_selector(&matrix.selector.time, self.params);
+        let reference = ReferenceTime::of_selector(&matrix.selector.time, self.params);
         let extension = matrix.selector.extension;
-        let mut charge = self.budget.charge();
+        let mut reservation = self.budget.reservation();
         let mut series = Vec::new();
         if grid.count > 0 {
             let request = request_of(
                 &matrix.selector,
-                (range_ms, function.map_or(Look::Samples, Look::of)),
+                (range_ms, function.map_or(SampleUse::All, SampleUse::of)),
                 grid,
                 self.params,
             );
             let selected = self.source.select(&request)?;
-            charge.grow(sample_cost(&selected))?;
+            reservation.grow(sample_cost(&selected))?;
             for index in sorted_by_labels(&selected) {
                 self.check_cancelled()?;
                 let columns = &selected[index];
@@ -243,26 +246,27 @@ impl Evaluator<'_> {
         // `anchored` and `smoothed` selectors do not use start timestamps.
         let starts =
             if extension.is_none() { self.params.start_timestamps } else { StartTimestamps::Ignored };
-        let reach = Reach::of(extension, self.params);
-        let (is_subquery, counted_by) = (false, function.filter(|function| thinned::counts(*function)));
-        Ok(Ranges {
+        let margins = RangeMargins::of(extension, self.params);
+        let (is_subquery, omitted_aware_function) =
+            (false, function.filter(|function| thinned::depends_on_omitted(*function)));
+        Ok(RangeInput {
             series,
             reference,
             range_ms,
-            reach,
+            margins,
             extension,
             starts,
-            counted_by,
-            fitting: Fitting::of(function, extension),
+            omitted_aware_function,
+            fitting: WindowFit::of(function, extension),
             is_subquery,
-            _charge: charge,
+            _reservation: reservation,
         })
     }
 
-    fn ranges_of_subquery(&self, subquery: &Subquery, grid: &Grid) -> Result<Ranges, EvalError> {
+    fn ranges_of_subquery(&self, subquery: &Subquery, grid: &Grid) -> Result<RangeInput, EvalError> {
         let range_ms = positive_duration(&subquery.range, self.params)?;
-        let reference = Reference::new(&subquery.time, self.params);
-        let mut charge = self.budget.charge();
+        let reference = ReferenceTime::new(&subquery.time, self.params);
+        let mut reservation = self.budget.reservation();
         let mut series = Vec::new();
         let inner_grid = subquery_grid(subquery, grid, self.params)?;
         if grid.count > 0 && inner_grid.count > 0 {
@@ -273,24 +277,24 @@ impl Evaluator<'_> {
             for (name, row) in block.rows() {
                 self.check_cancelled()?;
                 let mut columns = samples_of_row(row, &inner_grid);
-                forget_resets(&mut columns);
-                charge.grow(columns.len())?;
+                clear_reset_hints(&mut columns);
+                reservation.grow(columns.len())?;
                 series.push(RangeSeries { name: name.clone(), samples: Samples::Owned(Box::new(columns)) });
             }
         }
-        let (reach, starts) = (Reach::default(), StartTimestamps::Ignored);
-        let (extension, is_subquery, counted_by) = (None, true, None);
-        Ok(Ranges {
+        let (margins, starts) = (RangeMargins::default(), StartTimestamps::Ignored);
+        let (extension, is_subquery, omitted_aware_function) = (None, true, None);
+        Ok(RangeInput {
             series,
             reference,
             range_ms,
-            reach,
+            margins,
             extension,
             starts,
-            counted_by,
-            fitting: Fitting::Exact,
+            omitted_aware_function,
+            fitting: WindowFit::Exact,
             is_subquery,
-            _charge: charge,
+            _reservation: reservation,
         })
     }
 }
@@ -306,7 +310,7 @@ pub(crate) fn samples_of_row(row: Row<'_>, grid: &Grid) -> SeriesColumns {
 }
 
 /// Clears the counter reset hints of histograms, because they do not apply to the steps of a subquery.
-fn forget_resets(columns: &mut SeriesColumns) {
+fn clear_reset_hints(columns: &mut SeriesColumns) {
     for histogram in &mut columns.histograms.values {
         if matches!(histogram.hint, CounterResetHint::Reset | CounterResetHint::NotReset) {
             let hint = CounterResetHint::Unknown;
@@ -348,8 +352,8 @@ pub(crate) fn any_stale(values: &[f64]) -> bool {
 }
 
 /// Whether any value is smaller than its predecessor. Like [`any_stale`], it scans all values.
-pub(crate) fn falls(values: &[f64]) -> bool {
-    values.windows(2).fold(false, |falls, pair| falls | (pair[1] < pair[0]))
+pub(crate) fn any_decrease(values: &[f64]) -> bool {
+    values.windows(2).fold(false, |has_decrease, pair| has_decrease | (pair[1] < pair[0]))
 }
 
 pub(crate) fn has_stale_markers(columns: &SeriesColumns) -> bool {
@@ -373,41 +377,41 @@ pub(crate) fn without_stale_markers(columns: &SeriesColumns) -> SeriesColumns {
             timestamps: kept(&histograms.timestamps, &keep_histograms),
             values: kept(&histograms.values, &keep_histograms),
             start_timestamps: kept(&histograms.start_timestamps, &keep_histograms),
-            left_out: LeftOut {
-                counts: kept(&histograms.left_out.counts, &keep_histograms),
-                ..LeftOut::default()
+            omitted: OmittedSamples {
+                counts: kept(&histograms.omitted.counts, &keep_histograms),
+                ..OmittedSamples::default()
             },
         },
-        left_out: LeftOut {
-            counts: kept(&columns.left_out.counts, &keep),
-            figures: kept(&columns.left_out.figures, &keep),
-            ..LeftOut::default()
+        omitted: OmittedSamples {
+            counts: kept(&columns.omitted.counts, &keep),
+            aggregates: kept(&columns.omitted.aggregates, &keep),
+            ..OmittedSamples::default()
         },
     }
 }
 
 /// An index range into a column of timestamps that only moves forward.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Slider {
+pub(crate) struct WindowCursor {
     pub(crate) first: usize,
-    pub(crate) past: usize,
+    pub(crate) end: usize,
 }
 
-impl Slider {
+impl WindowCursor {
     /// Advances to the timestamps in `(after, until]`.
     pub(crate) fn slide(&mut self, timestamps: &[i64], after: i64, until: i64) {
         self.first += advance(&timestamps[self.first..], after);
-        self.past = self.past.max(self.first);
-        self.past += advance(&timestamps[self.past..], until);
+        self.end = self.end.max(self.first);
+        self.end += advance(&timestamps[self.end..], until);
     }
 
     fn of<T>(self, column: &[T]) -> &[T] {
         // The start timestamp columns are empty if none is known.
-        column.get(self.first..self.past).unwrap_or_default()
+        column.get(self.first..self.end).unwrap_or_default()
     }
 }
 
-impl Ranges {
+impl RangeInput {
     /// Calls `visit` for every non-empty window, series by series, with ascending steps.
     pub(crate) fn for_each_window(
         &self,
@@ -427,19 +431,20 @@ impl Ranges {
     }
 
     /// The start and end of a step's window, and the requested range if the result must be prorated.
-    fn window_at(&self, time: i64, fitting: Fitting) -> ((i64, i64), Option<Requested>) {
-        let end = if fitting == Fitting::Shifted {
+    fn window_at(&self, time: i64, fitting: WindowFit) -> ((i64, i64), Option<RequestedRange>) {
+        let end = if fitting == WindowFit::Shifted {
             self.reference.at(time)
         } else {
-            self.reference.wanted_at(time)
+            self.reference.exact_at(time)
         };
         let start = end.saturating_sub(self.range_ms);
-        let widened =
-            matches!(fitting, Fitting::Widened | Fitting::Prorated).then(|| self.reference.widen(start, end));
+        let widened = matches!(fitting, WindowFit::Widened | WindowFit::Prorated)
+            .then(|| self.reference.widen(start, end));
         match widened.flatten() {
-            Some((widened, period_ms)) => {
-                (widened, (fitting == Fitting::Prorated).then_some(Requested { start, end, period_ms }))
-            }
+            Some((widened, period_ms)) => (
+                widened,
+                (fitting == WindowFit::Prorated).then_some(RequestedRange { start, end, period_ms }),
+            ),
             None => ((start, end), None),
         }
     }
@@ -450,14 +455,14 @@ impl Ranges {
         window: Window<'_>,
         compute: impl FnOnce() -> Option<SampleValue>,
     ) -> Option<SampleValue> {
-        match (self.counted_by, window.requested) {
+        match (self.omitted_aware_function, window.requested) {
             (Some(function), Some(requested)) if window.histograms.is_empty() => {
                 prorated::of_floats(function, window, requested).map(SampleValue::Float)
             }
             (Some(function), Some(requested)) => {
                 Some(prorated::of_histograms(function, window, requested, compute()?))
             }
-            (Some(function), None) if !window.left_out.is_empty() => {
+            (Some(function), None) if !window.omitted.is_empty() => {
                 thinned::value(function, window).map(SampleValue::Float)
             }
             _ => compute(),
@@ -478,34 +483,34 @@ impl Ranges {
             StartTimestamps::Used => (&columns.start_timestamps, &histograms.start_timestamps),
             StartTimestamps::Ignored => (&[], &[]),
         };
-        let falls = falls(&columns.values);
-        let is_raw = columns.left_out.is_empty() && histograms.left_out.is_empty();
-        let fitting = if is_raw { Fitting::Exact } else { self.fitting };
-        let (mut floats, mut hists) = (Slider::default(), Slider::default());
+        let has_decrease = any_decrease(&columns.values);
+        let is_raw = columns.omitted.is_empty() && histograms.omitted.is_empty();
+        let fitting = if is_raw { WindowFit::Exact } else { self.fitting };
+        let (mut floats, mut hists) = (WindowCursor::default(), WindowCursor::default());
         let costs = running_costs(histograms);
         let newly_read = if self.is_subquery { 0 } else { usize::MAX };
         // Check for cancellation inside the loop, because one series with many steps and long windows can
         // dominate a query.
         let mut work = 0;
         for (step, time) in grid.times().enumerate() {
-            work += 1 + (floats.past - floats.first) + (hists.past - hists.first);
+            work += 1 + (floats.end - floats.first) + (hists.end - hists.first);
             if work > WORK_BETWEEN_CHECKS {
                 evaluator.check_cancelled()?;
                 work = 0;
             }
             let ((start, end), requested) = self.window_at(time, fitting);
             let margin = requested.map_or(0, |requested| requested.period_ms);
-            let after = start.saturating_sub(self.reach.back_ms);
-            let until = end.saturating_add(self.reach.ahead_ms);
-            let seen = (floats.past, hists.past);
+            let after = start.saturating_sub(self.margins.back_ms);
+            let until = end.saturating_add(self.margins.ahead_ms);
+            let seen = (floats.end, hists.end);
             floats.slide(&columns.timestamps, after.saturating_sub(margin), until.saturating_add(margin));
             hists.slide(&histograms.timestamps, after, until);
             let cost_since = |float: usize, histogram: usize| {
-                let float_cost = floats.past - float.max(floats.first);
-                float_cost + costs.get(hists.past).map_or(0, |to| to - costs[histogram.max(hists.first)])
+                let float_cost = floats.end - float.max(floats.first);
+                float_cost + costs.get(hists.end).map_or(0, |to| to - costs[histogram.max(hists.first)])
             };
             counts.count(step, cost_since(0, 0), cost_since(seen.0, seen.1).min(newly_read));
-            if floats.first < floats.past || hists.first < hists.past {
+            if floats.first < floats.end || hists.first < hists.end {
                 let window = Window {
                     timestamps: floats.of(&columns.timestamps),
                     values: floats.of(&columns.values),
@@ -514,13 +519,13 @@ impl Ranges {
                         timestamps: hists.of(&histograms.timestamps),
                         values: hists.of(&histograms.values),
                         starts: hists.of(histogram_starts),
-                        left_out: hists.of(&histograms.left_out.counts),
+                        omitted: hists.of(&histograms.omitted.counts),
                     },
-                    left_out: LeftOutWindow {
-                        counts: floats.of(&columns.left_out.counts),
-                        figures: floats.of(&columns.left_out.figures),
+                    omitted: OmittedWindow {
+                        counts: floats.of(&columns.omitted.counts),
+                        aggregates: floats.of(&columns.omitted.aggregates),
                     },
-                    falls,
+                    has_decrease,
                     time,
                     start,
                     end,
@@ -554,8 +559,8 @@ impl Ranges {
         compute: impl Fn(&Evaluator<'_>, &mut S, &SeriesName, Window<'_>) -> Option<SampleValue> + Sync,
     ) -> Result<Block, EvalError> {
         self.map_parts(evaluator, grid, |own, series| {
-            let mut memory = S::default();
-            map_series(self, series, (own, grid), |name, _, window| compute(own, &mut memory, name, window))
+            let mut cache = S::default();
+            map_series(self, series, (own, grid), |name, _, window| compute(own, &mut cache, name, window))
         })
     }
 
@@ -585,8 +590,8 @@ impl Ranges {
             return map(evaluator, &self.series);
         }
         let length = self.series.len().div_ceil(parts);
-        let cut: Vec<&[RangeSeries]> = self.series.chunks(length).collect();
-        let blocks = evaluator.in_parts(cut.len(), |own, at| map(own, cut[at]))?;
+        let partitions: Vec<&[RangeSeries]> = self.series.chunks(length).collect();
+        let blocks = evaluator.in_parts(partitions.len(), |own, at| map(own, partitions[at]))?;
         let mut all = Block::new(grid.count, &evaluator.budget);
         for (block, annotations) in blocks {
             evaluator.annotations().merge(annotations);
@@ -614,7 +619,7 @@ impl Ranges {
 
 /// Computes one value per window for the given series.
 fn map_series(
-    ranges: &Ranges,
+    ranges: &RangeInput,
     series: &[RangeSeries],
     (evaluator, grid): (&Evaluator<'_>, &Grid),
     mut compute: impl FnMut(&SeriesName, usize, Window<'_>) -> Option<SampleValue>,
@@ -651,7 +656,7 @@ pub(crate) struct Fold {
 
 /// Like [`map_series`], but collects float windows into batches for the fold.
 fn fold_series(
-    ranges: &Ranges,
+    ranges: &RangeInput,
     series: &[RangeSeries],
     (evaluator, grid): (&Evaluator<'_>, &Grid),
     fold: Fold,
@@ -664,26 +669,26 @@ fn fold_series(
         evaluator.check_cancelled()?;
         column.clear();
         let mut steps = [0; LANES];
-        let mut waiting: [&[f64]; LANES] = [&[]; LANES];
+        let mut batch: [&[f64]; LANES] = [&[]; LANES];
         let mut count = 0;
         ranges.slide(series, evaluator, (grid, &mut counts), |step, window| {
-            if !window.left_out.is_empty() || !window.histograms.is_empty() {
+            if !window.omitted.is_empty() || !window.histograms.is_empty() {
                 if let Some(value) = ranges.value(window, || compute(&series.name, window)) {
                     column.set(step, value);
                 }
                 return Ok(());
             }
-            (steps[count], waiting[count]) = (step, window.values);
+            (steps[count], batch[count]) = (step, window.values);
             count += 1;
             if count == LANES {
                 count = 0;
-                for (step, value) in steps.iter().zip((fold.several)(waiting)) {
+                for (step, value) in steps.iter().zip((fold.several)(batch)) {
                     column.set(*step, SampleValue::Float(value));
                 }
             }
             Ok(())
         })?;
-        for (step, values) in steps.iter().zip(waiting).take(count) {
+        for (step, values) in steps.iter().zip(batch).take(count) {
             column.set(*step, SampleValue::Float((fold.one)(values)));
         }
         if !column.as_row().is_empty() {

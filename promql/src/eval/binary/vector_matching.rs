@@ -16,14 +16,14 @@ use crate::eval::base::block::{Block, Cell, SeriesName};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::names::{BlockBuilder, Duplicates, keep_labels, merge_duplicates, without_metadata};
 use crate::eval::base::params::SampleValue;
-use crate::eval::element::{ElementRemark, combine};
+use crate::eval::element::{ElementAnnotation, combine};
 use crate::eval::engine::Evaluator;
 use crate::go_text::quote;
 use crate::span::Span;
 
 /// The indexes of the series on both sides that share one signature.
 #[derive(Default)]
-struct Partners {
+struct MatchGroup {
     /// The series of the "many" side.
     many: Vec<usize>,
     /// The series of the "one" side. At most one may be present at each step.
@@ -40,7 +40,7 @@ impl Evaluator<'_> {
     ) -> Result<Block, EvalError> {
         match binary.op {
             BinaryOp::And | BinaryOp::Unless => self.intersect(binary, left, right),
-            BinaryOp::Or => self.unite(&binary.matching, left, right),
+            BinaryOp::Or => self.union(&binary.matching, left, right),
             _ => self.pair(binary, span, (left, right), grid),
         }
     }
@@ -50,7 +50,7 @@ impl Evaluator<'_> {
     fn intersect(&self, binary: &Binary, left: &Block, right: &Block) -> Result<Block, EvalError> {
         let signatures = presence_by_signature(right, &binary.matching);
         let wanted = binary.op == BinaryOp::And;
-        let mut result = left.like();
+        let mut result = left.empty_like();
         for (name, row) in left.rows() {
             self.check_cancelled()?;
             let matched = signatures.get(&signature(&name.labels, &binary.matching));
@@ -70,9 +70,9 @@ impl Evaluator<'_> {
     }
 
     /// Evaluates `or`: all left samples, plus the right samples whose signature is absent on the left.
-    fn unite(&self, matching: &VectorMatching, left: &Block, right: &Block) -> Result<Block, EvalError> {
+    fn union(&self, matching: &VectorMatching, left: &Block, right: &Block) -> Result<Block, EvalError> {
         let signatures = presence_by_signature(left, matching);
-        let mut result = left.like();
+        let mut result = left.empty_like();
         for (name, row) in left.rows() {
             result.push_row(name.clone(), row)?;
         }
@@ -100,7 +100,7 @@ impl Evaluator<'_> {
         let fill = binary.matching.fill;
         let fills = fill.left.is_some() || fill.right.is_some();
         // Steps at which one side is empty are skipped, unless fill values are given.
-        let looked_at = (0..grid.count).filter(|step| {
+        let evaluated_steps = (0..grid.count).filter(|step| {
             let (many, one) = (many.any_at(*step), one.any_at(*step));
             (many && one) || (fills && (many || one))
         });
@@ -110,17 +110,17 @@ impl Evaluator<'_> {
             one,
             swapped,
             delays_name_removal: self.delays_name_removal(),
-            steps: looked_at.collect(),
-            result: BlockBuilder::new(left.like()),
-            remarks: HashMap::new(),
+            steps: evaluated_steps.collect(),
+            result: BlockBuilder::new(left.empty_like()),
+            annotations: HashMap::new(),
         };
-        for (signature, partners) in group_partners(many, one, &binary.matching) {
+        for (signature, group) in match_groups(many, one, &binary.matching) {
             self.check_cancelled()?;
-            pairing.add(&signature, &partners)?;
+            pairing.add(&signature, &group)?;
         }
         // Only the last annotation of each step is reported.
-        for (_, remark) in pairing.remarks.into_values() {
-            remark.add_to(&mut self.annotations(), binary.op, span);
+        for (_, annotation) in pairing.annotations.into_values() {
+            annotation.add_to(&mut self.annotations(), binary.op, span);
         }
         Ok(pairing.result.block)
     }
@@ -138,14 +138,14 @@ struct Pairing<'a> {
     steps: Vec<usize>,
     result: BlockBuilder,
     /// The last annotation of each step, with the position of the series that caused it.
-    remarks: HashMap<usize, (usize, ElementRemark)>,
+    annotations: HashMap<usize, (usize, ElementAnnotation)>,
 }
 
 /// The indexes of a series on the "many" and the "one" side. `None` means that the side uses its fill value.
 type Pair = (Option<usize>, Option<usize>);
 
 impl Pairing<'_> {
-    fn add(&mut self, signature: &Labels, partners: &Partners) -> Result<(), EvalError> {
+    fn add(&mut self, signature: &Labels, group: &MatchGroup) -> Result<(), EvalError> {
         let mut rows = HashMap::new();
         // The result rows used at the current step, to detect duplicates on the "many" side.
         let mut used = Vec::new();
@@ -155,9 +155,9 @@ impl Pairing<'_> {
         for at in 0..self.steps.len() {
             let step = self.steps[at];
             used.clear();
-            let one = self.only_one(signature, &partners.one, step)?;
+            let one = self.only_one(signature, &group.one, step)?;
             if one.is_some() || fill.right.is_some() {
-                for many in &partners.many {
+                for many in &group.many {
                     if self.many.row(*many).present[step] {
                         self.set((Some(*many), one), step, signature, (&mut rows, &mut used))?;
                     }
@@ -226,12 +226,12 @@ impl Pairing<'_> {
         let (Some(many), Some(one)) = (many, one) else { return Ok(()) };
         let (left, right) = if self.swapped { (one, many) } else { (many, one) };
         let outcome = combine(self.binary.op, left, right);
-        if let Some(remark) = outcome.value.as_ref().err().copied().or(outcome.remark) {
+        if let Some(annotation) = outcome.value.as_ref().err().copied().or(outcome.annotation) {
             // Filled series come after all others.
-            let place = pair.0.unwrap_or_else(|| self.many.len() + pair.1.unwrap_or(0));
-            let last = self.remarks.entry(step).or_insert((place, remark));
-            if place >= last.0 {
-                *last = (place, remark);
+            let position = pair.0.unwrap_or_else(|| self.many.len() + pair.1.unwrap_or(0));
+            let last = self.annotations.entry(step).or_insert((position, annotation));
+            if position >= last.0 {
+                *last = (position, annotation);
             }
         }
         let Ok(value) = outcome.value else { return Ok(()) };
@@ -311,22 +311,22 @@ fn presence_by_signature(block: &Block, matching: &VectorMatching) -> HashMap<La
 }
 
 /// Groups the series of both sides by signature, in order of first appearance on the "many" side.
-fn group_partners(many: &Block, one: &Block, matching: &VectorMatching) -> Vec<(Labels, Partners)> {
+fn match_groups(many: &Block, one: &Block, matching: &VectorMatching) -> Vec<(Labels, MatchGroup)> {
     let mut index_of: HashMap<Labels, usize> = HashMap::new();
-    let mut groups: Vec<(Labels, Partners)> = Vec::new();
-    let mut place = |labels: &Labels, groups: &mut Vec<(Labels, Partners)>| {
+    let mut groups: Vec<(Labels, MatchGroup)> = Vec::new();
+    let mut position = |labels: &Labels, groups: &mut Vec<(Labels, MatchGroup)>| {
         let signature = signature(labels, matching);
         *index_of.entry(signature.clone()).or_insert_with(|| {
-            groups.push((signature, Partners::default()));
+            groups.push((signature, MatchGroup::default()));
             groups.len() - 1
         })
     };
     for (index, name) in many.names.iter().enumerate() {
-        let at = place(&name.labels, &mut groups);
+        let at = position(&name.labels, &mut groups);
         groups[at].1.many.push(index);
     }
     for (index, name) in one.names.iter().enumerate() {
-        let at = place(&name.labels, &mut groups);
+        let at = position(&name.labels, &mut groups);
         groups[at].1.one.push(index);
     }
     groups

@@ -11,11 +11,11 @@ use saturn_model::{Histogram, SeriesColumns};
 
 use crate::ast::Extension;
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::Remarks;
+use crate::eval::base::remarks::Annotator;
 use crate::eval::base::window::{HistogramWindow, Window};
-use crate::eval::functions::extrapolate::CounterChange;
+use crate::eval::functions::extrapolate::ChangeFunction;
 use crate::eval::functions::histogram_change::{gauge, is_gauge};
-use crate::eval::functions::smoothed::{Kind, interpolate, interpolate_histograms};
+use crate::eval::functions::smoothed::{MetricKind, interpolate, interpolate_histograms};
 use crate::go_text::to_float;
 use crate::histogram::{HistogramSum, detect_reset, divided};
 
@@ -46,33 +46,33 @@ impl Edges {
 pub(crate) fn extended_change(
     window: Window<'_>,
     extension: Extension,
-    change: CounterChange,
-    remarks: &Remarks<'_>,
+    change: ChangeFunction,
+    annotator: &Annotator<'_>,
 ) -> Option<SampleValue> {
     let seconds = to_float(window.end - window.start) / 1000.0;
     match (window.values.is_empty(), window.histograms.is_empty()) {
         (false, false) => {
-            remarks.mixed_types();
+            annotator.mixed_types();
             None
         }
         (_, true) => {
             let result = float_change(window, extension, change)?;
-            Some(SampleValue::Float(if change == CounterChange::Rate { result / seconds } else { result }))
+            Some(SampleValue::Float(if change == ChangeFunction::Rate { result / seconds } else { result }))
         }
         (true, false) => {
-            let result = histogram_change(window, extension, change, remarks)?;
-            let result = if change == CounterChange::Rate { divided(result, seconds) } else { result };
+            let result = histogram_change(window, extension, change, annotator)?;
+            let result = if change == ChangeFunction::Rate { divided(result, seconds) } else { result };
             Some(SampleValue::Histogram(Arc::new(result)))
         }
     }
 }
 
-fn kind_of(change: CounterChange) -> Kind {
-    if change.is_of_counter() { Kind::Counter } else { Kind::Gauge }
+fn kind_of(change: ChangeFunction) -> MetricKind {
+    if change.is_counter() { MetricKind::Counter } else { MetricKind::Gauge }
 }
 
 /// The values at the left and the right edge.
-fn edge_values(window: Window<'_>, edges: Edges, extension: Extension, kind: Kind) -> (f64, f64) {
+fn edge_values(window: Window<'_>, edges: Edges, extension: Extension, kind: MetricKind) -> (f64, f64) {
     let (times, values) = (window.timestamps, window.values);
     let between = |at: usize, time: i64| {
         interpolate((times[at], times[at + 1]), (values[at], values[at + 1]), time, kind)
@@ -97,11 +97,11 @@ fn inside(timestamps: &[i64], window: Window<'_>, edges: Edges) -> std::ops::Ran
     first..past.max(first)
 }
 
-fn float_change(window: Window<'_>, extension: Extension, change: CounterChange) -> Option<f64> {
+fn float_change(window: Window<'_>, extension: Extension, change: ChangeFunction) -> Option<f64> {
     let edges = Edges::of(window.timestamps, window, extension)?;
     let (left, right) = edge_values(window, edges, extension, kind_of(change));
     let mut result = right - left;
-    if change.is_of_counter() {
+    if change.is_counter() {
         let mut before = left;
         let values = &window.values[inside(window.timestamps, window, edges)];
         for value in values.iter().chain([&right]) {
@@ -119,13 +119,13 @@ fn edge_histograms(
     window: Window<'_>,
     edges: Edges,
     extension: Extension,
-    kind: Kind,
-    remarks: &Remarks<'_>,
+    kind: MetricKind,
+    annotator: &Annotator<'_>,
 ) -> Option<(Histogram, Histogram)> {
     let HistogramWindow { timestamps: times, values, .. } = window.histograms;
     let between = |at: usize, time: i64| {
         let around = (&*values[at], &*values[at + 1]);
-        interpolate_histograms((times[at], times[at + 1]), around, time, kind, remarks)
+        interpolate_histograms((times[at], times[at + 1]), around, time, kind, annotator)
     };
     let Edges { first, last } = edges;
     let smoothed = extension == Extension::Smoothed;
@@ -143,42 +143,42 @@ fn edge_histograms(
 fn histogram_change(
     window: Window<'_>,
     extension: Extension,
-    change: CounterChange,
-    remarks: &Remarks<'_>,
+    change: ChangeFunction,
+    annotator: &Annotator<'_>,
 ) -> Option<Histogram> {
     let values = window.histograms.values;
     let edges = Edges::of(window.histograms.timestamps, window, extension)?;
-    let looked_at = &values[edges.first..=edges.last];
-    let custom = looked_at[0].uses_custom_buckets();
-    let fitting = looked_at.iter().take_while(|h| h.uses_custom_buckets() == custom).count();
-    if change.is_of_counter() && looked_at[..fitting].iter().any(|h| is_gauge(h)) {
-        remarks.not_a_counter();
+    let used = &values[edges.first..=edges.last];
+    let custom = used[0].uses_custom_buckets();
+    let fitting = used.iter().take_while(|h| h.uses_custom_buckets() == custom).count();
+    if change.is_counter() && used[..fitting].iter().any(|h| is_gauge(h)) {
+        annotator.not_a_counter();
     }
-    if fitting < looked_at.len() {
-        remarks.mixed_schemas();
+    if fitting < used.len() {
+        annotator.mixed_schemas();
         return None;
     }
-    let (left, right) = edge_histograms(window, edges, extension, kind_of(change), remarks)?;
+    let (left, right) = edge_histograms(window, edges, extension, kind_of(change), annotator)?;
     let gauges = is_gauge(&left) && is_gauge(&right);
-    if !change.is_of_counter() && !gauges {
-        remarks.not_a_gauge();
+    if !change.is_counter() && !gauges {
+        annotator.not_a_gauge();
     }
     let mut sum = HistogramSum::from(&right);
-    remarks.subtract(&mut sum, &left)?;
-    if change.is_of_counter() {
-        add_what_resets_took(&mut sum, window, edges, (&left, &right), extension, remarks)?;
+    annotator.subtract(&mut sum, &left)?;
+    if change.is_counter() {
+        add_reset_corrections(&mut sum, window, edges, (&left, &right), extension, annotator)?;
     }
     Some(gauge(sum))
 }
 
 /// Corrects for counter resets by adding the histogram before each reset between the edges.
-fn add_what_resets_took(
+fn add_reset_corrections(
     sum: &mut HistogramSum,
     window: Window<'_>,
     edges: Edges,
     (left, right): (&Histogram, &Histogram),
     extension: Extension,
-    remarks: &Remarks<'_>,
+    annotator: &Annotator<'_>,
 ) -> Option<()> {
     let HistogramWindow { timestamps: times, values, .. } = window.histograms;
     let Edges { first, last } = edges;
@@ -199,7 +199,7 @@ fn add_what_resets_took(
     // The right edge replaces the last sample.
     for current in values[next..last].iter().map(|value| &**value).chain([right]) {
         if detect_reset(current, before) {
-            remarks.add(sum, before)?;
+            annotator.add(sum, before)?;
         }
         before = current;
     }
@@ -211,11 +211,11 @@ fn add_what_resets_took(
 pub(crate) fn extended_samples(
     window: Window<'_>,
     extension: Extension,
-    remarks: &Remarks<'_>,
+    annotator: &Annotator<'_>,
 ) -> SeriesColumns {
     let mut columns = SeriesColumns::default();
     if let Some(edges) = Edges::of(window.timestamps, window, extension) {
-        let (left, right) = edge_values(window, edges, extension, Kind::Gauge);
+        let (left, right) = edge_values(window, edges, extension, MetricKind::Gauge);
         let between = inside(window.timestamps, window, edges);
         columns.timestamps.push(window.start);
         columns.timestamps.extend_from_slice(&window.timestamps[between.clone()]);
@@ -226,7 +226,7 @@ pub(crate) fn extended_samples(
     }
     let HistogramWindow { timestamps, values, .. } = window.histograms;
     if let Some(edges) = Edges::of(timestamps, window, extension)
-        && let Some((left, right)) = edge_histograms(window, edges, extension, Kind::Gauge, remarks)
+        && let Some((left, right)) = edge_histograms(window, edges, extension, MetricKind::Gauge, annotator)
     {
         columns.histograms.push(window.start, Arc::new(left));
         for index in inside(timestamps, window, edges) {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::Remarks;
+use crate::eval::base::remarks::Annotator;
 use crate::eval::base::window::Window;
 use crate::eval::functions::histogram_change::histogram_change;
 use crate::eval::functions::start_timestamps::{started_between, starts_overlap};
@@ -14,7 +14,7 @@ use crate::histogram::{HistogramSum, multiplied};
 
 /// The function to compute: `rate`, `increase` or `delta`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CounterChange {
+pub(crate) enum ChangeFunction {
     /// The per-second increase of a counter.
     Rate,
     /// The increase of a counter.
@@ -23,20 +23,20 @@ pub(crate) enum CounterChange {
     Delta,
 }
 
-impl CounterChange {
+impl ChangeFunction {
     /// Whether the function treats its input as a counter.
-    pub(crate) fn is_of_counter(self) -> bool {
-        self != CounterChange::Delta
+    pub(crate) fn is_counter(self) -> bool {
+        self != ChangeFunction::Delta
     }
 }
 
 /// Caches the timing of the previous window. With regular scrapes and steps, the next window often has the
 /// same timing.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RecentTiming(Option<Recent>);
+pub(crate) struct TimingCache(Option<CachedTiming>);
 
 #[derive(Clone, Debug)]
-struct Recent {
+struct CachedTiming {
     samples: usize,
     /// Milliseconds from the window's start to the first sample, from the first to the last sample, and from
     /// the last sample to the end.
@@ -59,7 +59,7 @@ impl PlainTiming {
     pub(crate) fn of(
         (timestamps, samples): (&[i64], usize),
         (start, end): (i64, i64),
-        change: CounterChange,
+        change: ChangeFunction,
     ) -> Option<Self> {
         let timing = Timing::of((timestamps, samples), &[], (start, end), change)?;
         let (factor, short_start) = (timing.factor(), timing.to_start <= timing.sampled);
@@ -69,12 +69,12 @@ impl PlainTiming {
     /// Computes the same result as [`extrapolated_change`], with fewer divisions. `has_decrease` says whether
     /// a value may be smaller than its predecessor.
     #[inline]
-    pub(crate) fn change(&self, values: &[f64], falls: bool) -> Option<f64> {
+    pub(crate) fn change(&self, values: &[f64], has_decrease: bool) -> Option<f64> {
         let ([first, ..], [.., last]) = (values, values) else {
             return None;
         };
         let mut result = last - first;
-        if falls && self.timing.change.is_of_counter() {
+        if has_decrease && self.timing.change.is_counter() {
             let resets = values.windows(2).filter(|pair| pair[1] < pair[0]);
             resets.for_each(|pair| result += pair[0]);
         }
@@ -96,25 +96,25 @@ impl PlainTiming {
     }
 }
 
-impl RecentTiming {
+impl TimingCache {
     /// Returns the timing of a window without start timestamps, from the cache if possible. `samples`
     /// includes omitted samples.
     pub(crate) fn of(
         &mut self,
         (timestamps, samples): (&[i64], usize),
         (start, end): (i64, i64),
-        change: CounterChange,
+        change: ChangeFunction,
     ) -> Option<&PlainTiming> {
         let (first, last) = (*timestamps.first()?, *timestamps.last()?);
         let gaps = [first - start, last - first, end - last];
-        let known = |recent: &Recent| {
-            recent.samples == samples && recent.gaps == gaps && recent.timing.timing.change == change
+        let known = |cache: &CachedTiming| {
+            cache.samples == samples && cache.gaps == gaps && cache.timing.timing.change == change
         };
         if !self.0.as_ref().is_some_and(known) {
             let timing = PlainTiming::of((timestamps, samples), (start, end), change)?;
-            self.0 = Some(Recent { samples, gaps, timing });
+            self.0 = Some(CachedTiming { samples, gaps, timing });
         }
-        self.0.as_ref().map(|recent| &recent.timing)
+        self.0.as_ref().map(|cache| &cache.timing)
     }
 }
 
@@ -122,22 +122,22 @@ impl RecentTiming {
 /// inside the window.
 pub(crate) fn extrapolated_change(
     window: Window<'_>,
-    change: CounterChange,
-    remarks: &Remarks<'_>,
+    change: ChangeFunction,
+    annotator: &Annotator<'_>,
 ) -> Option<SampleValue> {
     if window.histograms.is_empty() {
-        let (result, factor) = float_change(window, change, || remarks.start_overlap())?;
+        let (result, factor) = float_change(window, change, || annotator.start_overlap())?;
         return Some(SampleValue::Float(result * factor));
     }
     if !window.values.is_empty() {
-        remarks.mixed_types();
+        annotator.mixed_types();
         return None;
     }
     let histograms = window.histograms;
     let first = histograms.values.first()?;
     let mut result = match histograms.values.len() {
         1 => None,
-        _ => Some(histogram_change(histograms, change, remarks)?),
+        _ => Some(histogram_change(histograms, change, annotator)?),
     };
     let mut timing = Timing::of(
         (histograms.timestamps, histograms.count()),
@@ -148,7 +148,7 @@ pub(crate) fn extrapolated_change(
     if timing.from_start {
         let mut sum = result.as_ref().map(HistogramSum::from);
         match &mut sum {
-            Some(sum) => remarks.add(sum, first)?,
+            Some(sum) => annotator.add(sum, first)?,
             None => sum = Some(HistogramSum::from(&**first)),
         }
         result = sum.map(HistogramSum::finish);
@@ -164,16 +164,16 @@ pub(crate) fn extrapolated_change(
 /// emits no annotations.
 pub(crate) fn plain_change(
     window: Window<'_>,
-    change: CounterChange,
-    recent: &mut RecentTiming,
+    change: ChangeFunction,
+    cache: &mut TimingCache,
 ) -> Option<f64> {
-    recent
+    cache
         .of((window.timestamps, window.timestamps.len()), (window.start, window.end), change)?
-        .change(window.values, window.falls)
+        .change(window.values, window.has_decrease)
 }
 
 /// Returns the change over a window of floats, and its extrapolation factor.
-fn float_change(window: Window<'_>, change: CounterChange, overlap: impl FnOnce()) -> Option<(f64, f64)> {
+fn float_change(window: Window<'_>, change: ChangeFunction, overlap: impl FnOnce()) -> Option<(f64, f64)> {
     let mut timing = Timing::of(
         (window.timestamps, window.timestamps.len()),
         window.starts,
@@ -184,8 +184,8 @@ fn float_change(window: Window<'_>, change: CounterChange, overlap: impl FnOnce(
         return None;
     };
     let mut result = last - first;
-    if change.is_of_counter() {
-        if window.starts.is_empty() && window.falls {
+    if change.is_counter() {
+        if window.starts.is_empty() && window.has_decrease {
             let resets = window.values.windows(2).filter(|pair| pair[1] < pair[0]);
             resets.for_each(|pair| result += pair[0]);
         } else if !window.starts.is_empty() {
@@ -202,7 +202,7 @@ fn float_change(window: Window<'_>, change: CounterChange, overlap: impl FnOnce(
 
 /// The total correction for the resets of a counter whose samples may have start timestamps.
 fn resets_with_starts(window: Window<'_>, overlap: impl FnOnce()) -> f64 {
-    let mut lost = 0.0;
+    let mut correction = 0.0;
     let mut overlap = Some(overlap);
     for (index, pair) in window.values.windows(2).enumerate() {
         let (before, current) = (window.float(index), window.float(index + 1));
@@ -212,10 +212,10 @@ fn resets_with_starts(window: Window<'_>, overlap: impl FnOnce()) -> f64 {
             overlap();
         }
         if pair[1] < pair[0] || started_between(before, current) {
-            lost += pair[0];
+            correction += pair[0];
         }
     }
-    lost
+    correction
 }
 
 /// The position of the samples within their window. All durations are in seconds.
@@ -226,7 +226,7 @@ struct Timing {
     to_end: f64,
     /// Whether the counter is known to have started from zero inside the window.
     from_start: bool,
-    change: CounterChange,
+    change: ChangeFunction,
     range: f64,
 }
 
@@ -236,12 +236,12 @@ impl Timing {
         (timestamps, samples): (&[i64], usize),
         starts: &[i64],
         (window_start, window_end): (i64, i64),
-        change: CounterChange,
+        change: ChangeFunction,
     ) -> Option<Self> {
         let (first, last) = (*timestamps.first()?, *timestamps.last()?);
         let seconds = |ms: i64| to_float(ms) / 1000.0;
         let start = starts.first().copied().unwrap_or(0);
-        let from_start = change.is_of_counter() && start != 0 && start > window_start && start < first;
+        let from_start = change.is_counter() && start != 0 && start > window_start && start < first;
         if samples == 1 && !from_start {
             return None;
         }
@@ -262,7 +262,7 @@ impl Timing {
     /// Limits the extrapolation so that a counter does not go below zero. Its zero point is `share` times the
     /// sampled interval before the first sample.
     fn limit_to_zero(&mut self, share: f64) {
-        if self.change.is_of_counter() && !self.from_start {
+        if self.change.is_counter() && !self.from_start {
             let to_zero = self.sampled * share;
             if to_zero < self.to_start {
                 self.to_start = to_zero;
@@ -275,7 +275,7 @@ impl Timing {
             0.0 => 1.0,
             sampled => (sampled + self.to_start + self.to_end) / sampled,
         };
-        if self.change == CounterChange::Rate { factor / self.range } else { factor }
+        if self.change == ChangeFunction::Rate { factor / self.range } else { factor }
     }
 }
 
@@ -283,18 +283,18 @@ impl Timing {
 mod tests {
     use super::*;
     use crate::eval::base::window::HistogramWindow;
-    use crate::eval::functions::thinned::LeftOutWindow;
+    use crate::eval::functions::thinned::OmittedWindow;
 
     fn window<'a>(timestamps: &'a [i64], values: &'a [f64], start: i64, end: i64) -> Window<'a> {
         let histograms = HistogramWindow::default();
-        let left_out = LeftOutWindow::default();
+        let omitted = OmittedWindow::default();
         Window {
             timestamps,
             values,
             starts: &[],
             histograms,
-            left_out,
-            falls: true,
+            omitted,
+            has_decrease: true,
             time: end,
             start,
             end,
@@ -302,43 +302,43 @@ mod tests {
         }
     }
 
-    fn change_of(window: Window<'_>, change: CounterChange) -> Option<f64> {
+    fn change_of(window: Window<'_>, change: ChangeFunction) -> Option<f64> {
         float_change(window, change, || {}).map(|(result, factor)| result * factor)
     }
 
     #[test]
     fn extrapolates_to_the_edges_but_not_below_zero() {
         let (times, values) = ([10_000, 20_000, 30_000], [0.0, 10.0, 20.0]);
-        let increase = |start, end| change_of(window(&times, &values, start, end), CounterChange::Increase);
+        let increase = |start, end| change_of(window(&times, &values, start, end), ChangeFunction::Increase);
         assert_eq!(increase(10_000, 30_000), Some(20.0));
         // The counter was zero at its first sample, so there is no extrapolation to the left.
         assert_eq!(increase(5_000, 35_000), Some(25.0));
-        assert_eq!(change_of(window(&[1], &[1.0], 0, 2), CounterChange::Rate), None);
+        assert_eq!(change_of(window(&[1], &[1.0], 0, 2), ChangeFunction::Rate), None);
     }
 
     #[test]
-    fn what_is_remembered_makes_no_difference() {
+    fn timing_cache_does_not_change_results() {
         let times: Vec<i64> = (0..60).map(|i| i * 10_000 + if i % 7 == 3 { 137 } else { 0 }).collect();
         let values: Vec<f64> = (0..60_u32).map(|i| f64::from(i * i % 97) * 1.1 + f64::from(i / 20)).collect();
-        let mut recent = RecentTiming::default();
+        let mut cache = TimingCache::default();
         let mut remembered = 0;
         for (change, first) in [
-            (CounterChange::Rate, 0),
-            (CounterChange::Increase, 1),
-            (CounterChange::Delta, 2),
-            (CounterChange::Rate, 3),
+            (ChangeFunction::Rate, 0),
+            (ChangeFunction::Increase, 1),
+            (ChangeFunction::Delta, 2),
+            (ChangeFunction::Rate, 3),
         ] {
             for at in first..50 {
                 for len in [1, 2, 3, 8] {
                     let (times, values) = (&times[at..at + len], &values[at..at + len]);
                     for before in [3000, 3000, 30_000] {
                         let window = window(times, values, times[0] - before, times[len - 1] + 5000);
-                        let known = recent.0.as_ref().map(|recent| recent.gaps);
-                        let fast = plain_change(window, change, &mut recent);
+                        let known = cache.0.as_ref().map(|cache| cache.gaps);
+                        let fast = plain_change(window, change, &mut cache);
                         let wanted = change_of(window, change);
                         assert_eq!(fast.map(f64::to_bits), wanted.map(f64::to_bits), "{window:?}");
                         remembered +=
-                            usize::from(fast.is_some() && recent.0.as_ref().map(|r| r.gaps) == known);
+                            usize::from(fast.is_some() && cache.0.as_ref().map(|r| r.gaps) == known);
                     }
                 }
             }
@@ -347,13 +347,13 @@ mod tests {
     }
 
     #[test]
-    fn a_known_start_is_a_zero_sample() {
+    fn start_timestamp_acts_as_a_zero_sample() {
         let starts = [5_000, 5_000, 25_000];
         let window =
             Window { starts: &starts, ..window(&[10_000, 20_000, 30_000], &[1.0, 2.0, 5.0], 0, 30_000) };
-        assert_eq!(change_of(window, CounterChange::Increase), Some(7.0));
+        assert_eq!(change_of(window, ChangeFunction::Increase), Some(7.0));
         let starts = [8_000];
         let one = Window { starts: &starts, ..self::window(&[10_000], &[3.0], 0, 10_000) };
-        assert_eq!(change_of(one, CounterChange::Increase), Some(3.0));
+        assert_eq!(change_of(one, ChangeFunction::Increase), Some(3.0));
     }
 }

@@ -16,7 +16,7 @@ use crate::eval::base::grid::Grid;
 use crate::eval::base::names::{BlockBuilder, Duplicates, keep_labels};
 use crate::eval::base::numerics::almost_equal;
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::{Remarks, for_metric};
+use crate::eval::base::remarks::{Annotator, for_metric};
 use crate::eval::base::window::metric_name;
 use crate::eval::engine::Evaluator;
 use crate::go_text::{format_openmetrics, parse_float, quote};
@@ -54,7 +54,7 @@ enum HistogramInput<'a> {
 impl Evaluator<'_> {
     pub(crate) fn histogram_quantile(&self, args: &[Expr], grid: &Grid) -> Result<Block, EvalError> {
         let phis = self.scalar(&args[0], grid)?;
-        self.warn_of_quantiles(&phis, args[0].span);
+        self.warn_invalid_quantiles(&phis, args[0].span);
         let input = self.vector(&args[1], grid)?;
         let block = self.map_histograms(&input, args[1].span, grid, |name, step, histogram| {
             self.quantile_of(phis[step], (name, args[1].span), grid.time(step), histogram)
@@ -68,11 +68,11 @@ impl Evaluator<'_> {
         let mut phis = Vec::new();
         for arg in &args[2..] {
             let values = self.scalar(arg, grid)?;
-            self.warn_of_quantiles(&values, arg.span);
+            self.warn_invalid_quantiles(&values, arg.span);
             phis.push(values);
         }
         let input = self.vector(&args[0], grid)?;
-        let mut result = BlockBuilder::new(input.like());
+        let mut result = BlockBuilder::new(input.empty_like());
         for values in phis {
             let block = self.map_histograms(&input, args[0].span, grid, |name, step, histogram| {
                 self.quantile_of(values[step], (name, args[0].span), grid.time(step), histogram)
@@ -99,7 +99,7 @@ impl Evaluator<'_> {
         let buckets = match histogram {
             HistogramInput::Native(histogram) => {
                 let (value, nan) = histogram_quantile(phi, histogram);
-                nan.into_iter().for_each(|nan| self.remarks_on_histogram(name, span).nan_observations(nan));
+                nan.into_iter().for_each(|nan| self.histogram_annotator(name, span).nan_observations(nan));
                 return value;
             }
             HistogramInput::Classic(buckets) => buckets,
@@ -110,9 +110,9 @@ impl Evaluator<'_> {
             let text = format!(
                 "input to histogram_quantile needed to be fixed for monotonicity (see \
                  https://prometheus.io/docs/prometheus/latest/querying/functions/#histogram_quantile){}",
-                for_metric(self.remarks_on_histogram(name, span).metric)
+                for_metric(self.histogram_annotator(name, span).metric)
             );
-            self.annotations().inform_of_repair(span, &text, repair);
+            self.annotations().info_with_repair(span, &text, repair);
         }
         value
     }
@@ -126,7 +126,7 @@ impl Evaluator<'_> {
             HistogramInput::Classic(buckets) => bucket_fraction(lower[step], upper[step], buckets),
             HistogramInput::Native(histogram) => {
                 let (value, nan) = histogram_fraction(lower[step], upper[step], histogram);
-                nan.into_iter().for_each(|nan| self.remarks_on_histogram(name, span).nan_observations(nan));
+                nan.into_iter().for_each(|nan| self.histogram_annotator(name, span).nan_observations(nan));
                 value
             }
         })?;
@@ -141,7 +141,7 @@ impl Evaluator<'_> {
         grid: &Grid,
         compute: impl Fn(&SeriesName, usize, HistogramInput<'_>) -> f64,
     ) -> Result<Block, EvalError> {
-        let mut block = input.like();
+        let mut block = input.empty_like();
         let mut buckets = Vec::new();
         for histogram in self.histogram_series(input, span) {
             self.check_cancelled()?;
@@ -160,7 +160,7 @@ impl Evaluator<'_> {
                     (None, false) => HistogramInput::Classic(&mut buckets),
                     (None, true) => continue,
                     (Some(_), false) => {
-                        self.remarks_on_histogram(&histogram.name, span).mixed_classic_and_native();
+                        self.histogram_annotator(&histogram.name, span).mixed_classic_and_native();
                         continue;
                     }
                 };
@@ -174,7 +174,7 @@ impl Evaluator<'_> {
     fn histogram_series(&self, input: &Block, span: Span) -> Vec<HistogramSeries> {
         let mut index_of: HashMap<Labels, usize> = HashMap::new();
         let mut histograms: Vec<HistogramSeries> = Vec::new();
-        let mut place = |labels: Labels, drop_name: bool, histograms: &mut Vec<HistogramSeries>| {
+        let mut index_for = |labels: Labels, drop_name: bool, histograms: &mut Vec<HistogramSeries>| {
             *index_of.entry(labels.clone()).or_insert_with(|| {
                 let name = SeriesName { labels, drop_name };
                 histograms.push(HistogramSeries { name, buckets: Vec::new(), native: None });
@@ -183,7 +183,7 @@ impl Evaluator<'_> {
         };
         for (index, (name, row)) in input.rows().enumerate() {
             if row.has_histograms() {
-                let at = place(name.labels.clone(), name.drop_name, &mut histograms);
+                let at = index_for(name.labels.clone(), name.drop_name, &mut histograms);
                 histograms[at].native = Some(index);
             }
             if row.floats().next().is_none() {
@@ -194,13 +194,13 @@ impl Evaluator<'_> {
                 let text = format!(
                     "bucket label \"le\" is missing or has a malformed value of {}{}",
                     quote(bound.as_bytes()),
-                    for_metric(self.remarks_on_histogram(name, span).metric)
+                    for_metric(self.histogram_annotator(name, span).metric)
                 );
                 self.annotations().warn(span, &text);
                 continue;
             };
             let labels = keep_labels(&name.labels, |name| name != BUCKET_LABEL);
-            let at = place(labels, name.drop_name, &mut histograms);
+            let at = index_for(labels, name.drop_name, &mut histograms);
             histograms[at].buckets.push((upper, index));
         }
         for histogram in &mut histograms {
@@ -211,9 +211,9 @@ impl Evaluator<'_> {
 
     /// Returns an annotator for a histogram. It names the metric only with delayed name removal, because
     /// otherwise the name is already dropped.
-    fn remarks_on_histogram<'a>(&'a self, name: &'a SeriesName, span: Span) -> Remarks<'a> {
+    fn histogram_annotator<'a>(&'a self, name: &'a SeriesName, span: Span) -> Annotator<'a> {
         let metric = if self.delays_name_removal() { metric_name(name) } else { "" };
-        Remarks { evaluator: self, metric, span }
+        Annotator { evaluator: self, metric, span }
     }
 }
 
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn repairs_what_decreases() {
+    fn repairs_decreasing_counts() {
         let falling = [(1.0, 10.0), (2.0, 8.0), (3.0, 7.0), (f64::INFINITY, 12.0)];
         let (value, repair) = bucket_quantile(0.5, &mut buckets(&falling));
         let repair = repair.expect("counts decrease");

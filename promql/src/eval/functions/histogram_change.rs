@@ -8,9 +8,9 @@ use saturn_model::{CounterResetHint, Histogram};
 
 use crate::eval::base::block::Cell;
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::Remarks;
+use crate::eval::base::remarks::Annotator;
 use crate::eval::base::window::{HistogramWindow, Window};
-use crate::eval::functions::extrapolate::CounterChange;
+use crate::eval::functions::extrapolate::ChangeFunction;
 use crate::eval::functions::start_timestamps::{started_between, starts_overlap};
 use crate::go_text::to_float;
 use crate::histogram::{HistogramSum, detect_reset, divided, with_schema};
@@ -33,11 +33,11 @@ pub(crate) fn gauge(sum: HistogramSum) -> Histogram {
 /// function is a counter function.
 pub(crate) fn histogram_change(
     window: HistogramWindow<'_>,
-    change: CounterChange,
-    remarks: &Remarks<'_>,
+    change: ChangeFunction,
+    annotator: &Annotator<'_>,
 ) -> Option<Histogram> {
     let [first, between @ .., last] = window.values else { return None };
-    let counter = change.is_of_counter();
+    let counter = change.is_counter();
     let starts = !window.starts.is_empty();
     let reset_at = |index: usize, before: &Histogram| {
         (starts && started_between(window.sample(index - 1), window.sample(index)))
@@ -55,12 +55,12 @@ pub(crate) fn histogram_change(
     let custom = before.uses_custom_buckets();
     let fits = last.uses_custom_buckets() == custom;
     let all_fit = fits && (!counter || between.iter().all(|h| h.uses_custom_buckets() == custom));
-    let looked_at: &[Arc<Histogram>] = if all_fit { between } else { &[] };
-    if counter && (all_fit || !fits) && [first, last].into_iter().chain(looked_at).any(|h| is_gauge(h)) {
-        remarks.not_a_counter();
+    let checked: &[Arc<Histogram>] = if all_fit { between } else { &[] };
+    if counter && (all_fit || !fits) && [first, last].into_iter().chain(checked).any(|h| is_gauge(h)) {
+        annotator.not_a_counter();
     }
     if !all_fit {
-        remarks.mixed_schemas();
+        annotator.mixed_schemas();
         return None;
     }
     let coarsest = if counter { between.iter().map(|h| h.schema).min() } else { None };
@@ -69,21 +69,21 @@ pub(crate) fn histogram_change(
         true => HistogramSum::from(&**last),
         false => HistogramSum::from(&with_schema(last, schema)),
     };
-    remarks.subtract(&mut sum, before)?;
+    annotator.subtract(&mut sum, before)?;
     if counter {
-        let mut overlap_is_known = false;
+        let mut overlap_reported = false;
         for index in 1..window.values.len() {
-            if starts && !overlap_is_known && starts_overlap(window.sample(index - 1), window.sample(index)) {
-                overlap_is_known = true;
-                remarks.start_overlap();
+            if starts && !overlap_reported && starts_overlap(window.sample(index - 1), window.sample(index)) {
+                overlap_reported = true;
+                annotator.start_overlap();
             }
             if reset_at(index, before) {
-                remarks.add(&mut sum, before)?;
+                annotator.add(&mut sum, before)?;
             }
             before = &window.values[index];
         }
     } else if !is_gauge(first) || !is_gauge(last) {
-        remarks.not_a_gauge();
+        annotator.not_a_gauge();
     }
     Some(gauge(sum))
 }
@@ -102,7 +102,7 @@ pub(crate) enum InstantChange {
 pub(crate) fn instant_change(
     window: Window<'_>,
     change: InstantChange,
-    remarks: &Remarks<'_>,
+    annotator: &Annotator<'_>,
 ) -> Option<SampleValue> {
     let [before, last] = window.last_two()?;
     if last.timestamp == before.timestamp {
@@ -118,20 +118,20 @@ pub(crate) fn instant_change(
         }
         (Cell::Histogram(old), Cell::Histogram(new)) => {
             match change {
-                InstantChange::Rate if is_gauge(old) || is_gauge(new) => remarks.not_a_counter(),
-                InstantChange::Delta if !is_gauge(old) || !is_gauge(new) => remarks.not_a_gauge(),
+                InstantChange::Rate if is_gauge(old) || is_gauge(new) => annotator.not_a_counter(),
+                InstantChange::Delta if !is_gauge(old) || !is_gauge(new) => annotator.not_a_gauge(),
                 _ => {}
             }
             let mut sum = HistogramSum::from(&**new);
             if !(rate && (started_between(before, last) || detect_reset(new, old))) {
-                remarks.subtract(&mut sum, old)?;
+                annotator.subtract(&mut sum, old)?;
             }
             let difference = gauge(sum);
             let result = if rate { divided(difference, seconds) } else { difference };
             Some(SampleValue::Histogram(Arc::new(result)))
         }
         _ => {
-            remarks.mixed_types();
+            annotator.mixed_types();
             None
         }
     }

@@ -4,8 +4,8 @@
 
 use saturn_model::{CounterResetHint, Histogram};
 
-use crate::eval::base::remarks::{Operation, Remarks};
-use crate::histogram::{Added, HistogramSum, IncompatibleSchemas, divided};
+use crate::eval::base::remarks::{Annotator, Operation};
+use crate::histogram::{AdditionOutcome, HistogramSum, IncompatibleSchemas, divided};
 
 /// A running mean of histograms that switches to incremental computation if the sum would overflow.
 #[derive(Clone, Debug)]
@@ -23,14 +23,14 @@ impl HistogramMean {
     }
 
     /// Adds a histogram.
-    pub(crate) fn add(&mut self, histogram: &Histogram) -> Result<Added, IncompatibleSchemas> {
+    pub(crate) fn add(&mut self, histogram: &Histogram) -> Result<AdditionOutcome, IncompatibleSchemas> {
         self.count += 1.0;
         if !self.incremental {
             let mut sum = self.sum.clone();
-            let added = sum.add(histogram)?;
+            let outcome = sum.add(histogram)?;
             if !sum.has_overflow() {
                 self.sum = sum;
-                return Ok(added);
+                return Ok(outcome);
             }
             self.incremental = true;
             self.sum.divide(self.count - 1.0);
@@ -50,15 +50,15 @@ impl HistogramMean {
 
 /// Tracks reset hints and reconciled buckets while histograms are combined, to emit annotations afterwards.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ResetsSeen {
+pub(crate) struct HintTracker {
     reset: bool,
     not_reset: bool,
     reconciled: bool,
 }
 
-impl ResetsSeen {
+impl HintTracker {
     /// Records the reset hint of a histogram.
-    pub(crate) fn see(&mut self, histogram: &Histogram) {
+    pub(crate) fn observe(&mut self, histogram: &Histogram) {
         match histogram.hint {
             CounterResetHint::Reset => self.reset = true,
             CounterResetHint::NotReset => self.not_reset = true,
@@ -67,17 +67,17 @@ impl ResetsSeen {
     }
 
     /// Records the outcome of an addition.
-    pub(crate) fn added(&mut self, added: Added) {
-        self.reconciled |= added.bounds_reconciled;
+    pub(crate) fn record_addition(&mut self, outcome: AdditionOutcome) {
+        self.reconciled |= outcome.bounds_reconciled;
     }
 
     /// Emits the annotations for conflicting hints and reconciled buckets.
-    pub(crate) fn remark(&self, remarks: &Remarks<'_>) {
+    pub(crate) fn annotate(&self, annotator: &Annotator<'_>) {
         if self.reset && self.not_reset {
-            remarks.reset_collision(Operation::Aggregation);
+            annotator.reset_collision(Operation::Aggregation);
         }
         if self.reconciled {
-            remarks.reconciled(Operation::Aggregation);
+            annotator.reconciled(Operation::Aggregation);
         }
     }
 }

@@ -148,7 +148,7 @@ impl Evaluator<'_> {
                 let span = arg.without_parens().span;
                 self.instant_selector(selector, span, grid, SamplePart::StartTimestamp)?
             }
-            _ => self.vector(arg, grid)?.like(),
+            _ => self.vector(arg, grid)?.empty_like(),
         };
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
@@ -161,7 +161,7 @@ impl Evaluator<'_> {
         function: impl Fn(&Histogram) -> f64,
     ) -> Result<Block, EvalError> {
         let input = self.vector(arg, grid)?;
-        let mut block = input.like();
+        let mut block = input.empty_like();
         for (name, row) in input.rows().filter(|(_, row)| row.has_histograms()) {
             self.check_cancelled()?;
             let mut result = block.push(name.clone())?;
@@ -255,7 +255,7 @@ impl Evaluator<'_> {
     pub(crate) fn label_names(&self, args: &[Expr], grid: &Grid) -> Result<Vec<String>, EvalError> {
         args.iter()
             .map(|arg| {
-                let bytes = self.text(arg, grid)?;
+                let bytes = self.string(arg, grid)?;
                 match std::str::from_utf8(&bytes) {
                     Ok(name) if !name.is_empty() => Ok(name.to_owned()),
                     _ => Err(EvalError::Execution(format!("invalid label name {}", quote(&bytes)))),

@@ -65,13 +65,13 @@ impl Evaluator<'_> {
     fn utf8_argument(
         &self,
         arg: &Expr,
-        what: &str,
+        description: &str,
         function: &str,
         grid: &Grid,
     ) -> Result<String, EvalError> {
-        String::from_utf8(self.text(arg, grid)?).map_err(|error| {
+        String::from_utf8(self.string(arg, grid)?).map_err(|error| {
             let text = String::from_utf8_lossy(error.as_bytes()).into_owned();
-            EvalError::Execution(format!("invalid {what} in {function}(): {text}"))
+            EvalError::Execution(format!("invalid {description} in {function}(): {text}"))
         })
     }
 
@@ -82,10 +82,10 @@ impl Evaluator<'_> {
         function: &str,
         grid: &Grid,
     ) -> Result<String, EvalError> {
-        let what = format!("{side} label name");
-        let name = self.utf8_argument(arg, &what, function, grid)?;
+        let description = format!("{side} label name");
+        let name = self.utf8_argument(arg, &description, function, grid)?;
         if name.is_empty() {
-            return Err(EvalError::Execution(format!("invalid {what} in {function}(): {name}")));
+            return Err(EvalError::Execution(format!("invalid {description} in {function}(): {name}")));
         }
         Ok(name)
     }

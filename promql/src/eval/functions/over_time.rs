@@ -100,7 +100,7 @@ pub(crate) fn is_reset(before: WindowSample<'_>, current: WindowSample<'_>) -> b
 pub(crate) fn count_pairs(
     window: Window<'_>,
     extension: Option<Extension>,
-    happens: fn(WindowSample<'_>, WindowSample<'_>) -> bool,
+    predicate: fn(WindowSample<'_>, WindowSample<'_>) -> bool,
 ) -> Option<f64> {
     let mut before: Option<WindowSample<'_>> = None;
     let (mut count, mut any_in_range) = (0, extension.is_none());
@@ -110,7 +110,7 @@ pub(crate) fn count_pairs(
             continue;
         }
         any_in_range = true;
-        count += usize::from(before.is_some_and(|before| happens(before, sample)));
+        count += usize::from(before.is_some_and(|before| predicate(before, sample)));
         before = Some(sample);
     }
     any_in_range.then(|| count_to_float(count))

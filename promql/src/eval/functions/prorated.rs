@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use saturn_model::Figure;
+use saturn_model::GapAggregate;
 
 use crate::ast::Extension;
 use crate::eval::base::params::SampleValue;
@@ -19,7 +19,7 @@ use crate::histogram::multiplied;
 
 /// How a range selector's window is fitted to downsampled data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fitting {
+pub(crate) enum WindowFit {
     /// The window is unchanged.
     Exact,
     /// The window moves back to the end of the previous period, where the newest samples are stored.
@@ -30,7 +30,7 @@ pub(crate) enum Fitting {
     Prorated,
 }
 
-impl Fitting {
+impl WindowFit {
     pub(crate) fn of(function: Option<FunctionId>, extension: Option<Extension>) -> Self {
         use FunctionId::{Idelta, Irate, LastOverTime, MaxOverTime, MinOverTime, TsOfLastOverTime};
         match function {
@@ -38,7 +38,7 @@ impl Fitting {
             None => Self::Exact,
             Some(Irate | Idelta | LastOverTime | TsOfLastOverTime) => Self::Shifted,
             Some(MinOverTime | MaxOverTime) => Self::Widened,
-            Some(function) if thinned::counts(function) => Self::Prorated,
+            Some(function) if thinned::depends_on_omitted(function) => Self::Prorated,
             Some(_) => Self::Widened,
         }
     }
@@ -46,7 +46,7 @@ impl Fitting {
 
 /// The range that the query requested, within a widened [`Window`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Requested {
+pub(crate) struct RequestedRange {
     /// The start, exclusive.
     pub(crate) start: i64,
     /// The end, inclusive.
@@ -55,7 +55,7 @@ pub(crate) struct Requested {
     pub(crate) period_ms: i64,
 }
 
-impl Requested {
+impl RequestedRange {
     fn contains(self, time: i64) -> bool {
         self.start < time && time <= self.end
     }
@@ -67,85 +67,88 @@ impl Requested {
 }
 
 /// The interval between a stored float and its predecessor, with a summary of the samples omitted in it.
-struct Step {
+struct Gap {
     from: i64,
     to: i64,
     before: f64,
     value: f64,
-    left_out: u32,
-    figure: Option<f64>,
+    omitted: u32,
+    aggregate: Option<f64>,
 }
 
-fn steps(window: Window<'_>) -> impl Iterator<Item = Step> {
+fn gaps(window: Window<'_>) -> impl Iterator<Item = Gap> {
     (0..window.values.len()).map(move |at| {
         let before = at.saturating_sub(1);
-        Step {
+        Gap {
             from: window.timestamps[before],
             to: window.timestamps[at],
             before: window.values[before],
             value: window.values[at],
-            left_out: window.left_out.counts.get(at).copied().filter(|_| at > 0).unwrap_or(0),
-            figure: window.left_out.figures.get(at).copied().filter(|figure| !Figure::is_unknown(*figure)),
+            omitted: window.omitted.counts.get(at).copied().filter(|_| at > 0).unwrap_or(0),
+            aggregate: window
+                .omitted
+                .aggregates
+                .get(at)
+                .copied()
+                .filter(|aggregate| !GapAggregate::is_unknown(*aggregate)),
         }
     })
 }
 
 /// The change of the value within the requested range. Returns `None` if there are fewer than two samples, or
 /// if counter resets are unknown.
-fn change(window: Window<'_>, requested: Requested, is_counter: bool) -> Option<f64> {
+fn change(window: Window<'_>, requested: RequestedRange, is_counter: bool) -> Option<f64> {
     let mut change = None;
-    for step in steps(window).skip(1) {
-        let share = requested.share(step.from, step.to);
+    for gap in gaps(window).skip(1) {
+        let share = requested.share(gap.from, gap.to);
         // As with raw samples, the change across an outage counts only if the range contains both of its
         // ends.
-        let is_outage = step.to - step.from > requested.period_ms;
-        if share == 0.0 || is_outage && !(requested.contains(step.from) && requested.contains(step.to)) {
+        let is_outage = gap.to - gap.from > requested.period_ms;
+        if share == 0.0 || is_outage && !(requested.contains(gap.from) && requested.contains(gap.to)) {
             continue;
         }
-        let lost = match step.left_out {
+        let reset_correction = match gap.omitted {
             _ if !is_counter => 0.0,
-            0 if step.value < step.before => step.before,
+            0 if gap.value < gap.before => gap.before,
             0 => 0.0,
-            _ => step.figure?,
+            _ => gap.aggregate?,
         };
-        *change.get_or_insert(0.0) += share * (step.value - step.before + lost);
+        *change.get_or_insert(0.0) += share * (gap.value - gap.before + reset_correction);
     }
     change
 }
 
 /// Sums the prorated `amount` of the gaps in the range. Returns `None` if there are none, or if an amount is
 /// unknown.
-fn total(window: Window<'_>, requested: Requested, amount: impl Fn(&Step) -> Option<f64>) -> Option<f64> {
+fn total(window: Window<'_>, requested: RequestedRange, amount: impl Fn(&Gap) -> Option<f64>) -> Option<f64> {
     let mut total = None;
-    for step in steps(window) {
-        let share = match step.left_out {
-            0 => f64::from(u8::from(requested.contains(step.to))),
-            _ => requested.share(step.from, step.to),
+    for gap in gaps(window) {
+        let share = match gap.omitted {
+            0 => f64::from(u8::from(requested.contains(gap.to))),
+            _ => requested.share(gap.from, gap.to),
         };
         if share > 0.0 {
-            *total.get_or_insert(0.0) += share * amount(&step)?;
+            *total.get_or_insert(0.0) += share * amount(&gap)?;
         }
     }
     total
 }
 
 /// Computes a [`WindowFit::Prorated`] function over floats.
-pub(crate) fn of_floats(function: FunctionId, window: Window<'_>, requested: Requested) -> Option<f64> {
-    let count = || total(window, requested, |step| Some(f64::from(step.left_out) + 1.0));
+pub(crate) fn of_floats(function: FunctionId, window: Window<'_>, requested: RequestedRange) -> Option<f64> {
+    let count = || total(window, requested, |gap| Some(f64::from(gap.omitted) + 1.0));
     let sum = || {
-        total(window, requested, |step| {
+        total(window, requested, |gap| {
             // Version 0.2.0 stored no sums for metrics that are named like counters, so those sums are
             // estimated.
-            let estimate = f64::from(step.left_out) * f64::midpoint(step.before, step.value);
-            Some(if step.left_out == 0 { step.value } else { step.value + step.figure.unwrap_or(estimate) })
+            let estimate = f64::from(gap.omitted) * f64::midpoint(gap.before, gap.value);
+            Some(if gap.omitted == 0 { gap.value } else { gap.value + gap.aggregate.unwrap_or(estimate) })
         })
     };
     let events = |happened: fn(f64, f64) -> bool| {
-        total(window, requested, |step| match step.left_out {
-            0 => {
-                Some(f64::from(u8::from(requested.contains(step.from) && happened(step.before, step.value))))
-            }
-            _ => step.figure,
+        total(window, requested, |gap| match gap.omitted {
+            0 => Some(f64::from(u8::from(requested.contains(gap.from) && happened(gap.before, gap.value)))),
+            _ => gap.aggregate,
         })
     };
     match function {
@@ -168,7 +171,7 @@ pub(crate) fn of_floats(function: FunctionId, window: Window<'_>, requested: Req
 pub(crate) fn of_histograms(
     function: FunctionId,
     window: Window<'_>,
-    requested: Requested,
+    requested: RequestedRange,
     value: SampleValue,
 ) -> SampleValue {
     let share = to_float(requested.end - requested.start) / to_float(window.end - window.start);

@@ -14,13 +14,13 @@ use crate::eval::base::grid::Grid;
 use crate::eval::base::names::Duplicates;
 use crate::eval::base::numerics::{mean, means, quantile, sums};
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::Remarks;
-use crate::eval::base::window::{Fold, Ranges, Window, WindowSample, metric_name};
+use crate::eval::base::remarks::Annotator;
+use crate::eval::base::window::{Fold, RangeInput, Window, WindowSample, metric_name};
 use crate::eval::engine::Evaluator;
 use crate::eval::functions::extended::extended_change;
-use crate::eval::functions::extrapolate::{CounterChange, extrapolated_change, plain_change};
+use crate::eval::functions::extrapolate::{ChangeFunction, extrapolated_change, plain_change};
 use crate::eval::functions::histogram_change::{InstantChange, instant_change};
-use crate::eval::functions::histogram_mean::{HistogramMean, ResetsSeen};
+use crate::eval::functions::histogram_mean::{HintTracker, HistogramMean};
 use crate::eval::functions::over_time::{
     count_pairs, double_exponential_smoothing, float_function, is_change, is_reset, predict_linear,
     sample_function, sum,
@@ -38,9 +38,9 @@ impl Evaluator<'_> {
         let (id, args) = (call.function.id, call.args.as_slice());
         args.iter().try_for_each(|arg| check_extension(call, arg))?;
         let block = match id {
-            FunctionId::Rate => self.change_call(CounterChange::Rate, (id, &args[0]), grid)?,
-            FunctionId::Increase => self.change_call(CounterChange::Increase, (id, &args[0]), grid)?,
-            FunctionId::Delta => self.change_call(CounterChange::Delta, (id, &args[0]), grid)?,
+            FunctionId::Rate => self.change_call(ChangeFunction::Rate, (id, &args[0]), grid)?,
+            FunctionId::Increase => self.change_call(ChangeFunction::Increase, (id, &args[0]), grid)?,
+            FunctionId::Delta => self.change_call(ChangeFunction::Delta, (id, &args[0]), grid)?,
             FunctionId::Irate => self.instant_change_call(InstantChange::Rate, (id, &args[0]), grid)?,
             FunctionId::Idelta => self.instant_change_call(InstantChange::Delta, (id, &args[0]), grid)?,
             FunctionId::Changes => self.count_call((id, &args[0]), grid, is_change)?,
@@ -65,44 +65,44 @@ impl Evaluator<'_> {
         };
         match id {
             FunctionId::FirstOverTime | FunctionId::LastOverTime => Ok(Some(block)),
-            _ => self.drop_names(block, Duplicates::Refuse).map(Some),
+            _ => self.drop_names(block, Duplicates::Reject).map(Some),
         }
     }
 
-    fn remarks_on<'a>(&'a self, name: &'a SeriesName, span: Span) -> Remarks<'a> {
-        Remarks { evaluator: self, metric: metric_name(name), span }
+    fn annotator_for<'a>(&'a self, name: &'a SeriesName, span: Span) -> Annotator<'a> {
+        Annotator { evaluator: self, metric: metric_name(name), span }
     }
 
     fn change_call(
         &self,
-        change: CounterChange,
+        change: ChangeFunction,
         (id, arg): (FunctionId, &Expr),
         grid: &Grid,
     ) -> Result<Block, EvalError> {
         let ranges = self.ranges((Some(id), arg), grid)?;
-        let block = ranges.map_windows_with(self, grid, |own, recent, name, window| {
+        let block = ranges.map_windows_with(self, grid, |own, cache, name, window| {
             if window.is_plain() && ranges.extension.is_none() {
-                return plain_change(window, change, recent).map(SampleValue::Float);
+                return plain_change(window, change, cache).map(SampleValue::Float);
             }
-            let remarks = own.remarks_on(name, arg.span);
+            let annotator = own.annotator_for(name, arg.span);
             match ranges.extension {
-                None => extrapolated_change(window, change, &remarks),
-                Some(extension) => extended_change(window, extension, change, &remarks),
+                None => extrapolated_change(window, change, &annotator),
+                Some(extension) => extended_change(window, extension, change, &annotator),
             }
         })?;
-        if change.is_of_counter() {
+        if change.is_counter() {
             for (name, _) in block.rows().filter(|(_, row)| row.floats().next().is_some()) {
-                self.remark_on_counter(metric_name(name), arg.span);
+                self.check_counter_name(metric_name(name), arg.span);
             }
         }
         Ok(block)
     }
 
     /// Adds an info annotation if the metric name does not look like a counter's.
-    pub(crate) fn remark_on_counter(&self, metric: &str, span: Span) {
+    pub(crate) fn check_counter_name(&self, metric: &str, span: Span) {
         let counter = COUNTER_SUFFIXES.iter().any(|suffix| metric.ends_with(suffix));
         if !metric.is_empty() && !counter {
-            Remarks { evaluator: self, metric, span }.name_is_no_counters();
+            Annotator { evaluator: self, metric, span }.possible_non_counter();
         }
     }
 
@@ -114,7 +114,7 @@ impl Evaluator<'_> {
     ) -> Result<Block, EvalError> {
         let ranges = self.ranges((Some(id), arg), grid)?;
         ranges.map_windows(self, grid, |own, name, _, window| {
-            instant_change(window, change, &own.remarks_on(name, arg.span))
+            instant_change(window, change, &own.annotator_for(name, arg.span))
         })
     }
 
@@ -122,11 +122,11 @@ impl Evaluator<'_> {
         &self,
         (id, arg): (FunctionId, &Expr),
         grid: &Grid,
-        happens: fn(WindowSample<'_>, WindowSample<'_>) -> bool,
+        predicate: fn(WindowSample<'_>, WindowSample<'_>) -> bool,
     ) -> Result<Block, EvalError> {
         let ranges = self.ranges((Some(id), arg), grid)?;
         ranges.map_windows(self, grid, |_, _, _, window| {
-            count_pairs(window, ranges.extension, happens).map(SampleValue::Float)
+            count_pairs(window, ranges.extension, predicate).map(SampleValue::Float)
         })
     }
 
@@ -141,20 +141,20 @@ impl Evaluator<'_> {
         let ranges = self.ranges((Some(id), arg), grid)?;
         ranges.fold_windows(self, grid, of_floats, |own, name, window| {
             let histograms = window.histograms.values;
-            let remarks = own.remarks_on(name, arg.span);
+            let annotator = own.annotator_for(name, arg.span);
             if !window.values.is_empty() {
-                remarks.mixed_types();
+                annotator.mixed_types();
                 return None;
             }
-            let mut seen = ResetsSeen::default();
-            histograms.iter().for_each(|histogram| seen.see(histogram));
-            match of_histograms(histograms, &mut seen) {
+            let mut hints = HintTracker::default();
+            histograms.iter().for_each(|histogram| hints.observe(histogram));
+            match of_histograms(histograms, &mut hints) {
                 Ok(result) => {
-                    seen.remark(&remarks);
+                    hints.annotate(&annotator);
                     Some(SampleValue::Histogram(Arc::new(result)))
                 }
                 Err(IncompatibleSchemas) => {
-                    remarks.mixed_schemas();
+                    annotator.mixed_schemas();
                     None
                 }
             }
@@ -165,7 +165,7 @@ impl Evaluator<'_> {
     /// that they were ignored.
     fn map_floats(
         &self,
-        ranges: &Ranges,
+        ranges: &RangeInput,
         span: Span,
         grid: &Grid,
         function: impl Fn(&Evaluator<'_>, usize, Window<'_>) -> Option<f64> + Sync,
@@ -175,7 +175,7 @@ impl Evaluator<'_> {
                 return None;
             }
             if !window.histograms.is_empty() {
-                own.remarks_on(name, span).ignored_histograms();
+                own.annotator_for(name, span).ignored_histograms();
             }
             function(own, step, window).map(SampleValue::Float)
         })
@@ -186,7 +186,7 @@ impl Evaluator<'_> {
         let ranges = self.ranges((Some(FunctionId::QuantileOverTime), &args[1]), grid)?;
         // As in Prometheus, all annotations point at the quantile argument.
         self.map_floats(&ranges, args[0].span, grid, |own, step, window| {
-            own.warn_of_quantiles(&phis[step..=step], args[0].span);
+            own.warn_invalid_quantiles(&phis[step..=step], args[0].span);
             Some(quantile(phis[step], &mut window.values.to_vec()))
         })
     }
@@ -212,7 +212,7 @@ impl Evaluator<'_> {
                 invalid = Some(format!("invalid trend factor. Expected: 0 < tf < 1, got: {trend:.6}"));
             }
             if !window.values.is_empty() && !window.histograms.is_empty() {
-                self.remarks_on(name, args[0].span).ignored_histograms();
+                self.annotator_for(name, args[0].span).ignored_histograms();
             }
             double_exponential_smoothing(window, smoothing, trend).map(SampleValue::Float)
         })?;
@@ -224,26 +224,26 @@ pub(crate) const SUM: Fold = Fold { several: |windows| sums(windows, sum), one: 
 pub(crate) const MEAN: Fold = Fold { several: means, one: mean };
 
 /// Reduces one or more histograms to one.
-type HistogramFold = fn(&[Arc<Histogram>], &mut ResetsSeen) -> Result<Histogram, IncompatibleSchemas>;
+type HistogramFold = fn(&[Arc<Histogram>], &mut HintTracker) -> Result<Histogram, IncompatibleSchemas>;
 
 fn sum_histograms(
     histograms: &[Arc<Histogram>],
-    seen: &mut ResetsSeen,
+    hints: &mut HintTracker,
 ) -> Result<Histogram, IncompatibleSchemas> {
     let mut sum = HistogramSum::from(&*histograms[0]);
     for histogram in &histograms[1..] {
-        seen.added(sum.add(histogram)?);
+        hints.record_addition(sum.add(histogram)?);
     }
     Ok(sum.finish())
 }
 
 fn average_histograms(
     histograms: &[Arc<Histogram>],
-    seen: &mut ResetsSeen,
+    hints: &mut HintTracker,
 ) -> Result<Histogram, IncompatibleSchemas> {
     let mut mean = HistogramMean::new(&histograms[0]);
     for histogram in &histograms[1..] {
-        seen.added(mean.add(histogram)?);
+        hints.record_addition(mean.add(histogram)?);
     }
     Ok(mean.finish())
 }

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use saturn_model::{Histogram, SeriesColumns};
 
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::Remarks;
+use crate::eval::base::remarks::Annotator;
 use crate::eval::functions::histogram_change::is_gauge;
 use crate::go_text::to_float;
 use crate::histogram::{HistogramSum, detect_reset, multiplied};
 
 /// How to interpolate a decrease. For a counter, it is a reset after which counting restarts from zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum MetricKind {
     Counter,
     Gauge,
 }
@@ -25,9 +25,9 @@ fn fraction(times: (i64, i64), time: i64) -> f64 {
 }
 
 /// Interpolates linearly between two samples.
-pub(crate) fn interpolate(times: (i64, i64), values: (f64, f64), time: i64, kind: Kind) -> f64 {
+pub(crate) fn interpolate(times: (i64, i64), values: (f64, f64), time: i64, kind: MetricKind) -> f64 {
     let (before, after) = values;
-    let before = if kind == Kind::Counter && after < before { 0.0 } else { before };
+    let before = if kind == MetricKind::Counter && after < before { 0.0 } else { before };
     before + (after - before) * fraction(times, time)
 }
 
@@ -36,8 +36,8 @@ pub(crate) fn interpolate_histograms(
     times: (i64, i64),
     values: (&Histogram, &Histogram),
     time: i64,
-    kind: Kind,
-    remarks: &Remarks<'_>,
+    kind: MetricKind,
+    annotator: &Annotator<'_>,
 ) -> Option<Histogram> {
     let (before, after) = values;
     if time == times.0 {
@@ -47,13 +47,13 @@ pub(crate) fn interpolate_histograms(
         return Some(after.clone());
     }
     let fraction = fraction(times, time);
-    if kind == Kind::Counter && detect_reset(after, before) {
+    if kind == MetricKind::Counter && detect_reset(after, before) {
         return Some(multiplied(after.clone(), fraction));
     }
     let mut result = HistogramSum::from(after);
-    remarks.subtract(&mut result, before)?;
+    annotator.subtract(&mut result, before)?;
     result.scale(fraction);
-    remarks.add(&mut result, before)?;
+    annotator.add(&mut result, before)?;
     Some(result.finish())
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn smooth(
     series: &SeriesColumns,
     time: i64,
     lookback_ms: i64,
-    remarks: &Remarks<'_>,
+    annotator: &Annotator<'_>,
 ) -> Option<SampleValue> {
     let (after, until) = (time.saturating_sub(lookback_ms), time.saturating_add(lookback_ms));
     let within = |timestamps: &[i64]| {
@@ -75,7 +75,7 @@ pub(crate) fn smooth(
     let histograms = within(&series.histograms.timestamps);
     match (floats.0 < floats.1, histograms.0 < histograms.1) {
         (true, true) => {
-            remarks.mixed_types();
+            annotator.mixed_types();
             None
         }
         (true, false) => {
@@ -86,7 +86,7 @@ pub(crate) fn smooth(
                 return Some(SampleValue::Float(values[before]));
             }
             let (times, values) = ((times[before], times[next]), (values[before], values[next]));
-            Some(SampleValue::Float(interpolate(times, values, time, Kind::Gauge)))
+            Some(SampleValue::Float(interpolate(times, values, time, MetricKind::Gauge)))
         }
         (false, true) => {
             let (times, values) = (&series.histograms.timestamps, &series.histograms.values);
@@ -96,12 +96,12 @@ pub(crate) fn smooth(
                 return Some(SampleValue::Histogram(Arc::clone(&values[before])));
             }
             if values[before].uses_custom_buckets() != values[next].uses_custom_buckets() {
-                remarks.mixed_schemas();
+                annotator.mixed_schemas();
                 return None;
             }
-            let kind = if is_gauge(&values[next]) { Kind::Gauge } else { Kind::Counter };
+            let kind = if is_gauge(&values[next]) { MetricKind::Gauge } else { MetricKind::Counter };
             let (times, values) = ((times[before], times[next]), (&*values[before], &*values[next]));
-            interpolate_histograms(times, values, time, kind, remarks)
+            interpolate_histograms(times, values, time, kind, annotator)
                 .map(|result| SampleValue::Histogram(Arc::new(result)))
         }
         (false, false) => None,

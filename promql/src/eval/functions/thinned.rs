@@ -5,34 +5,35 @@
 //! of them that the function needs. The results are therefore bit-identical to those from all samples, except
 //! that sums add the same numbers in a different order.
 
-use saturn_model::Figure;
+use saturn_model::GapAggregate;
 use serde::{Deserialize, Serialize};
 
 use crate::eval::base::numerics::KahanSum;
 use crate::eval::base::window::Window;
-use crate::eval::functions::extrapolate::{CounterChange, PlainTiming};
+use crate::eval::functions::extrapolate::{ChangeFunction, PlainTiming};
 use crate::eval::functions::over_time::{differ, larger, smaller};
 use crate::functions::FunctionId;
 use crate::go_text::count_to_float;
 
 /// The samples of a selector that the evaluation needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Look {
+pub(crate) enum SampleUse {
     /// Every sample.
-    Samples,
+    #[serde(rename = "Samples")]
+    All,
     /// The edges of each window, the number of samples between them, and optionally an aggregate of those
     /// samples.
-    Windows(Option<Figure>),
+    Windows(Option<GapAggregate>),
 }
 
 /// The count and aggregate of the samples omitted before each float of a window. Both are empty for raw data.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct LeftOutWindow<'a> {
+pub(crate) struct OmittedWindow<'a> {
     pub(crate) counts: &'a [u32],
-    pub(crate) figures: &'a [f64],
+    pub(crate) aggregates: &'a [f64],
 }
 
-impl Look {
+impl SampleUse {
     /// The needs of an instant selector.
     pub(crate) const NEWEST: Self = Self::Windows(None);
 
@@ -44,20 +45,20 @@ impl Look {
             TsOfFirstOverTime, TsOfLastOverTime,
         };
         Self::Windows(match function {
-            Rate | Increase => Some(Figure::Lost),
-            Resets => Some(Figure::Resets),
-            Changes => Some(Figure::Changes),
-            SumOverTime | AvgOverTime => Some(Figure::Sum),
-            MinOverTime => Some(Figure::Min),
-            MaxOverTime => Some(Figure::Max),
+            Rate | Increase => Some(GapAggregate::ResetCorrection),
+            Resets => Some(GapAggregate::Resets),
+            Changes => Some(GapAggregate::Changes),
+            SumOverTime | AvgOverTime => Some(GapAggregate::Sum),
+            MinOverTime => Some(GapAggregate::Min),
+            MaxOverTime => Some(GapAggregate::Max),
             Delta | Irate | Idelta | CountOverTime | FirstOverTime | LastOverTime | PresentOverTime
             | AbsentOverTime | TsOfFirstOverTime | TsOfLastOverTime => None,
-            _ => return Self::Samples,
+            _ => return Self::All,
         })
     }
 }
 
-impl LeftOutWindow<'_> {
+impl OmittedWindow<'_> {
     pub(crate) fn is_empty(self) -> bool {
         self.counts.is_empty()
     }
@@ -65,20 +66,21 @@ impl LeftOutWindow<'_> {
 
 /// Whether a function's result depends on omitted samples. The other functions get all the samples that they
 /// use.
-pub(crate) fn counts(function: FunctionId) -> bool {
+pub(crate) fn depends_on_omitted(function: FunctionId) -> bool {
     let counts = matches!(function, FunctionId::Delta | FunctionId::CountOverTime);
-    counts || matches!(Look::of(function), Look::Windows(Some(_)))
+    counts || matches!(SampleUse::of(function), SampleUse::Windows(Some(_)))
 }
 
 /// Computes such a function over a window of floats. Samples omitted before the first sample are outside the
 /// window.
 pub(crate) fn value(function: FunctionId, window: Window<'_>) -> Option<f64> {
-    let (values, LeftOutWindow { counts, figures }) = (window.values, window.left_out);
+    let (values, OmittedWindow { counts, aggregates }) = (window.values, window.omitted);
     let ([first, ..], [.., last]) = (values, values) else { return None };
-    let wants_figures = matches!(Look::of(function), Look::Windows(Some(_)));
-    let is_unknown =
-        |at: usize| counts[at] > 0 && figures.get(at).is_none_or(|figure| Figure::is_unknown(*figure));
-    if wants_figures && (1..values.len()).any(is_unknown) {
+    let needs_aggregates = matches!(SampleUse::of(function), SampleUse::Windows(Some(_)));
+    let is_unknown = |at: usize| {
+        counts[at] > 0 && aggregates.get(at).is_none_or(|aggregate| GapAggregate::is_unknown(*aggregate))
+    };
+    if needs_aggregates && (1..values.len()).any(is_unknown) {
         // The result would need the raw samples, which no longer exist.
         return None;
     }
@@ -87,7 +89,7 @@ pub(crate) fn value(function: FunctionId, window: Window<'_>) -> Option<f64> {
         sum.add(*first);
         for at in 1..values.len() {
             if counts[at] > 0 {
-                sum.add(figures[at]);
+                sum.add(aggregates[at]);
             }
             sum.add(values[at]);
         }
@@ -95,10 +97,10 @@ pub(crate) fn value(function: FunctionId, window: Window<'_>) -> Option<f64> {
     };
     // Folds over the gaps, using the aggregate of the omitted samples, or the two adjacent samples if none
     // were omitted.
-    let fold = |start: f64, of_two: fn(f64, f64, f64) -> f64, of_figure: fn(f64, f64) -> f64| {
+    let fold = |start: f64, of_two: fn(f64, f64, f64) -> f64, of_aggregate: fn(f64, f64) -> f64| {
         (1..values.len()).fold(start, |result, at| match counts[at] {
             0 => of_two(result, values[at - 1], values[at]),
-            _ => of_figure(result, figures[at]),
+            _ => of_aggregate(result, aggregates[at]),
         })
     };
     // Considers both the samples and the aggregates of the omitted samples between them.
@@ -106,23 +108,24 @@ pub(crate) fn value(function: FunctionId, window: Window<'_>) -> Option<f64> {
         let mut best = *first;
         for at in 1..values.len() {
             if counts[at] > 0 {
-                best = of_two(best, figures[at]);
+                best = of_two(best, aggregates[at]);
             }
             best = of_two(best, values[at]);
         }
         Some(best)
     };
     let count = count(values.len(), counts);
-    let change = |change: CounterChange, result: f64| {
+    let change = |change: ChangeFunction, result: f64| {
         let timing = PlainTiming::of((window.timestamps, count), (window.start, window.end), change)?;
         Some(timing.extrapolate(*first, result))
     };
-    let lost = |change: f64, before: f64, value: f64| if value < before { change + before } else { change };
-    let add = |sum: f64, figure: f64| sum + figure;
+    let correct_reset =
+        |change: f64, before: f64, value: f64| if value < before { change + before } else { change };
+    let add = |sum: f64, aggregate: f64| sum + aggregate;
     match function {
-        FunctionId::Rate => change(CounterChange::Rate, fold(last - first, lost, add)),
-        FunctionId::Increase => change(CounterChange::Increase, fold(last - first, lost, add)),
-        FunctionId::Delta => change(CounterChange::Delta, last - first),
+        FunctionId::Rate => change(ChangeFunction::Rate, fold(last - first, correct_reset, add)),
+        FunctionId::Increase => change(ChangeFunction::Increase, fold(last - first, correct_reset, add)),
+        FunctionId::Delta => change(ChangeFunction::Delta, last - first),
         FunctionId::Resets => Some(fold(0.0, |count, before, value| count + one_if(value < before), add)),
         FunctionId::Changes => {
             Some(fold(0.0, |count, before, value| count + one_if(differ(before, value)), add))
@@ -137,10 +140,10 @@ pub(crate) fn value(function: FunctionId, window: Window<'_>) -> Option<f64> {
 }
 
 /// The number of samples in a window, including omitted ones.
-pub(crate) fn count(samples: usize, left_out: &[u32]) -> usize {
-    samples + left_out.iter().skip(1).map(|count| *count as usize).sum::<usize>()
+pub(crate) fn count(samples: usize, omitted: &[u32]) -> usize {
+    samples + omitted.iter().skip(1).map(|count| *count as usize).sum::<usize>()
 }
 
-fn one_if(happens: bool) -> f64 {
-    f64::from(u8::from(happens))
+fn one_if(condition: bool) -> f64 {
+    f64::from(u8::from(condition))
 }

@@ -6,10 +6,10 @@ use std::collections::HashMap;
 use saturn_model::{Labels, METRIC_NAME, append_label_pair};
 use serde::{Deserialize, Serialize};
 
-use super::{NotApart, SelectorAggregate};
+use super::{PushdownUnsupported, SelectorAggregate};
 use crate::ast::{AggregateOp, Grouping};
-use crate::eval::aggregate::keeps;
-use crate::eval::base::accumulators::{Accumulator, Count, Greatest, Least, Mergeable};
+use crate::eval::aggregate::retains_label;
+use crate::eval::base::accumulators::{Accumulator, Count, Maximum, Mergeable, Minimum};
 use crate::eval::base::block::RowMut;
 use crate::eval::base::counts::StepCounts;
 use crate::eval::base::names::is_metadata;
@@ -20,7 +20,7 @@ const CELLS_MAX: usize = 4 << 20;
 
 /// A partial aggregate: one accumulator for each group and step.
 #[derive(Clone, Debug)]
-pub struct PartialGroups {
+pub struct PartialAggregate {
     steps: usize,
     groups: Vec<Group>,
     by_labels: HashMap<Box<str>, usize>,
@@ -41,7 +41,7 @@ struct Group {
 
 /// The wire format of a partial aggregate.
 #[derive(Serialize, Deserialize)]
-struct Written<'a> {
+struct WireFormat<'a> {
     /// The labels of each group and of its first member.
     groups: Vec<(Cow<'a, str>, Cow<'a, str>)>,
     cells: Cow<'a, Cells>,
@@ -55,11 +55,11 @@ enum Cells {
     Sum(Vec<KahanSum>),
     Avg(Vec<Mean>),
     Count(Vec<Count>),
-    Min(Vec<Least>),
-    Max(Vec<Greatest>),
+    Min(Vec<Minimum>),
+    Max(Vec<Maximum>),
 }
 
-impl PartialGroups {
+impl PartialAggregate {
     /// Creates an empty partial aggregate.
     pub(super) fn new(op: AggregateOp, steps: usize) -> Self {
         let cells = match op {
@@ -86,15 +86,15 @@ impl PartialGroups {
         labels: &Labels,
         grouping: &Grouping,
         drops_names: bool,
-    ) -> Result<usize, NotApart> {
+    ) -> Result<usize, PushdownUnsupported> {
         self.scratch.clear();
         for (name, value) in labels.iter() {
-            let goes = drops_names && is_metadata(name);
+            let is_dropped = drops_names && is_metadata(name);
             // Series that differ only in type or unit would become duplicates, which is an error.
-            if goes && name != METRIC_NAME {
-                return Err(NotApart);
+            if is_dropped && name != METRIC_NAME {
+                return Err(PushdownUnsupported);
             }
-            if !goes && keeps(grouping, name) {
+            if !is_dropped && retains_label(grouping, name) {
                 append_label_pair(&mut self.scratch, name, value);
             }
         }
@@ -107,13 +107,13 @@ impl PartialGroups {
     }
 
     /// Returns the group whose labels are in `scratch`. A new group gets `first` as its first member.
-    fn group_named(&mut self, first: &Labels) -> Result<usize, NotApart> {
+    fn group_named(&mut self, first: &Labels) -> Result<usize, PushdownUnsupported> {
         if let Some(known) = self.by_labels.get(self.scratch.as_str()) {
             return Ok(*known);
         }
         let group = self.groups.len();
         if (group + 1).saturating_mul(self.steps) > CELLS_MAX {
-            return Err(NotApart);
+            return Err(PushdownUnsupported);
         }
         let labels = Labels::from_encoded(&self.scratch).expect("a part of a label set is a label set");
         self.groups.push(Group { labels, first: first.clone() });
@@ -124,8 +124,8 @@ impl PartialGroups {
             Cells::Sum(all) => all.resize(cells, KahanSum::default()),
             Cells::Avg(all) => all.resize(cells, Mean::default()),
             Cells::Count(all) => all.resize(cells, Count::default()),
-            Cells::Min(all) => all.resize(cells, Least::default()),
-            Cells::Max(all) => all.resize(cells, Greatest::default()),
+            Cells::Min(all) => all.resize(cells, Minimum::default()),
+            Cells::Max(all) => all.resize(cells, Maximum::default()),
         }
         Ok(group)
     }
@@ -151,7 +151,7 @@ impl PartialGroups {
     ///
     /// # Panics
     /// If `other` belongs to a different aggregation.
-    pub fn merge(&mut self, other: &Self) -> Result<(), NotApart> {
+    pub fn merge(&mut self, other: &Self) -> Result<(), PushdownUnsupported> {
         assert_eq!(self.steps, other.steps, "parts of one aggregation have the same steps");
         for (at, group) in other.groups.iter().enumerate() {
             self.scratch.clear();
@@ -185,19 +185,19 @@ impl PartialGroups {
             let Group { labels, first }: &Group = group;
             (Cow::Borrowed(labels.as_encoded()), Cow::Borrowed(first.as_encoded()))
         };
-        let written = Written {
+        let wire = WireFormat {
             groups: self.groups.iter().map(texts).collect(),
             cells: Cow::Borrowed(&self.cells),
             seen: Cow::Borrowed(&self.seen),
             counts: Cow::Borrowed(&self.counts),
         };
-        postcard::to_allocvec(&written).expect("plain data can be written")
+        postcard::to_allocvec(&wire).expect("plain data can be written")
     }
 
     /// Deserializes a partial aggregate from another node. Returns `None` if the bytes are invalid or do not
     /// match `aggregate`.
     pub fn from_bytes(bytes: &[u8], aggregate: &SelectorAggregate) -> Option<Self> {
-        let Written { groups, cells, seen, counts } = postcard::from_bytes(bytes).ok()?;
+        let WireFormat { groups, cells, seen, counts } = postcard::from_bytes(bytes).ok()?;
         let mut all = Self::new(aggregate.op, aggregate.grid.count);
         for (labels, first) in groups {
             all.scratch.clear();
@@ -205,12 +205,12 @@ impl PartialGroups {
             Labels::from_encoded(&labels).ok()?;
             all.group_named(&Labels::from_encoded(&first).ok()?).ok()?;
         }
-        let is_whole = std::mem::discriminant(&*cells) == std::mem::discriminant(&all.cells)
+        let is_valid = std::mem::discriminant(&*cells) == std::mem::discriminant(&all.cells)
             && cells.len() == all.cells.len()
             && seen.len() == all.seen.len()
             && counts.steps() == all.steps;
         (all.cells, all.seen, all.counts) = (cells.into_owned(), seen.into_owned(), counts.into_owned());
-        is_whole.then_some(all)
+        is_valid.then_some(all)
     }
 
     /// The number of groups.

@@ -151,7 +151,7 @@ impl Kind {
         }
     }
 
-    fn happen(self, family: Family, number: usize, values: &mut [f64]) {
+    fn apply(self, family: Family, number: usize, values: &mut [f64]) {
         let (first, length) = (values[0], values.len() as f64);
         let is_rare = family == Family::Errors;
         for (q, value) in values.iter_mut().enumerate() {
@@ -203,7 +203,7 @@ fn series(family: Family, number: usize, difficulty: Difficulty) -> Series {
         if let Some(step) = kind.begins() {
             start = start - start % DAY + step;
         }
-        kind.happen(family, number, &mut x[start..start + length]);
+        kind.apply(family, number, &mut x[start..start + length]);
         anomalies.push((start, start + length));
     }
     Series { name: format!("{family:?}_{number}"), values: x, anomalies }

@@ -19,10 +19,10 @@ const GAUGE: u8 = 3;
 /// # Errors
 /// If the chunk is damaged, or its encoding unknown.
 pub fn decode_chunk(encoding: i32, bytes: &[u8], series: &mut TimeSeries) -> Result<(), WireError> {
-    let mut bits = Bits { bytes, at: 0 };
+    let mut bits = BitReader { bytes, at: 0 };
     let decoded = match encoding {
         1 => floats(&mut bits, &mut series.samples),
-        2 => whole_histograms(&mut bits, &mut series.histograms),
+        2 => integer_histograms(&mut bits, &mut series.histograms),
         3 => float_histograms(&mut bits, &mut series.histograms),
         _ => {
             return Err(WireError::Invalid(format!(
@@ -34,12 +34,12 @@ pub fn decode_chunk(encoding: i32, bytes: &[u8], series: &mut TimeSeries) -> Res
 }
 
 /// Reads bits, most significant first.
-struct Bits<'a> {
+struct BitReader<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
-impl Bits<'_> {
+impl BitReader<'_> {
     fn take(&mut self, count: u32) -> Option<u64> {
         let end = self.at + count as usize;
         let bytes = self.bytes.get(self.at / 8..end.div_ceil(8))?;
@@ -79,14 +79,14 @@ impl Bits<'_> {
 
 /// Decodes XOR-encoded floats: the first value is stored in full, and each later one as its changed bits.
 #[derive(Clone, Copy, Default)]
-struct Float {
+struct XorDecoder {
     last: Option<u64>,
     significant: u32,
     trailing: u32,
 }
 
-impl Float {
-    fn next(&mut self, bits: &mut Bits<'_>) -> Option<f64> {
+impl XorDecoder {
+    fn next(&mut self, bits: &mut BitReader<'_>) -> Option<f64> {
         let value = match self.last {
             None => bits.take(64)?,
             Some(last) if bits.take(1)? == 0 => last,
@@ -107,32 +107,32 @@ impl Float {
 /// Decodes delta-of-delta integers: the first value is stored in full, and each later one as the change of
 /// its delta.
 #[derive(Clone, Copy, Default)]
-struct Whole {
+struct DeltaOfDeltaDecoder {
     last: Option<i64>,
     delta: i64,
 }
 
-impl Whole {
+impl DeltaOfDeltaDecoder {
     fn add(&mut self, stored: i64) -> i64 {
         let Some(last) = self.last else { return *self.last.insert(stored) };
         self.delta = self.delta.wrapping_add(stored);
         *self.last.insert(last.wrapping_add(self.delta))
     }
 
-    fn next(&mut self, bits: &mut Bits<'_>) -> Option<i64> {
+    fn next(&mut self, bits: &mut BitReader<'_>) -> Option<i64> {
         Some(self.add(bits.signed(VARBIT_SIZES)?))
     }
 
     /// Decodes the next count. The first count is unsigned.
-    fn next_count(&mut self, bits: &mut Bits<'_>) -> Option<u64> {
+    fn next_count(&mut self, bits: &mut BitReader<'_>) -> Option<u64> {
         let count =
             if self.last.is_none() { self.add(bits.unsigned()?.cast_signed()) } else { self.next(bits)? };
         Some(count.cast_unsigned())
     }
 }
 
-fn floats(bits: &mut Bits<'_>, samples: &mut Vec<PbSample>) -> Option<()> {
-    let (mut time, mut value) = (Whole::default(), Float::default());
+fn floats(bits: &mut BitReader<'_>, samples: &mut Vec<PbSample>) -> Option<()> {
+    let (mut time, mut value) = (DeltaOfDeltaDecoder::default(), XorDecoder::default());
     for at in 0..bits.take(16)? {
         let timestamp = time.add(match at {
             0 => unzigzag(bits.varint()?),
@@ -145,7 +145,7 @@ fn floats(bits: &mut Bits<'_>, samples: &mut Vec<PbSample>) -> Option<()> {
 }
 
 /// Reads the layout that all histograms of a chunk share, and their numbers of positive and negative buckets.
-fn layout(bits: &mut Bits<'_>) -> Option<(PbHistogram, [usize; 2])> {
+fn layout(bits: &mut BitReader<'_>) -> Option<(PbHistogram, [usize; 2])> {
     let is_gauge = bits.take(8)? >> 6 == u64::from(GAUGE);
     let zero_threshold = match bits.take(8)? {
         0 => 0.0,
@@ -185,11 +185,12 @@ fn layout(bits: &mut Bits<'_>) -> Option<(PbHistogram, [usize; 2])> {
     (buckets[0] + buckets[1] <= 8 * bits.bytes.len()).then_some((shared, buckets))
 }
 
-fn whole_histograms(bits: &mut Bits<'_>, histograms: &mut Vec<PbHistogram>) -> Option<()> {
+fn integer_histograms(bits: &mut BitReader<'_>, histograms: &mut Vec<PbHistogram>) -> Option<()> {
     let len = bits.take(16)?;
     let (shared, buckets) = layout(bits)?;
-    let [mut positive, mut negative] = buckets.map(|count| vec![Whole::default(); count]);
-    let ([mut time, mut count, mut zeros], mut sum) = ([Whole::default(); 3], Float::default());
+    let [mut positive, mut negative] = buckets.map(|count| vec![DeltaOfDeltaDecoder::default(); count]);
+    let ([mut time, mut count, mut zeros], mut sum) =
+        ([DeltaOfDeltaDecoder::default(); 3], XorDecoder::default());
     for _ in 0..len {
         let timestamp = time.next(bits)?;
         let (count_int, zero_count_int) = (Some(count.next_count(bits)?), Some(zeros.next_count(bits)?));
@@ -198,8 +199,9 @@ fn whole_histograms(bits: &mut Bits<'_>, histograms: &mut Vec<PbHistogram>) -> O
             histograms.push(PbHistogram { timestamp, sum, ..PbHistogram::default() });
             continue;
         }
-        let mut side =
-            |side: &mut [Whole]| side.iter_mut().map(|bucket| bucket.next(bits)).collect::<Option<_>>();
+        let mut side = |side: &mut [DeltaOfDeltaDecoder]| {
+            side.iter_mut().map(|bucket| bucket.next(bits)).collect::<Option<_>>()
+        };
         let (positive_deltas, negative_deltas) = (side(&mut positive)?, side(&mut negative)?);
         histograms.push(PbHistogram {
             timestamp,
@@ -214,11 +216,12 @@ fn whole_histograms(bits: &mut Bits<'_>, histograms: &mut Vec<PbHistogram>) -> O
     Some(())
 }
 
-fn float_histograms(bits: &mut Bits<'_>, histograms: &mut Vec<PbHistogram>) -> Option<()> {
+fn float_histograms(bits: &mut BitReader<'_>, histograms: &mut Vec<PbHistogram>) -> Option<()> {
     let len = bits.take(16)?;
     let (shared, buckets) = layout(bits)?;
-    let [mut positive, mut negative] = buckets.map(|count| vec![Float::default(); count]);
-    let (mut time, [mut count, mut zeros, mut sum]) = (Whole::default(), [Float::default(); 3]);
+    let [mut positive, mut negative] = buckets.map(|count| vec![XorDecoder::default(); count]);
+    let (mut time, [mut count, mut zeros, mut sum]) =
+        (DeltaOfDeltaDecoder::default(), [XorDecoder::default(); 3]);
     for _ in 0..len {
         let timestamp = time.next(bits)?;
         let (count_float, zero_count_float) = (Some(count.next(bits)?), Some(zeros.next(bits)?));
@@ -228,7 +231,7 @@ fn float_histograms(bits: &mut Bits<'_>, histograms: &mut Vec<PbHistogram>) -> O
             continue;
         }
         let mut side =
-            |side: &mut [Float]| side.iter_mut().map(|bucket| bucket.next(bits)).collect::<Option<_>>();
+            |side: &mut [XorDecoder]| side.iter_mut().map(|bucket| bucket.next(bits)).collect::<Option<_>>();
         let (positive_counts, negative_counts) = (side(&mut positive)?, side(&mut negative)?);
         histograms.push(PbHistogram {
             timestamp,
@@ -311,7 +314,7 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_it_panic(encoding in 0..5, bytes in any::<Vec<u8>>()) {
+        fn random_bytes_do_not_panic(encoding in 0..5, bytes in any::<Vec<u8>>()) {
             let _ = decode_chunk(encoding, &bytes, &mut TimeSeries::default());
         }
     }

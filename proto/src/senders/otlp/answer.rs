@@ -5,14 +5,14 @@ use prost::Message;
 use serde_json::{Value, json};
 
 use crate::WireError;
-use crate::senders::encoding::Encoding;
+use crate::senders::encoding::ContentEncoding;
 
 /// The path of OTLP's only gRPC method for metrics.
 pub const GRPC_EXPORT_PATH: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 
 /// `ExportMetricsServiceResponse`
 #[derive(Message)]
-pub struct Exported {
+pub struct ExportResponse {
     #[prost(message, tag = "1")]
     partial_success: Option<PartialSuccess>,
 }
@@ -25,7 +25,7 @@ struct PartialSuccess {
     error_message: String,
 }
 
-impl Exported {
+impl ExportResponse {
     /// Creates a response that reports `rejected` points, with these reasons.
     pub fn new(rejected: usize, reasons: &[String]) -> Self {
         let partly =
@@ -55,10 +55,13 @@ impl Exported {
 /// # Errors
 ///
 /// If the body is not exactly one message.
-pub fn unframe(body: &Bytes, encoding: Encoding) -> Result<(Bytes, Encoding), WireError> {
+pub fn unframe(body: &Bytes, encoding: ContentEncoding) -> Result<(Bytes, ContentEncoding), WireError> {
     match body.split_first_chunk::<5>() {
         Some(([is_compressed, len @ ..], message)) if u32::from_be_bytes(*len) as usize == message.len() => {
-            Ok((body.slice_ref(message), if *is_compressed == 0 { Encoding::Identity } else { encoding }))
+            Ok((
+                body.slice_ref(message),
+                if *is_compressed == 0 { ContentEncoding::Identity } else { encoding },
+            ))
         }
         _ => Err(WireError::Invalid("the request is not one message of gRPC".into())),
     }

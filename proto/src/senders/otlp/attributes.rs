@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
-use crate::senders::message::Item;
-use crate::senders::points::{Skip, utf8};
+use crate::senders::message::FieldValue;
+use crate::senders::points::{ItemError, utf8};
 
 /// Maximum nesting depth of lists and maps.
 const DEPTH_MAX: usize = 16;
@@ -16,14 +16,14 @@ const BYTES_MAX: usize = 256 << 10;
 
 /// The key and the value of a `KeyValue`.
 #[inline]
-pub(super) fn read(attribute: Item<'_>) -> Result<(&str, Cow<'_, str>), Skip> {
-    short_texts(attribute.bytes()).map_or_else(|| read_any(attribute), |(key, text)| Ok((key, text.into())))
+pub(super) fn read(attribute: FieldValue<'_>) -> Result<(&str, Cow<'_, str>), ItemError> {
+    short_strings(attribute.bytes()).map_or_else(|| read_any(attribute), |(key, text)| Ok((key, text.into())))
 }
 
 /// The fast path for a short key followed by a short string value, as nearly all attributes are. Their tags
 /// and lengths are ASCII, so one UTF-8 check covers both.
 #[inline]
-fn short_texts(bytes: &[u8]) -> Option<(&str, &str)> {
+fn short_strings(bytes: &[u8]) -> Option<(&str, &str)> {
     let [0x0a, key_len @ ..0x80, ..] = *bytes else { return None };
     let key_end = 2 + usize::from(key_len);
     let [0x12, outer @ ..0x80, 0x0a, inner, ref text @ ..] = *bytes.get(key_end..)? else { return None };
@@ -34,24 +34,24 @@ fn short_texts(bytes: &[u8]) -> Option<(&str, &str)> {
     Some((&all[2..key_end], &all[key_end + 4..]))
 }
 
-fn read_any(attribute: Item<'_>) -> Result<(&str, Cow<'_, str>), Skip> {
+fn read_any(attribute: FieldValue<'_>) -> Result<(&str, Cow<'_, str>), ItemError> {
     let [key, value] = attribute.get([1, 2])?;
     let text = match value.get([1, 7])? {
-        [Item::Bytes(text, _), _] => utf8(text)?.into(),
-        [_, Item::Bytes(bytes, _)] => BASE64_STANDARD.encode(bytes).into(),
+        [FieldValue::Bytes(text, _), _] => utf8(text)?.into(),
+        [_, FieldValue::Bytes(bytes, _)] => BASE64_STANDARD.encode(bytes).into(),
         _ if value.bytes().is_empty() => "".into(),
         _ => json(value, 0)?.into(),
     };
     Ok((utf8(key.bytes())?, text))
 }
 
-fn json(value: Item<'_>, depth: usize) -> Result<String, Skip> {
+fn json(value: FieldValue<'_>, depth: usize) -> Result<String, ItemError> {
     if depth > DEPTH_MAX || value.bytes().len() > BYTES_MAX {
         return Err("an attribute is too large, or nested too deeply".into());
     }
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     let kinds = (1..).zip(value.get([1, 2, 3, 4, 5, 6, 7])?);
-    Ok(match kinds.filter(|(_, item)| item.is_there()).last() {
+    Ok(match kinds.filter(|(_, item)| item.is_present()).last() {
         None => "null".to_owned(),
         Some((1, text)) => quoted(utf8(text.bytes())?),
         Some((2, flag)) => (flag.number() != 0).to_string(),
@@ -67,7 +67,7 @@ fn json(value: Item<'_>, depth: usize) -> Result<String, Skip> {
             map.each(1, |member| {
                 let [key, value] = member.get([1, 2])?;
                 members.insert(utf8(key.bytes())?, json(value, depth + 1)?);
-                Ok::<_, Skip>(())
+                Ok::<_, ItemError>(())
             })?;
             let members: Vec<_> =
                 members.iter().map(|(key, value)| format!("{}:{value}", quoted(key))).collect();

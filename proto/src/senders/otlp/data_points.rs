@@ -8,9 +8,9 @@ use saturn_model::{
 };
 
 use super::{attributes, names};
-use crate::senders::message::Item;
-use crate::senders::points::{Kind, Point, Points, Skip, Value};
-use crate::senders::settings::Otlp;
+use crate::senders::message::FieldValue;
+use crate::senders::points::{ItemError, Point, PointValue, Points, Temporality};
+use crate::senders::settings::OtlpSettings;
 use crate::senders::tags::{Rank, Tags};
 
 /// The zero threshold that Prometheus uses if the client sends none.
@@ -21,7 +21,7 @@ const NO_RECORDED_VALUE: u64 = 1;
 const EXEMPLAR_BYTES_MAX: usize = 2048;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(super) enum MetricShape {
     Gauge,
     Sum,
     Histogram,
@@ -29,7 +29,7 @@ pub(super) enum Shape {
     Summary,
 }
 
-impl Shape {
+impl MetricShape {
     /// All shapes, in the order of their protobuf fields.
     pub(super) const ALL: [Self; 5] =
         [Self::Gauge, Self::Sum, Self::Histogram, Self::Exponential, Self::Summary];
@@ -46,17 +46,17 @@ impl Shape {
 }
 
 /// Converts the data points of one metric, and adds their samples to `points`.
-pub(super) struct Metric<'a> {
+pub(super) struct MetricConverter<'a> {
     pub(super) name: &'a str,
-    pub(super) shape: Shape,
-    pub(super) kind: Kind,
-    pub(super) settings: &'a Otlp,
+    pub(super) shape: MetricShape,
+    pub(super) kind: Temporality,
+    pub(super) settings: &'a OtlpSettings,
     pub(super) tags: &'a mut Tags,
     pub(super) points: &'a mut Points,
 }
 
 /// The properties that all samples of a data point share.
-struct Shared {
+struct PointContext {
     time_ms: i64,
     start_ms: i64,
     is_stale: bool,
@@ -64,23 +64,23 @@ struct Shared {
     tags: usize,
 }
 
-fn ms(nanoseconds: Item<'_>) -> i64 {
+fn ms(nanoseconds: FieldValue<'_>) -> i64 {
     (nanoseconds.number() / 1_000_000).cast_signed()
 }
 
-fn number(double: Item<'_>, whole: Item<'_>) -> f64 {
-    if whole.is_there() { whole.number().cast_signed() as f64 } else { double.double() }
+fn number(double: FieldValue<'_>, integer: FieldValue<'_>) -> f64 {
+    if integer.is_present() { integer.number().cast_signed() as f64 } else { double.double() }
 }
 
 /// The shortest decimal number, without an exponent.
-fn bound_text(bound: f64) -> String {
+fn format_bound(bound: f64) -> String {
     if bound.is_infinite() { format!("{bound:+}").replace("inf", "Inf") } else { bound.to_string() }
 }
 
-impl Metric<'_> {
-    pub(super) fn add(mut self, point: Item<'_>) -> Result<(), Skip> {
+impl MetricConverter<'_> {
+    pub(super) fn add(mut self, point: FieldValue<'_>) -> Result<(), ItemError> {
         let [of_attributes, of_flags, of_exemplars] = self.shape.fields();
-        let (mut fields, mut exemplars, mut is_stale) = ([Item::Absent; 7], Vec::new(), false);
+        let (mut fields, mut exemplars, mut is_stale) = ([FieldValue::Absent; 7], Vec::new(), false);
         point.walk(|number, item| {
             if number == of_attributes {
                 let (key, value) = attributes::read(item)?;
@@ -92,29 +92,32 @@ impl Metric<'_> {
             } else if number < 7 {
                 fields[number as usize] = item;
             }
-            Ok::<_, Skip>(())
+            Ok::<_, ItemError>(())
         })?;
-        let [_, _, start, time, count_or_double, sum, whole] = fields;
+        let [_, _, start, time, count_or_double, sum, integer] = fields;
         if time.number() == 0 {
             return Err("a point has no time".into());
         }
-        let shared = Shared { time_ms: ms(time), start_ms: ms(start), is_stale, tags: self.tags.len() };
+        let context =
+            PointContext { time_ms: ms(time), start_ms: ms(start), is_stale, tags: self.tags.len() };
         let count = count_or_double.number() as f64;
         match self.shape {
-            Shape::Gauge | Shape::Sum => {
-                self.float(&shared, ("", None), number(count_or_double, whole), exemplars)
+            MetricShape::Gauge | MetricShape::Sum => {
+                self.float(&context, ("", None), number(count_or_double, integer), exemplars)
             }
-            Shape::Histogram => self.histogram(&shared, (point, count, sum), exemplars),
-            Shape::Exponential => {
-                self.native(&shared, Histogram { count, sum: sum.double(), ..exponential(point)? }, exemplars)
-            }
-            Shape::Summary => {
-                self.float(&shared, ("_sum", None), sum.double(), Vec::new())?;
-                self.float(&shared, ("_count", None), count, Vec::new())?;
-                self.kind = Kind::Plain;
+            MetricShape::Histogram => self.histogram(&context, (point, count, sum), exemplars),
+            MetricShape::Exponential => self.native(
+                &context,
+                Histogram { count, sum: sum.double(), ..exponential(point)? },
+                exemplars,
+            ),
+            MetricShape::Summary => {
+                self.float(&context, ("_sum", None), sum.double(), Vec::new())?;
+                self.float(&context, ("_count", None), count, Vec::new())?;
+                self.kind = Temporality::Unspecified;
                 point.each(6, |quantile| {
-                    let [quantile, value] = quantile.get([1, 2])?.map(Item::double);
-                    self.float(&shared, ("", Some(("quantile", quantile))), value, Vec::new())
+                    let [quantile, value] = quantile.get([1, 2])?.map(FieldValue::double);
+                    self.float(&context, ("", Some(("quantile", quantile))), value, Vec::new())
                 })
             }
         }
@@ -122,15 +125,15 @@ impl Metric<'_> {
 
     fn histogram(
         &mut self,
-        shared: &Shared,
-        (point, count, sum): (Item<'_>, f64, Item<'_>),
+        context: &PointContext,
+        (point, count, sum): (FieldValue<'_>, f64, FieldValue<'_>),
         mut exemplars: Vec<Exemplar>,
-    ) -> Result<(), Skip> {
+    ) -> Result<(), ItemError> {
         let (counts, bounds) = (point.fixed_list(6, BUCKETS_MAX)?, point.fixed_list(7, BUCKETS_MAX)?);
         if bounds.len() == BUCKETS_MAX {
             return Err(too_many_buckets());
         }
-        if let Kind::Delta(layout) = &mut self.kind {
+        if let Temporality::Delta(layout) = &mut self.kind {
             *layout = bounds.iter().fold(0, |hash, bound| crc32c::crc32c_append(hash, &bound.to_le_bytes()));
         }
         let (counts, bounds) =
@@ -148,75 +151,81 @@ impl Metric<'_> {
                 custom_values,
                 ..Histogram::default()
             };
-            return self.native(shared, histogram, exemplars);
+            return self.native(context, histogram, exemplars);
         }
-        if sum.is_there() {
-            self.float(shared, ("_sum", None), sum.double(), Vec::new())?;
+        if sum.is_present() {
+            self.float(context, ("_sum", None), sum.double(), Vec::new())?;
         }
-        self.float(shared, ("_count", None), count, Vec::new())?;
+        self.float(context, ("_count", None), count, Vec::new())?;
         exemplars.sort_by(|a, b| b.value.total_cmp(&a.value));
         let mut below = 0.0;
         for (bound, count) in bounds.zip(counts).filter(|(bound, _)| *bound != f64::INFINITY) {
             below += count;
             let own = std::iter::from_fn(|| exemplars.pop_if(|exemplar| exemplar.value <= bound)).collect();
-            self.float(shared, ("_bucket", Some(("le", bound))), below, own)?;
+            self.float(context, ("_bucket", Some(("le", bound))), below, own)?;
         }
-        self.float(shared, ("_bucket", Some(("le", f64::INFINITY))), count, exemplars)
+        self.float(context, ("_bucket", Some(("le", f64::INFINITY))), count, exemplars)
     }
 
     fn float(
         &mut self,
-        shared: &Shared,
+        context: &PointContext,
         (suffix, bound): (&str, Option<(&str, f64)>),
         value: f64,
         exemplars: Vec<Exemplar>,
-    ) -> Result<(), Skip> {
-        self.tags.truncate(shared.tags);
+    ) -> Result<(), ItemError> {
+        self.tags.truncate(context.tags);
         match suffix {
             "" => self.tags.push(Rank::Fixed, METRIC_NAME, self.name),
             _ => self.tags.push(Rank::Fixed, METRIC_NAME, &[self.name, suffix].concat()),
         }
         if let Some((name, bound)) = bound {
-            self.tags.push(Rank::Fixed, name, &bound_text(bound));
+            self.tags.push(Rank::Fixed, name, &format_bound(bound));
         }
         self.push(
-            shared,
-            Value::Float(if shared.is_stale { f64::from_bits(STALE_NAN_BITS) } else { value }),
+            context,
+            PointValue::Float(if context.is_stale { f64::from_bits(STALE_NAN_BITS) } else { value }),
             exemplars,
         )
     }
 
     fn native(
         &mut self,
-        shared: &Shared,
+        context: &PointContext,
         mut histogram: Histogram,
         exemplars: Vec<Exemplar>,
-    ) -> Result<(), Skip> {
-        if shared.is_stale {
+    ) -> Result<(), ItemError> {
+        if context.is_stale {
             histogram = Histogram { sum: f64::from_bits(STALE_NAN_BITS), ..Histogram::default() };
-        } else if self.kind == Kind::Plain {
+        } else if self.kind == Temporality::Unspecified {
             histogram.hint = CounterResetHint::Gauge;
         }
-        let histogram = histogram.admit(CountKind::Integer).map_err(Skip::because)?;
+        let histogram = histogram.validate(CountKind::Integer).map_err(ItemError::rejected)?;
         self.tags.push(Rank::Fixed, METRIC_NAME, self.name);
-        self.push(shared, Value::Histogram(Arc::new(histogram)), exemplars)
+        self.push(context, PointValue::Histogram(Arc::new(histogram)), exemplars)
     }
 
-    fn push(&mut self, shared: &Shared, value: Value, exemplars: Vec<Exemplar>) -> Result<(), Skip> {
-        let Shared { time_ms, start_ms, is_stale, .. } = *shared;
-        let kind = if is_stale { Kind::Plain } else { self.kind };
-        self.points.push(self.tags, Point { time_ms, start_ms, value: Some(value), kind, exemplars })
+    fn push(
+        &mut self,
+        context: &PointContext,
+        value: PointValue,
+        exemplars: Vec<Exemplar>,
+    ) -> Result<(), ItemError> {
+        let PointContext { time_ms, start_ms, is_stale, .. } = *context;
+        let kind = if is_stale { Temporality::Unspecified } else { self.kind };
+        self.points
+            .push(self.tags, Point { time_ms, start_ms, value: Some(value), temporality: kind, exemplars })
     }
 }
 
-fn too_many_buckets() -> Skip {
-    Skip::Refused(format!("a histogram has {BUCKETS_MAX} buckets or more"))
+fn too_many_buckets() -> ItemError {
+    ItemError::Rejected(format!("a histogram has {BUCKETS_MAX} buckets or more"))
 }
 
 /// The buckets of an exponential histogram. Scales above 8 are reduced when it is admitted.
-fn exponential(point: Item<'_>) -> Result<Histogram, Skip> {
+fn exponential(point: FieldValue<'_>) -> Result<Histogram, ItemError> {
     let [scale, zeros, positive, negative, threshold] = point.get([6, 7, 8, 9, 14])?;
-    let side = |side: Item<'_>| {
+    let side = |side: FieldValue<'_>| {
         let ([offset], counts) = (side.get([1])?, side.varint_list(2, BUCKETS_MAX)?);
         if counts.len() == BUCKETS_MAX {
             return Err(too_many_buckets());
@@ -244,8 +253,8 @@ fn exponential(point: Item<'_>) -> Result<Histogram, Skip> {
 
 /// Converts an exemplar. Its attributes are dropped if they make it too long, but the trace and span ids are
 /// kept.
-fn exemplar(message: Item<'_>) -> Result<Exemplar, Skip> {
-    let [time, double, span, trace, whole] = message.get([2, 3, 4, 5, 6])?;
+fn exemplar(message: FieldValue<'_>) -> Result<Exemplar, ItemError> {
+    let [time, double, span, trace, integer] = message.get([2, 3, 4, 5, 6])?;
     let mut labels = LabelsBuilder::new();
     for (name, id) in [("span_id", span.bytes()), ("trace_id", trace.bytes())] {
         if id.len() <= 16 && id.iter().any(|byte| *byte != 0) {
@@ -253,7 +262,7 @@ fn exemplar(message: Item<'_>) -> Result<Exemplar, Skip> {
         }
     }
     let short =
-        Exemplar { timestamp: TimestampMs(ms(time)), value: number(double, whole), labels: labels.build() };
+        Exemplar { timestamp: TimestampMs(ms(time)), value: number(double, integer), labels: labels.build() };
     if message.bytes().len() > EXEMPLAR_BYTES_MAX {
         return Ok(short);
     }
@@ -262,7 +271,7 @@ fn exemplar(message: Item<'_>) -> Result<Exemplar, Skip> {
         if !key.is_empty() && labels.get(key).is_none() {
             labels.set(key, &value);
         }
-        Ok::<_, Skip>(())
+        Ok::<_, ItemError>(())
     })?;
     let long = Exemplar { labels: labels.build(), ..short };
     Ok(if long.is_too_long() { short } else { long })

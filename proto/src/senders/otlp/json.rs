@@ -15,17 +15,17 @@ use crate::fields::WIRE_BYTES;
 
 /// The type of a field: first the scalar types, then the messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Type {
+enum FieldType {
     Text,
     Hex,
     Base64,
-    Whole,
+    Integer,
     Zigzag,
     Double,
     Request,
-    OfResource,
+    ResourceMetrics,
     Resource,
-    OfScope,
+    ScopeMetrics,
     Scope,
     KeyValue,
     Any,
@@ -46,24 +46,24 @@ enum Type {
 }
 
 /// The number and the type of a field of a message, if Saturn reads it.
-fn field(message: Type, name: &str) -> Option<(u64, Type)> {
-    use Type::*;
+fn field(message: FieldType, name: &str) -> Option<(u64, FieldType)> {
+    use FieldType::*;
     Some(match (message, name) {
-        (Request, "resourceMetrics") => (1, OfResource),
-        (OfResource, "resource") => (1, Resource),
-        (OfResource, "scopeMetrics") => (2, OfScope),
+        (Request, "resourceMetrics") => (1, ResourceMetrics),
+        (ResourceMetrics, "resource") => (1, Resource),
+        (ResourceMetrics, "scopeMetrics") => (2, ScopeMetrics),
         (Resource, "attributes") => (1, KeyValue),
-        (OfScope, "scope") => (1, Scope),
-        (OfScope, "metrics") => (2, Metric),
-        (OfScope, "schemaUrl") => (3, Text),
+        (ScopeMetrics, "scope") => (1, Scope),
+        (ScopeMetrics, "metrics") => (2, Metric),
+        (ScopeMetrics, "schemaUrl") => (3, Text),
         (Scope, "name") => (1, Text),
         (Scope, "version") => (2, Text),
         (Scope, "attributes") => (3, KeyValue),
         (KeyValue, "key") => (1, Text),
         (KeyValue, "value") => (2, Any),
         (Any, "stringValue") => (1, Text),
-        (Any, "boolValue") => (2, Whole),
-        (Any, "intValue") => (3, Whole),
+        (Any, "boolValue") => (2, Integer),
+        (Any, "intValue") => (3, Integer),
         (Any, "doubleValue") => (4, Double),
         (Any, "arrayValue") => (5, List),
         (Any, "kvlistValue") => (6, Map),
@@ -78,43 +78,43 @@ fn field(message: Type, name: &str) -> Option<(u64, Type)> {
         (Metric, "histogram") => (9, Histograms),
         (Metric, "exponentialHistogram") => (10, Exponentials),
         (Metric, "summary") => (11, Summaries),
-        (Numbers | Histograms | Exponentials, "aggregationTemporality") => (2, Whole),
+        (Numbers | Histograms | Exponentials, "aggregationTemporality") => (2, Integer),
         (Numbers, "dataPoints") => (1, Number),
-        (Numbers, "isMonotonic") => (3, Whole),
+        (Numbers, "isMonotonic") => (3, Integer),
         (Histograms, "dataPoints") => (1, Histogram),
         (Exponentials, "dataPoints") => (1, Exponential),
         (Summaries, "dataPoints") => (1, Summary),
-        (Number | Histogram | Exponential | Summary, "startTimeUnixNano") => (2, Whole),
-        (Number | Histogram | Exponential | Summary, "timeUnixNano") => (3, Whole),
+        (Number | Histogram | Exponential | Summary, "startTimeUnixNano") => (2, Integer),
+        (Number | Histogram | Exponential | Summary, "timeUnixNano") => (3, Integer),
         (Number | Summary, "attributes") => (7, KeyValue),
-        (Number | Summary, "flags") => (8, Whole),
+        (Number | Summary, "flags") => (8, Integer),
         (Number, "asDouble") => (4, Double),
         (Number, "exemplars") => (5, Exemplar),
-        (Number, "asInt") => (6, Whole),
-        (Histogram | Exponential | Summary, "count") => (4, Whole),
+        (Number, "asInt") => (6, Integer),
+        (Histogram | Exponential | Summary, "count") => (4, Integer),
         (Histogram | Exponential | Summary, "sum") => (5, Double),
-        (Histogram | Exponential, "flags") => (10, Whole),
-        (Histogram, "bucketCounts") => (6, Whole),
+        (Histogram | Exponential, "flags") => (10, Integer),
+        (Histogram, "bucketCounts") => (6, Integer),
         (Histogram, "explicitBounds") => (7, Double),
         (Histogram, "exemplars") => (8, Exemplar),
         (Histogram, "attributes") => (9, KeyValue),
         (Exponential, "attributes") => (1, KeyValue),
         (Exponential, "scale") => (6, Zigzag),
-        (Exponential, "zeroCount") => (7, Whole),
+        (Exponential, "zeroCount") => (7, Integer),
         (Exponential, "positive") => (8, Buckets),
         (Exponential, "negative") => (9, Buckets),
         (Exponential, "exemplars") => (11, Exemplar),
         (Exponential, "zeroThreshold") => (14, Double),
         (Buckets, "offset") => (1, Zigzag),
-        (Buckets, "bucketCounts") => (2, Whole),
+        (Buckets, "bucketCounts") => (2, Integer),
         (Summary, "quantileValues") => (6, Quantile),
         (Quantile, "quantile") => (1, Double),
         (Quantile, "value") => (2, Double),
-        (Exemplar, "timeUnixNano") => (2, Whole),
+        (Exemplar, "timeUnixNano") => (2, Integer),
         (Exemplar, "asDouble") => (3, Double),
         (Exemplar, "spanId") => (4, Hex),
         (Exemplar, "traceId") => (5, Hex),
-        (Exemplar, "asInt") => (6, Whole),
+        (Exemplar, "asInt") => (6, Integer),
         (Exemplar, "filteredAttributes") => (7, KeyValue),
         _ => return None,
     })
@@ -123,22 +123,22 @@ fn field(message: Type, name: &str) -> Option<(u64, Type)> {
 pub(super) fn to_protobuf(body: &[u8]) -> serde_json::Result<Vec<u8>> {
     let (mut out, mut json) = (Vec::new(), serde_json::Deserializer::from_slice(body));
     if !body.is_empty() {
-        json.deserialize_map(Field { number: 0, kind: Type::Request, out: &mut out })?;
+        json.deserialize_map(FieldWriter { number: 0, kind: FieldType::Request, out: &mut out })?;
     }
     json.end().map(|()| out)
 }
 
 /// A serde visitor that writes the next value as a protobuf field, and a list as a repeated field.
-struct Field<'o> {
+struct FieldWriter<'o> {
     number: u64,
-    kind: Type,
+    kind: FieldType,
     out: &'o mut Vec<u8>,
 }
 
 #[derive(Deserialize)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
-impl Field<'_> {
+impl FieldWriter<'_> {
     fn put_number<E: Error>(self, number: Option<u64>, found: Unexpected<'_>) -> Result<(), E> {
         let number = number.ok_or_else(|| E::invalid_value(found, &self))?;
         put_varint(self.out, self.number << 3);
@@ -152,19 +152,19 @@ impl Field<'_> {
         self.out.extend_from_slice(bytes);
     }
 
-    fn of_whole(&self, value: i128) -> Option<u64> {
+    fn encode_integer(&self, value: i128) -> Option<u64> {
         match self.kind {
-            Type::Whole => {
+            FieldType::Integer => {
                 u64::try_from(value).or_else(|_| i64::try_from(value).map(i64::cast_unsigned)).ok()
             }
-            Type::Zigzag => value.try_into().ok().map(zigzag),
-            Type::Double => Some((value as f64).to_bits()),
+            FieldType::Zigzag => value.try_into().ok().map(zigzag),
+            FieldType::Double => Some((value as f64).to_bits()),
             _ => None,
         }
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Field<'_> {
+impl<'de> DeserializeSeed<'de> for FieldWriter<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
@@ -172,16 +172,16 @@ impl<'de> DeserializeSeed<'de> for Field<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Field<'_> {
+impl<'de> Visitor<'de> for FieldWriter<'_> {
     type Value = ();
 
     fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(match self.kind {
-            Type::Text => "a string",
-            Type::Hex => "hexadecimal digits",
-            Type::Base64 => "base64",
-            Type::Whole | Type::Zigzag => "a whole number",
-            Type::Double => "a number",
+            FieldType::Text => "a string",
+            FieldType::Hex => "hexadecimal digits",
+            FieldType::Base64 => "base64",
+            FieldType::Integer | FieldType::Zigzag => "a whole number",
+            FieldType::Double => "a number",
             _ => "an object",
         })
     }
@@ -195,20 +195,20 @@ impl<'de> Visitor<'de> for Field<'_> {
     }
 
     fn visit_u64<E: Error>(self, value: u64) -> Result<(), E> {
-        let number = self.of_whole(value.into());
+        let number = self.encode_integer(value.into());
         self.put_number(number, Unexpected::Unsigned(value))
     }
 
     fn visit_i64<E: Error>(self, value: i64) -> Result<(), E> {
-        let number = self.of_whole(value.into());
+        let number = self.encode_integer(value.into());
         self.put_number(number, Unexpected::Signed(value))
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
-        let number = if self.kind == Type::Double {
+        let number = if self.kind == FieldType::Double {
             Some(value.to_bits())
         } else {
-            self.of_whole(value as i128).filter(|_| value.fract() == 0.0)
+            self.encode_integer(value as i128).filter(|_| value.fract() == 0.0)
         };
         self.put_number(number, Unexpected::Float(value))
     }
@@ -216,19 +216,19 @@ impl<'de> Visitor<'de> for Field<'_> {
     fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
         let found = Unexpected::Str(text);
         let bytes: Option<Cow<'_, [u8]>> = match self.kind {
-            Type::Text => Some(text.as_bytes().into()),
-            Type::Hex => (0..text.len())
+            FieldType::Text => Some(text.as_bytes().into()),
+            FieldType::Hex => (0..text.len())
                 .step_by(2)
                 .map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok())
                 .collect(),
-            Type::Base64 => BASE64_STANDARD.decode(text).ok().map(Cow::from),
-            Type::Double => return self.put_number(text.parse().ok().map(f64::to_bits), found),
+            FieldType::Base64 => BASE64_STANDARD.decode(text).ok().map(Cow::from),
+            FieldType::Double => return self.put_number(text.parse().ok().map(f64::to_bits), found),
             _ => {
                 let number = match text.strip_prefix("AGGREGATION_TEMPORALITY_") {
                     Some("DELTA") => Some(1),
                     Some("CUMULATIVE") => Some(2),
                     Some(_) => Some(0),
-                    None => text.parse().ok().and_then(|value| self.of_whole(value)),
+                    None => text.parse().ok().and_then(|value| self.encode_integer(value)),
                 };
                 return self.put_number(number, found);
             }
@@ -239,24 +239,27 @@ impl<'de> Visitor<'de> for Field<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        while list.next_element_seed(Field { number: self.number, kind: self.kind, out: self.out })?.is_some()
-        {
-        }
+        while list
+            .next_element_seed(FieldWriter { number: self.number, kind: self.kind, out: self.out })?
+            .is_some()
+        {}
         Ok(())
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
-        if self.kind < Type::Request {
+        if self.kind < FieldType::Request {
             return Err(Error::invalid_type(Unexpected::Map, &self));
         }
         let start = self.out.len();
         while let Some(Name(name)) = members.next_key()? {
             match field(self.kind, &name).or_else(|| field(self.kind, &camel_case(&name))) {
-                Some((number, kind)) => members.next_value_seed(Field { number, kind, out: self.out })?,
+                Some((number, kind)) => {
+                    members.next_value_seed(FieldWriter { number, kind, out: self.out })?
+                }
                 None => _ = members.next_value::<IgnoredAny>()?,
             }
         }
-        if self.kind != Type::Request {
+        if self.kind != FieldType::Request {
             // The length is known only now, and must be moved before the message.
             let len = self.out.len() - start;
             put_varint(self.out, self.number << 3 | WIRE_BYTES);

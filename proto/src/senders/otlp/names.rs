@@ -1,7 +1,7 @@
 //! Translates the names of metrics, units and labels, by the rules of Prometheus's `otlptranslator`.
 
-use crate::senders::points::Skip;
-use crate::senders::settings::{Otlp, Translation};
+use crate::senders::points::ItemError;
+use crate::senders::settings::{OtlpSettings, TranslationStrategy};
 use crate::senders::tags::{Rank, Tags};
 
 fn main_unit(unit: &str) -> &str {
@@ -82,18 +82,18 @@ pub(super) fn unit(unit: &str) -> String {
 }
 
 /// The name of a metric; empty if nothing is left of it. `last` is the suffix of its type, if it has one.
-pub(super) fn metric(translation: Translation, (name, unit): (&str, &str), last: &str) -> String {
+pub(super) fn metric(translation: TranslationStrategy, (name, unit): (&str, &str), last: &str) -> String {
     let parts = |is_kept: fn(char) -> bool| -> Vec<&str> {
         name.split(|next| !is_kept(next)).filter(|part| !part.is_empty()).collect()
     };
     let escaped = match translation {
         _ if name.is_empty() => return String::new(),
-        Translation::None => return name.to_owned(),
-        Translation::NoUTF8EscapingWithSuffixes => return with_suffixes(name, &suffixes(unit), last),
-        Translation::UnderscoreEscapingWithoutSuffixes => {
+        TranslationStrategy::None => return name.to_owned(),
+        TranslationStrategy::NoUTF8EscapingWithSuffixes => return with_suffixes(name, &suffixes(unit), last),
+        TranslationStrategy::UnderscoreEscapingWithoutSuffixes => {
             parts(|next| is_letter(next) || next == '_').join("_")
         }
-        Translation::UnderscoreEscapingWithSuffixes => {
+        TranslationStrategy::UnderscoreEscapingWithSuffixes => {
             let (mut parts, units) = (parts(is_letter), suffixes(unit).map(|side| cleaned(&side)));
             let [main, per] = [&*units[0], &*units[1]]
                 .map(|side| if side == "per_" || parts.contains(&side) { "" } else { side });
@@ -126,14 +126,16 @@ fn with_suffixes(name: &str, [main, per]: &[String; 2], last: &str) -> String {
 /// Adds an attribute as a label, unless its value is empty.
 pub(super) fn push_label(
     tags: &mut Tags,
-    settings: &Otlp,
+    settings: &OtlpSettings,
     rank: Rank,
     (key, value): (&str, &str),
-) -> Result<(), Skip> {
-    let is_kept =
-        matches!(settings.translation_strategy, Translation::None | Translation::NoUTF8EscapingWithSuffixes);
+) -> Result<(), ItemError> {
+    let is_kept = matches!(
+        settings.translation_strategy,
+        TranslationStrategy::None | TranslationStrategy::NoUTF8EscapingWithSuffixes
+    );
     if !key.bytes().any(|byte| if is_kept { byte != b'_' } else { byte.is_ascii_alphanumeric() }) {
-        return Err(Skip::Refused(format!(
+        return Err(ItemError::Rejected(format!(
             "the name of the attribute \"{key:.100}\" has no usable character"
         )));
     }
@@ -145,7 +147,7 @@ pub(super) fn push_label(
     Ok(())
 }
 
-fn escape_label(settings: &Otlp, key: &str, text: &mut String) {
+fn escape_label(settings: &OtlpSettings, key: &str, text: &mut String) {
     let start = text.len();
     let escaped = |next: char| if next.is_ascii_alphanumeric() { next } else { '_' };
     if settings.label_name_preserve_multiple_underscores == Some(false) {

@@ -6,19 +6,19 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use saturn_model::ShardId;
-use saturn_replication::{Ask, QuorumState, QuorumTracker, RESTARTS_MAX, ReadProgress};
+use saturn_replication::{QuorumState, QuorumTracker, RESTARTS_MAX, ReadProgress, ReplicaCall};
 use saturn_ring::{Epoch, NodeId, ShardRecord};
 
-use crate::bits::Bits;
+use crate::bits::BitSet;
 use crate::marks::Mark;
-use crate::message::{Refusal, Request, Response, Sample};
-use crate::node::{CALL_LIMIT, Item, Then, Timer};
+use crate::message::{Rejection, Request, Response, Sample};
+use crate::node::{CALL_TIMEOUT, Continuation, PendingBatch, Timer};
 use crate::planted::Bug;
 use crate::world::{Micros, SECOND, World};
 
-const WRITE_LIMIT: Micros = 4 * SECOND;
-const READ_LIMIT: Micros = 15 * SECOND;
-const READ_CALL_LIMIT: Micros = 8 * SECOND;
+const WRITE_TIMEOUT: Micros = 4 * SECOND;
+const READ_TIMEOUT: Micros = 15 * SECOND;
+const READ_CALL_TIMEOUT: Micros = 8 * SECOND;
 const HEDGE_AFTER: Micros = SECOND;
 
 /// A write under way.
@@ -34,11 +34,11 @@ pub(crate) struct WriteOp {
 
 /// A read under way, of all shards.
 pub(crate) struct ReadOp {
-    progress: ReadProgress<(ShardId, Bits)>,
+    progress: ReadProgress<(ShardId, BitSet)>,
     /// The samples that were acknowledged before the read began.
-    before: Vec<Bits>,
+    before: Vec<BitSet>,
     /// The samples that were deleted before the read began.
-    gone: Vec<Bits>,
+    gone: Vec<BitSet>,
     pub(crate) is_final: bool,
 }
 
@@ -56,9 +56,9 @@ impl World {
             restarts: vec![0; count],
             stored: vec![Vec::new(); count],
         };
-        self.note(node, "writes", client as u64, write);
+        self.trace_action(node, "writes", client as u64, write);
         self.nodes[node].writes.insert(write, op);
-        self.timer(node, WRITE_LIMIT, Timer::WriteLimit(write));
+        self.timer(node, WRITE_TIMEOUT, Timer::WriteTimeout(write));
         self.send_batches(node, write, records.iter().enumerate());
     }
 
@@ -68,10 +68,10 @@ impl World {
         write: u64,
         records: impl Iterator<Item = (usize, &'a ShardRecord)>,
     ) {
-        let mut by_node: BTreeMap<usize, Vec<Item>> = BTreeMap::new();
+        let mut by_node: BTreeMap<usize, Vec<PendingBatch>> = BTreeMap::new();
         for (index, record) in records {
             for writer in record.writers() {
-                let item = Item { index, epoch: record.epoch, pushed: false };
+                let item = PendingBatch { index, epoch: record.epoch, pushed: false };
                 by_node.entry(self.index(writer)).or_default().push(item);
             }
         }
@@ -80,21 +80,21 @@ impl World {
         }
     }
 
-    fn send_items(&mut self, node: usize, peer: usize, write: u64, items: Vec<Item>) {
+    fn send_items(&mut self, node: usize, peer: usize, write: u64, items: Vec<PendingBatch>) {
         let Some(op) = self.nodes[node].writes.get(&write) else { return };
-        let batch = |item: &Item| {
+        let batch = |item: &PendingBatch| {
             let (shard, sample) = op.samples[item.index];
             (shard, item.epoch, sample)
         };
         let batches = items.iter().map(batch).collect();
-        self.call(node, peer, Request::Append(batches), Then::Append { write, items }, CALL_LIMIT);
+        self.call(node, peer, Request::Append(batches), Continuation::Append { write, items }, CALL_TIMEOUT);
     }
 
     pub(crate) fn appended(
         &mut self,
         node: usize,
         peer: usize,
-        (write, items): (u64, Vec<Item>),
+        (write, items): (u64, Vec<PendingBatch>),
         response: Option<Response>,
     ) {
         let Some(Response::Appended(replies)) = response else {
@@ -104,11 +104,11 @@ impl World {
         let mut again: Vec<(usize, ShardRecord)> = Vec::new();
         let id = self.id(peer);
         for (item, reply) in items.into_iter().zip(replies) {
-            if reply == Err(Refusal::Behind) && !item.pushed {
-                behind.push(Item { pushed: true, ..item });
+            if reply == Err(Rejection::Behind) && !item.pushed {
+                behind.push(PendingBatch { pushed: true, ..item });
                 continue;
             }
-            if let Err(Refusal::Stale(record)) = &reply {
+            if let Err(Rejection::Stale(record)) = &reply {
                 let shard = self.nodes[node].writes.get(&write).map(|op| op.samples[item.index].0);
                 if let Some(shard) = shard {
                     self.nodes[node].adopt(shard, record.clone());
@@ -123,7 +123,7 @@ impl World {
                     op.tracker.stored(item.index, &id);
                     op.stored[item.index].push(id.clone());
                 }
-                Err(Refusal::Stale(record))
+                Err(Rejection::Stale(record))
                     if op.restarts[item.index] < RESTARTS_MAX && record.epoch > item.epoch =>
                 {
                     op.restarts[item.index] += 1;
@@ -135,23 +135,23 @@ impl World {
             }
         }
         if !again.is_empty() {
-            self.see(Mark::WriteStartedAgain);
+            self.cover(Mark::WriteStartedAgain);
             self.send_batches(node, write, again.iter().map(|(index, record)| (*index, record)));
         }
         if !behind.is_empty() {
-            self.see(Mark::ReplicaBehind);
+            self.cover(Mark::ReplicaBehind);
             let placement = Rc::new((*self.nodes[node].placement.load()).clone());
-            let then = Then::AppendAgain { write, items: behind };
-            self.call(node, peer, Request::PushPlacement(placement), then, CALL_LIMIT);
+            let continuation = Continuation::AppendAgain { write, items: behind };
+            self.call(node, peer, Request::PushPlacement(placement), continuation, CALL_TIMEOUT);
         }
-        self.judge_write(node, write);
+        self.check_write_quorum(node, write);
     }
 
     pub(crate) fn append_again(
         &mut self,
         node: usize,
         peer: usize,
-        (write, items): (u64, Vec<Item>),
+        (write, items): (u64, Vec<PendingBatch>),
         response: Option<Response>,
     ) {
         match response {
@@ -160,7 +160,7 @@ impl World {
         }
     }
 
-    fn report_failed(&mut self, node: usize, peer: usize, write: u64, items: &[Item]) {
+    fn report_failed(&mut self, node: usize, peer: usize, write: u64, items: &[PendingBatch]) {
         let id = self.id(peer);
         if let Some(op) = self.nodes[node].writes.get_mut(&write) {
             for item in items {
@@ -169,13 +169,13 @@ impl World {
                 }
             }
         }
-        self.judge_write(node, write);
+        self.check_write_quorum(node, write);
     }
 
-    fn judge_write(&mut self, node: usize, write: u64) {
+    fn check_write_quorum(&mut self, node: usize, write: u64) {
         let Some(op) = self.nodes[node].writes.get(&write) else { return };
         let any_two = self.bug == Some(Bug::AnyTwoOfFour) && op.stored.iter().all(|nodes| nodes.len() >= 2);
-        let standing = if any_two { QuorumState::Acked } else { op.tracker.standing() };
+        let standing = if any_two { QuorumState::Acked } else { op.tracker.state() };
         match standing {
             QuorumState::Pending => {}
             QuorumState::Acked => {
@@ -190,8 +190,8 @@ impl World {
     /// Fails a write without a quorum. It is unknown whether its samples were stored.
     pub(crate) fn end_write(&mut self, node: usize, write: u64) {
         if let Some(op) = self.nodes[node].writes.remove(&write) {
-            self.see(Mark::WriteWithoutQuorum);
-            self.note(node, "has no quorum", op.client as u64, write);
+            self.cover(Mark::WriteWithoutQuorum);
+            self.trace_action(node, "has no quorum", op.client as u64, write);
             self.client_failed(op.client);
         }
     }
@@ -204,26 +204,26 @@ impl World {
         let progress = ReadProgress::new(&placement, &me, |other| self.sees_alive(node, other));
         let before = self.clients.acked.clone();
         let gone = self.clients.deletions.gone.clone();
-        self.note(node, "reads", read, 0);
+        self.trace_action(node, "reads", read, 0);
         self.nodes[node].reads.insert(read, ReadOp { progress, before, gone, is_final });
-        self.timer(node, READ_LIMIT, Timer::ReadLimit(read));
+        self.timer(node, READ_TIMEOUT, Timer::ReadTimeout(read));
         self.timer(node, HEDGE_AFTER, Timer::Hedge(read));
-        self.read_on(node, read);
+        self.advance_read(node, read);
     }
 
-    fn send_asks(&mut self, node: usize, read: u64, asks: Vec<Ask>) {
-        for Ask { node: peer, shards } in asks {
+    fn send_calls(&mut self, node: usize, read: u64, calls: Vec<ReplicaCall>) {
+        for ReplicaCall { node: peer, shards } in calls {
             let peer = self.index(&peer);
-            let then = Then::Select { read, shards: shards.clone(), pushed: false };
-            self.call(node, peer, Request::Select(shards), then, READ_CALL_LIMIT);
+            let continuation = Continuation::Select { read, shards: shards.clone(), pushed: false };
+            self.call(node, peer, Request::Select(shards), continuation, READ_CALL_TIMEOUT);
         }
     }
 
-    fn read_on(&mut self, node: usize, read: u64) {
+    fn advance_read(&mut self, node: usize, read: u64) {
         let Some(op) = self.nodes[node].reads.get_mut(&read) else { return };
-        let asks = op.progress.ask_needed();
+        let calls = op.progress.needed_calls();
         let is_done = op.progress.is_done();
-        self.send_asks(node, read, asks);
+        self.send_calls(node, read, calls);
         if is_done {
             self.end_read(node, read);
         }
@@ -231,11 +231,11 @@ impl World {
 
     pub(crate) fn hedge(&mut self, node: usize, read: u64) {
         let Some(op) = self.nodes[node].reads.get_mut(&read) else { return };
-        let asks = op.progress.ask_spare();
-        if !asks.is_empty() {
-            self.see(Mark::ReadHedged);
+        let calls = op.progress.hedge_calls();
+        if !calls.is_empty() {
+            self.cover(Mark::ReadHedged);
         }
-        self.send_asks(node, read, asks);
+        self.send_calls(node, read, calls);
     }
 
     pub(crate) fn selected(
@@ -245,23 +245,23 @@ impl World {
         (read, shards, pushed): (u64, Vec<(ShardId, Epoch)>, bool),
         response: Option<Response>,
     ) {
-        let answers = match response {
-            Some(Response::Selected(answers)) => answers,
+        let responses = match response {
+            Some(Response::Selected(responses)) => responses,
             _ => Vec::new(),
         };
         let mut silent: BTreeMap<ShardId, Epoch> = shards.into_iter().collect();
         let mut behind = Vec::new();
         let id = self.id(peer);
-        for (shard, result) in answers {
+        for (shard, result) in responses {
             let Some(epoch) = silent.remove(&shard) else { continue };
             match result {
                 Ok(found) => {
                     if let Some(op) = self.nodes[node].reads.get_mut(&read) {
-                        op.progress.answered(shard, epoch, &id, (shard, found));
+                        op.progress.record_response(shard, epoch, &id, (shard, found));
                     }
                 }
-                Err(Refusal::Behind) if !pushed => behind.push((shard, epoch)),
-                Err(Refusal::Stale(record)) => self.read_again(node, peer, read, (shard, epoch), &record),
+                Err(Rejection::Behind) if !pushed => behind.push((shard, epoch)),
+                Err(Rejection::Stale(record)) => self.read_again(node, peer, read, (shard, epoch), &record),
                 Err(_) => self.read_failed(node, peer, read, (shard, epoch)),
             }
         }
@@ -269,12 +269,12 @@ impl World {
             self.read_failed(node, peer, read, (shard, epoch));
         }
         if !behind.is_empty() && self.nodes[node].reads.contains_key(&read) {
-            self.see(Mark::ReplicaBehind);
+            self.cover(Mark::ReplicaBehind);
             let placement = Rc::new((*self.nodes[node].placement.load()).clone());
-            let then = Then::SelectAgain { read, shards: behind };
-            self.call(node, peer, Request::PushPlacement(placement), then, CALL_LIMIT);
+            let continuation = Continuation::SelectAgain { read, shards: behind };
+            self.call(node, peer, Request::PushPlacement(placement), continuation, CALL_TIMEOUT);
         }
-        self.read_on(node, read);
+        self.advance_read(node, read);
     }
 
     fn read_again(
@@ -289,9 +289,9 @@ impl World {
         let me = self.id(node);
         let Some(mut op) = self.nodes[node].reads.remove(&read) else { return };
         if op.progress.restart(shard, record, &me, |other| self.sees_alive(node, other)) {
-            self.see(Mark::ReadStartedAgain);
+            self.cover(Mark::ReadStartedAgain);
         } else {
-            op.progress.failed(shard, epoch, &self.id(peer), "");
+            op.progress.record_failure(shard, epoch, &self.id(peer), "");
         }
         self.nodes[node].reads.insert(read, op);
     }
@@ -299,7 +299,7 @@ impl World {
     fn read_failed(&mut self, node: usize, peer: usize, read: u64, (shard, epoch): (ShardId, Epoch)) {
         let id = self.id(peer);
         if let Some(op) = self.nodes[node].reads.get_mut(&read) {
-            op.progress.failed(shard, epoch, &id, "");
+            op.progress.record_failure(shard, epoch, &id, "");
         }
     }
 
@@ -311,13 +311,13 @@ impl World {
         response: Option<Response>,
     ) {
         if matches!(response, Some(Response::Adopted)) && self.nodes[node].reads.contains_key(&read) {
-            let then = Then::Select { read, shards: shards.clone(), pushed: true };
-            return self.call(node, peer, Request::Select(shards), then, READ_CALL_LIMIT);
+            let continuation = Continuation::Select { read, shards: shards.clone(), pushed: true };
+            return self.call(node, peer, Request::Select(shards), continuation, READ_CALL_TIMEOUT);
         }
         for shard in shards {
             self.read_failed(node, peer, read, shard);
         }
-        self.read_on(node, read);
+        self.advance_read(node, read);
     }
 
     /// Finishes a read, and checks that each shard that it reports complete has all previously acknowledged
@@ -326,13 +326,13 @@ impl World {
         let Some(ReadOp { progress, before, gone, is_final }) = self.nodes[node].reads.remove(&read) else {
             return;
         };
-        let (answers, missing) = progress.finish("");
-        let mut found = vec![Bits::default(); before.len()];
-        for (shard, bits) in &answers {
+        let (responses, missing) = progress.finish("");
+        let mut found = vec![BitSet::default(); before.len()];
+        for (shard, bits) in &responses {
             found[usize::from(shard.0)].union(bits);
         }
-        self.note(node, "has read", read, missing.len() as u64);
-        self.see(if missing.is_empty() { Mark::ReadComplete } else { Mark::ReadIncomplete });
+        self.trace_action(node, "has read", read, missing.len() as u64);
+        self.cover(if missing.is_empty() { Mark::ReadComplete } else { Mark::ReadIncomplete });
         for (index, acked) in before.iter().enumerate() {
             let is_missing = missing.iter().any(|shard| usize::from(shard.shard.0) == index);
             if is_missing {
@@ -340,7 +340,7 @@ impl World {
             }
             // Samples with a concurrent deletion may or may not be present.
             if let Some(sample) =
-                acked.first_missing_in(&[&found[index], &self.clients.deletions.asked[index]])
+                acked.first_missing_in(&[&found[index], &self.clients.deletions.requested[index]])
             {
                 self.fail(format!(
                     "n{node} read shard {index} completely, without sample {sample}, which was acknowledged before"

@@ -8,29 +8,29 @@ use saturn_model::{Selection, ShardId, TenantId, TimestampMs};
 use saturn_ring::{NodeId, RecordStep, ShardCommand, ShardRecord};
 use uuid::Uuid;
 
-use crate::bits::Bits;
+use crate::bits::BitSet;
 use crate::client::WRITE_UNTIL;
 use crate::marks::Mark;
 use crate::node::Node;
-use crate::node::mover::Purpose;
-use crate::node::raft::After;
+use crate::node::mover::FencePurpose;
+use crate::node::raft::AfterProposal;
 use crate::planted::Bug;
 use crate::world::{Event, World};
 
 /// The history of the clients' deletions.
 pub(crate) struct Deletions {
     /// By shard, the samples with a requested deletion. They may or may not be deleted.
-    pub(crate) asked: Vec<Bits>,
+    pub(crate) requested: Vec<BitSet>,
     /// By shard, the samples that are deleted and must not be read again.
-    pub(crate) gone: Vec<Bits>,
+    pub(crate) gone: Vec<BitSet>,
     /// For each deletion, its shard and the samples that were acknowledged before it was requested. Writes of
     /// other samples may still be in flight and add them later.
-    sure: Vec<(ShardId, Bits)>,
+    acked_before: Vec<(ShardId, BitSet)>,
 }
 
 /// The injected bug and the coverage marks of a node's deletion code.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Deleting {
+pub(crate) struct DeletionState {
     pub(crate) bug: Option<Bug>,
     /// Coverage marks that the simulation has not collected yet.
     pub(crate) marks: Vec<Mark>,
@@ -38,7 +38,11 @@ pub(crate) struct Deleting {
 
 impl Deletions {
     pub(crate) fn new(shards: usize) -> Self {
-        Self { asked: vec![Bits::default(); shards], gone: vec![Bits::default(); shards], sure: Vec::new() }
+        Self {
+            requested: vec![BitSet::default(); shards],
+            gone: vec![BitSet::default(); shards],
+            acked_before: Vec::new(),
+        }
     }
 }
 
@@ -48,11 +52,11 @@ fn samples_of(selection: &Selection) -> std::ops::RangeInclusive<usize> {
 
 impl Node {
     /// Applies the deletions of newly adopted records, after the appends that were admitted earlier.
-    pub(crate) fn delete_overdue(&mut self) {
+    pub(crate) fn apply_pending_deletions(&mut self) {
         let placement = self.placement.load();
         for (shard, record) in (0..).map(ShardId).zip(&placement.shards) {
             let index = usize::from(shard.0);
-            let Some(overdue) = record.overdue(&self.id, self.deleted[index]) else { continue };
+            let Some(overdue) = record.pending_deletions(&self.id, self.deleted[index]) else { continue };
             self.deleted[index] = overdue.through;
             if overdue.missed && !record.slots.contains(&self.id) {
                 self.deleting.marks.push(Mark::OldCopyDropped);
@@ -62,7 +66,7 @@ impl Node {
             let is_deleted =
                 |sample: usize| overdue.selections.iter().any(|s| samples_of(s).contains(&sample));
             for admitted in self.admitted.values_mut() {
-                if self.deleting.bug == Some(Bug::UnsettledDeletion) {
+                if self.deleting.bug == Some(Bug::UndrainedDeletion) {
                     break;
                 }
                 let before = admitted.samples.len();
@@ -96,8 +100,8 @@ impl World {
         }
         let from = self.random.deletion.range(0, count - 1);
         let to = self.random.deletion.range(from, count - 1);
-        let range = Bits::of(from as usize..to as usize + 1);
-        let mut sure = Bits::default();
+        let range = BitSet::from_range(from as usize..to as usize + 1);
+        let mut sure = BitSet::default();
         for sample in from as usize..=to as usize {
             if self.clients.acked[index].contains(sample) {
                 sure.insert(sample);
@@ -105,9 +109,9 @@ impl World {
             }
         }
         let deletions = &mut self.clients.deletions;
-        deletions.asked[index].union(&range);
-        deletions.sure.push((shard, sure));
-        let deletion = deletions.sure.len() - 1;
+        deletions.requested[index].union(&range);
+        deletions.acked_before.push((shard, sure));
+        let deletion = deletions.acked_before.len() - 1;
         let selection = Selection {
             tenant: TenantId::new("sim").expect("valid"),
             matchers: Vec::new(),
@@ -116,33 +120,33 @@ impl World {
             windows: None,
         };
         let id = Uuid::from_u128(deletion as u128);
-        self.note(node, "deletes", u64::from(shard.0), from << 32 | to);
+        self.trace_action(node, "deletes", u64::from(shard.0), from << 32 | to);
         let command = ShardCommand::Delete { id, selections: vec![selection] };
-        self.propose_command(node, shard, command, After::Delete { shard, deletion });
+        self.propose_command(node, shard, command, AfterProposal::Delete { shard, deletion });
     }
 
     /// Pushes a committed deletion to the shard's nodes.
     pub(crate) fn deletion_decided(&mut self, node: usize, shard: ShardId, deletion: usize) {
         let record = self.raft.record(shard).clone();
         if record.moving.is_some() {
-            self.see(Mark::DeletionWhileMoving);
+            self.cover(Mark::DeletionWhileMoving);
         }
         self.nodes[node].adopt(shard, record.clone());
-        self.fence_nodes(node, shard, record, Purpose::Delete(deletion));
+        self.fence_nodes(node, shard, record, FencePurpose::Delete(deletion));
     }
 
     /// Acknowledges the deletion if enough nodes have its record. Otherwise it gives no guarantee.
-    pub(crate) fn deletion_spread(
+    pub(crate) fn deletion_pushed(
         &mut self,
         deletion: usize,
         record: &ShardRecord,
         known: &BTreeSet<NodeId>,
     ) {
         if !record.is_in_force(known) {
-            return self.see(Mark::DeletionUndone);
+            return self.cover(Mark::DeletionUndone);
         }
-        self.see(Mark::DeletionDone);
-        let Deletions { gone, sure, .. } = &mut self.clients.deletions;
+        self.cover(Mark::DeletionDone);
+        let Deletions { gone, acked_before: sure, .. } = &mut self.clients.deletions;
         let (shard, samples) = &sure[deletion];
         gone[usize::from(shard.0)].union(samples);
     }
@@ -153,7 +157,7 @@ impl World {
         for (shard, record) in (0..).map(ShardId).zip(&placement.shards) {
             let is_due = !record.deletions.is_empty() && self.leader(shard) == Some(node);
             if is_due && self.nodes[node].forgetting.insert(shard) {
-                self.fence_nodes(node, shard, record.clone(), Purpose::Settle);
+                self.fence_nodes(node, shard, record.clone(), FencePurpose::Settle);
             }
         }
     }
@@ -169,7 +173,7 @@ impl World {
             self.nodes[node].forgetting.remove(&shard);
             return;
         };
-        let after = After::Settle { shard, next };
+        let after = AfterProposal::Settle { shard, next };
         self.propose(node, shard, record.epoch, RecordStep::Settle { known }, after);
     }
 

@@ -4,13 +4,13 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use saturn_model::ShardId;
-use saturn_ring::{Epoch, Leaving, LeavingStep, NodeId, ShardRecord, Taking, TakingStep};
+use saturn_ring::{CleanupStep, Epoch, IncomingMove, IncomingMoveStep, NodeId, ReplicaCleanup, ShardRecord};
 
-use crate::bits::Bits;
+use crate::bits::BitSet;
 use crate::marks::Mark;
 use crate::message::{Request, Response};
-use crate::node::raft::After;
-use crate::node::{CALL_LIMIT, Then, Timer};
+use crate::node::raft::AfterProposal;
+use crate::node::{CALL_TIMEOUT, Continuation, Timer};
 use crate::planted::Bug;
 use crate::world::{MS, Micros, SECOND, World};
 
@@ -26,7 +26,7 @@ pub(crate) struct Mover {
     /// The id of the current step. Responses for other steps are stale.
     serial: u64,
     pause: Micros,
-    taking: Taking,
+    incoming: IncomingMove,
     /// The node to fetch from instead, if the bug of an unfenced source is injected.
     wrong_source: Option<usize>,
     stream: Option<u64>,
@@ -36,7 +36,7 @@ pub(crate) struct Mover {
 
 /// The reason for fencing a shard's nodes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Purpose {
+pub(crate) enum FencePurpose {
     Move(u64),
     /// To finish a move without its target.
     FinishWithout,
@@ -52,17 +52,17 @@ pub(crate) struct FenceJob {
     record: ShardRecord,
     open: usize,
     fenced: BTreeSet<NodeId>,
-    purpose: Purpose,
+    purpose: FencePurpose,
 }
 
 /// A cleanup pass over the copies that may be deleted.
-pub(crate) struct Cleaning {
+pub(crate) struct CleanupPass {
     serial: u64,
-    queue: VecDeque<(ShardId, Epoch, Leaving<Bits>)>,
+    queue: VecDeque<(ShardId, Epoch, ReplicaCleanup<BitSet>)>,
 }
 
 impl World {
-    pub(crate) fn look_for_moves(&mut self, node: usize) {
+    pub(crate) fn check_moves(&mut self, node: usize) {
         let placement = self.nodes[node].placement.load();
         let me = self.id(node);
         for (shard, record) in (0..).map(ShardId).zip(&placement.shards) {
@@ -76,18 +76,19 @@ impl World {
     /// Starts the step that the record requires, if the shard is still moving to this node.
     fn begin_step(&mut self, node: usize, shard: ShardId, pause: Micros) {
         let record = self.nodes[node].record(shard);
-        let Some(taking) = Taking::new(&self.id(node), record.clone()) else {
+        let Some(incoming) = IncomingMove::new(&self.id(node), record.clone()) else {
             self.nodes[node].movers.remove(&shard);
             return;
         };
         let serial = self.nodes[node].next_serial();
-        let mover = Mover { serial, pause, taking, wrong_source: None, stream: None, cursor: 0, attempts: 0 };
-        self.note(node, "takes", u64::from(shard.0), record.epoch.0);
+        let mover =
+            Mover { serial, pause, incoming, wrong_source: None, stream: None, cursor: 0, attempts: 0 };
+        self.trace_action(node, "takes", u64::from(shard.0), record.epoch.0);
         self.nodes[node].movers.insert(shard, mover);
-        self.fence_nodes(node, shard, record, Purpose::Move(serial));
+        self.fence_nodes(node, shard, record, FencePurpose::Move(serial));
     }
 
-    pub(crate) fn move_on(&mut self, node: usize, shard: ShardId, serial: u64) {
+    pub(crate) fn retry_move(&mut self, node: usize, shard: ShardId, serial: u64) {
         if let Some(pause) =
             self.nodes[node].movers.get(&shard).filter(|m| m.serial == serial).map(|m| m.pause)
         {
@@ -100,18 +101,24 @@ impl World {
         let Some(mover) = self.nodes[node].movers.get_mut(&shard) else { return };
         let (pause, serial) = (mover.pause, mover.serial);
         mover.pause = (pause * 2).min(PAUSE_MAX);
-        self.note(node, "pauses", u64::from(shard.0), pause);
-        self.timer(node, pause, Timer::MoveOn(shard, serial));
+        self.trace_action(node, "pauses", u64::from(shard.0), pause);
+        self.timer(node, pause, Timer::RetryMove(shard, serial));
     }
 
     /// Pushes a record to the nodes of the shard's slots. For deletions, the target of a move receives it
     /// too.
-    pub(crate) fn fence_nodes(&mut self, node: usize, shard: ShardId, record: ShardRecord, purpose: Purpose) {
+    pub(crate) fn fence_nodes(
+        &mut self,
+        node: usize,
+        shard: ShardId,
+        record: ShardRecord,
+        purpose: FencePurpose,
+    ) {
         let job = self.nodes[node].next_serial();
         let mut fence = FenceJob { shard, record: record.clone(), open: 0, fenced: BTreeSet::new(), purpose };
         let mut others = Vec::new();
         let nodes: Vec<&NodeId> = match purpose {
-            Purpose::Settle | Purpose::Delete(_) => record.writers().collect(),
+            FencePurpose::Settle | FencePurpose::Delete(_) => record.writers().collect(),
             _ => record.slots.iter().collect(),
         };
         for slot in nodes {
@@ -131,7 +138,7 @@ impl World {
         }
         for peer in others {
             let push = Request::PushRecord(shard, record.clone());
-            self.call(node, peer, push, Then::Fence { job }, CALL_LIMIT);
+            self.call(node, peer, push, Continuation::Fence { job }, CALL_TIMEOUT);
         }
     }
 
@@ -153,16 +160,16 @@ impl World {
             return;
         };
         let serial = match purpose {
-            Purpose::Move(serial) => serial,
-            Purpose::FinishWithout => return self.finish_without(node, shard, &record, fenced),
-            Purpose::Delete(deletion) => return self.deletion_spread(deletion, &record, &fenced),
-            Purpose::Settle => return self.settle(node, shard, &record, fenced),
+            FencePurpose::Move(serial) => serial,
+            FencePurpose::FinishWithout => return self.finish_without(node, shard, &record, fenced),
+            FencePurpose::Delete(deletion) => return self.deletion_pushed(deletion, &record, &fenced),
+            FencePurpose::Settle => return self.settle(node, shard, &record, fenced),
         };
         let Some(mover) = self.nodes[node].movers.get_mut(&shard).filter(|mover| mover.serial == serial)
         else {
             return;
         };
-        if mover.taking.fenced(fenced).is_err() {
+        if mover.incoming.record_fenced(fenced).is_err() {
             return self.pause(node, shard);
         }
         if self.bug == Some(Bug::UnfencedSource) {
@@ -170,33 +177,33 @@ impl World {
             let one = self.random.node.pick(&slots).copied();
             self.nodes[node].movers.get_mut(&shard).expect("it was there").wrong_source = one;
         }
-        self.go_on(node, shard);
+        self.advance_move(node, shard);
     }
 
     /// Requests the next frame, continues with the next source, or finishes the transfer.
-    fn go_on(&mut self, node: usize, shard: ShardId) {
+    fn advance_move(&mut self, node: usize, shard: ShardId) {
         let Some(mover) = self.nodes[node].movers.get(&shard) else { return };
-        let (serial, record) = (mover.serial, mover.taking.record().clone());
-        match mover.taking.next() {
-            TakingStep::Fence => self.fence_nodes(node, shard, record, Purpose::Move(serial)),
-            TakingStep::Fetch(source) => {
-                if source != *mover.taking.from() {
-                    self.see(Mark::FetchedFromTheOthers);
+        let (serial, record) = (mover.serial, mover.incoming.record().clone());
+        match mover.incoming.next() {
+            IncomingMoveStep::Fence => self.fence_nodes(node, shard, record, FencePurpose::Move(serial)),
+            IncomingMoveStep::Fetch(source) => {
+                if source != *mover.incoming.old_owner() {
+                    self.cover(Mark::FetchedFromTheOthers);
                 }
                 let mover = &self.nodes[node].movers[&shard];
                 let source = mover.wrong_source.unwrap_or_else(|| crate::world::index_of(&source));
                 let epoch = record.epoch;
                 let request = Request::Frame { shard, epoch, stream: mover.stream, cursor: mover.cursor };
-                self.call(node, source, request, Then::Frame { shard, serial }, CALL_LIMIT);
+                self.call(node, source, request, Continuation::Frame { shard, serial }, CALL_TIMEOUT);
             }
-            TakingStep::Decide(step) => {
-                let Ok(next) = record.after(&step) else { return self.pause(node, shard) };
-                self.propose(node, shard, record.epoch, step, After::Move { shard, serial, next });
+            IncomingMoveStep::Propose(step) => {
+                let Ok(next) = record.apply_step(&step) else { return self.pause(node, shard) };
+                self.propose(node, shard, record.epoch, step, AfterProposal::Move { shard, serial, next });
             }
         }
     }
 
-    pub(crate) fn took_frame(
+    pub(crate) fn handle_frame(
         &mut self,
         node: usize,
         (shard, serial): (ShardId, u64),
@@ -207,7 +214,7 @@ impl World {
         else {
             return;
         };
-        let is_changed = now != mover.taking.record().epoch;
+        let is_changed = now != mover.incoming.record().epoch;
         match response {
             Some(Response::Frame { stream, words, is_last }) if !is_changed => {
                 let at = mover.cursor;
@@ -215,19 +222,19 @@ impl World {
                 mover.cursor += words.len();
                 mover.attempts = 0;
                 if is_last {
-                    mover.taking.fetched();
+                    mover.incoming.record_fetched();
                     (mover.stream, mover.cursor) = (None, 0);
                 }
                 self.import(node, shard, at, &words);
-                self.go_on(node, shard);
+                self.advance_move(node, shard);
             }
             None if !is_changed && mover.attempts < ATTEMPTS_MAX => {
                 mover.attempts += 1;
                 mover.stream = None;
                 if mover.cursor > 0 {
-                    self.see(Mark::StreamResumed);
+                    self.cover(Mark::StreamResumed);
                 }
-                self.go_on(node, shard);
+                self.advance_move(node, shard);
             }
             _ => self.pause(node, shard),
         }
@@ -245,11 +252,11 @@ impl World {
             return;
         };
         let Some(next) = next else { return self.pause(node, shard) };
-        let slots = mover.taking.record().slots.clone();
+        let slots = mover.incoming.record().slots.clone();
         self.nodes[node].adopt(shard, next.clone());
         if next.moving.is_none() && self.bug != Some(Bug::SkippedBarrier) {
             for slot in slots.iter().map(crate::world::index_of).filter(|slot| *slot != node) {
-                self.tell(node, slot, Request::PushRecord(shard, next.clone()));
+                self.notify(node, slot, Request::PushRecord(shard, next.clone()));
             }
         }
         self.begin_step(node, shard, PAUSE_MIN);
@@ -263,11 +270,11 @@ impl World {
         let placement = self.nodes[node].placement.load();
         let me = self.id(node);
         let shards = (0..).map(ShardId).zip(&placement.shards);
-        let leaving = |(shard, record): (ShardId, &ShardRecord)| {
-            Some((shard, record.epoch, Leaving::new(&me, record)?))
+        let cleanup = |(shard, record): (ShardId, &ShardRecord)| {
+            Some((shard, record.epoch, ReplicaCleanup::new(&me, record)?))
         };
-        let queue = shards.filter_map(leaving).collect();
-        self.nodes[node].cleaning = Some(Cleaning { serial: 0, queue });
+        let queue = shards.filter_map(cleanup).collect();
+        self.nodes[node].cleaning = Some(CleanupPass { serial: 0, queue });
         self.clean_first(node);
     }
 
@@ -288,7 +295,7 @@ impl World {
         self.compare_next(node);
     }
 
-    fn clean_other(&mut self, node: usize) {
+    fn clean_next(&mut self, node: usize) {
         if let Some(cleaning) = &mut self.nodes[node].cleaning {
             cleaning.queue.pop_front();
             self.clean_first(node);
@@ -297,11 +304,17 @@ impl World {
 
     fn compare_next(&mut self, node: usize) {
         let Some(cleaning) = &self.nodes[node].cleaning else { return };
-        let Some((shard, epoch, leaving)) = cleaning.queue.front() else { return };
+        let Some((shard, epoch, cleanup)) = cleaning.queue.front() else { return };
         let (shard, epoch, serial) = (*shard, *epoch, cleaning.serial);
-        if let LeavingStep::Ask(holder) = leaving.next() {
+        if let CleanupStep::Check(holder) = cleanup.next() {
             let peer = crate::world::index_of(&holder);
-            return self.call(node, peer, Request::Digest(shard, epoch), Then::Digest { serial }, CALL_LIMIT);
+            return self.call(
+                node,
+                peer,
+                Request::Digest(shard, epoch),
+                Continuation::Digest { serial },
+                CALL_TIMEOUT,
+            );
         }
         let delay = self.drop_delay();
         self.timer(node, delay, Timer::Drop(shard, epoch));
@@ -311,17 +324,17 @@ impl World {
         let now_ms = self.clock_ms(node);
         let Some(cleaning) = &mut self.nodes[node].cleaning else { return };
         let is_now = cleaning.serial == serial;
-        let Some((shard, _, leaving)) = cleaning.queue.front_mut().filter(|_| is_now) else { return };
+        let Some((shard, _, cleanup)) = cleaning.queue.front_mut().filter(|_| is_now) else { return };
         let times = &self.clients.times[usize::from(shard.0)];
-        let Some(Response::Digest(bits)) = response else { return self.clean_other(node) };
-        let mut over = Bits::default();
+        let Some(Response::Digest(bits)) = response else { return self.clean_next(node) };
+        let mut over = BitSet::default();
         for sample in (0..times.len()).filter(|sample| bits.contains(*sample)) {
             if times[sample].div_euclid(WINDOW_MS) * WINDOW_MS + WINDOW_MS < now_ms {
                 over.insert(sample);
             }
         }
-        if leaving.heard(over).is_err() {
-            return self.clean_other(node);
+        if cleanup.record_summary(over).is_err() {
+            return self.clean_next(node);
         }
         self.compare_next(node);
     }
@@ -330,16 +343,17 @@ impl World {
     /// compared.
     pub(crate) fn drop_copy(&mut self, node: usize, shard: ShardId, epoch: Epoch) {
         let index = usize::from(shard.0);
-        let is_at = self.nodes[node].placement.while_at(&[(shard, epoch)], |still| !still.is_empty());
-        if is_at || self.bug == Some(Bug::DropWithoutLook) {
-            self.see(Mark::CopyDropped);
-            self.note(node, "drops", u64::from(shard.0), epoch.0);
+        let is_at =
+            self.nodes[node].placement.with_epochs_locked(&[(shard, epoch)], |still| !still.is_empty());
+        if is_at || self.bug == Some(Bug::DropWithoutEpochCheck) {
+            self.cover(Mark::CopyDropped);
+            self.trace_action(node, "drops", u64::from(shard.0), epoch.0);
             self.nodes[node].visible[index].clear();
             self.nodes[node].durable[index].clear();
             self.check_shard(shard);
         } else {
-            self.see(Mark::DropRefused);
+            self.cover(Mark::DropRefused);
         }
-        self.clean_other(node);
+        self.clean_next(node);
     }
 }

@@ -9,17 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use saturn_model::ShardId;
-use saturn_ring::{Care, Epoch, RecordStep, ShardCommand, ShardMeta, ShardRecord, Sight};
+use saturn_ring::{
+    Epoch, GroupObservation, ReconcileAction, RecordStep, ShardCommand, ShardMeta, ShardRecord,
+};
 
 use crate::marks::Mark;
-use crate::message::{Proposed, Request, Response};
-use crate::node::{CALL_LIMIT, Then, Timer};
+use crate::message::{ProposalOutcome, Request, Response};
+use crate::node::{CALL_TIMEOUT, Continuation, Timer};
 use crate::planted::Bug;
 use crate::world::{CallId, Event, MS, Micros, SECOND, World};
 
 /// How long a proposal looks for a leader.
-const LOOK_FOR_LEADER: Micros = 15 * SECOND;
-const LOOK_AGAIN: Micros = 250 * MS;
+const LEADER_SEARCH_TIMEOUT: Micros = 15 * SECOND;
+const LEADER_SEARCH_RETRY: Micros = 250 * MS;
 
 /// All groups.
 #[derive(Default)]
@@ -47,7 +49,7 @@ pub(crate) struct Commit {
 
 /// The continuation to run when a proposal has committed or failed.
 #[derive(Clone, Debug)]
-pub(crate) enum After {
+pub(crate) enum AfterProposal {
     Move { shard: ShardId, serial: u64, next: ShardRecord },
     Rebalance { shard: ShardId, next: ShardRecord },
     Delete { shard: ShardId, deletion: usize },
@@ -59,14 +61,14 @@ pub(crate) struct Proposal {
     shard: ShardId,
     command: ShardCommand,
     until: Micros,
-    after: After,
+    after: AfterProposal,
 }
 
 impl Raft {
-    pub(crate) fn found(&mut self, records: &[ShardRecord]) {
+    pub(crate) fn bootstrap(&mut self, records: &[ShardRecord]) {
         let found = |record: &ShardRecord| {
             let mut meta = ShardMeta::default();
-            meta.apply(ShardCommand::Found(record.clone())).expect("the first command");
+            meta.apply(ShardCommand::Bootstrap(record.clone())).expect("the first command");
             Group { meta, leader: None, known: BTreeMap::new() }
         };
         self.groups = records.iter().map(found).collect();
@@ -85,7 +87,7 @@ impl Raft {
 impl World {
     /// Returns whether a node can reach a majority of `voters`.
     pub(crate) fn has_majority(&self, node: usize, voters: &[usize]) -> bool {
-        let votes = voters.iter().filter(|voter| self.converse(node, **voter)).count();
+        let votes = voters.iter().filter(|voter| self.are_connected(node, **voter)).count();
         votes > voters.len() / 2
     }
 
@@ -97,7 +99,7 @@ impl World {
     }
 
     /// Runs one reconciliation pass over a node's groups.
-    pub(crate) fn look_at_groups(&mut self, node: usize) {
+    pub(crate) fn reconcile_groups(&mut self, node: usize) {
         for shard in (0..self.params.shards).map(ShardId) {
             let voters = self.raft.record(shard).voters();
             let voters: BTreeSet<usize> = voters.iter().map(crate::world::index_of).collect();
@@ -112,19 +114,25 @@ impl World {
             let lagging = if is_deposed { voters.clone() } else { BTreeSet::new() };
             let hands_over = leader.is_some_and(|leader| !voters.contains(&leader));
             let number = u32::from(shard.0) + 1;
-            let sight =
-                Sight { group: number, voters: &voters, leader, leads, lagging: &lagging, hands_over };
+            let sight = GroupObservation {
+                group: number,
+                voters: &voters,
+                leader,
+                is_leader: leads,
+                lagging: &lagging,
+                is_handover_due: hands_over,
+            };
             let (now, draw) = (Duration::from_micros(self.now), self.random.raft.range(0, 65_535) as u16);
-            let mut shepherd = std::mem::take(&mut self.nodes[node].shepherd);
+            let mut shepherd = std::mem::take(&mut self.nodes[node].reconciler);
             let answers = |other: usize| other == node || self.sees_alive(node, &self.id(other));
-            let care = shepherd.look_at(now, node, &sight, answers, || draw);
-            self.nodes[node].shepherd = shepherd;
+            let care = shepherd.reconcile(now, node, &sight, answers, || draw);
+            self.nodes[node].reconciler = shepherd;
             let voters: Vec<usize> = voters.into_iter().collect();
             match care {
-                Care::Nothing => {}
-                Care::Resend if !self.has_majority(node, &voters) => {}
-                Care::Resend => self.follow_leader(node, shard),
-                Care::AskForVotes => self.ask_for_votes(node, shard, &voters),
+                ReconcileAction::Nothing => {}
+                ReconcileAction::Resend if !self.has_majority(node, &voters) => {}
+                ReconcileAction::Resend => self.follow_leader(node, shard),
+                ReconcileAction::Campaign => self.campaign(node, shard, &voters),
             }
         }
     }
@@ -138,29 +146,29 @@ impl World {
         }
     }
 
-    fn ask_for_votes(&mut self, node: usize, shard: ShardId, voters: &[usize]) {
-        if self.bug == Some(Bug::VotesAskedForOnce) && !self.nodes[node].has_asked.insert(shard) {
+    fn campaign(&mut self, node: usize, shard: ShardId, voters: &[usize]) {
+        if self.bug == Some(Bug::SingleCampaign) && !self.nodes[node].has_campaigned.insert(shard) {
             return;
         }
         if !self.has_majority(node, voters) {
-            return self.see(Mark::VotesAskedForInVain);
+            return self.cover(Mark::VotesAskedForInVain);
         }
-        self.note(node, "leads", u64::from(shard.0), 0);
+        self.trace_action(node, "leads", u64::from(shard.0), 0);
         let group = &mut self.raft.groups[usize::from(shard.0)];
         if group.leader.is_some_and(|leader| leader != node) {
-            self.marks.see(Mark::LeaderReplaced);
+            self.marks.hit(Mark::LeaderReplaced);
         }
         group.leader = Some(node);
         group.known.insert(node, node);
         for voter in voters.iter().copied().filter(|voter| *voter != node) {
-            if self.converse(node, voter) {
-                self.deliver_decision(voter, Timer::Led(shard, node));
+            if self.are_connected(node, voter) {
+                self.deliver_decision(voter, Timer::LeaderElected(shard, node));
             }
         }
     }
 
     /// Informs a node of an elected leader.
-    pub(crate) fn led(&mut self, node: usize, shard: ShardId, leader: usize) {
+    pub(crate) fn observe_leader(&mut self, node: usize, shard: ShardId, leader: usize) {
         let group = &mut self.raft.groups[usize::from(shard.0)];
         // A notice about an earlier leader must not replace a later one.
         if group.leader == Some(leader) {
@@ -177,7 +185,7 @@ impl World {
     }
 
     pub(crate) fn lose_leader(&mut self, shard: ShardId) {
-        self.see(Mark::LeaderLost);
+        self.cover(Mark::LeaderLost);
         let group = &mut self.raft.groups[usize::from(shard.0)];
         if let Some(leader) = group.leader.take() {
             group.known.remove(&leader);
@@ -191,7 +199,7 @@ impl World {
         shard: ShardId,
         epoch: Epoch,
         step: RecordStep,
-        after: After,
+        after: AfterProposal,
     ) {
         let command = ShardCommand::Step { at_ms: self.clock_ms(node), epoch, step };
         self.propose_command(node, shard, command, after);
@@ -202,10 +210,10 @@ impl World {
         node: usize,
         shard: ShardId,
         command: ShardCommand,
-        after: After,
+        after: AfterProposal,
     ) {
         let proposal = self.nodes[node].next_serial();
-        let until = self.now + LOOK_FOR_LEADER;
+        let until = self.now + LEADER_SEARCH_TIMEOUT;
         self.nodes[node].proposals.insert(proposal, Proposal { shard, command, until, after });
         self.propose_again(node, proposal);
     }
@@ -220,10 +228,10 @@ impl World {
         }
         match self.leader(shard) {
             Some(leader) => {
-                let then = Then::Propose { proposal };
-                self.call(node, leader, Request::Propose(shard, command), then, CALL_LIMIT);
+                let then = Continuation::Propose { proposal };
+                self.call(node, leader, Request::Propose(shard, command), then, CALL_TIMEOUT);
             }
-            None => self.timer(node, LOOK_AGAIN, Timer::ProposeAgain(proposal)),
+            None => self.timer(node, LEADER_SEARCH_RETRY, Timer::ProposeAgain(proposal)),
         }
     }
 
@@ -236,7 +244,7 @@ impl World {
         command: ShardCommand,
     ) {
         if self.leader(shard) != Some(node) {
-            return self.reply(node, from, call, Response::Proposed(Proposed::NotLeader));
+            return self.reply(node, from, call, Response::Proposed(ProposalOutcome::NotLeader));
         }
         let round_trip = 2 * self.random.raft.range(self.params.delay_min, self.params.delay_max);
         let sync = self.random.raft.range(1, self.params.fsync_max);
@@ -270,17 +278,17 @@ impl World {
             }
         }
         if !is_told {
-            return self.see(Mark::ProposalWithoutAnswer);
+            return self.cover(Mark::ProposalWithoutAnswer);
         }
-        let outcome = if applied.is_ok() { Proposed::Decided } else { Proposed::Refused };
+        let outcome = if applied.is_ok() { ProposalOutcome::Committed } else { ProposalOutcome::Rejected };
         self.reply(leader, reply.0, reply.1, Response::Proposed(outcome));
     }
 
     /// Checks a shard's new record, and schedules its delivery to the shard's nodes.
     fn decided(&mut self, shard: ShardId, before: &ShardRecord, command: &ShardCommand) {
         let after = self.raft.record(shard).clone();
-        self.note(0, "decided", u64::from(shard.0), after.epoch.0);
-        self.remark(|| format!("shard {shard}: {after:?}"));
+        self.trace_action(0, "decided", u64::from(shard.0), after.epoch.0);
+        self.trace_message(|| format!("shard {shard}: {after:?}"));
         self.check_step(shard, before, &after, command);
         self.check_shard(shard);
         for id in after.writers() {
@@ -307,37 +315,39 @@ impl World {
 
     pub(crate) fn proposed(&mut self, node: usize, proposal: u64, response: Option<Response>) {
         match response {
-            Some(Response::Proposed(Proposed::Decided)) => self.end_proposal(node, proposal, true),
-            Some(Response::Proposed(Proposed::Refused)) => {
-                self.see(Mark::ProposalRefused);
+            Some(Response::Proposed(ProposalOutcome::Committed)) => self.end_proposal(node, proposal, true),
+            Some(Response::Proposed(ProposalOutcome::Rejected)) => {
+                self.cover(Mark::ProposalRefused);
                 self.end_proposal(node, proposal, false);
             }
             // The outcome is unknown, so the proposal is repeated. It is rejected if it had committed.
-            _ => self.timer(node, LOOK_AGAIN, Timer::ProposeAgain(proposal)),
+            _ => self.timer(node, LEADER_SEARCH_RETRY, Timer::ProposeAgain(proposal)),
         }
     }
 
     fn end_proposal(&mut self, node: usize, proposal: u64, is_decided: bool) {
         let Some(Proposal { after, .. }) = self.nodes[node].proposals.remove(&proposal) else { return };
         match after {
-            After::Move { shard, serial, next } => {
+            AfterProposal::Move { shard, serial, next } => {
                 self.step_decided(node, shard, serial, is_decided.then_some(next));
             }
-            After::Delete { shard, deletion } if is_decided => self.deletion_decided(node, shard, deletion),
-            After::Delete { .. } => self.see(Mark::DeletionUndone),
-            After::Settle { shard, next } => {
+            AfterProposal::Delete { shard, deletion } if is_decided => {
+                self.deletion_decided(node, shard, deletion)
+            }
+            AfterProposal::Delete { .. } => self.cover(Mark::DeletionUndone),
+            AfterProposal::Settle { shard, next } => {
                 self.nodes[node].forgetting.remove(&shard);
                 if is_decided {
                     self.nodes[node].adopt(shard, next);
                 }
             }
-            After::Rebalance { shard, next } => {
+            AfterProposal::Rebalance { shard, next } => {
                 self.nodes[node].rebalancing -= 1;
                 if is_decided {
                     self.nodes[node].adopt(shard, next.clone());
                     let writers: Vec<usize> = next.writers().map(crate::world::index_of).collect();
                     for peer in writers {
-                        self.tell(node, peer, Request::PushRecord(shard, next.clone()));
+                        self.notify(node, peer, Request::PushRecord(shard, next.clone()));
                     }
                 }
             }

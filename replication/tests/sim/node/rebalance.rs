@@ -7,27 +7,27 @@ use std::rc::Rc;
 
 use saturn_model::ShardId;
 use saturn_ring::{
-    MemberChange, MemberError, NodeId, Placement, PlannedMove, Rebalance, RecordStep, ShardRecord,
+    MemberChange, MemberError, NodeId, Placement, PlannedMove, RebalanceAction, RecordStep, ShardRecord,
 };
 
 use crate::marks::Mark;
 use crate::node::Timer;
-use crate::node::mover::Purpose;
-use crate::node::raft::After;
+use crate::node::mover::FencePurpose;
+use crate::node::raft::AfterProposal;
 use crate::world::{MS, World};
 
 /// Cache of desired placements and plans, which are the most expensive part of a run.
 #[derive(Default)]
-pub(crate) struct Plans {
+pub(crate) struct PlanCache {
     /// By the version of the member list.
     desired: BTreeMap<u64, Option<Rc<Placement>>>,
     /// The last plan, with the fingerprint of its placement.
     last: Option<(u64, Rc<[PlannedMove]>)>,
 }
 
-impl Plans {
+impl PlanCache {
     /// Returns the desired placement for a placement's member list, and the moves towards it.
-    pub(crate) fn of(&mut self, placement: &Placement) -> (Option<Rc<Placement>>, Rc<[PlannedMove]>) {
+    pub(crate) fn get(&mut self, placement: &Placement) -> (Option<Rc<Placement>>, Rc<[PlannedMove]>) {
         let make = || placement.desired().ok().map(Rc::new);
         let desired = self.desired.entry(placement.version).or_insert_with(make).clone();
         let fingerprint = placement.fingerprint();
@@ -59,12 +59,12 @@ impl World {
             return;
         }
         if self.raft.cluster_leaders.len() > 1 {
-            self.see(Mark::TwoRebalancers);
+            self.cover(Mark::TwoRebalancers);
         }
         let placement = self.nodes[node].placement.load();
-        let (desired, plan) = self.plans.of(&placement);
+        let (desired, plan) = self.plans.get(&placement);
         let Some(desired) = desired else { return };
-        let mut steps = placement.moves_to_unstick(&desired, |target| self.sees_gone(node, target));
+        let mut steps = placement.resolve_stuck_moves(&desired, |target| self.sees_gone(node, target));
         if !self.cluster.is_paused {
             steps.extend(placement.shards_to_resize());
             steps.extend(placement.moves_to_begin(&plan, |other| self.sees_alive(node, other)));
@@ -73,16 +73,18 @@ impl World {
         for (shard, next) in steps {
             let record = placement.shards[usize::from(shard.0)].clone();
             let step = match next {
-                Rebalance::Begin { slot, to } => RecordStep::Begin { slot, to },
-                Rebalance::Abort => RecordStep::Abort,
-                Rebalance::Resize(slots) => RecordStep::Resize { slots },
-                Rebalance::Finish => {
-                    self.fence_nodes(node, shard, record, Purpose::FinishWithout);
+                RebalanceAction::Begin { slot, to } => RecordStep::Begin { slot, to },
+                RebalanceAction::Abort => RecordStep::Abort,
+                RebalanceAction::Resize(slots) => RecordStep::Resize { slots },
+                RebalanceAction::Finish => {
+                    self.fence_nodes(node, shard, record, FencePurpose::FinishWithout);
                     continue;
                 }
             };
-            match record.after(&step) {
-                Ok(next) => self.propose(node, shard, record.epoch, step, After::Rebalance { shard, next }),
+            match record.apply_step(&step) {
+                Ok(next) => {
+                    self.propose(node, shard, record.epoch, step, AfterProposal::Rebalance { shard, next })
+                }
                 Err(_) => self.nodes[node].rebalancing -= 1,
             }
         }
@@ -98,8 +100,8 @@ impl World {
     ) {
         match record.finish(&fenced) {
             Ok(next) => {
-                self.see(Mark::FinishedWithoutItsTarget);
-                let after = After::Rebalance { shard, next };
+                self.cover(Mark::FinishedWithoutItsTarget);
+                let after = AfterProposal::Rebalance { shard, next };
                 self.propose(node, shard, record.epoch, RecordStep::Finish { fenced }, after);
             }
             Err(_) => self.nodes[node].rebalancing -= 1,
@@ -109,10 +111,10 @@ impl World {
     /// Commits a change of the member list, and schedules its delivery to the nodes.
     pub(crate) fn decide_members(&mut self, change: MemberChange) -> Result<(), MemberError> {
         let at_ms = (self.now / MS) as i64;
-        self.remark(|| format!("members: {change:?}"));
+        self.trace_message(|| format!("members: {change:?}"));
         self.cluster.apply(saturn_ring::ClusterCommand { at_ms, change })?;
         let (version, members) = (self.cluster.version, self.cluster.members.clone());
-        self.note(0, "changes members", version, members.len() as u64);
+        self.trace_action(0, "changes members", version, members.len() as u64);
         for node in 0..self.nodes.len() {
             // Raft guarantees that the change arrives once the network has healed.
             if self.healed || self.random.raft.percent(70) {

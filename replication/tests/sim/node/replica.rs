@@ -4,11 +4,11 @@
 use std::rc::Rc;
 
 use saturn_model::ShardId;
-use saturn_ring::{Access, Epoch, Fence, fence};
+use saturn_ring::{AccessKind, Epoch, FenceDecision, fence};
 
-use crate::bits::Bits;
+use crate::bits::BitSet;
 use crate::marks::Mark;
-use crate::message::{Refusal, Request, Response, Sample};
+use crate::message::{Rejection, Request, Response, Sample};
 use crate::node::Timer;
 use crate::planted::Bug;
 use crate::world::{CallId, MS, Micros, World};
@@ -20,21 +20,21 @@ const FRAME_WORDS: usize = 2;
 const STALL_MAX: Micros = 1_500 * MS;
 
 /// The caller, the call, and the result of each batch.
-type AppendReply = (usize, CallId, Vec<Result<(), Refusal>>);
+type AppendReply = (usize, CallId, Vec<Result<(), Rejection>>);
 
 /// An append that has passed the fence and is not durable yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Admitted {
+pub(crate) struct AdmittedAppend {
     pub(crate) samples: Vec<(ShardId, Sample)>,
     reply: Option<AppendReply>,
 }
 
 /// A shard of a read, with its rejection if the initial fence check failed.
-pub(crate) type Judged = (ShardId, Epoch, Option<Refusal>);
+pub(crate) type CheckedShard = (ShardId, Epoch, Option<Rejection>);
 
 /// A stream that waits for the appends under way before it begins.
 #[derive(Clone, Debug)]
-pub(crate) struct Settling {
+pub(crate) struct WaitingStream {
     /// Appends with a lower number must be over.
     before: u64,
     from: usize,
@@ -52,9 +52,9 @@ impl World {
             Request::Select(shards) => {
                 let mut judged = Vec::with_capacity(shards.len());
                 for (shard, epoch) in shards {
-                    judged.push((shard, epoch, self.judge(to, shard, epoch, Access::Read).err()));
+                    judged.push((shard, epoch, self.check_fence(to, shard, epoch, AccessKind::Read).err()));
                 }
-                let is_refused = judged.iter().all(|(_, _, refusal)| refusal.is_some());
+                let is_refused = judged.iter().all(|(_, _, rejection)| rejection.is_some());
                 let longest = if is_refused { 50 } else { self.params.read_max };
                 let delay = self.random.disk.scale(50, longest);
                 self.timer(to, delay, Timer::SelectDone { from, call, shards: judged });
@@ -68,12 +68,12 @@ impl World {
                 self.reply(to, from, call, Response::Placement(placement));
             }
             Request::Frame { shard, epoch, stream, cursor } => {
-                self.give_frame(to, (from, call), (shard, epoch), (stream, cursor));
+                self.serve_frame(to, (from, call), (shard, epoch), (stream, cursor));
             }
             Request::Digest(shard, epoch) => {
                 let response = match self.check_source(to, shard, epoch) {
                     Ok(()) => Response::Digest(self.nodes[to].visible[usize::from(shard.0)].clone()),
-                    Err(_) => Response::Refused,
+                    Err(_) => Response::Rejected,
                 };
                 self.reply(to, from, call, response);
             }
@@ -82,46 +82,54 @@ impl World {
     }
 
     /// Checks the fence. A node that admits a request acts under its record from then on.
-    fn judge(&mut self, node: usize, shard: ShardId, epoch: Epoch, access: Access) -> Result<(), Refusal> {
+    fn check_fence(
+        &mut self,
+        node: usize,
+        shard: ShardId,
+        epoch: Epoch,
+        access: AccessKind,
+    ) -> Result<(), Rejection> {
         let record = self.nodes[node].record(shard);
         let serves = match access {
-            Access::Write => record.is_writer(&self.nodes[node].id),
-            Access::Read => record.is_reader(&self.nodes[node].id),
+            AccessKind::Write => record.is_writer(&self.nodes[node].id),
+            AccessKind::Read => record.is_reader(&self.nodes[node].id),
         };
         let verdict = fence(Some(&record), &self.nodes[node].id, epoch, access);
         let unfenced = match access {
-            Access::Write => self.bug == Some(Bug::StaleEpochAccepted),
-            Access::Read => self.bug == Some(Bug::SkippedFence),
+            AccessKind::Write => self.bug == Some(Bug::StaleEpochAccepted),
+            AccessKind::Read => self.bug == Some(Bug::SkippedFence),
         };
         let verdict = match verdict {
-            Fence::Stale(_) if unfenced && (serves || access == Access::Read) => Fence::Current,
+            FenceDecision::Stale(_) if unfenced && (serves || access == AccessKind::Read) => {
+                FenceDecision::Current
+            }
             verdict => verdict,
         };
         match verdict {
-            Fence::Current => {
+            FenceDecision::Current => {
                 self.act_under(node, shard, record.epoch);
                 Ok(())
             }
-            Fence::Stale(record) => Err(Refusal::Stale(record)),
-            Fence::Behind => Err(Refusal::Behind),
-            Fence::NotOwner => Err(Refusal::NotOwner),
+            FenceDecision::Stale(record) => Err(Rejection::Stale(record)),
+            FenceDecision::Behind => Err(Rejection::Behind),
+            FenceDecision::NotOwner => Err(Rejection::NotOwner),
         }
     }
 
-    fn check_source(&mut self, node: usize, shard: ShardId, epoch: Epoch) -> Result<(), Refusal> {
+    fn check_source(&mut self, node: usize, shard: ShardId, epoch: Epoch) -> Result<(), Rejection> {
         if self.bug == Some(Bug::UnfencedSource) {
             return Ok(());
         }
-        self.judge(node, shard, epoch, Access::Write)?;
+        self.check_fence(node, shard, epoch, AccessKind::Write)?;
         let record = self.nodes[node].record(shard);
-        if record.slots.contains(&self.nodes[node].id) { Ok(()) } else { Err(Refusal::NotOwner) }
+        if record.slots.contains(&self.nodes[node].id) { Ok(()) } else { Err(Rejection::NotOwner) }
     }
 
     fn append(&mut self, node: usize, (from, call): (usize, CallId), batches: Vec<(ShardId, Epoch, Sample)>) {
         let mut replies = Vec::with_capacity(batches.len());
         let mut samples = Vec::new();
         for (shard, epoch, sample) in batches {
-            let verdict = self.judge(node, shard, epoch, Access::Write);
+            let verdict = self.check_fence(node, shard, epoch, AccessKind::Write);
             if verdict.is_ok() {
                 samples.push((shard, sample));
             }
@@ -131,7 +139,9 @@ impl World {
             return self.reply(node, from, call, Response::Appended(replies));
         }
         let append = self.nodes[node].next_serial();
-        self.nodes[node].admitted.insert(append, Admitted { samples, reply: Some((from, call, replies)) });
+        self.nodes[node]
+            .admitted
+            .insert(append, AdmittedAppend { samples, reply: Some((from, call, replies)) });
         let is_stalled = self.params.stalls && !self.healed && self.random.disk.percent(4);
         let longest = if is_stalled { STALL_MAX } else { self.params.fsync_max };
         let visible = self.random.disk.range(1, longest);
@@ -157,17 +167,17 @@ impl World {
         let Some(admitted) = self.nodes[node].admitted.remove(&append) else { return };
         for (shard, sample) in &admitted.samples {
             self.nodes[node].store(*shard, *sample);
-            self.note(node, "stores", u64::from(shard.0), *sample as u64);
+            self.trace_action(node, "stores", u64::from(shard.0), *sample as u64);
         }
         if let Some((from, call, replies)) = admitted.reply {
             self.reply(node, from, call, Response::Appended(replies));
         }
         let oldest = self.nodes[node].admitted.keys().next().copied().unwrap_or(u64::MAX);
-        let waiting = std::mem::take(&mut self.nodes[node].settling);
+        let waiting = std::mem::take(&mut self.nodes[node].waiting_streams);
         let (settled, waiting) = waiting.into_iter().partition(|settling| settling.before <= oldest);
-        self.nodes[node].settling = waiting;
-        for Settling { from, call, shard, epoch, cursor, .. } in settled {
-            self.see(Mark::SourceSettled);
+        self.nodes[node].waiting_streams = waiting;
+        for WaitingStream { from, call, shard, epoch, cursor, .. } in settled {
+            self.cover(Mark::SourceSettled);
             self.open_stream(node, (from, call), (shard, epoch), cursor);
         }
     }
@@ -185,28 +195,33 @@ impl World {
     }
 
     /// Finishes a read. Its result counts only if the record is unchanged.
-    pub(crate) fn select_done(&mut self, node: usize, (from, call): (usize, CallId), shards: Vec<Judged>) {
-        let mut answers = Vec::with_capacity(shards.len());
-        for (shard, epoch, refusal) in shards {
-            if let Some(refusal) = refusal {
-                answers.push((shard, Err(refusal)));
+    pub(crate) fn select_done(
+        &mut self,
+        node: usize,
+        (from, call): (usize, CallId),
+        shards: Vec<CheckedShard>,
+    ) {
+        let mut responses = Vec::with_capacity(shards.len());
+        for (shard, epoch, rejection) in shards {
+            if let Some(rejection) = rejection {
+                responses.push((shard, Err(rejection)));
                 continue;
             }
             let verdict = match self.bug {
-                Some(Bug::ReadWithoutSecondLook) => Ok(()),
-                _ => self.judge(node, shard, epoch, Access::Read),
+                Some(Bug::ReadWithoutFinalCheck) => Ok(()),
+                _ => self.check_fence(node, shard, epoch, AccessKind::Read),
             };
             if verdict.is_err() {
-                self.see(Mark::ReadRefusedAtItsEnd);
+                self.cover(Mark::ReadRefusedAtItsEnd);
             }
-            let found: Result<Bits, Refusal> =
+            let found: Result<BitSet, Rejection> =
                 verdict.map(|()| self.nodes[node].visible[usize::from(shard.0)].clone());
-            answers.push((shard, found));
+            responses.push((shard, found));
         }
-        self.reply(node, from, call, Response::Selected(answers));
+        self.reply(node, from, call, Response::Selected(responses));
     }
 
-    fn give_frame(
+    fn serve_frame(
         &mut self,
         node: usize,
         (from, call): (usize, CallId),
@@ -214,18 +229,18 @@ impl World {
         (stream, cursor): (Option<u64>, usize),
     ) {
         if self.check_source(node, shard, epoch).is_err() {
-            self.see(Mark::StreamRefused);
-            return self.reply(node, from, call, Response::Refused);
+            self.cover(Mark::StreamRefused);
+            return self.reply(node, from, call, Response::Rejected);
         }
         if let Some(stream) = stream {
             return self.send_frame(node, (from, call), stream, cursor);
         }
-        let unsettled = matches!(self.bug, Some(Bug::UnsettledSource | Bug::UnfencedSource));
+        let unsettled = matches!(self.bug, Some(Bug::UndrainedSource | Bug::UnfencedSource));
         if self.nodes[node].admitted.is_empty() || unsettled {
             return self.open_stream(node, (from, call), (shard, epoch), cursor);
         }
         let before = self.nodes[node].serial + 1;
-        self.nodes[node].settling.push(Settling { before, from, call, shard, epoch, cursor });
+        self.nodes[node].waiting_streams.push(WaitingStream { before, from, call, shard, epoch, cursor });
     }
 
     fn open_stream(
@@ -236,19 +251,19 @@ impl World {
         cursor: usize,
     ) {
         if self.check_source(node, shard, epoch).is_err() {
-            self.see(Mark::StreamRefused);
-            return self.reply(node, from, call, Response::Refused);
+            self.cover(Mark::StreamRefused);
+            return self.reply(node, from, call, Response::Rejected);
         }
         let snapshot = self.nodes[node].visible[usize::from(shard.0)].clone();
         let stream = self.nodes[node].next_serial();
         self.nodes[node].streams.insert(stream, snapshot);
-        self.note(node, "gives out", u64::from(shard.0), stream);
+        self.trace_action(node, "gives out", u64::from(shard.0), stream);
         self.send_frame(node, (from, call), stream, cursor);
     }
 
     fn send_frame(&mut self, node: usize, (from, call): (usize, CallId), stream: u64, cursor: usize) {
         let Some(snapshot) = self.nodes[node].streams.get(&stream) else {
-            return self.reply(node, from, call, Response::Refused);
+            return self.reply(node, from, call, Response::Rejected);
         };
         let words = snapshot.words(cursor, FRAME_WORDS);
         let is_last = cursor + FRAME_WORDS >= snapshot.word_count();

@@ -5,20 +5,22 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use saturn_ring::{Action, KeyRing, Liveness, Member, Membership, MembershipConfig, MembershipEvent, NodeId};
+use saturn_ring::{
+    KeyRing, Liveness, Member, Membership, MembershipAction, MembershipConfig, MembershipEvent, NodeId,
+};
 
 use crate::marks::Mark;
 use crate::node::{Timer, generation};
 use crate::world::{MS, Micros, SECOND, World, index_of};
 
-const LOOK_EVERY: Micros = SECOND;
+const PROBE_EVERY: Micros = SECOND;
 /// Number of failed probes after which a node is considered down.
 const MISSED_MAX: u32 = 2;
 const SEEDS: usize = 3;
 
 /// One node's failure detector.
 #[derive(Default)]
-pub(crate) struct View {
+pub(crate) struct LivenessView {
     /// Unresponsive nodes, with the number of failed probes and the time since which they are down.
     silent: BTreeMap<usize, (u32, Micros)>,
     gossip: Option<Box<Membership>>,
@@ -26,7 +28,7 @@ pub(crate) struct View {
     armed: Option<Micros>,
 }
 
-impl View {
+impl LivenessView {
     pub(crate) fn stop(&mut self) {
         *self = Self::default();
     }
@@ -40,7 +42,7 @@ impl World {
     pub(crate) fn start_view(&mut self, node: usize) {
         self.nodes[node].view.stop();
         if !self.params.gossip {
-            return self.timer(node, LOOK_EVERY, Timer::See);
+            return self.timer(node, PROBE_EVERY, Timer::Probe);
         }
         // The seeds are nodes that still exist.
         let there = (0..self.nodes.len()).filter(|other| !self.nodes[*other].lost);
@@ -97,27 +99,27 @@ impl World {
         self.perform(to, actions);
     }
 
-    fn perform(&mut self, node: usize, actions: Vec<Action>) {
+    fn perform(&mut self, node: usize, actions: Vec<MembershipAction>) {
         for action in actions {
             match action {
-                Action::Send { to, packet } => {
+                MembershipAction::Send { to, packet } => {
                     let to = usize::from(to.port() - 7000);
                     if to < self.nodes.len() {
-                        self.note(node, "gossips", to as u64, packet.len() as u64);
+                        self.trace_action(node, "gossips", to as u64, packet.len() as u64);
                         self.send_gossip(node, to, packet);
                     }
                 }
-                Action::Event(MembershipEvent::Down(member)) => {
-                    self.see(Mark::GossipSaysDown);
-                    self.note(node, "thinks down", index_of(&member.id) as u64, 0);
+                MembershipAction::Event(MembershipEvent::Down(member)) => {
+                    self.cover(Mark::GossipSaysDown);
+                    self.trace_action(node, "thinks down", index_of(&member.id) as u64, 0);
                 }
-                Action::Event(MembershipEvent::Up(member)) => {
+                MembershipAction::Event(MembershipEvent::Up(member)) => {
                     if self.nodes[index_of(&member.id)].boot > 1 {
-                        self.see(Mark::GossipSaysUpAgain);
+                        self.cover(Mark::GossipSaysUpAgain);
                     }
-                    self.note(node, "thinks up", index_of(&member.id) as u64, 0);
+                    self.trace_action(node, "thinks up", index_of(&member.id) as u64, 0);
                 }
-                Action::Event(_) => {}
+                MembershipAction::Event(_) => {}
             }
         }
         let view = &self.nodes[node].view;
@@ -131,10 +133,10 @@ impl World {
     }
 
     /// Runs the simple failure detector: probes which nodes are reachable, with occasional false suspicions.
-    pub(crate) fn see_others(&mut self, node: usize) {
+    pub(crate) fn probe_nodes(&mut self, node: usize) {
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             let is_mistaken = self.params.false_suspicion && !self.healed && self.random.node.percent(3);
-            let answers = self.converse(node, other) && !is_mistaken;
+            let answers = self.are_connected(node, other) && !is_mistaken;
             let now = self.now;
             let silent = &mut self.nodes[node].view.silent;
             if answers {
@@ -143,7 +145,7 @@ impl World {
                 silent.entry(other).or_insert((0, now)).0 += 1;
             }
         }
-        self.timer(node, LOOK_EVERY, Timer::See);
+        self.timer(node, PROBE_EVERY, Timer::Probe);
     }
 
     /// Returns whether `node` considers `other` alive.

@@ -5,17 +5,17 @@ use saturn_model::{MatchOp, TimestampMs};
 use serde_json::{Map, Value, json};
 
 use super::super::matchers::LabelSet;
-use super::super::notifier::{Notifier, PostedAlert, SilenceError, WantedSilence};
+use super::super::notifier::{Notifier, PostedAlert, SilenceError, SilenceRequest};
 use super::query::check_id;
-use super::{Reply, Written};
+use super::{ApiResponse, WriteResponse};
 
 /// Maximum number of alerts in one request.
 const ALERTS_MAX: usize = 10_000;
 
 /// Error response for a body that cannot be parsed.
-fn unreadable(what: &str, reason: &str) -> Reply {
-    let message = format!("parsing {what} body from \"\" failed, because {reason}");
-    Reply { status: 400, body: Some(json!({"code": 400, "message": message})) }
+fn parse_error(body_name: &str, reason: &str) -> ApiResponse {
+    let message = format!("parsing {body_name} body from \"\" failed, because {reason}");
+    ApiResponse { status: 400, body: Some(json!({"code": 400, "message": message})) }
 }
 
 /// Go's name for the type of a JSON value.
@@ -33,7 +33,7 @@ fn kind(value: &Value) -> &'static str {
 /// Typed access to the fields of one JSON object in a request body.
 struct Fields<'a> {
     /// The name of the body in errors.
-    what: &'static str,
+    body_name: &'static str,
     /// Prefix for field names in errors, such as `matchers.0.`.
     prefix: String,
     fields: &'a Map<String, Value>,
@@ -44,39 +44,39 @@ impl<'a> Fields<'a> {
         self.fields.get(name).filter(|value| !value.is_null())
     }
 
-    fn required(&self, name: &str) -> Result<&'a Value, Reply> {
-        let missing = || Reply::malformed(602, format!("{}{name} in body is required", self.prefix));
+    fn required(&self, name: &str) -> Result<&'a Value, ApiResponse> {
+        let missing = || ApiResponse::malformed(602, format!("{}{name} in body is required", self.prefix));
         self.get(name).ok_or_else(missing)
     }
 
-    fn wrong(&self, name: &str, value: &Value, wanted: &str) -> Reply {
+    fn type_error(&self, name: &str, value: &Value, requested: &str) -> ApiResponse {
         let reason =
-            format!("json: cannot unmarshal {} into Go struct field {name} of type {wanted}", kind(value));
-        unreadable(self.what, &reason)
+            format!("json: cannot unmarshal {} into Go struct field {name} of type {requested}", kind(value));
+        parse_error(self.body_name, &reason)
     }
 
-    fn text(&self, name: &str) -> Result<Option<&'a str>, Reply> {
+    fn string(&self, name: &str) -> Result<Option<&'a str>, ApiResponse> {
         let Some(value) = self.get(name) else {
             return Ok(None);
         };
-        value.as_str().map(Some).ok_or_else(|| self.wrong(name, value, "string"))
+        value.as_str().map(Some).ok_or_else(|| self.type_error(name, value, "string"))
     }
 
-    fn bool(&self, name: &str) -> Result<Option<bool>, Reply> {
+    fn bool(&self, name: &str) -> Result<Option<bool>, ApiResponse> {
         let Some(value) = self.get(name) else {
             return Ok(None);
         };
-        value.as_bool().map(Some).ok_or_else(|| self.wrong(name, value, "bool"))
+        value.as_bool().map(Some).ok_or_else(|| self.type_error(name, value, "bool"))
     }
 
     /// Reads a timestamp. Go's zero time counts as absent.
-    fn time(&self, name: &str) -> Result<Option<TimestampMs>, Reply> {
-        let Some(text) = self.text(name)?.filter(|text| !text.is_empty()) else {
+    fn time(&self, name: &str) -> Result<Option<TimestampMs>, ApiResponse> {
+        let Some(text) = self.string(name)?.filter(|text| !text.is_empty()) else {
             return Ok(None);
         };
         let time: Timestamp = text.parse().map_err(|_| {
-            unreadable(
-                self.what,
+            parse_error(
+                self.body_name,
                 &format!("parsing time {text:?}: {name} must look like 2006-01-02T15:04:05Z"),
             )
         })?;
@@ -84,49 +84,50 @@ impl<'a> Fields<'a> {
         Ok((time.0 > -62_135_596_800_000).then_some(time))
     }
 
-    fn labels(&self, name: &str) -> Result<LabelSet, Reply> {
+    fn labels(&self, name: &str) -> Result<LabelSet, ApiResponse> {
         let Some(value) = self.get(name) else {
             return Ok(LabelSet::new());
         };
-        serde_json::from_value(value.clone()).map_err(|_| self.wrong(name, value, "models.LabelSet"))
+        serde_json::from_value(value.clone()).map_err(|_| self.type_error(name, value, "models.LabelSet"))
     }
 }
 
 /// `POST /api/v2/alerts`. Valid alerts are accepted even if others in the request are invalid.
-pub fn post_alerts(notifier: &Notifier, body: &Value, now: TimestampMs) -> Written {
+pub fn post_alerts(notifier: &Notifier, body: &Value, now: TimestampMs) -> WriteResponse {
     let items = match body {
         Value::Array(items) if items.len() <= ALERTS_MAX => items,
         Value::Array(items) => {
             let text = format!("the request has {} alerts: expected {ALERTS_MAX} at most", items.len());
-            return Reply::bad(text).into();
+            return ApiResponse::bad_request(text).into();
         }
         _ => {
             let reason =
                 format!("json: cannot unmarshal {} into Go value of type models.PostableAlerts", kind(body));
-            return unreadable("alerts", &reason).into();
+            return parse_error("alerts", &reason).into();
         }
     };
     let (mut alerts, mut errors) = (Vec::new(), Vec::new());
-    for (place, item) in items.iter().enumerate() {
-        match read_alert(place, item) {
+    for (index, item) in items.iter().enumerate() {
+        match read_alert(index, item) {
             Ok(alert) => match check_alert(&alert) {
                 Ok(()) => alerts.push(alert),
                 Err(error) => errors.push(error),
             },
-            Err(reply) => return reply.into(),
+            Err(response) => return response.into(),
         }
     }
-    let reply = if errors.is_empty() { Reply::empty(200) } else { Reply::bad(errors.join("\n")) };
-    Written { reply, changes: notifier.receive(now, alerts) }
+    let response =
+        if errors.is_empty() { ApiResponse::empty(200) } else { ApiResponse::bad_request(errors.join("\n")) };
+    WriteResponse { response, changes: notifier.receive(now, alerts) }
 }
 
-fn read_alert(place: usize, item: &Value) -> Result<PostedAlert, Reply> {
+fn read_alert(index: usize, item: &Value) -> Result<PostedAlert, ApiResponse> {
     let Value::Object(fields) = item else {
         let reason =
             format!("json: cannot unmarshal {} into Go value of type models.PostableAlert", kind(item));
-        return Err(unreadable("alerts", &reason));
+        return Err(parse_error("alerts", &reason));
     };
-    let fields = Fields { what: "alerts", prefix: format!("{place}."), fields };
+    let fields = Fields { body_name: "alerts", prefix: format!("{index}."), fields };
     fields.required("labels")?;
     let mut labels = fields.labels("labels")?;
     // An empty value is the same as no label.
@@ -136,7 +137,7 @@ fn read_alert(place: usize, item: &Value) -> Result<PostedAlert, Reply> {
         annotations: fields.labels("annotations")?,
         starts_at: fields.time("startsAt")?,
         ends_at: fields.time("endsAt")?,
-        generator_url: fields.text("generatorURL")?.unwrap_or_default().to_owned(),
+        generator_url: fields.string("generatorURL")?.unwrap_or_default().to_owned(),
     })
 }
 
@@ -158,43 +159,43 @@ fn check_alert(alert: &PostedAlert) -> Result<(), String> {
 }
 
 /// `POST /api/v2/silences`. `new_id`, a UUID, is used if a new silence is created.
-pub fn post_silence(notifier: &Notifier, body: &Value, now: TimestampMs, new_id: &str) -> Written {
-    let wanted = match read_silence(body) {
-        Ok(wanted) => wanted,
-        Err(reply) => return reply.into(),
+pub fn post_silence(notifier: &Notifier, body: &Value, now: TimestampMs, new_id: &str) -> WriteResponse {
+    let requested = match read_silence(body) {
+        Ok(requested) => requested,
+        Err(response) => return response.into(),
     };
-    match notifier.set_silence(now, &wanted, new_id) {
-        Ok((id, changes)) => Written { reply: Reply::ok(json!({ "silenceID": id })), changes },
+    match notifier.set_silence(now, &requested, new_id) {
+        Ok((id, changes)) => WriteResponse { response: ApiResponse::ok(json!({ "silenceID": id })), changes },
         Err(error @ SilenceError::NotFound) => {
-            Reply { status: 404, body: Some(error.to_string().into()) }.into()
+            ApiResponse { status: 404, body: Some(error.to_string().into()) }.into()
         }
-        Err(error @ SilenceError::Invalid(_)) => Reply::bad(error.to_string()).into(),
+        Err(error @ SilenceError::Invalid(_)) => ApiResponse::bad_request(error.to_string()).into(),
     }
 }
 
-fn read_silence(body: &Value) -> Result<WantedSilence, Reply> {
+fn read_silence(body: &Value) -> Result<SilenceRequest, ApiResponse> {
     let Value::Object(fields) = body else {
         let reason =
             format!("json: cannot unmarshal {} into Go value of type models.PostableSilence", kind(body));
-        return Err(unreadable("silence", &reason));
+        return Err(parse_error("silence", &reason));
     };
-    let fields = Fields { what: "silence", prefix: String::new(), fields };
+    let fields = Fields { body_name: "silence", prefix: String::new(), fields };
     // The error names the first missing field in alphabetical order.
     for name in ["comment", "createdBy", "endsAt", "matchers"] {
         fields.required(name)?;
     }
     let matchers = match fields.required("matchers")? {
         Value::Array(items) if items.is_empty() => {
-            return Err(Reply::malformed(612, "matchers in body should have at least 1 items"));
+            return Err(ApiResponse::malformed(612, "matchers in body should have at least 1 items"));
         }
         Value::Array(items) => items,
-        other => return Err(fields.wrong("matchers", other, "models.Matchers")),
+        other => return Err(fields.type_error("matchers", other, "models.Matchers")),
     };
-    let matchers = matchers.iter().enumerate().map(|(place, item)| read_matcher(place, item));
+    let matchers = matchers.iter().enumerate().map(|(index, item)| read_matcher(index, item));
     let matchers = matchers.collect::<Result<_, _>>()?;
     fields.required("startsAt")?;
-    let text = |name| Ok(fields.text(name)?.unwrap_or_default().to_owned());
-    Ok(WantedSilence {
+    let text = |name| Ok(fields.string(name)?.unwrap_or_default().to_owned());
+    Ok(SilenceRequest {
         id: text("id")?,
         matchers,
         starts_at: fields.time("startsAt")?.unwrap_or(TimestampMs(0)),
@@ -204,12 +205,12 @@ fn read_silence(body: &Value) -> Result<WantedSilence, Reply> {
     })
 }
 
-fn read_matcher(place: usize, item: &Value) -> Result<(String, MatchOp, String), Reply> {
+fn read_matcher(index: usize, item: &Value) -> Result<(String, MatchOp, String), ApiResponse> {
     let Value::Object(fields) = item else {
         let reason = format!("json: cannot unmarshal {} into Go value of type models.Matcher", kind(item));
-        return Err(unreadable("silence", &reason));
+        return Err(parse_error("silence", &reason));
     };
-    let fields = Fields { what: "silence", prefix: format!("matchers.{place}."), fields };
+    let fields = Fields { body_name: "silence", prefix: format!("matchers.{index}."), fields };
     for name in ["isRegex", "name", "value"] {
         fields.required(name)?;
     }
@@ -219,17 +220,17 @@ fn read_matcher(place: usize, item: &Value) -> Result<(String, MatchOp, String),
         (true, true) => MatchOp::Regex,
         (false, true) => MatchOp::NotRegex,
     };
-    let text = |name| Ok(fields.text(name)?.unwrap_or_default().to_owned());
+    let text = |name| Ok(fields.string(name)?.unwrap_or_default().to_owned());
     Ok((text("name")?, op, text("value")?))
 }
 
 /// `DELETE /api/v2/silence/{id}`: expires the silence immediately.
-pub fn delete_silence(notifier: &Notifier, id: &str, now: TimestampMs) -> Written {
-    if let Err(reply) = check_id(id) {
-        return reply.into();
+pub fn delete_silence(notifier: &Notifier, id: &str, now: TimestampMs) -> WriteResponse {
+    if let Err(response) = check_id(id) {
+        return response.into();
     }
     match notifier.expire_silence(now, id) {
-        Ok(changes) => Written { reply: Reply::empty(200), changes },
-        Err(_) => Reply::empty(404).into(),
+        Ok(changes) => WriteResponse { response: ApiResponse::empty(200), changes },
+        Err(_) => ApiResponse::empty(404).into(),
     }
 }

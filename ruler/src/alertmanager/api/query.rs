@@ -8,11 +8,11 @@ use saturn_promql::quote;
 use serde_json::{Value, json};
 
 use super::super::go_text::compile_anchored;
-use super::super::matchers::{LabelSet, Matcher, Syntax, parse_matchers};
+use super::super::matchers::{LabelSet, Matcher, MatcherSyntax, parse_matchers};
 use super::super::notifier::{Inhibitor, Notifier, compare_labels};
 use super::super::silences::SilenceState;
-use super::super::state::{Alert, Group, Record};
-use super::{Reply, Suppression, alert_json, silence_json};
+use super::super::state::{AlertGroup, NotifierRecord, StoredAlert};
+use super::{ApiResponse, Suppression, alert_json, silence_json};
 
 /// The decoded query parameters of a request, in order.
 type Parameters = [(String, String)];
@@ -27,16 +27,16 @@ struct Filter {
     muted: bool,
 }
 
-fn matchers(parameters: &Parameters) -> Result<Vec<Matcher>, Reply> {
+fn matchers(parameters: &Parameters) -> Result<Vec<Matcher>, ApiResponse> {
     let mut matchers = Vec::new();
     for (_, text) in parameters.iter().filter(|(name, _)| name == "filter") {
-        matchers.extend(parse_matchers(text, Syntax::Either).map_err(Reply::bad)?);
+        matchers.extend(parse_matchers(text, MatcherSyntax::Either).map_err(ApiResponse::bad_request)?);
     }
     Ok(matchers)
 }
 
 impl Filter {
-    fn read(parameters: &Parameters) -> Result<Self, Reply> {
+    fn parse(parameters: &Parameters) -> Result<Self, ApiResponse> {
         let flag = |name: &str| match parameters.iter().rev().find(|(other, _)| other == name) {
             None => Ok(true),
             Some((_, value)) => match value.to_lowercase().as_str() {
@@ -44,7 +44,7 @@ impl Filter {
                 "false" | "0" | "no" | "n" | "off" | "f" => Ok(false),
                 _ => {
                     let text = format!("{name} in query must be of type boolean: {}", quote(value));
-                    Err(Reply::malformed(601, text))
+                    Err(ApiResponse::malformed(601, text))
                 }
             },
         };
@@ -56,91 +56,92 @@ impl Filter {
             inhibited: flag("inhibited")?,
             muted: flag("muted")?,
             matchers: matchers(parameters)?,
-            receiver: receiver
-                .map_err(|error| Reply::bad(format!("failed to parse receiver param: {error}")))?,
+            receiver: receiver.map_err(|error| {
+                ApiResponse::bad_request(format!("failed to parse receiver param: {error}"))
+            })?,
         })
     }
 
-    fn wants_receiver(&self, name: &str) -> bool {
+    fn matches_receiver(&self, name: &str) -> bool {
         self.receiver.as_ref().is_none_or(|receiver| receiver.is_match(name))
     }
 
-    fn wants(&self, alert: &Alert, suppression: &Suppression) -> bool {
-        let hidden = (!self.active && !suppression.is_any())
+    fn matches(&self, alert: &StoredAlert, suppression: &Suppression) -> bool {
+        let hidden = (!self.active && !suppression.is_suppressed())
             || (!self.silenced && !suppression.silenced_by.is_empty())
             || (!self.inhibited && !suppression.inhibited_by.is_empty())
             || (!self.muted && !suppression.muted_by.is_empty());
-        !hidden && self.matchers.iter().all(|matcher| has(matcher, &alert.labels))
+        !hidden && self.matchers.iter().all(|matcher| filter_matches(matcher, &alert.labels))
     }
 }
 
 /// Whether `labels` pass a filter matcher. `a!=""` passes every label set that has the label, even if the
 /// matcher itself does not match.
-fn has(matcher: &Matcher, labels: &LabelSet) -> bool {
+fn filter_matches(matcher: &Matcher, labels: &LabelSet) -> bool {
     let is_negative = matches!(matcher.op(), MatchOp::NotEqual | MatchOp::NotRegex);
     let exists = labels.contains_key(matcher.name());
     (matcher.value().is_empty() && exists == is_negative) || matcher.matches(labels)
 }
 
 /// `GET /api/v2/alerts`.
-pub fn get_alerts(notifier: &Notifier, parameters: &Parameters, now: TimestampMs) -> Reply {
-    let filter = match Filter::read(parameters) {
+pub fn get_alerts(notifier: &Notifier, parameters: &Parameters, now: TimestampMs) -> ApiResponse {
+    let filter = match Filter::parse(parameters) {
         Ok(filter) => filter,
-        Err(reply) => return reply,
+        Err(response) => return response,
     };
     let mut inhibitor = Inhibitor::new(notifier.config(), notifier.state(), now);
-    let mut shown = Vec::new();
-    for record in notifier.state().rows() {
-        let Record::Alert(alert) = record else {
+    let mut listed = Vec::new();
+    for record in notifier.state().records() {
+        let NotifierRecord::Alert(alert) = record else {
             continue;
         };
         let receivers = receivers(notifier, alert);
-        if alert.is_resolved(now) || !receivers.iter().any(|name| filter.wants_receiver(name)) {
+        if alert.is_resolved(now) || !receivers.iter().any(|name| filter.matches_receiver(name)) {
             continue;
         }
         let suppression = Suppression::find(notifier, &mut inhibitor, alert, now);
-        if filter.wants(alert, &suppression) {
-            shown.push(alert_json(alert, &suppression, &receivers));
+        if filter.matches(alert, &suppression) {
+            listed.push(alert_json(alert, &suppression, &receivers));
         }
     }
     // Alerts are stored by fingerprint, which is Alertmanager's order.
-    Reply::ok(shown.into())
+    ApiResponse::ok(listed.into())
 }
 
-fn receivers<'a>(notifier: &'a Notifier, alert: &Alert) -> Vec<&'a str> {
+fn receivers<'a>(notifier: &'a Notifier, alert: &StoredAlert) -> Vec<&'a str> {
     notifier.routes().matching(&alert.labels).into_iter().map(|route| route.receiver.as_str()).collect()
 }
 
 /// `GET /api/v2/alerts/groups`.
-pub fn get_groups(notifier: &Notifier, parameters: &Parameters, now: TimestampMs) -> Reply {
-    let filter = match Filter::read(parameters) {
+pub fn get_groups(notifier: &Notifier, parameters: &Parameters, now: TimestampMs) -> ApiResponse {
+    let filter = match Filter::parse(parameters) {
         Ok(filter) => filter,
-        Err(reply) => return reply,
+        Err(response) => return response,
     };
     let mut inhibitor = Inhibitor::new(notifier.config(), notifier.state(), now);
-    let mut groups: Vec<(&str, &Group, Value)> = Vec::new();
-    for record in notifier.state().rows() {
-        let Record::Group(group) = record else {
+    let mut groups: Vec<(&str, &AlertGroup, Value)> = Vec::new();
+    for record in notifier.state().records() {
+        let NotifierRecord::Group(group) = record else {
             continue;
         };
         let Some(route) =
-            notifier.routes().find(&group.route).filter(|route| filter.wants_receiver(&route.receiver))
+            notifier.routes().find(&group.route).filter(|route| filter.matches_receiver(&route.receiver))
         else {
             continue;
         };
         let mut alerts = notifier.state().alerts_of(&group.id);
         alerts.retain(|alert| !alert.is_resolved(now));
         alerts.sort_by(|a, b| compare_labels(&a.labels, &b.labels));
-        let mut shown = Vec::new();
+        let mut listed = Vec::new();
         for alert in alerts {
             let suppression = Suppression::find(notifier, &mut inhibitor, alert, now);
-            if filter.wants(alert, &suppression) {
-                shown.push(alert_json(alert, &suppression, &receivers(notifier, alert)));
+            if filter.matches(alert, &suppression) {
+                listed.push(alert_json(alert, &suppression, &receivers(notifier, alert)));
             }
         }
-        if !shown.is_empty() {
+        if !listed.is_empty() {
             let json = json!({
-                "alerts": shown,
+                "alerts": listed,
                 "labels": group.labels,
                 "receiver": {"name": route.receiver},
                 "routeLabels": route.labels,
@@ -153,14 +154,14 @@ pub fn get_groups(notifier: &Notifier, parameters: &Parameters, now: TimestampMs
             group.labels.len().cmp(&other.labels.len()).then_with(|| group.labels.cmp(&other.labels));
         by_labels.then_with(|| receiver.cmp(other_receiver))
     });
-    Reply::ok(groups.into_iter().map(|(_, _, json)| json).collect())
+    ApiResponse::ok(groups.into_iter().map(|(_, _, json)| json).collect())
 }
 
 /// `GET /api/v2/silences`. Active silences come first, ordered by end time.
-pub fn get_silences(notifier: &Notifier, parameters: &Parameters, now: TimestampMs) -> Reply {
+pub fn get_silences(notifier: &Notifier, parameters: &Parameters, now: TimestampMs) -> ApiResponse {
     let matchers = match matchers(parameters) {
         Ok(matchers) => matchers,
-        Err(reply) => return reply,
+        Err(response) => return response,
     };
     let creators: Vec<&String> =
         parameters.iter().filter(|(name, _)| name == "creator").map(|(_, value)| value).collect();
@@ -178,26 +179,26 @@ pub fn get_silences(notifier: &Notifier, parameters: &Parameters, now: Timestamp
         };
         (state, order)
     });
-    Reply::ok(silences.into_iter().map(|silence| silence_json(silence, silence.state(now))).collect())
+    ApiResponse::ok(silences.into_iter().map(|silence| silence_json(silence, silence.state(now))).collect())
 }
 
 /// `GET /api/v2/silence/{id}`.
-pub fn get_silence(notifier: &Notifier, id: &str, now: TimestampMs) -> Reply {
-    if let Err(reply) = check_id(id) {
-        return reply;
+pub fn get_silence(notifier: &Notifier, id: &str, now: TimestampMs) -> ApiResponse {
+    if let Err(response) = check_id(id) {
+        return response;
     }
     match notifier.state().silences().find(|silence| silence.id == id) {
-        Some(silence) => Reply::ok(silence_json(silence, silence.state(now))),
-        None => Reply::empty(404),
+        Some(silence) => ApiResponse::ok(silence_json(silence, silence.state(now))),
+        None => ApiResponse::empty(404),
     }
 }
 
 /// Checks that the id of a silence is a UUID.
-pub(super) fn check_id(id: &str) -> Result<(), Reply> {
+pub(super) fn check_id(id: &str) -> Result<(), ApiResponse> {
     let lengths = id.split('-').map(str::len);
     let is_uuid = lengths.eq([8, 4, 4, 4, 12]) && id.chars().all(|c| c == '-' || c.is_ascii_hexdigit());
     if is_uuid {
         return Ok(());
     }
-    Err(Reply::malformed(601, format!("silenceID in path must be of type uuid: {}", quote(id))))
+    Err(ApiResponse::malformed(601, format!("silenceID in path must be of type uuid: {}", quote(id))))
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use saturn_promql::quote;
 
-use super::super::yaml::{Decoder, Key, Scalar};
+use super::super::yaml::{Decoder, KeyStatus, Scalar};
 use crate::yaml::{Node, Value};
 
 /// A string that must not appear in logs, errors or API responses.
@@ -59,7 +59,7 @@ impl Credential {
     }
 
     /// Copies `default` if this credential is not set.
-    pub(super) fn or(&mut self, default: &Self) {
+    pub(super) fn inherit(&mut self, default: &Self) {
         if !self.is_set() {
             self.clone_from(default);
         }
@@ -69,12 +69,12 @@ impl Credential {
 impl Decoder {
     pub(super) fn secret(&mut self, node: &Node) -> Secret {
         self.secrets.insert(node.id);
-        Secret(self.text(node))
+        Secret(self.string(node))
     }
 
     /// Reads a file name and records that the configuration refers to a file.
     pub(super) fn file(&mut self, key: &str, node: &Node) -> String {
-        let name = self.text(node);
+        let name = self.string(node);
         if !name.is_empty() {
             self.files.push((key.to_owned(), node.at.line));
         }
@@ -82,7 +82,7 @@ impl Decoder {
     }
 
     pub(super) fn url(&mut self, node: &Node) -> Result<String, String> {
-        let text = self.text(node);
+        let text = self.string(node);
         if !node.is_null() {
             check_url(&text)?;
         }
@@ -91,7 +91,7 @@ impl Decoder {
 
     pub(super) fn secret_url(&mut self, node: &Node) -> Result<Secret, String> {
         self.secrets.insert(node.id);
-        let text = self.text(node);
+        let text = self.string(node);
         // Accepts the placeholder, so that the redacted configuration from the API can be parsed again.
         if !node.is_null() && text != "<secret>" {
             check_url(&text)?;
@@ -119,8 +119,8 @@ impl Decoder {
 fn go_duration_ms(text: &str) -> Option<i64> {
     let (mut rest, mut total_ms) = (text, 0.0);
     while !rest.is_empty() {
-        let (number, behind) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-        let (unit, next) = behind.split_at(behind.find(|c: char| c.is_ascii_digit()).unwrap_or(behind.len()));
+        let (number, tail) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
+        let (unit, next) = tail.split_at(tail.find(|c: char| c.is_ascii_digit()).unwrap_or(tail.len()));
         let unit_ms = match unit {
             "ns" => 1e-6,
             "us" | "µs" => 1e-3,
@@ -187,7 +187,7 @@ pub struct OAuth2 {
 
 /// TLS settings: server verification and client certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tls {
+pub struct TlsConfig {
     /// CA certificates, as PEM.
     pub ca: String,
     /// The client certificate, as PEM.
@@ -204,23 +204,23 @@ pub struct Tls {
     pub max_version: String,
 }
 
-impl Tls {
+impl TlsConfig {
     pub(super) fn decode(decoder: &mut Decoder, node: &Node) -> Result<Self, String> {
         let mut tls = Self::default();
         decoder.fields(node, "config.plain", |decoder, key, value| {
             match key {
-                "ca" => tls.ca = decoder.text(value),
-                "cert" => tls.cert = decoder.text(value),
+                "ca" => tls.ca = decoder.string(value),
+                "cert" => tls.cert = decoder.string(value),
                 "key" => tls.key = decoder.secret(value),
                 "ca_file" | "cert_file" | "key_file" => drop(decoder.file(key, value)),
-                "ca_ref" | "cert_ref" | "key_ref" => drop(decoder.text(value)),
-                "server_name" => tls.server_name = decoder.text(value),
+                "ca_ref" | "cert_ref" | "key_ref" => drop(decoder.string(value)),
+                "server_name" => tls.server_name = decoder.string(value),
                 "insecure_skip_verify" => tls.insecure_skip_verify = decoder.bool(value),
-                "min_version" => tls.min_version = decoder.text(value),
-                "max_version" => tls.max_version = decoder.text(value),
-                _ => return Ok(Key::Unknown),
+                "min_version" => tls.min_version = decoder.string(value),
+                "max_version" => tls.max_version = decoder.string(value),
+                _ => return Ok(KeyStatus::Unknown),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         Ok(tls)
     }
@@ -228,7 +228,7 @@ impl Tls {
 
 /// HTTP client settings of a receiver (`http_config`).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HttpClient {
+pub struct HttpClientConfig {
     /// Credentials for basic authentication.
     pub basic_auth: Option<BasicAuth>,
     /// Type and credentials of the `Authorization` header.
@@ -236,7 +236,7 @@ pub struct HttpClient {
     /// OAuth 2.0 settings.
     pub oauth2: Option<OAuth2>,
     /// TLS settings.
-    pub tls: Tls,
+    pub tls: TlsConfig,
     /// The proxy URL; empty for a direct connection.
     pub proxy_url: Secret,
     /// Hosts that are reached without the proxy.
@@ -251,13 +251,13 @@ pub struct HttpClient {
     pub headers: BTreeMap<String, Vec<Secret>>,
 }
 
-impl Default for HttpClient {
+impl Default for HttpClientConfig {
     fn default() -> Self {
         Self {
             basic_auth: None,
             authorization: None,
             oauth2: None,
-            tls: Tls::default(),
+            tls: TlsConfig::default(),
             proxy_url: Secret::default(),
             no_proxy: String::new(),
             proxy_from_environment: false,
@@ -268,7 +268,7 @@ impl Default for HttpClient {
     }
 }
 
-impl HttpClient {
+impl HttpClientConfig {
     pub(super) fn decode(decoder: &mut Decoder, node: &Node) -> Result<Self, String> {
         let mut client = Self::default();
         let mut bearer = Credential::default();
@@ -279,17 +279,17 @@ impl HttpClient {
                 "oauth2" => client.oauth2 = decode_oauth2(decoder, value)?,
                 "bearer_token" => bearer.value = decoder.secret(value),
                 "bearer_token_file" => bearer.file = decoder.file(key, value),
-                "tls_config" => client.tls = Tls::decode(decoder, value)?,
+                "tls_config" => client.tls = TlsConfig::decode(decoder, value)?,
                 "follow_redirects" => client.follow_redirects = decoder.bool(value),
                 "enable_http2" => client.enable_http2 = decoder.bool(value),
                 "http_headers" => client.headers = decode_headers(decoder, value)?,
                 "proxy_url" => client.proxy_url = decoder.secret(value),
-                "no_proxy" => client.no_proxy = decoder.text(value),
+                "no_proxy" => client.no_proxy = decoder.string(value),
                 "proxy_from_environment" => client.proxy_from_environment = decoder.bool(value),
                 "proxy_connect_header" => {}
-                _ => return Ok(Key::Unknown),
+                _ => return Ok(KeyStatus::Unknown),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete {
             client.check(&bearer)?;
@@ -302,8 +302,8 @@ impl HttpClient {
 
     fn check(&self, bearer: &Credential) -> Result<(), String> {
         bearer.check("bearer_token")?;
-        let ways = [self.basic_auth.is_some(), self.oauth2.is_some(), bearer.is_set()];
-        if ways.into_iter().filter(|way| *way).count() > 1 {
+        let methods = [self.basic_auth.is_some(), self.oauth2.is_some(), bearer.is_set()];
+        if methods.into_iter().filter(|is_set| *is_set).count() > 1 {
             let text =
                 "at most one of basic_auth, oauth2, bearer_token & bearer_token_file must be configured";
             return Err(text.to_owned());
@@ -340,14 +340,14 @@ fn decode_basic_auth(decoder: &mut Decoder, node: &Node) -> Result<Option<BasicA
     let mut basic_auth = BasicAuth::default();
     decoder.fields(node, "config.plain", |decoder, key, value| {
         match key {
-            "username" => basic_auth.username = decoder.text(value),
+            "username" => basic_auth.username = decoder.string(value),
             "username_file" => drop(decoder.file(key, value)),
-            "username_ref" | "password_ref" => drop(decoder.text(value)),
+            "username_ref" | "password_ref" => drop(decoder.string(value)),
             "password" => basic_auth.password.value = decoder.secret(value),
             "password_file" => basic_auth.password.file = decoder.file(key, value),
-            _ => return Ok(Key::Unknown),
+            _ => return Ok(KeyStatus::Unknown),
         }
-        Ok(Key::Read)
+        Ok(KeyStatus::Decoded)
     })?;
     Ok((!node.is_null()).then_some(basic_auth))
 }
@@ -356,13 +356,13 @@ fn decode_authorization(decoder: &mut Decoder, node: &Node) -> Result<Option<(St
     let (mut scheme, mut credentials) = (String::new(), Credential::default());
     decoder.fields(node, "config.plain", |decoder, key, value| {
         match key {
-            "type" => decoder.text(value).trim().clone_into(&mut scheme),
+            "type" => decoder.string(value).trim().clone_into(&mut scheme),
             "credentials" => credentials.value = decoder.secret(value),
             "credentials_file" => credentials.file = decoder.file(key, value),
-            "credentials_ref" => drop(decoder.text(value)),
-            _ => return Ok(Key::Unknown),
+            "credentials_ref" => drop(decoder.string(value)),
+            _ => return Ok(KeyStatus::Unknown),
         }
-        Ok(Key::Read)
+        Ok(KeyStatus::Decoded)
     })?;
     if scheme.is_empty() {
         "Bearer".clone_into(&mut scheme);
@@ -374,15 +374,15 @@ fn decode_oauth2(decoder: &mut Decoder, node: &Node) -> Result<Option<OAuth2>, S
     let mut oauth2 = OAuth2::default();
     let complete = decoder.fields(node, "config.plain", |decoder, key, value| {
         match key {
-            "client_id" => oauth2.client_id = decoder.text(value),
+            "client_id" => oauth2.client_id = decoder.string(value),
             "client_secret" => oauth2.client_secret.value = decoder.secret(value),
             "client_secret_file" => oauth2.client_secret.file = decoder.file(key, value),
-            "scopes" => oauth2.scopes = decoder.texts(value)?,
-            "token_url" => oauth2.token_url = decoder.text(value),
-            "endpoint_params" => oauth2.endpoint_params = decoder.text_map(value)?,
+            "scopes" => oauth2.scopes = decoder.strings(value)?,
+            "token_url" => oauth2.token_url = decoder.string(value),
+            "endpoint_params" => oauth2.endpoint_params = decoder.string_map(value)?,
             "client_certificate_key" => drop(decoder.secret(value)),
             "client_certificate_key_file" => drop(decoder.file(key, value)),
-            "tls_config" => drop(Tls::decode(decoder, value)?),
+            "tls_config" => drop(TlsConfig::decode(decoder, value)?),
             "client_secret_ref"
             | "client_certificate_key_id"
             | "client_certificate_key_ref"
@@ -395,9 +395,9 @@ fn decode_oauth2(decoder: &mut Decoder, node: &Node) -> Result<Option<OAuth2>, S
             | "no_proxy"
             | "proxy_from_environment"
             | "proxy_connect_header" => {}
-            _ => return Ok(Key::Unknown),
+            _ => return Ok(KeyStatus::Unknown),
         }
-        Ok(Key::Read)
+        Ok(KeyStatus::Decoded)
     })?;
     if complete && oauth2.client_id.is_empty() {
         return Err("oauth2 client_id must be configured".to_owned());
@@ -414,20 +414,20 @@ fn decode_headers(decoder: &mut Decoder, node: &Node) -> Result<BTreeMap<String,
         let mut values = Vec::new();
         decoder.fields(value, "config.Header", |decoder, key, value| {
             match key {
-                "values" => values.extend(decoder.texts(value)?.into_iter().map(Secret)),
+                "values" => values.extend(decoder.strings(value)?.into_iter().map(Secret)),
                 "secrets" => {
                     if let Value::List(items) = &value.value {
                         decoder.secrets.extend(items.iter().map(|item| item.id));
                     }
-                    values.extend(decoder.texts(value)?.into_iter().map(Secret));
+                    values.extend(decoder.strings(value)?.into_iter().map(Secret));
                 }
                 "files" => decoder.files.push((key.to_owned(), value.at.line)),
-                _ => return Ok(Key::Unknown),
+                _ => return Ok(KeyStatus::Unknown),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         headers.insert(name.to_owned(), values);
-        Ok(Key::Read)
+        Ok(KeyStatus::Decoded)
     })?;
     Ok(headers)
 }

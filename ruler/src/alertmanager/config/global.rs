@@ -1,16 +1,16 @@
 //! The `global` section of an Alertmanager configuration: defaults for all receivers.
 
-use super::super::yaml::{Decoder, Key};
-use super::common::{Credential, HttpClient, Secret, Tls};
+use super::super::yaml::{Decoder, KeyStatus};
+use super::common::{Credential, HttpClientConfig, Secret, TlsConfig};
 use crate::yaml::Node;
 
 /// The `global` section: defaults for all receivers.
 #[derive(Clone, Debug)]
-pub struct Global {
+pub struct GlobalConfig {
     /// Time after which an alert without an end time resolves, unless it is posted again.
     pub resolve_timeout_ms: i64,
     /// Default HTTP client settings.
-    pub http: HttpClient,
+    pub http: HttpClientConfig,
     /// The sender address of emails.
     pub smtp_from: String,
     /// The host name sent in the SMTP greeting.
@@ -30,7 +30,7 @@ pub struct Global {
     /// Whether to use implicit TLS. If `None`, only port 465 uses it.
     pub smtp_force_implicit_tls: Option<bool>,
     /// TLS settings for the SMTP server.
-    pub smtp_tls: Tls,
+    pub smtp_tls: TlsConfig,
     /// The Slack webhook URL.
     pub slack_api_url: Credential,
     /// The token of a Slack app.
@@ -48,13 +48,13 @@ pub struct Global {
     /// The Telegram bot token.
     pub telegram_bot_token: Credential,
     /// Credentials of unsupported receivers, by key. Only their presence matters.
-    pub(super) others: Vec<(&'static str, Credential)>,
+    pub(super) unsupported_credentials: Vec<(&'static str, Credential)>,
     /// The keys that are set and that unsupported receivers inherit, other than credentials.
-    other_texts: Vec<String>,
+    unsupported_keys: Vec<String>,
 }
 
 /// Keys of the credentials of unsupported receivers.
-const OTHER_CREDENTIALS: [&str; 5] = [
+const UNSUPPORTED_CREDENTIALS: [&str; 5] = [
     "wechat_api_secret",
     "victorops_api_key",
     "rocketchat_token",
@@ -62,11 +62,11 @@ const OTHER_CREDENTIALS: [&str; 5] = [
     "mattermost_webhook_url",
 ];
 
-impl Default for Global {
+impl Default for GlobalConfig {
     fn default() -> Self {
         Self {
             resolve_timeout_ms: 300_000,
-            http: HttpClient::default(),
+            http: HttpClientConfig::default(),
             smtp_from: String::new(),
             smtp_hello: "localhost".to_owned(),
             smtp_smarthost: String::new(),
@@ -76,7 +76,7 @@ impl Default for Global {
             smtp_auth_identity: String::new(),
             smtp_require_tls: true,
             smtp_force_implicit_tls: None,
-            smtp_tls: Tls::default(),
+            smtp_tls: TlsConfig::default(),
             slack_api_url: Credential::default(),
             slack_app_token: Credential::default(),
             slack_app_url: "https://slack.com/api/chat.postMessage".to_owned(),
@@ -85,19 +85,19 @@ impl Default for Global {
             opsgenie_api_key: Credential::default(),
             telegram_api_url: "https://api.telegram.org".to_owned(),
             telegram_bot_token: Credential::default(),
-            others: OTHER_CREDENTIALS.map(|key| (key, Credential::default())).into(),
-            other_texts: Vec::new(),
+            unsupported_credentials: UNSUPPORTED_CREDENTIALS.map(|key| (key, Credential::default())).into(),
+            unsupported_keys: Vec::new(),
         }
     }
 }
 
-impl Global {
+impl GlobalConfig {
     pub(super) fn decode(decoder: &mut Decoder, node: &Node) -> Result<Self, String> {
         let mut global = Self::default();
         decoder.fields(node, "config.plain", |decoder, key, value| {
             match key {
                 "resolve_timeout" => global.resolve_timeout_ms = decoder.duration_ms(value)?,
-                "http_config" => global.http = HttpClient::decode(decoder, value)?,
+                "http_config" => global.http = HttpClientConfig::decode(decoder, value)?,
                 "slack_api_url" => global.slack_api_url.value = decoder.secret_url(value)?,
                 "slack_api_url_file" => global.slack_api_url.file = decoder.file(key, value),
                 "slack_app_token" => global.slack_app_token.value = decoder.secret(value),
@@ -112,53 +112,64 @@ impl Global {
                 "telegram_bot_token_file" => global.telegram_bot_token.file = decoder.file(key, value),
                 "jira_api_url" => {
                     decoder.url(value)?;
-                    global.other_texts.push(key.to_owned());
+                    global.unsupported_keys.push(key.to_owned());
                 }
                 "wechat_api_url" | "victorops_api_url" | "webex_api_url" | "rocketchat_api_url" => {
                     decoder.url(value)?;
                 }
                 "wechat_api_corp_id" => {
-                    decoder.text(value);
-                    global.other_texts.push(key.to_owned());
+                    decoder.string(value);
+                    global.unsupported_keys.push(key.to_owned());
                 }
-                _ if key.starts_with("smtp_") => return global.mail_field(decoder, key, value),
-                _ => return global.other_credential(decoder, key, value),
+                _ if key.starts_with("smtp_") => return global.decode_smtp_field(decoder, key, value),
+                _ => return global.decode_unsupported_credential(decoder, key, value),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         Ok(global)
     }
 
-    fn mail_field(&mut self, decoder: &mut Decoder, key: &str, value: &Node) -> Result<Key, String> {
+    fn decode_smtp_field(
+        &mut self,
+        decoder: &mut Decoder,
+        key: &str,
+        value: &Node,
+    ) -> Result<KeyStatus, String> {
         match key {
-            "smtp_from" => self.smtp_from = decoder.text(value),
-            "smtp_hello" => self.smtp_hello = decoder.text(value),
+            "smtp_from" => self.smtp_from = decoder.string(value),
+            "smtp_hello" => self.smtp_hello = decoder.string(value),
             "smtp_smarthost" => self.smtp_smarthost = host_port(decoder, value)?,
-            "smtp_auth_username" => self.smtp_auth_username = decoder.text(value),
+            "smtp_auth_username" => self.smtp_auth_username = decoder.string(value),
             "smtp_auth_password" => self.smtp_auth_password.value = decoder.secret(value),
             "smtp_auth_password_file" => self.smtp_auth_password.file = decoder.file(key, value),
             "smtp_auth_secret" => self.smtp_auth_secret.value = decoder.secret(value),
             "smtp_auth_secret_file" => self.smtp_auth_secret.file = decoder.file(key, value),
-            "smtp_auth_identity" => self.smtp_auth_identity = decoder.text(value),
+            "smtp_auth_identity" => self.smtp_auth_identity = decoder.string(value),
             "smtp_require_tls" => self.smtp_require_tls = decoder.bool(value),
             "smtp_force_implicit_tls" => self.smtp_force_implicit_tls = Some(decoder.bool(value)),
-            "smtp_tls_config" => self.smtp_tls = Tls::decode(decoder, value)?,
-            _ => return Ok(Key::Unknown),
+            "smtp_tls_config" => self.smtp_tls = TlsConfig::decode(decoder, value)?,
+            _ => return Ok(KeyStatus::Unknown),
         }
-        Ok(Key::Read)
+        Ok(KeyStatus::Decoded)
     }
 
-    fn other_credential(&mut self, decoder: &mut Decoder, key: &str, value: &Node) -> Result<Key, String> {
+    fn decode_unsupported_credential(
+        &mut self,
+        decoder: &mut Decoder,
+        key: &str,
+        value: &Node,
+    ) -> Result<KeyStatus, String> {
         let name = key.strip_suffix("_file").unwrap_or(key);
-        let Some((_, credential)) = self.others.iter_mut().find(|(other, _)| *other == name) else {
-            return Ok(Key::Unknown);
+        let Some((_, credential)) = self.unsupported_credentials.iter_mut().find(|(other, _)| *other == name)
+        else {
+            return Ok(KeyStatus::Unknown);
         };
         if name == key {
             credential.value = decoder.secret(value);
         } else {
             credential.file = decoder.file(key, value);
         }
-        Ok(Key::Read)
+        Ok(KeyStatus::Decoded)
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
@@ -173,19 +184,20 @@ impl Global {
         self.telegram_bot_token.check("telegram_bot_token")?;
         self.smtp_auth_password.check("smtp_auth_password")?;
         self.smtp_auth_secret.check("smtp_auth_secret")?;
-        self.others.iter().try_for_each(|(name, credential)| credential.check(name))
+        self.unsupported_credentials.iter().try_for_each(|(name, credential)| credential.check(name))
     }
 
     /// Whether the default `name` of an unsupported receiver is set.
-    pub(super) fn has_other(&self, name: &str) -> bool {
+    pub(super) fn has_unsupported_default(&self, name: &str) -> bool {
         let is_set = |(other, credential): &(&str, Credential)| *other == name && credential.is_set();
-        self.other_texts.iter().any(|other| other == name) || self.others.iter().any(is_set)
+        self.unsupported_keys.iter().any(|other| other == name)
+            || self.unsupported_credentials.iter().any(is_set)
     }
 }
 
 /// Reads `host:port`.
 pub(super) fn host_port(decoder: &mut Decoder, node: &Node) -> Result<String, String> {
-    let text = decoder.text(node);
+    let text = decoder.string(node);
     if text.is_empty() {
         return Ok(text);
     }

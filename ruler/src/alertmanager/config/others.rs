@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use super::super::yaml::{Decoder, Key};
-use super::common::HttpClient;
-use super::global::Global;
+use super::super::yaml::{Decoder, KeyStatus};
+use super::common::HttpClientConfig;
+use super::global::GlobalConfig;
 use crate::yaml::Node;
 
 /// The expected type of a field.
 #[derive(Clone, Copy, Debug)]
-enum Value {
+enum FieldType {
     Text,
     Secret,
     /// The name of a file.
@@ -27,36 +27,36 @@ enum Value {
 }
 
 /// An inheritable credential: its key in the receiver, its key in `global`, and the error if neither is set.
-type Inherited = (&'static str, &'static str, &'static str);
+type InheritedKey = (&'static str, &'static str, &'static str);
 
 /// The schema of one receiver type.
 #[derive(Debug)]
 pub(super) struct Schema {
     /// The receiver type: the part of the key before `_configs`.
     kind: &'static str,
-    fields: &'static [(Value, &'static str)],
+    fields: &'static [(FieldType, &'static str)],
     /// Keys of which one must be set, with the error.
     required: &'static [(&'static str, &'static str)],
-    inherited: &'static [Inherited],
+    inherited: &'static [InheritedKey],
 }
 
 /// An integration of an unsupported type.
 #[derive(Clone, Debug)]
-pub struct Other {
+pub struct UnsupportedChannel {
     /// The receiver type: the part of the key before `_configs`.
     pub kind: &'static str,
     /// Credentials that must come from `global`.
-    missing: Vec<Inherited>,
+    missing: Vec<InheritedKey>,
 }
 
 static SCHEMAS: [Schema; 9] = [
     Schema {
         kind: "wechat",
         fields: &[
-            (Value::Text, "corp_id message to_user to_party to_tag agent_id message_type"),
-            (Value::Secret, "api_secret"),
-            (Value::File, "api_secret_file"),
-            (Value::Url, "api_url"),
+            (FieldType::Text, "corp_id message to_user to_party to_tag agent_id message_type"),
+            (FieldType::Secret, "api_secret"),
+            (FieldType::File, "api_secret_file"),
+            (FieldType::Url, "api_url"),
         ],
         required: &[],
         inherited: &[
@@ -67,11 +67,11 @@ static SCHEMAS: [Schema; 9] = [
     Schema {
         kind: "pushover",
         fields: &[
-            (Value::Text, "title message url url_title device sound priority"),
-            (Value::Secret, "user_key token"),
-            (Value::File, "user_key_file token_file"),
-            (Value::Timeout, "retry expire ttl"),
-            (Value::Bool, "html monospace"),
+            (FieldType::Text, "title message url url_title device sound priority"),
+            (FieldType::Secret, "user_key token"),
+            (FieldType::File, "user_key_file token_file"),
+            (FieldType::Timeout, "retry expire ttl"),
+            (FieldType::Bool, "html monospace"),
         ],
         required: &[
             ("user_key user_key_file", "one of user_key or user_key_file must be configured"),
@@ -82,11 +82,11 @@ static SCHEMAS: [Schema; 9] = [
     Schema {
         kind: "victorops",
         fields: &[
-            (Value::Text, "routing_key message_type state_message entity_display_name monitoring_tool"),
-            (Value::Secret, "api_key"),
-            (Value::File, "api_key_file"),
-            (Value::Url, "api_url"),
-            (Value::Any, "custom_fields"),
+            (FieldType::Text, "routing_key message_type state_message entity_display_name monitoring_tool"),
+            (FieldType::Secret, "api_key"),
+            (FieldType::File, "api_key_file"),
+            (FieldType::Url, "api_url"),
+            (FieldType::Any, "custom_fields"),
         ],
         required: &[("routing_key", "missing Routing key in VictorOps config")],
         inherited: &[("api_key", "victorops_api_key", "no global VictorOps API Key set")],
@@ -94,9 +94,9 @@ static SCHEMAS: [Schema; 9] = [
     Schema {
         kind: "sns",
         fields: &[
-            (Value::Text, "api_url topic_arn phone_number target_arn subject message"),
-            (Value::Any, "sigv4 attributes"),
-            (Value::Bool, "use_aws_http_client"),
+            (FieldType::Text, "api_url topic_arn phone_number target_arn subject message"),
+            (FieldType::Any, "sigv4 attributes"),
+            (FieldType::Bool, "use_aws_http_client"),
         ],
         required: &[(
             "topic_arn phone_number target_arn",
@@ -106,7 +106,7 @@ static SCHEMAS: [Schema; 9] = [
     },
     Schema {
         kind: "webex",
-        fields: &[(Value::Text, "message room_id"), (Value::Url, "api_url")],
+        fields: &[(FieldType::Text, "message room_id"), (FieldType::Url, "api_url")],
         required: &[
             ("room_id", "missing room_id on webex_config"),
             ("http_config.authorization", "missing webex_configs.http_config.authorization"),
@@ -116,11 +116,11 @@ static SCHEMAS: [Schema; 9] = [
     Schema {
         kind: "jira",
         fields: &[
-            (Value::Text, "api_type project priority issue_type reopen_transition resolve_transition"),
-            (Value::Text, "wont_fix_resolution"),
-            (Value::Url, "api_url"),
-            (Value::Duration, "reopen_duration"),
-            (Value::Any, "summary description labels fields"),
+            (FieldType::Text, "api_type project priority issue_type reopen_transition resolve_transition"),
+            (FieldType::Text, "wont_fix_resolution"),
+            (FieldType::Url, "api_url"),
+            (FieldType::Duration, "reopen_duration"),
+            (FieldType::Any, "summary description labels fields"),
         ],
         required: &[
             ("project", "missing project in jira_config"),
@@ -131,12 +131,12 @@ static SCHEMAS: [Schema; 9] = [
     Schema {
         kind: "rocketchat",
         fields: &[
-            (Value::Text, "channel color title title_link text emoji icon_url image_url thumb_url"),
-            (Value::Secret, "token_id token"),
-            (Value::File, "token_id_file token_file"),
-            (Value::Url, "api_url"),
-            (Value::Bool, "short_fields link_names"),
-            (Value::Any, "fields actions"),
+            (FieldType::Text, "channel color title title_link text emoji icon_url image_url thumb_url"),
+            (FieldType::Secret, "token_id token"),
+            (FieldType::File, "token_id_file token_file"),
+            (FieldType::Url, "api_url"),
+            (FieldType::Bool, "short_fields link_names"),
+            (FieldType::Any, "fields actions"),
         ],
         required: &[],
         inherited: &[
@@ -151,11 +151,17 @@ static SCHEMAS: [Schema; 9] = [
     Schema {
         kind: "mattermost",
         fields: &[
-            (Value::Text, "channel username text fallback color pretext author_name author_link author_icon"),
-            (Value::Text, "title title_link thumb_url footer footer_icon image_url icon_url icon_emoji type"),
-            (Value::SecretUrl, "webhook_url"),
-            (Value::File, "webhook_url_file"),
-            (Value::Any, "fields attachments props priority"),
+            (
+                FieldType::Text,
+                "channel username text fallback color pretext author_name author_link author_icon",
+            ),
+            (
+                FieldType::Text,
+                "title title_link thumb_url footer footer_icon image_url icon_url icon_emoji type",
+            ),
+            (FieldType::SecretUrl, "webhook_url"),
+            (FieldType::File, "webhook_url_file"),
+            (FieldType::Any, "fields attachments props priority"),
         ],
         required: &[],
         inherited: &[(
@@ -167,11 +173,11 @@ static SCHEMAS: [Schema; 9] = [
     Schema {
         kind: "incidentio",
         fields: &[
-            (Value::Url, "url"),
-            (Value::Secret, "alert_source_token"),
-            (Value::File, "url_file alert_source_token_file"),
-            (Value::Number, "max_alerts"),
-            (Value::Timeout, "timeout"),
+            (FieldType::Url, "url"),
+            (FieldType::Secret, "alert_source_token"),
+            (FieldType::File, "url_file alert_source_token_file"),
+            (FieldType::Number, "max_alerts"),
+            (FieldType::Timeout, "timeout"),
         ],
         required: &[("url url_file", "one of url or url_file must be configured")],
         inherited: &[],
@@ -184,10 +190,10 @@ pub(super) fn find(key: &str) -> Option<&'static Schema> {
     SCHEMAS.iter().find(|schema| schema.kind == kind)
 }
 
-impl Value {
+impl FieldType {
     fn check(self, decoder: &mut Decoder, key: &str, node: &Node) -> Result<(), String> {
         match self {
-            Self::Text => drop(decoder.text(node)),
+            Self::Text => drop(decoder.string(node)),
             Self::Secret => drop(decoder.secret(node)),
             Self::File => drop(decoder.file(key, node)),
             Self::Url => drop(decoder.url(node)?),
@@ -203,7 +209,7 @@ impl Value {
 }
 
 impl Schema {
-    pub(super) fn decode(&self, decoder: &mut Decoder, node: &Node) -> Result<Other, String> {
+    pub(super) fn decode(&self, decoder: &mut Decoder, node: &Node) -> Result<UnsupportedChannel, String> {
         if node.is_null() {
             return Err(format!("missing {} config", self.kind));
         }
@@ -217,29 +223,32 @@ impl Schema {
             match key {
                 "send_resolved" => drop(decoder.bool(value)),
                 "http_config" => {
-                    if HttpClient::decode(decoder, value)?.authorization.is_some() {
+                    if HttpClientConfig::decode(decoder, value)?.authorization.is_some() {
                         set.insert("http_config.authorization".to_owned());
                     }
                 }
                 _ => match self.fields.iter().find(|(_, names)| has(names)) {
                     Some((kind, _)) => kind.check(decoder, key, value)?,
-                    None => return Ok(Key::Unknown),
+                    None => return Ok(KeyStatus::Unknown),
                 },
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         let absent = |names: &str| !names.split(' ').any(|name| set.contains(name));
         if let Some((_, error)) = self.required.iter().find(|(names, _)| complete && absent(names)) {
             return Err((*error).to_owned());
         }
-        let is_missing = |(key, ..): &&Inherited| absent(key) && !set.contains(&format!("{key}_file"));
-        Ok(Other { kind: self.kind, missing: self.inherited.iter().filter(is_missing).copied().collect() })
+        let is_missing = |(key, ..): &&InheritedKey| absent(key) && !set.contains(&format!("{key}_file"));
+        Ok(UnsupportedChannel {
+            kind: self.kind,
+            missing: self.inherited.iter().filter(is_missing).copied().collect(),
+        })
     }
 }
 
-impl Other {
-    pub(super) fn check_global(&self, global: &Global) -> Result<(), String> {
-        match self.missing.iter().find(|(_, name, _)| !global.has_other(name)) {
+impl UnsupportedChannel {
+    pub(super) fn check_global(&self, global: &GlobalConfig) -> Result<(), String> {
+        match self.missing.iter().find(|(_, name, _)| !global.has_unsupported_default(name)) {
             Some((.., error)) => Err((*error).to_owned()),
             None => Ok(()),
         }

@@ -2,10 +2,10 @@
 //!
 //! The string fields of a channel are templates unless their documentation says otherwise.
 
-use super::super::yaml::{Decoder, Key};
-use super::common::{Credential, HttpClient};
-use super::global::Global;
-use super::others::{self, Other};
+use super::super::yaml::{Decoder, KeyStatus};
+use super::common::{Credential, HttpClientConfig};
+use super::global::GlobalConfig;
+use super::others::{self, UnsupportedChannel};
 use crate::yaml::Node;
 
 mod chats;
@@ -37,7 +37,7 @@ pub struct Integration {
     /// Whether to notify about resolved alerts.
     pub send_resolved: bool,
     /// HTTP client settings; `None` until [`Integration::inherit`] applies the default.
-    http: Option<HttpClient>,
+    http: Option<HttpClientConfig>,
     /// The integration type and its settings.
     pub channel: Channel,
 }
@@ -64,7 +64,7 @@ pub enum Channel {
     /// Discord.
     Discord(Discord),
     /// A type that Saturn does not support.
-    Other(Other),
+    Unsupported(UnsupportedChannel),
 }
 
 impl Channel {
@@ -80,31 +80,36 @@ impl Channel {
             Self::TeamsV2(_) => "msteamsv2",
             Self::Telegram(_) => "telegram",
             Self::Discord(_) => "discord",
-            Self::Other(other) => other.kind,
+            Self::Unsupported(other) => other.kind,
         }
     }
 }
 
 /// Settings common to all integration types.
-pub(super) struct Shared {
+pub(super) struct CommonSettings {
     pub(super) send_resolved: bool,
-    pub(super) http: Option<HttpClient>,
+    pub(super) http: Option<HttpClientConfig>,
 }
 
-impl Shared {
+impl CommonSettings {
     /// Decodes a key that is not specific to the integration type.
-    pub(super) fn read(&mut self, decoder: &mut Decoder, key: &str, value: &Node) -> Result<Key, String> {
+    pub(super) fn decode_field(
+        &mut self,
+        decoder: &mut Decoder,
+        key: &str,
+        value: &Node,
+    ) -> Result<KeyStatus, String> {
         match key {
             "send_resolved" => self.send_resolved = decoder.bool(value),
             "http_config" if value.is_null() => {}
-            "http_config" => self.http = Some(HttpClient::decode(decoder, value)?),
-            _ => return Ok(Key::Unknown),
+            "http_config" => self.http = Some(HttpClientConfig::decode(decoder, value)?),
+            _ => return Ok(KeyStatus::Unknown),
         }
-        Ok(Key::Read)
+        Ok(KeyStatus::Decoded)
     }
 }
 
-type DecodeChannel = fn(&mut Decoder, &Node, &mut Shared) -> Result<Channel, String>;
+type DecodeChannel = fn(&mut Decoder, &Node, &mut CommonSettings) -> Result<Channel, String>;
 
 impl Receiver {
     pub(super) fn decode(decoder: &mut Decoder, node: &Node) -> Result<Self, String> {
@@ -112,8 +117,8 @@ impl Receiver {
         let complete = decoder.fields(node, "config.plain", |decoder, key, value| {
             let (send_resolved, decode): (bool, DecodeChannel) = match key {
                 "name" => {
-                    receiver.name = decoder.text(value);
-                    return Ok(Key::Read);
+                    receiver.name = decoder.string(value);
+                    return Ok(KeyStatus::Decoded);
                 }
                 "webhook_configs" => (true, Webhook::decode),
                 "email_configs" => (false, Email::decode),
@@ -126,11 +131,11 @@ impl Receiver {
                 "discord_configs" => (true, Discord::decode),
                 _ => {
                     let Some(other) = others::find(key) else {
-                        return Ok(Key::Unknown);
+                        return Ok(KeyStatus::Unknown);
                     };
                     let new = decoder.list(value, key, |decoder, item| other.decode(decoder, item))?;
-                    receiver.integrations.extend(new.into_iter().map(Integration::other));
-                    return Ok(Key::Read);
+                    receiver.integrations.extend(new.into_iter().map(Integration::unsupported));
+                    return Ok(KeyStatus::Decoded);
                 }
             };
             let mut index = 0;
@@ -138,18 +143,18 @@ impl Receiver {
                 if item.is_null() {
                     return Err(format!("missing {} config", key.trim_end_matches("_configs")));
                 }
-                let mut shared = Shared { send_resolved, http: None };
-                let channel = decode(decoder, item, &mut shared)?;
+                let mut common = CommonSettings { send_resolved, http: None };
+                let channel = decode(decoder, item, &mut common)?;
                 index += 1;
                 Ok(Integration {
                     index: index - 1,
-                    send_resolved: shared.send_resolved,
-                    http: shared.http,
+                    send_resolved: common.send_resolved,
+                    http: common.http,
                     channel,
                 })
             })?;
             receiver.integrations.extend(new);
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete && receiver.name.is_empty() {
             return Err("missing name in receiver".to_owned());
@@ -159,24 +164,24 @@ impl Receiver {
 }
 
 impl Integration {
-    fn other(other: Other) -> Self {
-        Self { index: 0, send_resolved: true, http: None, channel: Channel::Other(other) }
+    fn unsupported(other: UnsupportedChannel) -> Self {
+        Self { index: 0, send_resolved: true, http: None, channel: Channel::Unsupported(other) }
     }
 
     /// The HTTP client settings.
-    pub fn http(&self) -> HttpClient {
+    pub fn http(&self) -> HttpClientConfig {
         self.http.clone().unwrap_or_default()
     }
 
     /// Fills in unset values from the `global` section.
-    pub(super) fn inherit(&mut self, global: &Global) -> Result<(), String> {
+    pub(super) fn inherit(&mut self, global: &GlobalConfig) -> Result<(), String> {
         match &mut self.channel {
             Channel::Email(email) => email.inherit(global)?,
             Channel::Slack(slack) => slack.inherit(global, &mut self.http)?,
-            Channel::PagerDuty(pagerduty) => or_text(&mut pagerduty.url, &global.pagerduty_url),
+            Channel::PagerDuty(pagerduty) => default_if_empty(&mut pagerduty.url, &global.pagerduty_url),
             Channel::Opsgenie(opsgenie) => opsgenie.inherit(global)?,
             Channel::Telegram(telegram) => telegram.inherit(global)?,
-            Channel::Other(other) => other.check_global(global)?,
+            Channel::Unsupported(other) => other.check_global(global)?,
             Channel::Webhook(_) | Channel::Teams(_) | Channel::TeamsV2(_) | Channel::Discord(_) => {}
         }
         self.http.get_or_insert_with(|| global.http.clone());
@@ -185,7 +190,7 @@ impl Integration {
 }
 
 /// Sets `text` to `default` if it is empty.
-pub(super) fn or_text(text: &mut String, default: &str) {
+pub(super) fn default_if_empty(text: &mut String, default: &str) {
     if text.is_empty() {
         default.clone_into(text);
     }

@@ -6,8 +6,8 @@ use saturn_model::MatchOp;
 use saturn_promql::quote;
 
 use super::super::go_text::compile_anchored;
-use super::super::matchers::{LabelSet, Matcher, Syntax, parse_matchers};
-use super::super::yaml::{Decoder, Key};
+use super::super::matchers::{LabelSet, Matcher, MatcherSyntax, parse_matchers};
+use super::super::yaml::{Decoder, KeyStatus};
 use crate::yaml::Node;
 
 /// A route as configured. Unset values are inherited from the parent route.
@@ -43,39 +43,39 @@ impl Route {
     pub(super) fn decode(decoder: &mut Decoder, node: &Node) -> Result<Self, String> {
         let mut route = Self::default();
         let mut group_by = None;
-        let mut old = Vec::new();
+        let mut deprecated = Vec::new();
         let complete = decoder.fields(node, "config.plain", |decoder, key, value| {
             match key {
-                "receiver" => route.receiver = decoder.text(value),
+                "receiver" => route.receiver = decoder.string(value),
                 "group_by" if value.is_null() => {}
-                "group_by" => group_by = Some(decoder.texts(value)?),
-                "match" => old.extend(equal_matchers(decoder, value)?),
-                "match_re" => old.extend(regex_matchers(decoder, value)?),
+                "group_by" => group_by = Some(decoder.strings(value)?),
+                "match" => deprecated.extend(equal_matchers(decoder, value)?),
+                "match_re" => deprecated.extend(regex_matchers(decoder, value)?),
                 "matchers" => route.matchers = matchers(decoder, value)?,
-                "mute_time_intervals" => route.mute_time_intervals = decoder.texts(value)?,
-                "active_time_intervals" => route.active_time_intervals = decoder.texts(value)?,
+                "mute_time_intervals" => route.mute_time_intervals = decoder.strings(value)?,
+                "active_time_intervals" => route.active_time_intervals = decoder.strings(value)?,
                 "continue" => route.continues = decoder.bool(value),
-                "labels" => route.labels = decoder.text_map(value)?,
+                "labels" => route.labels = decoder.string_map(value)?,
                 "routes" => route.routes = decoder.list(value, "[]*config.Route", Self::decode)?,
                 "group_wait" => route.group_wait_ms = Some(decoder.duration_ms(value)?),
                 "group_interval" => route.group_interval_ms = Some(decoder.duration_ms(value)?),
                 "repeat_interval" => route.repeat_interval_ms = Some(decoder.duration_ms(value)?),
-                _ => return Ok(Key::Unknown),
+                _ => return Ok(KeyStatus::Unknown),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete {
-            check_names(&old)?;
+            check_names(&deprecated)?;
             route.set_group_by(group_by)?;
             route.check_intervals_not_zero()?;
         }
-        route.matchers.extend(old);
+        route.matchers.extend(deprecated);
         route.matchers.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
         Ok(route)
     }
 
-    fn set_group_by(&mut self, written: Option<Vec<String>>) -> Result<(), String> {
-        let Some(names) = written else {
+    fn set_group_by(&mut self, configured: Option<Vec<String>>) -> Result<(), String> {
+        let Some(names) = configured else {
             return Ok(());
         };
         self.group_by_all = names.iter().any(|name| name == "...");
@@ -155,36 +155,38 @@ pub struct InhibitRule {
 impl InhibitRule {
     pub(super) fn decode(decoder: &mut Decoder, node: &Node) -> Result<Self, String> {
         let mut rule = Self::default();
-        let mut old = Vec::new();
+        let mut deprecated = Vec::new();
         let complete = decoder.fields(node, "common.plain", |decoder, key, value| {
             match key {
-                "name" => rule.name = decoder.text(value),
-                "source_match" => {
-                    old.extend(equal_matchers(decoder, value)?.into_iter().map(|matcher| (true, matcher)))
-                }
+                "name" => rule.name = decoder.string(value),
+                "source_match" => deprecated
+                    .extend(equal_matchers(decoder, value)?.into_iter().map(|matcher| (true, matcher))),
                 "source_match_re" => {
-                    old.extend(regex_matchers(decoder, value)?.into_iter().map(|matcher| (true, matcher)));
+                    deprecated
+                        .extend(regex_matchers(decoder, value)?.into_iter().map(|matcher| (true, matcher)));
                 }
                 "source_matchers" => rule.source_matchers.extend(matchers(decoder, value)?),
                 "target_match" => {
-                    old.extend(equal_matchers(decoder, value)?.into_iter().map(|matcher| (false, matcher)));
+                    deprecated
+                        .extend(equal_matchers(decoder, value)?.into_iter().map(|matcher| (false, matcher)));
                 }
                 "target_match_re" => {
-                    old.extend(regex_matchers(decoder, value)?.into_iter().map(|matcher| (false, matcher)));
+                    deprecated
+                        .extend(regex_matchers(decoder, value)?.into_iter().map(|matcher| (false, matcher)));
                 }
                 "target_matchers" => rule.target_matchers.extend(matchers(decoder, value)?),
-                "equal" => rule.equal = decoder.texts(value)?,
-                _ => return Ok(Key::Unknown),
+                "equal" => rule.equal = decoder.strings(value)?,
+                _ => return Ok(KeyStatus::Unknown),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete {
-            check_names(old.iter().map(|(_, matcher)| matcher))?;
+            check_names(deprecated.iter().map(|(_, matcher)| matcher))?;
             if let Some(name) = rule.equal.iter().find(|name| name.is_empty()) {
                 return Err(format!("invalid label name {} in equal list", quote(name)));
             }
         }
-        for (is_source, matcher) in old {
+        for (is_source, matcher) in deprecated {
             if is_source { &mut rule.source_matchers } else { &mut rule.target_matchers }.push(matcher);
         }
         Ok(rule)
@@ -193,14 +195,14 @@ impl InhibitRule {
 
 fn matchers(decoder: &mut Decoder, node: &Node) -> Result<Vec<Matcher>, String> {
     let mut matchers = Vec::new();
-    for line in decoder.texts(node)? {
-        let read = parse_matchers(&line, Syntax::Either)?;
-        if parse_matchers(&line, Syntax::Utf8).as_ref() != Ok(&read) {
-            let better: Vec<String> = read.iter().map(Matcher::to_string).collect();
+    for line in decoder.strings(node)? {
+        let read = parse_matchers(&line, MatcherSyntax::Either)?;
+        if parse_matchers(&line, MatcherSyntax::Utf8).as_ref() != Ok(&read) {
+            let suggested: Vec<String> = read.iter().map(Matcher::to_string).collect();
             let warning = format!(
                 "line {}: matcher {line:?} has the old form: write {}",
                 node.at.line,
-                better.join(",")
+                suggested.join(",")
             );
             decoder.warnings.push(warning);
         }
@@ -211,14 +213,14 @@ fn matchers(decoder: &mut Decoder, node: &Node) -> Result<Vec<Matcher>, String> 
 
 /// Decodes the deprecated `match` field.
 fn equal_matchers(decoder: &mut Decoder, node: &Node) -> Result<Vec<Matcher>, String> {
-    let pairs = decoder.text_map(node)?;
+    let pairs = decoder.string_map(node)?;
     pairs.into_iter().map(|(name, value)| Matcher::new(name, MatchOp::Equal, value)).collect()
 }
 
 /// Decodes the deprecated `match_re` field. Its patterns are anchored a second time, which is visible in
 /// group keys.
 fn regex_matchers(decoder: &mut Decoder, node: &Node) -> Result<Vec<Matcher>, String> {
-    let pairs = decoder.text_map(node)?;
+    let pairs = decoder.string_map(node)?;
     let anchored = |(name, pattern): (String, String)| {
         compile_anchored(&pattern)?;
         Matcher::new(name, MatchOp::Regex, format!("^(?:{pattern})$"))

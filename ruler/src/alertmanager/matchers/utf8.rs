@@ -112,9 +112,9 @@ impl Lexer {
     }
 
     /// Consumes the next token if `accept` returns true for it. Otherwise fails without consuming it.
-    fn expect(&mut self, wanted: impl Fn(&Token) -> bool) -> Result<Token, String> {
+    fn expect(&mut self, accept: impl Fn(&Token) -> bool) -> Result<Token, String> {
         let token = self.peek()?.ok_or("end of input")?;
-        if !wanted(&token) {
+        if !accept(&token) {
             return Err(format!("{}:{}: unexpected {}", token.start, token.end, token.text));
         }
         self.at = token.end;

@@ -12,24 +12,25 @@ use super::super::matchers::LabelSet;
 use super::super::routing::RouteNode;
 use super::super::silences::Silence;
 use super::super::state::{
-    Alert, AlertId, Budget, Delivery, Draft, Group, Key, Notified, Reason, Record, Report, ReportedAlert,
-    Subject, Target,
+    AcknowledgementSubject, AlertGroup, AlertId, Delivery, GroupNotification, NotificationLogEntry,
+    NotificationReason, NotificationTarget, NotifierKey, NotifierRecord, RateLimitBucket, ReportedAlert,
+    StateTransaction, StoredAlert,
 };
-use super::{Inhibitor, Notifier, end_flush, log};
+use super::{Inhibitor, Notifier, end_flush, log_notification};
 
 /// Minimum time allowed for a delivery, however short the group interval is.
 const DELIVERY_MS_MIN: i64 = 10_000;
 /// Maximum lifetime of a notification log entry.
-const NOTIFIED_MS_MAX: i64 = 120 * 3_600_000;
+const LOG_ENTRY_MS_MAX: i64 = 120 * 3_600_000;
 /// The cost of one notification, in thousandths of a token.
-const ONE: i64 = 1_000;
+const NOTIFICATION_COST: i64 = 1_000;
 /// Rate limit multiplier for webhooks and incident services. They keep one incident per group, so their
 /// notifications cannot be combined.
-const MORE_FOR_SERVICES: i64 = 50;
+const SERVICE_RATE_MULTIPLIER: i64 = 50;
 
 impl Notifier {
     /// Looks up the integration of a target, if the configuration still has it.
-    pub fn integration(&self, target: &Target) -> Option<&Integration> {
+    pub fn integration(&self, target: &NotificationTarget) -> Option<&Integration> {
         let receiver = self.config.receiver(&target.receiver)?;
         let is_target = |integration: &&Integration| {
             integration.channel.kind() == target.kind && integration.index == target.index
@@ -52,15 +53,15 @@ impl Notifier {
 }
 
 /// An alert of a group, with its status at the time of the flush.
-struct Member<'a> {
+struct GroupMember<'a> {
     id: AlertId,
-    alert: &'a Alert,
+    alert: &'a StoredAlert,
     resolved: bool,
     silenced: bool,
 }
 
 /// The ids of the firing and resolved alerts in a notification.
-struct Sets {
+struct AlertSets {
     firing: BTreeSet<AlertId>,
     resolved: BTreeSet<AlertId>,
 }
@@ -79,165 +80,191 @@ impl<'a> Flush<'a> {
         Self { notifier, now, inhibitor: Inhibitor::new(&notifier.config, &notifier.state, now), silences }
     }
 
-    pub(super) fn group(&mut self, draft: &mut Draft<'_>, id: &str) {
-        let Some(mut group) = draft.group(id).cloned() else {
+    pub(super) fn flush_group(&mut self, transaction: &mut StateTransaction<'_>, id: &str) {
+        let Some(mut group) = transaction.group(id).cloned() else {
             return;
         };
         let Some(route) = self.notifier.routes.find(&group.route) else {
-            draft.delete(Key::Group(group.id));
+            transaction.delete(NotifierKey::Group(group.id));
             return;
         };
         group.next_flush = TimestampMs(self.now.0.saturating_add(route.group_interval_ms));
         group.flushed = true;
-        let members: Vec<(AlertId, Alert)> =
-            draft.members(id).into_iter().map(|(id, alert)| (id, alert.clone())).collect();
+        let members: Vec<(AlertId, StoredAlert)> =
+            transaction.members(id).into_iter().map(|(id, alert)| (id, alert.clone())).collect();
         let ended = members.iter().filter(|(_, alert)| alert.is_resolved(self.now));
         group.reporting = ended.map(|(id, alert)| (*id, alert.ends_at)).collect();
         if self.notifier.muted_by(route, self.now).is_empty() {
-            let members = self.audible(&members);
+            let members = self.uninhibited(&members);
             let receiver = self.notifier.config.receiver(&route.receiver);
             for integration in receiver.into_iter().flat_map(|receiver| &receiver.integrations) {
-                self.notify(draft, &mut group, route, integration, &members);
+                self.notify(transaction, &mut group, route, integration, &members);
             }
         }
-        end_flush(draft, group);
+        end_flush(transaction, group);
     }
 
     /// Returns the alerts that are not inhibited, in the order in which notifications list them.
-    fn audible<'m>(&mut self, members: &'m [(AlertId, Alert)]) -> Vec<Member<'m>> {
-        let mut audible = Vec::new();
+    fn uninhibited<'m>(&mut self, members: &'m [(AlertId, StoredAlert)]) -> Vec<GroupMember<'m>> {
+        let mut uninhibited = Vec::new();
         for (id, alert) in members {
             if self.inhibitor.inhibited_by(&alert.labels).is_empty() {
-                let silenced = self.silences.iter().any(|silence| silence.silences(&alert.labels, self.now));
-                audible.push(Member { id: *id, alert, resolved: alert.is_resolved(self.now), silenced });
+                let silenced = self.silences.iter().any(|silence| silence.mutes(&alert.labels, self.now));
+                uninhibited.push(GroupMember {
+                    id: *id,
+                    alert,
+                    resolved: alert.is_resolved(self.now),
+                    silenced,
+                });
             }
         }
-        audible.sort_by(|a, b| compare_labels(&a.alert.labels, &b.alert.labels));
-        audible
+        uninhibited.sort_by(|a, b| compare_labels(&a.alert.labels, &b.alert.labels));
+        uninhibited
     }
 
     fn notify(
         &self,
-        draft: &mut Draft<'_>,
-        group: &mut Group,
+        transaction: &mut StateTransaction<'_>,
+        group: &mut AlertGroup,
         route: &RouteNode,
         integration: &Integration,
-        members: &[Member<'_>],
+        members: &[GroupMember<'_>],
     ) {
-        let target = Target {
+        let target = NotificationTarget {
             receiver: route.receiver.clone(),
             kind: integration.channel.kind().to_owned(),
             index: integration.index,
         };
-        let known = draft.notified(&group.key, &target);
-        let was_told =
-            |id: &AlertId| known.is_some_and(|known| known.firing.contains(id) || known.held.contains(id));
-        let is_said = |member: &&Member<'_>| {
-            !member.silenced
-                || (self.notifier.settings.resolve_silenced && member.resolved && was_told(&member.id))
+        let previous = transaction.log_entry(&group.key, &target);
+        let was_notified = |id: &AlertId| {
+            previous.is_some_and(|previous| previous.firing.contains(id) || previous.silenced.contains(id))
         };
-        let said: Vec<&Member<'_>> = members.iter().filter(is_said).collect();
-        let ids =
-            |resolved| said.iter().filter(move |member| member.resolved == resolved).map(|member| member.id);
-        let sets = Sets { firing: ids(false).collect(), resolved: ids(true).collect() };
-        let Some(reason) = self.reason(known, &sets, route, integration) else {
+        let is_included = |member: &&GroupMember<'_>| {
+            !member.silenced
+                || (self.notifier.settings.resolve_silenced && member.resolved && was_notified(&member.id))
+        };
+        let included: Vec<&GroupMember<'_>> = members.iter().filter(is_included).collect();
+        let ids = |resolved| {
+            included.iter().filter(move |member| member.resolved == resolved).map(|member| member.id)
+        };
+        let sets = AlertSets { firing: ids(false).collect(), resolved: ids(true).collect() };
+        let Some(reason) = self.reason(previous, &sets, route, integration) else {
             return;
         };
-        if said.is_empty() || (reason == Reason::Repeat && is_acknowledged(draft, group, &sets.firing)) {
+        if included.is_empty()
+            || (reason == NotificationReason::Repeat && is_acknowledged(transaction, group, &sets.firing))
+        {
             return;
         }
         let held =
-            members.iter().filter(|member| member.silenced && !member.resolved && was_told(&member.id));
-        let lifetime = route.repeat_interval_ms.saturating_mul(2).min(NOTIFIED_MS_MAX);
-        let notified = Notified {
+            members.iter().filter(|member| member.silenced && !member.resolved && was_notified(&member.id));
+        let lifetime = route.repeat_interval_ms.saturating_mul(2).min(LOG_ENTRY_MS_MAX);
+        let log_entry = NotificationLogEntry {
             group_key: group.key.clone(),
             group: group.id.clone(),
             target,
             at: self.now,
             expires_at: TimestampMs(self.now.0.saturating_add(lifetime)),
-            held: held.map(|member| member.id).collect(),
-            receipt: known.filter(|_| reason != Reason::First).and_then(|known| known.receipt.clone()),
+            silenced: held.map(|member| member.id).collect(),
+            receipt: previous
+                .filter(|_| reason != NotificationReason::First)
+                .and_then(|previous| previous.receipt.clone()),
             firing: sets.firing,
             resolved: sets.resolved,
         };
-        if !integration.send_resolved && notified.firing.is_empty() {
-            log(draft, notified, self.now);
+        if !integration.send_resolved && log_entry.firing.is_empty() {
+            log_notification(transaction, log_entry, self.now);
             return;
         }
-        let sent = said.into_iter().filter(|member| integration.send_resolved || !member.resolved);
-        let report = Report {
+        let sent = included.into_iter().filter(|member| integration.send_resolved || !member.resolved);
+        let notification = GroupNotification {
             group: group.id.clone(),
             group_labels: group.labels.clone(),
             route_labels: route.labels.clone(),
             reason,
-            alerts: sent.map(reported).collect(),
-            notified,
+            alerts: sent.map(reported_alert).collect(),
+            log_entry,
         };
         let time_ms = route.group_interval_ms.max(DELIVERY_MS_MIN);
-        group.deliveries.insert(self.send(draft, integration, report, time_ms));
+        group.deliveries.insert(self.enqueue(transaction, integration, notification, time_ms));
     }
 
     /// Returns the reason to notify a target, or `None` if no notification is needed.
     fn reason(
         &self,
-        known: Option<&Notified>,
-        sets: &Sets,
+        previous: Option<&NotificationLogEntry>,
+        sets: &AlertSets,
         route: &RouteNode,
         integration: &Integration,
-    ) -> Option<Reason> {
-        let Some(known) = known else {
-            return (!sets.firing.is_empty()).then_some(Reason::First);
+    ) -> Option<NotificationReason> {
+        let Some(previous) = previous else {
+            return (!sets.firing.is_empty()).then_some(NotificationReason::First);
         };
-        if !sets.firing.is_subset(&known.firing) {
-            return Some(if known.firing.is_empty() { Reason::First } else { Reason::NewAlerts });
+        if !sets.firing.is_subset(&previous.firing) {
+            return Some(if previous.firing.is_empty() {
+                NotificationReason::First
+            } else {
+                NotificationReason::NewAlerts
+            });
         }
         if sets.firing.is_empty() {
-            let told = !known.firing.is_empty() || !known.held.is_empty();
-            return (told && !sets.resolved.is_empty()).then_some(Reason::AllResolved);
+            let had_firing = !previous.firing.is_empty() || !previous.silenced.is_empty();
+            return (had_firing && !sets.resolved.is_empty()).then_some(NotificationReason::AllResolved);
         }
-        if integration.send_resolved && !sets.resolved.is_subset(&known.resolved) {
-            return Some(Reason::SomeResolved);
+        if integration.send_resolved && !sets.resolved.is_subset(&previous.resolved) {
+            return Some(NotificationReason::SomeResolved);
         }
-        (known.at.0.saturating_add(route.repeat_interval_ms) < self.now.0).then_some(Reason::Repeat)
+        (previous.at.0.saturating_add(route.repeat_interval_ms) < self.now.0)
+            .then_some(NotificationReason::Repeat)
     }
 
     /// Queues a notification and returns the id of its delivery. Above a target's rate limit, chat and email
     /// notifications are combined into one message, while notifications for webhooks and incident services
     /// are delayed.
-    fn send(&self, draft: &mut Draft<'_>, integration: &Integration, report: Report, time_ms: i64) -> String {
-        let target = report.notified.target.clone();
+    fn enqueue(
+        &self,
+        transaction: &mut StateTransaction<'_>,
+        integration: &Integration,
+        notification: GroupNotification,
+        time_ms: i64,
+    ) -> String {
+        let target = notification.log_entry.target.clone();
         let settings = &self.notifier.settings;
-        let is_read_by_people = joins(&integration.channel);
-        let more = if is_read_by_people { 1 } else { MORE_FOR_SERVICES };
-        let per_second = i64::from(settings.per_second.max(1)) * more;
-        let full = i64::from(settings.burst.max(1)) * ONE * more;
-        let mut millis = match draft.get(&Key::Budget(target.clone())) {
-            Some(Record::Budget(budget)) => {
-                full.min(budget.millis.saturating_add((self.now.0 - budget.at.0).saturating_mul(per_second)))
-            }
+        let can_combine = combines_notifications(&integration.channel);
+        let multiplier = if can_combine { 1 } else { SERVICE_RATE_MULTIPLIER };
+        let per_second = i64::from(settings.per_second.max(1)) * multiplier;
+        let full = i64::from(settings.burst.max(1)) * NOTIFICATION_COST * multiplier;
+        let mut millitokens = match transaction.get(&NotifierKey::RateLimit(target.clone())) {
+            Some(NotifierRecord::RateLimit(bucket)) => full.min(
+                bucket.millitokens.saturating_add((self.now.0 - bucket.at.0).saturating_mul(per_second)),
+            ),
             _ => full,
         };
-        if millis < ONE && is_read_by_people {
+        if millitokens < NOTIFICATION_COST && can_combine {
             let waits = |delivery: &&Delivery| {
                 delivery.target == target && delivery.attempts == 0 && delivery.next_attempt > self.now
             };
-            let waiting = draft.deliveries().find(waits).cloned();
+            let waiting = transaction.deliveries().find(waits).cloned();
             if let Some(mut waiting) = waiting {
-                waiting.reports.push(report);
+                waiting.notifications.push(notification);
                 let id = waiting.id.clone();
-                draft.put(Record::Delivery(waiting));
+                transaction.put(NotifierRecord::Delivery(waiting));
                 return id;
             }
         }
-        millis -= ONE;
-        draft.put(Record::Budget(Budget { target: target.clone(), millis, at: self.now }));
-        let wait_ms = (-millis).max(0) / per_second;
+        millitokens -= NOTIFICATION_COST;
+        transaction.put(NotifierRecord::RateLimit(RateLimitBucket {
+            target: target.clone(),
+            millitokens,
+            at: self.now,
+        }));
+        let wait_ms = (-millitokens).max(0) / per_second;
         let next_attempt = TimestampMs(self.now.0.saturating_add(wait_ms));
-        let id = delivery_id(&report, self.now);
-        draft.put(Record::Delivery(Delivery {
+        let id = delivery_id(&notification, self.now);
+        transaction.put(NotifierRecord::Delivery(Delivery {
             id: id.clone(),
             target,
-            reports: vec![report],
+            notifications: vec![notification],
             attempts: 0,
             next_attempt,
             deadline: TimestampMs(next_attempt.0.saturating_add(time_ms)),
@@ -248,18 +275,23 @@ impl<'a> Flush<'a> {
 
 /// Whether notifications of several groups may be combined into one message. That holds for chat and email,
 /// where one message is easier to read than many.
-fn joins(channel: &Channel) -> bool {
+fn combines_notifications(channel: &Channel) -> bool {
     !matches!(channel, Channel::Webhook(_) | Channel::PagerDuty(_) | Channel::Opsgenie(_))
 }
 
 /// Whether the group, or every firing alert in it, is acknowledged.
-fn is_acknowledged(draft: &Draft<'_>, group: &Group, firing: &BTreeSet<AlertId>) -> bool {
-    let has = |subject| draft.get(&Key::Acknowledgement(subject)).is_some();
-    has(Subject::Group(group.id.clone())) || firing.iter().all(|id| has(Subject::Alert(*id)))
+fn is_acknowledged(
+    transaction: &StateTransaction<'_>,
+    group: &AlertGroup,
+    firing: &BTreeSet<AlertId>,
+) -> bool {
+    let has = |subject| transaction.get(&NotifierKey::Acknowledgement(subject)).is_some();
+    has(AcknowledgementSubject::Group(group.id.clone()))
+        || firing.iter().all(|id| has(AcknowledgementSubject::Alert(*id)))
 }
 
-fn reported(member: &Member<'_>) -> ReportedAlert {
-    let Alert { labels, annotations, starts_at, ends_at, generator_url, .. } = member.alert;
+fn reported_alert(member: &GroupMember<'_>) -> ReportedAlert {
+    let StoredAlert { labels, annotations, starts_at, ends_at, generator_url, .. } = member.alert;
     ReportedAlert {
         labels: labels.clone(),
         annotations: annotations.clone(),
@@ -271,9 +303,9 @@ fn reported(member: &Member<'_>) -> ReportedAlert {
 
 /// Derives a delivery id deterministically, so that every node computes the same id for the same
 /// notification.
-fn delivery_id(report: &Report, now: TimestampMs) -> String {
-    let Target { receiver, kind, index } = &report.notified.target;
-    let text = [&report.group, receiver, kind, &index.to_string(), &now.0.to_string()]
+fn delivery_id(notification: &GroupNotification, now: TimestampMs) -> String {
+    let NotificationTarget { receiver, kind, index } = &notification.log_entry.target;
+    let text = [&notification.group, receiver, kind, &index.to_string(), &now.0.to_string()]
         .map(|part| part.as_str())
         .join("\u{0}");
     Sha256::digest(text.as_bytes()).iter().take(16).map(|byte| format!("{byte:02x}")).collect()

@@ -6,14 +6,14 @@ use saturn_promql::quote;
 use super::super::go_text::compile_regex;
 use super::super::matchers::Matcher;
 use super::super::silences::{Silence, SilenceState};
-use super::super::state::{Change, Draft, Key, Record, State};
+use super::super::state::{NotifierKey, NotifierRecord, NotifierState, StateChange, StateTransaction};
 
 /// Maximum number of silences per tenant, including expired ones.
 pub const SILENCES_MAX: usize = 10_000;
 
 /// A request to create or update a silence.
 #[derive(Clone, Debug)]
-pub struct WantedSilence {
+pub struct SilenceRequest {
     /// The id of the silence to update; empty to create one.
     pub id: String,
     /// The matchers, each as name, operator and value.
@@ -39,21 +39,21 @@ pub enum SilenceError {
     Invalid(String),
 }
 
-fn read_matchers(wanted: &WantedSilence) -> Result<Vec<Matcher>, SilenceError> {
+fn compile_matchers(request: &SilenceRequest) -> Result<Vec<Matcher>, SilenceError> {
     let invalid = |text: String| SilenceError::Invalid(format!("invalid silence: {text}"));
     let mut matchers = Vec::new();
-    for (place, (name, op, value)) in wanted.matchers.iter().enumerate() {
-        let place = format!("invalid label matcher {place} in set 0");
+    for (position, (name, op, value)) in request.matchers.iter().enumerate() {
+        let position = format!("invalid label matcher {position} in set 0");
         if name.is_empty() {
-            return Err(invalid(format!("{place}: invalid label name {}", quote(name))));
+            return Err(invalid(format!("{position}: invalid label name {}", quote(name))));
         }
         if matches!(op, MatchOp::Regex | MatchOp::NotRegex)
             && let Err(error) = compile_regex(value)
         {
-            return Err(invalid(format!("{place}: invalid regular expression {}: {error}", quote(value))));
+            return Err(invalid(format!("{position}: invalid regular expression {}: {error}", quote(value))));
         }
         let matcher = Matcher::new(name.clone(), *op, value.clone());
-        matchers.push(matcher.map_err(|error| invalid(format!("{place}: {error}")))?);
+        matchers.push(matcher.map_err(|error| invalid(format!("{position}: {error}")))?);
     }
     let matches_empty = |matcher: &Matcher| {
         matches!(matcher.op(), MatchOp::Equal | MatchOp::Regex) && matcher.matches_value("")
@@ -69,67 +69,74 @@ fn read_matchers(wanted: &WantedSilence) -> Result<Vec<Matcher>, SilenceError> {
 /// Creates or updates a silence. Returns its id and the changes to commit. `new_id` is used if a new silence
 /// is created.
 pub(super) fn set(
-    state: &State,
+    state: &NotifierState,
     now: TimestampMs,
-    wanted: &WantedSilence,
+    request: &SilenceRequest,
     new_id: &str,
-) -> Result<(String, Vec<Change>), SilenceError> {
+) -> Result<(String, Vec<StateChange>), SilenceError> {
     let failed = |text: &str| Err(SilenceError::Invalid(format!("Failed to create silence: {text}")));
-    if wanted.starts_at >= wanted.ends_at {
+    if request.starts_at >= request.ends_at {
         return failed("start time must be before end time");
     }
-    if wanted.ends_at < now {
+    if request.ends_at < now {
         return failed("end time can't be in the past");
     }
-    let mut draft = Draft::new(state);
+    let mut transaction = StateTransaction::new(state);
     let mut silence = Silence {
-        id: wanted.id.clone(),
-        matchers: read_matchers(wanted)?,
-        starts_at: wanted.starts_at,
-        ends_at: wanted.ends_at,
+        id: request.id.clone(),
+        matchers: compile_matchers(request)?,
+        starts_at: request.starts_at,
+        ends_at: request.ends_at,
         updated_at: now,
-        created_by: wanted.created_by.clone(),
-        comment: wanted.comment.clone(),
+        created_by: request.created_by.clone(),
+        comment: request.comment.clone(),
     };
-    if !wanted.id.is_empty() {
-        let Some(Record::Silence(old)) = draft.get(&Key::Silence(wanted.id.clone())) else {
+    if !request.id.is_empty() {
+        let Some(NotifierRecord::Silence(old)) = transaction.get(&NotifierKey::Silence(request.id.clone()))
+        else {
             return Err(SilenceError::NotFound);
         };
-        if old.can_become(&silence, now) {
-            draft.put(Record::Silence(silence));
-            return Ok((wanted.id.clone(), draft.into_changes()));
+        if old.can_update_to(&silence, now) {
+            transaction.put(NotifierRecord::Silence(silence));
+            return Ok((request.id.clone(), transaction.into_changes()));
         }
         let old = old.clone();
-        expire_in(&mut draft, old, now);
+        expire_in(&mut transaction, old, now);
     }
-    if draft.rows().filter(|record| matches!(record, Record::Silence(_))).count() >= SILENCES_MAX {
+    if transaction.records().filter(|record| matches!(record, NotifierRecord::Silence(_))).count()
+        >= SILENCES_MAX
+    {
         return Err(SilenceError::Invalid(format!(
             "exceeded maximum number of silences: limit {SILENCES_MAX}"
         )));
     }
     new_id.clone_into(&mut silence.id);
     silence.starts_at = silence.starts_at.max(now);
-    draft.put(Record::Silence(silence));
-    Ok((new_id.to_owned(), draft.into_changes()))
+    transaction.put(NotifierRecord::Silence(silence));
+    Ok((new_id.to_owned(), transaction.into_changes()))
 }
 
 /// Expires a silence immediately.
-pub(super) fn expire(state: &State, now: TimestampMs, id: &str) -> Result<Vec<Change>, SilenceError> {
-    let mut draft = Draft::new(state);
-    let Some(Record::Silence(silence)) = draft.get(&Key::Silence(id.to_owned())) else {
+pub(super) fn expire(
+    state: &NotifierState,
+    now: TimestampMs,
+    id: &str,
+) -> Result<Vec<StateChange>, SilenceError> {
+    let mut transaction = StateTransaction::new(state);
+    let Some(NotifierRecord::Silence(silence)) = transaction.get(&NotifierKey::Silence(id.to_owned())) else {
         return Err(SilenceError::NotFound);
     };
     let silence = silence.clone();
-    expire_in(&mut draft, silence, now);
-    Ok(draft.into_changes())
+    expire_in(&mut transaction, silence, now);
+    Ok(transaction.into_changes())
 }
 
-fn expire_in(draft: &mut Draft<'_>, mut silence: Silence, now: TimestampMs) {
+fn expire_in(transaction: &mut StateTransaction<'_>, mut silence: Silence, now: TimestampMs) {
     if silence.state(now) == SilenceState::Expired {
         return;
     }
     silence.starts_at = silence.starts_at.min(now);
     silence.ends_at = now;
     silence.updated_at = now;
-    draft.put(Record::Silence(silence));
+    transaction.put(NotifierRecord::Silence(silence));
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::super::config::{Opsgenie, PagerDuty};
-use super::{HttpRequest, PayloadError, Render, Secret, present, shorten};
+use super::{HttpRequest, PayloadError, Renderer, Secret, non_empty_fields, truncate};
 use crate::template::AlertStatus;
 
 /// Maximum length of a PagerDuty summary, in characters.
@@ -16,15 +16,15 @@ const TOO_LARGE: &str =
 /// Maximum length of an Opsgenie alert title, in characters.
 const MESSAGE_MAX: usize = 130;
 /// The URL of the PagerDuty Events API v1.
-const FIRST_API_URL: &str = "https://events.pagerduty.com/generic/2010-04-15/create_event.json";
+const EVENTS_V1_URL: &str = "https://events.pagerduty.com/generic/2010-04-15/create_event.json";
 
-pub(super) fn pagerduty(pagerduty: &PagerDuty, render: &Render<'_>) -> Result<HttpRequest, PayloadError> {
-    let details = render.json("details", &Value::Object(pagerduty.details.clone()))?;
+pub(super) fn pagerduty(pagerduty: &PagerDuty, renderer: &Renderer<'_>) -> Result<HttpRequest, PayloadError> {
+    let details = renderer.json("details", &Value::Object(pagerduty.details.clone()))?;
     let build = |details: &Value| {
         if pagerduty.service_key.is_set() {
-            first_event(pagerduty, render, details)
+            event_v1(pagerduty, renderer, details)
         } else {
-            event(pagerduty, render, details)
+            event_v2(pagerduty, renderer, details)
         }
     };
     let mut request = build(&details)?;
@@ -34,30 +34,34 @@ pub(super) fn pagerduty(pagerduty: &PagerDuty, render: &Render<'_>) -> Result<Ht
     Ok(request.with_timeout(pagerduty.timeout_ms))
 }
 
-fn action(render: &Render<'_>) -> &'static str {
-    if render.data.status() == AlertStatus::Resolved { "resolve" } else { "trigger" }
+fn action(renderer: &Renderer<'_>) -> &'static str {
+    if renderer.data.status() == AlertStatus::Resolved { "resolve" } else { "trigger" }
 }
 
 /// Renders an event for the Events API v2.
-fn event(pagerduty: &PagerDuty, render: &Render<'_>, details: &Value) -> Result<HttpRequest, PayloadError> {
-    let text = |field, template: &str| render.text(field, template);
+fn event_v2(
+    pagerduty: &PagerDuty,
+    renderer: &Renderer<'_>,
+    details: &Value,
+) -> Result<HttpRequest, PayloadError> {
+    let text = |field, template: &str| renderer.text(field, template);
     let severity = if pagerduty.severity.is_empty() { "error" } else { &pagerduty.severity };
-    let mut payload = present([
+    let mut payload = non_empty_fields([
         ("class", text("class", &pagerduty.class)?),
         ("component", text("component", &pagerduty.component)?),
         ("group", text("group", &pagerduty.group)?),
     ]);
-    payload.insert("summary", shorten(text("description", &pagerduty.description)?, SUMMARY_MAX).into());
+    payload.insert("summary", truncate(text("description", &pagerduty.description)?, SUMMARY_MAX).into());
     payload.insert("source", text("source", &pagerduty.source)?.into());
     payload.insert("severity", text("severity", severity)?.into());
     payload.insert("custom_details", details.clone());
-    let mut event = present([
+    let mut event = non_empty_fields([
         ("client", text("client", &pagerduty.client)?),
         ("client_url", text("client_url", &pagerduty.client_url)?),
-        ("routing_key", render.secret("routing_key", &pagerduty.routing_key)?.reveal().to_owned()),
+        ("routing_key", renderer.secret("routing_key", &pagerduty.routing_key)?.reveal().to_owned()),
     ]);
-    event.insert("dedup_key", render.incident_key().into());
-    event.insert("event_action", action(render).into());
+    event.insert("dedup_key", renderer.incident_key().into());
+    event.insert("event_action", action(renderer).into());
     event.insert("payload", json!(payload));
     let mut images = Vec::new();
     for [src, alt, href] in &pagerduty.images {
@@ -82,45 +86,48 @@ fn event(pagerduty: &PagerDuty, render: &Render<'_>, details: &Value) -> Result<
 }
 
 /// Renders an event for the Events API v1.
-fn first_event(
+fn event_v1(
     pagerduty: &PagerDuty,
-    render: &Render<'_>,
+    renderer: &Renderer<'_>,
     details: &Value,
 ) -> Result<HttpRequest, PayloadError> {
-    let text = |field, template: &str| render.text(field, template);
-    let action = action(render);
-    let mut event = present([
-        ("service_key", render.secret("service_key", &pagerduty.service_key)?.reveal().to_owned()),
-        ("description", shorten(text("description", &pagerduty.description)?, SUMMARY_MAX)),
+    let text = |field, template: &str| renderer.text(field, template);
+    let action = action(renderer);
+    let mut event = non_empty_fields([
+        ("service_key", renderer.secret("service_key", &pagerduty.service_key)?.reveal().to_owned()),
+        ("description", truncate(text("description", &pagerduty.description)?, SUMMARY_MAX)),
     ]);
-    event.insert("incident_key", render.incident_key().into());
+    event.insert("incident_key", renderer.incident_key().into());
     event.insert("event_type", action.into());
     event.insert("details", details.clone());
     if action == "trigger" {
-        event.extend(present([
+        event.extend(non_empty_fields([
             ("client", text("client", &pagerduty.client)?),
             ("client_url", text("client_url", &pagerduty.client_url)?),
         ]));
     }
-    HttpRequest::post(Secret::new(FIRST_API_URL), &event)
+    HttpRequest::post(Secret::new(EVENTS_V1_URL), &event)
 }
 
-pub(super) fn opsgenie(opsgenie: &Opsgenie, render: &Render<'_>) -> Result<Vec<HttpRequest>, PayloadError> {
-    let text = |field, template: &str| render.text(field, template);
-    let (base, alias) = (&opsgenie.api_url, render.incident_key());
-    let of_alias =
+pub(super) fn opsgenie(
+    opsgenie: &Opsgenie,
+    renderer: &Renderer<'_>,
+) -> Result<Vec<HttpRequest>, PayloadError> {
+    let text = |field, template: &str| renderer.text(field, template);
+    let (base, alias) = (&opsgenie.api_url, renderer.incident_key());
+    let alert_url =
         |action: &str| Secret::new(format!("{base}v2/alerts/{alias}/{action}?identifierType=alias"));
     let source = text("source", &opsgenie.source)?;
-    let mut requests = if render.data.status() == AlertStatus::Resolved {
-        vec![HttpRequest::post(of_alias("close"), &json!({ "source": source }))?]
+    let mut requests = if renderer.data.status() == AlertStatus::Resolved {
+        vec![HttpRequest::post(alert_url("close"), &json!({ "source": source }))?]
     } else {
-        let message = shorten(text("message", &opsgenie.message)?, MESSAGE_MAX);
+        let message = truncate(text("message", &opsgenie.message)?, MESSAGE_MAX);
         let description = text("description", &opsgenie.description)?;
-        let mut details = render.data.common_labels();
+        let mut details = renderer.data.common_labels();
         for (name, template) in &opsgenie.details {
             details.insert(name.clone(), text("details", template)?);
         }
-        let mut alert = present([
+        let mut alert = non_empty_fields([
             ("description", description.clone()),
             ("note", text("note", &opsgenie.note)?),
             ("priority", text("priority", &opsgenie.priority)?),
@@ -131,7 +138,7 @@ pub(super) fn opsgenie(opsgenie: &Opsgenie, render: &Render<'_>) -> Result<Vec<H
         alert.insert("details", json!(details));
         alert.insert("source", source.into());
         for (name, list) in [
-            ("responders", responders(opsgenie, render)?),
+            ("responders", responders(opsgenie, renderer)?),
             ("tags", split(&text("tags", &opsgenie.tags)?)),
             ("actions", split(&text("actions", &opsgenie.actions)?)),
         ] {
@@ -142,13 +149,13 @@ pub(super) fn opsgenie(opsgenie: &Opsgenie, render: &Render<'_>) -> Result<Vec<H
         let mut requests = vec![HttpRequest::post(Secret::new(format!("{base}v2/alerts")), &alert)?];
         if opsgenie.update_alerts {
             for (action, value) in [("message", message), ("description", description)] {
-                let update = HttpRequest::post(of_alias(action), &present([(action, value)]))?;
+                let update = HttpRequest::post(alert_url(action), &non_empty_fields([(action, value)]))?;
                 requests.push(HttpRequest { method: "PUT", ..update });
             }
         }
         requests
     };
-    let key = render.secret("api_key", &opsgenie.api_key)?;
+    let key = renderer.secret("api_key", &opsgenie.api_key)?;
     for request in &mut requests {
         request.headers.push(("Authorization".to_owned(), Secret::new(format!("GenieKey {}", key.reveal()))));
     }
@@ -160,8 +167,8 @@ fn split(text: &str) -> Vec<Value> {
     text.trim().split(',').filter(|part| !part.is_empty()).map(Value::from).collect()
 }
 
-fn responders(opsgenie: &Opsgenie, render: &Render<'_>) -> Result<Vec<Value>, PayloadError> {
-    let text = |template: &str| render.text("responders", template);
+fn responders(opsgenie: &Opsgenie, renderer: &Renderer<'_>) -> Result<Vec<Value>, PayloadError> {
+    let text = |template: &str| renderer.text("responders", template);
     let mut responders = Vec::new();
     for responder in &opsgenie.responders {
         let kind = text(&responder.kind)?.to_lowercase();
@@ -170,8 +177,11 @@ fn responders(opsgenie: &Opsgenie, render: &Render<'_>) -> Result<Vec<Value>, Pa
             responders.extend(split(&name).into_iter().map(|team| json!({"name": team, "type": "team"})));
             continue;
         }
-        let mut fields =
-            present([("id", text(&responder.id)?), ("name", name), ("username", text(&responder.username)?)]);
+        let mut fields = non_empty_fields([
+            ("id", text(&responder.id)?),
+            ("name", name),
+            ("username", text(&responder.username)?),
+        ]);
         // Skip responders whose templates expand to nothing for these alerts.
         if !fields.is_empty() {
             fields.insert("type", kind.into());

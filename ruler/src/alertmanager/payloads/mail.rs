@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use saturn_model::TimestampMs;
 
 use super::super::config::{Email, Threading};
-use super::{PayloadError, Render};
+use super::{PayloadError, Renderer};
 
 /// Maximum length of a body line, in bytes.
 const LINE_MAX: usize = 76;
@@ -32,14 +32,14 @@ pub struct Mail {
     boundary: String,
 }
 
-pub(super) fn render(email: &Email, render: &Render<'_>) -> Result<Mail, PayloadError> {
+pub(super) fn render(email: &Email, render: &Renderer<'_>) -> Result<Mail, PayloadError> {
     let (from, to) = (render.text("from", &email.from)?, render.text("to", &email.to)?);
     let sender = addresses(&from);
     let [sender] = sender.as_slice() else {
         return Err(PayloadError::Invalid(format!("from must be exactly one address, not {from:?}")));
     };
-    let receivers = addresses(&to);
-    if receivers.is_empty() {
+    let recipients = addresses(&to);
+    if recipients.is_empty() {
         return Err(PayloadError::Invalid(format!("to has no address: {to:?}")));
     }
     let mut headers = vec![("From".to_owned(), from), ("To".to_owned(), to)];
@@ -71,7 +71,7 @@ pub(super) fn render(email: &Email, render: &Render<'_>) -> Result<Mail, Payload
     let html = (!email.html.is_empty()).then(|| render.html("html", &email.html)).transpose()?;
     Ok(Mail {
         from: sender.clone(),
-        to: receivers,
+        to: recipients,
         subject,
         headers,
         text,
@@ -168,7 +168,7 @@ fn quoted_printable(body: &str) -> String {
 }
 
 fn quoted_printable_line(line: &str) -> String {
-    let (mut written, mut length) = (String::new(), 0);
+    let (mut encoded, mut length) = (String::new(), 0);
     for (at, byte) in line.bytes().enumerate() {
         let is_last = at + 1 == line.len();
         let as_is = match byte {
@@ -178,17 +178,17 @@ fn quoted_printable_line(line: &str) -> String {
         };
         let size = if as_is { 1 } else { 3 };
         if length + size >= LINE_MAX {
-            written.push_str("=\r\n");
+            encoded.push_str("=\r\n");
             length = 0;
         }
         if as_is {
-            written.push(char::from(byte));
+            encoded.push(char::from(byte));
         } else {
-            written.push_str(&format!("={byte:02X}"));
+            encoded.push_str(&format!("={byte:02X}"));
         }
         length += size;
     }
-    written
+    encoded
 }
 
 #[cfg(test)]

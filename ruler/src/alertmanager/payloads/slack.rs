@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::super::config::{Slack, SlackAction};
-use super::{HttpRequest, PayloadError, Render, Secret, present, shorten};
+use super::{HttpRequest, PayloadError, Renderer, Secret, non_empty_fields, truncate};
 
 /// Maximum length of a title, in characters.
 const TITLE_MAX: usize = 1024;
 
-pub(super) fn render(slack: &Slack, render: &Render<'_>) -> Result<Vec<HttpRequest>, PayloadError> {
+pub(super) fn render(slack: &Slack, render: &Renderer<'_>) -> Result<Vec<HttpRequest>, PayloadError> {
     let url = render.secret("api_url", &slack.api_url)?;
     let text = |field, template: &str| render.text(field, template);
-    let mut message = present([
+    let mut message = non_empty_fields([
         ("channel", text("channel", &slack.channel)?),
         ("username", text("username", &slack.username)?),
         ("icon_emoji", text("icon_emoji", &slack.icon_emoji)?),
@@ -48,10 +48,10 @@ pub(super) fn render(slack: &Slack, render: &Render<'_>) -> Result<Vec<HttpReque
     Ok(requests)
 }
 
-fn attachment(slack: &Slack, render: &Render<'_>) -> Result<Value, PayloadError> {
+fn attachment(slack: &Slack, render: &Renderer<'_>) -> Result<Value, PayloadError> {
     let text = |field, template: &str| render.text(field, template);
-    let mut attachment = present([
-        ("title", shorten(text("title", &slack.title)?, TITLE_MAX)),
+    let mut attachment = non_empty_fields([
+        ("title", truncate(text("title", &slack.title)?, TITLE_MAX)),
         ("title_link", text("title_link", &slack.title_link)?),
         ("pretext", text("pretext", &slack.pretext)?),
         ("image_url", text("image_url", &slack.image_url)?),
@@ -86,9 +86,9 @@ fn attachment(slack: &Slack, render: &Render<'_>) -> Result<Value, PayloadError>
     Ok(json!(attachment))
 }
 
-fn action(action: &SlackAction, render: &Render<'_>) -> Result<Value, PayloadError> {
+fn action(action: &SlackAction, render: &Renderer<'_>) -> Result<Value, PayloadError> {
     let text = |template: &str| render.text("actions", template);
-    let mut button = present([
+    let mut button = non_empty_fields([
         ("type", text(&action.kind)?),
         ("text", text(&action.text)?),
         ("url", text(&action.url)?),
@@ -97,13 +97,13 @@ fn action(action: &SlackAction, render: &Render<'_>) -> Result<Value, PayloadErr
         ("value", text(&action.value)?),
     ]);
     if let Some(confirm) = &action.confirm {
-        let question = present([
+        let dialog = non_empty_fields([
             ("text", text(&confirm.text)?),
             ("title", text(&confirm.title)?),
             ("ok_text", text(&confirm.ok_text)?),
             ("dismiss_text", text(&confirm.dismiss_text)?),
         ]);
-        button.insert("confirm", json!(question));
+        button.insert("confirm", json!(dialog));
     }
     Ok(json!(button))
 }

@@ -3,14 +3,14 @@
 use serde::Serialize;
 
 use super::super::config::Webhook;
-use super::{HttpRequest, PayloadError, Render};
-use crate::template::Data;
+use super::{HttpRequest, PayloadError, Renderer};
+use crate::template::TemplateData;
 
 /// Alertmanager's webhook body, with the fields in Alertmanager's order.
 #[derive(Serialize)]
 struct Message<'a> {
     #[serde(flatten)]
-    data: &'a Data,
+    data: &'a TemplateData,
     version: &'static str,
     #[serde(rename = "groupKey")]
     group_key: &'a str,
@@ -18,7 +18,7 @@ struct Message<'a> {
     truncated_alerts: usize,
 }
 
-pub(super) fn render(webhook: &Webhook, render: &Render<'_>) -> Result<HttpRequest, PayloadError> {
+pub(super) fn render(webhook: &Webhook, render: &Renderer<'_>) -> Result<HttpRequest, PayloadError> {
     let url = render.secret("url", &webhook.url)?;
     let mut data = render.data.clone();
     let all = data.alerts.len();
@@ -28,7 +28,7 @@ pub(super) fn render(webhook: &Webhook, render: &Render<'_>) -> Result<HttpReque
     let truncated_alerts = all - data.alerts.len();
     let request = match &webhook.payload {
         Some(payload) => {
-            let render = Render { data: &data, ..*render };
+            let render = Renderer { data: &data, ..*render };
             HttpRequest::post(url, &render.json("payload", payload)?)?
         }
         None => {

@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use saturn_model::{Labels, SeriesColumns, TimestampMs};
 use saturn_promql::ast::Expr;
-use saturn_promql::promqltest::{Store, parse_metric, parse_series_values};
+use saturn_promql::promqltest::{TestStore, parse_metric, parse_series_values};
 use saturn_promql::{
-    EvalParams, SampleValue, SelectorRequest, Source, SourceError, Value, VectorSample, evaluate,
+    EvalParams, Queryable, SampleValue, SelectorRequest, SourceError, Value, VectorSample, evaluate,
     format_duration, parse,
 };
 use serde::Serialize;
 
 use super::{Test, TestFile};
 use crate::rules::alert::AlertState;
-use crate::rules::evaluation::{Answer, Evaluation, Step, Surroundings};
-use crate::rules::explain::{Condition, Explanation};
-use crate::rules::group::{Group, RuleKind};
-use crate::rules::state::{GroupState, Health};
+use crate::rules::evaluation::{EvaluationStep, GroupEvaluation, RuleQueryResult, ServerContext};
+use crate::rules::explain::{AlertCondition, Explanation};
+use crate::rules::group::{RuleGroup, RuleKind};
+use crate::rules::state::{GroupState, RuleHealth};
 
 mod check;
 
@@ -64,8 +64,8 @@ impl TestFailure {
 
 impl TestFile {
     /// Runs all tests against the groups from the rule files.
-    pub fn run(&self, groups: &[Group], explain: Explain) -> Vec<TestReport> {
-        let mut ordered: Vec<&Group> = groups.iter().collect();
+    pub fn run(&self, groups: &[RuleGroup], explain: Explain) -> Vec<TestReport> {
+        let mut ordered: Vec<&RuleGroup> = groups.iter().collect();
         ordered.sort_by_key(|group| self.group_eval_order.iter().position(|name| *name == group.name));
         let reports = (1..).zip(&self.tests).map(|(number, test)| {
             let name = match test.name.as_str() {
@@ -84,12 +84,12 @@ impl TestFile {
 }
 
 /// A query source that hides the samples after `time`, because later input has not been ingested yet.
-struct Until<'a> {
-    store: &'a Store,
+struct TruncatedSource<'a> {
+    store: &'a TestStore,
     time: TimestampMs,
 }
 
-impl Source for Until<'_> {
+impl Queryable for TruncatedSource<'_> {
     fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
         if request.start > self.time {
             return Ok(Arc::new([]));
@@ -103,8 +103,8 @@ struct Runner<'a> {
     file: &'a TestFile,
     test: &'a Test,
     external_labels: Labels,
-    groups: Vec<(&'a Group, GroupState)>,
-    store: Store,
+    groups: Vec<(&'a RuleGroup, GroupState)>,
+    store: TestStore,
     /// The time of the current step.
     now: TimestampMs,
     /// Cache of parsed expressions, because rules run the same queries at every step.
@@ -118,7 +118,7 @@ impl<'a> Runner<'a> {
     fn new(
         file: &'a TestFile,
         test: &'a Test,
-        groups: &[&'a Group],
+        groups: &[&'a RuleGroup],
         explain: Explain,
     ) -> Result<Self, String> {
         let labels = test.external_labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
@@ -169,42 +169,44 @@ impl<'a> Runner<'a> {
     /// Evaluates all groups and returns the errors of their rules.
     fn step(&mut self) -> Vec<TestFailure> {
         let mut errors = Vec::new();
-        for place in 0..self.groups.len() {
-            let (group, state) = self.groups[place].clone();
+        for index in 0..self.groups.len() {
+            let (group, state) = self.groups[index].clone();
             let state = self.evaluate(group, &state);
             for (rule, state) in group.rules.iter().zip(&state.rules) {
-                if let Health::Failed(reason) = &state.health {
+                if let RuleHealth::Failed(reason) = &state.health {
                     let time = format_duration(self.now.0 - self.test.start.0);
                     errors.push(TestFailure::of(format!("rule {} fails at {time}: {reason}", rule.name)));
                 }
             }
             if self.explain == Explain::Yes {
-                self.remember(group, &state);
+                self.record_history(group, &state);
             }
-            self.groups[place].1 = state;
+            self.groups[index].1 = state;
         }
         errors
     }
 
-    fn evaluate(&mut self, group: &Group, state: &GroupState) -> GroupState {
+    fn evaluate(&mut self, group: &RuleGroup, state: &GroupState) -> GroupState {
         let external_labels = self.external_labels.clone();
-        let surroundings =
-            Surroundings { external_labels: &external_labels, external_url: &self.test.external_url };
-        let mut evaluation = Evaluation::new(group, state, self.now, 0, surroundings);
+        let server =
+            ServerContext { external_labels: &external_labels, external_url: &self.test.external_url };
+        let mut evaluation = GroupEvaluation::new(group, state, self.now, 0, server);
         loop {
             match evaluation.next() {
-                Step::Query { text, time } => {
-                    let answer = self.query(text, time).map_or_else(Answer::Failed, Answer::Complete);
-                    evaluation.answer(answer);
+                EvaluationStep::Query { text, time } => {
+                    let result = self
+                        .query(text, time)
+                        .map_or_else(RuleQueryResult::Failed, RuleQueryResult::Complete);
+                    evaluation.complete_query(result);
                 }
-                Step::Write(samples) => {
-                    let refused = samples.iter().filter_map(|sample| {
+                EvaluationStep::Write(samples) => {
+                    let rejected = samples.iter().filter_map(|sample| {
                         self.store.append(&sample.labels, sample.timestamp.0, &sample.value).err()
                     });
-                    let outcome = refused.last().map_or(Ok(()), Err);
-                    evaluation.written(outcome);
+                    let outcome = rejected.last().map_or(Ok(()), Err);
+                    evaluation.complete_write(outcome);
                 }
-                Step::Done => return evaluation.finish().0,
+                EvaluationStep::Done => return evaluation.finish().0,
             }
         }
     }
@@ -220,19 +222,19 @@ impl<'a> Runner<'a> {
         };
         let mut params = EvalParams::instant(time);
         params.default_subquery_step_ms = self.file.evaluation_interval_ms;
-        let source = Until { store: &self.store, time: self.now };
+        let source = TruncatedSource { store: &self.store, time: self.now };
         let result = evaluate(&expr, &params, &source, &|| false).map_err(|error| error.to_string())?;
         Ok(result.value)
     }
 
     /// Records the explanations of a group's alerts at this step, for the alerts that the test checks.
-    fn remember(&mut self, group: &Group, state: &GroupState) {
+    fn record_history(&mut self, group: &RuleGroup, state: &GroupState) {
         for (rule, state) in group.rules.iter().zip(&state.rules) {
             let is_tested = self.test.alert_rule_test.iter().any(|check| check.alertname == rule.name);
             if !is_tested || rule.kind == RuleKind::Recording {
                 continue;
             }
-            let condition = Condition::of(rule);
+            let condition = AlertCondition::of(rule);
             let time = TimestampMs(self.now.0 - group.query_offset_ms.unwrap_or(0));
             let operand = self.query(&condition.operand, time).and_then(samples).unwrap_or_default();
             let explained = condition.explain(group, rule, &operand, state, self.now);
@@ -258,7 +260,7 @@ impl<'a> Runner<'a> {
 }
 
 /// Loads all input series into a store.
-fn input(test: &Test) -> Result<Store, String> {
+fn input(test: &Test) -> Result<TestStore, String> {
     let mut series = BTreeMap::new();
     for input in &test.input_series {
         let fail = |error: String| format!("input series {}: {error}", input.series);
@@ -266,7 +268,7 @@ fn input(test: &Test) -> Result<Store, String> {
         // A later line for the same series replaces an earlier one.
         series.insert(parse_metric(&input.series).map_err(fail)?, values);
     }
-    let mut store = Store::default();
+    let mut store = TestStore::default();
     for (labels, values) in series {
         let times = std::iter::successors(Some(test.start.0), |time| time.checked_add(test.interval_ms));
         for (time, value) in times.zip(values) {

@@ -1,6 +1,6 @@
 //! Evaluates template commands: constants, field accesses, and function and method calls.
 
-use super::{Frame, Place, Result};
+use super::{ErrorLocation, Frame, Result};
 use crate::template::functions::{Function, Parameter, builtins, methods};
 use crate::template::syntax::{Command, Number, Operand, Term};
 use crate::template::value::{IntegerKind, Value};
@@ -9,23 +9,23 @@ use crate::template::value::{IntegerKind, Value};
 struct Call<'t> {
     function: &'static Function,
     /// The location to report if the function itself fails.
-    place: Place<'t>,
-    given: Given<'t>,
+    location: ErrorLocation<'t>,
+    inputs: CallInputs<'t>,
     /// The receiver, if this is a method call.
     receiver: Option<Value>,
 }
 
 /// The inputs of a function or method: its arguments and the piped value.
-struct Given<'t> {
+struct CallInputs<'t> {
     arguments: &'t [Operand],
     /// The result of the previous command, which becomes the last argument.
     last: Option<Value>,
 }
 
-impl Given<'_> {
-    const NOTHING: Self = Self { arguments: &[], last: None };
+impl CallInputs<'_> {
+    const EMPTY: Self = Self { arguments: &[], last: None };
 
-    fn is_nothing(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.arguments.is_empty() && self.last.is_none()
     }
 }
@@ -39,22 +39,22 @@ impl<'t> Frame<'t, '_> {
         last: Option<Value>,
     ) -> Result<Value> {
         let operand = &command.operands[0];
-        let given = Given { arguments: &command.operands[1..], last };
+        let inputs = CallInputs { arguments: &command.operands[1..], last };
         match &operand.term {
-            Term::Field(_) | Term::Chain(..) => return self.fields(dot, operand, given),
-            Term::Variable(names) if names.len() > 1 => return self.fields(dot, operand, given),
+            Term::Field(_) | Term::Chain(..) => return self.fields(dot, operand, inputs),
+            Term::Variable(names) if names.len() > 1 => return self.fields(dot, operand, inputs),
             Term::Function(name) => {
-                let place = Place { position: operand.position, node: command };
-                return self.function(dot, operand, name, place, given);
+                let location = ErrorLocation { position: operand.position, node: command };
+                return self.function(dot, operand, name, location, inputs);
             }
             _ => {}
         }
-        let place = Place::operand(operand);
+        let location = ErrorLocation::operand(operand);
         if !matches!(operand.term, Term::Pipe(_)) {
-            self.place = place;
+            self.location = location;
         }
-        if !given.is_nothing() {
-            return self.error(format!("can't give argument to non-function {}", place.node));
+        if !inputs.is_empty() {
+            return self.error(format!("can't give argument to non-function {}", location.node));
         }
         match &operand.term {
             Term::Nil => self.error("nil is not a command"),
@@ -97,9 +97,9 @@ impl<'t> Frame<'t, '_> {
     }
 
     /// Evaluates a chain of fields and methods. The last one receives the arguments.
-    fn fields(&mut self, dot: &Value, operand: &'t Operand, given: Given<'t>) -> Result<Value> {
-        let place = Place::operand(operand);
-        self.place = place;
+    fn fields(&mut self, dot: &Value, operand: &'t Operand, inputs: CallInputs<'t>) -> Result<Value> {
+        let location = ErrorLocation::operand(operand);
+        self.location = location;
         let (mut receiver, names) = match &operand.term {
             Term::Field(names) => (dot.clone(), names.as_slice()),
             Term::Chain(inner, names) => {
@@ -113,9 +113,9 @@ impl<'t> Frame<'t, '_> {
         };
         if let Some((name, before)) = names.split_last() {
             for name in before {
-                receiver = self.field(dot, place, name, Given::NOTHING, &receiver)?;
+                receiver = self.field(dot, location, name, CallInputs::EMPTY, &receiver)?;
             }
-            receiver = self.field(dot, place, name, given, &receiver)?;
+            receiver = self.field(dot, location, name, inputs, &receiver)?;
         }
         Ok(receiver)
     }
@@ -123,16 +123,16 @@ impl<'t> Frame<'t, '_> {
     fn field(
         &mut self,
         dot: &Value,
-        place: Place<'t>,
+        location: ErrorLocation<'t>,
         name: &str,
-        given: Given<'t>,
+        inputs: CallInputs<'t>,
         receiver: &Value,
     ) -> Result<Value> {
         if let Some(function) = methods::find(receiver, name) {
             let receiver = Some(receiver.clone());
-            return self.call(dot, Call { function, place, given, receiver });
+            return self.call(dot, Call { function, location, inputs, receiver });
         }
-        let has_arguments = !given.is_nothing();
+        let has_arguments = !inputs.is_empty();
         match receiver {
             Value::Missing => return Ok(Value::Missing),
             Value::Nil => return self.error(format!("nil pointer evaluating interface {{}}.{name}")),
@@ -158,24 +158,24 @@ impl<'t> Frame<'t, '_> {
         dot: &Value,
         operand: &'t Operand,
         name: &str,
-        place: Place<'t>,
-        given: Given<'t>,
+        location: ErrorLocation<'t>,
+        inputs: CallInputs<'t>,
     ) -> Result<Value> {
-        self.place = Place::operand(operand);
-        let own = self.setting.functions.iter().find(|function| function.name == name);
+        self.location = ErrorLocation::operand(operand);
+        let own = self.context.functions.iter().find(|function| function.name == name);
         let Some(function) =
             own.or_else(|| builtins::FUNCTIONS.iter().find(|function| function.name == name))
         else {
             return self.error(format!("{name:?} is not a defined function"));
         };
-        self.call(dot, Call { function, place, given, receiver: None })
+        self.call(dot, Call { function, location, inputs, receiver: None })
     }
 
     fn call(&mut self, dot: &Value, call: Call<'t>) -> Result<Value> {
-        let Call { function, place, given: Given { arguments, last }, receiver } = call;
+        let Call { function, location, inputs: CallInputs { arguments, last }, receiver } = call;
         let (name, fixed) = (function.name, function.fixed);
         let count = arguments.len() + usize::from(last.is_some());
-        if function.further.is_none() && count != fixed.len() {
+        if function.variadic.is_none() && count != fixed.len() {
             return self.error(format!("wrong number of args for {name}: want {} got {count}", fixed.len()));
         }
         if count < fixed.len() {
@@ -183,20 +183,20 @@ impl<'t> Frame<'t, '_> {
             return self.error(format!("wrong number of args for {name}: want at least {want} got {got}"));
         }
         if let "and" | "or" = name {
-            return self.first_decisive(dot, name == "or", arguments, last);
+            return self.short_circuit(dot, name == "or", arguments, last);
         }
-        let parameter = |index: usize| fixed.get(index).copied().or(function.further);
+        let parameter = |index: usize| fixed.get(index).copied().or(function.variadic);
         let mut values = Vec::with_capacity(count + 1);
         values.extend(receiver);
         for (index, argument) in arguments.iter().enumerate() {
             values.push(self.argument(dot, parameter(index), argument)?);
         }
         if let Some(last) = last {
-            values.push(self.checked(last, parameter(count - 1))?);
+            values.push(self.check_type(last, parameter(count - 1))?);
         }
         if name == "call" {
             // Function values do not exist here, so `call` always fails.
-            self.place = place;
+            self.location = location;
             let callee = arguments.first().map_or_else(String::new, ToString::to_string);
             return match values.first() {
                 None | Some(Value::Missing | Value::Nil) => self.error("error calling call: call of nil"),
@@ -207,15 +207,15 @@ impl<'t> Frame<'t, '_> {
             };
         }
         let read: usize = values.iter().map(size).sum();
-        let charged = self.setting.outside.meter().charge(1 + read / 64);
-        self.at(charged)?;
-        match (function.call)(self.setting.outside, &values) {
+        let charged = self.context.environment.meter().charge(1 + read / 64);
+        self.with_location(charged)?;
+        match (function.call)(self.context.environment, &values) {
             Ok(value) => {
-                self.at(self.setting.outside.meter().charge(size(&value) / 64))?;
+                self.with_location(self.context.environment.meter().charge(size(&value) / 64))?;
                 Ok(value)
             }
             Err(error) => {
-                self.place = place;
+                self.location = location;
                 self.error(format!("error calling {name}: {error}"))
             }
         }
@@ -223,7 +223,7 @@ impl<'t> Frame<'t, '_> {
 
     /// Evaluates `and` or `or`: returns the first value that decides the result, or else the last. Later
     /// arguments are not evaluated.
-    fn first_decisive(
+    fn short_circuit(
         &mut self,
         dot: &Value,
         deciding: bool,
@@ -233,7 +233,7 @@ impl<'t> Frame<'t, '_> {
         let mut value = Value::Missing;
         for argument in arguments {
             value = self.argument(dot, Some(Parameter::Reflected), argument)?;
-            if value.truth() == deciding {
+            if value.is_truthy() == deciding {
                 return Ok(value);
             }
         }
@@ -242,7 +242,7 @@ impl<'t> Frame<'t, '_> {
 
     /// Evaluates an argument for `parameter`. `None` means that the operand is the receiver of a field chain.
     fn argument(&mut self, dot: &Value, parameter: Option<Parameter>, operand: &'t Operand) -> Result<Value> {
-        self.place = Place::operand(operand);
+        self.location = ErrorLocation::operand(operand);
         let value = match &operand.term {
             Term::Dot => dot.clone(),
             Term::Nil => {
@@ -252,18 +252,18 @@ impl<'t> Frame<'t, '_> {
                     None => self.error(format!("cannot assign nil to {}", parameter.type_name())),
                 };
             }
-            Term::Field(_) | Term::Chain(..) => self.fields(dot, operand, Given::NOTHING)?,
-            Term::Variable(names) if names.len() > 1 => self.fields(dot, operand, Given::NOTHING)?,
+            Term::Field(_) | Term::Chain(..) => self.fields(dot, operand, CallInputs::EMPTY)?,
+            Term::Variable(names) if names.len() > 1 => self.fields(dot, operand, CallInputs::EMPTY)?,
             Term::Variable(_) => self.plain(dot, operand)?,
             Term::Pipe(pipe) => self.nested(|frame| frame.pipe(dot, pipe))?,
             Term::Function(name) => {
-                self.function(dot, operand, name, Place::operand(operand), Given::NOTHING)?
+                self.function(dot, operand, name, ErrorLocation::operand(operand), CallInputs::EMPTY)?
             }
             Term::Bool(_) | Term::Number(_) | Term::Text { .. } => {
                 return self.constant(dot, parameter.unwrap_or(Parameter::Any), operand);
             }
         };
-        self.checked(value, parameter)
+        self.check_type(value, parameter)
     }
 
     /// Converts a constant to the type of its parameter, if possible.
@@ -282,7 +282,7 @@ impl<'t> Frame<'t, '_> {
     }
 
     /// Checks that a value has the type of its parameter.
-    fn checked(&mut self, value: Value, parameter: Option<Parameter>) -> Result<Value> {
+    fn check_type(&mut self, value: Value, parameter: Option<Parameter>) -> Result<Value> {
         let Some(parameter) = parameter else { return Ok(value) };
         match value {
             Value::Missing => match parameter.nil() {

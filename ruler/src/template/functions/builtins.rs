@@ -4,18 +4,20 @@ use std::rc::Rc;
 
 use super::Parameter::{Any, Reflected, Text};
 use super::texts::{escape_html, escape_js, escape_query};
-use super::{Function, fixed, open, text};
+use super::{Function, fixed, text, variadic};
 use crate::template::print::{Buffer, print_action, sprint, sprintf, sprintln};
-use crate::template::value::{Basic, IntegerKind, List, StructKind, Value};
+use crate::template::value::{BasicKind, IntegerKind, List, StructKind, Value};
 
 /// The builtins. `and`, `or` and `call` are listed only for their signatures: the executor implements them,
 /// because they evaluate their arguments differently.
 pub(in crate::template) const FUNCTIONS: &[Function] = &[
-    open("and", &[Reflected], Reflected, |_, _| Ok(Value::Missing)),
-    open("or", &[Reflected], Reflected, |_, _| Ok(Value::Missing)),
-    open("call", &[Reflected], Reflected, |_, _| Ok(Value::Missing)),
-    fixed("not", &[Reflected], |_, values| Ok(Value::Bool(!values[0].truth()))),
-    open("eq", &[Reflected], Reflected, |_, values| equals_any(&values[0], &values[1..]).map(Value::Bool)),
+    variadic("and", &[Reflected], Reflected, |_, _| Ok(Value::Missing)),
+    variadic("or", &[Reflected], Reflected, |_, _| Ok(Value::Missing)),
+    variadic("call", &[Reflected], Reflected, |_, _| Ok(Value::Missing)),
+    fixed("not", &[Reflected], |_, values| Ok(Value::Bool(!values[0].is_truthy()))),
+    variadic("eq", &[Reflected], Reflected, |_, values| {
+        equals_any(&values[0], &values[1..]).map(Value::Bool)
+    }),
     fixed("ne", &[Reflected, Reflected], |_, values| {
         equals_any(&values[0], &values[1..]).map(|equal| Value::Bool(!equal))
     }),
@@ -26,19 +28,19 @@ pub(in crate::template) const FUNCTIONS: &[Function] = &[
         less(&values[0], &values[1]).map(|is_less| Value::Bool(!is_less))
     }),
     fixed("len", &[Reflected], |_, values| length(&values[0])),
-    open("index", &[Reflected], Reflected, |_, values| {
+    variadic("index", &[Reflected], Reflected, |_, values| {
         if matches!(values[0], Value::Missing | Value::Nil) {
             return Err("index of untyped nil".into());
         }
         values[1..].iter().try_fold(values[0].clone(), |item, key| index(&item, key))
     }),
-    open("slice", &[Reflected], Reflected, |_, values| slice(&values[0], &values[1..])),
-    open("print", &[], Any, |_, values| sprint(values).map(Value::text)),
-    open("println", &[], Any, |_, values| sprintln(values).map(Value::text)),
-    open("printf", &[Text], Any, |_, values| sprintf(text(&values[0]), &values[1..]).map(Value::text)),
-    open("html", &[], Any, |_, values| Ok(Value::text(escape_html(&joined(values)?)))),
-    open("js", &[], Any, |_, values| Ok(Value::text(escape_js(&joined(values)?)))),
-    open("urlquery", &[], Any, |_, values| Ok(Value::text(escape_query(&joined(values)?)))),
+    variadic("slice", &[Reflected], Reflected, |_, values| slice(&values[0], &values[1..])),
+    variadic("print", &[], Any, |_, values| sprint(values).map(Value::text)),
+    variadic("println", &[], Any, |_, values| sprintln(values).map(Value::text)),
+    variadic("printf", &[Text], Any, |_, values| sprintf(text(&values[0]), &values[1..]).map(Value::text)),
+    variadic("html", &[], Any, |_, values| Ok(Value::text(escape_html(&joined(values)?)))),
+    variadic("js", &[], Any, |_, values| Ok(Value::text(escape_js(&joined(values)?)))),
+    variadic("urlquery", &[], Any, |_, values| Ok(Value::text(escape_query(&joined(values)?)))),
 ];
 
 /// Formats the arguments of an escaping function. A single argument is printed as an action would print it.
@@ -119,7 +121,7 @@ fn less(left: &Value, right: &Value) -> Result<bool, String> {
         (Value::Integer(_, left), Value::Integer(_, right)) => Ok(left < right),
         (Value::Float(left), Value::Float(right)) => Ok(left < right),
         (Value::Text(_, left), Value::Text(_, right)) => Ok(left < right),
-        _ if kinds == (Basic::Bool, Basic::Bool) => Err(unordered()),
+        _ if kinds == (BasicKind::Bool, BasicKind::Bool) => Err(unordered()),
         _ => Err(incompatible(left, right)),
     }
 }

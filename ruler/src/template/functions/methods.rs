@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use super::Parameter::{Duration, Text, Texts, Time as AnyTime};
 use super::{Function, fixed, text};
-use crate::template::print::{own_text, sorted_labels};
+use crate::template::print::{sorted_labels, string_method};
 use crate::template::time::Time;
 use crate::template::value::{IntegerKind, List, ListKind, Map, MapKind, StructKind, Value};
 
@@ -27,7 +27,7 @@ pub(in crate::template) fn find(receiver: &Value, name: &str) -> Option<&'static
 }
 
 const STRING: Function =
-    fixed("String", &[], |_, values| Ok(own_text(&values[0]).map_or(Value::Nil, Value::text)));
+    fixed("String", &[], |_, values| Ok(string_method(&values[0]).map_or(Value::Nil, Value::text)));
 
 const NAMED_NUMBER: &[Function] = &[STRING];
 
@@ -85,10 +85,10 @@ const TIME: &[Function] = &[
     STRING,
     fixed("Format", &[Text], |_, values| Ok(Value::text(time(&values[0]).format(text(&values[1]))))),
     fixed("IsZero", &[], |_, values| Ok(Value::Bool(time(&values[0]).is_zero()))),
-    fixed("Unix", &[], |_, values| Ok(in_unit(&values[0], 1_000_000_000))),
-    fixed("UnixMilli", &[], |_, values| Ok(in_unit(&values[0], 1_000_000))),
-    fixed("UnixMicro", &[], |_, values| Ok(in_unit(&values[0], 1_000))),
-    fixed("UnixNano", &[], |_, values| Ok(in_unit(&values[0], 1))),
+    fixed("Unix", &[], |_, values| Ok(unix_time(&values[0], 1_000_000_000))),
+    fixed("UnixMilli", &[], |_, values| Ok(unix_time(&values[0], 1_000_000))),
+    fixed("UnixMicro", &[], |_, values| Ok(unix_time(&values[0], 1_000))),
+    fixed("UnixNano", &[], |_, values| Ok(unix_time(&values[0], 1))),
     fixed("Add", &[Duration], |_, values| Ok(Value::Time(time(&values[0]).add(nanoseconds(&values[1]))))),
     fixed("Sub", &[AnyTime], |_, values| {
         let difference = time(&values[0]).nanoseconds() - time(&values[1]).nanoseconds();
@@ -161,7 +161,7 @@ fn round(value: &Value, unit: &Value) -> i64 {
 }
 
 /// The time since the Unix epoch, in units of `unit` nanoseconds.
-fn in_unit(value: &Value, unit: i128) -> Value {
+fn unix_time(value: &Value, unit: i128) -> Value {
     int64(i64::try_from(time(value).nanoseconds().div_euclid(unit)).unwrap_or(i64::MIN))
 }
 
@@ -193,5 +193,8 @@ fn with_status(alerts: &Value, status: &str) -> Value {
         let Value::Struct(alert) = alert else { return false };
         alert.get("Status").is_some_and(|value| text(value) == status)
     };
-    Value::flat_list(ListKind::SomeAlerts, list(alerts).items.iter().filter(has_status).cloned().collect())
+    Value::flat_list(
+        ListKind::FilteredAlerts,
+        list(alerts).items.iter().filter(has_status).cloned().collect(),
+    )
 }

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::URL_SAFE;
 use super::Parameter::{Any, Text, Texts, Time as AnyTime, Values};
 use super::rules::{MATCH, REPLACE, SAFE_HTML};
 use super::texts::{WordRest, title, unescape_query};
-use super::{Function, fixed, numbers, open, text};
+use super::{Function, fixed, numbers, text, variadic};
 use crate::template::json::to_json;
 use crate::template::time::Time;
 use crate::template::value::{IntegerKind, ListKind, MapKind, TextKind, Value};
@@ -29,7 +29,9 @@ pub(in crate::template) const FUNCTIONS: &[Function] = &[
     SAFE_HTML,
     fixed("safeUrl", &[Text], |_, values| Ok(Value::Text(TextKind::Url, text(&values[0]).into()))),
     fixed("urlUnescape", &[Text], |_, values| unescape_query(text(&values[0])).map(Value::text)),
-    open("stringSlice", &[], Text, |_, values| Ok(Value::texts(ListKind::Texts, values.iter().map(text)))),
+    variadic("stringSlice", &[], Text, |_, values| {
+        Ok(Value::texts(ListKind::Texts, values.iter().map(text)))
+    }),
     fixed("routeLabels", &[Text], |outside, values| outside.route_label(text(&values[0])).map(Value::text)),
     // A Saturn extension.
     fixed("acknowledgeURL", &[], |outside, _| Ok(Value::text(outside.acknowledge_url()))),
@@ -60,13 +62,13 @@ pub(in crate::template) const FUNCTIONS: &[Function] = &[
     fixed("toJson", &[Any], |_, values| to_json(&values[0]).map(Value::text)),
     fixed("base64encode", &[Text], |_, values| Ok(Value::text(URL_SAFE.encode(text(&values[0]))))),
     fixed("base64decode", &[Text], |_, values| decode_base64(text(&values[0])).map(Value::text)),
-    open("list", &[], Any, |_, values| Value::list(ListKind::Values, values.to_vec())),
-    open("append", &[Values], Any, |outside, values| {
+    variadic("list", &[], Any, |_, values| Value::list(ListKind::Values, values.to_vec())),
+    variadic("append", &[Values], Any, |outside, values| {
         let Value::List(list) = &values[0] else { return Ok(Value::Missing) };
         outside.meter().charge(list.items.len())?;
         Value::list(ListKind::Values, [&list.items, &values[1..]].concat())
     }),
-    open("dict", &[], Any, |_, values| dict(values)),
+    variadic("dict", &[], Any, |_, values| dict(values)),
 ];
 
 fn decode_base64(text: &str) -> Result<String, String> {

@@ -48,7 +48,7 @@ pub(super) fn humanize(mut value: f64) -> String {
     if value.abs() >= 1.0 {
         return with_prefix(value, 1000.0, &["k", "M", "G", "T", "P", "E", "Z", "Y"]);
     }
-    let prefix = enlarge(&mut value);
+    let prefix = scale_up(&mut value);
     short(value) + prefix
 }
 
@@ -71,7 +71,7 @@ fn with_prefix(mut value: f64, factor: f64, prefixes: &[&'static str]) -> String
 }
 
 /// Scales a small number up until its magnitude is at least 1, and returns the matching SI prefix.
-fn enlarge(value: &mut f64) -> &'static str {
+fn scale_up(value: &mut f64) -> &'static str {
     let mut prefix = "";
     for next in ["m", "u", "n", "p", "f", "a", "z", "y"] {
         if value.abs() >= 1.0 {
@@ -91,7 +91,7 @@ pub(super) fn humanize_duration(mut value: f64) -> String {
         return short(value) + "s";
     }
     if value.abs() < 1.0 {
-        let prefix = enlarge(&mut value);
+        let prefix = scale_up(&mut value);
         return format!("{}{prefix}s", short(value));
     }
     let sign = if value < 0.0 { "-" } else { "" };

@@ -7,7 +7,7 @@ use saturn_promql::{InvalidDuration, parse_duration, quote};
 
 use super::Parameter::{Any, Sample, Samples, Text};
 use super::texts::{WordRest, escape_query, regex, strip_domain, strip_port, title};
-use super::{Function, fixed, numbers, open, text};
+use super::{Function, fixed, numbers, text, variadic};
 use crate::template::value::{ListKind, MapKind, TextKind, Value};
 
 pub(in crate::template) const FUNCTIONS: &[Function] = &[
@@ -20,7 +20,7 @@ pub(in crate::template) const FUNCTIONS: &[Function] = &[
     fixed("value", &[Sample], |_, values| sample_field(&values[0], "Value")),
     fixed("strvalue", &[Sample], |_, values| label(&values[0], "__value__")),
     fixed("sortByLabel", &[Text, Samples], |_, values| sort_by_label(&values[1], text(&values[0]))),
-    open("args", &[], Any, |_, values| {
+    variadic("args", &[], Any, |_, values| {
         let entry = |(index, value): (usize, &Value)| (Rc::from(format!("arg{index}")), value.clone());
         Value::map(MapKind::Values, values.iter().enumerate().map(entry).collect::<BTreeMap<_, _>>())
     }),
@@ -131,7 +131,7 @@ fn link(expression: &str, tab: u8) -> Value {
 
 /// The path of a URL.
 fn path(url: &str) -> &str {
-    let behind_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
-    let path = behind_scheme.find('/').map_or("", |start| &behind_scheme[start..]);
+    let after_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let path = after_scheme.find('/').map_or("", |start| &after_scheme[start..]);
     path.split(['?', '#']).next().unwrap_or(path)
 }

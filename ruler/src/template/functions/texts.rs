@@ -58,20 +58,20 @@ pub(super) fn escape_query(text: &str) -> String {
 pub(super) fn unescape_query(text: &str) -> Result<String, String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
-    while let Some((&byte, behind)) = rest.split_first() {
-        rest = behind;
+    while let Some((&byte, tail)) = rest.split_first() {
+        rest = tail;
         match byte {
             b'+' => bytes.push(b' '),
             b'%' => {
-                let digits = behind.get(..2).filter(|digits| digits.iter().all(u8::is_ascii_hexdigit));
+                let digits = tail.get(..2).filter(|digits| digits.iter().all(u8::is_ascii_hexdigit));
                 let digits = digits.and_then(|digits| std::str::from_utf8(digits).ok());
                 let code =
                     digits.and_then(|digits| u8::from_str_radix(digits, 16).ok()).ok_or_else(|| {
-                        let shown = &behind[..behind.len().min(2)];
-                        format!("invalid URL escape \"%{}\"", String::from_utf8_lossy(shown))
+                        let excerpt = &tail[..tail.len().min(2)];
+                        format!("invalid URL escape \"%{}\"", String::from_utf8_lossy(excerpt))
                     })?;
                 bytes.push(code);
-                rest = &behind[2..];
+                rest = &tail[2..];
             }
             _ => bytes.push(byte),
         }
@@ -90,15 +90,15 @@ pub(super) enum WordRest {
 /// and `x-y` is two.
 pub(super) fn title(text: &str, rest: WordRest) -> String {
     let mut titled = String::with_capacity(text.len());
-    let (mut in_word, mut after_joint) = (false, false);
+    let (mut in_word, mut after_mid_word) = (false, false);
     for c in text.chars() {
         // These punctuation marks are part of a word, unless two of them are adjacent.
-        let is_joint =
+        let is_mid_word =
             matches!(c, '\'' | '.' | ':' | '\u{b7}' | '\u{2018}' | '\u{2019}' | '\u{2024}' | '\u{2027}');
-        if after_joint && is_joint {
+        if after_mid_word && is_mid_word {
             in_word = false;
         }
-        after_joint = is_joint;
+        after_mid_word = is_mid_word;
         if c.is_lowercase() || c.is_uppercase() {
             match (in_word, rest) {
                 (false, _) => push_title(&mut titled, c),
@@ -108,7 +108,7 @@ pub(super) fn title(text: &str, rest: WordRest) -> String {
             in_word = true;
         } else {
             titled.push(c);
-            in_word &= is_joint || c.is_alphanumeric() || c == '_';
+            in_word &= is_mid_word || c.is_alphanumeric() || c == '_';
         }
     }
     titled
@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn regex_errors_are_gos() {
+    fn regex_errors_match_go() {
         for (pattern, want) in [
             ("(", "missing closing ): `(`"),
             ("a)", "unexpected ): `a)`"),
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn words_end_as_unicode_says() {
+    fn title_uses_unicode_word_boundaries() {
         for (text, kept, lowered) in [
             ("aa bb CC o'neil x-y", "Aa Bb CC O'neil X-Y", "Aa Bb Cc O'neil X-Y"),
             ("node_load1 a.b 3abc", "Node_load1 A.b 3Abc", "Node_load1 A.b 3Abc"),

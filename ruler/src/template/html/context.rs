@@ -260,7 +260,7 @@ impl std::fmt::Display for Context {
 }
 
 /// Quotes the first 32 characters of `text` for an error message.
-pub(super) fn shown(text: &[u8]) -> String {
+pub(super) fn quoted_excerpt(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     quote(text.chars().take(32).collect::<String>())
 }

@@ -5,7 +5,7 @@ use super::css::{self, UNSAFE};
 use super::scan::{attribute_type, transition};
 use super::script::is_script_name;
 use crate::template::json::to_json;
-use crate::template::print::{Buffer, own_text, print_action};
+use crate::template::print::{Buffer, print_action, string_method};
 use crate::template::value::{TextKind, Value};
 
 /// One escaping step. Steps can be chained: a URL is filtered, then percent-encoded, then escaped for its
@@ -61,11 +61,11 @@ pub(super) fn escape(escape: Escape, value: &Value) -> Result<String, String> {
         Escape::Nothing => String::new(),
         Escape::UrlFilter if kind == TextKind::Url || is_safe_url(&text) => text,
         Escape::UrlFilter => format!("#{UNSAFE}"),
-        Escape::UrlNormalizer => url(&text, UrlSigns::Kept),
-        Escape::Url if kind == TextKind::Url => url(&text, UrlSigns::Kept),
-        Escape::Url => url(&text, UrlSigns::Escaped),
-        Escape::SourceSet if kind == TextKind::Url => url(&text, UrlSigns::Kept).replace(',', "%2c"),
-        Escape::SourceSet => text.split(',').map(source).collect::<Vec<_>>().join(","),
+        Escape::UrlNormalizer => url(&text, UrlReserved::Kept),
+        Escape::Url if kind == TextKind::Url => url(&text, UrlReserved::Kept),
+        Escape::Url => url(&text, UrlReserved::Escaped),
+        Escape::SourceSet if kind == TextKind::Url => url(&text, UrlReserved::Kept).replace(',', "%2c"),
+        Escape::SourceSet => text.split(',').map(srcset_candidate).collect::<Vec<_>>().join(","),
         Escape::ScriptText => script_text(&text, ""),
         Escape::ScriptTemplate => script_text(&text, "${}"),
         Escape::ScriptRegex if text.is_empty() => "(?:)".into(),
@@ -160,12 +160,12 @@ fn is_safe_url(url: &str) -> bool {
 
 /// Whether the reserved characters of a URL are preserved or percent-encoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum UrlSigns {
+enum UrlReserved {
     Kept,
     Escaped,
 }
 
-fn url(text: &str, signs: UrlSigns) -> String {
+fn url(text: &str, reserved: UrlReserved) -> String {
     let mut escaped = String::with_capacity(text.len());
     let bytes = text.as_bytes();
     for (at, &byte) in bytes.iter().enumerate() {
@@ -174,9 +174,9 @@ fn url(text: &str, signs: UrlSigns) -> String {
             b'-' | b'.' | b'_' | b'~' => true,
             b'%' => {
                 digits.is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
-                    && signs == UrlSigns::Kept
+                    && reserved == UrlReserved::Kept
             }
-            _ if b"!#$&*+,/:;=?@[]".contains(&byte) => signs == UrlSigns::Kept,
+            _ if b"!#$&*+,/:;=?@[]".contains(&byte) => reserved == UrlReserved::Kept,
             _ => byte.is_ascii_alphanumeric(),
         };
         if kept {
@@ -189,13 +189,13 @@ fn url(text: &str, signs: UrlSigns) -> String {
 }
 
 /// Filters one `srcset` candidate: a URL followed by a width or density.
-fn source(text: &str) -> String {
+fn srcset_candidate(text: &str) -> String {
     let is_space = |c: char| " \t\n\x0c\r".contains(c);
     let start = text.len() - text.trim_start_matches(is_space).len();
     let end = text[start..].find(is_space).map_or(text.len(), |length| start + length);
     let is_plain = text[end..].chars().all(|c| is_space(c) || c.is_ascii_alphanumeric());
     if is_plain && is_safe_url(&text[start..end]) {
-        format!("{}{}{}", &text[..start], url(&text[start..end], UrlSigns::Kept), &text[end..])
+        format!("{}{}{}", &text[..start], url(&text[start..end], UrlReserved::Kept), &text[end..])
     } else {
         format!("#{UNSAFE}")
     }
@@ -206,7 +206,7 @@ fn script_value(value: &Value) -> String {
     let text = match value {
         // Times have their own JSON form. Other values with a `String` method become strings.
         Value::Time(_) => None,
-        _ => own_text(value).map(Value::text),
+        _ => string_method(value).map(Value::text),
     };
     match to_json(text.as_ref().unwrap_or(value)) {
         Err(error) => format!(" /* {} */null ", error.replace("*/", "* /").replace('<', "\\x3C")),
@@ -231,13 +231,13 @@ fn control(c: char) -> Option<String> {
     })
 }
 
-fn script_text(text: &str, further: &str) -> String {
+fn script_text(text: &str, extra: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
         match (control(c), c) {
             (Some(control), _) => escaped.push_str(&control),
             (_, '/' | '\\') => escaped.extend(['\\', c]),
-            _ if "\"`&'+<>".contains(c) || further.contains(c) => {
+            _ if "\"`&'+<>".contains(c) || extra.contains(c) => {
                 escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
             }
             _ => escaped.push(c),

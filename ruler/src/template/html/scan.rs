@@ -1,6 +1,6 @@
 //! Scans HTML text and computes the transitions between contexts.
 
-use super::context::{Attribute, Context, Delimiter, Element, State, UrlPart, shown};
+use super::context::{Attribute, Context, Delimiter, Element, State, UrlPart, quoted_excerpt};
 use super::css::decode;
 
 /// The next context and the number of bytes consumed. A transition may consume no bytes.
@@ -19,7 +19,7 @@ pub(super) fn step(context: &Context, text: &[u8]) -> Step {
     if context.delimiter == Delimiter::SpaceOrTagEnd
         && let Some(bad) = value.iter().find(|byte| b"\"'<=`".contains(byte))
     {
-        return Err(format!("{} in unquoted attr: {}", shown(&[*bad]), shown(value)));
+        return Err(format!("{} in unquoted attr: {}", quoted_excerpt(&[*bad]), quoted_excerpt(value)));
     }
     let Some(end) = end else {
         // Browsers decode entities in an attribute value before they parse it as script, style or URL.
@@ -87,9 +87,9 @@ pub(super) fn transition(context: &Context, text: &[u8]) -> Step {
         State::Url | State::SourceSet => all(in_url(context.clone(), text)),
         State::MetaContent => {
             let url = (0..text.len().saturating_sub(3)).find_map(|at| {
-                let behind = skip_space(text, at + 3);
-                let is_url = text[at..at + 3].eq_ignore_ascii_case(b"url") && text.get(behind) == Some(&b'=');
-                is_url.then_some(behind + 1)
+                let after = skip_space(text, at + 3);
+                let is_url = text[at..at + 3].eq_ignore_ascii_case(b"url") && text.get(after) == Some(&b'=');
+                is_url.then_some(after + 1)
             });
             url.map_or_else(same, |end| to(State::MetaContentUrl, end))
         }
@@ -103,8 +103,8 @@ pub(super) fn transition(context: &Context, text: &[u8]) -> Step {
             super::script::in_literal(context, text)
         }
         State::ScriptBlockComment | State::StyleBlockComment => {
-            let behind = if context.state == State::StyleBlockComment { State::Style } else { State::Script };
-            find(text, b"*/").map_or_else(same, |end| to(behind, end + 2))
+            let after = if context.state == State::StyleBlockComment { State::Style } else { State::Script };
+            find(text, b"*/").map_or_else(same, |end| to(after, end + 2))
         }
         State::ScriptLineComment | State::ScriptHtmlOpen | State::ScriptHtmlClose => {
             let text = String::from_utf8_lossy(text);
@@ -178,7 +178,10 @@ fn in_tag(context: &Context, text: &[u8]) -> Step {
     }
     let end = name_end(text, start)?;
     if end == start {
-        return Err(format!("expected space, attr name, or end of tag, but got {}", shown(&text[start..])));
+        return Err(format!(
+            "expected space, attr name, or end of tag, but got {}",
+            quoted_excerpt(&text[start..])
+        ));
     }
     let name = String::from_utf8_lossy(&text[start..end]).to_lowercase();
     let attribute = match (context.element, name.as_str()) {
@@ -195,7 +198,11 @@ fn name_end(text: &[u8], start: usize) -> Result<usize, String> {
         match byte {
             b' ' | b'\t' | b'\n' | b'\x0c' | b'\r' | b'=' | b'>' => return Ok(at),
             b'\'' | b'"' | b'<' => {
-                return Err(format!("{} in attribute name: {}", shown(&[*byte]), shown(text)));
+                return Err(format!(
+                    "{} in attribute name: {}",
+                    quoted_excerpt(&[*byte]),
+                    quoted_excerpt(text)
+                ));
             }
             _ => {}
         }
@@ -294,7 +301,7 @@ fn in_style_text(context: &Context, text: &[u8]) -> Step {
             return Ok((Context { state: State::Style, ..context.clone() }, at + 1));
         }
         if at + 1 == text.len() {
-            return Err(format!("unfinished escape sequence in CSS string: {}", shown(text)));
+            return Err(format!("unfinished escape sequence in CSS string: {}", quoted_excerpt(text)));
         }
         from = at + 2;
     }
@@ -331,11 +338,11 @@ fn unescape(text: &str) -> String {
     while let Some(at) = rest.find('&') {
         unescaped.push_str(&rest[..at]);
         rest = &rest[at..];
-        let entity = rest.split_once(';').and_then(|(name, behind)| Some((entity(&name[1..])?, behind)));
+        let entity = rest.split_once(';').and_then(|(name, after)| Some((entity(&name[1..])?, after)));
         match entity {
-            Some((c, behind)) => {
+            Some((c, after)) => {
                 unescaped.push(c);
-                rest = behind;
+                rest = after;
             }
             None => {
                 unescaped.push('&');

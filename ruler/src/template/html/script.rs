@@ -1,6 +1,6 @@
 //! Scans JavaScript text and computes the transitions between contexts.
 
-use super::context::{Context, Slash, State, shown};
+use super::context::{Context, Slash, State, quoted_excerpt};
 
 type Step = Result<(Context, usize), String>;
 
@@ -113,7 +113,7 @@ pub(super) fn in_literal(context: &Context, text: &[u8]) -> Step {
         at += 1;
     }
     if in_class {
-        return Err(format!("unfinished JS regexp charset: {}", shown(text)));
+        return Err(format!("unfinished JS regexp charset: {}", quoted_excerpt(text)));
     }
     Ok((context.clone(), text.len()))
 }
@@ -123,7 +123,7 @@ fn is_script_end(text: &[u8]) -> bool {
 }
 
 fn unfinished(text: &[u8]) -> Step {
-    Err(format!("unfinished escape sequence in JS string: {}", shown(text)))
+    Err(format!("unfinished escape sequence in JS string: {}", quoted_excerpt(text)))
 }
 
 /// Determines the meaning of a slash after `text`: division if it follows a value, and otherwise the start of

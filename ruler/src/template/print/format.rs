@@ -10,19 +10,19 @@ const SIZE_MAX: usize = 1_000_000;
 /// Formats values according to a format string. As in Go, format errors are embedded in the output.
 pub(in crate::template) fn sprintf(format: &str, values: &[Value]) -> Result<String, String> {
     let mut buffer = Buffer::default();
-    let mut reader = Reader { rest: format, values, next: 0, reordered: false, is_good: true };
-    while let Some(at) = reader.rest.find('%') {
-        buffer.push(&reader.rest[..at]);
-        reader.rest = &reader.rest[at + 1..];
-        reader.verb(&mut buffer);
+    let mut parser = FormatParser { rest: format, values, next: 0, reordered: false, is_index_valid: true };
+    while let Some(at) = parser.rest.find('%') {
+        buffer.push(&parser.rest[..at]);
+        parser.rest = &parser.rest[at + 1..];
+        parser.verb(&mut buffer);
         if buffer.is_full() {
             break;
         }
     }
-    buffer.push(reader.rest);
-    if !reader.reordered && reader.next < values.len() {
+    buffer.push(parser.rest);
+    if !parser.reordered && parser.next < values.len() {
         buffer.push("%!(EXTRA ");
-        for (index, value) in values[reader.next..].iter().enumerate() {
+        for (index, value) in values[parser.next..].iter().enumerate() {
             if index > 0 {
                 buffer.push(", ");
             }
@@ -36,7 +36,7 @@ pub(in crate::template) fn sprintf(format: &str, values: &[Value]) -> Result<Str
     buffer.finish()
 }
 
-struct Reader<'a> {
+struct FormatParser<'a> {
     rest: &'a str,
     values: &'a [Value],
     /// The index of the value for the next verb.
@@ -44,14 +44,14 @@ struct Reader<'a> {
     /// Whether an explicit index such as `%[1]d` was used, which disables the check for extra values.
     reordered: bool,
     /// Whether the indexes of the current verb are valid.
-    is_good: bool,
+    is_index_valid: bool,
 }
 
-impl Reader<'_> {
+impl FormatParser<'_> {
     /// Parses the flags and verb after a `%`, and writes the formatted value.
     fn verb(&mut self, buffer: &mut Buffer) {
         let mut flags = Flags::default();
-        self.is_good = true;
+        self.is_index_valid = true;
         while let Some(sign) = self.rest.chars().next().filter(|c| "#0+- ".contains(*c)) {
             match sign {
                 '#' => flags.sharp = true,
@@ -75,11 +75,11 @@ impl Reader<'_> {
             indexed = false;
         } else {
             flags.width = self.size();
-            self.is_good &= !(indexed && flags.width.is_some());
+            self.is_index_valid &= !(indexed && flags.width.is_some());
         }
         if let Some(rest) = self.rest.strip_prefix('.') {
             self.rest = rest;
-            self.is_good &= !indexed;
+            self.is_index_valid &= !indexed;
             indexed = self.index();
             if let Some(rest) = self.rest.strip_prefix('*') {
                 self.rest = rest;
@@ -105,7 +105,7 @@ impl Reader<'_> {
         if verb == '%' {
             return buffer.push("%");
         }
-        if !self.is_good {
+        if !self.is_index_valid {
             return buffer.push(&format!("%!{verb}(BADINDEX)"));
         }
         let Some(value) = self.values.get(self.next) else {
@@ -129,14 +129,14 @@ impl Reader<'_> {
         let Some(inner) = self.rest.strip_prefix('[') else { return false };
         self.reordered = true;
         let Some((number, rest)) = inner.split_once(']') else {
-            (self.rest, self.is_good) = (inner, false);
+            (self.rest, self.is_index_valid) = (inner, false);
             return false;
         };
         self.rest = rest;
         let index = number.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
         match index.filter(|index| *index < self.values.len()) {
             Some(index) => self.next = index,
-            None => self.is_good = false,
+            None => self.is_index_valid = false,
         }
         index.is_some()
     }

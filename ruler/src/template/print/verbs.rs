@@ -55,11 +55,11 @@ fn pad_with_spaces(text: &str, flags: &Flags) -> String {
     pad(text, &Flags { zero: false, ..flags.clone() })
 }
 
-pub(super) fn truth(value: bool, flags: &Flags) -> Option<String> {
+pub(super) fn boolean(value: bool, flags: &Flags) -> Option<String> {
     matches!(flags.verb, 't' | 'v').then(|| pad(if value { "true" } else { "false" }, flags))
 }
 
-pub(super) fn text(text: &str, flags: &Flags) -> Option<String> {
+pub(super) fn string(text: &str, flags: &Flags) -> Option<String> {
     let cut = || {
         let end = flags.precision.and_then(|precision| text.char_indices().nth(precision));
         end.map_or(text, |(end, _)| &text[..end])

@@ -5,7 +5,7 @@
 
 /// The type of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum TokenKind {
     /// A lexing error. The token's text is the message.
     Error,
     Eof,
@@ -15,11 +15,11 @@ pub(super) enum Kind {
     Space,
     Bool,
     /// Punctuation that has no meaning on its own, such as a comma.
-    Sign,
+    Punctuation,
     Character,
     Number,
-    QuotedText,
-    RawText,
+    QuotedString,
+    RawString,
     Identifier,
     Field,
     Variable,
@@ -45,7 +45,7 @@ pub(super) enum Kind {
 
 #[derive(Clone, Debug)]
 pub(super) struct Token {
-    pub(super) kind: Kind,
+    pub(super) kind: TokenKind,
     pub(super) position: usize,
     pub(super) line: usize,
     pub(super) text: String,
@@ -55,9 +55,9 @@ impl Token {
     /// Formats the token for error messages.
     pub(super) fn quoted(&self) -> String {
         match self.kind {
-            Kind::Eof => "EOF".into(),
-            Kind::Error => self.text.clone(),
-            kind if kind as u8 >= Kind::Dot as u8 => format!("<{}>", self.text),
+            TokenKind::Eof => "EOF".into(),
+            TokenKind::Error => self.text.clone(),
+            kind if kind as u8 >= TokenKind::Dot as u8 => format!("<{}>", self.text),
             _ if self.text.len() > 10 => {
                 format!("{:?}...", self.text.chars().take(10).collect::<String>())
             }
@@ -78,7 +78,7 @@ pub(super) struct Lexer<'a> {
     parentheses: usize,
 }
 
-type Lexed = Result<Kind, String>;
+type LexResult = Result<TokenKind, String>;
 
 impl<'a> Lexer<'a> {
     pub(super) fn new(input: &'a str) -> Self {
@@ -90,7 +90,8 @@ impl<'a> Lexer<'a> {
         match lexed {
             Ok(kind) => self.take(kind),
             Err(text) => {
-                let token = Token { kind: Kind::Error, position: self.start, line: self.start_line, text };
+                let token =
+                    Token { kind: TokenKind::Error, position: self.start, line: self.start_line, text };
                 // Lexing stops after an error.
                 (self.input, self.position, self.start, self.in_action) = ("", 0, 0, false);
                 token
@@ -110,28 +111,28 @@ impl<'a> Lexer<'a> {
         self.position = self.input.len() - self.rest().trim_start_matches(belongs).len();
     }
 
-    fn take(&mut self, kind: Kind) -> Token {
+    fn take(&mut self, kind: TokenKind) -> Token {
         let mut text = self.input[self.start..self.position].to_string();
-        if kind == Kind::RightDelimiter {
+        if kind == TokenKind::RightDelimiter {
             text.truncate(2);
         }
         let token = Token { kind, position: self.start, line: self.start_line, text };
-        self.drop_taken();
+        self.start_token();
         token
     }
 
     /// Starts a new token at the current position.
-    fn drop_taken(&mut self) {
+    fn start_token(&mut self) {
         self.start_line += self.input[self.start..self.position].matches('\n').count();
         self.start = self.position;
     }
 
     /// Lexes the text up to the next action, without any whitespace that the action trims.
-    fn text(&mut self) -> Lexed {
+    fn text(&mut self) -> LexResult {
         loop {
             let Some(length) = self.rest().find("{{") else {
                 self.position = self.input.len();
-                return Ok(if self.position > self.start { Kind::Text } else { Kind::Eof });
+                return Ok(if self.position > self.start { TokenKind::Text } else { TokenKind::Eof });
             };
             let text = &self.rest()[..length];
             let delimiter = self.position + length;
@@ -139,21 +140,21 @@ impl<'a> Lexer<'a> {
                 if trims_left(&self.input[delimiter + 2..]) { text.trim_end_matches(SPACE) } else { text };
             self.position += kept.len();
             if !kept.is_empty() {
-                return Ok(Kind::Text);
+                return Ok(TokenKind::Text);
             }
             self.position = delimiter;
-            self.drop_taken();
+            self.start_token();
             if !self.skip_comment()? {
                 return Ok(self.left_delimiter());
             }
         }
     }
 
-    fn left_delimiter(&mut self) -> Kind {
+    fn left_delimiter(&mut self) -> TokenKind {
         self.position += 2;
         self.in_action = true;
         self.parentheses = 0;
-        Kind::LeftDelimiter
+        TokenKind::LeftDelimiter
     }
 
     /// Skips a comment and its delimiters, if one starts here.
@@ -162,7 +163,7 @@ impl<'a> Lexer<'a> {
         let marker = if trims_left(inner) { 2 } else { 0 };
         let Some(comment) = inner[marker..].strip_prefix("/*") else { return Ok(false) };
         self.position += 2 + marker;
-        self.drop_taken();
+        self.start_token();
         let length = comment.find("*/").ok_or("unclosed comment")?;
         self.position += 2 + length + 2;
         let trims = self.rest().strip_prefix(SPACE).is_some_and(|rest| rest.starts_with("-}}"));
@@ -173,7 +174,7 @@ impl<'a> Lexer<'a> {
         if trims {
             self.skip_while(|c| SPACE.contains(&c));
         }
-        self.drop_taken();
+        self.start_token();
         Ok(true)
     }
 
@@ -183,11 +184,11 @@ impl<'a> Lexer<'a> {
         (trims || self.rest().starts_with("}}"), trims)
     }
 
-    fn action(&mut self) -> Lexed {
+    fn action(&mut self) -> LexResult {
         // The trim marker after `{{`, and the text trimmed by an earlier `-}}`, are not part of any token.
         if self.input[..self.start].ends_with("{{") && trims_left(self.rest()) {
             self.position += 2;
-            self.drop_taken();
+            self.start_token();
         }
         if let (true, trims) = self.at_end() {
             return self.right_delimiter(trims);
@@ -196,26 +197,26 @@ impl<'a> Lexer<'a> {
         self.position += c.len_utf8();
         match c {
             ' ' | '\t' | '\r' | '\n' => Ok(self.space()),
-            '=' => Ok(Kind::Assign),
+            '=' => Ok(TokenKind::Assign),
             ':' if self.rest().starts_with('=') => {
                 self.position += 1;
-                Ok(Kind::Declare)
+                Ok(TokenKind::Declare)
             }
             ':' => Err("expected :=".into()),
-            '|' => Ok(Kind::Pipe),
-            '"' => self.quoted('"', Kind::QuotedText, "unterminated quoted string"),
-            '\'' => self.quoted('\'', Kind::Character, "unterminated character constant"),
+            '|' => Ok(TokenKind::Pipe),
+            '"' => self.quoted('"', TokenKind::QuotedString, "unterminated quoted string"),
+            '\'' => self.quoted('\'', TokenKind::Character, "unterminated character constant"),
             '`' => {
                 let length = self.rest().find('`').ok_or("unterminated raw quoted string")?;
                 self.position += length + 1;
-                Ok(Kind::RawText)
+                Ok(TokenKind::RawString)
             }
-            '$' => self.name(Kind::Variable),
+            '$' => self.name(TokenKind::Variable),
             '.' if !self.rest().starts_with(|next: char| next.is_ascii_digit()) => {
                 if self.at_terminator() {
-                    Ok(Kind::Dot)
+                    Ok(TokenKind::Dot)
                 } else {
-                    self.name(Kind::Field)
+                    self.name(TokenKind::Field)
                 }
             }
             '.' | '+' | '-' | '0'..='9' => {
@@ -225,25 +226,25 @@ impl<'a> Lexer<'a> {
             c if is_alphanumeric(c) => self.word(),
             '(' => {
                 self.parentheses += 1;
-                Ok(Kind::LeftParenthesis)
+                Ok(TokenKind::LeftParenthesis)
             }
             ')' if self.parentheses == 0 => Err("unexpected right paren".into()),
             ')' => {
                 self.parentheses -= 1;
-                Ok(Kind::RightParenthesis)
+                Ok(TokenKind::RightParenthesis)
             }
-            c if c.is_ascii_graphic() => Ok(Kind::Sign),
-            c => Err(format!("unrecognized character in action: {}", named(Some(c)))),
+            c if c.is_ascii_graphic() => Ok(TokenKind::Punctuation),
+            c => Err(format!("unrecognized character in action: {}", format_char(Some(c)))),
         }
     }
 
-    fn right_delimiter(&mut self, trims: bool) -> Lexed {
+    fn right_delimiter(&mut self, trims: bool) -> LexResult {
         if self.parentheses > 0 {
             return Err("unclosed left paren".into());
         }
         if trims {
             self.position += 2;
-            self.drop_taken();
+            self.start_token();
         }
         self.position += 2;
         self.in_action = false;
@@ -251,19 +252,19 @@ impl<'a> Lexer<'a> {
             // The trimmed whitespace is consumed with the delimiter.
             self.skip_while(|c| SPACE.contains(&c));
         }
-        Ok(Kind::RightDelimiter)
+        Ok(TokenKind::RightDelimiter)
     }
 
     /// Lexes whitespace, except for the space that belongs to ` -}}`.
-    fn space(&mut self) -> Kind {
+    fn space(&mut self) -> TokenKind {
         self.skip_while(|c| SPACE.contains(&c));
         if self.position - self.start > 1 && self.rest().starts_with("-}}") {
             self.position -= 1;
         }
-        Kind::Space
+        TokenKind::Space
     }
 
-    fn quoted(&mut self, quote: char, kind: Kind, unterminated: &str) -> Lexed {
+    fn quoted(&mut self, quote: char, kind: TokenKind, unterminated: &str) -> LexResult {
         while let Some(c) = self.peek().filter(|&c| c != '\n') {
             self.position += c.len_utf8();
             if c == quote {
@@ -277,27 +278,31 @@ impl<'a> Lexer<'a> {
         Err(unterminated.into())
     }
 
-    fn name(&mut self, kind: Kind) -> Lexed {
+    fn name(&mut self, kind: TokenKind) -> LexResult {
         self.skip_while(is_alphanumeric);
-        if self.at_terminator() { Ok(kind) } else { Err(format!("bad character {}", named(self.peek()))) }
+        if self.at_terminator() {
+            Ok(kind)
+        } else {
+            Err(format!("bad character {}", format_char(self.peek())))
+        }
     }
 
-    fn word(&mut self) -> Lexed {
-        self.name(Kind::Identifier)?;
+    fn word(&mut self) -> LexResult {
+        self.name(TokenKind::Identifier)?;
         Ok(match &self.input[self.start..self.position] {
-            "true" | "false" => Kind::Bool,
-            "block" => Kind::Block,
-            "break" => Kind::Break,
-            "continue" => Kind::Continue,
-            "define" => Kind::Define,
-            "else" => Kind::Else,
-            "end" => Kind::End,
-            "if" => Kind::If,
-            "nil" => Kind::Nil,
-            "range" => Kind::Range,
-            "template" => Kind::Template,
-            "with" => Kind::With,
-            _ => Kind::Identifier,
+            "true" | "false" => TokenKind::Bool,
+            "block" => TokenKind::Block,
+            "break" => TokenKind::Break,
+            "continue" => TokenKind::Continue,
+            "define" => TokenKind::Define,
+            "else" => TokenKind::Else,
+            "end" => TokenKind::End,
+            "if" => TokenKind::If,
+            "nil" => TokenKind::Nil,
+            "range" => TokenKind::Range,
+            "template" => TokenKind::Template,
+            "with" => TokenKind::With,
+            _ => TokenKind::Identifier,
         })
     }
 
@@ -307,13 +312,13 @@ impl<'a> Lexer<'a> {
         self.peek().is_none_or(ends) || self.rest().starts_with("}}")
     }
 
-    fn accept(&mut self, signs: &str) -> bool {
-        let accepted = self.peek().is_some_and(|c| signs.contains(c));
+    fn accept(&mut self, chars: &str) -> bool {
+        let accepted = self.peek().is_some_and(|c| chars.contains(c));
         self.position += usize::from(accepted);
         accepted
     }
 
-    fn number(&mut self) -> Lexed {
+    fn number(&mut self) -> LexResult {
         self.accept("+-");
         let mut digits = "0123456789_";
         if self.accept("0") {
@@ -347,7 +352,7 @@ impl<'a> Lexer<'a> {
                 }
                 Err(format!("bad number syntax: {:?}", &self.input[self.start..self.position]))
             }
-            _ => Ok(Kind::Number),
+            _ => Ok(TokenKind::Number),
         }
     }
 }
@@ -361,7 +366,7 @@ fn is_alphanumeric(c: char) -> bool {
 }
 
 /// Formats a character like Go's `%#U`.
-fn named(c: Option<char>) -> String {
+fn format_char(c: Option<char>) -> String {
     match c {
         None => "U+FFFFFFFFFFFFFFFF".into(),
         Some(c) if c.is_control() => format!("U+{:04X}", u32::from(c)),

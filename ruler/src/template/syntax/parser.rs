@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::lexer::{Kind, Lexer, Token};
+use super::lexer::{Lexer, Token, TokenKind};
 use super::literal;
 use super::node::{Branch, Command, Definition, Keyword, Node, Operand, Pipe, Source, Term};
 use crate::template::limits::{NESTING_MAX, SOURCE_BYTES_MAX};
@@ -25,7 +25,7 @@ pub(in crate::template) fn parse(
     }
     let source = Arc::new(Source { name: name.into(), text: text.into() });
     let shared =
-        &mut Shared { lexer: Lexer::new(text), source, is_function, definitions: Vec::new(), depth: 0 };
+        &mut SharedState { lexer: Lexer::new(text), source, is_function, definitions: Vec::new(), depth: 0 };
     let mut parser = Parser::new(shared);
     let nodes = parser.top_level()?;
     let main = Definition { name: name.into(), source: shared.source.clone(), nodes };
@@ -36,7 +36,7 @@ pub(in crate::template) fn parse(
 }
 
 /// State shared between the top-level parser and the parsers of nested definitions.
-struct Shared<'a> {
+struct SharedState<'a> {
     lexer: Lexer<'a>,
     source: Arc<Source>,
     is_function: &'a dyn Fn(&str) -> bool,
@@ -46,23 +46,23 @@ struct Shared<'a> {
 }
 
 struct Parser<'s, 'a> {
-    shared: &'s mut Shared<'a>,
+    shared: &'s mut SharedState<'a>,
     /// The line of the last token read from the lexer.
-    newest_line: usize,
+    last_line: usize,
     /// Stack of tokens that were pushed back. The last one is returned next.
-    returned: Vec<Token>,
+    pushed_back: Vec<Token>,
     variables: Vec<String>,
     action_line: Option<usize>,
     ranges: usize,
 }
 
 /// The action that ended a list of nodes.
-enum Ending {
+enum Terminator {
     End,
     Else,
 }
 
-impl Ending {
+impl Terminator {
     fn as_str(&self) -> &'static str {
         match self {
             Self::End => "{{end}}",
@@ -71,57 +71,57 @@ impl Ending {
     }
 }
 
-enum Parsed {
+enum ParsedItem {
     Node(Node),
-    Ending(Ending),
+    Terminator(Terminator),
 }
 
 type Result<T, E = String> = std::result::Result<T, E>;
 
 impl<'s, 'a> Parser<'s, 'a> {
-    fn new(shared: &'s mut Shared<'a>) -> Self {
+    fn new(shared: &'s mut SharedState<'a>) -> Self {
         let variables = vec!["$".to_string()];
-        Self { shared, newest_line: 0, returned: Vec::new(), variables, action_line: None, ranges: 0 }
+        Self { shared, last_line: 0, pushed_back: Vec::new(), variables, action_line: None, ranges: 0 }
     }
 
     fn next(&mut self) -> Token {
-        self.returned.pop().unwrap_or_else(|| {
+        self.pushed_back.pop().unwrap_or_else(|| {
             let token = self.shared.lexer.next_token();
-            self.newest_line = token.line;
+            self.last_line = token.line;
             token
         })
     }
 
-    fn next_word(&mut self) -> Token {
+    fn next_non_space(&mut self) -> Token {
         loop {
             let token = self.next();
-            if token.kind != Kind::Space {
+            if token.kind != TokenKind::Space {
                 return token;
             }
         }
     }
 
-    fn peek(&mut self) -> Kind {
+    fn peek(&mut self) -> TokenKind {
         let token = self.next();
         let kind = token.kind;
-        self.returned.push(token);
+        self.pushed_back.push(token);
         kind
     }
 
     /// Skips whitespace, and returns the kind and position of the next token without consuming it.
-    fn peek_word(&mut self) -> (Kind, usize) {
-        let token = self.next_word();
+    fn peek_non_space(&mut self) -> (TokenKind, usize) {
+        let token = self.next_non_space();
         let seen = (token.kind, token.position);
-        self.returned.push(token);
+        self.pushed_back.push(token);
         seen
     }
 
     fn error<T>(&self, text: &str) -> Result<T> {
-        Err(format!("template: {}:{}: {text}", self.shared.source.name, self.newest_line))
+        Err(format!("template: {}:{}: {text}", self.shared.source.name, self.last_line))
     }
 
     fn unexpected<T>(&self, token: &Token, context: &str) -> Result<T> {
-        if token.kind != Kind::Error {
+        if token.kind != TokenKind::Error {
             return self.error(&format!("unexpected {} in {context}", token.quoted()));
         }
         let started = self.action_line.filter(|&line| line != token.line).map_or_else(String::new, |line| {
@@ -131,8 +131,8 @@ impl<'s, 'a> Parser<'s, 'a> {
         self.error(&format!("{}{started}", token.text))
     }
 
-    fn expect(&mut self, kind: Kind, context: &str) -> Result<Token> {
-        let token = self.next_word();
+    fn expect(&mut self, kind: TokenKind, context: &str) -> Result<Token> {
+        let token = self.next_non_space();
         if token.kind == kind { Ok(token) } else { self.unexpected(&token, context) }
     }
 
@@ -149,19 +149,21 @@ impl<'s, 'a> Parser<'s, 'a> {
 
     fn top_level(&mut self) -> Result<Vec<Node>> {
         let mut nodes = Vec::new();
-        while self.peek() != Kind::Eof {
-            if self.peek() == Kind::LeftDelimiter {
+        while self.peek() != TokenKind::Eof {
+            if self.peek() == TokenKind::LeftDelimiter {
                 let delimiter = self.next();
-                let word = self.next_word();
-                if word.kind == Kind::Define {
+                let word = self.next_non_space();
+                if word.kind == TokenKind::Define {
                     Parser::new(&mut *self.shared).definition()?;
                     continue;
                 }
-                self.returned.extend([word, delimiter]);
+                self.pushed_back.extend([word, delimiter]);
             }
             match self.text_or_action()? {
-                Parsed::Node(node) => nodes.push(node),
-                Parsed::Ending(ending) => return self.error(&format!("unexpected {}", ending.as_str())),
+                ParsedItem::Node(node) => nodes.push(node),
+                ParsedItem::Terminator(terminator) => {
+                    return self.error(&format!("unexpected {}", terminator.as_str()));
+                }
             }
         }
         Ok(nodes)
@@ -169,14 +171,14 @@ impl<'s, 'a> Parser<'s, 'a> {
 
     fn definition(&mut self) -> Result<()> {
         let name = self.template_name("define clause")?.1;
-        self.expect(Kind::RightDelimiter, "define clause")?;
+        self.expect(TokenKind::RightDelimiter, "define clause")?;
         self.define(name, "define clause")
     }
 
     /// Parses the body of a definition up to its `end`, and stores the definition.
     fn define(&mut self, name: String, context: &str) -> Result<()> {
-        let (nodes, ending) = self.nested(Self::list)?;
-        if let Ending::Else = ending {
+        let (nodes, terminator) = self.nested(Self::list)?;
+        if let Terminator::Else = terminator {
             return self.error(&format!("unexpected {{{{else}}}} in {context}"));
         }
         let definition = Definition { name, source: self.shared.source.clone(), nodes };
@@ -195,22 +197,22 @@ impl<'s, 'a> Parser<'s, 'a> {
         Ok(())
     }
 
-    fn list(&mut self) -> Result<(Vec<Node>, Ending)> {
+    fn list(&mut self) -> Result<(Vec<Node>, Terminator)> {
         let mut nodes = Vec::new();
-        while self.peek_word().0 != Kind::Eof {
+        while self.peek_non_space().0 != TokenKind::Eof {
             match self.text_or_action()? {
-                Parsed::Node(node) => nodes.push(node),
-                Parsed::Ending(ending) => return Ok((nodes, ending)),
+                ParsedItem::Node(node) => nodes.push(node),
+                ParsedItem::Terminator(terminator) => return Ok((nodes, terminator)),
             }
         }
         self.error("unexpected EOF")
     }
 
-    fn text_or_action(&mut self) -> Result<Parsed> {
-        let token = self.next_word();
+    fn text_or_action(&mut self) -> Result<ParsedItem> {
+        let token = self.next_non_space();
         match token.kind {
-            Kind::Text => Ok(Parsed::Node(Node::Text(token.text))),
-            Kind::LeftDelimiter => {
+            TokenKind::Text => Ok(ParsedItem::Node(Node::Text(token.text))),
+            TokenKind::LeftDelimiter => {
                 self.action_line = Some(token.line);
                 let parsed = self.action();
                 self.action_line = None;
@@ -220,41 +222,41 @@ impl<'s, 'a> Parser<'s, 'a> {
         }
     }
 
-    fn action(&mut self) -> Result<Parsed> {
-        let token = self.next_word();
-        Ok(Parsed::Node(match token.kind {
-            Kind::Block => self.block()?,
-            Kind::Break => {
+    fn action(&mut self) -> Result<ParsedItem> {
+        let token = self.next_non_space();
+        Ok(ParsedItem::Node(match token.kind {
+            TokenKind::Block => self.block()?,
+            TokenKind::Break => {
                 self.leave_range("{{break}}")?;
                 Node::Break
             }
-            Kind::Continue => {
+            TokenKind::Continue => {
                 self.leave_range("{{continue}}")?;
                 Node::Continue
             }
-            Kind::Else => {
-                if !matches!(self.peek_word().0, Kind::If | Kind::With) {
-                    self.expect(Kind::RightDelimiter, "else")?;
+            TokenKind::Else => {
+                if !matches!(self.peek_non_space().0, TokenKind::If | TokenKind::With) {
+                    self.expect(TokenKind::RightDelimiter, "else")?;
                 }
-                return Ok(Parsed::Ending(Ending::Else));
+                return Ok(ParsedItem::Terminator(Terminator::Else));
             }
-            Kind::End => {
-                self.expect(Kind::RightDelimiter, "end")?;
-                return Ok(Parsed::Ending(Ending::End));
+            TokenKind::End => {
+                self.expect(TokenKind::RightDelimiter, "end")?;
+                return Ok(ParsedItem::Terminator(Terminator::End));
             }
-            Kind::If => self.branch(Keyword::If)?,
-            Kind::Range => self.branch(Keyword::Range)?,
-            Kind::With => self.branch(Keyword::With)?,
-            Kind::Template => self.template()?,
+            TokenKind::If => self.branch(Keyword::If)?,
+            TokenKind::Range => self.branch(Keyword::Range)?,
+            TokenKind::With => self.branch(Keyword::With)?,
+            TokenKind::Template => self.template()?,
             _ => {
-                self.returned.push(token);
-                Node::Action(self.pipe("command", Kind::RightDelimiter)?)
+                self.pushed_back.push(token);
+                Node::Action(self.pipe("command", TokenKind::RightDelimiter)?)
             }
         }))
     }
 
     fn leave_range(&mut self, action: &str) -> Result<()> {
-        self.expect(Kind::RightDelimiter, action)?;
+        self.expect(TokenKind::RightDelimiter, action)?;
         if self.ranges == 0 { self.error(&format!("{action} outside {{{{range}}}}")) } else { Ok(()) }
     }
 
@@ -266,19 +268,19 @@ impl<'s, 'a> Parser<'s, 'a> {
     }
 
     fn branch_parts(&mut self, keyword: Keyword) -> Result<Branch> {
-        let pipe = self.pipe(keyword.as_str(), Kind::RightDelimiter)?;
+        let pipe = self.pipe(keyword.as_str(), TokenKind::RightDelimiter)?;
         self.ranges += usize::from(keyword == Keyword::Range);
-        let (body, ending) = self.list()?;
+        let (body, terminator) = self.list()?;
         self.ranges -= usize::from(keyword == Keyword::Range);
-        let Ending::Else = ending else { return Ok(Branch { pipe, body, otherwise: Vec::new() }) };
+        let Terminator::Else = terminator else { return Ok(Branch { pipe, body, otherwise: Vec::new() }) };
         let otherwise = match (keyword, self.peek()) {
-            (Keyword::If, Kind::If) | (Keyword::With, Kind::With) => {
+            (Keyword::If, TokenKind::If) | (Keyword::With, TokenKind::With) => {
                 self.next();
                 vec![self.branch(keyword)?]
             }
             _ => {
-                let (otherwise, ending) = self.list()?;
-                if let Ending::Else = ending {
+                let (otherwise, terminator) = self.list()?;
+                if let Terminator::Else = terminator {
                     return self.error("expected end; found {{else}}");
                 }
                 otherwise
@@ -289,9 +291,9 @@ impl<'s, 'a> Parser<'s, 'a> {
 
     /// Parses a template name, and returns it with its position.
     fn template_name(&mut self, context: &str) -> Result<(usize, String)> {
-        let token = self.next_word();
+        let token = self.next_non_space();
         match token.kind {
-            Kind::QuotedText | Kind::RawText => match literal::unquote(&token.text) {
+            TokenKind::QuotedString | TokenKind::RawString => match literal::unquote(&token.text) {
                 Ok(name) => Ok((token.position, name)),
                 Err(error) => self.error(&error),
             },
@@ -301,42 +303,42 @@ impl<'s, 'a> Parser<'s, 'a> {
 
     fn block(&mut self) -> Result<Node> {
         let (position, name) = self.template_name("block clause")?;
-        let argument = Some(self.pipe("block clause", Kind::RightDelimiter)?);
+        let argument = Some(self.pipe("block clause", TokenKind::RightDelimiter)?);
         Parser::new(&mut *self.shared).define(name.clone(), "block clause")?;
         Ok(Node::Template { position, name, argument })
     }
 
     fn template(&mut self) -> Result<Node> {
         let (position, name) = self.template_name("template clause")?;
-        let token = self.next_word();
+        let token = self.next_non_space();
         let mut argument = None;
-        if token.kind != Kind::RightDelimiter {
-            self.returned.push(token);
-            argument = Some(self.pipe("template clause", Kind::RightDelimiter)?);
+        if token.kind != TokenKind::RightDelimiter {
+            self.pushed_back.push(token);
+            argument = Some(self.pipe("template clause", TokenKind::RightDelimiter)?);
         }
         Ok(Node::Template { position, name, argument })
     }
 
-    fn pipe(&mut self, context: &str, end: Kind) -> Result<Pipe> {
-        let position = self.peek_word().1;
+    fn pipe(&mut self, context: &str, end: TokenKind) -> Result<Pipe> {
+        let position = self.peek_non_space().1;
         let mut pipe = Pipe { position, variables: Vec::new(), assigns: false, commands: Vec::new() };
         self.declarations(&mut pipe, context)?;
         loop {
-            let token = self.next_word();
+            let token = self.next_non_space();
             match token.kind {
                 kind if kind == end => break,
-                Kind::Bool
-                | Kind::Character
-                | Kind::Dot
-                | Kind::Field
-                | Kind::Identifier
-                | Kind::Number
-                | Kind::Nil
-                | Kind::RawText
-                | Kind::QuotedText
-                | Kind::Variable
-                | Kind::LeftParenthesis => {
-                    self.returned.push(token);
+                TokenKind::Bool
+                | TokenKind::Character
+                | TokenKind::Dot
+                | TokenKind::Field
+                | TokenKind::Identifier
+                | TokenKind::Number
+                | TokenKind::Nil
+                | TokenKind::RawString
+                | TokenKind::QuotedString
+                | TokenKind::Variable
+                | TokenKind::LeftParenthesis => {
+                    self.pushed_back.push(token);
                     pipe.commands.push(self.command()?);
                 }
                 _ => return self.unexpected(&token, context),
@@ -357,33 +359,34 @@ impl<'s, 'a> Parser<'s, 'a> {
 
     /// Parses the variables before `:=` or `=`.
     fn declarations(&mut self, pipe: &mut Pipe, context: &str) -> Result<()> {
-        while self.peek_word().0 == Kind::Variable {
+        while self.peek_non_space().0 == TokenKind::Variable {
             let variable = self.next();
-            let behind = self.next();
-            let spaced = behind.kind == Kind::Space;
-            let sign = if spaced { self.next_word() } else { behind.clone() };
-            let comma = sign.kind == Kind::Sign && sign.text == ",";
-            if !comma && !matches!(sign.kind, Kind::Assign | Kind::Declare) {
+            let following = self.next();
+            let spaced = following.kind == TokenKind::Space;
+            let operator = if spaced { self.next_non_space() } else { following.clone() };
+            let comma = operator.kind == TokenKind::Punctuation && operator.text == ",";
+            if !comma && !matches!(operator.kind, TokenKind::Assign | TokenKind::Declare) {
                 // The variable is an operand. Push the whitespace back too, because it separates the operand
                 // from its arguments.
-                self.returned.push(sign);
+                self.pushed_back.push(operator);
                 if spaced {
-                    self.returned.push(behind);
+                    self.pushed_back.push(following);
                 }
-                self.returned.push(variable);
+                self.pushed_back.push(variable);
                 return Ok(());
             }
             pipe.variables.push(variable.text.clone());
             self.variables.push(variable.text);
             if !comma {
-                pipe.assigns = sign.kind == Kind::Assign;
+                pipe.assigns = operator.kind == TokenKind::Assign;
                 return Ok(());
             }
             if context != "range" || pipe.variables.len() > 1 {
                 return self.error(&format!("too many declarations in {context}"));
             }
-            let next = self.peek_word().0;
-            if !matches!(next, Kind::Variable | Kind::RightDelimiter | Kind::RightParenthesis) {
+            let next = self.peek_non_space().0;
+            if !matches!(next, TokenKind::Variable | TokenKind::RightDelimiter | TokenKind::RightParenthesis)
+            {
                 return self.error("range can only initialize variables");
             }
         }
@@ -393,16 +396,16 @@ impl<'s, 'a> Parser<'s, 'a> {
     fn command(&mut self) -> Result<Command> {
         let mut operands = Vec::new();
         loop {
-            self.peek_word();
+            self.peek_non_space();
             operands.extend(self.operand()?);
             let token = self.next();
             match token.kind {
-                Kind::Space => {}
-                Kind::RightDelimiter | Kind::RightParenthesis => {
-                    self.returned.push(token);
+                TokenKind::Space => {}
+                TokenKind::RightDelimiter | TokenKind::RightParenthesis => {
+                    self.pushed_back.push(token);
                     break;
                 }
-                Kind::Pipe => break,
+                TokenKind::Pipe => break,
                 _ => return self.unexpected(&token, "operand"),
             }
         }
@@ -411,12 +414,12 @@ impl<'s, 'a> Parser<'s, 'a> {
 
     fn operand(&mut self) -> Result<Option<Operand>> {
         let Some(operand) = self.term()? else { return Ok(None) };
-        if self.peek() != Kind::Field {
+        if self.peek() != TokenKind::Field {
             return Ok(Some(operand));
         }
-        let position = self.peek_word().1;
+        let position = self.peek_non_space().1;
         let mut fields = Vec::new();
-        while self.peek() == Kind::Field {
+        while self.peek() == TokenKind::Field {
             fields.push(self.next().text[1..].to_string());
         }
         let term = match operand.term {
@@ -437,18 +440,18 @@ impl<'s, 'a> Parser<'s, 'a> {
     }
 
     fn term(&mut self) -> Result<Option<Operand>> {
-        let token = self.next_word();
+        let token = self.next_non_space();
         let term = match token.kind {
-            Kind::Identifier if (self.shared.is_function)(&token.text) => Term::Function(token.text),
-            Kind::Identifier => return self.error(&format!("function {:?} not defined", token.text)),
-            Kind::Dot => Term::Dot,
-            Kind::Nil => Term::Nil,
-            Kind::Variable if self.variables.contains(&token.text) => Term::Variable(vec![token.text]),
-            Kind::Variable => return self.error(&format!("undefined variable {:?}", token.text)),
-            Kind::Field => Term::Field(vec![token.text[1..].to_string()]),
-            Kind::Bool => Term::Bool(token.text == "true"),
-            Kind::Character | Kind::Number => {
-                let is_character = token.kind == Kind::Character;
+            TokenKind::Identifier if (self.shared.is_function)(&token.text) => Term::Function(token.text),
+            TokenKind::Identifier => return self.error(&format!("function {:?} not defined", token.text)),
+            TokenKind::Dot => Term::Dot,
+            TokenKind::Nil => Term::Nil,
+            TokenKind::Variable if self.variables.contains(&token.text) => Term::Variable(vec![token.text]),
+            TokenKind::Variable => return self.error(&format!("undefined variable {:?}", token.text)),
+            TokenKind::Field => Term::Field(vec![token.text[1..].to_string()]),
+            TokenKind::Bool => Term::Bool(token.text == "true"),
+            TokenKind::Character | TokenKind::Number => {
+                let is_character = token.kind == TokenKind::Character;
                 let number =
                     if is_character { literal::character(&token.text) } else { literal::number(&token.text) };
                 match number {
@@ -456,16 +459,17 @@ impl<'s, 'a> Parser<'s, 'a> {
                     Err(error) => return self.error(&error),
                 }
             }
-            Kind::LeftParenthesis => {
-                let parse = |parser: &mut Self| parser.pipe("parenthesized pipeline", Kind::RightParenthesis);
+            TokenKind::LeftParenthesis => {
+                let parse =
+                    |parser: &mut Self| parser.pipe("parenthesized pipeline", TokenKind::RightParenthesis);
                 Term::Pipe(self.nested(parse)?)
             }
-            Kind::QuotedText | Kind::RawText => match literal::unquote(&token.text) {
+            TokenKind::QuotedString | TokenKind::RawString => match literal::unquote(&token.text) {
                 Ok(text) => Term::Text { quoted: token.text, text },
                 Err(error) => return self.error(&error),
             },
             _ => {
-                self.returned.push(token);
+                self.pushed_back.push(token);
                 return Ok(None);
             }
         };

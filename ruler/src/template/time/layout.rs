@@ -29,8 +29,8 @@ enum Part {
     TwoDigitSecond,
     Year,
     TwoDigitYear,
-    UpperHalf,
-    LowerHalf,
+    UpperAmPm,
+    LowerAmPm,
     ZoneName,
     /// A zone offset. `z` prints UTC as `Z`, `colons` adds separators, and `fields` selects how many of
     /// hours, minutes and seconds appear.
@@ -69,8 +69,8 @@ const PARTS: [(&str, Part); 33] = [
     ("3", Part::Hour12),
     ("4", Part::Minute),
     ("5", Part::Second),
-    ("PM", Part::UpperHalf),
-    ("pm", Part::LowerHalf),
+    ("PM", Part::UpperAmPm),
+    ("pm", Part::LowerAmPm),
     ("-070000", Part::Offset { z: false, colons: false, fields: 3 }),
     ("-07:00:00", Part::Offset { z: false, colons: true, fields: 3 }),
     ("-0700", Part::Offset { z: false, colons: false, fields: 2 }),
@@ -118,17 +118,17 @@ pub(super) fn format(time: &Time, layout: &str) -> String {
     let mut text = String::new();
     let mut rest = layout;
     while !rest.is_empty() {
-        let (before, part, behind) = next_part(rest);
+        let (before, part, suffix) = next_part(rest);
         text.push_str(before);
-        if let Some((part, shown)) = part {
-            text.push_str(&format_part(time, part, shown));
+        if let Some((part, pattern)) = part {
+            text.push_str(&format_part(time, part, pattern));
         }
-        rest = behind;
+        rest = suffix;
     }
     text
 }
 
-fn format_part(time: &Time, part: Part, shown: &str) -> String {
+fn format_part(time: &Time, part: Part, pattern: &str) -> String {
     let value = |name| time.part(name).unwrap_or_default();
     let name = |names: &[&'static str], index: i64| {
         usize::try_from(index).ok().and_then(|index| names.get(index)).copied().unwrap_or_default()
@@ -156,26 +156,26 @@ fn format_part(time: &Time, part: Part, shown: &str) -> String {
         Part::Year if value("Year") < 0 => format!("-{:04}", -value("Year")),
         Part::Year => format!("{:04}", value("Year")),
         Part::TwoDigitYear => format!("{:02}", value("Year").rem_euclid(100)),
-        Part::UpperHalf => if value("Hour") < 12 { "AM" } else { "PM" }.into(),
-        Part::LowerHalf => if value("Hour") < 12 { "am" } else { "pm" }.into(),
+        Part::UpperAmPm => if value("Hour") < 12 { "AM" } else { "PM" }.into(),
+        Part::LowerAmPm => if value("Hour") < 12 { "am" } else { "pm" }.into(),
         Part::ZoneName => time.zone().1,
-        Part::Offset { .. } => format_offset(time.zone().0, shown),
+        Part::Offset { .. } => format_offset(time.zone().0, pattern),
         Part::Fraction { digits, trims } => {
             let nanoseconds = format!("{:09}", value("Nanosecond"));
             let fraction = nanoseconds.get(..digits).unwrap_or(&nanoseconds);
             let fraction = if trims { fraction.trim_end_matches('0') } else { fraction };
-            if fraction.is_empty() { String::new() } else { format!("{}{fraction}", &shown[..1]) }
+            if fraction.is_empty() { String::new() } else { format!("{}{fraction}", &pattern[..1]) }
         }
     }
 }
 
 /// Formats an offset like `pattern`, such as `-07:00` or `Z0700`.
-pub(super) fn format_offset(seconds: i32, shown: &str) -> String {
-    if seconds == 0 && shown.starts_with('Z') {
+pub(super) fn format_offset(seconds: i32, pattern: &str) -> String {
+    if seconds == 0 && pattern.starts_with('Z') {
         return "Z".into();
     }
-    let colons = shown.contains(':');
-    let fields = shown.bytes().filter(u8::is_ascii_digit).count() / 2;
+    let colons = pattern.contains(':');
+    let fields = pattern.bytes().filter(u8::is_ascii_digit).count() / 2;
     let sign = if seconds < 0 { '-' } else { '+' };
     let colon = if colons { ":" } else { "" };
     let seconds = seconds.abs();
@@ -191,7 +191,7 @@ pub(super) fn format_offset(seconds: i32, shown: &str) -> String {
 
 /// The components of a time that have been parsed so far.
 #[derive(Default)]
-struct Read {
+struct ParsedFields {
     year: i64,
     month: Option<i64>,
     day: Option<i64>,
@@ -206,34 +206,34 @@ struct Read {
 }
 
 /// An error from parsing one placeholder.
-enum Problem {
-    Form,
+enum FieldError {
+    Syntax,
     Range(&'static str),
 }
 
 pub(super) fn parse(layout: &str, text: &str) -> Result<Time, String> {
     let whole = format!("parsing time {text:?} as {layout:?}: ");
     let cannot = |value: &str, expected: &str| format!("{whole}cannot parse {value:?} as {expected:?}");
-    let mut read = Read::default();
+    let mut fields = ParsedFields::default();
     let (mut layout_rest, mut rest) = (layout, text);
     loop {
-        let (before, part, behind) = next_part(layout_rest);
+        let (before, part, suffix) = next_part(layout_rest);
         rest = skip(rest, before).map_err(|rest| cannot(rest, before))?;
-        let Some((part, shown)) = part else { break };
+        let Some((part, pattern)) = part else { break };
         let held = rest;
-        layout_rest = behind;
-        match read.part(part, &mut rest, behind) {
+        layout_rest = suffix;
+        match fields.part(part, &mut rest, suffix) {
             Ok(()) => {}
-            Err(Problem::Form) => return Err(cannot(held, shown)),
-            Err(Problem::Range(what)) => {
-                return Err(format!("parsing time {text:?}: {what} out of range"));
+            Err(FieldError::Syntax) => return Err(cannot(held, pattern)),
+            Err(FieldError::Range(field_name)) => {
+                return Err(format!("parsing time {text:?}: {field_name} out of range"));
             }
         }
     }
     if !rest.is_empty() {
         return Err(format!("parsing time {text:?}: extra text: {rest:?}"));
     }
-    read.time().ok_or_else(|| format!("parsing time {text:?}: day out of range"))
+    fields.time().ok_or_else(|| format!("parsing time {text:?}: day out of range"))
 }
 
 /// Skips the literal text between placeholders. Any run of spaces matches any other.
@@ -254,18 +254,18 @@ fn skip<'a>(mut text: &'a str, between: &str) -> Result<&'a str, &'a str> {
 }
 
 /// Consumes a number of at most `digits_max` digits, or of exactly that many if `fixed`.
-fn take_number(text: &mut &str, most: usize, fixed: bool) -> Result<i64, Problem> {
-    let digits = text.bytes().take(most).take_while(u8::is_ascii_digit).count();
-    if digits == 0 || (fixed && digits < most) {
-        return Err(Problem::Form);
+fn take_number(text: &mut &str, digits_max: usize, fixed: bool) -> Result<i64, FieldError> {
+    let digits = text.bytes().take(digits_max).take_while(u8::is_ascii_digit).count();
+    if digits == 0 || (fixed && digits < digits_max) {
+        return Err(FieldError::Syntax);
     }
-    let number = text[..digits].parse().map_err(|_| Problem::Form)?;
+    let number = text[..digits].parse().map_err(|_| FieldError::Syntax)?;
     *text = &text[digits..];
     Ok(number)
 }
 
 /// Consumes one of `names`, ignoring case.
-fn take_name(text: &mut &str, names: &[&str], length: Option<usize>) -> Result<i64, Problem> {
+fn take_name(text: &mut &str, names: &[&str], length: Option<usize>) -> Result<i64, FieldError> {
     for (index, name) in (0..).zip(names) {
         let name = &name[..length.unwrap_or(name.len())];
         if text.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name)) {
@@ -273,28 +273,32 @@ fn take_name(text: &mut &str, names: &[&str], length: Option<usize>) -> Result<i
             return Ok(index);
         }
     }
-    Err(Problem::Form)
+    Err(FieldError::Syntax)
 }
 
 /// Consumes fractional seconds, including the leading separator.
-fn take_fraction(text: &mut &str, digits: Option<usize>) -> Result<i64, Problem> {
-    let fraction = text.strip_prefix(['.', ',']).ok_or(Problem::Form)?;
+fn take_fraction(text: &mut &str, digits: Option<usize>) -> Result<i64, FieldError> {
+    let fraction = text.strip_prefix(['.', ',']).ok_or(FieldError::Syntax)?;
     let found = fraction.bytes().take_while(u8::is_ascii_digit).count();
     let taken = digits.unwrap_or(found);
     if found < taken || taken == 0 {
-        return Err(Problem::Form);
+        return Err(FieldError::Syntax);
     }
-    let nanoseconds = format!("{:0<9}", &fraction[..taken.min(9)]).parse().map_err(|_| Problem::Form)?;
+    let nanoseconds = format!("{:0<9}", &fraction[..taken.min(9)]).parse().map_err(|_| FieldError::Syntax)?;
     *text = &fraction[taken..];
     Ok(nanoseconds)
 }
 
-fn within(number: i64, range: std::ops::RangeInclusive<i64>, what: &'static str) -> Result<i64, Problem> {
-    if range.contains(&number) { Ok(number) } else { Err(Problem::Range(what)) }
+fn within(
+    number: i64,
+    range: std::ops::RangeInclusive<i64>,
+    field_name: &'static str,
+) -> Result<i64, FieldError> {
+    if range.contains(&number) { Ok(number) } else { Err(FieldError::Range(field_name)) }
 }
 
-impl Read {
-    fn part(&mut self, part: Part, text: &mut &str, behind: &str) -> Result<(), Problem> {
+impl ParsedFields {
+    fn part(&mut self, part: Part, text: &mut &str, suffix: &str) -> Result<(), FieldError> {
         match part {
             Part::LongMonth => self.month = Some(1 + take_name(text, &MONTHS, None)?),
             Part::Month => self.month = Some(1 + take_name(text, &MONTHS, Some(3))?),
@@ -333,8 +337,8 @@ impl Read {
                 let second = take_number(text, 2, part == Part::TwoDigitSecond)?;
                 self.second = within(second, 0..=59, "second")?;
                 // A fraction may follow even if the layout has none.
-                let shown = matches!(part_at(behind), Some((Part::Fraction { .. }, _)));
-                if !shown && let Ok(nanosecond) = take_fraction(text, None) {
+                let pattern = matches!(part_at(suffix), Some((Part::Fraction { .. }, _)));
+                if !pattern && let Ok(nanosecond) = take_fraction(text, None) {
                     self.nanosecond = nanosecond;
                 }
             }
@@ -343,9 +347,9 @@ impl Read {
                 let year = take_number(text, 2, true)?;
                 self.year = if year >= 69 { 1900 + year } else { 2000 + year };
             }
-            Part::UpperHalf | Part::LowerHalf => {
-                let names = if part == Part::UpperHalf { ["AM", "PM"] } else { ["am", "pm"] };
-                let index = names.iter().position(|name| text.starts_with(name)).ok_or(Problem::Form)?;
+            Part::UpperAmPm | Part::LowerAmPm => {
+                let names = if part == Part::UpperAmPm { ["AM", "PM"] } else { ["am", "pm"] };
+                let index = names.iter().position(|name| text.starts_with(name)).ok_or(FieldError::Syntax)?;
                 self.afternoon = Some(index == 1);
                 *text = &text[2..];
             }
@@ -353,7 +357,7 @@ impl Read {
                 // As in Go, a zone abbreviation alone is treated as UTC.
                 let letters = text.bytes().take(5).take_while(u8::is_ascii_uppercase).count();
                 if letters < 3 {
-                    return Err(Problem::Form);
+                    return Err(FieldError::Syntax);
                 }
                 *text = &text[letters..];
             }
@@ -395,7 +399,7 @@ impl Read {
     }
 }
 
-fn take_offset(text: &mut &str, z: bool, colons: bool, fields: u8) -> Result<i32, Problem> {
+fn take_offset(text: &mut &str, z: bool, colons: bool, fields: u8) -> Result<i32, FieldError> {
     if z && let Some(rest) = text.strip_prefix('Z') {
         *text = rest;
         return Ok(0);
@@ -403,15 +407,15 @@ fn take_offset(text: &mut &str, z: bool, colons: bool, fields: u8) -> Result<i32
     let sign = match text.chars().next() {
         Some('+') => 1,
         Some('-') => -1,
-        _ => return Err(Problem::Form),
+        _ => return Err(FieldError::Syntax),
     };
     *text = &text[1..];
     let mut seconds = 0;
     for (field, unit) in (0..fields).zip([3600, 60, 1]) {
         if colons && field > 0 {
-            *text = text.strip_prefix(':').ok_or(Problem::Form)?;
+            *text = text.strip_prefix(':').ok_or(FieldError::Syntax)?;
         }
         seconds += take_number(text, 2, true)? * unit;
     }
-    i32::try_from(sign * seconds).map_err(|_| Problem::Form)
+    i32::try_from(sign * seconds).map_err(|_| FieldError::Syntax)
 }

@@ -1,20 +1,20 @@
 //! Replays recorded requests to API v2 and compares the responses.
 
 use saturn_model::TimestampMs;
-use saturn_ruler::alertmanager::api::{self, Reply, Written};
-use saturn_ruler::alertmanager::notifier::{NotifierSettings, Outcome};
+use saturn_ruler::alertmanager::api::{self, ApiResponse, WriteResponse};
+use saturn_ruler::alertmanager::notifier::{DeliveryOutcome, NotifierSettings};
 use serde_json::{Value, json};
 
-use super::timeline::{Node, Server, at, feed};
+use super::timeline::{Failover, Server, at, feed};
 
 /// The time of the requests, in seconds since the start of the recording.
-const ASKED_AT: f64 = 10.02;
+const REQUESTED_AT: f64 = 10.02;
 
 /// The start of the recording. The timestamps in the requests are shifted relative to it.
 const RECORDED_START: &str = "2026-12-17T13:33:27.115Z";
 
 /// Converts a timestamp of the recording to simulated time.
-fn moved(text: &str) -> Option<String> {
+fn to_simulated_time(text: &str) -> Option<String> {
     let time: jiff::Timestamp = text.parse().ok()?;
     let start: jiff::Timestamp = RECORDED_START.parse().expect("a time");
     let moved = at(0.0).0 + time.as_millisecond() - start.as_millisecond();
@@ -46,7 +46,14 @@ fn parameters(query: &str) -> Vec<(String, String)> {
     pairs.map(|(name, value)| (name.to_owned(), decode(value))).collect()
 }
 
-fn ask(server: &Server, method: &str, path: &str, body: &Value, now: TimestampMs, new_id: &str) -> Written {
+fn call(
+    server: &Server,
+    method: &str,
+    path: &str,
+    body: &Value,
+    now: TimestampMs,
+    new_id: &str,
+) -> WriteResponse {
     let notifier = &server.notifier;
     let (path, query) = path.split_once('?').unwrap_or((path, ""));
     let parameters = parameters(query);
@@ -64,30 +71,33 @@ fn ask(server: &Server, method: &str, path: &str, body: &Value, now: TimestampMs
 }
 
 #[test]
-fn conformance_answers() {
+fn conformance_responses() {
     let timeline = super::recorded("recorded/notification-timeline.json");
     let calls = super::recorded("recorded/alertmanager-api.json");
     let config = timeline["config"].as_str().expect("a text");
-    let mut server = Server::new(config, NotifierSettings::default(), Node::Lives);
+    let mut server = Server::new(config, NotifierSettings::default(), Failover::Never);
     let events = timeline["events"].as_array().expect("a list").iter();
-    for event in events.filter(|event| event.get("out").is_none() && event["t"].as_f64() < Some(ASKED_AT)) {
-        server.run(at(event["t"].as_f64().expect("a time")), |_, _| Outcome::Delivered { receipt: None });
+    for event in events.filter(|event| event.get("out").is_none() && event["t"].as_f64() < Some(REQUESTED_AT))
+    {
+        server.run(at(event["t"].as_f64().expect("a time")), |_, _| DeliveryOutcome::Delivered {
+            receipt: None,
+        });
         feed(&mut server, event);
     }
-    server.run(at(ASKED_AT), |_, _| Outcome::Delivered { receipt: None });
+    server.run(at(REQUESTED_AT), |_, _| DeliveryOutcome::Delivered { receipt: None });
     let calls = calls.as_array().expect("a list");
     let (mut ids, mut failures) = (Vec::new(), Vec::new());
     // The recording refers to the timeline's silence by its recorded id.
     ids.push(("042256fa-0382-42d3-83a7-4fbb77301750".to_owned(), "s1".to_owned()));
     for (place, call) in calls.iter().enumerate() {
-        let now = TimestampMs(at(ASKED_AT).0 + i64::try_from(place).expect("few"));
+        let now = TimestampMs(at(REQUESTED_AT).0 + i64::try_from(place).expect("few"));
         let (method, path) =
             (call["method"].as_str().expect("a text"), call["path"].as_str().expect("a text"));
         let path = ids.iter().fold(path.to_owned(), |path, (recorded, ours)| path.replace(recorded, ours));
-        let body = translate(&call["request"], &ids, &moved);
+        let body = translate(&call["request"], &ids, &to_simulated_time);
         let new_id = format!("{place:08}-0000-4000-8000-000000000000");
-        let Written { reply: Reply { status, body }, changes } =
-            ask(&server, method, &path, &body, now, &new_id);
+        let WriteResponse { response: ApiResponse { status, body }, changes } =
+            call(&server, method, &path, &body, now, &new_id);
         server.commit(changes);
         let body = body.unwrap_or(json!(""));
         if let (Some(recorded), Some(ours)) =

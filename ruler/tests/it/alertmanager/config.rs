@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use saturn_model::TimestampMs;
-use saturn_ruler::alertmanager::config::Config;
+use saturn_ruler::alertmanager::config::AlertmanagerConfig;
 use saturn_ruler::alertmanager::intervals::parse_intervals;
 use saturn_ruler::alertmanager::routing::{RouteNode, RouteTree};
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ fn conformance_configs() {
     let mut failures = Vec::new();
     for case in &cases {
         let text = case["config"].as_str().expect("a text");
-        let error = Config::read(text).err().map_or_else(String::new, |error| error.to_string());
+        let error = AlertmanagerConfig::parse(text).err().map_or_else(String::new, |error| error.to_string());
         if error != case["error"] {
             failures.push(format!("{}: got {error:?}, want {}", case["name"], case["error"]));
         }
@@ -31,7 +31,7 @@ fn go_duration(milliseconds: i64) -> String {
     }
 }
 
-fn shown(route: &RouteNode, labels: &saturn_ruler::alertmanager::matchers::LabelSet) -> Value {
+fn route_json(route: &RouteNode, labels: &saturn_ruler::alertmanager::matchers::LabelSet) -> Value {
     let names = |names: &[String]| if names.is_empty() { Value::Null } else { json!(names) };
     json!({
         "active": names(&route.active_time_intervals),
@@ -50,12 +50,13 @@ fn shown(route: &RouteNode, labels: &saturn_ruler::alertmanager::matchers::Label
 fn conformance_routes() {
     let (mut checks, mut failures) = (0, Vec::new());
     for case in super::cases("routing.json") {
-        let config = Config::read(case["config"].as_str().expect("a text")).expect("valid");
+        let config = AlertmanagerConfig::parse(case["config"].as_str().expect("a text")).expect("valid");
         let tree = RouteTree::new(&config);
         for case in case["cases"].as_array().expect("a list") {
             checks += 1;
             let labels = serde_json::from_value(case["labels"].clone()).expect("labels");
-            let got: Value = tree.matching(&labels).into_iter().map(|route| shown(route, &labels)).collect();
+            let got: Value =
+                tree.matching(&labels).into_iter().map(|route| route_json(route, &labels)).collect();
             if got != case["routes"] {
                 failures.push(format!("{}:\n got {got}\nwant {}", case["labels"], case["routes"]));
             }
@@ -93,7 +94,7 @@ fn conformance_time_intervals() {
 }
 
 #[test]
-fn names_what_saturn_does_not_deliver() {
+fn unsupported_features_are_reported() {
     let text = "
 route: {receiver: a}
 receivers:
@@ -101,11 +102,11 @@ receivers:
     webhook_configs: [{url: 'http://x/secret-path'}, {url_file: /etc/url}]
     pushover_configs: [{user_key: k, token: t}]
 ";
-    let config = Config::read(text).expect("Alertmanager reads it");
-    let refusals = config.refusals();
+    let config = AlertmanagerConfig::parse(text).expect("Alertmanager reads it");
+    let refusals = config.unsupported_features();
     assert!(refusals[0].starts_with("receiver \"a\" uses pushover_configs, which Saturn does not deliver"));
     assert_eq!(refusals[1], "line 5: url_file names a file: write the value itself into the configuration");
     assert!(!format!("{config:?}").contains("secret-path"), "{config:?}");
     assert!(config.to_yaml().contains("- url: \"<secret>\""), "{}", config.to_yaml());
-    Config::read(config.to_yaml()).expect("what is shown can be read again");
+    AlertmanagerConfig::parse(config.to_yaml()).expect("what is shown can be read again");
 }

@@ -1,9 +1,9 @@
 //! Conformance tests for the three matcher parsing modes.
 
-use saturn_ruler::alertmanager::matchers::{Syntax, parse_matchers};
+use saturn_ruler::alertmanager::matchers::{MatcherSyntax, parse_matchers};
 use serde_json::{Value, json};
 
-fn read(text: &str, syntax: Syntax) -> Value {
+fn read(text: &str, syntax: MatcherSyntax) -> Value {
     match parse_matchers(text, syntax) {
         Ok(matchers) => matchers
             .iter()
@@ -18,9 +18,11 @@ fn conformance_matchers() {
     let (mut checks, mut failures) = (0, Vec::new());
     for case in super::cases("matchers.json") {
         let input = case["input"].as_str().expect("a text");
-        for (name, syntax) in
-            [("classic", Syntax::Classic), ("utf8", Syntax::Utf8), ("default", Syntax::Either)]
-        {
+        for (name, syntax) in [
+            ("classic", MatcherSyntax::Classic),
+            ("utf8", MatcherSyntax::Utf8),
+            ("default", MatcherSyntax::Either),
+        ] {
             checks += 1;
             let got = read(input, syntax);
             if got != case[name] {

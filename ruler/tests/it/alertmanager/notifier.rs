@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use saturn_model::{MatchOp, TimestampMs};
 use saturn_ruler::alertmanager::check::{timeline, warnings};
-use saturn_ruler::alertmanager::config::Config;
+use saturn_ruler::alertmanager::config::AlertmanagerConfig;
 use saturn_ruler::alertmanager::matchers::LabelSet;
-use saturn_ruler::alertmanager::notifier::{NotifierSettings, Outcome, PostedAlert, WantedSilence};
-use saturn_ruler::alertmanager::state::{Acknowledgement, Delivery, Subject};
+use saturn_ruler::alertmanager::notifier::{DeliveryOutcome, NotifierSettings, PostedAlert, SilenceRequest};
+use saturn_ruler::alertmanager::state::{Acknowledgement, AcknowledgementSubject, Delivery};
 
-use super::timeline::{Node, Server, at};
+use super::timeline::{Failover, Server, at};
 
 const CONFIG: &str = "
 route: {receiver: a, group_by: [alertname], group_wait: 2s, group_interval: 6s, repeat_interval: 15s}
@@ -24,15 +24,15 @@ fn posted(name: &str, ends_at: Option<TimestampMs>) -> PostedAlert {
 }
 
 fn server(config: &str) -> Server {
-    Server::new(config, NotifierSettings::default(), Node::Lives)
+    Server::new(config, NotifierSettings::default(), Failover::Never)
 }
 
 /// Advances the clock and returns the deliveries as pairs of seconds and reason.
 fn run(server: &mut Server, until: f64) -> Vec<(i64, &'static str)> {
     let mut seen = Vec::new();
     server.run(at(until), |now, delivery| {
-        seen.push(((now.0 - at(0.0).0) / 1000, delivery.reports[0].reason.as_str()));
-        Outcome::Delivered { receipt: None }
+        seen.push(((now.0 - at(0.0).0) / 1000, delivery.notifications[0].reason.as_str()));
+        DeliveryOutcome::Delivered { receipt: None }
     });
     seen
 }
@@ -42,11 +42,11 @@ fn post(server: &mut Server, now: f64, alert: PostedAlert) {
 }
 
 #[test]
-fn the_end_under_a_silence_is_reported_to_who_knows_of_the_alert() {
+fn silenced_resolution_is_sent_to_previously_notified_targets() {
     let mut server = server(CONFIG);
     post(&mut server, 0.0, posted("X", None));
     assert_eq!(run(&mut server, 3.0), [(2, "first notification")]);
-    let wanted = WantedSilence {
+    let wanted = SilenceRequest {
         id: String::new(),
         matchers: vec![("alertname".into(), MatchOp::Regex, "X|Y".into())],
         starts_at: at(3.0),
@@ -75,7 +75,7 @@ fn acknowledged_groups_are_not_repeated() {
     run(&mut server, 3.0);
     let id = saturn_ruler::template::fingerprint(&posted("X", None).labels);
     let acknowledgement = Acknowledgement {
-        subject: Subject::Alert(id),
+        subject: AcknowledgementSubject::Alert(id),
         by: "ann".into(),
         comment: "on it".into(),
         at: at(3.0),
@@ -83,12 +83,13 @@ fn acknowledged_groups_are_not_repeated() {
     };
     server.commit(server.notifier.acknowledge(acknowledgement.clone()).expect("the alert exists"));
     assert_eq!(run(&mut server, 50.0), [(44, "repeat interval elapsed")], "from 40 s on nobody takes care");
-    let nothing = Acknowledgement { subject: Subject::Group("none".into()), ..acknowledgement };
+    let nothing =
+        Acknowledgement { subject: AcknowledgementSubject::Group("none".into()), ..acknowledgement };
     assert_eq!(server.notifier.acknowledge(nothing), None);
 }
 
 #[test]
-fn a_node_that_takes_over_sends_again_under_the_same_id() {
+fn failover_resends_with_the_same_id() {
     let mut server = server(CONFIG);
     post(&mut server, 0.0, posted("X", None));
     let now = at(2.0);
@@ -100,14 +101,18 @@ fn a_node_that_takes_over_sends_again_under_the_same_id() {
     server.restart();
     let again = server.notifier.take_deliveries(at(3.0));
     assert_eq!(again, sent, "the outcome was not committed");
-    server.commit(server.notifier.outcome(at(3.0), &again[0].id, &Outcome::Delivered { receipt: None }));
+    server.commit(server.notifier.record_outcome(
+        at(3.0),
+        &again[0].id,
+        &DeliveryOutcome::Delivered { receipt: None },
+    ));
     server.restart();
     assert_eq!(server.notifier.take_deliveries(at(4.0)), []);
     assert_eq!(run(&mut server, 9.0), []);
 }
 
 #[test]
-fn a_slow_failover_or_a_late_outcome_does_not_change_the_id() {
+fn slow_failover_or_late_outcome_keeps_the_id() {
     let mut server = server(CONFIG);
     post(&mut server, 0.0, posted("X", None));
     server.commit(server.notifier.tick(at(2.0)));
@@ -117,13 +122,17 @@ fn a_slow_failover_or_a_late_outcome_does_not_change_the_id() {
     server.commit(server.notifier.tick(at(60.0)));
     assert_eq!(server.notifier.take_deliveries(at(60.0)), sent);
     server.commit(server.notifier.tick(at(120.0)));
-    server.commit(server.notifier.outcome(at(120.0), &sent[0].id, &Outcome::Delivered { receipt: None }));
+    server.commit(server.notifier.record_outcome(
+        at(120.0),
+        &sent[0].id,
+        &DeliveryOutcome::Delivered { receipt: None },
+    ));
     server.commit(server.notifier.tick(at(121.0)));
     assert_eq!(server.notifier.take_deliveries(at(121.0)), [], "the late outcome counts");
 }
 
 #[test]
-fn a_flood_becomes_one_message_for_people_and_a_queue_for_machines() {
+fn rate_limit_combines_emails_and_queues_webhooks() {
     let config = "
 global: {smtp_smarthost: 'h:25', smtp_from: a@x.org}
 route: {receiver: a, group_by: [alertname], group_wait: 0s}
@@ -134,20 +143,20 @@ receivers:
 ";
     let mut server = server(config);
     let settings = NotifierSettings { per_second: 1, burst: 1, ..NotifierSettings::default() };
-    server.notifier.configure(Arc::new(Config::read(config).expect("valid")), settings);
+    server.notifier.configure(Arc::new(AlertmanagerConfig::parse(config).expect("valid")), settings);
     let alerts = (0..100).map(|number| posted(&format!("X{number}"), None));
     server.commit(server.notifier.receive(at(0.0), alerts));
     let mut sent: Vec<(TimestampMs, Delivery)> = Vec::new();
     server.run(at(120.0), |now, delivery| {
         sent.push((now, delivery.clone()));
-        Outcome::Delivered { receipt: None }
+        DeliveryOutcome::Delivered { receipt: None }
     });
     let count = |kind: &str| sent.iter().filter(|(_, delivery)| delivery.target.kind == kind).count();
     assert_eq!((count("webhook"), count("email")), (100, 2));
     let reports = |kind: &str| -> usize {
         sent.iter()
             .filter(|(_, delivery)| delivery.target.kind == kind)
-            .map(|(_, sent)| sent.reports.len())
+            .map(|(_, sent)| sent.notifications.len())
             .sum()
     };
     assert_eq!((reports("webhook"), reports("email")), (100, 100), "none is lost");
@@ -157,20 +166,23 @@ receivers:
 }
 
 #[test]
-fn another_configuration_says_nothing_twice() {
+fn config_reload_sends_no_duplicates() {
     let mut server = server(CONFIG);
     post(&mut server, 0.0, posted("X", None));
     run(&mut server, 3.0);
     let changed =
         CONFIG.replace("group_by: [alertname]", "group_by: [alertname], routes: [{matchers: [a=b]}]");
-    server.notifier.configure(Arc::new(Config::read(&changed).expect("valid")), NotifierSettings::default());
+    server.notifier.configure(
+        Arc::new(AlertmanagerConfig::parse(&changed).expect("valid")),
+        NotifierSettings::default(),
+    );
     server.commit(server.notifier.regroup(at(4.0)));
     assert_eq!(run(&mut server, 19.0), []);
     assert_eq!(run(&mut server, 21.0), [(20, "repeat interval elapsed")]);
 }
 
 #[test]
-fn an_alert_that_is_not_posted_again_ends() {
+fn alert_resolves_after_resolve_timeout() {
     let mut server = server(CONFIG);
     post(&mut server, 0.0, posted("X", None));
     let reasons: Vec<&str> = run(&mut server, 400.0).into_iter().map(|(_, reason)| reason).collect();
@@ -178,8 +190,8 @@ fn an_alert_that_is_not_posted_again_ends() {
 }
 
 #[test]
-fn the_check_shows_when_notifications_leave() {
-    let config = Arc::new(Config::read(CONFIG).expect("valid"));
+fn config_check_shows_the_notification_timeline() {
+    let config = Arc::new(AlertmanagerConfig::parse(CONFIG).expect("valid"));
     let labels = LabelSet::from([("alertname".to_owned(), "X".to_owned())]);
     let shown: Vec<String> = timeline(&config, &labels, at(0.0)).iter().map(ToString::to_string).collect();
     let want = [
@@ -201,13 +213,15 @@ fn the_check_shows_when_notifications_leave() {
 }
 
 #[test]
-fn a_new_receiver_hears_of_old_alerts_after_the_group_wait() {
+fn new_receiver_is_notified_of_existing_alerts_after_group_wait() {
     let mut server = server(
         "{route: {receiver: nobody, group_by: [alertname], group_wait: 1s}, receivers: [{name: nobody}]}",
     );
     post(&mut server, 0.0, posted("X", None));
     assert_eq!(run(&mut server, 10.0), []);
-    server.notifier.configure(Arc::new(Config::read(CONFIG).expect("valid")), NotifierSettings::default());
+    server
+        .notifier
+        .configure(Arc::new(AlertmanagerConfig::parse(CONFIG).expect("valid")), NotifierSettings::default());
     server.commit(server.notifier.regroup(at(10.0)));
     assert_eq!(run(&mut server, 20.0), [(12, "first notification")]);
 }

@@ -2,12 +2,12 @@
 
 use saturn_model::TimestampMs;
 use saturn_ruler::alertmanager::matchers::LabelSet;
-use saturn_ruler::alertmanager::notifier::{NotifierSettings, Outcome, PostedAlert};
-use saturn_ruler::alertmanager::payloads::{Context, HttpRequest, Mail, Payload, render};
+use saturn_ruler::alertmanager::notifier::{DeliveryOutcome, NotifierSettings, PostedAlert};
+use saturn_ruler::alertmanager::payloads::{HttpRequest, Mail, NotificationPayload, RenderContext, render};
 use saturn_ruler::template::NotificationTemplates;
 use serde_json::Value;
 
-use super::timeline::{Node, Server};
+use super::timeline::{Failover, Server};
 
 fn time(text: &str) -> TimestampMs {
     TimestampMs(text.parse::<jiff::Timestamp>().expect("a time").as_millisecond())
@@ -32,15 +32,15 @@ fn alert(instance: &str, summary: &str, starts_at: &str) -> PostedAlert {
 }
 
 /// Truncates timestamps to milliseconds, which is Saturn's precision.
-fn cut_times(value: &Value) -> Value {
+fn truncate_times(value: &Value) -> Value {
     match value {
         Value::String(text) => match text.parse::<jiff::Timestamp>() {
             Ok(time) if text.contains('.') => time.as_millisecond().into(),
             _ => value.clone(),
         },
-        Value::Array(items) => items.iter().map(cut_times).collect(),
+        Value::Array(items) => items.iter().map(truncate_times).collect(),
         Value::Object(fields) => {
-            fields.iter().map(|(name, value)| (name.clone(), cut_times(value))).collect()
+            fields.iter().map(|(name, value)| (name.clone(), truncate_times(value))).collect()
         }
         other => other.clone(),
     }
@@ -52,8 +52,8 @@ fn compare_request(case: &Value, request: &HttpRequest) -> Option<String> {
     let has_header = |(name, value): (&String, &Value)| {
         request.headers.iter().any(|(other, given)| other == name && value == given.reveal())
     };
-    let body = cut_times(&serde_json::from_str(request.body.reveal()).expect("JSON"));
-    let want = cut_times(&case["body"]);
+    let body = truncate_times(&serde_json::from_str(request.body.reveal()).expect("JSON"));
+    let want = truncate_times(&case["body"]);
     let same = case["path"] == *url && case["method"] == request.method && headers.iter().all(has_header);
     (!same || body != want).then(|| format!("{url}\n got {body}\nwant {want}"))
 }
@@ -88,7 +88,7 @@ fn conformance_payloads() {
     let timeline = super::recorded("recorded/notification-timeline.json");
     let cases = super::recorded("recorded/payloads.json");
     let config = timeline["config"].as_str().expect("a text");
-    let mut server = Server::new(config, NotifierSettings::default(), Node::Lives);
+    let mut server = Server::new(config, NotifierSettings::default(), Failover::Never);
     let templates = NotificationTemplates::new([]).expect("the defaults");
     let mut first = alert("a", "a <high> & \"load\"", "2026-12-17T13:33:28.116Z");
     let mut second = alert("b", "b", "2026-12-17T13:33:28.116Z");
@@ -98,21 +98,21 @@ fn conformance_payloads() {
         ("2026-12-17T13:33:34.116Z", "2026-12-17T13:33:45Z"),
     ] {
         server.commit(server.notifier.receive(time(posted_at), [first.clone(), second.clone()]));
-        let config = saturn_ruler::alertmanager::config::Config::read(config).expect("valid");
+        let config = saturn_ruler::alertmanager::config::AlertmanagerConfig::parse(config).expect("valid");
         server.run(time(until), |now, delivery| {
             let receiver = config.receiver(&delivery.target.receiver).expect("known");
             let integration = receiver.integrations.iter().find(|integration| {
                 integration.channel.kind() == delivery.target.kind
                     && integration.index == delivery.target.index
             });
-            let context = Context {
+            let context = RenderContext {
                 templates: &templates,
                 external_url: "http://am.example.com",
                 acknowledge_url: "",
                 now,
             };
             payloads.push(render(integration.expect("known"), delivery, context).expect("a payload"));
-            Outcome::Delivered { receipt: None }
+            DeliveryOutcome::Delivered { receipt: None }
         });
         first.ends_at = Some(time("2026-12-17T13:33:34.115Z"));
         second.ends_at = Some(time("2026-12-17T13:33:34.115Z"));
@@ -128,11 +128,13 @@ fn conformance_payloads() {
         let differences: Vec<Option<String>> = candidates
             .iter()
             .filter_map(|payload| match payload {
-                Payload::Http(requests) if case.get("path").is_some() => {
+                NotificationPayload::Http(requests) if case.get("path").is_some() => {
                     let is_same = requests[0].url.reveal().ends_with(case["path"].as_str().expect("a text"));
                     is_same.then(|| compare_request(case, &requests[0]))
                 }
-                Payload::Mail(mail) if case.get("rcpt").is_some() => Some(compare_mail(case, mail)),
+                NotificationPayload::Mail(mail) if case.get("rcpt").is_some() => {
+                    Some(compare_mail(case, mail))
+                }
                 _ => None,
             })
             .collect();

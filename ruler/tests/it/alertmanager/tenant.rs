@@ -1,7 +1,7 @@
 //! Tests of the validation of tenants' configuration uploads.
 
 use saturn_model::TimestampMs;
-use saturn_ruler::alertmanager::tenant::TenantConfig;
+use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 
 #[test]
 fn conformance_posts() {
@@ -11,7 +11,7 @@ fn conformance_posts() {
     let (mut checks, mut failures) = (0, Vec::new());
     for call in posts {
         checks += 1;
-        let read = TenantConfig::read(call["request"].as_str().expect("a text"), TimestampMs(0));
+        let read = TenantAlertmanagerConfig::parse(call["request"].as_str().expect("a text"), TimestampMs(0));
         let got = read.err().map_or_else(String::new, |error| format!("{error}\n"));
         if call["response"] != got {
             failures.push(format!("{}: got {got:?}, want {}", call["request"], call["response"]));
@@ -21,7 +21,7 @@ fn conformance_posts() {
 }
 
 #[test]
-fn a_template_that_fails_is_named_before_it_is_needed() {
+fn failing_template_is_rejected_at_upload() {
     let text = r#"
 template_files: {x.tmpl: '{{ define "x" }}{{ .CommonLabels.alertname.wrong }}{{ end }}'}
 alertmanager_config: |
@@ -30,14 +30,16 @@ alertmanager_config: |
     - name: a
       slack_configs: [{api_url: 'http://slack.example.com', title: '{{ template "x" . }}'}]
 "#;
-    let error = TenantConfig::read(text, TimestampMs(0)).expect_err("the template fails").to_string();
+    let error =
+        TenantAlertmanagerConfig::parse(text, TimestampMs(0)).expect_err("the template fails").to_string();
     let place = "error validating Alertmanager config: receiver \"a\", slack_configs 1: cannot expand the template of title";
     assert!(error.starts_with(place), "{error}");
     let refused = text.replace(
         "slack_configs: [{api_url: 'http://slack.example.com', title: '{{ template \"x\" . }}'}]",
         "pushover_configs: [{user_key: k, token: t}]",
     );
-    let error =
-        TenantConfig::read(&refused, TimestampMs(0)).expect_err("Saturn does not deliver it").to_string();
+    let error = TenantAlertmanagerConfig::parse(&refused, TimestampMs(0))
+        .expect_err("Saturn does not deliver it")
+        .to_string();
     assert!(error.contains("receiver \"a\" uses pushover_configs, which Saturn does not deliver"), "{error}");
 }

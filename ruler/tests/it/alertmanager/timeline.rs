@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use saturn_model::{MatchOp, TimestampMs};
-use saturn_ruler::alertmanager::config::{Channel, Config};
+use saturn_ruler::alertmanager::config::{AlertmanagerConfig, Channel};
 use saturn_ruler::alertmanager::matchers::LabelSet;
-use saturn_ruler::alertmanager::notifier::{Notifier, NotifierSettings, Outcome, PostedAlert, WantedSilence};
-use saturn_ruler::alertmanager::state::{Change, Delivery, Record, State};
+use saturn_ruler::alertmanager::notifier::{
+    DeliveryOutcome, Notifier, NotifierSettings, PostedAlert, SilenceRequest,
+};
+use saturn_ruler::alertmanager::state::{Delivery, NotifierRecord, NotifierState, StateChange};
 use serde_json::{Value, json};
 
 /// The start time of a simulation.
@@ -15,40 +17,42 @@ const START_MS: i64 = 1_700_000_000_000;
 
 /// Whether the notifier is rebuilt from its stored records after each step.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Node {
-    Lives,
-    DiesAfterEachStep,
+pub(super) enum Failover {
+    Never,
+    AfterEachStep,
 }
 
 /// A minimal server that commits changes, applies them and sends deliveries.
 pub(super) struct Server {
     pub(super) notifier: Notifier,
-    config: Arc<Config>,
+    config: Arc<AlertmanagerConfig>,
     settings: NotifierSettings,
-    node: Node,
+    failover: Failover,
 }
 
 impl Server {
-    pub(super) fn new(config: &str, settings: NotifierSettings, node: Node) -> Self {
-        let config = Arc::new(Config::read(config).expect("valid"));
-        let notifier = Notifier::new(Arc::clone(&config), settings.clone(), State::default());
-        Self { notifier, config, settings, node }
+    pub(super) fn new(config: &str, settings: NotifierSettings, failover: Failover) -> Self {
+        let config = Arc::new(AlertmanagerConfig::parse(config).expect("valid"));
+        let notifier = Notifier::new(Arc::clone(&config), settings.clone(), NotifierState::default());
+        Self { notifier, config, settings, failover }
     }
 
     /// Commits changes, passing them through JSON as a replicated log would.
-    pub(super) fn commit(&mut self, changes: Vec<Change>) {
+    pub(super) fn commit(&mut self, changes: Vec<StateChange>) {
         let log = serde_json::to_string(&changes).expect("changes can be written");
-        self.notifier.apply(serde_json::from_str::<Vec<Change>>(&log).expect("changes can be read"));
-        if self.node == Node::DiesAfterEachStep {
+        self.notifier.apply(serde_json::from_str::<Vec<StateChange>>(&log).expect("changes can be read"));
+        if self.failover == Failover::AfterEachStep {
             self.restart();
         }
     }
 
     /// Simulates a failover: rebuilds the notifier from the committed records alone.
     pub(super) fn restart(&mut self) {
-        let rows: Vec<&Record> = self.notifier.state().rows().collect();
-        let saved = serde_json::to_string(&rows).expect("rows can be written");
-        let state = State::from_rows(serde_json::from_str::<Vec<Record>>(&saved).expect("rows can be read"));
+        let records: Vec<&NotifierRecord> = self.notifier.state().records().collect();
+        let saved = serde_json::to_string(&records).expect("rows can be written");
+        let state = NotifierState::from_records(
+            serde_json::from_str::<Vec<NotifierRecord>>(&saved).expect("rows can be read"),
+        );
         self.notifier = Notifier::new(Arc::clone(&self.config), self.settings.clone(), state);
     }
 
@@ -56,7 +60,7 @@ impl Server {
     pub(super) fn run(
         &mut self,
         end: TimestampMs,
-        mut answer: impl FnMut(TimestampMs, &Delivery) -> Outcome,
+        mut respond: impl FnMut(TimestampMs, &Delivery) -> DeliveryOutcome,
     ) {
         let mut steps = 0;
         while let Some(wake) = self.notifier.next_wake().filter(|wake| *wake < end) {
@@ -64,8 +68,8 @@ impl Server {
             assert!(steps < 100_000, "the notifier always wants to be woken at {wake:?}");
             self.commit(self.notifier.tick(wake));
             for delivery in self.notifier.take_deliveries(wake) {
-                let outcome = answer(wake, &delivery);
-                self.commit(self.notifier.outcome(wake, &delivery.id, &outcome));
+                let outcome = respond(wake, &delivery);
+                self.commit(self.notifier.record_outcome(wake, &delivery.id, &outcome));
             }
         }
     }
@@ -99,14 +103,17 @@ fn status(path: &str, calls: usize) -> u16 {
     }
 }
 
-fn seen(delivery: &Delivery) -> (Value, Value, Value) {
-    let report = &delivery.reports[0];
+fn delivery_summary(delivery: &Delivery) -> (Value, Value, Value) {
+    let notification = &delivery.notifications[0];
     let state = |resolved: bool| if resolved { "resolved" } else { "firing" };
     let name = |labels: &LabelSet| labels.get("i").unwrap_or(&labels["alertname"]).clone();
-    let alerts: BTreeMap<String, &str> =
-        report.alerts.iter().map(|alert| (name(&alert.labels), state(alert.resolved_at.is_some()))).collect();
-    let all_resolved = report.alerts.iter().all(|alert| alert.resolved_at.is_some());
-    (json!(state(all_resolved)), json!(report.reason.as_str()), json!(alerts))
+    let alerts: BTreeMap<String, &str> = notification
+        .alerts
+        .iter()
+        .map(|alert| (name(&alert.labels), state(alert.resolved_at.is_some())))
+        .collect();
+    let all_resolved = notification.alerts.iter().all(|alert| alert.resolved_at.is_some());
+    (json!(state(all_resolved)), json!(notification.reason.as_str()), json!(alerts))
 }
 
 /// Feeds a recorded event to the notifier.
@@ -116,7 +123,7 @@ pub(super) fn feed(server: &mut Server, event: &Value) {
     if let Some(silence) = event.get("silence") {
         let matchers =
             labels(silence).into_iter().map(|(name, value)| (name, MatchOp::Equal, value)).collect();
-        let wanted = WantedSilence {
+        let wanted = SilenceRequest {
             id: String::new(),
             matchers,
             starts_at: now,
@@ -139,27 +146,28 @@ pub(super) fn feed(server: &mut Server, event: &Value) {
     }
 }
 
-fn replay(node: Node) {
+fn replay(failover: Failover) {
     let file = super::recorded("recorded/notification-timeline.json");
     let settings = NotifierSettings { resolve_silenced: false, ..NotifierSettings::default() };
-    let mut server = Server::new(file["config"].as_str().expect("a text"), settings, node);
+    let mut server = Server::new(file["config"].as_str().expect("a text"), settings, failover);
     let events = file["events"].as_array().expect("a list");
     let (mut calls, mut sent) = (BTreeMap::<String, usize>::new(), Vec::new());
     let last = events.iter().map(|event| event["t"].as_f64().expect("a time")).fold(0.0, f64::max);
     let inputs = events.iter().filter(|event| event.get("out").is_none());
     for event in inputs.map(Some).chain([None]) {
         let now = at(event.map_or(last + 0.5, |event| event["t"].as_f64().expect("a time")));
-        let known = Server::new(file["config"].as_str().expect("a text"), NotifierSettings::default(), node);
+        let known =
+            Server::new(file["config"].as_str().expect("a text"), NotifierSettings::default(), failover);
         server.run(now, |now, delivery| {
             let path = path(&known, delivery);
             let calls = calls.entry(path.clone()).or_default();
             *calls += 1;
             let status = status(&path, *calls);
-            sent.push((now, path, status, delivery.attempts, seen(delivery)));
+            sent.push((now, path, status, delivery.attempts, delivery_summary(delivery)));
             match status {
-                200 => Outcome::Delivered { receipt: None },
-                500.. => Outcome::Retry { after_ms: None },
-                _ => Outcome::Failed,
+                200 => DeliveryOutcome::Delivered { receipt: None },
+                500.. => DeliveryOutcome::Retry { after_ms: None },
+                _ => DeliveryOutcome::Failed,
             }
         });
         let Some(event) = event else {
@@ -170,9 +178,9 @@ fn replay(node: Node) {
     compare(events, sent);
 }
 
-type Sent = (TimestampMs, String, u16, u32, (Value, Value, Value));
+type SentRequest = (TimestampMs, String, u16, u32, (Value, Value, Value));
 
-fn compare(events: &[Value], mut sent: Vec<Sent>) {
+fn compare(events: &[Value], mut sent: Vec<SentRequest>) {
     let (mut checks, mut failures) = (0, Vec::new());
     for event in events.iter().filter(|event| event.get("out").is_some()) {
         checks += 1;
@@ -188,7 +196,7 @@ fn compare(events: &[Value], mut sent: Vec<Sent>) {
             None => failures.push(format!("missing: {event}")),
         }
     }
-    let unexpected = |(at, path, status, _, seen): &Sent| {
+    let unexpected = |(at, path, status, _, seen): &SentRequest| {
         format!("unexpected: {:.2} {path} {status} {seen:?}", (at.0 - START_MS) as f64 / 1000.0)
     };
     failures.extend(sent.iter().map(unexpected));
@@ -197,10 +205,10 @@ fn compare(events: &[Value], mut sent: Vec<Sent>) {
 
 #[test]
 fn conformance_timeline() {
-    replay(Node::Lives);
+    replay(Failover::Never);
 }
 
 #[test]
-fn conformance_timeline_with_a_new_node_at_each_step() {
-    replay(Node::DiesAfterEachStep);
+fn conformance_timeline_with_failover_at_each_step() {
+    replay(Failover::AfterEachStep);
 }

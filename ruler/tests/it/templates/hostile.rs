@@ -4,16 +4,16 @@ use std::sync::LazyLock;
 
 use proptest::prelude::*;
 use saturn_model::{Labels, TimestampMs};
-use saturn_ruler::template::{Alert, Data, NotificationTemplates, RuleTemplates, limits};
+use saturn_ruler::template::{NotificationTemplates, RuleTemplates, TemplateAlert, TemplateData, limits};
 
-fn data() -> Data {
+fn data() -> TemplateData {
     let labels = [("alertname", "Down"), ("path", "/a?b=<c>&d")];
     let labels = labels.map(|(name, value)| (name.to_string(), value.to_string()));
-    Data {
+    TemplateData {
         receiver: "r".into(),
-        alerts: vec![Alert { labels: labels.into(), ..Alert::default() }; 3],
+        alerts: vec![TemplateAlert { labels: labels.into(), ..TemplateAlert::default() }; 3],
         route_labels: [("a".into(), "{{ routeLabels \"b\" }}{{ routeLabels \"b\" }}".into())].into(),
-        ..Data::default()
+        ..TemplateData::default()
     }
 }
 
@@ -45,7 +45,7 @@ fn with_small_stack(test: impl FnOnce() + Send + 'static) {
 }
 
 #[test]
-fn costly_templates_end() {
+fn expensive_templates_terminate() {
     let nested = |open: &str, close: &str| open.repeat(20_000) + "1" + &close.repeat(20_000);
     let deepest = |open: &str, close: &str| {
         let levels = limits::NESTING_MAX - 1;
@@ -86,7 +86,7 @@ fn costly_templates_end() {
 }
 
 #[test]
-fn values_that_hold_each_other_end() {
+fn deeply_nested_values_terminate() {
     let grow = ["{{ $l = list $l $l }}", "{{ $l = list $l }}", "{{ $l = dict \"a\" $l \"b\" $l }}"];
     let show = ["{{ $l }}", "{{ toJson $l }}", "{{ printf \"%#v\" $l }}", "{{ html $l }}", "{{ eq $l $l }}"];
     with_small_stack(move || {
@@ -101,7 +101,7 @@ fn values_that_hold_each_other_end() {
 }
 
 #[test]
-fn queries_are_counted() {
+fn query_limit_is_enforced() {
     let text = "{{ range 1000 }}{{ $x := query \"up\" }}{{ end }}";
     let [.., rule] = expand(text);
     assert!(rule.expect_err("too many").ends_with("the template runs more than 100 queries"));

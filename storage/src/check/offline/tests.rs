@@ -65,10 +65,10 @@ fn everything_is_counted_and_nothing_changed() {
     let dir = tempfile::tempdir().expect("temporary directory");
     build(dir.path());
     let before = files(dir.path());
-    let report = Offline::verify(dir.path()).expect("verified");
+    let report = OfflineInspector::verify(dir.path()).expect("verified");
     assert!(report.is_clean(), "{report:?}");
     assert_eq!((report.segments, report.samples), (2, 200));
-    let offline = Offline::open(dir.path()).expect("opened");
+    let offline = OfflineInspector::open(dir.path()).expect("opened");
     let stats = offline.stats().expect("counted");
     assert_eq!((stats.segments, stats.windows, stats.shards), (2, 2, 1));
     assert_eq!((stats.series, stats.samples), (20, 200));
@@ -95,14 +95,14 @@ fn everything_is_counted_and_nothing_changed() {
     assert_eq!(offline.series(Some(&other), &[], 10).expect("listed"), []);
     assert_eq!(offline.series(None, &[], 7).expect("listed").len(), 7);
     let mut records = Vec::new();
-    offline.log_records(|record| records.push(record)).expect("read");
+    offline.wal_records(|record| records.push(record)).expect("read");
     assert_eq!((records[0].series, records[0].range_ms), (10, Some((0, 9 * WINDOW_MS / 5))));
     drop(offline);
     assert!(files(dir.path()) == before, "a file was changed");
 }
 
 #[test]
-fn damage_of_any_kind_is_a_line_of_the_report() {
+fn every_kind_of_corruption_is_reported() {
     let dir = tempfile::tempdir().expect("temporary directory");
     build(dir.path());
     let storage = dir.path().join("storage");
@@ -112,8 +112,8 @@ fn damage_of_any_kind_is_a_line_of_the_report() {
         fs::write(path, bytes).expect("written");
     };
     let line = || {
-        let report = Offline::verify(dir.path()).expect("verified");
-        report.damage.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
+        let report = OfflineInspector::verify(dir.path()).expect("verified");
+        report.corruptions.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
     };
     // Corrupt the only record of the WAL, which the closing mark covers.
     let log = storage.join("wal/00000002.wal");
@@ -135,15 +135,15 @@ fn damage_of_any_kind_is_a_line_of_the_report() {
 }
 
 #[test]
-fn what_is_no_data_directory_is_refused() {
+fn non_data_directory_is_rejected() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let error = Offline::open(dir.path()).expect_err("empty");
+    let error = OfflineInspector::open(dir.path()).expect_err("empty");
     assert!(error.to_string().contains("is not a data directory"), "{error}");
-    assert!(matches!(Offline::verify(dir.path()), Err(StorageError::Invalid { .. })));
+    assert!(matches!(OfflineInspector::verify(dir.path()), Err(StorageError::Invalid { .. })));
 }
 
 #[test]
-fn a_directory_of_an_earlier_version_is_read_or_says_what_it_lacks() {
+fn directory_of_an_earlier_version_is_read_or_names_what_is_missing() {
     let dir = tempfile::tempdir().expect("temporary directory");
     build(dir.path());
     let options = EngineOptions { reserve_bytes: 0, ..EngineOptions::new(dir.path().join("storage")) };
@@ -151,27 +151,27 @@ fn a_directory_of_an_earlier_version_is_read_or_says_what_it_lacks() {
     engine.store().rocks.pretend_version(3);
     engine.close().expect("closed");
     drop(engine);
-    let offline = Offline::open(dir.path()).expect("opened");
+    let offline = OfflineInspector::open(dir.path()).expect("opened");
     let stats = offline.stats().expect("counted");
     assert_eq!((stats.format_version, stats.samples), (3, 200));
     assert_eq!(offline.series(None, &[], 100).expect("listed").len(), 20);
-    assert!(Offline::verify(dir.path()).expect("verified").is_clean());
+    assert!(OfflineInspector::verify(dir.path()).expect("verified").is_clean());
     drop(offline);
 
     // The first directories of version 3 predate exemplars.
-    Rocks::drop_notes(&dir.path().join("storage/rocks"));
+    Rocks::drop_auxiliary_family(&dir.path().join("storage/rocks"));
     for error in [
-        Offline::open(dir.path()).expect_err("something is missing"),
-        Offline::verify(dir.path()).expect_err("something is missing"),
+        OfflineInspector::open(dir.path()).expect_err("something is missing"),
+        OfflineInspector::verify(dir.path()).expect_err("something is missing"),
     ] {
         let text = error.to_string();
         assert!(matches!(error, StorageError::Invalid { .. }), "{text}");
         assert!(text.contains("\"notes\"") && text.contains("start and stop a node with it once"), "{text}");
     }
     Engine::open(options, &mut Registry::default()).expect("opened").close().expect("closed");
-    assert!(Offline::verify(dir.path()).expect("verified").is_clean());
+    assert!(OfflineInspector::verify(dir.path()).expect("verified").is_clean());
     assert_eq!(
-        Offline::open(dir.path()).expect("opened").stats().expect("counted").format_version,
+        OfflineInspector::open(dir.path()).expect("opened").stats().expect("counted").format_version,
         FORMAT_VERSION
     );
 }

@@ -56,7 +56,7 @@ fn everything(matchers: Vec<saturn_model::Matcher>) -> Selection {
 }
 
 /// Flips a bit of shard 1 in the first table file with samples. Returns the file's name.
-fn damage_a_table(engine: &Engine) -> String {
+fn corrupt_a_table(engine: &Engine) -> String {
     let mut files = engine.store().rocks.data_files().expect("listed");
     files.sort_by_key(|file| file.segment);
     let path = engine.store().options.dir.join("rocks").join(&files[0].name);
@@ -91,13 +91,13 @@ fn clean_data_is_reported_as_clean() {
 }
 
 #[test]
-fn damage_is_named_and_merges_leave_it_alone() {
+fn corruption_is_reported_and_compaction_skips_it() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(options(dir.path()));
     fill(&engine, 0, 1000);
-    let name = damage_a_table(&engine);
+    let name = corrupt_a_table(&engine);
     let report = engine.scrub().expect("scrubbed");
-    let [damage] = report.damage.as_slice() else {
+    let [damage] = report.corruptions.as_slice() else {
         panic!("{report:?}");
     };
     assert_eq!(damage.file, format!("rocks/{name}"));
@@ -107,7 +107,7 @@ fn damage_is_named_and_merges_leave_it_alone() {
     assert!((1..200).contains(&damage.series_count), "{damage}");
     assert_eq!(report.segments, 4);
     assert_eq!(report.samples, 20_000 - 10 * damage.series_count);
-    assert_eq!(engine.store().metrics.scrub_damage.get(), 1);
+    assert_eq!(engine.store().metrics.scrub_corruptions.get(), 1);
     let read = engine.select(damage.shard.expect("known"), &everything(Vec::new()), 1000);
     assert!(matches!(read, Err(StorageError::Corrupt { .. })), "{read:?}");
 
@@ -123,10 +123,10 @@ fn damage_is_named_and_merges_leave_it_alone() {
 }
 
 #[test]
-fn what_went_meanwhile_is_no_damage() {
-    struct Gone;
-    impl Watch for Gone {
-        fn read(&self, _bytes: u64) -> ControlFlow<()> {
+fn segments_removed_during_a_scrub_are_not_corruption() {
+    struct NothingLive;
+    impl CheckObserver for NothingLive {
+        fn on_read(&self, _bytes: u64) -> ControlFlow<()> {
             ControlFlow::Continue(())
         }
         fn is_live(&self, _segment: SegmentKey) -> bool {
@@ -136,10 +136,10 @@ fn what_went_meanwhile_is_no_damage() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(options(dir.path()));
     fill(&engine, 0, 1000);
-    damage_a_table(&engine);
+    corrupt_a_table(&engine);
     let rocks = Rocks::open_read_only(&dir.path().join("rocks")).expect("opened");
     let mut report = CheckReport::default();
-    check::check(&rocks, &Gone, &mut report).expect("checked");
+    check::check(&rocks, &NothingLive, &mut report).expect("checked");
     assert!(report.is_clean(), "{report:?}");
 }
 
@@ -158,7 +158,7 @@ fn a_scrub_ends_when_the_engine_is_closed() {
 }
 
 #[test]
-fn flushes_merges_and_deletions_meanwhile_are_no_damage() {
+fn concurrent_flushes_compactions_and_deletions_are_not_corruption() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(options(dir.path()));
     let churn = {
@@ -200,7 +200,7 @@ fn append_one(engine: &Engine, t: i64) {
 }
 
 #[test]
-fn damage_of_the_log_is_found_while_memory_has_its_samples() {
+fn wal_corruption_is_found_while_the_head_has_its_samples() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(options(dir.path()));
     (0..10).for_each(|t| append_one(&engine, t));
@@ -211,11 +211,11 @@ fn damage_of_the_log_is_found_while_memory_has_its_samples() {
     bytes[120] ^= 1;
     fs::write(&path, &bytes).expect("written");
     let report = engine.scrub().expect("scrubbed");
-    let [damage] = report.damage.as_slice() else {
+    let [damage] = report.corruptions.as_slice() else {
         panic!("{report:?}");
     };
     assert_eq!(damage.file, "wal/00000001.wal");
-    assert!(damage.what.contains("WAL record is damaged"), "{damage}");
+    assert!(damage.description.contains("WAL record is damaged"), "{damage}");
     // Nothing is lost, because a flush replaces the WAL with segments.
     engine.flush().expect("flushed");
     let report = engine.scrub().expect("scrubbed");

@@ -23,10 +23,10 @@ pub(in crate::codec) const BLOCK: usize = 128;
 const PATCHED: u8 = 0x80;
 
 /// How often each bit length occurs.
-pub(in crate::codec) type Histogram = [u32; 65];
+pub(in crate::codec) type LengthCounts = [u32; 65];
 
 /// Counts the bit lengths of these numbers.
-pub(in crate::codec) fn histogram(numbers: &[u64]) -> Histogram {
+pub(in crate::codec) fn count_lengths(numbers: &[u64]) -> LengthCounts {
     // Four tables, because neighbours often have the same length, and a count must be stored before it is
     // loaded again. There are 128 rows so that no index needs a check.
     let mut rows = [[0_u32; 4]; 128];
@@ -49,13 +49,13 @@ fn quick_bit_length(number: u64) -> usize {
     // Without the bit below the highest, rounding cannot reach the next power of two. Numbers from 2^63 on
     // are negative here, and their sign makes a large exponent.
     let signed = (number & !(number >> 1)).cast_signed();
-    let exponent = crate::codec::decimal::real(signed).to_bits().to_le_bytes();
+    let exponent = crate::codec::decimal::to_float(signed).to_bits().to_le_bytes();
     let exponent = usize::from(u16::from_le_bytes([exponent[6], exponent[7]]) >> 4);
     exponent.saturating_sub(1022).min(64)
 }
 
 /// The cheapest width of a block with these bit lengths, and its cost in bits without the width byte.
-pub(in crate::codec) fn best_width(counts: &Histogram) -> (u32, u64) {
+pub(in crate::codec) fn best_width(counts: &LengthCounts) -> (u32, u64) {
     // Only lengths that occur, and 0, can be the best width.
     let mut lengths = [(0_u32, 0_u32); 65];
     let mut used = 1;
@@ -85,7 +85,7 @@ pub(in crate::codec) fn best_width(counts: &Histogram) -> (u32, u64) {
 /// Appends all `numbers` as blocks.
 pub(in crate::codec) fn encode(numbers: &[u64], out: &mut Vec<u8>) {
     for block in numbers.chunks(BLOCK) {
-        encode_block(block, best_width(&histogram(block)).0, out);
+        encode_block(block, best_width(&count_lengths(block)).0, out);
     }
 }
 
@@ -268,7 +268,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_way_to_unpack_gives_the_same(
+        fn all_unpack_implementations_agree(
             bytes in proptest::collection::vec(any::<u8>(), 0..600), width in 0..=64_u32, count in 0..=BLOCK,
         ) {
             let step = width as usize;
@@ -284,10 +284,10 @@ mod tests {
         }
 
         #[test]
-        fn blocks_survive(block in numbers()) {
+        fn blocks_round_trip(block in numbers()) {
             let mut out = Vec::new();
             encode(&block, &mut out);
-            let (_, cost) = best_width(&histogram(&block));
+            let (_, cost) = best_width(&count_lengths(&block));
             prop_assert_eq!(out.len(), 1 + bytes_of_bits(usize::try_from(cost).unwrap()));
             let mut reader = Reader::new(&out);
             let mut back = vec![7; block.len()];

@@ -25,7 +25,7 @@
 
 use saturn_model::varint::put_varint;
 
-use super::bitpack::Histogram;
+use super::bitpack::LengthCounts;
 use crate::codec::bitio::{BitReader, BitWriter, bit_length, bytes_of_bits, low_mask, word_at};
 use crate::wire::Reader;
 
@@ -35,16 +35,16 @@ const TABLE: usize = 1 << CODE_BITS_MAX;
 
 /// Lengths and codes by bit length; code length 0 means none.
 #[derive(Clone, Debug)]
-pub(in crate::codec) struct Code {
+pub(in crate::codec) struct HuffmanCode {
     lengths: [u8; 65],
     /// Code bits in stream order, with the first bit in the lowest position.
     codes: [u8; 65],
 }
 
-impl Code {
+impl HuffmanCode {
     /// Builds the code for these counts. Ties go to the smaller bit length, so that every machine builds the
     /// same code.
-    pub(in crate::codec) fn of(counts: &Histogram) -> Self {
+    pub(in crate::codec) fn of(counts: &LengthCounts) -> Self {
         let mut weights = *counts;
         loop {
             let lengths = tree_depths(&weights);
@@ -77,7 +77,7 @@ impl Code {
     }
 
     /// Bits of all codes and rests of numbers with these lengths, without the table.
-    pub(in crate::codec) fn cost(&self, counts: &Histogram) -> u64 {
+    pub(in crate::codec) fn cost(&self, counts: &LengthCounts) -> u64 {
         let mut cost = 0;
         for (class, n) in counts.iter().enumerate() {
             let rest = class.saturating_sub(1) as u64;
@@ -165,7 +165,7 @@ impl Code {
 }
 
 /// A lower bound for the cost of any code in bits: Shannon's bound with logarithms rounded down.
-pub(in crate::codec) fn cost_min(counts: &Histogram) -> u64 {
+pub(in crate::codec) fn cost_min(counts: &LengthCounts) -> u64 {
     let total: u32 = counts.iter().sum();
     let mut cost = 0;
     for (class, n) in counts.iter().enumerate().filter(|(_, n)| **n > 0) {
@@ -236,7 +236,7 @@ impl Decoder {
 }
 
 /// Depth of each weight in a Huffman tree; 0 for those without weight, 1 for a single one.
-fn tree_depths(weights: &Histogram) -> [u8; 65] {
+fn tree_depths(weights: &LengthCounts) -> [u8; 65] {
     // Node: weight, and which classes are below it. 65 classes fit a `u128`.
     let mut nodes: Vec<(u32, u128)> = Vec::with_capacity(65);
     for (class, weight) in weights.iter().enumerate().filter(|(_, weight)| **weight > 0) {
@@ -264,36 +264,36 @@ fn tree_depths(weights: &Histogram) -> [u8; 65] {
 
 #[cfg(test)]
 mod tests {
-    use super::super::bitpack::histogram;
+    use super::super::bitpack::count_lengths;
     use super::*;
     use proptest::prelude::*;
 
     proptest! {
         #[test]
-        fn numbers_survive(
+        fn numbers_round_trip(
             numbers in proptest::collection::vec((any::<u64>(), 0..=64_u32, 0..=64_u32), 1..600),
         ) {
             let numbers: Vec<u64> = numbers.iter().map(|(n, a, b)| n & low_mask(*a.min(b))).collect();
-            let code = Code::of(&histogram(&numbers));
+            let code = HuffmanCode::of(&count_lengths(&numbers));
             let mut out = Vec::new();
             code.write(&mut out);
             prop_assert_eq!(out.len() as u64 * 8, code.table_cost());
-            prop_assert!(cost_min(&histogram(&numbers)) <= code.cost(&histogram(&numbers)));
+            prop_assert!(cost_min(&count_lengths(&numbers)) <= code.cost(&count_lengths(&numbers)));
             code.encode(&numbers, &mut out);
             let mut reader = Reader::new(&out);
             let mut back = vec![7; numbers.len()];
-            Code::read(&mut reader).unwrap().decoder().decode(&mut reader, &mut back).unwrap();
+            HuffmanCode::read(&mut reader).unwrap().decoder().decode(&mut reader, &mut back).unwrap();
             prop_assert_eq!(back, numbers);
             prop_assert!(reader.is_empty());
         }
 
         #[test]
-        fn steep_counts_stay_short(steepness in 1..30_u32) {
+        fn skewed_counts_respect_the_length_limit(steepness in 1..30_u32) {
             let mut counts = [0; 65];
             for (class, count) in counts.iter_mut().enumerate().take(20) {
                 *count = 1 << (u32::try_from(class).unwrap() * steepness / 20).min(26);
             }
-            prop_assert!(Code::of(&counts).lengths.iter().all(|length| *length <= 8));
+            prop_assert!(HuffmanCode::of(&counts).lengths.iter().all(|length| *length <= 8));
         }
     }
 }

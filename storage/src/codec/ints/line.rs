@@ -21,7 +21,7 @@ impl Order {
 
 /// The parameters and the running state for turning residuals into numbers.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(in crate::codec) struct Line {
+pub(in crate::codec) struct Reconstructor {
     pub(in crate::codec) order: Order,
     pub(in crate::codec) first: i64,
     pub(in crate::codec) gcd: u64,
@@ -31,10 +31,10 @@ pub(in crate::codec) struct Line {
     pub(in crate::codec) slope: i64,
 }
 
-impl Line {
+impl Reconstructor {
     /// Reconstructs the number of each residual and passes it to `each`.
     #[inline]
-    pub(in crate::codec) fn follow(&mut self, residuals: &[u64], mut each: impl FnMut(usize, i64)) {
+    pub(in crate::codec) fn reconstruct(&mut self, residuals: &[u64], mut each: impl FnMut(usize, i64)) {
         // Keep the sums in local variables, because fields would live in memory.
         let Self { order, first, gcd, centre, mut y, mut slope } = *self;
         let gcd = gcd.cast_signed();

@@ -6,8 +6,8 @@
 
 use saturn_model::varint::zigzag;
 
-use super::bitpack::{self, BLOCK, Histogram};
-use super::huffman::{self, Code};
+use super::bitpack::{self, BLOCK, LengthCounts};
+use super::huffman::{self, HuffmanCode};
 use super::line::Order;
 use super::sparse;
 use crate::codec::Effort;
@@ -31,12 +31,12 @@ const SAMPLE_TOLERANCE: u32 = 5;
 
 /// How a column will be encoded, and what that costs.
 #[derive(Clone, Debug)]
-pub(in crate::codec) struct Plan {
+pub(in crate::codec) struct EncodingPlan {
     pub(in crate::codec) order: Order,
     pub(in crate::codec) coder: Coder,
     pub(in crate::codec) gcd: u64,
     pub(in crate::codec) centre: i64,
-    pub(in crate::codec) code: Option<Code>,
+    pub(in crate::codec) code: Option<HuffmanCode>,
     /// The width of the only block, if the residuals fit one and are packed.
     pub(in crate::codec) width: u32,
     /// Bits of the residuals, plus a little for the header. Exact for up to 128 residuals; otherwise too low
@@ -52,10 +52,10 @@ pub(in crate::codec) struct Buffers {
 }
 
 /// Chooses the cheapest way to encode `numbers`, of which there is at least one.
-pub(in crate::codec) fn choose_plan(numbers: &[i64], effort: Effort, buffers: &mut Buffers) -> Plan {
+pub(in crate::codec) fn choose_plan(numbers: &[i64], effort: Effort, buffers: &mut Buffers) -> EncodingPlan {
     let gcd = gcd_of_deltas(numbers);
     let numbers_scaled = scale_down(numbers, gcd, &mut buffers.scaled);
-    let mut best: Option<(Plan, Histogram)> = None;
+    let mut best: Option<(EncodingPlan, LengthCounts)> = None;
     let sampled = Order::ALL.map(|order| sampled_centre::<FIRST_SAMPLE>(numbers_scaled, order).1);
     let limit = *sampled.iter().min().expect("three orders");
     for (order, cost) in Order::ALL.into_iter().zip(sampled) {
@@ -65,11 +65,11 @@ pub(in crate::codec) fn choose_plan(numbers: &[i64], effort: Effort, buffers: &m
         }
         let (centre, _) = sampled_centre::<SAMPLE>(numbers_scaled, order);
         fill_residuals(numbers_scaled, order, centre, &mut buffers.residuals);
-        let counts = bitpack::histogram(&buffers.residuals);
+        let counts = bitpack::count_lengths(&buffers.residuals);
         let (coder, width, cost) = cheapest_coder(&counts);
         let cost = cost + u64::from(bit_length(zigzag(centre)));
         if best.as_ref().is_none_or(|(best, _)| cost < best.cost) {
-            best = Some((Plan { order, coder, gcd, centre, code: None, width, cost }, counts));
+            best = Some((EncodingPlan { order, coder, gcd, centre, code: None, width, cost }, counts));
         }
         if coder == Coder::Zero {
             break;
@@ -180,7 +180,7 @@ fn median_of_medians<const SAMPLE: usize>(mut sample: [i64; SAMPLE]) -> i64 {
 
 /// Returns the cheapest coder other than Huffman for residuals with these bit lengths, their best width, and
 /// the cost in bits.
-fn cheapest_coder(counts: &Histogram) -> (Coder, u32, u64) {
+fn cheapest_coder(counts: &LengthCounts) -> (Coder, u32, u64) {
     let total: u32 = counts.iter().sum();
     if counts[0] == total {
         return (Coder::Zero, 0, 0);
@@ -197,14 +197,14 @@ fn cheapest_coder(counts: &Histogram) -> (Coder, u32, u64) {
 }
 
 /// Switches the plan to Huffman coding if that saves enough for residuals with these bit lengths.
-fn try_huffman(plan: &mut Plan, counts: &Histogram) {
+fn try_huffman(plan: &mut EncodingPlan, counts: &LengthCounts) {
     if huffman::cost_min(counts) * 10 > plan.cost * 9 {
         return;
     }
-    let code = Code::of(counts);
+    let code = HuffmanCode::of(counts);
     let huffman = code.cost(counts) + code.table_cost() + 16;
     // Huffman decodes several times slower than the other coders, so it must save a tenth.
     if huffman * 10 <= plan.cost * 9 {
-        *plan = Plan { coder: Coder::Huffman, code: Some(code), cost: huffman, ..*plan };
+        *plan = EncodingPlan { coder: Coder::Huffman, code: Some(code), cost: huffman, ..*plan };
     }
 }

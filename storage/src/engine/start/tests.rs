@@ -7,7 +7,7 @@ use saturn_model::{
 use super::*;
 use crate::copy::copy_dir;
 use crate::exchange::snapshot::LogPosition;
-use crate::wal::Plan;
+use crate::wal::AppendPlan;
 
 fn tenant() -> TenantId {
     TenantId::new("demo").expect("valid")
@@ -78,7 +78,7 @@ fn a_replay_with_too_little_memory_gets_further_each_time() {
 }
 
 #[test]
-fn a_record_that_does_not_fit_is_damage() {
+fn inconsistent_record_is_corruption() {
     let dir = tempfile::tempdir().expect("temporary directory");
     drop(open(options(dir.path())).expect("opened"));
     let (demo, wal_dir) = (tenant(), dir.path().join("wal"));
@@ -89,12 +89,12 @@ fn a_record_that_does_not_fit_is_damage() {
         group_bytes_max: 1 << 20,
         queue_bytes_max: 1 << 20,
         sync_interval: std::time::Duration::from_millis(10),
-        steps: crate::StepHook::default(),
+        failpoints: crate::FailpointHook::default(),
     };
     let replayed = wal::replay(&wal_dir, Some(1), &mut |_| Ok(())).expect("empty");
     let metrics = Arc::new(Metrics::new(&mut Registry::default()));
     let wal = Wal::start(wal_options, replayed, metrics).expect("started");
-    let plan = Plan {
+    let plan = AppendPlan {
         shard: ShardId(4),
         tenant: &demo,
         first_new: 0,
@@ -117,15 +117,15 @@ fn a_record_that_does_not_fit_is_damage() {
 }
 
 #[test]
-fn progress_in_words() {
+fn progress_is_displayed() {
     let progress = OpenProgress::default();
     assert_eq!(progress.to_string(), "opening the database");
     progress.enter(Phase::Series, 0);
     assert_eq!(progress.to_string(), "reading the series");
-    progress.enter(Phase::Log, 3_449_000_000);
+    progress.enter(Phase::Wal, 3_449_000_000);
     progress.done(1_200_000_000);
     assert_eq!(progress.to_string(), "replaying the write-ahead log: 1.2 of 3.4 GB");
-    progress.enter(Phase::Log, 999_999_999);
+    progress.enter(Phase::Wal, 999_999_999);
     assert_eq!(progress.to_string(), "replaying the write-ahead log: 0.0 of 999.9 MB");
     assert_eq!(progress.bytes(), (0, 999_999_999));
 }

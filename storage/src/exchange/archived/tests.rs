@@ -10,12 +10,15 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_model::{
-    Buckets, Figure, Fingerprint, Histogram, MatchOp, Matcher, Sample, Selection, ShardBatch, ShardId,
-    TimestampMs, Windows,
+    Buckets, Fingerprint, GapAggregate, Histogram, MatchOp, Matcher, QueryWindows, Sample, Selection,
+    ShardBatch, ShardId, TimestampMs,
 };
 
 use super::*;
-use crate::{AgreedDeletions, Archive, ArchivedDay, Engine, EngineOptions, Ladder, Retention, Rows};
+use crate::{
+    AgreedDeletions, ArchiveBackend, ArchiveRows, ArchivedDay, Engine, EngineOptions, Retention,
+    RetentionPolicy,
+};
 
 const HOUR: i64 = 3_600_000;
 const DAY: i64 = 24 * HOUR;
@@ -23,10 +26,14 @@ const SHARD: ShardId = ShardId(3);
 
 fn open(dir: &Path) -> Engine {
     let days = |days: u64| Some(Duration::from_secs(days * 24 * 3600));
-    let ladder =
-        Ladder { samples: days(30), half_hours: days(60), quarter_days: days(90), ..Ladder::default() };
+    let policy = RetentionPolicy {
+        samples: days(30),
+        thirty_minutes: days(60),
+        six_hours: days(90),
+        ..RetentionPolicy::default()
+    };
     let options = EngineOptions {
-        retention: Retention { default: ladder, ..Retention::default() },
+        retention: Retention { default: policy, ..Retention::default() },
         maintenance_interval: Duration::from_secs(86_400),
         reserve_bytes: 0,
         ..EngineOptions::new(dir)
@@ -67,8 +74,8 @@ fn append(engine: &Engine, minutes: std::ops::Range<i64>) {
     }
 }
 
-fn archive(engine: &Engine, (start, end): (i64, i64)) -> (Rows, ArchivedSpan) {
-    let mut rows = Rows::new();
+fn archive(engine: &Engine, (start, end): (i64, i64)) -> (ArchiveRows, ArchivedStats) {
+    let mut rows = ArchiveRows::new();
     let put = |key: &[u8], value: &[u8]| {
         rows.push((key.to_vec(), value.to_vec()));
         Ok(())
@@ -83,12 +90,12 @@ fn is_compacted(engine: &Engine) -> bool {
     engine.days(SHARD)[0].is_compacted
 }
 
-fn of_kind(rows: &Rows, kind: ArchivedRow) -> Vec<Vec<u8>> {
+fn of_kind(rows: &ArchiveRows, kind: ArchivedRow) -> Vec<Vec<u8>> {
     let is_of = |row: &&(Vec<u8>, Vec<u8>)| ArchivedRow::of(&row.0) == Some(kind);
     rows.iter().filter(is_of).map(|(_, value)| value.clone()).collect()
 }
 
-fn restore(engine: &Engine, (start, end): (i64, i64), rows: &Rows) -> Result<u64, StorageError> {
+fn restore(engine: &Engine, (start, end): (i64, i64), rows: &ArchiveRows) -> Result<u64, StorageError> {
     let mut importer = engine.importer(SHARD, engine.deleted_through(SHARD)).expect("an importer");
     let (labels, pages) = (of_kind(rows, ArchivedRow::Names), of_kind(rows, ArchivedRow::Page));
     let mut pages = pages.into_iter().map(Ok);
@@ -105,7 +112,7 @@ fn select(engine: &Engine, of: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_day_comes_back_as_it_was() {
+fn archived_day_is_restored_unchanged() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(&dir.path().join("one"));
     append(&engine, 0..1000);
@@ -119,10 +126,10 @@ fn a_day_comes_back_as_it_was() {
     assert!(is_compacted(&engine));
     let (rows, archived) = archive(&engine, day);
     assert_eq!((&archived, archived.series, archived.samples), (&from_memory, 7, 7 * 1440));
-    for kind in [ArchivedRow::Names, ArchivedRow::Page, ArchivedRow::Kept] {
+    for kind in [ArchivedRow::Names, ArchivedRow::Page, ArchivedRow::Downsampled] {
         assert!(of_kind(&rows, kind) == of_kind(&early, kind), "equal samples are equal rows");
     }
-    assert_eq!(of_kind(&rows, ArchivedRow::Kept).len(), 1);
+    assert_eq!(of_kind(&rows, ArchivedRow::Downsampled).len(), 1);
 
     let other = open(&dir.path().join("other"));
     append(&other, 1440..1441);
@@ -141,7 +148,7 @@ fn a_day_comes_back_as_it_was() {
 }
 
 #[test]
-fn what_is_kept_of_a_day_comes_back_without_its_samples() {
+fn downsampled_data_is_restored_without_raw_samples() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(&dir.path().join("one"));
     append(&engine, 0..1440);
@@ -150,7 +157,7 @@ fn what_is_kept_of_a_day_comes_back_without_its_samples() {
     let (rows, _) = archive(&engine, (0, DAY));
     let other = open(&dir.path().join("other"));
     let mut importer = other.importer(SHARD, 0).expect("an importer");
-    for row in of_kind(&rows, ArchivedRow::Kept) {
+    for row in of_kind(&rows, ArchivedRow::Downsampled) {
         importer.ingest(&[ExportChunk::from_bytes(&row).expect("read")]).expect("imported");
     }
     engine.maintain(TimestampMs(40 * DAY)).expect("expired");
@@ -170,7 +177,7 @@ fn with_days(dir: &Path, days: &[i64]) -> Engine {
 }
 
 #[test]
-fn a_day_that_is_restored_during_a_join_gets_downsampled_data() {
+fn day_restored_during_a_tier_compaction_gets_downsampled_data() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (whole, other) =
         (with_days(&dir.path().join("whole"), &[0, 1, 2]), with_days(&dir.path().join("other"), &[0, 2]));
@@ -189,7 +196,7 @@ fn a_day_that_is_restored_during_a_join_gets_downsampled_data() {
 }
 
 #[test]
-fn a_day_that_is_added_between_joined_days_is_joined_in_its_place() {
+fn day_added_between_compacted_days_is_compacted_in_order() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (engine, now) = (with_days(dir.path(), &[0, 2]), TimestampMs(40 * DAY));
     engine.maintain(now).expect("joined");
@@ -205,7 +212,7 @@ fn a_day_that_is_added_between_joined_days_is_joined_in_its_place() {
 }
 
 #[test]
-fn windows_are_archived_without_what_was_deleted() {
+fn windows_are_archived_without_deleted_samples() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path());
     append(&engine, 0..300);
@@ -225,14 +232,14 @@ fn windows_are_archived_without_what_was_deleted() {
 }
 
 #[test]
-fn damaged_rows_are_refused() {
+fn corrupt_rows_are_rejected() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(&dir.path().join("one"));
     append(&engine, 0..120);
     let window = (0, 2 * HOUR);
     let (rows, _) = archive(&engine, window);
     let other = open(&dir.path().join("other"));
-    let mut broken: Vec<(&str, Rows)> = Vec::new();
+    let mut broken: Vec<(&str, ArchiveRows)> = Vec::new();
     for (at, (key, value)) in rows.iter().enumerate() {
         let mut without = rows.clone();
         without.remove(at);
@@ -262,7 +269,7 @@ fn the_rows_selected_for_a_series_name_it() {
     }
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     runtime.block_on(engine.append(vec![Arc::new(batch)])).expect("appended");
-    let mut rows = Rows::new();
+    let mut rows = ArchiveRows::new();
     let put = |key: &[u8], value: &[u8]| {
         rows.push((key.to_vec(), value.to_vec()));
         Ok(())
@@ -271,7 +278,7 @@ fn the_rows_selected_for_a_series_name_it() {
     for key in keys {
         let day = ArchivedDay { day: TimestampMs(0), series: vec![key] };
         let selected = day.select(rows.iter().map(|(key, _)| key.as_slice()), true);
-        let selected: Rows = selected.into_iter().map(|at| rows[at].clone()).collect();
+        let selected: ArchiveRows = selected.into_iter().map(|at| rows[at].clone()).collect();
         let names = of_kind(&selected, ArchivedRow::Names);
         let named: Vec<_> = names.iter().flat_map(|row| read_names(row).expect("read")).collect();
         assert!(named.iter().any(|name| name.key() == key));
@@ -281,22 +288,22 @@ fn the_rows_selected_for_a_series_name_it() {
 
 /// An archive in memory.
 #[derive(Debug, Default)]
-struct Shelf {
+struct MemoryArchive {
     /// The object of each day, with its revision.
     days: Mutex<BTreeMap<TimestampMs, (u64, StoredObject)>>,
     deleted_through: AtomicU64,
     /// The number of page reads.
     reads: AtomicUsize,
-    is_away: AtomicBool,
-    kept: Option<Duration>,
-    release_before: Option<i64>,
+    is_unavailable: AtomicBool,
+    retention: Option<Duration>,
+    evict_before: Option<i64>,
 }
 
-impl Shelf {
+impl MemoryArchive {
     fn put(&self, engine: &Engine, day: i64) {
         let mut days = self.days.lock();
         let (revision, before) = days.remove(&TimestampMs(day)).unzip();
-        let mut rows = Rows::new();
+        let mut rows = ArchiveRows::new();
         let put = |key: &[u8], value: &[u8]| {
             rows.push((key.to_vec(), value.to_vec()));
             Ok(())
@@ -310,18 +317,18 @@ impl Shelf {
         );
     }
 
-    fn answer<T>(&self, answer: T) -> Result<T, String> {
-        if self.is_away.load(Ordering::Relaxed) { Err("it is away".into()) } else { Ok(answer) }
+    fn respond<T>(&self, response: T) -> Result<T, String> {
+        if self.is_unavailable.load(Ordering::Relaxed) { Err("it is away".into()) } else { Ok(response) }
     }
 }
 
-impl Archive for Shelf {
+impl ArchiveBackend for MemoryArchive {
     fn revision(&self, _: ShardId, range: Range<i64>) -> u64 {
         self.days.lock().get(&TimestampMs(range.start)).map_or(0, |(revision, _)| *revision)
     }
 
     fn objects(&self, _: ShardId, range: Range<i64>) -> Result<Vec<StoredObject>, String> {
-        self.answer(
+        self.respond(
             self.days
                 .lock()
                 .get(&TimestampMs(range.start))
@@ -339,29 +346,30 @@ impl Archive for Shelf {
         self.days.lock().get(&day).map(|(_, object)| object.deletions.clone())
     }
 
-    fn kept(&self) -> Option<Duration> {
-        self.kept
+    fn retention(&self) -> Option<Duration> {
+        self.retention
     }
 
-    fn release_before(&self, _: ShardId) -> TimestampMs {
-        TimestampMs(self.release_before.unwrap_or(i64::MIN))
+    fn evict_before(&self, _: ShardId) -> TimestampMs {
+        TimestampMs(self.evict_before.unwrap_or(i64::MIN))
     }
 
-    fn pages(&self, _: ShardId, days: &[ArchivedDay]) -> Result<Vec<Rows>, String> {
+    fn pages(&self, _: ShardId, days: &[ArchivedDay]) -> Result<Vec<ArchiveRows>, String> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let of_day = |wanted: &ArchivedDay| {
             let rows = &self.days.lock()[&wanted.day].1.rows;
             let selected = wanted.select(rows.iter().map(|(key, _)| key.as_slice()), false);
             selected.into_iter().map(|at| rows[at].clone()).collect()
         };
-        self.answer(days.iter().map(of_day).collect())
+        self.respond(days.iter().map(of_day).collect())
     }
 }
 
 /// Reads as a query that needs every sample would.
 fn read_all(engine: &Engine) -> Vec<(usize, bool)> {
-    let figure = Some(Figure::Values);
-    let windows = Windows { first_ms: 3 * DAY, last_ms: 3 * DAY, step_ms: 0, range_ms: 3 * DAY, figure };
+    let aggregate = Some(GapAggregate::Values);
+    let windows =
+        QueryWindows { first_ms: 3 * DAY, last_ms: 3 * DAY, step_ms: 0, range_ms: 3 * DAY, aggregate };
     let (start, end) = (TimestampMs(0), TimestampMs(3 * DAY));
     let selection =
         Selection { tenant: tenant("b"), matchers: Vec::new(), start, end, windows: Some(windows) };
@@ -370,10 +378,10 @@ fn read_all(engine: &Engine) -> Vec<(usize, bool)> {
 }
 
 #[test]
-fn samples_go_once_the_archive_has_them_and_are_read_there() {
+fn raw_samples_are_dropped_once_archived_and_read_from_the_archive() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (engine, shelf) = (open(dir.path()), Arc::new(Shelf::default()));
-    engine.use_archive(Arc::clone(&shelf) as Arc<dyn Archive>);
+    let (engine, backend) = (open(dir.path()), Arc::new(MemoryArchive::default()));
+    engine.set_archive(Arc::clone(&backend) as Arc<dyn ArchiveBackend>);
     append(&engine, 0..2 * 1440);
     engine.flush().expect("flushed");
     engine.maintain(TimestampMs(5 * DAY)).expect("merged");
@@ -383,9 +391,9 @@ fn samples_go_once_the_archive_has_them_and_are_read_there() {
     engine.maintain(now).expect("nothing may go");
     assert_eq!((read_all(&engine), waiting()), (all.clone(), 2));
 
-    shelf.put(&engine, 0);
+    backend.put(&engine, 0);
     append(&engine, 600..601);
-    shelf.put(&engine, DAY);
+    backend.put(&engine, DAY);
     let late = |engine: &Engine| {
         let batch = Labels::from_pairs([("__name__", "m"), ("number", "1")]).expect("valid");
         let mut one = ShardBatch::new(tenant("b"), SHARD);
@@ -398,28 +406,28 @@ fn samples_go_once_the_archive_has_them_and_are_read_there() {
     engine.flush().expect("flushed");
     engine.maintain(now).expect("one day goes");
     assert_eq!(waiting(), 1, "the day has a sample that the archive lacks");
-    assert_eq!(shelf.reads.load(Ordering::Relaxed), 0);
+    assert_eq!(backend.reads.load(Ordering::Relaxed), 0);
     let with_late = read_all(&engine);
     assert_eq!(with_late.iter().map(|(len, _)| len).sum::<usize>(), 4 * 2 * 1440 + 1);
     assert!(with_late.iter().all(|(_, is_exact)| *is_exact));
-    assert_eq!(shelf.reads.load(Ordering::Relaxed), 1, "all days and series at once");
-    shelf.put(&engine, 0);
+    assert_eq!(backend.reads.load(Ordering::Relaxed), 1, "all days and series at once");
+    backend.put(&engine, 0);
     engine.maintain(now).expect("the other day goes");
     assert_eq!((waiting(), read_all(&engine)), (0, with_late.clone()));
 
-    shelf.is_away.store(true, Ordering::Relaxed);
+    backend.is_unavailable.store(true, Ordering::Relaxed);
     let few = read_all(&engine);
     assert_eq!(few.len(), 4, "{few:?}");
     assert!(few.iter().all(|(len, is_exact)| *len < 1000 && !is_exact), "{few:?}");
-    shelf.is_away.store(false, Ordering::Relaxed);
+    backend.is_unavailable.store(false, Ordering::Relaxed);
 
     // Deleted samples are hidden at once, and leave the archive with the next object.
     let delete = |number: &str, (start, end): (i64, i64), epoch: u64| {
         let matchers = vec![Matcher::new("number", MatchOp::Equal, number).expect("valid")];
         let (start, end) = (TimestampMs(start), TimestampMs(end));
         let selection = Selection { tenant: tenant("b"), matchers, start, end, windows: None };
-        shelf.days.lock().values_mut().for_each(|(_, object)| object.deletions.push(selection.clone()));
-        shelf.deleted_through.store(epoch, Ordering::Relaxed);
+        backend.days.lock().values_mut().for_each(|(_, object)| object.deletions.push(selection.clone()));
+        backend.deleted_through.store(epoch, Ordering::Relaxed);
         let agreed = AgreedDeletions { shard: SHARD, through: epoch, selections: vec![selection] };
         engine.delete_agreed(vec![agreed]).expect("deleted");
     };
@@ -430,26 +438,26 @@ fn samples_go_once_the_archive_has_them_and_are_read_there() {
     assert_eq!(samples(), left);
     engine.clean_tombstones().expect("cleaned");
     assert_eq!(samples(), left, "the archive still has them");
-    shelf.put(&engine, 0);
-    let names = |day| of_kind(&shelf.days.lock()[&TimestampMs(day)].1.rows, ArchivedRow::Names);
+    backend.put(&engine, 0);
+    let names = |day| of_kind(&backend.days.lock()[&TimestampMs(day)].1.rows, ArchivedRow::Names);
     let count = |day| names(day).iter().map(|row| read_names(row).expect("read").len()).sum::<usize>();
     assert_eq!((count(0), count(DAY), samples()), (6, 7, left));
-    shelf.put(&engine, DAY);
+    backend.put(&engine, DAY);
     engine.maintain(TimestampMs(93 * DAY)).expect("all of it is too old");
     assert_eq!(engine.store().rocks.load_meta().expect("read").tombstones, []);
 }
 
 /// An engine with two compacted days, and an archive that has neither yet.
-fn with_archive(dir: &Path, shelf: Shelf) -> (Engine, Arc<Shelf>) {
-    let (engine, shelf) = (open(dir), Arc::new(shelf));
-    engine.use_archive(Arc::clone(&shelf) as Arc<dyn Archive>);
+fn with_archive(dir: &Path, backend: MemoryArchive) -> (Engine, Arc<MemoryArchive>) {
+    let (engine, backend) = (open(dir), Arc::new(backend));
+    engine.set_archive(Arc::clone(&backend) as Arc<dyn ArchiveBackend>);
     append(&engine, 0..2 * 1440);
     engine.flush().expect("flushed");
     engine.maintain(TimestampMs(5 * DAY)).expect("merged");
-    (engine, shelf)
+    (engine, backend)
 }
 
-fn thinned_days(engine: &Engine) -> [bool; 2] {
+fn downsampled_days(engine: &Engine) -> [bool; 2] {
     [0, DAY].map(|start| engine.days(SHARD).iter().any(|day| day.start.0 == start && day.is_downsampled))
 }
 
@@ -458,20 +466,20 @@ const WEEK: Option<Duration> = Some(Duration::from_secs(7 * 24 * 3600));
 #[test]
 fn samples_do_not_wait_for_an_archive_that_would_not_keep_them() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (engine, _) = with_archive(dir.path(), Shelf { kept: WEEK, ..Shelf::default() });
+    let (engine, _) = with_archive(dir.path(), MemoryArchive { retention: WEEK, ..MemoryArchive::default() });
     engine.maintain(TimestampMs(40 * DAY)).expect("expired");
-    assert_eq!(thinned_days(&engine), [true, true]);
+    assert_eq!(downsampled_days(&engine), [true, true]);
 }
 
 #[test]
 fn a_range_reads_each_of_its_downsampled_days_from_the_archive() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (engine, shelf) = with_archive(dir.path(), Shelf::default());
-    [0, DAY].into_iter().for_each(|day| shelf.put(&engine, day));
+    let (engine, backend) = with_archive(dir.path(), MemoryArchive::default());
+    [0, DAY].into_iter().for_each(|day| backend.put(&engine, day));
     engine.maintain(TimestampMs(40 * DAY)).expect("expired");
-    assert_eq!(thinned_days(&engine), [true, true]);
+    assert_eq!(downsampled_days(&engine), [true, true]);
     let samples_in = |range| {
-        let archived: Vec<_> = shelf.days.lock().values().map(|(_, object)| object.clone()).collect();
+        let archived: Vec<_> = backend.days.lock().values().map(|(_, object)| object.clone()).collect();
         let mut samples = 0;
         let count = |_: &TenantId, series: &SeriesColumns| {
             samples += series.len();
@@ -482,39 +490,39 @@ fn a_range_reads_each_of_its_downsampled_days_from_the_archive() {
     };
     assert_eq!(samples_in(DAY - HOUR..=2 * DAY), 7 * (60 + 1440), "with the last hour of the day before");
     assert_eq!(samples_in(0..=DAY), 7 * (1440 + 1), "with the sample at the next midnight");
-    shelf.days.lock().entry(TimestampMs(DAY)).and_modify(|(_, object)| object.rows.clear());
+    backend.days.lock().entry(TimestampMs(DAY)).and_modify(|(_, object)| object.rows.clear());
     assert_eq!(samples_in(0..=DAY), 7 * 1440, "the series of the next day were never archived");
 }
 
 #[test]
-fn days_go_early_only_if_no_sample_is_lost_by_it() {
-    let released = |kept, prepare: &dyn Fn(&Engine)| {
+fn days_are_evicted_early_only_if_no_sample_is_lost() {
+    let evicted = |retention, prepare: &dyn Fn(&Engine)| {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let shelf = Shelf { kept, release_before: Some(2 * DAY), ..Shelf::default() };
-        let (engine, shelf) = with_archive(dir.path(), shelf);
-        shelf.put(&engine, 0);
+        let backend = MemoryArchive { retention, evict_before: Some(2 * DAY), ..MemoryArchive::default() };
+        let (engine, backend) = with_archive(dir.path(), backend);
+        backend.put(&engine, 0);
         prepare(&engine);
-        engine.look_at_retention();
+        engine.recheck_retention();
         engine.maintain(TimestampMs(5 * DAY)).expect("released");
         assert_eq!(read_all(&engine), vec![(2 * 1440, true); 4]);
-        thinned_days(&engine)
+        downsampled_days(&engine)
     };
-    assert_eq!(released(None, &|_| ()), [true, false], "the archive lacks the second day");
-    assert_eq!(released(WEEK, &|_| ()), [false, false], "the tenant wants its samples for a month");
-    let leave_alone = |engine: &Engine| crate::segments::merge::leave_alone(engine.store(), SHARD, DAY);
-    assert_eq!(released(None, &leave_alone), [true, false], "no archive will take the second day");
+    assert_eq!(evicted(None, &|_| ()), [true, false], "the archive lacks the second day");
+    assert_eq!(evicted(WEEK, &|_| ()), [false, false], "the tenant wants its samples for a month");
+    let leave_alone = |engine: &Engine| crate::segments::merge::quarantine_around(engine.store(), SHARD, DAY);
+    assert_eq!(evicted(None, &leave_alone), [true, false], "no archive will take the second day");
 }
 
 #[test]
-fn a_day_that_waits_for_longer_than_its_kept_samples_are_kept_is_still_archived() {
+fn day_that_waits_beyond_the_retention_of_its_tiers_is_still_archived() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let (engine, shelf) = (open(dir.path()), Arc::new(Shelf::default()));
-    engine.use_archive(Arc::clone(&shelf) as _);
+    let (engine, backend) = (open(dir.path()), Arc::new(MemoryArchive::default()));
+    engine.set_archive(Arc::clone(&backend) as _);
     append(&engine, 0..1440);
     engine.flush().expect("flushed");
     engine.maintain(TimestampMs(70 * DAY)).expect("merged");
     assert!(is_compacted(&engine));
-    shelf.put(&engine, 0);
+    backend.put(&engine, 0);
     engine.maintain(TimestampMs(70 * DAY)).expect("expired");
-    assert!(thinned_days(&engine)[0]);
+    assert!(downsampled_days(&engine)[0]);
 }

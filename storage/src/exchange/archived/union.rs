@@ -8,14 +8,14 @@ use std::ops::RangeInclusive;
 
 use saturn_model::{Fingerprint, Labels, Selection, SeriesColumns, TenantId};
 
-use super::{ArchivedName, ArchivedRow, ArchivedSeries, damaged};
+use super::{ArchivedName, ArchivedRow, ArchivedSeries, corrupt};
 use crate::engine::archive::StoredObject;
 use crate::error::StorageError;
 use crate::exchange::digest::series_hash;
-use crate::exchange::snapshot::{Export, ExportChunk, ExportedSeries, OpenWindow};
-use crate::segments::kept::Kind;
+use crate::exchange::snapshot::{ExportChunk, ExportedSeries, OpenWindow, ShardExport};
+use crate::segments::kept::Tier;
 use crate::segments::keys::SeriesKey;
-use crate::segments::tiers::{Combined, Downsampled};
+use crate::segments::tiers::{CombinedDay, DownsampledDay};
 
 /// A series of the union.
 pub(super) struct UnionSeries {
@@ -24,7 +24,7 @@ pub(super) struct UnionSeries {
     /// The labels and raw samples of the series.
     pub(super) raw: SeriesColumns,
     /// The downsampled data of the whole day, if some of its raw samples no longer exist anywhere.
-    pub(super) downsampled: Option<Downsampled>,
+    pub(super) downsampled: Option<DownsampledDay>,
     /// Whether an object or this node has the five-minute tier of the series.
     pub(super) has_five_minutes: bool,
     /// Whether this node has samples that the objects lack.
@@ -59,7 +59,7 @@ impl<'o> Source<'o> {
         let names: Vec<Vec<u8>> = rows(ArchivedRow::Names).cloned().collect();
         let raw = ArchivedSeries::new(object.start, &names, rows(ArchivedRow::Page).cloned().map(Ok))?;
         let mut downsampled = BTreeMap::new();
-        for row in rows(ArchivedRow::Kept).filter(|_| with_downsampled) {
+        for row in rows(ArchivedRow::Downsampled).filter(|_| with_downsampled) {
             let series = ExportChunk::from_bytes(row)?.series.into_iter();
             downsampled.extend(series.map(|series| (key_of(&series.tenant, &series.columns.labels), series)));
         }
@@ -76,15 +76,15 @@ impl<'o> Source<'o> {
         let mut series = self.downsampled.remove(&key);
         if self.next_raw == Some(key) {
             let mut columns = SeriesColumns::default();
-            let at = self.raw.read(&mut columns)?.ok_or_else(|| damaged("a series"))?;
+            let at = self.raw.read(&mut columns)?.ok_or_else(|| corrupt("a series"))?;
             let names = self.raw.names();
             self.next_raw = names.get(at + 1).map(ArchivedName::key);
             if self.next_raw.is_some_and(|next| next <= key) {
-                return Err(damaged("its series in their order"));
+                return Err(corrupt("its series in their order"));
             }
             columns.labels = names[at].labels.clone();
-            let kept = series.map(|series| series.kept).unwrap_or_default();
-            series = Some(ExportedSeries { tenant: names[at].tenant.clone(), columns, kept });
+            let tier_data = series.map(|series| series.tier_data).unwrap_or_default();
+            series = Some(ExportedSeries { tenant: names[at].tenant.clone(), columns, tier_data });
         }
         Ok(series)
     }
@@ -92,7 +92,7 @@ impl<'o> Source<'o> {
 
 /// A cursor over the union.
 pub(super) struct Union<'s, 'a, 'o> {
-    export: Export<'s, 'a>,
+    export: ShardExport<'s, 'a>,
     open: OpenWindow<'a>,
     next_local: Option<(SeriesKey, ExportedSeries)>,
     sources: Vec<Source<'o>>,
@@ -102,7 +102,7 @@ pub(super) struct Union<'s, 'a, 'o> {
 impl<'s, 'a, 'o> Union<'s, 'a, 'o> {
     /// Creates the cursor. `with_downsampled` says whether `range` is a day whose downsampled data is needed.
     pub(super) fn new(
-        export: Export<'s, 'a>,
+        export: ShardExport<'s, 'a>,
         mut open: OpenWindow<'a>,
         (range, with_downsampled): (RangeInclusive<i64>, bool),
         objects: &'o [StoredObject],
@@ -119,40 +119,41 @@ impl<'s, 'a, 'o> Union<'s, 'a, 'o> {
         let Some(key) = self.sources.iter().filter_map(Source::next_key).chain(local_key).min() else {
             return Ok(None);
         };
-        let (mut raw, mut downsampled, mut deleted) = (SeriesColumns::default(), Downsampled::default(), 0);
+        let (mut raw, mut downsampled, mut deleted) =
+            (SeriesColumns::default(), DownsampledDay::default(), 0);
         let decode = |series: &ExportedSeries| {
-            Downsampled::from_chunks(&series.kept).ok_or_else(|| damaged("downsampled data"))
+            DownsampledDay::from_chunks(&series.tier_data).ok_or_else(|| corrupt("downsampled data"))
         };
         let mut tenant = None;
         for source in &mut self.sources {
             let Some(mut series) = source.take(key)? else { continue };
-            let mut kept = decode(&series)?;
+            let mut tier_data = decode(&series)?;
             series.columns.retain(|time| self.range.contains(&time));
             let before = series.columns.len();
             for deletion in source.deletions {
                 if is_selected(deletion, &series.tenant, &series.columns.labels) {
                     series.columns.retain(|time| !(deletion.start.0..=deletion.end.0).contains(&time));
-                    kept.delete(deletion.start.0, deletion.end.0);
+                    tier_data.delete(deletion.start.0, deletion.end.0);
                 }
             }
             deleted += (before - series.columns.len()) as u64;
-            downsampled.add(kept);
+            downsampled.add(tier_data);
             add_raw(&mut raw, series.columns);
             tenant = Some(series.tenant);
         }
-        let mut has_five_minutes = downsampled.has(Kind::FiveMinutes);
+        let mut has_five_minutes = downsampled.has(Tier::FiveMinutes);
         let mut archived = combine(downsampled, &mut raw)?;
         let archived_hash = series_hash(key.fingerprint(), &raw);
         let mut is_extended = false;
         if let Some((_, local)) = self.next_local.take_if(|(own, _)| *own == key) {
             self.next_local = self.export.read(&mut self.open)?;
-            let count_before = archived.as_ref().map_or(raw.len() as u64, Downsampled::count);
+            let count_before = archived.as_ref().map_or(raw.len() as u64, DownsampledDay::count);
             let mut downsampled = archived.unwrap_or_default();
             downsampled.add(decode(&local)?);
-            has_five_minutes |= downsampled.has(Kind::FiveMinutes);
+            has_five_minutes |= downsampled.has(Tier::FiveMinutes);
             add_raw(&mut raw, local.columns);
             archived = combine(downsampled, &mut raw)?;
-            is_extended = archived.as_ref().map_or(raw.len() as u64, Downsampled::count) > count_before
+            is_extended = archived.as_ref().map_or(raw.len() as u64, DownsampledDay::count) > count_before
                 || series_hash(key.fingerprint(), &raw) != archived_hash;
             tenant = Some(local.tenant);
         }
@@ -177,15 +178,18 @@ fn add_raw(raw: &mut SeriesColumns, other: SeriesColumns) {
 
 /// Combines downsampled data with raw samples. If no gaps remain, completes `raw` and returns `None`;
 /// otherwise returns the downsampled data including the raw samples.
-fn combine(downsampled: Downsampled, raw: &mut SeriesColumns) -> Result<Option<Downsampled>, StorageError> {
+fn combine(
+    downsampled: DownsampledDay,
+    raw: &mut SeriesColumns,
+) -> Result<Option<DownsampledDay>, StorageError> {
     if downsampled.count() == 0 {
         return Ok(None);
     }
-    Ok(match downsampled.with_raw(raw).ok_or_else(|| damaged("downsampled data"))? {
-        Combined::Raw(all) => {
+    Ok(match downsampled.with_raw(raw).ok_or_else(|| corrupt("downsampled data"))? {
+        CombinedDay::Raw(all) => {
             *raw = all;
             None
         }
-        Combined::Downsampled(downsampled) => Some(downsampled),
+        CombinedDay::Downsampled(downsampled) => Some(downsampled),
     })
 }

@@ -14,9 +14,9 @@ use saturn_model::{
 
 use super::*;
 use crate::copy::copy_dir;
-use crate::exchange::import::Imported;
+use crate::exchange::import::ImportStats;
 use crate::segments::past;
-use crate::{Engine, EngineOptions, Retention, StepHook};
+use crate::{Engine, EngineOptions, FailpointHook, Retention};
 
 const SHARD: ShardId = ShardId(1);
 const WINDOWS: i64 = 6;
@@ -31,11 +31,11 @@ fn open_armed(dir: &Path, armed: &Armed) -> Engine {
         wal_segment_bytes: 4096,
         maintenance_interval: Duration::from_secs(86_400),
         scrub_interval: None,
-        retention: Retention::of_all(None),
+        retention: Retention::uniform(None),
         reserve_bytes: 0,
         // A series without new samples is evicted by the next flush.
         series_idle: Duration::ZERO,
-        steps: StepHook::new(move |step| match armed.lock().take_if(|armed| *armed == step) {
+        failpoints: FailpointHook::new(move |step| match armed.lock().take_if(|armed| *armed == step) {
             Some(_) => Err(std::io::Error::other("injected")),
             None => Ok(()),
         }),
@@ -48,10 +48,10 @@ fn open(dir: &Path) -> Engine {
     open_armed(dir, &Armed::default())
 }
 
-fn folder() -> tempfile::TempDir {
+fn temp_dir() -> tempfile::TempDir {
     let memory = Path::new("/dev/shm");
-    let folder = if memory.is_dir() { tempfile::TempDir::new_in(memory) } else { tempfile::TempDir::new() };
-    folder.expect("temporary directory")
+    let temp_dir = if memory.is_dir() { tempfile::TempDir::new_in(memory) } else { tempfile::TempDir::new() };
+    temp_dir.expect("temporary directory")
 }
 
 /// Appends (series, timestamp, value) tuples. Every fourth series has native histograms where values are
@@ -111,9 +111,9 @@ fn read(engine: &Engine) -> Vec<String> {
 
 /// Transfers the whole shard in chunks of `chunk_bytes`, taking a new snapshot after every `interrupted`
 /// chunks.
-fn transfer(from: &Engine, to: &Engine, chunk_bytes: usize, interrupted: usize) -> Imported {
+fn transfer(from: &Engine, to: &Engine, chunk_bytes: usize, interrupted: usize) -> ImportStats {
     let mut importer = to.importer(SHARD, 0).expect("an importer");
-    let (mut cursor, mut sum) = (None, Imported::default());
+    let (mut cursor, mut sum) = (None, ImportStats::default());
     loop {
         let snapshot = from.snapshot(SHARD);
         let export = snapshot.export(ExportScope::Shard, cursor, chunk_bytes).expect("valid");
@@ -147,13 +147,13 @@ fn samples() -> impl Strategy<Value = Vec<(u32, i64, f64)>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
     #[test]
-    fn what_is_given_out_and_taken_is_the_same(
-        mine in proptest::collection::vec((samples(), 0_u8..8), 1..4), theirs in samples(),
+    fn export_and_import_preserve_all_samples(
+        source_writes in proptest::collection::vec((samples(), 0_u8..8), 1..4), target_writes in samples(),
         chunk_bytes in 1_usize..3000, interrupted in 1_usize..9, shared in any::<bool>(),
     ) {
-        let folder = folder();
+        let folder = temp_dir();
         let (a, b) = (open(&folder.path().join("a")), open(&folder.path().join("b")));
-        for (samples, then) in &mine {
+        for (samples, then) in &source_writes {
             append(&a, samples);
             match then {
                 0..3 => a.flush().expect("flushed"),
@@ -166,8 +166,8 @@ proptest! {
             }
         }
         if shared {
-            append(&b, &mine[0].0[..mine[0].0.len() / 2]);
-            append(&b, &theirs);
+            append(&b, &source_writes[0].0[..source_writes[0].0.len() / 2]);
+            append(&b, &target_writes);
             if interrupted > 4 {
                 b.flush().expect("flushed");
             }
@@ -203,7 +203,7 @@ proptest! {
     }
 
     #[test]
-    fn cursors_are_their_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
+    fn cursors_round_trip(bytes in proptest::collection::vec(any::<u8>(), 0..40)) {
         match ExportCursor::from_bytes(&bytes) {
             Some(cursor) => prop_assert_eq!(cursor.to_bytes().to_vec(), bytes),
             None => prop_assert_ne!(bytes.len(), ExportCursor::BYTES),
@@ -221,8 +221,8 @@ fn fill(engine: &Engine) {
 }
 
 #[test]
-fn a_snapshot_stays_as_it_was() {
-    let folder = folder();
+fn snapshot_is_unaffected_by_later_changes() {
+    let folder = temp_dir();
     let (a, b) = (open(&folder.path().join("a")), open(&folder.path().join("b")));
     fill(&a);
     let (digest, all) = (digests(&a), read(&a));
@@ -245,8 +245,8 @@ fn a_snapshot_stays_as_it_was() {
 }
 
 #[test]
-fn chunks_are_bounded_and_a_window_can_be_had_alone() {
-    let folder = folder();
+fn chunks_are_bounded_and_one_window_can_be_exported() {
+    let folder = temp_dir();
     let (a, b) = (open(&folder.path().join("a")), open(&folder.path().join("b")));
     fill(&a);
     let snapshot = a.snapshot(SHARD);
@@ -266,8 +266,8 @@ fn chunks_are_bounded_and_a_window_can_be_had_alone() {
 }
 
 #[test]
-fn a_series_larger_than_a_chunk_is_given_out_in_parts() {
-    let folder = folder();
+fn series_larger_than_a_chunk_is_exported_in_parts() {
+    let folder = temp_dir();
     let (a, b) = (open(&folder.path().join("a")), open(&folder.path().join("b")));
     let samples: Vec<_> =
         (0..500).map(|t| (4, t * 1000, f64::from(i32::try_from(t).expect("small") % 5))).collect();
@@ -278,8 +278,8 @@ fn a_series_larger_than_a_chunk_is_given_out_in_parts() {
 }
 
 #[test]
-fn what_does_not_fit_is_refused() {
-    let folder = folder();
+fn invalid_chunks_are_rejected() {
+    let folder = temp_dir();
     let (a, b) = (open(&folder.path().join("a")), open(&folder.path().join("b")));
     fill(&a);
     let snapshot = a.snapshot(SHARD);
@@ -297,12 +297,12 @@ fn what_does_not_fit_is_refused() {
         assert!(matches!(refused, Err(StorageError::Invalid { .. })), "{at}: {refused:?}");
     }
     assert_eq!(read(&b).len(), 0, "nothing of a refused call is stored");
-    assert_eq!(importer.ingest(&[]).expect("nothing"), Imported::default());
+    assert_eq!(importer.ingest(&[]).expect("nothing"), ImportStats::default());
 }
 
 #[test]
 fn a_crash_at_any_step_leaves_all_or_nothing() {
-    let folder = folder();
+    let folder = temp_dir();
     let source = open(&folder.path().join("a"));
     fill(&source);
     let snapshot = source.snapshot(SHARD);
@@ -310,7 +310,7 @@ fn a_crash_at_any_step_leaves_all_or_nothing() {
         snapshot.export(ExportScope::Shard, None, 1 << 20).expect("valid").collect();
     let chunks = chunks.expect("readable");
     let want = digests(&source);
-    for step in crate::STEPS.iter().filter(|step| step.starts_with("import: ")) {
+    for step in crate::FAILPOINTS.iter().filter(|step| step.starts_with("import: ")) {
         let dir = folder.path().join(step.replace(' ', "-"));
         let armed = Armed::default();
         let engine = open_armed(&dir, &armed);
@@ -343,8 +343,8 @@ fn a_crash_at_any_step_leaves_all_or_nothing() {
 }
 
 #[test]
-fn slices_of_a_window_are_told_apart_and_given_out_alone() {
-    let (dir, slice) = (folder(), 300_000);
+fn window_slices_have_separate_digests_and_exports() {
+    let (dir, slice) = (temp_dir(), 300_000);
     let engine = open(dir.path());
     append(&engine, &[(1, 10, 1.0), (2, slice + 5, 5.0), (4, slice + 6, 7.0), (1, 3 * slice, 2.0)]);
     engine.flush().expect("flushed");

@@ -52,16 +52,16 @@ impl Posting {
     }
 
     /// Returns the posting without the ordinals in `removed`, or `None` if none are left.
-    pub(crate) fn without(self, gone: &RoaringBitmap) -> Option<Self> {
+    pub(crate) fn without(self, removed: &RoaringBitmap) -> Option<Self> {
         match self {
-            Self::Run { first, last } if gone.range_cardinality(first..=last) == 0 => Some(self),
+            Self::Run { first, last } if removed.range_cardinality(first..=last) == 0 => Some(self),
             Self::Many(mut many) => {
-                *many -= gone;
+                *many -= removed;
                 Self::from_bitmap(*many)
             }
             few => {
                 let mut left = few.to_bitmap();
-                left -= gone;
+                left -= removed;
                 Self::from_bitmap(left)
             }
         }
@@ -118,12 +118,12 @@ impl Posting {
     }
 
     /// Intersects `set` with the ordinals.
-    pub(crate) fn narrow(&self, set: &mut RoaringBitmap) {
+    pub(crate) fn intersect(&self, set: &mut RoaringBitmap) {
         match self {
             Self::Run { first, last } => {
                 set.remove_range(..*first);
-                if let Some(behind) = last.checked_add(1) {
-                    set.remove_range(behind..);
+                if let Some(after) = last.checked_add(1) {
+                    set.remove_range(after..);
                 }
             }
             Self::Few(few) => *set = few.iter().copied().filter(|ordinal| set.contains(*ordinal)).collect(),
@@ -207,7 +207,7 @@ mod tests {
         #[test]
         fn a_posting_is_a_set(
             steps in proptest::collection::vec(prop_oneof![4 => Just(1_u32), 1 => 2..50_u32], 1..300),
-            gone in proptest::collection::btree_set(0..2000_u32, 0..300),
+            removed in proptest::collection::btree_set(0..2000_u32, 0..300),
             from in 0..2000_u32, other in proptest::collection::btree_set(0..2000_u32, 0..100),
         ) {
             let ordinals: Vec<u32> =
@@ -227,13 +227,13 @@ mod tests {
                 posting.remove_from(&mut set);
                 assert_eq!(set, &other - want);
                 let mut set = other.clone();
-                posting.narrow(&mut set);
+                posting.intersect(&mut set);
                 assert_eq!(set, &other & want);
             };
             check(&posting, &want);
-            let gone: RoaringBitmap = gone.into_iter().collect();
-            want -= &gone;
-            let Some(mut left) = posting.without(&gone) else {
+            let removed: RoaringBitmap = removed.into_iter().collect();
+            want -= &removed;
+            let Some(mut left) = posting.without(&removed) else {
                 prop_assert!(want.is_empty());
                 return Ok(());
             };

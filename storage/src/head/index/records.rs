@@ -79,7 +79,7 @@ impl Records {
             }
             _ => {
                 let mut block = Block::new(record.ordinal);
-                encode(&mut block.bytes, &before(record.ordinal), record);
+                encode(&mut block.bytes, &base_record(record.ordinal), record);
                 block.records = 1;
                 self.blocks.push(block);
             }
@@ -105,17 +105,17 @@ impl Records {
     }
 
     /// Removes the records with ordinals in `removed`, and passes each to `each`.
-    pub(crate) fn remove(&mut self, gone: &RoaringBitmap, mut each: impl FnMut(&Record)) {
+    pub(crate) fn remove(&mut self, removed_ordinals: &RoaringBitmap, mut each: impl FnMut(&Record)) {
         let mut kept: Vec<Record> = Vec::with_capacity(BLOCK_RECORDS);
         for at in 0..self.blocks.len() {
             let end = self.blocks.get(at + 1).map_or(u32::MAX, |next| next.first - 1);
             let block = &mut self.blocks[at];
-            if gone.range_cardinality(block.first..=end) == 0 {
+            if removed_ordinals.range_cardinality(block.first..=end) == 0 {
                 continue;
             }
             kept.clear();
             block.for_each(&mut |record| {
-                if gone.contains(record.ordinal) {
+                if removed_ordinals.contains(record.ordinal) {
                     each(record);
                 } else {
                     kept.push(record.clone());
@@ -148,7 +148,7 @@ impl Block {
         let Some(first) = records.first() else {
             return Self::new(0);
         };
-        let start = before(first.ordinal);
+        let start = base_record(first.ordinal);
         let mut block = Self::new(first.ordinal);
         let mut last = &start;
         for record in records {
@@ -162,7 +162,7 @@ impl Block {
 
     fn for_each(&self, each: &mut impl FnMut(&Record)) {
         let mut reader = Reader::new(&self.bytes);
-        let mut record = before(self.first);
+        let mut record = base_record(self.first);
         while !reader.is_empty() {
             decode(&mut reader, &mut record).expect("a block that was written here");
             each(&record);
@@ -171,7 +171,7 @@ impl Block {
 }
 
 /// The base record that the first record of a block is encoded against.
-fn before(first: u32) -> Record {
+fn base_record(first: u32) -> Record {
     Record { ordinal: first, ..Record::default() }
 }
 
@@ -239,8 +239,10 @@ impl Cursor<'_> {
             self.block = blocks.partition_point(|block| block.first <= ordinal).checked_sub(1)?;
             self.reader = Reader::new(&blocks[self.block].bytes);
             self.record.pairs.clear();
-            self.record =
-                Record { pairs: std::mem::take(&mut self.record.pairs), ..before(blocks[self.block].first) };
+            self.record = Record {
+                pairs: std::mem::take(&mut self.record.pairs),
+                ..base_record(blocks[self.block].first)
+            };
             self.step()?;
         }
         while self.record.ordinal < ordinal {
@@ -276,7 +278,7 @@ mod tests {
         fn records_are_a_map(
             new in proptest::collection::vec(record(), 0..200),
             more in proptest::collection::vec(record(), 0..40),
-            gone in proptest::collection::btree_set(0..600_u32, 0..300),
+            removed_ordinals in proptest::collection::btree_set(0..600_u32, 0..300),
         ) {
             let mut records = Records::default();
             let mut model: Vec<Record> = Vec::new();
@@ -290,11 +292,11 @@ mod tests {
                 }
             };
             push(&mut records, &mut model, new);
-            let gone: RoaringBitmap = gone.into_iter().collect();
+            let removed_ordinals: RoaringBitmap = removed_ordinals.into_iter().collect();
             let mut removed = Vec::new();
-            records.remove(&gone, |record| removed.push(record.clone()));
+            records.remove(&removed_ordinals, |record| removed.push(record.clone()));
             let (want, kept): (Vec<Record>, Vec<Record>) =
-                model.into_iter().partition(|record| gone.contains(record.ordinal));
+                model.into_iter().partition(|record| removed_ordinals.contains(record.ordinal));
             prop_assert_eq!(removed, want);
             let mut model = kept;
             push(&mut records, &mut model, more);

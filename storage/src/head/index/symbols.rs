@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use roaring::RoaringBitmap;
-use saturn_model::{Cache, Labels, METRIC_NAME, Matcher, TenantId, append_label_pair};
+use saturn_model::{BoundedCache, Labels, METRIC_NAME, Matcher, TenantId, append_label_pair};
 
 /// The number of values that are examined per lock acquisition.
-const VALUES_PER_HOLD: usize = 1024;
+const VALUES_PER_LOCK: usize = 1024;
 /// The number of recent value changes that are tracked per label. A cached result is updated for them under
 /// one lock acquisition.
 const CHANGES_MAX: usize = 1024;
@@ -72,15 +72,15 @@ impl Dictionary {
 pub(crate) struct Symbols {
     state: RwLock<State>,
     /// Cache of the pairs that each matcher selects (see [`Symbols::selected`]).
-    selected: Mutex<Cache<Matching, Selected>>,
+    selected: Mutex<BoundedCache<MatcherKey, SelectedPairs>>,
 }
 
 /// A matcher as a cache key.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Matching(Box<str>, saturn_model::MatchOp, Box<str>);
+struct MatcherKey(Box<str>, saturn_model::MatchOp, Box<str>);
 
 #[derive(Clone, Debug)]
-struct Selected {
+struct SelectedPairs {
     /// The version of the label's values for which this result is valid.
     version: u64,
     pairs: Arc<RoaringBitmap>,
@@ -104,7 +104,7 @@ struct State {
 struct Pair {
     name: u32,
     /// The number of series that have this pair.
-    users: AtomicU32,
+    references: AtomicU32,
     value: Arc<str>,
 }
 
@@ -137,7 +137,7 @@ impl Name {
 
 impl Default for Symbols {
     fn default() -> Self {
-        Self { state: RwLock::default(), selected: Mutex::new(Cache::new(CACHE_BYTES_MAX)) }
+        Self { state: RwLock::default(), selected: Mutex::new(BoundedCache::new(CACHE_BYTES_MAX)) }
     }
 }
 
@@ -149,7 +149,7 @@ impl Symbols {
             let state = self.state.read();
             labels.iter().all(|(name, value)| match state.find(name, value) {
                 Some(pair) => {
-                    state.pairs[pair as usize].users.fetch_add(1, Ordering::Relaxed);
+                    state.pairs[pair as usize].references.fetch_add(1, Ordering::Relaxed);
                     out.push(pair);
                     true
                 }
@@ -160,7 +160,7 @@ impl Symbols {
             let mut state = self.state.write();
             for (name, value) in labels.iter().skip(out.len()) {
                 let pair = state.find(name, value).unwrap_or_else(|| state.add(name, value));
-                state.pairs[pair as usize].users.fetch_add(1, Ordering::Relaxed);
+                state.pairs[pair as usize].references.fetch_add(1, Ordering::Relaxed);
                 out.push(pair);
             }
         }
@@ -170,7 +170,7 @@ impl Symbols {
     pub(crate) fn release(&self, pairs: &[PairId]) {
         let mut state = self.state.write();
         for pair in pairs {
-            if state.pairs[*pair as usize].users.fetch_sub(1, Ordering::Relaxed) == 1 {
+            if state.pairs[*pair as usize].references.fetch_sub(1, Ordering::Relaxed) == 1 {
                 state.remove(*pair);
             }
         }
@@ -197,25 +197,25 @@ impl Symbols {
         let mut encoded = String::with_capacity(256);
         let state = self.state.read();
         for pair in pairs {
-            let (name, value) = state.texts(*pair);
+            let (name, value) = state.strings(*pair);
             append_label_pair(&mut encoded, name, value);
         }
         Labels::from_encoded(&encoded).expect("the pairs of a label set, in its order")
     }
 
     /// Calls `with` with the name and value of a pair.
-    pub(crate) fn with_texts<T>(&self, pair: PairId, with: impl FnOnce(&str, &str) -> T) -> T {
+    pub(crate) fn with_strings<T>(&self, pair: PairId, with: impl FnOnce(&str, &str) -> T) -> T {
         let state = self.state.read();
-        let (name, value) = state.texts(pair);
+        let (name, value) = state.strings(pair);
         with(name, value)
     }
 
     /// Calls `each` with the ID, name and value of each of these pairs.
     pub(crate) fn for_each(&self, pairs: &[PairId], mut each: impl FnMut(PairId, &str, &str)) {
-        for some in pairs.chunks(VALUES_PER_HOLD) {
+        for batch in pairs.chunks(VALUES_PER_LOCK) {
             let state = self.state.read();
-            for pair in some {
-                let (name, value) = state.texts(*pair);
+            for pair in batch {
+                let (name, value) = state.strings(*pair);
                 each(*pair, name, value);
             }
         }
@@ -233,18 +233,18 @@ impl Symbols {
     pub(crate) fn retain_values(
         &self,
         values: &mut Vec<(Arc<str>, PairId)>,
-        stays: impl Fn(PairId) -> bool,
-        gone: &mut BTreeSet<String>,
+        keep: impl Fn(PairId) -> bool,
+        removed: &mut BTreeSet<String>,
     ) {
         let state = self.state.read();
         values.retain(|(value, pair)| {
             // The ID may have been reused for another pair by now.
             let is_same = || Arc::ptr_eq(&state.pairs[*pair as usize].value, value);
-            let stays = stays(*pair) || !is_same();
-            if !stays {
-                gone.insert((**value).into());
+            let keep = keep(*pair) || !is_same();
+            if !keep {
+                removed.insert((**value).into());
             }
-            stays
+            keep
         });
     }
 
@@ -277,19 +277,20 @@ impl Symbols {
     /// the label, returns the pairs that do not satisfy it. The result is cached.
     pub(crate) fn selected(&self, matcher: &Matcher) -> Arc<RoaringBitmap> {
         let wanted = !matcher.matches_empty();
-        let key = Matching(matcher.name().into(), matcher.op(), matcher.value().into());
+        let key = MatcherKey(matcher.name().into(), matcher.op(), matcher.value().into());
         let known = self.selected.lock().get(&key).cloned();
-        let (version, renewed) = {
+        let (version, updated) = {
             let state = self.state.read();
             let Some(name) = state.name(matcher.name()) else { return Arc::default() };
             if let Some(known) = known.as_ref().filter(|known| known.version == name.version) {
                 return Arc::clone(&known.pairs);
             }
-            let renew =
-                |known: &Selected| state.renewed(name, known, |value| matcher.matches(value) == wanted);
-            (name.version, known.as_ref().and_then(renew))
+            let update = |known: &SelectedPairs| {
+                state.update_selection(name, known, |value| matcher.matches(value) == wanted)
+            };
+            (name.version, known.as_ref().and_then(update))
         };
-        let pairs = renewed.unwrap_or_else(|| {
+        let pairs = updated.unwrap_or_else(|| {
             let mut pairs = RoaringBitmap::new();
             self.scan(matcher.name(), matcher.prefix(), |pair, value| {
                 if matcher.matches(value) == wanted {
@@ -302,7 +303,7 @@ impl Symbols {
         let pairs = Arc::new(pairs);
         let bytes = pairs.serialized_size() + key.0.len() + key.2.len() + 128;
         // If values were added or removed meanwhile, this result has an old version and is not used.
-        self.selected.lock().insert(key, Selected { version, pairs: Arc::clone(&pairs) }, bytes);
+        self.selected.lock().insert(key, SelectedPairs { version, pairs: Arc::clone(&pairs) }, bytes);
         pairs
     }
 
@@ -316,19 +317,19 @@ impl Symbols {
                 return;
             };
             let from = last.as_deref().map_or(Bound::Included(prefix), Bound::Excluded);
-            let mut some = name.values.range::<str, _>((from, Bound::Unbounded)).take(VALUES_PER_HOLD);
+            let mut batch = name.values.range::<str, _>((from, Bound::Unbounded)).take(VALUES_PER_LOCK);
             let mut seen = 0;
-            for (value, pair) in some.by_ref() {
+            for (value, pair) in batch.by_ref() {
                 if !value.starts_with(prefix) {
                     return;
                 }
                 each(*pair, value);
                 seen += 1;
-                if seen == VALUES_PER_HOLD {
+                if seen == VALUES_PER_LOCK {
                     last = Some(Arc::clone(value));
                 }
             }
-            if seen < VALUES_PER_HOLD {
+            if seen < VALUES_PER_LOCK {
                 return;
             }
         }
@@ -338,10 +339,10 @@ impl Symbols {
 impl State {
     /// Updates a cached selection for the pairs that were added or removed since. Returns `None` if there are
     /// too many of those.
-    fn renewed(
+    fn update_selection(
         &self,
         name: &Name,
-        known: &Selected,
+        known: &SelectedPairs,
         selects: impl Fn(&str) -> bool,
     ) -> Option<RoaringBitmap> {
         let changed = name.changed_after(known.version)?;
@@ -367,7 +368,7 @@ impl State {
         self.name(name)?.values.get(value).copied()
     }
 
-    fn texts(&self, pair: PairId) -> (&str, &str) {
+    fn strings(&self, pair: PairId) -> (&str, &str) {
         let pair = &self.pairs[pair as usize];
         (&self.names[pair.name as usize].text, &pair.value)
     }
@@ -386,7 +387,7 @@ impl State {
                     changes: VecDeque::new(),
                     changes_since: self.version,
                 };
-                let id = place(&mut self.names, &mut self.free_names, new);
+                let id = insert_reusing(&mut self.names, &mut self.free_names, new);
                 self.by_name.insert(text, id);
                 id
             }
@@ -396,8 +397,8 @@ impl State {
         }
         let value: Arc<str> = value.into();
         self.bytes += pair_bytes(&value);
-        let pair = Pair { name: name_id, users: AtomicU32::new(0), value: Arc::clone(&value) };
-        let id = place(&mut self.pairs, &mut self.free_pairs, pair);
+        let pair = Pair { name: name_id, references: AtomicU32::new(0), value: Arc::clone(&value) };
+        let id = insert_reusing(&mut self.pairs, &mut self.free_pairs, pair);
         let name = &mut self.names[name_id as usize];
         name.change(self.version, id);
         name.values.insert(value, id);
@@ -430,7 +431,7 @@ impl State {
 }
 
 /// Stores `new` in a free entry, or appends it. Returns its index.
-fn place<T>(all: &mut Vec<T>, free: &mut Vec<u32>, new: T) -> u32 {
+fn insert_reusing<T>(all: &mut Vec<T>, free: &mut Vec<u32>, new: T) -> u32 {
     if let Some(at) = free.pop() {
         all[at as usize] = new;
         return at;
@@ -454,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn pairs_are_shared_and_go_with_their_last_user() {
+    fn pairs_are_shared_and_removed_with_their_last_reference() {
         let symbols = Symbols::default();
         let (mut one, mut two) = (Vec::new(), Vec::new());
         let (a, b) = (labels(&[("job", "x"), ("n", "1")]), labels(&[("job", "x"), ("n", "2")]));
@@ -497,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn remembered_results_follow_the_values() {
+    fn cached_results_follow_value_changes() {
         let symbols = Symbols::default();
         let mut pairs = Vec::new();
         let matcher = Matcher::new("n", MatchOp::Regex, "a.*c").expect("valid");

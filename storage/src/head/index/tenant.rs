@@ -41,13 +41,13 @@ impl TenantIndex {
     }
 
     /// Removes series. `pairs` lists each of their pairs once per series.
-    pub(super) fn remove(&mut self, gone: &RoaringBitmap, mut pairs: Vec<PairId>) {
-        self.all -= gone;
+    pub(super) fn remove(&mut self, removed: &RoaringBitmap, mut pairs: Vec<PairId>) {
+        self.all -= removed;
         self.symbols.release(&pairs);
         pairs.sort_unstable();
         pairs.dedup();
         for pair in pairs {
-            let left = self.postings.remove(&pair).and_then(|posting| posting.without(gone));
+            let left = self.postings.remove(&pair).and_then(|posting| posting.without(removed));
             if let Some(left) = left {
                 self.postings.insert(pair, left);
             }
@@ -82,7 +82,7 @@ impl TenantIndex {
             if candidates.is_empty() {
                 break;
             }
-            found = Some(if is_known(matcher) || candidates.len() > CANDIDATES_MAX {
+            found = Some(if is_literal(matcher) || candidates.len() > CANDIDATES_MAX {
                 self.narrow(found, matcher)
             } else {
                 self.filter(candidates, matcher, records)
@@ -109,7 +109,7 @@ impl TenantIndex {
         let Some(values) = matcher.literal_values() else {
             let mut with_value = RoaringBitmap::new();
             self.each_selected(matcher, |posting| posting.add_to(&mut with_value));
-            return with_value_of(found, with_value);
+            return intersect(found, with_value);
         };
         let mut postings = values.iter().filter_map(posting);
         let (first, second) = (postings.next(), postings.next());
@@ -117,14 +117,14 @@ impl TenantIndex {
             (None, ..) => RoaringBitmap::new(),
             (Some(only), None, None) => only.to_bitmap(),
             (Some(only), None, Some(mut found)) => {
-                only.narrow(&mut found);
+                only.intersect(&mut found);
                 found
             }
             (Some(first), Some(second), found) => {
                 let mut with_value = first.to_bitmap();
                 second.add_to(&mut with_value);
                 postings.for_each(|posting| posting.add_to(&mut with_value));
-                with_value_of(found, with_value)
+                intersect(found, with_value)
             }
         }
     }
@@ -214,7 +214,7 @@ impl TenantIndex {
         pairs.sort_unstable();
         for some in pairs.chunk_by(|a, b| a.0 == b.0) {
             let ordinals = some.iter().map(|(_, ordinal)| *ordinal).collect();
-            self.symbols.with_texts(some[0].0, |name, value| each(name, value, ordinals));
+            self.symbols.with_strings(some[0].0, |name, value| each(name, value, ordinals));
         }
     }
 
@@ -227,12 +227,12 @@ impl TenantIndex {
 }
 
 /// Whether a matcher lists the values that it requires or excludes.
-fn is_known(matcher: &Matcher) -> bool {
+fn is_literal(matcher: &Matcher) -> bool {
     matcher.op() == MatchOp::NotEqual && matcher.matches_empty()
         || !matcher.matches_empty() && matcher.literal_values().is_some()
 }
 
-fn with_value_of(found: Option<RoaringBitmap>, with_value: RoaringBitmap) -> RoaringBitmap {
+fn intersect(found: Option<RoaringBitmap>, with_value: RoaringBitmap) -> RoaringBitmap {
     match found {
         None => with_value,
         Some(found) => found & with_value,

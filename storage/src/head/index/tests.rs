@@ -42,7 +42,7 @@ proptest! {
         sets in proptest::collection::vec(label_set(), 0..12),
         // 600 exceeds the number of candidates that are checked individually.
         many in prop_oneof![3 => Just(1_usize), 1 => Just(600)],
-        gone in proptest::collection::btree_set(0..12_u32, 0..6),
+        removed in proptest::collection::btree_set(0..12_u32, 0..6),
         more in proptest::collection::vec(label_set(), 0..4),
         matchers in proptest::collection::vec(proptest::collection::vec(matcher(), 0..4), 4),
     ) {
@@ -71,9 +71,9 @@ proptest! {
             if round == 1 {
                 break;
             }
-            let gone: RoaringBitmap = gone.iter().copied().filter(|o| (*o as usize) < sets.len()).collect();
-            index.remove(&gone);
-            gone.iter().for_each(|ordinal| sets[ordinal as usize] = None);
+            let removed: RoaringBitmap = removed.iter().copied().filter(|o| (*o as usize) < sets.len()).collect();
+            index.remove(&removed);
+            removed.iter().for_each(|ordinal| sets[ordinal as usize] = None);
             index.optimize();
             for set in &more {
                 let ordinal = u32::try_from(sets.len()).expect("small");
@@ -81,8 +81,8 @@ proptest! {
                 sets.push(Some(set.clone()));
             }
         }
-        let everyone = index.known().clone();
-        index.remove(&everyone);
+        let all_series = index.ordinals().clone();
+        index.remove(&all_series);
         prop_assert_eq!(index.dictionary.bytes(), 0);
     }
 }

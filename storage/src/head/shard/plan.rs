@@ -7,9 +7,9 @@ use saturn_model::{Fingerprint, ShardBatch};
 use super::Head;
 use crate::error::StorageError;
 use crate::exchange::hash::{SeriesHash, histogram_bits};
-use crate::head::lately::Sums;
-use crate::head::room::{Room, Unstored};
-use crate::wal::Plan;
+use crate::head::lately::BatchSums;
+use crate::head::room::{SeriesQuota, UnstoredSeries};
+use crate::wal::AppendPlan;
 
 impl Head {
     /// Decides which parts of the batch to store, and sums the hashes of their samples. Does not modify the
@@ -18,12 +18,12 @@ impl Head {
         &self,
         batch: &'a ShardBatch,
         tenant: Option<u32>,
-        room: &mut Room<'_, 'a>,
-    ) -> Result<(Plan<'a>, Unstored, Sums), StorageError> {
+        quota: &mut SeriesQuota<'_, 'a>,
+    ) -> Result<(AppendPlan<'a>, UnstoredSeries, BatchSums), StorageError> {
         let first_new = self.next_ordinal;
-        let mut unstored = Unstored::default();
-        let mut sums = Sums::default();
-        let mut plan = Plan {
+        let mut unstored = UnstoredSeries::default();
+        let mut sums = BatchSums::default();
+        let mut plan = AppendPlan {
             shard: batch.shard,
             tenant: &batch.tenant,
             first_new,
@@ -51,7 +51,7 @@ impl Head {
             let histogram_range = histograms_at..histograms_at + own_histograms;
             histograms_at = histogram_range.end;
             let own_labels = labels.next_if(|(i, _)| *i == index).map(|(_, labels)| labels);
-            let ordinal = match self.known.get_next(fingerprint.0, &mut next) {
+            let ordinal = match self.series_refs.get_next(fingerprint.0, &mut next) {
                 Some(known) if Some(known.tenant) == tenant => known.ordinal,
                 Some(_) => {
                     let reason = format!("series {fingerprint} does not belong to tenant {}", batch.tenant);
@@ -60,8 +60,8 @@ impl Head {
                 None => match (new_ordinals.get(fingerprint), own_labels) {
                     (Some(ordinal), _) => *ordinal,
                     (None, Some(labels)) => {
-                        if let Err(limit) = room.take(labels) {
-                            unstored.refused.push((index, limit));
+                        if let Err(limit) = quota.admit(labels) {
+                            unstored.rejected.push((index, limit));
                             continue;
                         }
                         let offset =

@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use saturn_model::{
-    Figure, Fingerprint, Labels, MatchOp, Matcher, Sample, Selection, SeriesColumns, ShardBatch, ShardId,
-    TenantId, TimestampMs, Windows,
+    Fingerprint, GapAggregate, Labels, MatchOp, Matcher, QueryWindows, Sample, Selection, SeriesColumns,
+    ShardBatch, ShardId, TenantId, TimestampMs,
 };
 
 use super::*;
 use crate::exchange::snapshot::ExportScope;
 use crate::segments::past;
-use crate::{Engine, EngineOptions, Ladder, SeriesRetention};
+use crate::{Engine, EngineOptions, RetentionPolicy, SeriesRetention};
 
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
 const SHARD: ShardId = ShardId(1);
 
-fn days(samples: u64, half_hours: u64, quarter_days: u64) -> Ladder {
-    let [samples, half_hours, quarter_days] =
-        [samples, half_hours, quarter_days].map(|days| Some(Duration::from_secs(days * 24 * 3600)));
-    Ladder { samples, half_hours, quarter_days, ..Ladder::default() }
+fn days(samples: u64, thirty_minutes: u64, six_hours: u64) -> RetentionPolicy {
+    let [samples, thirty_minutes, six_hours] =
+        [samples, thirty_minutes, six_hours].map(|days| Some(Duration::from_secs(days * 24 * 3600)));
+    RetentionPolicy { samples, thirty_minutes, six_hours, ..RetentionPolicy::default() }
 }
 
 fn open(dir: &Path, retention: Retention) -> Engine {
@@ -37,8 +37,8 @@ fn open(dir: &Path, retention: Retention) -> Engine {
     Engine::open(options, &mut Registry::default()).expect("opened")
 }
 
-fn of_all(ladder: Ladder) -> Retention {
-    Retention { default: ladder, ..Retention::default() }
+fn of_all(policy: RetentionPolicy) -> Retention {
+    Retention { default: policy, ..Retention::default() }
 }
 
 fn tenant() -> TenantId {
@@ -59,7 +59,7 @@ fn append(engine: &Engine, job: &str, minutes: std::ops::Range<i64>) {
     runtime.block_on(engine.append(vec![Arc::new(batch)])).expect("appended");
 }
 
-fn select(engine: &Engine, windows: Option<Windows>) -> Vec<SeriesColumns> {
+fn select(engine: &Engine, windows: Option<QueryWindows>) -> Vec<SeriesColumns> {
     let (start, end) = (TimestampMs(i64::MIN), TimestampMs(i64::MAX));
     let selection = Selection { tenant: tenant(), matchers: Vec::new(), start, end, windows };
     let mut series = engine.select(SHARD, &selection, 100).expect("selected");
@@ -70,11 +70,11 @@ fn select(engine: &Engine, windows: Option<Windows>) -> Vec<SeriesColumns> {
 /// Returns per series the number of stored samples, the number that they represent, and whether they suffice
 /// for 5-minute windows.
 fn read(engine: &Engine, first_ms: i64, step_ms: i64) -> Vec<(usize, usize, bool)> {
-    let figure = Some(Figure::Lost);
+    let aggregate = Some(GapAggregate::ResetCorrection);
     let windows =
-        Windows { first_ms, last_ms: first_ms + 20 * step_ms, step_ms, range_ms: 5 * MINUTE, figure };
+        QueryWindows { first_ms, last_ms: first_ms + 20 * step_ms, step_ms, range_ms: 5 * MINUTE, aggregate };
     let of = |series: &SeriesColumns| {
-        let left_out: u32 = series.left_out.counts.iter().sum();
+        let left_out: u32 = series.omitted.counts.iter().sum();
         (series.len(), series.len() + left_out as usize, series.resolutions().is_empty())
     };
     select(engine, Some(windows)).iter().map(of).collect()
@@ -90,7 +90,7 @@ fn jobs(engine: &Engine) -> Vec<String> {
 }
 
 #[test]
-fn samples_go_and_a_few_of_them_stay() {
+fn raw_samples_expire_and_downsampled_data_stays() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), of_all(days(2, 10, 40)));
     append(&engine, "a", 1..24 * 60);
@@ -117,7 +117,7 @@ fn samples_go_and_a_few_of_them_stay() {
     check(&engine, 2, 30 * MINUTE, 150..250);
     // A query for five minutes between two retained samples learns that samples were omitted.
     let (start, end) = (TimestampMs(7 * HOUR + 12 * MINUTE), TimestampMs(7 * HOUR + 17 * MINUTE));
-    let windows = Windows { first_ms: end.0, last_ms: end.0, step_ms: 0, range_ms: 0, figure: None };
+    let windows = QueryWindows { first_ms: end.0, last_ms: end.0, step_ms: 0, range_ms: 0, aggregate: None };
     for (windows, series) in [(Some(windows), 2), (None, 0)] {
         let selection = Selection { tenant: tenant(), matchers: Vec::new(), start, end, windows };
         let found = engine.select(SHARD, &selection, 100).expect("selected");
@@ -137,8 +137,8 @@ fn samples_go_and_a_few_of_them_stay() {
     let with_late = read(&engine, 6 * HOUR, 30 * MINUTE);
     assert_eq!((with_late[0].1, with_late[1].1), (all + 1, all));
     engine.maintain(TimestampMs(14 * DAY)).expect("expired");
-    let quarter_days = read(&engine, 6 * HOUR, 6 * HOUR);
-    assert!(quarter_days[1].0 < 30 && quarter_days[1].1 == all && quarter_days[1].2, "{quarter_days:?}");
+    let six_hours = read(&engine, 6 * HOUR, 6 * HOUR);
+    assert!(six_hours[1].0 < 30 && six_hours[1].1 == all && six_hours[1].2, "{six_hours:?}");
     assert!(!read(&engine, 6 * HOUR, 30 * MINUTE)[1].2, "half-hours are gone");
     assert!(engine.scrub().expect("scrubbed").is_clean());
     engine.maintain(TimestampMs(50 * DAY)).expect("expired");
@@ -148,11 +148,11 @@ fn samples_go_and_a_few_of_them_stay() {
 }
 
 #[test]
-fn series_that_are_kept_for_other_times_go_without_a_rewrite() {
+fn series_with_different_retention_expire_without_a_rewrite() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let of_job = |job: &str, ladder| {
+    let of_job = |job: &str, policy| {
         let matchers = vec![Matcher::new("job", MatchOp::Equal, job).expect("valid")];
-        SeriesRetention { tenant: tenant(), matchers, ladder }
+        SeriesRetention { tenant: tenant(), matchers, policy }
     };
     let series = vec![of_job("debug", days(3, 0, 0)), of_job("audit", days(20, 20, 20))];
     let retention = Retention { series, ..of_all(days(10, 10, 10)) };
@@ -160,7 +160,7 @@ fn series_that_are_kept_for_other_times_go_without_a_rewrite() {
     ["audit", "debug", "other"].iter().for_each(|job| append(&engine, job, 0..24 * 60));
     engine.flush().expect("flushed");
     engine.maintain(TimestampMs(2 * DAY)).expect("merged");
-    let written = || engine.store().metrics.merged_bytes.get();
+    let written = || engine.store().metrics.compacted_bytes.get();
     let (before, tables) = (written(), engine.store().rocks.tables());
     assert_eq!(tables, 9, "three files for each time");
     for (day, left) in [
@@ -182,7 +182,7 @@ fn series_that_are_kept_for_other_times_go_without_a_rewrite() {
 }
 
 #[test]
-fn after_a_change_of_times_a_day_is_parted_once() {
+fn day_is_recompacted_once_after_a_retention_change() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), of_all(days(10, 10, 10)));
     ["debug", "other"].iter().for_each(|job| append(&engine, job, 0..24 * 60));
@@ -190,7 +190,7 @@ fn after_a_change_of_times_a_day_is_parted_once() {
     engine.maintain(TimestampMs(5 * DAY)).expect("merged");
     assert_eq!(engine.store().rocks.tables(), 3);
     let matchers = vec![Matcher::new("job", MatchOp::Equal, "debug").expect("valid")];
-    let series = vec![SeriesRetention { tenant: tenant(), matchers, ladder: days(2, 2, 2) }];
+    let series = vec![SeriesRetention { tenant: tenant(), matchers, policy: days(2, 2, 2) }];
     let retention = Retention { series, ..of_all(days(10, 10, 10)) };
     engine.set_tenants(retention, crate::PerTenant::default(), crate::PerTenant::default());
     engine.maintain(TimestampMs(5 * DAY)).expect("merged and expired");
@@ -200,7 +200,7 @@ fn after_a_change_of_times_a_day_is_parted_once() {
 }
 
 #[test]
-fn deleted_samples_leave_what_is_kept_of_them() {
+fn deleted_samples_are_removed_from_downsampled_data() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), of_all(days(2, 10, 40)));
     ["a", "b"].iter().for_each(|job| append(&engine, job, 1..24 * 60));
@@ -230,7 +230,7 @@ fn deleted_samples_leave_what_is_kept_of_them() {
 }
 
 #[test]
-fn another_replica_gets_what_is_left() {
+fn another_replica_imports_downsampled_data() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(&dir.path().join("source"), of_all(days(2, 100, 400)));
     for day in 0..40 {
@@ -273,10 +273,10 @@ fn another_replica_gets_what_is_left() {
 
 /// The 30-minute tier expires earlier for some series than for others, and the six-hour tier remains.
 #[test]
-fn who_has_no_half_hours_any_more_has_quarter_days() {
+fn series_without_the_30m_tier_falls_back_to_the_6h_tier() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let matchers = vec![Matcher::new("job", MatchOp::Equal, "long").expect("valid")];
-    let series = vec![SeriesRetention { tenant: tenant(), matchers, ladder: days(2, 200, 400) }];
+    let series = vec![SeriesRetention { tenant: tenant(), matchers, policy: days(2, 200, 400) }];
     let retention = Retention { series, ..of_all(days(2, 10, 400)) };
     let engine = open(&dir.path().join("source"), retention.clone());
     for day in 0..32 {
@@ -306,20 +306,20 @@ fn who_has_no_half_hours_any_more_has_quarter_days() {
 }
 
 #[test]
-fn nothing_waits_for_a_merge_once_samples_are_kept_for_ever() {
+fn nothing_waits_for_compaction_with_unlimited_retention() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), of_all(days(2, 10, 40)));
     append(&engine, "a", 0..60);
     engine.flush().expect("flushed");
     expire(engine.store(), 4 * DAY).expect("it waits");
     assert_eq!(engine.store().metrics.retention_waiting.get(), 1);
-    engine.set_tenants(Retention::of_all(None), crate::PerTenant::default(), crate::PerTenant::default());
+    engine.set_tenants(Retention::uniform(None), crate::PerTenant::default(), crate::PerTenant::default());
     expire(engine.store(), 4 * DAY).expect("nothing to do");
     assert_eq!(engine.store().metrics.retention_waiting.get(), 0);
 }
 
 #[test]
-fn damage_to_what_is_left_of_a_day_stops_nothing_else() {
+fn corrupt_downsampled_day_does_not_block_other_days() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let retention = of_all(days(2, 200, 400));
     let engine = open(dir.path(), retention.clone());
@@ -341,9 +341,9 @@ fn damage_to_what_is_left_of_a_day_stops_nothing_else() {
     append_days(&engine, 32..64);
     engine.flush().expect("flushed");
     engine.maintain(TimestampMs(70 * DAY)).expect("the damage is left alone");
-    let joined = engine.store().known_shard(SHARD).expect("there").kept_segments();
+    let joined = engine.store().existing_shard(SHARD).expect("there").tier_segments();
     let of_span = |from: i64| {
-        let is_of = |kept: &&KeptSegment| (from..from + 32 * DAY).contains(&kept.segment.key.window.start());
+        let is_of = |kept: &&TierSegment| (from..from + 32 * DAY).contains(&kept.segment.key.window.start());
         joined.iter().filter(is_of).count()
     };
     assert_eq!((of_span(0), of_span(32 * DAY)), (6, 2), "the later days are joined");
@@ -355,7 +355,7 @@ fn damage_to_what_is_left_of_a_day_stops_nothing_else() {
     engine.clean_tombstones().expect("cleaned");
     assert_eq!(engine.store().rocks.load_meta().expect("read").tombstones, []);
     let scrubbed = engine.scrub().expect("scrubbed");
-    assert_eq!(scrubbed.damage.len(), 1, "the scrub still names it");
+    assert_eq!(scrubbed.corruptions.len(), 1, "the scrub still names it");
     let snapshot = engine.snapshot(SHARD);
     let exported = snapshot.export(ExportScope::Shard, None, 100_000).expect("a scope").find_map(Result::err);
     assert!(
@@ -365,7 +365,7 @@ fn damage_to_what_is_left_of_a_day_stops_nothing_else() {
 }
 
 #[test]
-fn five_minutes_are_kept_from_the_day_on_which_they_are_wanted() {
+fn five_minute_tier_starts_on_the_day_it_is_enabled() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), of_all(days(2, 200, 400)));
     let add_day = |day: i64| {
@@ -374,8 +374,8 @@ fn five_minutes_are_kept_from_the_day_on_which_they_are_wanted() {
         engine.maintain(TimestampMs((day + 2) * DAY)).expect("merged");
     };
     add_day(0);
-    let ladder = Ladder { five_minutes: Duration::from_hours(50 * 24), ..days(2, 200, 400) };
-    engine.set_tenants(of_all(ladder), crate::PerTenant::default(), crate::PerTenant::default());
+    let policy = RetentionPolicy { five_minutes: Duration::from_hours(50 * 24), ..days(2, 200, 400) };
+    engine.set_tenants(of_all(policy), crate::PerTenant::default(), crate::PerTenant::default());
     (1..3).for_each(add_day);
     let is_exact = |day: i64| {
         let (_, known, is_exact) = read(&engine, day * DAY + HOUR, 5 * MINUTE)[0];

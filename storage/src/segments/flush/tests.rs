@@ -9,7 +9,7 @@ use prometheus_client::registry::Registry;
 use saturn_model::{Fingerprint, Labels, Sample, Selection, ShardBatch, ShardId, TenantId, TimestampMs};
 
 use crate::copy::copy_dir;
-use crate::head::activity::Idle;
+use crate::head::activity::IdleThreshold;
 
 use super::*;
 use crate::{Engine, EngineOptions};
@@ -62,11 +62,11 @@ fn a_crash_after_any_step_loses_nothing() {
     let crash = |step: &str| copy_dir(&at("live"), &at(step));
     let replay_from = store.wal().rotate().expect("rotated");
     crash("rotated");
-    let shard = store.known_shard(ShardId(1)).expect("known");
+    let shard = store.existing_shard(ShardId(1)).expect("known");
     let taken = vec![(
         Arc::clone(&shard),
         shard
-            .begin_flush(Eviction::Of(Idle { now_ms: 0, after: Duration::ZERO }))
+            .begin_flush(Eviction::Idle(IdleThreshold { now_ms: 0, after: Duration::ZERO }))
             .expect("there is something to flush"),
     )];
     assert_eq!(samples(&engine), before);
@@ -81,7 +81,7 @@ fn a_crash_after_any_step_loses_nothing() {
     crash("ingested");
     assert_eq!(samples(&engine), before);
     let live = segments.iter().map(|s| &**s);
-    let rows = (Vec::new(), taken.iter().flat_map(|(_, taken)| &taken.notes));
+    let rows = (Vec::new(), taken.iter().flat_map(|(_, taken)| &taken.auxiliary));
     store.rocks.commit(live, taken.iter().map(resident), rows, replay_from).expect("committed");
     crash("committed");
     shard.finish_flush(&taken[0].1, segments);
@@ -112,11 +112,11 @@ fn an_ingested_file_without_its_row_is_removed() {
     let engine = open(dir.path());
     append(&engine, 1, 0..10);
     let store = engine.store();
-    let shard = store.known_shard(ShardId(1)).expect("known");
+    let shard = store.existing_shard(ShardId(1)).expect("known");
     let taken = vec![(
         Arc::clone(&shard),
         shard
-            .begin_flush(Eviction::Of(Idle { now_ms: 0, after: Duration::ZERO }))
+            .begin_flush(Eviction::Idle(IdleThreshold { now_ms: 0, after: Duration::ZERO }))
             .expect("there is something to flush"),
     )];
     let tables = write_tables(store, &taken, 1).expect("written");
@@ -137,11 +137,11 @@ fn removing_an_orphan_spares_the_live_files_that_it_spans() {
     append(&engine, 1, 0..100 * 12);
     let before = samples(&engine);
     let store = engine.store();
-    let shard = store.known_shard(ShardId(1)).expect("known");
+    let shard = store.existing_shard(ShardId(1)).expect("known");
     let taken = vec![(
         Arc::clone(&shard),
         shard
-            .begin_flush(Eviction::Of(Idle { now_ms: 0, after: Duration::ZERO }))
+            .begin_flush(Eviction::Idle(IdleThreshold { now_ms: 0, after: Duration::ZERO }))
             .expect("there is something to flush"),
     )];
     store.rocks.write_series(std::iter::empty(), std::iter::empty(), 3).expect("written");
@@ -158,7 +158,7 @@ fn removing_an_orphan_spares_the_live_files_that_it_spans() {
 }
 
 #[test]
-fn what_a_failed_flush_took_comes_back() {
+fn failed_flush_restores_the_head() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path());
     append(&engine, 1, 0..10);
@@ -177,7 +177,7 @@ fn what_a_failed_flush_took_comes_back() {
 }
 
 #[test]
-fn reads_go_on_after_the_log_failed() {
+fn reads_continue_after_the_wal_failed() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path());
     append(&engine, 1, 0..10);
@@ -191,7 +191,7 @@ fn reads_go_on_after_the_log_failed() {
 }
 
 #[test]
-fn long_runs_are_cut_into_chunks_of_bounded_size() {
+fn long_series_are_cut_into_chunks_of_bounded_size() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path());
     let mut batch = ShardBatch::new(tenant(), ShardId(1));
@@ -208,7 +208,7 @@ fn long_runs_are_cut_into_chunks_of_bounded_size() {
 }
 
 #[test]
-fn a_deletion_outlives_a_crash_even_of_what_came_while_a_flush_began() {
+fn deletion_survives_a_crash_even_for_samples_appended_as_a_flush_began() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (live, crashed) = (dir.path().join("live"), dir.path().join("crashed"));
     // Samples appended between the WAL rotation and freezing the head are both in the flushed segments and in
@@ -216,7 +216,7 @@ fn a_deletion_outlives_a_crash_even_of_what_came_while_a_flush_began() {
     let late: Arc<std::sync::OnceLock<Engine>> = Arc::default();
     let hook = {
         let late = Arc::clone(&late);
-        crate::StepHook::new(move |step| {
+        crate::FailpointHook::new(move |step| {
             if let Some(engine) = late.get().filter(|_| step == "flush: log rotated")
                 && engine.stats().head_samples == 10
             {
@@ -225,7 +225,7 @@ fn a_deletion_outlives_a_crash_even_of_what_came_while_a_flush_began() {
             Ok(())
         })
     };
-    let options = EngineOptions { steps: hook, ..EngineOptions::new(&live) };
+    let options = EngineOptions { failpoints: hook, ..EngineOptions::new(&live) };
     let engine = Engine::open(options, &mut Registry::default()).expect("opened");
     late.set(engine.clone()).expect("once");
     append(&engine, 1, 0..10);

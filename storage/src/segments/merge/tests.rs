@@ -12,22 +12,22 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use proptest::prelude::*;
 use saturn_model::{
-    Buckets, CountedSeries, Fingerprint, Histogram, Labels, STALE_NAN_BITS, Sample, Selection, ShardBatch,
-    ShardId, TenantId, TimestampMs, Windows,
+    Buckets, CardinalityFilter, Fingerprint, Histogram, Labels, QueryWindows, STALE_NAN_BITS, Sample,
+    Selection, ShardBatch, ShardId, TenantId, TimestampMs,
 };
 
 use super::*;
 use crate::copy::copy_dir;
 use crate::segments::keys::WINDOW_MS;
-use crate::{Engine, EngineOptions, Ladder, PerTenant, Retention};
+use crate::{Engine, EngineOptions, PerTenant, Retention, RetentionPolicy};
 
 const HOUR: i64 = 3_600_000;
 const FAR: i64 = 1000 * HOUR;
 /// The number of tables of a compacted day: the raw samples, and one per standard tier.
-const MERGED: usize = 1 + Kind::USUAL.len();
+const DAY_TABLES: usize = 1 + Tier::STANDARD.len();
 
 fn open(dir: &Path, retention: Option<Duration>) -> Engine {
-    open_with(dir, Retention::of_all(retention))
+    open_with(dir, Retention::uniform(retention))
 }
 
 fn open_with(dir: &Path, retention: Retention) -> Engine {
@@ -86,7 +86,7 @@ fn times(engine: &Engine) -> Vec<i64> {
 }
 
 fn segments(engine: &Engine) -> Arc<Vec<Arc<Segment>>> {
-    engine.store().known_shard(ShardId(1)).expect("known").segments_and_tombstones().0
+    engine.store().existing_shard(ShardId(1)).expect("known").segments_and_tombstones().0
 }
 
 type Pages = Vec<(Vec<u8>, Vec<u8>)>;
@@ -151,7 +151,7 @@ proptest! {
 }
 
 #[test]
-fn an_open_window_is_merged_beyond_four_segments_and_a_closed_one_at_two() {
+fn open_window_is_compacted_beyond_four_segments_and_a_closed_one_at_two() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), None);
     for t in 0..5 {
@@ -178,7 +178,7 @@ fn an_open_window_is_merged_beyond_four_segments_and_a_closed_one_at_two() {
 }
 
 #[test]
-fn a_file_goes_when_its_last_reader_is_done() {
+fn file_is_removed_when_its_last_reader_is_done() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), None);
     for t in 0..2 {
@@ -187,18 +187,18 @@ fn a_file_goes_when_its_last_reader_is_done() {
     }
     let reading = segments(&engine);
     engine.maintain(TimestampMs(FAR)).expect("merged");
-    assert_eq!(engine.store().rocks.tables(), 2 + MERGED);
+    assert_eq!(engine.store().rocks.tables(), 2 + DAY_TABLES);
     assert_eq!(engine.store().rocks.pages(reading[0].key).len(), 1);
     drop(reading);
     engine.maintain(TimestampMs(FAR)).expect("nothing to merge");
-    assert_eq!(engine.store().rocks.tables(), MERGED);
+    assert_eq!(engine.store().rocks.tables(), DAY_TABLES);
 }
 
 #[test]
 fn maintenance_has_its_own_clock() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let options = EngineOptions {
-        retention: Retention::of_all(Some(Duration::from_secs(3600))),
+        retention: Retention::uniform(Some(Duration::from_secs(3600))),
         maintenance_interval: Duration::from_millis(10),
         ..EngineOptions::new(dir.path())
     };
@@ -230,7 +230,7 @@ fn a_backfill_does_not_wait_in_memory_for_the_next_flush() {
 }
 
 #[test]
-fn a_tombstone_hides_at_once_spares_what_comes_later_and_is_forgotten() {
+fn tombstone_hides_at_once_spares_later_samples_and_is_removed() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), None);
     append(&engine, &[(1, 1, 1.0), (1, 2, 1.0), (2, 2, 1.0)]);
@@ -299,7 +299,7 @@ fn a_series_that_left_memory_and_came_back_is_one_series() {
             assert_eq!(segments(&engine).len(), 1);
         }
     }
-    let counted = engine.cardinality(&tenant(), &[ShardId(1), ShardId(2)], &CountedSeries::default(), 1);
+    let counted = engine.cardinality(&tenant(), &[ShardId(1), ShardId(2)], &CardinalityFilter::default(), 1);
     assert_eq!((counted.series, counted.label_pairs.count()), (1, 2));
     assert_eq!(counted.series_by_metric, [("metric_1".to_owned(), 1)]);
     engine.delete_series(&everything()).expect("deleted");
@@ -310,7 +310,7 @@ fn a_series_that_left_memory_and_came_back_is_one_series() {
 }
 
 #[test]
-fn a_damaged_window_is_named_and_does_not_stop_the_others() {
+fn corrupt_window_is_reported_and_does_not_stop_the_others() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let (live, damaged) = (dir.path().join("live"), dir.path().join("damaged"));
     let engine = open(&live, None);
@@ -353,7 +353,7 @@ fn a_damaged_window_is_named_and_does_not_stop_the_others() {
 }
 
 #[test]
-fn cleaning_gives_the_space_of_deleted_samples_back_at_once() {
+fn cleaning_tombstones_frees_space_at_once() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), None);
     let sample = |i: i32| (u32::try_from(i % 50).expect("small"), i64::from(i) * 300, f64::from(i).sqrt());
@@ -427,7 +427,7 @@ fn windows_become_half_days_and_days() {
 }
 
 #[test]
-fn a_little_that_comes_late_waits_and_much_is_merged_at_once() {
+fn few_late_samples_wait_and_many_are_compacted_at_once() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), None);
     let day: Vec<_> = (0..1440).map(|minute| (1, minute * 60_000, 1.0)).collect();
@@ -460,7 +460,7 @@ fn a_little_that_comes_late_waits_and_much_is_merged_at_once() {
 }
 
 /// Opens an engine that calls `then` once at the failpoint `at`.
-fn open_that(
+fn open_with_hook(
     dir: &Path,
     at: &'static str,
     then: impl Fn(&Engine) + Send + Sync + 'static,
@@ -468,14 +468,14 @@ fn open_that(
     let itself: Arc<OnceLock<Engine>> = Arc::default();
     let weak = Arc::downgrade(&itself);
     let done = std::sync::atomic::AtomicBool::new(false);
-    let steps = crate::StepHook::new(move |step| {
+    let steps = crate::FailpointHook::new(move |step| {
         if step == at && !done.swap(true, Ordering::Relaxed) {
             then(weak.upgrade().expect("alive").get().expect("open"));
         }
         Ok(())
     });
     let options = EngineOptions {
-        steps,
+        failpoints: steps,
         maintenance_interval: Duration::from_secs(86_400),
         reserve_bytes: 0,
         ..EngineOptions::new(dir)
@@ -489,10 +489,10 @@ fn open_that(
 #[test]
 fn a_deletion_hides_the_same_before_and_after_a_crash() {
     let steps =
-        crate::STEPS.iter().filter(|step| step.starts_with("flush: ") || step.starts_with("delete: "));
+        crate::FAILPOINTS.iter().filter(|step| step.starts_with("flush: ") || step.starts_with("delete: "));
     for (number, step) in steps.enumerate() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let held = open_that(&dir.path().join("node"), step, |engine| {
+        let held = open_with_hook(&dir.path().join("node"), step, |engine| {
             append(engine, &[(1, 5, 1.0), (9, 6, 1.0)]);
         });
         let engine = held.get().expect("open");
@@ -510,7 +510,7 @@ fn a_deletion_hides_the_same_before_and_after_a_crash() {
 }
 
 #[test]
-fn a_merge_stands_what_happens_meanwhile() {
+fn compaction_tolerates_concurrent_changes() {
     let at = "merge: pages written";
     let fill = |engine: &Engine| {
         for t in 0..4 {
@@ -519,7 +519,7 @@ fn a_merge_stands_what_happens_meanwhile() {
         }
     };
     let dir = tempfile::tempdir().expect("temporary directory");
-    let held = open_that(&dir.path().join("flush"), at, |engine| {
+    let held = open_with_hook(&dir.path().join("flush"), at, |engine| {
         append(engine, &[(1, 9, 1.0), (3, 9, 1.0)]);
         engine.flush().expect("flushes do not wait for merges");
     });
@@ -528,7 +528,7 @@ fn a_merge_stands_what_happens_meanwhile() {
     engine.maintain(TimestampMs(FAR)).expect("merged");
     assert_eq!(times(engine), [0, 0, 1, 1, 2, 2, 3, 3, 9, 9]);
 
-    let held = open_that(&dir.path().join("delete"), at, |engine| {
+    let held = open_with_hook(&dir.path().join("delete"), at, |engine| {
         let (start, end) = (TimestampMs(1), TimestampMs(2));
         assert_eq!(engine.delete_series(&Selection { start, end, ..everything() }).expect("deleted"), 2);
         append(engine, &[(1, 2, 1.0)]);
@@ -542,12 +542,12 @@ fn a_merge_stands_what_happens_meanwhile() {
     assert_eq!(times(engine), [0, 0, 2, 3, 3]);
     assert_eq!(engine.store().rocks.load_meta().expect("read").tombstones, []);
 
-    let held = open_that(&dir.path().join("retention"), at, |engine| {
+    let held = open_with_hook(&dir.path().join("retention"), at, |engine| {
         let mut number = engine.store().next_segment.lock();
         let live = segments(engine);
-        let shard = engine.store().known_shard(ShardId(1)).expect("known");
+        let shard = engine.store().existing_shard(ShardId(1)).expect("known");
         let removed = live.iter().map(|segment| segment.key).collect();
-        let gone = change(engine.store(), shard, Replacement { removed, ..Replacement::default() });
+        let gone = prepare_change(engine.store(), shard, Replacement { removed, ..Replacement::default() });
         *number += 1;
         commit(engine.store(), std::slice::from_ref(&gone)).expect("committed");
         apply(engine.store(), vec![gone]);
@@ -576,7 +576,7 @@ fn a_series_with_too_many_samples_keeps_smaller_segments() {
 }
 
 #[test]
-fn data_of_the_version_before_is_opened_and_upgraded() {
+fn data_of_the_previous_version_is_opened_and_upgraded() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), None);
     append(&engine, &[(1, 1, 1.0)]);

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use roaring::RoaringBitmap;
-use saturn_model::{Cache, MatchOp};
+use saturn_model::{BoundedCache, MatchOp};
 
 use crate::segments::day_rows::DayRows;
 
 /// Cached matcher results, with a size limit in bytes.
 #[derive(Debug)]
-pub(crate) struct PastCache(pub(super) Mutex<Cache<Question, Arc<RoaringBitmap>>>);
+pub(crate) struct DiskIndexCache(pub(super) Mutex<BoundedCache<MatcherCacheKey, Arc<RoaringBitmap>>>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Question {
+pub(super) struct MatcherCacheKey {
     pub(super) rows: DayRows,
     /// Number of the newest segment of the day.
     pub(super) version: u64,
@@ -22,8 +22,8 @@ pub(super) struct Question {
     pub(super) value: Box<str>,
 }
 
-impl PastCache {
+impl DiskIndexCache {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self(Mutex::new(Cache::new(bytes_max)))
+        Self(Mutex::new(BoundedCache::new(bytes_max)))
     }
 }

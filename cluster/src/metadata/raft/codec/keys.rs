@@ -6,7 +6,7 @@ use bytes::Bytes;
 use saturn_model::TenantId;
 use saturn_proto::meta::cluster_command::{ChangeKey, Rotate, SetKey, change_key::Change};
 use saturn_proto::meta::{Key as KeyMessage, key::Scope as ScopeNumber};
-use saturn_ring::{Grant, Key, KeyChange, Scope, SecretDigest, TenantChanges};
+use saturn_ring::{AccessScope, ApiKey, Grant, KeyChange, SecretDigest, TenantChanges};
 
 use crate::metadata::raft::format::{Result, invalid};
 
@@ -52,12 +52,12 @@ pub(super) fn settings(values: BTreeMap<String, u64>, unset: Vec<String>) -> Ten
     values.chain(unset.into_iter().map(|name| (name, None))).collect()
 }
 
-pub(super) fn key_message(key: &Key) -> KeyMessage {
-    let number = |scope: &Scope| match scope {
-        Scope::Read => ScopeNumber::Read,
-        Scope::Write => ScopeNumber::Write,
-        Scope::Rules => ScopeNumber::Rules,
-        Scope::Admin => ScopeNumber::Admin,
+pub(super) fn key_message(key: &ApiKey) -> KeyMessage {
+    let number = |scope: &AccessScope| match scope {
+        AccessScope::Read => ScopeNumber::Read,
+        AccessScope::Write => ScopeNumber::Write,
+        AccessScope::Rules => ScopeNumber::Rules,
+        AccessScope::Admin => ScopeNumber::Admin,
     };
     let (former, former_until_ms) =
         key.former.as_ref().map_or((Bytes::new(), 0), |(digest, until_ms)| (bytes(digest), *until_ms));
@@ -75,20 +75,20 @@ pub(super) fn key_message(key: &Key) -> KeyMessage {
     }
 }
 
-pub(super) fn key(message: KeyMessage) -> Result<Key> {
+pub(super) fn key(message: KeyMessage) -> Result<ApiKey> {
     // A scope from a later release is skipped, because this release has no operation that it would allow.
     let scope = |scope| match scope {
         ScopeNumber::Unspecified => None,
-        ScopeNumber::Read => Some(Scope::Read),
-        ScopeNumber::Write => Some(Scope::Write),
-        ScopeNumber::Rules => Some(Scope::Rules),
-        ScopeNumber::Admin => Some(Scope::Admin),
+        ScopeNumber::Read => Some(AccessScope::Read),
+        ScopeNumber::Write => Some(AccessScope::Write),
+        ScopeNumber::Rules => Some(AccessScope::Rules),
+        ScopeNumber::Admin => Some(AccessScope::Admin),
     };
     let tenants = message.tenants.iter().map(|name| TenantId::new(name).map_err(invalid));
     let tenants = if message.all_tenants { None } else { Some(tenants.collect::<Result<_>>()?) };
     let former = Some(&message.former).filter(|former| !former.is_empty());
     let former = former.map(|former| Ok((digest(former)?, message.former_until_ms))).transpose()?;
-    Ok(Key {
+    Ok(ApiKey {
         grant: Grant { scopes: message.scopes().filter_map(scope).collect(), tenants },
         name: message.name,
         created_ms: message.created_ms,

@@ -12,14 +12,14 @@ use saturn_proto::meta::{
 };
 use saturn_ring::{
     ClusterChange, ClusterCommand, ClusterMeta, Epoch, Generation, MemberChange, MemberStatus, NodeId,
-    PlacementMember, RecordChange, RecordStep, SealedWindow, ShardCommand, ShardMeta, ShardRecord, Spread,
-    TenantRecord, TenantSpread, Tenants, Zone,
+    PlacementMember, RecordChange, RecordStep, SealedWindow, ShardCommand, ShardMeta, ShardRecord,
+    ShuffleShardSize, TenantConfigs, TenantRecord, TenantShardSize, Zone,
 };
 use uuid::Uuid;
 
 use super::keys::{self, digest};
 use crate::metadata::raft::format::{Result, invalid};
-use crate::metadata::raft::{MetaCommand, Row, RowsCommand};
+use crate::metadata::raft::{MetaCommand, StoreCommand, StoreEntry};
 use crate::peers::wire;
 
 fn node(id: &str) -> Result<NodeId> {
@@ -30,7 +30,7 @@ fn nodes(ids: &[String]) -> Result<BTreeSet<NodeId>> {
     ids.iter().map(|id| node(id)).collect()
 }
 
-fn texts(nodes: &BTreeSet<NodeId>) -> Vec<String> {
+fn node_names(nodes: &BTreeSet<NodeId>) -> Vec<String> {
     nodes.iter().map(ToString::to_string).collect()
 }
 
@@ -42,11 +42,11 @@ pub(super) fn uuid_bytes(id: Uuid) -> Bytes {
     Bytes::copy_from_slice(id.as_bytes())
 }
 
-fn small<N: TryFrom<u32>>(number: u32, what: &str) -> Result<N> {
+fn narrow_number<N: TryFrom<u32>>(number: u32, what: &str) -> Result<N> {
     N::try_from(number).map_err(|_| invalid(format!("{what} {number} is out of range")))
 }
 
-fn standing(draining: bool) -> MemberStatus {
+fn member_status(draining: bool) -> MemberStatus {
     if draining { MemberStatus::Draining } else { MemberStatus::Active }
 }
 
@@ -57,19 +57,19 @@ fn member_message(member: &PlacementMember) -> Member {
         zone: member.zone.to_string(),
         weight: member.weight,
         draining: member.standing == MemberStatus::Draining,
-        stands_for: member.stands_for.as_ref().map(ToString::to_string).unwrap_or_default(),
+        stands_for: member.replaces.as_ref().map(ToString::to_string).unwrap_or_default(),
     }
 }
 
 fn member(message: &Member) -> Result<PlacementMember> {
-    let stands_for = Some(&message.stands_for).filter(|id| !id.is_empty());
+    let replaces = Some(&message.stands_for).filter(|id| !id.is_empty());
     Ok(PlacementMember {
         id: node(&message.id)?,
         generation: Generation(uuid(&message.generation)?),
         zone: Zone::new(&message.zone).map_err(invalid)?,
         weight: message.weight,
-        standing: standing(message.draining),
-        stands_for: stands_for.map(|id| node(id)).transpose()?,
+        standing: member_status(message.draining),
+        replaces: replaces.map(|id| node(id)).transpose()?,
     })
 }
 
@@ -82,8 +82,8 @@ pub(super) fn command_message(command: &MetaCommand) -> meta::Command {
     let group = match command {
         MetaCommand::Cluster(command) => Group::Cluster(cluster_message(command)),
         MetaCommand::Shard(command) => Group::Shard(shard_message(command)),
-        MetaCommand::Rows(command) => {
-            Group::Rows(meta::RowsCommand { term: command.term, rows: rows_message(&command.rows) })
+        MetaCommand::Store(command) => {
+            Group::Rows(meta::RowsCommand { term: command.term, rows: entries_message(&command.entries) })
         }
     };
     meta::Command { group: Some(group) }
@@ -95,7 +95,7 @@ pub(super) fn command(message: meta::Command) -> Result<MetaCommand> {
         Some(Group::Cluster(message)) => MetaCommand::Cluster(cluster_command(message)?),
         Some(Group::Shard(message)) => MetaCommand::Shard(shard_command(message)?),
         Some(Group::Rows(message)) => {
-            MetaCommand::Rows(RowsCommand { term: message.term, rows: rows(message.rows) })
+            MetaCommand::Store(StoreCommand { term: message.term, entries: store_entries(message.rows) })
         }
         None => {
             return Err(invalid(
@@ -105,53 +105,55 @@ pub(super) fn command(message: meta::Command) -> Result<MetaCommand> {
     })
 }
 
-pub(super) fn rows_message(rows: &[Row]) -> Vec<meta::Row> {
-    let message =
-        |row: &Row| meta::Row { key: row.key.clone().into(), value: row.value.clone().map(Into::into) };
-    rows.iter().map(message).collect()
+pub(super) fn entries_message(entries: &[StoreEntry]) -> Vec<meta::Row> {
+    let message = |entry: &StoreEntry| meta::Row {
+        key: entry.key.clone().into(),
+        value: entry.value.clone().map(Into::into),
+    };
+    entries.iter().map(message).collect()
 }
 
-pub(super) fn rows(messages: Vec<meta::Row>) -> Vec<Row> {
-    let row = |row: meta::Row| Row { key: row.key.into(), value: row.value.map(Into::into) };
-    messages.into_iter().map(row).collect()
+pub(super) fn store_entries(messages: Vec<meta::Row>) -> Vec<StoreEntry> {
+    let entry = |entry: meta::Row| StoreEntry { key: entry.key.into(), value: entry.value.map(Into::into) };
+    messages.into_iter().map(entry).collect()
 }
 
 fn cluster_message(command: &ClusterCommand) -> ClusterMessage {
     use cluster_command::{Change, Found, Renew, Replace, SetTenant, Stand};
     let change = match &command.change {
-        MemberChange::Found { replication_factor, members } => Change::Found(Found {
+        MemberChange::Bootstrap { replication_factor, members } => Change::Found(Found {
             replication_factor: u32::from(*replication_factor),
             members: members.iter().map(member_message).collect(),
         }),
         MemberChange::Register(member) => Change::Register(member_message(member)),
-        MemberChange::Stand(id, standing) => {
-            Change::Stand(Stand { node: id.to_string(), draining: *standing == MemberStatus::Draining })
+        MemberChange::SetStatus(id, status) => {
+            Change::Stand(Stand { node: id.to_string(), draining: *status == MemberStatus::Draining })
         }
         MemberChange::Replace { old, new } => {
             Change::Replace(Replace { old: old.to_string(), new: new.to_string() })
         }
-        MemberChange::Forget(id) => Change::Forget(id.to_string()),
+        MemberChange::Remove(id) => Change::Forget(id.to_string()),
         MemberChange::Pause(is_paused) => Change::Pause(*is_paused),
         MemberChange::Renew { id, former, generation } => Change::Renew(Renew {
             node: id.to_string(),
             former: uuid_bytes(former.0),
             generation: uuid_bytes(generation.0),
         }),
-        MemberChange::Speak(level) => Change::Speak(*level),
-        MemberChange::DecideTenants(tenants) => Change::DecideTenants(tenants_message(tenants)),
+        MemberChange::SetMetadataVersion(level) => Change::Speak(*level),
+        MemberChange::InitTenants(tenants) => Change::DecideTenants(tenants_message(tenants)),
         MemberChange::SetTenant { tenant, changes } => {
             let tenant = tenant.as_ref().map(ToString::to_string).unwrap_or_default();
             let (values, unset) = keys::settings_message(changes);
             Change::SetTenant(SetTenant { tenant, values, unset })
         }
-        MemberChange::UseSpreads(version) => Change::UseSpreads(*version),
+        MemberChange::ApplyShardSizes(version) => Change::UseSpreads(*version),
         MemberChange::SetIngest(tenant, text) => Change::SetIngest(cluster_command::SetIngest {
             tenant: tenant.as_ref().map(ToString::to_string).unwrap_or_default(),
             text: text.clone(),
         }),
         MemberChange::NarrowReads => Change::NarrowReads(true),
         MemberChange::ChangeKey(id, change) => Change::ChangeKey(keys::change_message(id, change)),
-        MemberChange::Replicate(factor) => Change::Replicate(u32::from(*factor)),
+        MemberChange::SetReplicationFactor(factor) => Change::Replicate(u32::from(*factor)),
     };
     ClusterMessage { at_ms: command.at_ms, change: Some(change) }
 }
@@ -159,36 +161,40 @@ fn cluster_message(command: &ClusterCommand) -> ClusterMessage {
 fn cluster_command(message: ClusterMessage) -> Result<ClusterCommand> {
     use cluster_command::Change;
     let change = match message.change {
-        Some(Change::Found(found)) => MemberChange::Found {
-            replication_factor: small(found.replication_factor, "replication factor")?,
+        Some(Change::Found(found)) => MemberChange::Bootstrap {
+            replication_factor: narrow_number(found.replication_factor, "replication factor")?,
             members: found.members.iter().map(member).collect::<Result<_>>()?,
         },
         Some(Change::Register(message)) => MemberChange::Register(member(&message)?),
-        Some(Change::Stand(stand)) => MemberChange::Stand(node(&stand.node)?, standing(stand.draining)),
+        Some(Change::Stand(stand)) => {
+            MemberChange::SetStatus(node(&stand.node)?, member_status(stand.draining))
+        }
         Some(Change::Replace(replace)) => {
             MemberChange::Replace { old: node(&replace.old)?, new: node(&replace.new)? }
         }
-        Some(Change::Forget(id)) => MemberChange::Forget(node(&id)?),
+        Some(Change::Forget(id)) => MemberChange::Remove(node(&id)?),
         Some(Change::Pause(is_paused)) => MemberChange::Pause(is_paused),
         Some(Change::Renew(renew)) => MemberChange::Renew {
             id: node(&renew.node)?,
             former: Generation(uuid(&renew.former)?),
             generation: Generation(uuid(&renew.generation)?),
         },
-        Some(Change::Speak(level)) => MemberChange::Speak(level),
-        Some(Change::DecideTenants(message)) => MemberChange::DecideTenants(tenants(message)?),
+        Some(Change::Speak(level)) => MemberChange::SetMetadataVersion(level),
+        Some(Change::DecideTenants(message)) => MemberChange::InitTenants(tenants(message)?),
         Some(Change::SetTenant(set)) => {
             let changes = keys::settings(set.values, set.unset);
-            MemberChange::SetTenant { tenant: tenant_if(&set.tenant)?, changes }
+            MemberChange::SetTenant { tenant: optional_tenant(&set.tenant)?, changes }
         }
-        Some(Change::UseSpreads(version)) => MemberChange::UseSpreads(version),
-        Some(Change::SetIngest(set)) => MemberChange::SetIngest(tenant_if(&set.tenant)?, set.text),
+        Some(Change::UseSpreads(version)) => MemberChange::ApplyShardSizes(version),
+        Some(Change::SetIngest(set)) => MemberChange::SetIngest(optional_tenant(&set.tenant)?, set.text),
         Some(Change::NarrowReads(_)) => MemberChange::NarrowReads,
         Some(Change::ChangeKey(message)) => {
             let (id, change) = keys::change(message)?;
             MemberChange::ChangeKey(id, change)
         }
-        Some(Change::Replicate(factor)) => MemberChange::Replicate(small(factor, "replication factor")?),
+        Some(Change::Replicate(factor)) => {
+            MemberChange::SetReplicationFactor(narrow_number(factor, "replication factor")?)
+        }
         None => {
             return Err(invalid(
                 "unknown change of the member list; a newer version of saturn may have written it",
@@ -201,7 +207,7 @@ fn cluster_command(message: ClusterMessage) -> Result<ClusterCommand> {
 fn shard_message(command: &ShardCommand) -> ShardMessage {
     use shard_command::{Delete, Kind, Seal, Step};
     let kind = match command {
-        ShardCommand::Found(record) => Kind::Found(wire::record_message(record)),
+        ShardCommand::Bootstrap(record) => Kind::Found(wire::record_message(record)),
         ShardCommand::Step { at_ms, epoch, step } => {
             Kind::Step(Step { at_ms: *at_ms, epoch: epoch.0, step: Some(step_message(step)) })
         }
@@ -219,7 +225,7 @@ fn shard_message(command: &ShardCommand) -> ShardMessage {
 fn shard_command(message: ShardMessage) -> Result<ShardCommand> {
     use shard_command::Kind;
     Ok(match message.kind {
-        Some(Kind::Found(message)) => ShardCommand::Found(record(Some(message))?),
+        Some(Kind::Found(message)) => ShardCommand::Bootstrap(record(Some(message))?),
         Some(Kind::Step(message)) => ShardCommand::Step {
             at_ms: message.at_ms,
             epoch: Epoch(message.epoch),
@@ -250,11 +256,11 @@ fn step_message(step: &RecordStep) -> shard_command::step::Step {
     match step {
         RecordStep::Begin { slot, to } => Step::Begin(Begin { slot: u32::from(*slot), to: to.to_string() }),
         RecordStep::Activate { fenced, sources } => {
-            Step::Activate(Activate { fenced: texts(fenced), sources: texts(sources) })
+            Step::Activate(Activate { fenced: node_names(fenced), sources: node_names(sources) })
         }
-        RecordStep::Finish { fenced } => Step::Finish(Nodes { ids: texts(fenced) }),
+        RecordStep::Finish { fenced } => Step::Finish(Nodes { ids: node_names(fenced) }),
         RecordStep::Abort => Step::Abort(true),
-        RecordStep::Settle { known } => Step::Settle(Nodes { ids: texts(known) }),
+        RecordStep::Settle { known } => Step::Settle(Nodes { ids: node_names(known) }),
         RecordStep::Resize { slots } => {
             Step::Resize(Nodes { ids: slots.iter().map(ToString::to_string).collect() })
         }
@@ -265,7 +271,7 @@ fn step(message: Option<shard_command::step::Step>) -> Result<RecordStep> {
     use shard_command::step::Step;
     Ok(match message {
         Some(Step::Begin(begin)) => {
-            RecordStep::Begin { slot: small(begin.slot, "slot")?, to: node(&begin.to)? }
+            RecordStep::Begin { slot: narrow_number(begin.slot, "slot")?, to: node(&begin.to)? }
         }
         Some(Step::Activate(activate)) => {
             RecordStep::Activate { fenced: nodes(&activate.fenced)?, sources: nodes(&activate.sources)? }
@@ -284,50 +290,57 @@ fn step(message: Option<shard_command::step::Step>) -> Result<RecordStep> {
     })
 }
 
-fn tenant_if(name: &str) -> Result<Option<TenantId>> {
+fn optional_tenant(name: &str) -> Result<Option<TenantId>> {
     Some(name).filter(|name| !name.is_empty()).map(TenantId::new).transpose().map_err(invalid)
 }
 
-fn tenants_message(tenants: &Tenants) -> meta::Tenants {
-    let spread = |spread: &TenantSpread| meta::tenant_record::Spread {
-        wanted: spread.wanted.map(u32::from),
-        written: u32::from(spread.now.written),
-        read: u32::from(spread.now.read),
+fn tenants_message(tenants: &TenantConfigs) -> meta::Tenants {
+    let spread = |spread: &TenantShardSize| meta::tenant_record::Spread {
+        wanted: spread.desired.map(u32::from),
+        written: u32::from(spread.current.written),
+        read: u32::from(spread.current.read),
         narrowed_ms: spread.narrowed_ms,
     };
     let record = |record: &TenantRecord| meta::TenantRecord {
         settings: record.settings.clone().into_iter().collect(),
-        spread: record.spread.as_ref().map(spread),
+        spread: record.shard_size.as_ref().map(spread),
         ingest: record.ingest.clone(),
     };
     meta::Tenants {
-        unnamed: tenants.unnamed.as_ref().map(ToString::to_string).unwrap_or_default(),
+        unnamed: tenants.default_tenant.as_ref().map(ToString::to_string).unwrap_or_default(),
         default: Some(record(&tenants.default)),
         records: tenants.records.iter().map(|(id, own)| (id.to_string(), record(own))).collect(),
-        widened: tenants.widened,
-        required: tenants.required,
+        widened: tenants.widened_version,
+        required: tenants.required_version,
     }
 }
 
-fn tenants(message: meta::Tenants) -> Result<Tenants> {
+fn tenants(message: meta::Tenants) -> Result<TenantConfigs> {
     let spread = |spread: meta::tenant_record::Spread| {
-        let now = Spread { written: small(spread.written, "shards")?, read: small(spread.read, "shards")? };
-        let wanted = spread.wanted.map(|wanted| small(wanted, "shards")).transpose()?;
-        Ok(TenantSpread { wanted, now, narrowed_ms: spread.narrowed_ms })
+        let now = ShuffleShardSize {
+            written: narrow_number(spread.written, "shards")?,
+            read: narrow_number(spread.read, "shards")?,
+        };
+        let wanted = spread.wanted.map(|wanted| narrow_number(wanted, "shards")).transpose()?;
+        Ok(TenantShardSize { desired: wanted, current: now, narrowed_ms: spread.narrowed_ms })
     };
     let record = |record: meta::TenantRecord| {
         let spread = record.spread.map(spread).transpose()?;
-        Ok(TenantRecord { settings: record.settings.into_iter().collect(), spread, ingest: record.ingest })
+        Ok(TenantRecord {
+            settings: record.settings.into_iter().collect(),
+            shard_size: spread,
+            ingest: record.ingest,
+        })
     };
     let own = |(name, own): (String, meta::TenantRecord)| {
         Ok((TenantId::new(&name).map_err(invalid)?, record(own)?))
     };
-    Ok(Tenants {
-        unnamed: tenant_if(&message.unnamed)?,
+    Ok(TenantConfigs {
+        default_tenant: optional_tenant(&message.unnamed)?,
         default: record(message.default.unwrap_or_default())?,
         records: message.records.into_iter().map(own).collect::<Result<_>>()?,
-        widened: message.widened,
-        required: message.required,
+        widened_version: message.widened,
+        required_version: message.required,
     })
 }
 
@@ -335,7 +348,7 @@ pub(super) fn cluster_state_message(state: &ClusterMeta) -> ClusterState {
     let change = |change: &ClusterChange| meta::cluster_state::Change {
         at_ms: change.at_ms,
         version: change.version,
-        what: change.what.clone(),
+        what: change.description.clone(),
     };
     ClusterState {
         version: state.version,
@@ -343,8 +356,8 @@ pub(super) fn cluster_state_message(state: &ClusterMeta) -> ClusterState {
         members: state.members.iter().map(member_message).collect(),
         paused: state.is_paused,
         history: state.history.iter().map(change).collect(),
-        speaks: state.speaks,
-        tenants: state.tenants.is_decided().then(|| tenants_message(&state.tenants)),
+        speaks: state.metadata_version,
+        tenants: state.tenants.is_initialized().then(|| tenants_message(&state.tenants)),
         keys: state.keys.iter().map(|(id, key)| (id.clone(), keys::key_message(key))).collect(),
     }
 }
@@ -353,15 +366,15 @@ pub(super) fn cluster_state(message: ClusterState) -> Result<ClusterMeta> {
     let change = |change: meta::cluster_state::Change| ClusterChange {
         at_ms: change.at_ms,
         version: change.version,
-        what: change.what,
+        description: change.what,
     };
     Ok(ClusterMeta {
         version: message.version,
-        replication_factor: small(message.replication_factor, "replication factor")?,
+        replication_factor: narrow_number(message.replication_factor, "replication factor")?,
         members: message.members.iter().map(member).collect::<Result<_>>()?,
         is_paused: message.paused,
         history: message.history.into_iter().map(change).collect(),
-        speaks: message.speaks,
+        metadata_version: message.speaks,
         tenants: Arc::new(message.tenants.map(tenants).transpose()?.unwrap_or_default()),
         keys: Arc::new(
             message.keys.into_iter().map(|(id, key)| Ok((id, keys::key(key)?))).collect::<Result<_>>()?,

@@ -6,16 +6,17 @@ use std::sync::Arc;
 
 use saturn_model::{MatchOp, Matcher, Selection, TenantId, TimestampMs};
 use saturn_ring::{
-    ClusterChange, ClusterCommand, ClusterMeta, Epoch, Generation, Grant, Key, KeyChange, MemberChange,
-    MemberStatus, NodeId, PlacementMember, RecordChange, RecordStep, Scope, SealedWindow, ShardCommand,
-    ShardMeta, ShardRecord, Spread, TenantChanges, TenantRecord, TenantSpread, Tenants, Zone,
+    AccessScope, ApiKey, ClusterChange, ClusterCommand, ClusterMeta, Epoch, Generation, Grant, KeyChange,
+    MemberChange, MemberStatus, NodeId, PlacementMember, RecordChange, RecordStep, SealedWindow,
+    ShardCommand, ShardMeta, ShardRecord, ShuffleShardSize, TenantChanges, TenantConfigs, TenantRecord,
+    TenantShardSize, Zone,
 };
 use uuid::Uuid;
 
-use super::super::format::{MARK, decode, encode};
-use super::super::types::{Row, RowsCommand};
+use super::super::format::{MAGIC, decode, encode};
+use super::super::types::{StoreCommand, StoreEntry};
 use super::*;
-use crate::membership::levels::Spoken;
+use crate::membership::levels::MetadataVersion;
 
 /// The golden file of each metadata version, which every later release must read. Each line has a name and
 /// the encoded bytes.
@@ -52,7 +53,7 @@ fn member(name: &str) -> PlacementMember {
         zone: Zone::new("z").expect("valid"),
         weight: 50,
         standing: MemberStatus::Draining,
-        stands_for: Some(node("old")),
+        replaces: Some(node("old")),
     }
 }
 
@@ -73,33 +74,41 @@ fn record() -> ShardRecord {
     deleted.begin(1, &node("d")).expect("fits")
 }
 
-fn tenants() -> Tenants {
+fn tenants() -> TenantConfigs {
     let (demo, settings) =
         (TenantId::new("demo").expect("valid"), [("retention".to_owned(), u64::MAX)].into());
-    let spread = TenantSpread { wanted: None, now: Spread { written: 8, read: 0 }, narrowed_ms: 5 };
-    let default = TenantRecord { settings, spread: Some(TenantSpread::new(0, 0)), ..TenantRecord::default() };
-    let own = TenantRecord { spread: Some(spread), ..TenantRecord::default() };
-    Tenants { unnamed: Some(demo.clone()), default, records: [(demo, own)].into(), widened: 7, required: 6 }
+    let spread =
+        TenantShardSize { desired: None, current: ShuffleShardSize { written: 8, read: 0 }, narrowed_ms: 5 };
+    let default =
+        TenantRecord { settings, shard_size: Some(TenantShardSize::new(0, 0)), ..TenantRecord::default() };
+    let own = TenantRecord { shard_size: Some(spread), ..TenantRecord::default() };
+    TenantConfigs {
+        default_tenant: Some(demo.clone()),
+        default,
+        records: [(demo, own)].into(),
+        widened_version: 7,
+        required_version: 6,
+    }
 }
 
 /// The commands that version 2 added.
 fn commands_about_tenants() -> Vec<MetaCommand> {
     let changes: TenantChanges = [("shards".to_owned(), Some(9)), ("retention".to_owned(), None)].into();
     let changes = [
-        MemberChange::DecideTenants(tenants()),
-        MemberChange::SetTenant { tenant: tenants().unnamed, changes: changes.clone() },
+        MemberChange::InitTenants(tenants()),
+        MemberChange::SetTenant { tenant: tenants().default_tenant, changes: changes.clone() },
         MemberChange::SetTenant { tenant: None, changes },
-        MemberChange::UseSpreads(7),
+        MemberChange::ApplyShardSizes(7),
         MemberChange::NarrowReads,
     ];
     changes.map(|change| MetaCommand::Cluster(ClusterCommand { at_ms: 9, change })).into()
 }
 
-fn key() -> Key {
+fn key() -> ApiKey {
     let tenants = ["a", "Team.B"].map(|name| TenantId::new(name).expect("valid"));
-    Key {
+    ApiKey {
         name: "Prometheus of team B".into(),
-        grant: Grant { scopes: Scope::ALL.into(), tenants: Some(tenants.into()) },
+        grant: Grant { scopes: AccessScope::ALL.into(), tenants: Some(tenants.into()) },
         created_ms: 5,
         expires_ms: Some(0),
         digest: [1; 32],
@@ -108,14 +117,14 @@ fn key() -> Key {
     }
 }
 
-fn key_with_settings() -> Key {
+fn key_with_settings() -> ApiKey {
     let settings = [("critical", 1), ("write_rate_max", 1000)];
-    Key { settings: settings.map(|(name, value)| (name.to_owned(), value)).into(), ..key() }
+    ApiKey { settings: settings.map(|(name, value)| (name.to_owned(), value)).into(), ..key() }
 }
 
 /// The commands that version 3 added.
 fn commands_about_keys() -> Vec<MetaCommand> {
-    let all = Key { grant: Grant::everything(), expires_ms: None, former: None, ..key() };
+    let all = ApiKey { grant: Grant::everything(), expires_ms: None, former: None, ..key() };
     let changes = [
         KeyChange::Create(key()),
         KeyChange::Create(all),
@@ -130,29 +139,32 @@ fn commands_about_keys() -> Vec<MetaCommand> {
 fn commands_about_replication() -> Vec<MetaCommand> {
     let resize = RecordStep::Resize { slots: vec![node("a"), node("b"), node("a")] };
     vec![
-        MetaCommand::Cluster(ClusterCommand { at_ms: 9, change: MemberChange::Replicate(3) }),
+        MetaCommand::Cluster(ClusterCommand { at_ms: 9, change: MemberChange::SetReplicationFactor(3) }),
         MetaCommand::Shard(ShardCommand::Step { at_ms: 9, epoch: Epoch(4), step: resize }),
     ]
 }
 
-fn rows() -> Vec<Row> {
-    vec![Row { key: b"a".into(), value: Some(b"b".into()) }, Row { key: b"c".into(), value: None }]
+fn store_entries() -> Vec<StoreEntry> {
+    vec![
+        StoreEntry { key: b"a".into(), value: Some(b"b".into()) },
+        StoreEntry { key: b"c".into(), value: None },
+    ]
 }
 
 fn commands() -> Vec<MetaCommand> {
     let members = [
-        MemberChange::Found { replication_factor: 3, members: vec![member("a"), member("b")] },
+        MemberChange::Bootstrap { replication_factor: 3, members: vec![member("a"), member("b")] },
         MemberChange::Register(member("a")),
-        MemberChange::Stand(node("a"), MemberStatus::Active),
+        MemberChange::SetStatus(node("a"), MemberStatus::Active),
         MemberChange::Replace { old: node("a"), new: node("b") },
-        MemberChange::Forget(node("a")),
+        MemberChange::Remove(node("a")),
         MemberChange::Pause(true),
         MemberChange::Renew {
             id: node("a"),
             former: Generation(Uuid::from_u128(1)),
             generation: Generation(Uuid::max()),
         },
-        MemberChange::Speak(1),
+        MemberChange::SetMetadataVersion(1),
     ];
     let steps = [
         RecordStep::Begin { slot: 2, to: node("d") },
@@ -163,7 +175,7 @@ fn commands() -> Vec<MetaCommand> {
     ];
     let steps = steps.map(|step| ShardCommand::Step { at_ms: -1, epoch: Epoch(4), step });
     let shard = [
-        ShardCommand::Found(record()),
+        ShardCommand::Bootstrap(record()),
         ShardCommand::Delete { id: Uuid::from_u128(5), selections: vec![selection()] },
         ShardCommand::Seal { epoch: Epoch(9), window_ms: 7_200_000, digest: [3; 32] },
     ];
@@ -179,17 +191,17 @@ fn members() -> StoredMembership<Voter, EmptyNode> {
 }
 
 /// Returns sample states for a metadata version. Version 0 has no field for the version itself.
-fn states(speaks: u32) -> [Saved; 3] {
-    let change = ClusterChange { at_ms: 5, version: 2, what: "a joined".into() };
+fn states(version: u32) -> [StoredState; 3] {
+    let change = ClusterChange { at_ms: 5, version: 2, description: "a joined".into() };
     let cluster = ClusterMeta {
         version: 2,
         replication_factor: 3,
         members: vec![member("a")],
         is_paused: true,
         history: VecDeque::from([change]),
-        speaks,
-        tenants: if speaks < 2 { Arc::default() } else { Arc::new(tenants()) },
-        keys: match speaks {
+        metadata_version: version,
+        tenants: if version < 2 { Arc::default() } else { Arc::new(tenants()) },
+        keys: match version {
             0..3 => Arc::default(),
             3..6 => Arc::new([("k7".into(), key())].into()),
             _ => Arc::new([("k7".into(), key_with_settings())].into()),
@@ -202,26 +214,32 @@ fn states(speaks: u32) -> [Saved; 3] {
         sealed: BTreeMap::from(sealed),
         history: VecDeque::from([RecordChange { at_ms: 6, record: record() }]),
     };
-    let rows = if speaks < 5 { Vec::new() } else { rows() };
-    let saved = |state| Saved { applied: Some(at(2, 9)), membership: members(), state, rows: rows.clone() };
+    let rows = if version < 5 { Vec::new() } else { store_entries() };
+    let saved =
+        |state| StoredState { applied: Some(at(2, 9)), membership: members(), state, entries: rows.clone() };
     let empty = GroupState::Shard(ShardMeta::default());
     [
         saved(GroupState::Cluster(cluster)),
         saved(GroupState::Shard(shard)),
-        Saved { applied: None, membership: StoredMembership::default(), state: empty, rows: Vec::new() },
+        StoredState {
+            applied: None,
+            membership: StoredMembership::default(),
+            state: empty,
+            entries: Vec::new(),
+        },
     ]
 }
 
 /// Encodes values in one metadata version, checks that they round-trip, and collects the golden lines.
-struct Written {
-    spoken: Spoken,
+struct GoldenWriter {
+    metadata_version: MetadataVersion,
     lines: Vec<String>,
 }
 
-impl Written {
-    fn add<T: Coded + Debug>(&mut self, name: &str, value: &T) {
-        let bytes = encode(value, &self.spoken);
-        assert_eq!(bytes.starts_with(&MARK), self.spoken.level() > 0, "{name}");
+impl GoldenWriter {
+    fn add<T: ProtoCodec + Debug>(&mut self, name: &str, value: &T) {
+        let bytes = encode(value, &self.metadata_version);
+        assert_eq!(bytes.starts_with(&MAGIC), self.metadata_version.get() > 0, "{name}");
         let back: T = decode(&bytes).expect(name);
         assert_eq!(format!("{back:?}"), format!("{value:?}"));
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -229,20 +247,20 @@ impl Written {
     }
 }
 
-fn written(level: u32) -> String {
-    let mut written = Written { spoken: Spoken::default(), lines: Vec::new() };
-    written.spoken.raise(level);
+fn golden_output(version: u32) -> String {
+    let mut written = GoldenWriter { metadata_version: MetadataVersion::default(), lines: Vec::new() };
+    written.metadata_version.raise(version);
     let vote = Vote::new_committed(3, voter(1));
-    let about_tenants = if level < 2 { Vec::new() } else { commands_about_tenants() };
-    let about_keys = if level < 3 { Vec::new() } else { commands_about_keys() };
-    let about_replication = if level < 4 { Vec::new() } else { commands_about_replication() };
-    let about_rows = MetaCommand::Rows(RowsCommand { term: 7, rows: rows() });
-    let about_rows = (level >= 5).then_some(about_rows);
+    let about_tenants = if version < 2 { Vec::new() } else { commands_about_tenants() };
+    let about_keys = if version < 3 { Vec::new() } else { commands_about_keys() };
+    let about_replication = if version < 4 { Vec::new() } else { commands_about_replication() };
+    let about_rows = MetaCommand::Store(StoreCommand { term: 7, entries: store_entries() });
+    let about_rows = (version >= 5).then_some(about_rows);
     let set_key =
         KeyChange::Set([("critical".to_owned(), Some(1)), ("query_rate_max".to_owned(), None)].into());
     let set_key = MemberChange::ChangeKey("k7".into(), set_key);
     let set_key = MetaCommand::Cluster(ClusterCommand { at_ms: 9, change: set_key });
-    let set_key = (level >= 6).then_some(set_key);
+    let set_key = (version >= 6).then_some(set_key);
     let later = about_tenants.into_iter().chain(about_keys).chain(about_replication).chain(about_rows);
     let later = later.chain(set_key);
     for command in commands().into_iter().chain(later) {
@@ -255,7 +273,7 @@ fn written(level: u32) -> String {
         .map(|payload| Entry { log_id: at(1, 300), payload })
         .collect();
     entries.iter().for_each(|entry| written.add("entry", entry));
-    states(level).iter().for_each(|state| written.add("state", state));
+    states(version).iter().for_each(|state| written.add("state", state));
     written.add("vote", &vote);
     // The last term whose encoding in version 0 differs from the magic bytes.
     written.add("vote", &Vote::new((1 << 28) - 1, voter(2)));
@@ -282,9 +300,9 @@ fn written(level: u32) -> String {
 
 /// To add a version, write its file once with `SATURN_WRITE_GOLDEN=1`. Existing files never change.
 #[test]
-fn what_was_once_written_is_read_and_written_alike() {
-    for (level, file) in (0..).zip(GOLDEN) {
-        let now = written(level);
+fn encoding_matches_golden_files() {
+    for (version, file) in (0..).zip(GOLDEN) {
+        let now = golden_output(version);
         if std::env::var_os("SATURN_WRITE_GOLDEN").is_some() && !std::path::Path::new(file).exists() {
             std::fs::write(file, &now).expect("written");
         }
@@ -297,16 +315,16 @@ fn what_was_once_written_is_read_and_written_alike() {
 }
 
 #[test]
-fn what_a_later_version_wrote_is_named_and_damage_is_no_panic() {
-    let later = [&MARK[..], &[2, 0]].concat();
+fn newer_formats_are_reported_and_corruption_does_not_panic() {
+    let later = [&MAGIC[..], &[2, 0]].concat();
     let error = decode::<MetaCommand>(&later).expect_err("unknown").to_string();
     assert!(error.contains("format 2, which only a newer version"), "{error}");
-    let spoken = Spoken::default();
+    let spoken = MetadataVersion::default();
     spoken.raise(1);
     for state in states(1) {
         let bytes = encode(&state, &spoken);
         for end in 0..bytes.len() {
-            let _ = decode::<Saved>(&bytes[..end]);
+            let _ = decode::<StoredState>(&bytes[..end]);
         }
     }
 }

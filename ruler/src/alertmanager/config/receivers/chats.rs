@@ -1,8 +1,8 @@
 //! Receiver settings for Microsoft Teams, Telegram and Discord.
 
 use super::super::common::Credential;
-use super::super::global::Global;
-use super::{Channel, Decoder, Key, Node, Shared, check_webhook, or_text};
+use super::super::global::GlobalConfig;
+use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, check_webhook, default_if_empty};
 
 /// Settings for Microsoft Teams with a connector (`msteams_configs`).
 #[derive(Clone, Debug)]
@@ -18,7 +18,11 @@ pub struct Teams {
 }
 
 impl Teams {
-    pub(super) fn decode(decoder: &mut Decoder, node: &Node, shared: &mut Shared) -> Result<Channel, String> {
+    pub(super) fn decode(
+        decoder: &mut Decoder,
+        node: &Node,
+        common: &mut CommonSettings,
+    ) -> Result<Channel, String> {
         let mut teams = Self {
             webhook_url: Credential::default(),
             title: r#"{{ template "msteams.default.title" . }}"#.to_owned(),
@@ -29,12 +33,12 @@ impl Teams {
             match key {
                 "webhook_url" => teams.webhook_url.value = decoder.secret_url(value)?,
                 "webhook_url_file" => teams.webhook_url.file = decoder.file(key, value),
-                "title" => teams.title = decoder.text(value),
-                "summary" => teams.summary = decoder.text(value),
-                "text" => teams.text = decoder.text(value),
-                _ => return shared.read(decoder, key, value),
+                "title" => teams.title = decoder.string(value),
+                "summary" => teams.summary = decoder.string(value),
+                "text" => teams.text = decoder.string(value),
+                _ => return common.decode_field(decoder, key, value),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete {
             check_webhook(&teams.webhook_url, "webhook_url")?;
@@ -55,7 +59,11 @@ pub struct TeamsV2 {
 }
 
 impl TeamsV2 {
-    pub(super) fn decode(decoder: &mut Decoder, node: &Node, shared: &mut Shared) -> Result<Channel, String> {
+    pub(super) fn decode(
+        decoder: &mut Decoder,
+        node: &Node,
+        common: &mut CommonSettings,
+    ) -> Result<Channel, String> {
         let mut teams = Self {
             webhook_url: Credential::default(),
             title: r#"{{ template "msteamsv2.default.title" . }}"#.to_owned(),
@@ -65,11 +73,11 @@ impl TeamsV2 {
             match key {
                 "webhook_url" => teams.webhook_url.value = decoder.secret_url(value)?,
                 "webhook_url_file" => teams.webhook_url.file = decoder.file(key, value),
-                "title" => teams.title = decoder.text(value),
-                "text" => teams.text = decoder.text(value),
-                _ => return shared.read(decoder, key, value),
+                "title" => teams.title = decoder.string(value),
+                "text" => teams.text = decoder.string(value),
+                _ => return common.decode_field(decoder, key, value),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete {
             check_webhook(&teams.webhook_url, "webhook_url")?;
@@ -100,7 +108,11 @@ pub struct Telegram {
 }
 
 impl Telegram {
-    pub(super) fn decode(decoder: &mut Decoder, node: &Node, shared: &mut Shared) -> Result<Channel, String> {
+    pub(super) fn decode(
+        decoder: &mut Decoder,
+        node: &Node,
+        common: &mut CommonSettings,
+    ) -> Result<Channel, String> {
         let mut telegram = Self {
             api_url: String::new(),
             bot_token: Credential::default(),
@@ -120,13 +132,13 @@ impl Telegram {
                 "chat_id" => telegram.chat_id = decoder.int(value, "int64"),
                 "chat_id_file" => chat_id_file = decoder.file(key, value),
                 "message_thread_id" => telegram.message_thread_id = decoder.int(value, "int"),
-                "message" => telegram.message = decoder.text(value),
+                "message" => telegram.message = decoder.string(value),
                 "disable_notifications" => telegram.disable_notifications = decoder.bool(value),
-                "parse_mode" => telegram.parse_mode = decoder.text(value),
+                "parse_mode" => telegram.parse_mode = decoder.string(value),
                 "timeout" => telegram.timeout_ms = decoder.timeout_ms(value),
-                _ => return shared.read(decoder, key, value),
+                _ => return common.decode_field(decoder, key, value),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete {
             telegram.check(&chat_id_file)?;
@@ -149,9 +161,9 @@ impl Telegram {
         Err(text.to_owned())
     }
 
-    pub(super) fn inherit(&mut self, global: &Global) -> Result<(), String> {
-        or_text(&mut self.api_url, &global.telegram_api_url);
-        self.bot_token.or(&global.telegram_bot_token);
+    pub(super) fn inherit(&mut self, global: &GlobalConfig) -> Result<(), String> {
+        default_if_empty(&mut self.api_url, &global.telegram_api_url);
+        self.bot_token.inherit(&global.telegram_bot_token);
         if self.bot_token.is_set() {
             return Ok(());
         }
@@ -177,7 +189,11 @@ pub struct Discord {
 }
 
 impl Discord {
-    pub(super) fn decode(decoder: &mut Decoder, node: &Node, shared: &mut Shared) -> Result<Channel, String> {
+    pub(super) fn decode(
+        decoder: &mut Decoder,
+        node: &Node,
+        common: &mut CommonSettings,
+    ) -> Result<Channel, String> {
         let mut discord = Self {
             webhook_url: Credential::default(),
             content: String::new(),
@@ -190,14 +206,14 @@ impl Discord {
             match key {
                 "webhook_url" => discord.webhook_url.value = decoder.secret_url(value)?,
                 "webhook_url_file" => discord.webhook_url.file = decoder.file(key, value),
-                "content" => discord.content = decoder.text(value),
-                "title" => discord.title = decoder.text(value),
-                "message" => discord.message = decoder.text(value),
-                "username" => discord.username = decoder.text(value),
-                "avatar_url" => discord.avatar_url = decoder.text(value),
-                _ => return shared.read(decoder, key, value),
+                "content" => discord.content = decoder.string(value),
+                "title" => discord.title = decoder.string(value),
+                "message" => discord.message = decoder.string(value),
+                "username" => discord.username = decoder.string(value),
+                "avatar_url" => discord.avatar_url = decoder.string(value),
+                _ => return common.decode_field(decoder, key, value),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete {
             check_webhook(&discord.webhook_url, "webhook_url")?;

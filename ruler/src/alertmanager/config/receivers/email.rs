@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use saturn_promql::quote;
 
-use super::super::common::{Credential, Tls};
-use super::super::global::{Global, host_port};
-use super::{Channel, Decoder, Key, Node, Shared, or_text};
+use super::super::common::{Credential, TlsConfig};
+use super::super::global::{GlobalConfig, host_port};
+use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, default_if_empty};
 
 /// Settings for email (`email_configs`).
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ pub struct Email {
     /// Whether to use implicit TLS. If `None`, only port 465 uses it.
     pub force_implicit_tls: Option<bool>,
     /// TLS settings.
-    pub tls: Option<Tls>,
+    pub tls: Option<TlsConfig>,
     /// How the emails of a group are threaded; `None` disables threading.
     pub threading: Option<Threading>,
 }
@@ -75,41 +75,45 @@ impl Default for Email {
 }
 
 impl Email {
-    pub(super) fn decode(decoder: &mut Decoder, node: &Node, shared: &mut Shared) -> Result<Channel, String> {
+    pub(super) fn decode(
+        decoder: &mut Decoder,
+        node: &Node,
+        common: &mut CommonSettings,
+    ) -> Result<Channel, String> {
         let mut email = Self::default();
         let (mut threads, mut by_date) = (false, String::new());
         let complete = decoder.fields(node, "email.plain", |decoder, key, value| {
             match key {
-                "to" => email.to = decoder.text(value),
-                "from" => email.from = decoder.text(value),
-                "hello" => email.hello = decoder.text(value),
+                "to" => email.to = decoder.string(value),
+                "from" => email.from = decoder.string(value),
+                "hello" => email.hello = decoder.string(value),
                 "smarthost" => email.smarthost = host_port(decoder, value)?,
-                "auth_username" => email.auth_username = decoder.text(value),
+                "auth_username" => email.auth_username = decoder.string(value),
                 "auth_password" => email.auth_password.value = decoder.secret(value),
                 "auth_password_file" => email.auth_password.file = decoder.file(key, value),
                 "auth_secret" => email.auth_secret.value = decoder.secret(value),
                 "auth_secret_file" => email.auth_secret.file = decoder.file(key, value),
-                "auth_identity" => email.auth_identity = decoder.text(value),
-                "headers" => email.headers = decoder.text_map(value)?,
-                "html" => email.html = decoder.text(value),
-                "text" => email.text = decoder.text(value),
+                "auth_identity" => email.auth_identity = decoder.string(value),
+                "headers" => email.headers = decoder.string_map(value)?,
+                "html" => email.html = decoder.string(value),
+                "text" => email.text = decoder.string(value),
                 "require_tls" => email.require_tls = Some(decoder.bool(value)),
                 "force_implicit_tls" => email.force_implicit_tls = Some(decoder.bool(value)),
-                "tls_config" => email.tls = Some(Tls::decode(decoder, value)?),
+                "tls_config" => email.tls = Some(TlsConfig::decode(decoder, value)?),
                 "threading" => {
                     decoder.fields(value, "email.ThreadingConfig", |decoder, key, value| {
                         match key {
                             "enabled" => threads = decoder.bool(value),
-                            "thread_by_date" => by_date = decoder.text(value),
-                            _ => return Ok(Key::Unknown),
+                            "thread_by_date" => by_date = decoder.string(value),
+                            _ => return Ok(KeyStatus::Unknown),
                         }
-                        Ok(Key::Read)
+                        Ok(KeyStatus::Decoded)
                     })?;
                 }
-                "http_config" => return Ok(Key::Unknown),
-                _ => return shared.read(decoder, key, value),
+                "http_config" => return Ok(KeyStatus::Unknown),
+                _ => return common.decode_field(decoder, key, value),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete {
             email.check(threads, &by_date)?;
@@ -148,20 +152,20 @@ impl Email {
         Ok(())
     }
 
-    pub(super) fn inherit(&mut self, global: &Global) -> Result<(), String> {
-        or_text(&mut self.smarthost, &global.smtp_smarthost);
+    pub(super) fn inherit(&mut self, global: &GlobalConfig) -> Result<(), String> {
+        default_if_empty(&mut self.smarthost, &global.smtp_smarthost);
         if self.smarthost.is_empty() {
             return Err("no global SMTP smarthost set".to_owned());
         }
-        or_text(&mut self.from, &global.smtp_from);
+        default_if_empty(&mut self.from, &global.smtp_from);
         if self.from.is_empty() {
             return Err("no global SMTP from set".to_owned());
         }
-        or_text(&mut self.hello, &global.smtp_hello);
-        or_text(&mut self.auth_username, &global.smtp_auth_username);
-        or_text(&mut self.auth_identity, &global.smtp_auth_identity);
-        self.auth_password.or(&global.smtp_auth_password);
-        self.auth_secret.or(&global.smtp_auth_secret);
+        default_if_empty(&mut self.hello, &global.smtp_hello);
+        default_if_empty(&mut self.auth_username, &global.smtp_auth_username);
+        default_if_empty(&mut self.auth_identity, &global.smtp_auth_identity);
+        self.auth_password.inherit(&global.smtp_auth_password);
+        self.auth_secret.inherit(&global.smtp_auth_secret);
         self.tls.get_or_insert_with(|| global.smtp_tls.clone());
         self.require_tls.get_or_insert(global.smtp_require_tls);
         self.force_implicit_tls = self.force_implicit_tls.or(global.smtp_force_implicit_tls);

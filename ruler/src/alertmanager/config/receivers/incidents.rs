@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::super::common::Credential;
-use super::super::global::Global;
-use super::{Channel, Decoder, Key, Node, Shared, or_text};
+use super::super::global::GlobalConfig;
+use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, default_if_empty};
 
 /// Settings for PagerDuty (`pagerduty_configs`).
 #[derive(Clone, Debug)]
@@ -72,7 +72,11 @@ const DETAILS: [(&str, &str); 4] = [
 ];
 
 impl PagerDuty {
-    pub(super) fn decode(decoder: &mut Decoder, node: &Node, shared: &mut Shared) -> Result<Channel, String> {
+    pub(super) fn decode(
+        decoder: &mut Decoder,
+        node: &Node,
+        common: &mut CommonSettings,
+    ) -> Result<Channel, String> {
         let mut pagerduty = Self::default();
         let complete = decoder.fields(node, "pagerduty.plain", |decoder, key, value| {
             match key {
@@ -81,35 +85,35 @@ impl PagerDuty {
                 "routing_key" => pagerduty.routing_key.value = decoder.secret(value),
                 "routing_key_file" => pagerduty.routing_key.file = decoder.file(key, value),
                 "url" => pagerduty.url = decoder.url(value)?,
-                "client" => pagerduty.client = decoder.text(value),
-                "client_url" => pagerduty.client_url = decoder.text(value),
-                "description" => pagerduty.description = decoder.text(value),
+                "client" => pagerduty.client = decoder.string(value),
+                "client_url" => pagerduty.client_url = decoder.string(value),
+                "description" => pagerduty.description = decoder.string(value),
                 "details" => {
                     decoder.fields(value, "map[string]interface {}", |_, key, value| {
                         pagerduty.details.insert(key.to_owned(), value.to_json());
-                        Ok(Key::Read)
+                        Ok(KeyStatus::Decoded)
                     })?;
                 }
                 "images" => {
                     pagerduty.images =
                         decoder.list(value, "[]pagerduty.PagerdutyImage", |decoder, item| {
-                            texts(decoder, item, "pagerduty.PagerdutyImage", ["src", "alt", "href"])
+                            decode_strings(decoder, item, "pagerduty.PagerdutyImage", ["src", "alt", "href"])
                         })?;
                 }
                 "links" => {
                     pagerduty.links = decoder.list(value, "[]pagerduty.PagerdutyLink", |decoder, item| {
-                        texts(decoder, item, "pagerduty.PagerdutyLink", ["href", "text"])
+                        decode_strings(decoder, item, "pagerduty.PagerdutyLink", ["href", "text"])
                     })?;
                 }
-                "source" => pagerduty.source = decoder.text(value),
-                "severity" => pagerduty.severity = decoder.text(value),
-                "class" => pagerduty.class = decoder.text(value),
-                "component" => pagerduty.component = decoder.text(value),
-                "group" => pagerduty.group = decoder.text(value),
+                "source" => pagerduty.source = decoder.string(value),
+                "severity" => pagerduty.severity = decoder.string(value),
+                "class" => pagerduty.class = decoder.string(value),
+                "component" => pagerduty.component = decoder.string(value),
+                "group" => pagerduty.group = decoder.string(value),
                 "timeout" => pagerduty.timeout_ms = decoder.timeout_ms(value),
-                _ => return shared.read(decoder, key, value),
+                _ => return common.decode_field(decoder, key, value),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if pagerduty.source.is_empty() {
             pagerduty.source.clone_from(&pagerduty.client);
@@ -129,7 +133,7 @@ impl PagerDuty {
 }
 
 /// Decodes a map with the given keys and string values.
-fn texts<const N: usize>(
+fn decode_strings<const N: usize>(
     decoder: &mut Decoder,
     node: &Node,
     type_name: &str,
@@ -138,10 +142,10 @@ fn texts<const N: usize>(
     let mut values = std::array::from_fn(|_| String::new());
     decoder.fields(node, type_name, |decoder, key, value| {
         let Some(at) = keys.iter().position(|known| *known == key) else {
-            return Ok(Key::Unknown);
+            return Ok(KeyStatus::Unknown);
         };
-        values[at] = decoder.text(value);
-        Ok(Key::Read)
+        values[at] = decoder.string(value);
+        Ok(KeyStatus::Decoded)
     })?;
     Ok(values)
 }
@@ -212,30 +216,34 @@ impl Default for Opsgenie {
 }
 
 impl Opsgenie {
-    pub(super) fn decode(decoder: &mut Decoder, node: &Node, shared: &mut Shared) -> Result<Channel, String> {
+    pub(super) fn decode(
+        decoder: &mut Decoder,
+        node: &Node,
+        common: &mut CommonSettings,
+    ) -> Result<Channel, String> {
         let mut opsgenie = Self::default();
         let complete = decoder.fields(node, "opsgenie.plain", |decoder, key, value| {
             match key {
                 "api_key" => opsgenie.api_key.value = decoder.secret(value),
                 "api_key_file" => opsgenie.api_key.file = decoder.file(key, value),
                 "api_url" => opsgenie.api_url = decoder.url(value)?,
-                "message" => opsgenie.message = decoder.text(value),
-                "description" => opsgenie.description = decoder.text(value),
-                "source" => opsgenie.source = decoder.text(value),
-                "details" => opsgenie.details = decoder.text_map(value)?,
-                "entity" => opsgenie.entity = decoder.text(value),
+                "message" => opsgenie.message = decoder.string(value),
+                "description" => opsgenie.description = decoder.string(value),
+                "source" => opsgenie.source = decoder.string(value),
+                "details" => opsgenie.details = decoder.string_map(value)?,
+                "entity" => opsgenie.entity = decoder.string(value),
                 "responders" => {
                     let type_name = "[]opsgenie.OpsGenieConfigResponder";
                     opsgenie.responders = decoder.list(value, type_name, Responder::decode)?;
                 }
-                "actions" => opsgenie.actions = decoder.text(value),
-                "tags" => opsgenie.tags = decoder.text(value),
-                "note" => opsgenie.note = decoder.text(value),
-                "priority" => opsgenie.priority = decoder.text(value),
+                "actions" => opsgenie.actions = decoder.string(value),
+                "tags" => opsgenie.tags = decoder.string(value),
+                "note" => opsgenie.note = decoder.string(value),
+                "priority" => opsgenie.priority = decoder.string(value),
                 "update_alerts" => opsgenie.update_alerts = decoder.bool(value),
-                _ => return shared.read(decoder, key, value),
+                _ => return common.decode_field(decoder, key, value),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete {
             opsgenie.api_key.check("api_key")?;
@@ -244,12 +252,12 @@ impl Opsgenie {
         Ok(Channel::Opsgenie(opsgenie))
     }
 
-    pub(super) fn inherit(&mut self, global: &Global) -> Result<(), String> {
-        or_text(&mut self.api_url, &global.opsgenie_api_url);
+    pub(super) fn inherit(&mut self, global: &GlobalConfig) -> Result<(), String> {
+        default_if_empty(&mut self.api_url, &global.opsgenie_api_url);
         if !self.api_url.ends_with('/') {
             self.api_url.push('/');
         }
-        self.api_key.or(&global.opsgenie_api_key);
+        self.api_key.inherit(&global.opsgenie_api_key);
         if self.api_key.is_set() {
             return Ok(());
         }
@@ -260,15 +268,16 @@ impl Opsgenie {
 impl Responder {
     fn decode(decoder: &mut Decoder, node: &Node) -> Result<Self, String> {
         let keys = ["id", "name", "username", "type"];
-        let [id, name, username, kind] = texts(decoder, node, "opsgenie.OpsGenieConfigResponder", keys)?;
+        let [id, name, username, kind] =
+            decode_strings(decoder, node, "opsgenie.OpsGenieConfigResponder", keys)?;
         Ok(Self { id, name, username, kind })
     }
 
     fn check(&self) -> Result<(), String> {
-        let shown = format!("{{{} {} {} {}}}", self.id, self.name, self.username, self.kind);
+        let formatted = format!("{{{} {} {} {}}}", self.id, self.name, self.username, self.kind);
         if self.id.is_empty() && self.username.is_empty() && self.name.is_empty() {
             return Err(format!(
-                "opsGenieConfig responder {shown} has to have at least one of id, username or name specified"
+                "opsGenieConfig responder {formatted} has to have at least one of id, username or name specified"
             ));
         }
         let known = ["team", "teams", "user", "escalation", "schedule"];
@@ -276,7 +285,7 @@ impl Responder {
             return Ok(());
         }
         Err(format!(
-            "opsGenieConfig responder {shown} type does not match valid options ^(team|teams|user|escalation|schedule)$"
+            "opsGenieConfig responder {formatted} type does not match valid options ^(team|teams|user|escalation|schedule)$"
         ))
     }
 }

@@ -1,8 +1,8 @@
 //! Receiver settings for Slack.
 
-use super::super::common::{Credential, HttpClient, Secret};
-use super::super::global::Global;
-use super::{Channel, Decoder, Key, Node, Shared, or_text};
+use super::super::common::{Credential, HttpClientConfig, Secret};
+use super::super::global::GlobalConfig;
+use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, default_if_empty};
 
 /// The Slack endpoint whose messages can be updated later.
 const POST_MESSAGE_URL: &str = "https://slack.com/api/chat.postMessage";
@@ -142,7 +142,11 @@ impl Default for Slack {
 }
 
 impl Slack {
-    pub(super) fn decode(decoder: &mut Decoder, node: &Node, shared: &mut Shared) -> Result<Channel, String> {
+    pub(super) fn decode(
+        decoder: &mut Decoder,
+        node: &Node,
+        common: &mut CommonSettings,
+    ) -> Result<Channel, String> {
         let mut slack = Self::default();
         let complete = decoder.fields(node, "slack.plain", |decoder, key, value| {
             match key {
@@ -157,16 +161,16 @@ impl Slack {
                 }
                 "short_fields" => slack.short_fields = decoder.bool(value),
                 "link_names" => slack.link_names = decoder.bool(value),
-                "mrkdwn_in" => slack.mrkdwn_in = decoder.texts(value)?,
+                "mrkdwn_in" => slack.mrkdwn_in = decoder.strings(value)?,
                 "update_message" => slack.update_message = decoder.bool(value),
                 "post_updates_to_thread" => slack.post_updates_to_thread = decoder.bool(value),
                 "timeout" => slack.timeout_ms = decoder.timeout_ms(value),
                 _ => match slack.text_field(key) {
-                    Some(field) => *field = decoder.text(value),
-                    None => return shared.read(decoder, key, value),
+                    Some(field) => *field = decoder.string(value),
+                    None => return common.decode_field(decoder, key, value),
                 },
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete {
             slack.check()?;
@@ -202,11 +206,11 @@ impl Slack {
             let text = "at most one of api_url/api_url_file & app_token/app_token_file must be configured";
             return Err(text.to_owned());
         }
-        let can_change = self.api_url.value.reveal() == POST_MESSAGE_URL;
-        for (name, wanted) in
+        let can_update = self.api_url.value.reveal() == POST_MESSAGE_URL;
+        for (name, is_enabled) in
             [("update_message", self.update_message), ("post_updates_to_thread", self.post_updates_to_thread)]
         {
-            if wanted && !can_change {
+            if is_enabled && !can_update {
                 return Err(format!(
                     "{name} can only be used with bot tokens. api_url must be set to {POST_MESSAGE_URL}"
                 ));
@@ -215,13 +219,17 @@ impl Slack {
         Ok(())
     }
 
-    pub(super) fn inherit(&mut self, global: &Global, http: &mut Option<HttpClient>) -> Result<(), String> {
-        or_text(&mut self.app_url, &global.slack_app_url);
+    pub(super) fn inherit(
+        &mut self,
+        global: &GlobalConfig,
+        http: &mut Option<HttpClientConfig>,
+    ) -> Result<(), String> {
+        default_if_empty(&mut self.app_url, &global.slack_app_url);
         let authorized = http.as_ref().is_some_and(|http| http.authorization.is_some());
         if !authorized && self.api_url.value.is_empty() {
-            self.app_token.or(&global.slack_app_token);
+            self.app_token.inherit(&global.slack_app_token);
         }
-        self.api_url.or(&global.slack_api_url);
+        self.api_url.inherit(&global.slack_api_url);
         if !self.api_url.is_set() && !self.app_token.is_set() {
             return Err("no Slack API URL nor App token set either inline or in a file".to_owned());
         }
@@ -242,12 +250,12 @@ impl SlackField {
         let mut field = Self::default();
         let complete = decoder.fields(node, "slack.plain", |decoder, key, value| {
             match key {
-                "title" => field.title = decoder.text(value),
-                "value" => field.value = decoder.text(value),
+                "title" => field.title = decoder.string(value),
+                "value" => field.value = decoder.string(value),
                 "short" => field.short = Some(decoder.bool(value)),
-                _ => return Ok(Key::Unknown),
+                _ => return Ok(KeyStatus::Unknown),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete && field.title.is_empty() {
             return Err("missing title in Slack field configuration".to_owned());
@@ -264,17 +272,17 @@ impl SlackAction {
         let mut action = Self::default();
         let complete = decoder.fields(node, "slack.plain", |decoder, key, value| {
             match key {
-                "type" => action.kind = decoder.text(value),
-                "text" => action.text = decoder.text(value),
-                "url" => action.url = decoder.text(value),
-                "style" => action.style = decoder.text(value),
-                "name" => action.name = decoder.text(value),
-                "value" => action.value = decoder.text(value),
+                "type" => action.kind = decoder.string(value),
+                "text" => action.text = decoder.string(value),
+                "url" => action.url = decoder.string(value),
+                "style" => action.style = decoder.string(value),
+                "name" => action.name = decoder.string(value),
+                "value" => action.value = decoder.string(value),
                 "confirm" if value.is_null() => {}
                 "confirm" => action.confirm = Some(SlackConfirm::decode(decoder, value)?),
-                _ => return Ok(Key::Unknown),
+                _ => return Ok(KeyStatus::Unknown),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete {
             action.check()?;
@@ -306,13 +314,13 @@ impl SlackConfirm {
         let mut confirm = Self::default();
         let complete = decoder.fields(node, "slack.plain", |decoder, key, value| {
             match key {
-                "text" => confirm.text = decoder.text(value),
-                "title" => confirm.title = decoder.text(value),
-                "ok_text" => confirm.ok_text = decoder.text(value),
-                "dismiss_text" => confirm.dismiss_text = decoder.text(value),
-                _ => return Ok(Key::Unknown),
+                "text" => confirm.text = decoder.string(value),
+                "title" => confirm.title = decoder.string(value),
+                "ok_text" => confirm.ok_text = decoder.string(value),
+                "dismiss_text" => confirm.dismiss_text = decoder.string(value),
+                _ => return Ok(KeyStatus::Unknown),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete && confirm.text.is_empty() {
             return Err("missing text in Slack confirmation configuration".to_owned());

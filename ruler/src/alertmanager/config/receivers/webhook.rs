@@ -1,7 +1,7 @@
 //! Receiver settings for generic webhooks.
 
 use super::super::common::{Credential, check_url};
-use super::{Channel, Decoder, Key, Node, Shared, check_webhook};
+use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, check_webhook};
 
 /// Settings for a webhook that receives notifications as JSON (`webhook_configs`).
 #[derive(Clone, Debug, Default)]
@@ -17,7 +17,11 @@ pub struct Webhook {
 }
 
 impl Webhook {
-    pub(super) fn decode(decoder: &mut Decoder, node: &Node, shared: &mut Shared) -> Result<Channel, String> {
+    pub(super) fn decode(
+        decoder: &mut Decoder,
+        node: &Node,
+        common: &mut CommonSettings,
+    ) -> Result<Channel, String> {
         let mut webhook = Self::default();
         let complete = decoder.fields(node, "webhook.plain", |decoder, key, value| {
             match key {
@@ -33,9 +37,9 @@ impl Webhook {
                 "timeout" => webhook.timeout_ms = decoder.timeout_ms(value),
                 "payload" if value.is_null() => {}
                 "payload" => webhook.payload = Some(value.to_json()),
-                _ => return shared.read(decoder, key, value),
+                _ => return common.decode_field(decoder, key, value),
             }
-            Ok(Key::Read)
+            Ok(KeyStatus::Decoded)
         })?;
         if complete {
             check_webhook(&webhook.url, "url")?;

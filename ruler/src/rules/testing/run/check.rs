@@ -27,7 +27,7 @@ impl Runner<'_> {
             missing.chain(found.iter().filter(|alert| !expected.contains(alert))).collect()
         };
         let history = self.history.get(&check.alertname).into_iter().flatten();
-        let history = history.filter(|one| difference.iter().any(|alert| concerns(one, alert)));
+        let history = history.filter(|one| difference.iter().any(|alert| may_be_source_of(one, alert)));
         Some(TestFailure {
             text: format!("alert {} at {}", check.alertname, format_duration(check.time_ms)),
             expected: expected.iter().map(describe).collect(),
@@ -123,7 +123,7 @@ fn describe(alert: &ExpectedAlert) -> String {
 }
 
 /// Whether the explained series could be the source of the alert: all labels that both have are equal.
-fn concerns(explanation: &Explanation, alert: &ExpectedAlert) -> bool {
+fn may_be_source_of(explanation: &Explanation, alert: &ExpectedAlert) -> bool {
     let mut labels = explanation.series.iter().filter(|(name, _)| *name != METRIC_NAME);
     labels.all(|(name, value)| alert.exp_labels.get(name).is_none_or(|other| other == value))
 }

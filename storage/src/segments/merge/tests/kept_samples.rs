@@ -4,29 +4,30 @@
 use super::*;
 
 /// The numbers of the tier segments.
-fn kept(engine: &Engine) -> Vec<u64> {
-    let shard = engine.store().known_shard(ShardId(1)).expect("known");
-    shard.kept_segments().iter().map(|kept| kept.segment.key.segment).collect()
+fn tier_numbers(engine: &Engine) -> Vec<u64> {
+    let shard = engine.store().existing_shard(ShardId(1)).expect("known");
+    shard.tier_segments().iter().map(|tier_data| tier_data.segment.key.segment).collect()
 }
 
 #[test]
-fn kept_samples_come_and_go_with_their_day() {
+fn downsampled_data_is_created_and_removed_with_its_day() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), Some(Duration::from_secs(30 * 24 * 3600)));
     let minutes = (0..24 * 60).map(|t| (1, i64::from(t) * 60_000, f64::from(t)));
     append(&engine, &minutes.collect::<Vec<_>>());
     engine.flush().expect("flushed");
     engine.maintain(TimestampMs(23 * HOUR)).expect("merged");
-    assert_eq!(kept(&engine), [0; 0], "the day is not over");
+    assert_eq!(tier_numbers(&engine), [0; 0], "the day is not over");
     engine.maintain(TimestampMs(26 * HOUR)).expect("merged");
-    let first = kept(&engine);
+    let first = tier_numbers(&engine);
     assert_eq!(first.len(), 2);
 
-    let ends = Windows { first_ms: 0, last_ms: 24 * HOUR, step_ms: HOUR, range_ms: 300_000, figure: None };
+    let ends =
+        QueryWindows { first_ms: 0, last_ms: 24 * HOUR, step_ms: HOUR, range_ms: 300_000, aggregate: None };
     let read = |engine: &Engine| {
         let selection = Selection { windows: Some(ends), ..everything() };
         let series = engine.select(ShardId(1), &selection, 10).expect("selected").swap_remove(0);
-        (series.timestamps.len(), series.left_out.counts.iter().sum::<u32>())
+        (series.timestamps.len(), series.omitted.counts.iter().sum::<u32>())
     };
     let (few, left_out) = read(&engine);
     assert_eq!((few < 250, few + left_out as usize), (true, 24 * 60));
@@ -42,7 +43,7 @@ fn kept_samples_come_and_go_with_their_day() {
     }
     let (few, left_out) = read(&engine);
     assert_eq!((few < 260, few + left_out as usize), (true, 24 * 60 + 2));
-    assert!(kept(&engine).iter().all(|number| !first.contains(number)), "they were made anew");
+    assert!(tier_numbers(&engine).iter().all(|number| !first.contains(number)), "they were made anew");
 
     // Deleted samples are hidden at once, and the remaining samples are downsampled again.
     let (start, end) = (TimestampMs(0), TimestampMs(2 * HOUR));
@@ -56,14 +57,15 @@ fn kept_samples_come_and_go_with_their_day() {
     let engine = open(dir.path(), Some(Duration::from_secs(30 * 24 * 3600)));
     assert_eq!(read(&engine), (few, left_out), "after a start");
     engine.maintain(TimestampMs(FAR)).expect("expired");
-    assert_eq!((kept(&engine), engine.store().rocks.tables()), (vec![], 0));
+    assert_eq!((tier_numbers(&engine), engine.store().rocks.tables()), (vec![], 0));
 }
 
 /// An engine that crashes during a compaction of days or tiers resumes after the next startup, with the same
 /// result.
 #[test]
-fn kept_samples_stand_a_death_at_each_step() {
-    let windows = Windows { first_ms: 0, last_ms: 72 * HOUR, step_ms: HOUR, range_ms: 300_000, figure: None };
+fn downsampled_data_survives_a_crash_at_each_step() {
+    let windows =
+        QueryWindows { first_ms: 0, last_ms: 72 * HOUR, step_ms: HOUR, range_ms: 300_000, aggregate: None };
     let read = |engine: &Engine, windows| {
         let series = engine.select(ShardId(1), &Selection { windows, ..everything() }, 10).expect("selected");
         let of = |series: &SeriesColumns| (series.digest(i64::MIN), series.len());
@@ -72,13 +74,14 @@ fn kept_samples_stand_a_death_at_each_step() {
     let samples: Vec<_> = (0..3 * 24 * 60)
         .flat_map(|t| [1, 2].map(|series| (series, i64::from(t) * 60_000, f64::from(t % 700))))
         .collect();
-    let steps = crate::STEPS.iter().filter(|step| step.starts_with("merge: ") || step.starts_with("join: "));
+    let steps =
+        crate::FAILPOINTS.iter().filter(|step| step.starts_with("merge: ") || step.starts_with("join: "));
     let mut ends = Vec::new();
     for step in steps {
         let dir = tempfile::tempdir().expect("temporary directory");
         let (node, after) = (dir.path().join("node"), dir.path().join("after"));
         let (from, to) = (node.clone(), after.clone());
-        let held = open_that(&node, step, move |_| copy_dir(&from, &to));
+        let held = open_with_hook(&node, step, move |_| copy_dir(&from, &to));
         let engine = held.get().expect("open");
         append(engine, &samples);
         engine.flush().expect("flushed");
@@ -97,17 +100,17 @@ fn kept_samples_stand_a_death_at_each_step() {
         ends.push((read(&again, Some(windows)), again.store().rocks.tables()));
     }
     assert!(ends.iter().all(|end| *end == ends[0]), "{ends:?}");
-    assert_eq!(ends[0].1, 3 + Kind::USUAL.len(), "three days, and what is kept of all of them");
+    assert_eq!(ends[0].1, 3 + Tier::STANDARD.len(), "three days, and what is kept of all of them");
 }
 
 #[test]
-fn damaged_kept_samples_are_made_anew() {
+fn corrupt_downsampled_data_is_rebuilt() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), None);
     append(&engine, &(0..24 * 60).map(|t| (1, i64::from(t) * 60_000, f64::from(t * t))).collect::<Vec<_>>());
     engine.flush().expect("flushed");
     engine.maintain(TimestampMs(FAR)).expect("merged");
-    let number = kept(&engine)[0];
+    let number = tier_numbers(&engine)[0];
     let files = engine.store().rocks.data_files().expect("listed");
     let file = files.iter().find(|file| file.segment.1 == number).expect("there");
     let path = dir.path().join("rocks").join(&file.name);
@@ -117,12 +120,13 @@ fn damaged_kept_samples_are_made_anew() {
     fs::write(&path, bytes).expect("written");
 
     let engine = open(dir.path(), None);
-    let windows = Windows { first_ms: 0, last_ms: 24 * HOUR, step_ms: HOUR, range_ms: 300_000, figure: None };
+    let windows =
+        QueryWindows { first_ms: 0, last_ms: 24 * HOUR, step_ms: HOUR, range_ms: 300_000, aggregate: None };
     let selection = Selection { windows: Some(windows), ..everything() };
     let read = || engine.select(ShardId(1), &selection, 10).expect("selected")[0].timestamps.len();
     assert_eq!(read(), 24 * 60, "all samples are read instead");
-    assert_eq!(engine.scrub().expect("scrubbed").damage.len(), 1);
-    assert_eq!(kept(&engine).len(), 1);
+    assert_eq!(engine.scrub().expect("scrubbed").corruptions.len(), 1);
+    assert_eq!(tier_numbers(&engine).len(), 1);
     engine.maintain(TimestampMs(FAR)).expect("merged");
     assert!(engine.scrub().expect("scrubbed").is_clean());
     assert!(read() < 250);

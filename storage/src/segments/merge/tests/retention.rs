@@ -3,13 +3,14 @@
 use super::*;
 
 #[test]
-fn retention_looks_only_where_something_has_changed() {
+fn retention_checks_only_changed_shards() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let engine = open(dir.path(), Some(Duration::from_secs(4 * 3600)));
     append(&engine, &[(1, 0, 1.0), (1, 5 * HOUR, 2.0)]);
     engine.flush().expect("flushed");
     let retention = engine.store().retention();
-    let looks_at = |now_ms| crate::segments::expiry::unsettled(engine.store(), &retention, now_ms).len();
+    let looks_at =
+        |now_ms| crate::segments::expiry::shards_to_check(engine.store(), &retention, now_ms).len();
     assert_eq!([looks_at(4 * HOUR), looks_at(4 * HOUR + 1)], [1, 0]);
     assert_eq!([looks_at(6 * HOUR), looks_at(6 * HOUR)], [1, 0], "the time of a window is over");
     append(&engine, &[(1, 5 * HOUR + 1, 2.0)]);
@@ -44,10 +45,10 @@ fn retention_drops_whole_windows_and_series_without_samples() {
 }
 
 #[test]
-fn tenants_keep_their_own_time() {
+fn tenants_have_their_own_retention() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let names = ["long", "short", "ever"].map(|name| TenantId::new(name).expect("valid"));
-    let hours = |n: u64| Ladder::of_samples(Some(Duration::from_secs(n * 3600)));
+    let hours = |n: u64| RetentionPolicy::raw_only(Some(Duration::from_secs(n * 3600)));
     let tenants = [(names[1].clone(), hours(4)), (names[2].clone(), hours(24))].into();
     let retention = Retention { default: hours(8), tenants, series: Vec::new() };
     let engine = open_with(dir.path(), retention.clone());
