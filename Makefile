@@ -175,7 +175,7 @@ fuzz: build-deps ## all decoders of senders under libFuzzer (FUZZ_SECONDS=n, SEE
 
 # Repeated only after a change in ui/. The folders are listed too, so that a deleted file counts.
 UI_LINTED := ui/node_modules/.linted
-$(UI_LINTED): $(PAGES) $(wildcard ui/.prettier*) $(shell find ui/src ui/journeys)
+$(UI_LINTED): $(PAGES) $(wildcard ui/.prettier*) $(shell find ui/src ui/e2e)
 	cd ui && npm run lint --silent
 	@touch $@
 

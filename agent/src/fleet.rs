@@ -1,7 +1,7 @@
 //! Heartbeats to the cluster. The agent reports its status, and receives the cluster's time and the remote
 //! configuration to run.
 
-pub(crate) mod probation;
+pub(crate) mod trial;
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::clock::{ms, now_ms};
 use crate::config::Config;
-use crate::outlet::Output;
+use crate::output::Output;
 use crate::sources::host::files::Roots;
 use crate::sources::host::system;
-use probation::RemoteConfigState;
+use trial::RemoteConfigState;
 
 const INTERVAL: Duration = Duration::from_mins(1);
 /// The factor by which heartbeats are more frequent while there may be changes to report.

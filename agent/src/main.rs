@@ -10,13 +10,13 @@
 mod client;
 mod clock;
 mod config;
-mod explore;
+mod exposition;
 mod fleet;
+mod fs_util;
 mod health;
-mod life;
-mod outlet;
-mod page;
-mod saved;
+mod inspect;
+mod lifecycle;
+mod output;
 mod server;
 mod sources;
 mod spool;
@@ -120,7 +120,7 @@ impl Cli {
                 )
             }
             Command::Status => {
-                let path = life::status_socket(&config);
+                let path = lifecycle::status_socket(&config);
                 let response =
                     std::os::unix::net::UnixStream::connect(&path).and_then(std::io::read_to_string);
                 text = response.with_context(|| format!("no agent answers at {}", path.display()))?;
@@ -134,10 +134,10 @@ impl Cli {
                         &Default::default(),
                     ));
             }
-            Command::Discover => text = explore::local_jobs(&self.roots, &config.agent.instance).await,
+            Command::Discover => text = inspect::local_jobs(&self.roots, &config.agent.instance).await,
             Command::Targets => {
                 let targets =
-                    futures::future::try_join_all(config.scrape_configs.iter().map(explore::targets)).await?;
+                    futures::future::try_join_all(config.scrape_configs.iter().map(inspect::targets)).await?;
                 text = serde_json::to_string_pretty(&targets.concat())? + "\n";
             }
             Command::Relabel { job: wanted, series, .. } => {
@@ -147,17 +147,17 @@ impl Cli {
                 anyhow::ensure!(!config.scrape_configs.is_empty(), "the configuration has no such job");
                 for job in &config.scrape_configs {
                     text += &match series.clone().map(Selector::try_from).transpose()? {
-                        Some(series) => explore::explain(
+                        Some(series) => inspect::explain(
                             &job.metric_relabel_configs,
                             series.0.iter().map(|one| (one.name().into(), one.value().into())).collect(),
                         ),
-                        None => explore::explain_targets(job).await,
+                        None => inspect::explain_targets(job).await,
                     };
                 }
             }
             Command::Retire => {
                 text = format!("{} is retired\n", config.agent.instance);
-                tokio::task::LocalSet::new().run_until(life::retire(config)).await?;
+                tokio::task::LocalSet::new().run_until(lifecycle::retire(config)).await?;
             }
         }
         Ok(text)
@@ -184,7 +184,7 @@ impl Cli {
             tokio::runtime::Builder::new_current_thread().max_blocking_threads(16).enable_all().build()?;
         let text = match &self.command {
             Some(command) => runtime.block_on(self.execute(command)),
-            None => runtime.block_on(life::run(|| self.read(), &self.roots)).map(|()| String::new()),
+            None => runtime.block_on(lifecycle::run(|| self.read(), &self.roots)).map(|()| String::new()),
         };
         // Do not wait for blocking tasks, because a DNS lookup may hang.
         runtime.shutdown_background();

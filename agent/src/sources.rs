@@ -3,6 +3,6 @@
 
 pub(crate) mod discovery;
 pub(crate) mod host;
-pub(crate) mod pushed;
+pub(crate) mod push;
 pub(crate) mod scrape;
 pub(crate) mod scripts;

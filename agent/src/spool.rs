@@ -20,11 +20,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use saturn_proto::rounds::{Collection, Dictionary};
+use saturn_proto::collection::{Collection, Dictionary};
 
 use crate::config::agent::SpoolConfig as Settings;
 use crate::health::Health;
-use crate::{clock, saved};
+use crate::{clock, fs_util};
 use dictionaries::Dictionaries;
 use record::Record;
 use segment::{RecordState, Segment};
@@ -73,7 +73,7 @@ pub(crate) struct Spool {
 impl Spool {
     pub(crate) fn open(settings: Settings, health: Rc<Health>) -> Self {
         let (mut segments, mut current) = (BTreeMap::new(), 0);
-        for name in saved::list_dir(&settings.path) {
+        for name in fs_util::list_dir(&settings.path) {
             let Some(Ok(number)) = name.strip_suffix(".rounds").map(str::parse::<u64>) else { continue };
             current = current.max(number + 1);
             if let Some((segment, damaged)) =

@@ -2,12 +2,12 @@
 
 use std::fmt::Write as _;
 
+use saturn_proto::collection::Collection;
 use saturn_proto::prometheus::exposition::put_sample;
-use saturn_proto::rounds::Collection;
 
 use crate::clock;
-use crate::outlet::Output;
-use crate::page::Exposition;
+use crate::exposition::Exposition;
+use crate::output::Output;
 use crate::sources::host::files::number;
 use crate::spool::SampleCounters;
 

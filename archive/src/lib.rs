@@ -22,16 +22,16 @@
 
 mod bucket;
 mod cipher;
-mod clean;
-mod due;
+mod cleanup;
 mod error;
 mod index;
 mod object;
-mod objects;
-mod open_table;
+mod object_upload;
+mod parquet_export;
+mod parquet_writer;
+mod planning;
 mod reader;
 pub mod restore;
-mod table;
 mod upload;
 mod view;
 
@@ -40,7 +40,7 @@ pub use cipher::Cipher;
 pub use error::ArchiveError;
 pub use index::{ArchiveSpan, DAY_MS, OWNERS, PREFIX, ShardDeletions, StoreWrite, read_index};
 pub use object::{ObjectDirectory, ObjectSummary, ObjectWriter, RowLocation};
+pub use parquet_writer::ParquetWriter;
 pub use reader::ObjectReader;
-pub use table::ParquetWriter;
 pub use upload::{ArchiveLeaderState, ArchiveRound, PendingObject, ShardGroup};
 pub use view::ArchiveView;

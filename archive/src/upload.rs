@@ -15,8 +15,8 @@ use crate::index::{
     ArchiveSpan, CLUSTER, LISTED, PREFIX, SHARD_STORE, ShardDeletions, StoreWrite, catalogue, changed_write,
     listed_write, new_name, objects_in, read_index, replace, with_deletions,
 };
-use crate::objects::{self, ObjectSpec, UploadOutcome};
-use crate::open_table;
+use crate::object_upload::{self, ObjectSpec, UploadOutcome};
+use crate::parquet_export;
 use crate::view::ArchiveView;
 
 /// Time between two listings of a shard's objects.
@@ -293,7 +293,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
             deleted_through: self.deletions.through,
             samples_min: samples - accepted,
         };
-        let object = match objects::upload(self.round.view.bucket(), spec).await? {
+        let object = match object_upload::upload(self.round.view.bucket(), spec).await? {
             UploadOutcome::Object(object) => Some(object),
             UploadOutcome::Empty => None,
             UploadOutcome::Shrunk(missing) => {
@@ -328,22 +328,22 @@ impl<G: ShardGroup> Archiver<'_, G> {
         let mut outdated: BTreeSet<TenantId> = deleting.collect();
         if !parquet_tenants.is_empty() {
             outdated.extend(parquet_tenants.iter().filter(|_| !archived.is_empty()).cloned());
-            let range = open_table::range(day);
+            let range = parquet_export::range(day);
             for edge in [*range.start()..day.start.0, day.end.0..range.end() + 1] {
                 archived.extend(self.load(edge).await?.0);
             }
             let (engine, tenants) = (self.round.engine.clone(), parquet_tenants.clone());
             let tables = tokio::task::spawn_blocking(move || {
-                open_table::tables(&engine, (shard, day), &archived, &tenants)
+                parquet_export::tables(&engine, (shard, day), &archived, &tenants)
             });
             for (tenant, table) in tables.await.context("cannot make tables for the archive")?? {
-                view.bucket().publish(&open_table::name(&tenant, shard, day), table).await?;
+                view.bucket().publish(&parquet_export::name(&tenant, shard, day), table).await?;
                 outdated.remove(&tenant);
             }
         }
         if !outdated.is_empty() {
             view.bucket()
-                .delete(outdated.iter().map(|tenant| open_table::name(tenant, shard, day)).collect())
+                .delete(outdated.iter().map(|tenant| parquet_export::name(tenant, shard, day)).collect())
                 .await?;
         }
         Ok(())

@@ -12,29 +12,29 @@
 //! The benchmarks are the subcommands in `src/bin/saturn-bench/`.
 
 mod backfill;
+mod downsampling;
 mod engine;
-mod figures;
 mod fleet;
-mod kept;
 mod load;
+mod load_client;
 mod peer;
 mod recording;
+mod report;
 mod run;
 mod scan;
-mod sending;
-mod subject;
+mod system_under_test;
 mod usage;
 
 pub use backfill::{BackfillCost, BackfillResult, measure_backfill};
+pub use downsampling::{DownsamplingResult, QueryCost, measure_downsampling};
 pub use engine::{EngineResult, measure_engine};
-pub use figures::{RunResult, describe_machine, format_table, median};
 pub use fleet::{Fleet, SERIES_PER_HOST};
-pub use kept::{DownsamplingResult, QueryCost, measure_downsampling};
 pub use load::{Load, LoadOptions, SCRAPE_INTERVAL_MS};
+pub use load_client::{SendStats, send_all};
 pub use peer::{Peer, PeerKind};
 pub use recording::{read_recording, record};
+pub use report::{RunResult, describe_machine, format_table, median};
 pub use run::{check_count, measure};
 pub use scan::{ScanResult, measure_scan};
-pub use sending::{SendStats, send_all};
-pub use subject::SystemUnderTest;
+pub use system_under_test::SystemUnderTest;
 pub use usage::process_cpu_seconds;

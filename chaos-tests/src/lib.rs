@@ -23,7 +23,7 @@
 //! Everything listens on loopback only. Every wait has a limit and polls; nothing sleeps for a fixed time. A
 //! value of any type here that owns a process ends it when it is dropped, by its process id.
 
-mod answers;
+mod comparison;
 pub mod crash;
 mod endpoint;
 pub mod fixture;
@@ -35,7 +35,7 @@ pub mod remote_write;
 mod servers;
 mod wait;
 
-pub use answers::{SeriesOrder, compare};
+pub use comparison::{SeriesOrder, compare};
 pub use endpoint::{Endpoint, HttpResponse, QueryResponse};
 pub use hosts::faults::Faults;
 pub use hosts::network::{self, NameServer, PrivateNetwork, in_private_network};
@@ -52,6 +52,6 @@ pub use servers::cluster::{Cluster, ClusterOptions, NO_USAGE_SAMPLES, Node, shor
 pub use servers::exporter::Exporter;
 pub use servers::logs::LogTolerance;
 pub use servers::object_store::ObjectStore;
-pub use servers::peers::{NodeExporter, Prometheus, PrometheusOptions, external_binary};
 pub use servers::process::{Process, Signal, resident_bytes};
+pub use servers::reference::{NodeExporter, Prometheus, PrometheusOptions, external_binary};
 pub use wait::{eventually, now_ms};

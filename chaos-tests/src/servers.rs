@@ -7,5 +7,5 @@ pub(crate) mod cluster;
 pub(crate) mod exporter;
 pub(crate) mod logs;
 pub(crate) mod object_store;
-pub(crate) mod peers;
 pub(crate) mod process;
+pub(crate) mod reference;

@@ -7,8 +7,8 @@ use saturn_ring::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::core::{Cluster, ClusterError};
-use crate::peers::greetings::HEARTBEAT_EVERY;
+use crate::handle::{Cluster, ClusterError};
+use crate::peers::heartbeat::HEARTBEAT_EVERY;
 
 /// The cluster-wide tenant settings and API keys, as stored in a backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use saturn_replication::{Completeness, Freshness};
 use saturn_ring::NodeId;
 use tonic::Code;
 
-use crate::core::Cluster;
+use crate::handle::Cluster;
 use crate::peers::clients::Coordinator;
 
 /// How long another node may take to respond.

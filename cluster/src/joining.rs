@@ -3,8 +3,8 @@
 //!
 //! If the data directory does not fit the cluster, the node stops with an error that says why.
 
-pub(crate) mod confirming;
-pub(crate) mod forming;
+pub(crate) mod formation;
+pub(crate) mod registration;
 pub(crate) mod seeds;
 
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use saturn_ring::Member;
 use tokio::sync::{mpsc, watch};
 
 use crate::joining::seeds::Seeds;
+use crate::membership::data_dir::{DataDir, NodeRole};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::{GossipRequest, GossipView};
-use crate::membership::identity::{DataDir, NodeRole};
 use crate::peers::clients::Connections;
 
 /// How long a member may take to send its placement.

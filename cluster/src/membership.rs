@@ -1,11 +1,11 @@
 //! Membership: this node's identity and data directory, gossip, and the health of its peers.
 
-pub(crate) mod behind;
+pub(crate) mod backpressure;
+pub(crate) mod catch_up;
+pub(crate) mod data_dir;
 pub(crate) mod durability;
 pub(crate) mod gossip;
-pub(crate) mod identity;
-pub(crate) mod levels;
-pub(crate) mod neighbours;
-pub(crate) mod packets;
-pub(crate) mod pressure;
+pub(crate) mod metadata_version;
+pub(crate) mod packet_loss;
+pub(crate) mod peer_health;
 pub(crate) mod secret_file;

@@ -1,7 +1,7 @@
 //! The cluster's metadata: the Raft groups, their reconciler, and the client that reaches their leaders.
 
-pub(crate) mod authority;
-pub(crate) mod questions;
+pub(crate) mod leader_client;
 pub(crate) mod raft;
-pub(crate) mod shepherd;
-pub(crate) mod tenants;
+pub(crate) mod reconciler;
+pub(crate) mod service_requests;
+pub(crate) mod tenant_sync;

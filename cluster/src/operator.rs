@@ -1,8 +1,8 @@
 //! Operator commands and reports, as methods of the cluster handle.
 
+pub(crate) mod api_keys;
 pub(crate) mod deletions;
 pub(crate) mod health;
-pub(crate) mod keys;
 pub(crate) mod members;
 pub(crate) mod recovery;
 pub(crate) mod shards;

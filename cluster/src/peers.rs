@@ -2,8 +2,8 @@
 //! writes.
 
 pub(crate) mod clients;
-pub(crate) mod greetings;
-pub(crate) mod incoming;
+pub(crate) mod heartbeat;
+pub(crate) mod listener;
 pub(crate) mod queries;
 pub(crate) mod replica;
 pub(crate) mod rpc_auth;

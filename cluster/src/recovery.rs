@@ -14,13 +14,13 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::files::replace_file;
+use crate::join_stage::LocalNode;
+use crate::membership::data_dir::{DataDir, DiskLosses};
 use crate::membership::durability::LostShards;
-use crate::membership::identity::{DataDir, DiskLosses};
-use crate::membership::neighbours::PeerHealth;
-use crate::metadata::authority::LeaderClient;
+use crate::membership::peer_health::PeerHealth;
+use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::reseed::reseed;
 use crate::shards::deletions;
-use crate::stage::LocalNode;
 
 /// A request of the coordinating node to each node.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -1,9 +1,9 @@
 //! Shard maintenance: moves, repair, deletions, and the transfers of samples between nodes.
 
-pub(crate) mod agreement;
 pub(crate) mod deletions;
 pub(crate) mod markers;
 pub(crate) mod moves;
+pub(crate) mod quorum_sync;
 pub(crate) mod rebalance;
 pub(crate) mod repair;
 pub(crate) mod transfer;

@@ -17,8 +17,8 @@ use serde_json::Value;
 
 /// Timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(130);
-/// Timeout for connecting.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of a connection attempt. It includes the TLS handshake, which can take seconds on a busy host.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Whose data a command is about.
 #[derive(Args)]

@@ -1,6 +1,6 @@
 //! `saturnctl tenant`: manages tenant settings, and shows the usage and shards of tenants.
 
-mod life;
+mod lifecycle;
 pub(crate) mod metrics;
 mod usage;
 
@@ -25,7 +25,7 @@ pub(crate) enum TenantCommand {
     #[command(after_help = "\
 Example:
   saturnctl tenant create payments retention=90d series_max=200000 > payments.key")]
-    Create(life::CreateArgs),
+    Create(lifecycle::CreateArgs),
     /// Show what tenants used: samples, active series, hosts, queries.
     #[command(after_help = "\
 Examples:
@@ -45,7 +45,7 @@ Examples:
         name: String,
     },
     /// Delete all samples, rules and keys of a tenant. The node needs --web.enable-admin-api.
-    Delete(life::DeleteArgs),
+    Delete(lifecycle::DeleteArgs),
     /// List the settings for all tenants, and the tenants with settings of their own.
     Ls,
     /// Show every setting of a tenant, and where its value comes from.
@@ -124,11 +124,11 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
         settings.iter().map(|setting| (key, setting.clone())).collect()
     };
     let report = match command {
-        TenantCommand::Create(args) => return life::create(api, args, output).await,
+        TenantCommand::Create(args) => return lifecycle::create(api, args, output).await,
         TenantCommand::Usage(args) => return usage::show(api, args, output).await,
-        TenantCommand::Suspend { name } => return life::suspend(api, name, true, output).await,
-        TenantCommand::Resume { name } => return life::suspend(api, name, false, output).await,
-        TenantCommand::Delete(args) => return life::delete(api, args).await,
+        TenantCommand::Suspend { name } => return lifecycle::suspend(api, name, true, output).await,
+        TenantCommand::Resume { name } => return lifecycle::suspend(api, name, false, output).await,
+        TenantCommand::Delete(args) => return lifecycle::delete(api, args).await,
         TenantCommand::Ingest { whose: target, file, reset } => {
             let read = |file: &PathBuf| {
                 std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))

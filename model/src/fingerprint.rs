@@ -1,7 +1,7 @@
 //! Series fingerprints: 128-bit hashes that identify a series and determine its shard.
 
 pub(crate) mod cache;
-pub(crate) mod in_order;
+pub(crate) mod insertion_order_map;
 
 use std::fmt;
 

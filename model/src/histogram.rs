@@ -7,14 +7,14 @@
 //! Integer and float histograms share one type: a count is a double, which represents integers up to 2^53
 //! exactly. `validation.rs` validates received histograms, and `encoding.rs` serializes one histogram.
 
-mod bytes;
-mod check;
+mod encoding;
 #[cfg(test)]
 pub(crate) mod random;
+mod validation;
 
 use std::sync::Arc;
 
-pub use check::{BUCKETS_MAX, CountKind, InvalidHistogram};
+pub use validation::{BUCKETS_MAX, CountKind, InvalidHistogram};
 
 use crate::is_stale_nan;
 

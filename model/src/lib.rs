@@ -23,8 +23,8 @@ mod exemplar;
 mod fingerprint;
 mod histogram;
 mod labels;
+mod limited_list;
 mod limits;
-mod listed;
 mod matcher;
 mod memory;
 mod metadata;
@@ -39,15 +39,15 @@ pub use cardinality::{
 };
 pub use exemplar::{Exemplar, SeriesExemplars};
 pub use fingerprint::cache::{FingerprintCache, LabelBytesKey, RequestFingerprints, TenantFingerprints};
-pub use fingerprint::in_order::InsertionOrderMap;
+pub use fingerprint::insertion_order_map::InsertionOrderMap;
 pub use fingerprint::{Fingerprint, ShardId};
 pub use histogram::{
     BUCKETS_MAX, Buckets, CUSTOM_BUCKETS_SCHEMA, CountKind, CounterResetHint, Histogram, InvalidBuckets,
     InvalidHistogram, Span,
 };
 pub use labels::{InvalidLabels, Labels, LabelsBuilder, METRIC_NAME, append_label_pair, decode_label_pairs};
+pub use limited_list::LimitedList;
 pub use limits::{Limit, Limits};
-pub use listed::LimitedList;
 pub use matcher::{MatchOp, Matcher, MatcherError, compile_anchored_regex, translate_re2};
 pub use memory::budget::{Footprint, OverBudget, SampleBudget};
 pub use memory::cache::BoundedCache;

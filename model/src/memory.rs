@@ -41,9 +41,9 @@ pub struct MemoryReservation {
 #[error(
     "this node is short of memory: requests hold {} MiB of the {} MiB for all requests, and this one \
      needs {} KiB more; request less, or try again later",
-    taken >> 20,
+    reserved >> 20,
     bytes_max >> 20,
-    wanted.div_ceil(1024)
+    requested.div_ceil(1024)
 )]
 pub struct OutOfMemory {
     /// Bytes that were requested.

@@ -11,10 +11,10 @@ use crate::{
     resolve_histograms,
 };
 
-mod left_out;
+mod omitted;
 mod union;
 
-pub use left_out::{GapAggregate, OmittedSamples, QueryWindows, Resolution, Resolutions, UnreadRange};
+pub use omitted::{GapAggregate, OmittedSamples, QueryWindows, Resolution, Resolutions, UnreadRange};
 pub use union::{SampleTimes, union_pieces};
 
 /// Memory per sample: its time, its value, and half as much again for spare capacity of the columns.

@@ -10,19 +10,19 @@
 //!   busy nodes, and `ending.rs` ends the series of groups that are gone.
 //! * `api/`: what clients see. `metrics.rs`: what operators see.
 
+mod ack_link;
 pub(crate) mod api;
-mod balance;
-mod desk;
-mod ending;
+mod balancer;
+mod cleanup;
 mod evaluator;
-mod invitation;
-mod ledger;
+mod leader;
 mod metrics;
-mod outbox;
-mod owner;
 mod query;
-pub(crate) mod questions;
+pub(crate) mod rpc;
+mod sender;
+mod shard_store;
 mod stored;
+mod tenant_store;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,15 +36,15 @@ use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 use saturn_ruler::rules::{OutgoingAlert, ServerContext};
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::archiving::Archiver;
+use crate::archiver::Archiver;
 use crate::config::AlertingConfig;
 use crate::ingest::{Ingest, delays};
-use crate::life::NodeState;
-use balance::Balancer;
+use crate::node_state::NodeState;
+use balancer::Balancer;
+use leader::LedShards;
 use metrics::AlertingMetrics;
-use outbox::NotificationSender;
-use owner::LedShards;
-use questions::TenantRequest;
+use rpc::TenantRequest;
+use sender::NotificationSender;
 
 /// Evaluation interval of a group that does not set one.
 const INTERVAL_MS: i64 = 15_000;

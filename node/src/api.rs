@@ -1,9 +1,9 @@
 //! What all endpoints share, whoever their audience is: `params.rs` in, `answer.rs` or `error.rs` out.
 
-pub(crate) mod answer;
 pub(crate) mod error;
 pub(crate) mod filters;
 pub(crate) mod params;
+pub(crate) mod response;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;

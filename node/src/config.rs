@@ -6,7 +6,7 @@
 
 mod alerting;
 mod archive;
-mod listing;
+mod effective;
 mod memory;
 mod prometheus_flags;
 mod settings;
@@ -31,15 +31,15 @@ use saturn_ring::REPLICATION_FACTORS;
 
 pub(crate) use alerting::AlertingConfig;
 pub(crate) use archive::ArchiveConfig;
-pub(crate) use listing::EffectiveSettings;
+pub(crate) use effective::EffectiveSettings;
 pub(crate) use prometheus_flags::matches;
 pub(crate) use settings::RELOADABLE;
 pub(crate) use storage::StorageConfig;
 pub(crate) use tenants::TenantConfig;
 pub(crate) use value::Origin;
 
-use crate::access::AdminApi;
-use crate::access::web_config::WebConfig;
+use crate::auth::AdminApi;
+use crate::auth::web_config::WebConfig;
 use settings::{SETTINGS, Setting};
 use value::Value;
 

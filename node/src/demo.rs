@@ -2,8 +2,8 @@
 //! itself and a simulated shop.
 
 mod agent;
-mod front;
 mod inbox;
+mod load_balancer;
 mod nodes;
 mod samples;
 mod shop;
@@ -100,7 +100,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
         messages: Messages::default(),
         http: http.context("cannot create an HTTP client")?,
     });
-    front::start(address, &demo).await?;
+    load_balancer::start(address, &demo).await?;
     let outcome = tokio::select! {
         () = stop_signals.next() => Ok(()),
         failed = supervise(&demo, address, dir, is_new) => Err(failed),

@@ -1,4 +1,4 @@
-//! What senders push: each protocol is a page in `protocols/` and a decoder in `proto/src/senders/`.
+//! What senders push: each protocol is a page in `protocols/` and a decoder in `proto/src/decoders/`.
 //!
 //! * `push.rs` takes a request of any protocol: quota, gate, body. `sources/` read listeners and Kafka instead.
 //! * `in_place.rs` is the way of plain remote-write. All else takes `points.rs`: HA pairs, relabel rules and deltas, by the tenant's `settings.rs`.
@@ -8,21 +8,21 @@
 //! * `agents.rs` has the API of the fleet, and `dictionaries.rs` what the rows of agents refer to.
 //! * `own.rs` is for what the node makes itself, `gate.rs` for more than it can take, and `delays.rs` knows how late samples arrive.
 
+pub(crate) mod admission;
 pub(crate) mod agents;
+pub(crate) mod batch_builder;
 pub(crate) mod delays;
 pub(crate) mod dictionaries;
-pub(crate) mod gate;
-mod in_place;
-pub(crate) mod intake;
+pub(crate) mod internal;
+pub(crate) mod leaders;
 pub(crate) mod metrics;
-pub(crate) mod own;
-pub(crate) mod owners;
-mod points;
+mod pipeline;
 pub(crate) mod protocols;
 mod push;
 pub(crate) mod settings;
 pub(crate) mod sources;
-mod store;
+mod writer;
+mod zero_copy;
 
 use std::sync::Arc;
 
@@ -30,16 +30,16 @@ use saturn_cluster::Clock;
 use saturn_model::MemoryPool;
 use tokio::runtime::Handle;
 
+use crate::ingest::admission::WriteAdmission;
+use crate::ingest::batch_builder::SeriesCache;
 use crate::ingest::delays::IngestDelays;
 use crate::ingest::dictionaries::DictionaryCache;
-use crate::ingest::gate::WriteAdmission;
-use crate::ingest::intake::SeriesCache;
+use crate::ingest::leaders::cache::LeaderCache;
 use crate::ingest::metrics::WriteMetrics;
-use crate::ingest::owners::known::LeaderCache;
 use crate::ingest::settings::SettingsCache;
-use crate::life::NodeState;
-use crate::quotas::Limiter;
-use crate::quotas::reads::QueriedMetrics;
+use crate::limits::Limiter;
+use crate::limits::queried_metrics::QueriedMetrics;
+use crate::node_state::NodeState;
 
 /// Does what writes need all the time, for ever.
 pub(crate) async fn look_after(ingest: Ingest) {
@@ -47,8 +47,8 @@ pub(crate) async fn look_after(ingest: Ingest) {
         ingest.admission.adapt(),
         ingest.series_cache.evict_idle(),
         ingest.leaders.evict_idle(),
-        owners::fleet::keep(&ingest),
-        own::usage::record(ingest.clone())
+        leaders::fleet::keep(&ingest),
+        internal::usage::record(ingest.clone())
     );
 }
 

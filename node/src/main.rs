@@ -1,30 +1,30 @@
 //! `saturn`: the server.
 //!
-//! * [`http`]: all endpoints on one page. Each request passes [`access`] and [`quotas`], and is answered in the terms of [`api`].
-//! * [`ingest`]: a sample in. [`prometheus`]: a query out, by way of [`read_path`]. [`alerting`]: rules and notifications.
-//!   [`operator`]: the endpoints of whoever runs the cluster. [`ui`]: pages for browsers.
-//! * [`archiving`]: samples to the object store, and back.
-//! * [`server`]: what a node does from start to end; [`life`]: how far it is; [`config`]: its settings; [`reload`]: those that
+//! * [`routes`]: all endpoints on one page. Each request passes [`auth`] and [`limits`], and is answered in the terms of [`api`].
+//! * [`ingest`]: a sample in. [`prometheus`]: a query out, by way of [`fanout`]. [`alerting`]: rules and notifications.
+//!   [`admin`]: the endpoints of whoever runs the cluster. [`ui`]: pages for browsers.
+//! * [`archiver`]: samples to the object store, and back.
+//! * [`server`]: what a node does from start to end; [`node_state`]: how far it is; [`config`]: its settings; [`reload`]: those that
 //!   change while it runs.
 //! * [`demo`]: a whole cluster on this machine.
 //!
 //! The node's part in its cluster is the crate `saturn_cluster`.
 
-mod access;
+mod admin;
 mod alerting;
 mod api;
-mod archiving;
+mod archiver;
+mod auth;
 mod config;
 mod demo;
-mod http;
+mod fanout;
 mod ingest;
-mod life;
-mod operator;
+mod limits;
+mod node_state;
 mod process;
 mod prometheus;
-mod quotas;
-mod read_path;
 mod reload;
+mod routes;
 mod server;
 mod ui;
 
@@ -73,7 +73,7 @@ fn main() -> ExitCode {
         let stop = StopSignals::install();
         let (log_level, tracer) = process::logging::start(&config)?;
         demo::die_with_parent_if_child();
-        saturn_cluster::steps::arm()?;
+        saturn_cluster::failpoints::arm()?;
         saturn_cluster::Intervals::load()?;
         let outcome = server::serve(
             config,

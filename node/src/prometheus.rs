@@ -3,25 +3,25 @@
 //! `query.rs` is the beginning of a query's way; [`crate::read_path`] fetches its series, and
 //! `results.rs` writes what comes of it.
 
-pub(crate) mod absent;
 mod ast;
 mod exemplars;
 mod federate;
-pub(crate) mod home;
 mod lists;
 mod query;
 mod remote_read;
 mod results;
 pub(crate) mod routes;
+pub(crate) mod routing;
 mod trace;
+pub(crate) mod unsupported;
 
 use std::sync::Arc;
 
 use saturn_cluster::Clock;
 use saturn_model::MemoryPool;
 
-use crate::life::NodeState;
-use crate::quotas::Limiter;
+use crate::limits::Limiter;
+use crate::node_state::NodeState;
 
 /// The state of the query API's handlers.
 #[derive(Clone)]

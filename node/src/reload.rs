@@ -16,7 +16,7 @@ use saturn_cluster::{MovesRate, clock};
 use saturn_proto::report::ReloadReport;
 use tokio::signal::unix::Signal;
 
-use crate::access::door::HttpListener;
+use crate::auth::listener::HttpListener;
 use crate::config::{Config, ConfigError, EffectiveSettings, RELOADABLE};
 use crate::process::logging::LogLevel;
 

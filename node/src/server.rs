@@ -27,34 +27,34 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 
 use crate::StopSignals;
-use crate::access::AccessControl;
-use crate::access::audit::AuditLog;
-use crate::access::credentials::Authenticator;
-use crate::access::door::HttpListener;
-use crate::alerting::{Alerting, questions};
-use crate::archiving::Archiver;
+use crate::admin::status::DiskProbe;
+use crate::admin::{AdminState, NodeInfo};
+use crate::alerting::{Alerting, rpc};
+use crate::archiver::Archiver;
+use crate::auth::AccessControl;
+use crate::auth::audit::AuditLog;
+use crate::auth::authenticator::Authenticator;
+use crate::auth::listener::HttpListener;
 use crate::config::Config;
-use crate::http::{self, Endpoints};
+use crate::fanout::QuorumSource;
+use crate::ingest::admission::WriteAdmission;
+use crate::ingest::batch_builder::SeriesCache;
 use crate::ingest::delays::IngestDelays;
 use crate::ingest::dictionaries::DictionaryCache;
-use crate::ingest::gate::WriteAdmission;
-use crate::ingest::intake::SeriesCache;
+use crate::ingest::internal::canary::Canary;
 use crate::ingest::metrics::WriteMetrics;
-use crate::ingest::own::canary::Canary;
 use crate::ingest::sources::Sources;
 use crate::ingest::{self, Ingest};
-use crate::life::{Lifecycle, NodeState, Serving};
-use crate::operator::status::DiskProbe;
-use crate::operator::{AdminState, NodeInfo};
+use crate::limits::Limiter;
+use crate::limits::queried_metrics::QueriedMetrics;
+use crate::node_state::{Lifecycle, NodeState, Serving};
 use crate::process::logging::LogLevel;
 use crate::process::memory;
 use crate::process::memory::MemoryMetrics;
 use crate::process::metrics::ProcessMetrics;
-use crate::prometheus::{QueryApi, home};
-use crate::quotas::Limiter;
-use crate::quotas::reads::QueriedMetrics;
-use crate::read_path::QuorumSource;
+use crate::prometheus::{QueryApi, routing};
 use crate::reload::{ReadSettings, Reloader};
+use crate::routes::{self, Endpoints};
 
 /// How long requests in flight may take when the node stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -190,15 +190,16 @@ pub(crate) async fn serve(
     let reloader = Reloader::new(config.clone(), reading, listener.clone(), &mut node.registry.lock());
     let reloader = Arc::new(reloader);
     let endpoints = node.endpoints(&config, &reloader, &workers)?;
-    let archive = endpoints.operator.archiver.clone().map(|archive| archive.start(questions::release));
+    let archive = endpoints.operator.archiver.clone().map(|archive| archive.start(rpc::release));
     let _alerting = TaskGuard::spawn("rules and alerts", Arc::clone(&endpoints.alerting).run(asked));
     let _canary = node.canary(&config, &endpoints.ingest);
     let _ingest = TaskGuard::spawn("writes", ingest::look_after(endpoints.ingest.clone()));
-    let _queries = TaskGuard::spawn("others' queries", home::serve_peers(endpoints.queries.clone(), queried));
+    let _queries =
+        TaskGuard::spawn("others' queries", routing::serve_peers(endpoints.queries.clone(), queried));
     let sources =
-        Sources::start(&config.sources, &endpoints.ingest, (&listener, http::otlp_router(&endpoints)))
+        Sources::start(&config.sources, &endpoints.ingest, (&listener, routes::otlp_router(&endpoints)))
             .await?;
-    let router = http::router(endpoints, config.tracing.one_in);
+    let router = routes::router(endpoints, config.tracing.one_in);
     let _reloading =
         TaskGuard::spawn("reload of settings", Arc::clone(&reloader).reload_on_hangup(reload_asked));
     let _open = TaskGuard::spawn("warning about strangers", warn_if_unauthenticated(config.clone()));
@@ -616,7 +617,7 @@ mod tests {
         let reloader = Arc::new(Reloader::new(config.clone(), reading, listener, &mut registry));
         let workers = tokio::runtime::Runtime::new().expect("threads");
         let rows = workers
-            .block_on(http::table(node.endpoints(&config, &reloader, workers.handle()).expect("valid")));
+            .block_on(routes::table(node.endpoints(&config, &reloader, workers.handle()).expect("valid")));
         let routes = rows.lines().flat_map(|row| {
             let cells: Vec<&str> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
             cells[2].split(", ").map(|method| format!("{} {method}", cells[1])).collect::<Vec<_>>()

@@ -4,7 +4,7 @@
 //! `util/annotations`. Their number is limited. For the info about repaired histogram buckets, the statistics
 //! are merged too.
 
-use crate::go_text::{format_general, format_two_digits};
+use crate::go_compat::{format_general, format_two_digits};
 use crate::span::Span;
 
 /// The warnings and infos of an evaluation.

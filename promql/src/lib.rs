@@ -26,7 +26,7 @@ mod error;
 mod eval;
 mod functions;
 pub mod fuzz;
-mod go_text;
+mod go_compat;
 mod histogram;
 mod kahan;
 mod limits;
@@ -44,7 +44,7 @@ pub use eval::{
     evaluate, evaluate_on, is_range_independent, selector_requests,
 };
 pub use functions::{Function, FunctionId, Variadic, function_named};
-pub use go_text::{format_value, is_printable, push_value, quote, quote_as};
+pub use go_compat::{format_value, is_printable, push_value, quote, quote_as};
 pub use histogram::{HistogramBucket, histogram_buckets, histogram_difference, histogram_sum};
 pub use limits::ParseLimits;
 pub use span::{LineColumn, Span};

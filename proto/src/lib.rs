@@ -12,14 +12,14 @@
 //! Nothing here does IO or knows about shard ownership.
 
 pub mod audit;
+pub mod collection;
 pub mod convert;
+pub mod decoders;
 mod fields;
 pub mod fleet;
 pub mod operator;
 pub mod prometheus;
 pub mod report;
-pub mod rounds;
-pub mod senders;
 pub mod snappy;
 
 /// Generated messages, client and server of the internal service (`schema/peer.proto`).

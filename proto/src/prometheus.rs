@@ -7,11 +7,11 @@
 //! - [`exposition`]: the text format that targets expose. [`relabel`]: relabel rules.
 //! - [`blocks`]: TSDB blocks, for imports.
 
+pub mod auxiliary;
 pub mod blocks;
 pub mod exposition;
 pub mod histogram;
 pub mod histogram_chunks;
-pub mod notes;
 pub mod relabel;
 pub mod remote_read;
 pub mod remote_write;

@@ -7,7 +7,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use saturn_model::{Limits, MemoryPool, TenantId};
 
 use crate::QueryError;
-use crate::line::{FairQueue, Permit, QueueFull, Requester};
+use crate::fair_queue::{FairQueue, Permit, QueueFull, Requester};
 
 /// How often a query that waits for memory checks whether enough is free.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -26,12 +26,12 @@ use saturn_promql::{
 use tracing::{Instrument as _, info_span};
 
 use crate::admission::{Admission, QueryContext, QueryPermit};
-use crate::answers::{self, CacheKey, ResultsCache, StepResults};
-use crate::cores::ParallelExecutor;
 use crate::error::QueryError;
+use crate::executor::ParallelExecutor;
 use crate::filters::LabelFilters;
-use crate::journal::{QueryLog, QueryLogEntry};
 use crate::metrics::{Metrics, Outcome};
+use crate::query_log::{QueryLog, QueryLogEntry};
+use crate::results_cache::{self, CacheKey, ResultsCache, StepResults};
 
 /// Maximum number of steps of a range query, as in Prometheus.
 const STEPS_MAX: i128 = 11_000;
@@ -549,7 +549,7 @@ impl<S: SeriesSource> Frontend<S> {
                 && let Value::Matrix(series) = &mut computed.result.value
             {
                 self.metrics.cached_steps.inc_by(step_count(cached.steps, query.params.step_ms));
-                *series = answers::join(cached.series, std::mem::take(series));
+                *series = results_cache::join(cached.series, std::mem::take(series));
                 return Ok(computed);
             }
         }

@@ -5,25 +5,25 @@
 //! Every answer says whether it is complete ([`QueryResponse::missing`]).
 
 mod admission;
-mod answers;
-mod cores;
 mod error;
 mod estimate;
+mod executor;
+mod fair_queue;
 mod fetch;
 mod filters;
 mod frontend;
-mod journal;
-mod line;
 mod metrics;
+mod query_log;
+mod results_cache;
 pub mod tenants;
 
 pub use admission::{QueryContext, QueryPermit};
 pub use error::QueryError;
 pub use estimate::{PlannedRead, QueryPlan};
+pub use fair_queue::{FairQueue, Permit, QueueFull, Requester};
 pub use filters::LabelFilters;
 pub use frontend::{
     CacheMode, FetchError, FetchedSeries, Frontend, FrontendConfig, QueryRequest, QueryResponse, QueryTime,
     QueryTimings, ReadResolution, ReadScope, SeriesSource,
 };
-pub use journal::{QueryLogEntry, QueryOutcome};
-pub use line::{FairQueue, Permit, QueueFull, Requester};
+pub use query_log::{QueryLogEntry, QueryOutcome};

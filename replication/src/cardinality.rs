@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use saturn_model::{Cardinality, CardinalityFilter, ShardId, TenantId};
 use saturn_ring::{Epoch, NodeId};
 
-use crate::core::CoordinatorContext;
+use crate::context::CoordinatorContext;
 use crate::reads::progress::preference_order;
 use crate::{CardinalityReply, CardinalityRequest, Completeness, MissingShard, PeerError, Peers, ReadResult};
 

@@ -14,17 +14,17 @@ use saturn_model::{
 };
 use saturn_ring::{NodeId, ShardRecord, TenantConfigs};
 
-use crate::answers::{
+use crate::context::{CoordinatorContext, CoordinatorSettings};
+use crate::metrics::Metrics;
+use crate::reads::compare::{DifferingSeries, Freshness, PeerDigests, ShardAssignment};
+use crate::reads::confirmation_cache::ConfirmationCache;
+use crate::reads::hedging::ReadLatency;
+use crate::reads::position::ReadPosition;
+use crate::reads::{compare, merge, position, scatter_gather};
+use crate::tenants::{Tenant, TenantCache};
+use crate::types::{
     LabelSource, ListBounds, ReadError, ReadResult, RejectedNewSeries, ShardWrite, WriteError,
 };
-use crate::core::{CoordinatorContext, CoordinatorSettings};
-use crate::metrics::Metrics;
-use crate::reads::changes::ReadPosition;
-use crate::reads::compare::{DifferingSeries, Freshness, PeerDigests, ShardAssignment};
-use crate::reads::confirmations::ConfirmationCache;
-use crate::reads::pace::ReadLatency;
-use crate::reads::{changes, compare, merge, read};
-use crate::tenants::{Tenant, TenantCache};
 use crate::{FailedNodes, LabelsQuery, Peers, PlacementHandle, cardinality, delete, write};
 
 /// Writes to and reads from the replicas of all shards. Clones share their state.
@@ -162,7 +162,7 @@ impl<P: Peers> Coordinator<P> {
         tenants: &[TenantId],
         earlier: Option<&ReadPosition>,
     ) -> (ReadPosition, Option<TimestampMs>) {
-        changes::begin_read(&self.core, tenants, earlier).await
+        position::begin_read(&self.core, tenants, earlier).await
     }
 
     /// The names of all labels of the selected series, sorted.
@@ -171,7 +171,7 @@ impl<P: Peers> Coordinator<P> {
         selection: &Selection,
         bounds: ListBounds<'_>,
     ) -> Result<ReadResult<LimitedList<String>>, ReadError> {
-        read::label_strings(&self.core, selection, (LabelsQuery::Names, bounds)).await
+        scatter_gather::label_strings(&self.core, selection, (LabelsQuery::Names, bounds)).await
     }
 
     /// The values of label `name` of the selected series, sorted.
@@ -182,7 +182,7 @@ impl<P: Peers> Coordinator<P> {
         bounds: ListBounds<'_>,
     ) -> Result<ReadResult<LimitedList<String>>, ReadError> {
         let query = LabelsQuery::ValuesOf(name.to_owned());
-        read::label_strings(&self.core, selection, (query, bounds)).await
+        scatter_gather::label_strings(&self.core, selection, (query, bounds)).await
     }
 
     /// The label sets of the selected series, sorted.
@@ -191,7 +191,8 @@ impl<P: Peers> Coordinator<P> {
         selection: &Selection,
         bounds: ListBounds<'_>,
     ) -> Result<ReadResult<LimitedList<Labels>>, ReadError> {
-        read::labels(&self.core, selection, (LabelsQuery::Series, bounds), merge::merge_label_sets).await
+        scatter_gather::labels(&self.core, selection, (LabelsQuery::Series, bounds), merge::merge_label_sets)
+            .await
     }
 
     /// The exemplars of the selected series in the selection's range, by series.
@@ -201,7 +202,7 @@ impl<P: Peers> Coordinator<P> {
         budget: &Arc<SampleBudget>,
     ) -> Result<ReadResult<Vec<SeriesExemplars>>, ReadError> {
         let query = (LabelsQuery::Exemplars, ListBounds { limit: usize::MAX, budget });
-        read::labels(&self.core, selection, query, merge::merge_exemplars).await
+        scatter_gather::labels(&self.core, selection, query, merge::merge_exemplars).await
     }
 
     /// Metadata of the tenant's metrics, or of one of them, by metric. The limit counts metrics.
@@ -215,7 +216,7 @@ impl<P: Peers> Coordinator<P> {
         let (start, end) = (TimestampMs(i64::MIN), TimestampMs(i64::MAX));
         let everything =
             Selection { tenant: tenant.clone(), matchers: Vec::new(), start, end, windows: None };
-        read::labels(&self.core, &everything, (query, bounds), merge::merge_metadata).await
+        scatter_gather::labels(&self.core, &everything, (query, bounds), merge::merge_metadata).await
     }
 
     /// The number of series per label of the tenant, among the series in memory. One replica per shard counts.

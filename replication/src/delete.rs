@@ -14,7 +14,7 @@ use saturn_model::ShardId;
 use saturn_ring::{NodeId, Placement, ShardRecord};
 use tokio::task::JoinSet;
 
-use crate::core::CoordinatorContext;
+use crate::context::CoordinatorContext;
 use crate::{PeerError, Peers};
 
 /// The nodes that failed, each with its error.

@@ -17,37 +17,37 @@
 //! replica that missed a write catches up when the write is retried, or through repair
 //! (`cluster/src/shards/repair.rs`).
 
-mod answers;
 mod cardinality;
+mod context;
 mod coordinator;
-mod core;
 mod delete;
-mod handle;
 mod metrics;
 mod peers;
+mod placement_handle;
 mod quorum;
 mod reads;
 mod requests;
 mod tenants;
+mod types;
 mod write;
 
-pub use answers::{
-    Completeness, LabelSource, ListBounds, MissingShard, ReadError, ReadResult, RejectedNewSeries,
-    ShardWrite, WriteError,
-};
+pub use context::CoordinatorSettings;
 pub use coordinator::Coordinator;
-pub use core::CoordinatorSettings;
 pub use delete::FailedNodes;
-pub use handle::{AdoptError, Adoption, MemberList, PersistError, PersistGuard, PlacementHandle};
 pub use peers::Peers;
+pub use placement_handle::{AdoptError, Adoption, MemberList, PersistError, PersistGuard, PlacementHandle};
 pub use quorum::{QuorumState, QuorumTracker};
-pub use reads::changes::ReadPosition;
+pub use reads::budget::{BudgetTracker, SelectSink};
 pub use reads::compare::{DifferingSeries, Freshness, PeerDigests, ShardAssignment};
+pub use reads::position::ReadPosition;
 pub use reads::progress::{RESTARTS_MAX, ReadProgress, ReplicaCall};
-pub use reads::taking::{BudgetTracker, SelectSink};
 pub use requests::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, FencedBatch, LabelItems, LabelsQuery,
     LabelsRequest, LabelsResponse, PeerError, ReplicaChanges, ReplicaPosition, Replies, ReplyBatcher,
     SelectRequest, ShardRejection, ShardReply,
 };
 pub use tenants::Tenant;
+pub use types::{
+    Completeness, LabelSource, ListBounds, MissingShard, ReadError, ReadResult, RejectedNewSeries,
+    ShardWrite, WriteError,
+};

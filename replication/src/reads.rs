@@ -1,11 +1,11 @@
 //! The read path: queries a quorum of replicas, compares their data, and merges it into one result.
 
-pub(crate) mod changes;
+pub(crate) mod budget;
 pub(crate) mod compare;
 pub(crate) mod confirm;
-pub(crate) mod confirmations;
+pub(crate) mod confirmation_cache;
+pub(crate) mod hedging;
 pub(crate) mod merge;
-pub(crate) mod pace;
+pub(crate) mod position;
 pub(crate) mod progress;
-pub(crate) mod read;
-pub(crate) mod taking;
+pub(crate) mod scatter_gather;

@@ -20,7 +20,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use crate::core::CoordinatorContext;
+use crate::context::CoordinatorContext;
 use crate::metrics::{AppendErrorKind, BackgroundDrop, WriteOutcome};
 use crate::quorum::{QuorumState, QuorumTracker};
 use crate::reads::progress::RESTARTS_MAX;

@@ -17,13 +17,13 @@
 //! Callers pass in the time and random numbers, so a test can replay a whole cluster from one seed
 //! (`tests/it/`).
 
+pub mod failpoints;
 mod formation;
 mod gossip;
 mod ids;
-mod owners;
+mod ownership;
+mod reconciler;
 mod records;
-mod shepherd;
-pub mod steps;
 #[cfg(test)]
 mod testing;
 
@@ -39,27 +39,27 @@ pub use gossip::encryption::{
 pub use gossip::member::{DurablePosition, Liveness, Member, MemberState};
 pub use gossip::membership::Membership;
 pub use ids::{ClusterId, Epoch, Generation, InvalidName, NodeId, Zone};
-pub use owners::placement::{MemberStatus, Placement, PlacementError, PlacementMember};
-pub use owners::plan::PlannedMove;
-pub use owners::rebalance::RebalanceAction;
-pub use owners::recovery::{RecoveryPlan, Survivor};
-pub use owners::shuffle::{ShuffleShard, ShuffleShardSize};
-pub use records::archive::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject};
+pub use ownership::placement::{MemberStatus, Placement, PlacementError, PlacementMember};
+pub use ownership::plan::PlannedMove;
+pub use ownership::rebalance::RebalanceAction;
+pub use ownership::recovery::{RecoveryPlan, Survivor};
+pub use ownership::shuffle_sharding::{ShuffleShard, ShuffleShardSize};
+pub use reconciler::{GroupObservation, RaftReconciler, ReconcileAction, should_bootstrap_group};
+pub use records::api_keys::{AccessScope, ApiKey, ApiKeys, Grant, KeyChange, KeyError, SecretDigest};
+pub use records::archive_index::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject};
 pub use records::cluster_meta::{
     ClusterChange, ClusterCommand, ClusterMeta, MemberChange, MemberError, REPLICATION_FACTORS,
 };
-pub use records::comparing::{ComparisonOutcome, RepairRound};
-pub use records::keys::{AccessScope, ApiKey, ApiKeys, Grant, KeyChange, KeyError, SecretDigest};
+pub use records::moves::{CleanupStep, IncomingMove, IncomingMoveStep, ReplicaCleanup};
 pub use records::record::{
     AccessKind, DELETIONS_MAX, Deletion, FenceDecision, MoveError, MoveStep, PendingDeletions, ShardRecord,
     SlotMove, fence,
 };
 pub use records::record_step::RecordStep;
+pub use records::repair::{ComparisonOutcome, RepairRound};
 pub use records::shard_meta::{RecordChange, SealedWindow, ShardCommand, ShardMeta};
-pub use records::taking::{CleanupStep, IncomingMove, IncomingMoveStep, ReplicaCleanup};
 pub use records::tenant_settings::{
     CRITICAL, DELAY_WRITES, DURABILITY, FOREVER, KEY_SETTINGS, PARQUET_EXPORT, RETENTION, RETENTION_6H,
     RETENTION_30M, SHARDS, SUSPENDED, SettingUnit, TENANT_SETTINGS, TenantSetting, UNLIMITED, split_selector,
 };
 pub use records::tenants::{TenantChanges, TenantConfigs, TenantRecord, TenantShardSize};
-pub use shepherd::{GroupObservation, RaftReconciler, ReconcileAction, should_bootstrap_group};

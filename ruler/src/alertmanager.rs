@@ -13,7 +13,7 @@
 pub mod api;
 pub mod check;
 pub mod config;
-mod go_text;
+mod go_compat;
 pub mod intervals;
 pub mod matchers;
 pub mod notifier;

@@ -16,14 +16,14 @@
 
 mod alert;
 mod api;
+mod catch_up;
+mod entries;
+mod error;
 mod evaluation;
 mod explain;
 mod group;
 mod lint;
 mod load;
-mod mistake;
-mod ranges;
-mod rows;
 mod schedule;
 mod sending;
 mod serial;
@@ -35,14 +35,14 @@ pub use api::{
     AlertsResponse, ApiAlert, ApiAlertingFields, ApiRule, ApiRuleGroup, EvaluationTiming, GroupView,
     InvalidParameter, RuleType, RulesFilter, RulesResponse, Seconds, alerts_response, rules_response,
 };
+pub use catch_up::split_by_timestamp;
+pub use entries::GroupStateEntry;
+pub use error::RuleFileError;
 pub use evaluation::{EvaluationStep, GroupEvaluation, RuleQueryResult, ServerContext};
 pub use explain::{AlertCondition, Explanation};
 pub use group::{AlertingOptions, Rule, RuleGroup, RuleKind, namespaces_to_yaml};
 pub use lint::{LintWarning, RuleLinter};
 pub use load::{RuleFile, parse_group, parse_rule_file};
-pub use mistake::RuleFileError;
-pub use ranges::split_by_timestamp;
-pub use rows::GroupStateEntry;
 pub use schedule::{CATCH_UP_MS_MAX, MissedEvaluations, Schedule};
 pub use sending::{ALERTS_PER_REQUEST_MAX, OutgoingAlert, SendOptions, alerts_to_send};
 pub use state::{AlertChange, GroupChanges, GroupState, RuleHealth, RuleState, SeriesChange};

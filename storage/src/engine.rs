@@ -6,16 +6,16 @@
 //! file explains it.
 
 pub(crate) mod archive;
-pub(crate) mod changes;
+pub(crate) mod change_tracker;
 pub(crate) mod clock;
 pub(crate) mod disk;
 pub(crate) mod durability;
+pub(crate) mod failpoints;
 pub(crate) mod maintenance;
 pub(crate) mod metrics;
 pub(crate) mod options;
 pub(crate) mod signals;
 pub(crate) mod start;
-pub(crate) mod steps;
 pub(crate) mod store;
 
 use std::collections::HashSet;
@@ -34,6 +34,7 @@ use saturn_model::{
     TimestampMs,
 };
 
+use crate::auxiliary::ExportedAuxiliary;
 use crate::check::CheckReport;
 use crate::check::scrub;
 use crate::engine::archive::{ArchiveBackend, ReplicaAgreement};
@@ -41,17 +42,16 @@ use crate::engine::durability::Durability;
 use crate::engine::options::{EngineStats, PerTenant, ReadLimits};
 use crate::engine::store::{Store, temporary_dir};
 use crate::error::StorageError;
+use crate::exchange::day_cache::DayDigest;
 use crate::exchange::day_digest;
 use crate::exchange::digest;
 use crate::exchange::drop_shard;
 use crate::exchange::import::{self, Importer};
-use crate::exchange::known_days::DayDigest;
 use crate::exchange::snapshot::{self, LogPosition, ShardSnapshot};
-use crate::head::late::{self, ScreenedBatch};
-use crate::head::lately;
-use crate::head::room::{SeriesLimit, SeriesLimits};
+use crate::head::late_writes::{self, ScreenedBatch};
+use crate::head::recent_writes;
+use crate::head::series_quota::{SeriesLimit, SeriesLimits};
 use crate::labels;
-use crate::notes::ExportedAuxiliary;
 use crate::read::{self, SeriesStream};
 use crate::segments::days::{self, DayState};
 use crate::segments::flush;
@@ -135,7 +135,8 @@ impl Engine {
                 }
                 store.record_changes(&batches[..outcomes.len()]);
                 let (store, shard, batch) = (Arc::clone(store), Arc::clone(&shard), Arc::clone(batch));
-                let screening = tokio::task::spawn_blocking(move || late::screen(&store, &shard, batch));
+                let screening =
+                    tokio::task::spawn_blocking(move || late_writes::screen(&store, &shard, batch));
                 screened = Some(screening.await.map_err(|_| StorageError::Closed)??);
             };
             if appended.logged {
@@ -527,7 +528,7 @@ impl Engine {
         remote: &ShardHashes,
     ) -> Option<TimestampMs> {
         let own = self.shard_hashes(shard, from, to);
-        let by_sums = lately::same_before((from.0, to.0), &own.recent_sums, &remote.recent_sums);
+        let by_sums = recent_writes::same_before((from.0, to.0), &own.recent_sums, &remote.recent_sums);
         let windows =
             own.windows.iter().zip(&remote.windows).take_while(|(own, remote)| own == remote).count();
         let windows = i64::try_from(windows).ok().filter(|same| *same > 0);

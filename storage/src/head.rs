@@ -2,14 +2,14 @@
 
 pub(crate) mod activity;
 pub(crate) mod copy;
-pub(crate) mod downsampling;
+pub(crate) mod downsampling_watermark;
 pub(crate) mod histograms;
 pub(crate) mod index;
-pub(crate) mod late;
-pub(crate) mod lately;
-pub(crate) mod marks;
-pub(crate) mod refused;
-pub(crate) mod room;
-pub(crate) mod run;
+pub(crate) mod late_writes;
+pub(crate) mod ordinal_history;
+pub(crate) mod recent_writes;
+pub(crate) mod rejected_series;
 pub(crate) mod samples;
+pub(crate) mod series_buffer;
+pub(crate) mod series_quota;
 pub(crate) mod shard;

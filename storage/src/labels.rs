@@ -13,7 +13,7 @@ use saturn_model::{
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
-use crate::segments::past::{self, DiskSeries};
+use crate::segments::disk_index::{self, DiskSeries};
 
 /// A selection that ends at most this long ago reaches the present, and includes every series in memory.
 const PRESENT_MS: i64 = 5 * 60_000;
@@ -32,7 +32,7 @@ impl MatchedSeries {
             return Ok(None);
         };
         let (start, end) = (selection.start.0, selection.end.0);
-        let matched = past::matching(store, &shard, selection)?;
+        let matched = disk_index::matching(store, &shard, selection)?;
         let now = store.options.clock.now_ms();
         let ordinals = {
             let head = shard.head.lock();
@@ -42,7 +42,7 @@ impl MatchedSeries {
                 head.present(&matched, start, end)
             }
         };
-        let days = past::disk_series(&shard, start, end);
+        let days = disk_index::disk_series(&shard, start, end);
         Ok((!ordinals.is_empty()).then_some(Self { shard, ordinals, days }))
     }
 }
@@ -66,7 +66,7 @@ pub(crate) fn series(
         let count = (limit - items.len()).saturating_add(1).clamp(64, 1 << 16);
         let some: RoaringBitmap = left.iter().take(count).collect();
         left -= &some;
-        for series in past::labels_of(store, &matched_series.shard, &some)? {
+        for series in disk_index::labels_of(store, &matched_series.shard, &some)? {
             if seen.insert(series.key) {
                 items.push(series.labels);
             }

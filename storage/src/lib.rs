@@ -31,13 +31,14 @@
     clippy::cast_sign_loss
 )]
 
+mod auxiliary;
 mod check;
 mod codec;
 #[cfg(test)]
 #[path = "../tests/it/copy.rs"]
 mod copy;
 #[cfg(test)]
-mod damage_tests;
+mod corruption_tests;
 mod engine;
 mod error;
 mod exchange;
@@ -46,7 +47,6 @@ mod head;
 mod labels;
 #[cfg(test)]
 mod model_tests;
-mod notes;
 mod read;
 mod rocks;
 mod segments;
@@ -56,26 +56,26 @@ mod wire;
 #[cfg(test)]
 extern crate self as saturn_storage;
 
+pub use auxiliary::ExportedAuxiliary;
 pub use check::offline::{OfflineInspector, OfflineStats, SegmentInfo, SeriesInfo, WalRecordInfo};
 pub use check::{CheckReport, Corruption};
 pub use engine::archive::{ArchiveBackend, ArchiveRows, ArchivedDay, ReplicaAgreement, StoredObject};
 pub use engine::clock::StorageClock;
 pub use engine::durability::Durability;
+pub use engine::failpoints::{FAILPOINTS, FailpointHook};
 pub use engine::options::{EngineOptions, EngineStats, PerTenant, ReadLimits};
 pub use engine::start::{EngineOpener, OpenProgress};
-pub use engine::steps::{FAILPOINTS, FailpointHook};
 pub use engine::{AppendOutcome, Engine};
 pub use error::StorageError;
 pub use exchange::archived::{ArchivedRow, ArchivedStats, check_archived, has_selected_series};
-pub use exchange::exported::{EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX};
+pub use exchange::day_cache::DayDigest;
+pub use exchange::export_format::{EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX};
 pub use exchange::import::{ImportStats, Importer};
-pub use exchange::known_days::DayDigest;
 pub use exchange::snapshot::{
     ExportChunk, ExportCursor, ExportScope, ExportedSeries, LogPosition, ShardExport, ShardSnapshot,
 };
 pub use group_log::{GroupLog, GroupLogChange, KeyValue, SyncMode};
-pub use head::room::{SeriesLimit, SeriesLimits};
-pub use notes::ExportedAuxiliary;
+pub use head::series_quota::{SeriesLimit, SeriesLimits};
 pub use read::SeriesStream;
 pub use rocks::ChunkInfo;
 pub use segments::days::DayState;

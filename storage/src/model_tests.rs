@@ -29,8 +29,8 @@ use crate::copy::copy_dir;
 use support::{LabelMode, append, labels, matcher, tenant};
 
 use crate::exchange::{digest, hash};
+use crate::segments::disk_index;
 use crate::segments::keys::Window;
-use crate::segments::past;
 use crate::{
     Engine, EngineOptions, ExportChunk, ExportCursor, ExportedSeries, FAILPOINTS, FailpointHook, ReadLimits,
     Retention, RetentionPolicy, StorageError,
@@ -646,7 +646,7 @@ fn run(seed: u64) {
         world.compare_digests(window);
     }
     world.engine().flush().expect("flushed");
-    past::verify(world.engine().store());
+    disk_index::verify(world.engine().store());
     world.compare(&support::everything(&tenant("alpha")));
 }
 

@@ -7,7 +7,7 @@
 //! series is read at one point in time, so no sample is missed or duplicated.
 
 mod archive;
-mod kept_source;
+mod downsampled_source;
 
 use std::collections::HashSet;
 use std::ops::{ControlFlow, Range, RangeInclusive};
@@ -23,13 +23,13 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::{Head, Shard};
 use crate::rocks::{CacheHint, SegmentReader};
-use crate::segments::kept::Tier;
+use crate::segments::disk_index;
+use crate::segments::downsampling::Tier;
 use crate::segments::keys::{CompactionScope, Segment, SeriesKey, Span, TierSegment, Tombstone};
 use crate::segments::mask::TombstoneMask;
-use crate::segments::past;
 use archive::ArchivedSource;
 pub(crate) use archive::needs_archive;
-use kept_source::{DownsampledSource, ReadHints, SeriesDay};
+use downsampled_source::{DownsampledSource, ReadHints, SeriesDay};
 
 /// The number of series that are copied from memory per acquisition of the shard's lock.
 const SERIES_PER_LOCK: usize = 64;
@@ -209,7 +209,7 @@ impl<'a> Scan<'a> {
         if absent.is_empty() {
             return Ok(());
         }
-        for series in past::labels_of(self.store, &self.shard, &absent)? {
+        for series in disk_index::labels_of(self.store, &self.shard, &absent)? {
             let position = by_ordinal.binary_search_by_key(&series.ordinal, |(ordinal, _)| *ordinal);
             if let Ok(position) = position {
                 self.labels[by_ordinal[position].1] = Some(series.labels);
@@ -440,7 +440,7 @@ pub(crate) fn estimate(
     selection: &Selection,
 ) -> Result<SelectionEstimate, StorageError> {
     let Some(shard) = store.existing_shard(shard) else { return Ok(SelectionEstimate::default()) };
-    let matching = past::matching(store, &shard, selection)?;
+    let matching = disk_index::matching(store, &shard, selection)?;
     let (start, end) = (selection.start.0, selection.end.0);
     let head = shard.head.lock();
     let series = head.present(&matching, start, end);
@@ -564,12 +564,12 @@ pub(crate) fn stream<'a>(
         return Ok(SeriesStream { scan: None, capacity_hint: 0, bytes: 0, bytes_max });
     };
     let (start, end) = (selection.start.0, selection.end.0);
-    let matched = past::matching(store, &shard, selection)?;
+    let matched = disk_index::matching(store, &shard, selection)?;
     let present = shard.head.lock().present(&matched, start, end);
     let is_wanted = |key: &SeriesKey| some.is_none_or(|some| some.contains(&key.fingerprint()));
     let scan = if present.len() <= SERIES_PER_LOOKUP as u64 {
         // With few series, one lookup gives both the key and the labels.
-        let mut described = past::labels_of(store, &shard, &present)?;
+        let mut described = disk_index::labels_of(store, &shard, &present)?;
         described.sort_unstable_by_key(|series| (series.key, series.ordinal));
         check_series_limit(limits.series_max, described.iter().map(|series| series.key))?;
         described.retain(|series| is_wanted(&series.key));
@@ -614,7 +614,7 @@ fn in_key_order(
     if present.len() > ordinals_max {
         return Err(StorageError::TooManySeries { matched: present.len(), max });
     }
-    let series = past::in_key_order(store, shard, present, CacheHint::ReadAgain)?;
+    let series = disk_index::in_key_order(store, shard, present, CacheHint::ReadAgain)?;
     check_series_limit(max, series.iter().map(|(key, _)| *key))?;
     Ok(series)
 }

@@ -19,9 +19,9 @@ use rocksdb::{
 use roaring::RoaringBitmap;
 use saturn_model::ShardId;
 
+use crate::auxiliary::{self, AuxiliaryRow, RowKey};
 use crate::engine::options::EngineOptions;
 use crate::error::StorageError;
-use crate::notes::{self, AuxiliaryRow, RowKey};
 use crate::segments::day_rows;
 use crate::segments::keys::{
     FORMAT_VERSION, FORMAT_VERSION_MIN, META_DELETED, META_NEXT_SEGMENT, META_ORDINALS, META_REPLAY_FROM,
@@ -29,16 +29,16 @@ use crate::segments::keys::{
     SegmentKey, SeriesRow, TierSegment, Tombstone, Window,
 };
 
-mod durable;
 mod index_rows;
 mod read_only;
 mod segment_reader;
+mod write_counter;
 
-use durable::WriteCounter;
 pub(crate) use index_rows::{IndexWrite, RowSnapshot};
 pub(crate) use read_only::TableBytes;
 pub use segment_reader::ChunkInfo;
 pub(crate) use segment_reader::{CacheHint, SegmentReader};
+use write_counter::WriteCounter;
 
 const DATA: &str = "data";
 const INDEX: &str = "index";
@@ -133,7 +133,7 @@ pub(crate) struct TableWriter<'a> {
 impl Rocks {
     /// Opens or creates the database in `path`.
     pub(crate) fn open(path: &Path, options: &EngineOptions) -> Result<Self, StorageError> {
-        durable::reject_recreation(path)?;
+        write_counter::reject_recreation(path)?;
         let cache = Cache::new_lru_cache(options.block_cache_bytes);
         let db = DB::open_cf_descriptors(&database_options(options.open_files_max), path, families(&cache))
             .map_err(|e| opening_error(path, options, e))?;
@@ -338,7 +338,7 @@ impl Rocks {
         for row in dropped.index {
             self.add_index_write(&mut batch, row);
         }
-        for prefix in notes::prefixes(shard) {
+        for prefix in auxiliary::prefixes(shard) {
             batch.delete_range_cf(self.family(AUXILIARY), prefix.clone(), day_rows::prefix_end(&prefix));
         }
         self.write_durably(batch)

@@ -9,7 +9,7 @@
 //! Each check is a function from text to findings, so that its tests need no repository.
 
 mod chart;
-mod circles;
+mod cycles;
 mod doc_paths;
 mod edges;
 mod sources;
@@ -50,7 +50,7 @@ pub(crate) fn run(root: &Path) -> Result<(usize, Vec<Finding>)> {
     let oversized = std::fs::read_to_string(root.join(OVERSIZED)).with_context(|| OVERSIZED)?;
     let mut ratchet = sources::Ratchet::parse(OVERSIZED, &oversized);
     let mut findings = edges::check(root)?;
-    let (mut checked_files, mut crates) = (0, circles::Crates::default());
+    let (mut checked_files, mut crates) = (0, cycles::Crates::default());
     let mut documents = BTreeMap::new();
     for path in &paths {
         let bytes = std::fs::read(root.join(path)).with_context(|| path.clone())?;

@@ -10,12 +10,12 @@ use syn::{Attribute, Item, LitStr, Token};
 const PUBLIC_TYPES: [&str; 18] = [
     "agent/src/config.rs",
     "agent/src/config",
-    "agent/src/outlet/aggregate.rs",
+    "agent/src/output/aggregate.rs",
     "ctl/src",
-    "node/src/access/issuers.rs",
-    "node/src/access/roles.rs",
-    "node/src/access/tls.rs",
-    "node/src/access/web_config.rs",
+    "node/src/auth/jwt.rs",
+    "node/src/auth/roles.rs",
+    "node/src/auth/tls.rs",
+    "node/src/auth/web_config.rs",
     "node/src/config",
     "node/src/operator",
     "node/src/prometheus",
@@ -23,8 +23,8 @@ const PUBLIC_TYPES: [&str; 18] = [
     "proto/src/fleet.rs",
     "proto/src/prometheus/relabel.rs",
     "proto/src/report.rs",
-    "proto/src/senders/json.rs",
-    "proto/src/senders/settings.rs",
+    "proto/src/decoders/json.rs",
+    "proto/src/decoders/settings.rs",
     "ruler/src/rules/api.rs",
 ];
 
@@ -126,8 +126,11 @@ fn the_reference_has_every_serialized_field() {
 /// Usage is stored as series, and only nodes that read Kafka have its metrics.
 #[test]
 fn the_reference_has_the_metrics_of_usage_and_sources() {
-    let sources =
-        sources(&["node/src/ingest/own/usage.rs", "node/src/ingest/sources.rs", "node/src/ingest/sources"]);
+    let sources = sources(&[
+        "node/src/ingest/internal/usage.rs",
+        "node/src/ingest/sources.rs",
+        "node/src/ingest/sources",
+    ]);
     let is_name =
         |text: &&str| text.starts_with("saturn_") && text.chars().all(|c| c.is_ascii_lowercase() || c == '_');
     interface::check(

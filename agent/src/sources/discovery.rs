@@ -24,9 +24,9 @@ use crate::client::{self, scalar_string};
 use crate::clock;
 use crate::config::discovery::TargetGroup;
 use crate::config::job::Job;
+use crate::exposition::layout::labels_of;
+use crate::exposition::sanitized;
 use crate::health::Health;
-use crate::page::layout::labels_of;
-use crate::page::sanitized;
 
 pub(crate) const ADDRESS: &str = "__address__";
 /// The pause between the end of a watch and the next one.

@@ -20,14 +20,14 @@ mod textfile;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use saturn_proto::rounds::Collection;
+use saturn_proto::collection::Collection;
 
 use crate::config::Config;
 use crate::config::agent::{AutoMode, Profile};
+use crate::exposition::Exposition;
+use crate::exposition::layout::DictionaryPool;
+use crate::exposition::local_source::LocalSource;
 use crate::health::Health;
-use crate::page::Exposition;
-use crate::page::feed::LocalSource;
-use crate::page::layout::DictionaryPool;
 use files::{FileCache, Roots};
 
 /// Slightly less than a minute, so that the refresh happens at every fourth collection instead of every

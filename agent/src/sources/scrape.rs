@@ -17,7 +17,7 @@ use super::discovery::DiscoveredTargets;
 use crate::client::HttpClient;
 use crate::clock::{self, Schedule, hash};
 use crate::config::job::Job;
-use crate::outlet::Output;
+use crate::output::Output;
 use group::AgentGroup;
 use scraper::Scraper;
 use target::Target;

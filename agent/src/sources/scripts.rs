@@ -10,16 +10,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Resource, Rlimit, Signal};
 use saturn_model::{METRIC_NAME, MemoryPool, decode_label_pairs};
-use saturn_proto::senders::{ExpositionFormat, IngestFormat, PointValue, Points};
+use saturn_proto::decoders::{ExpositionFormat, IngestFormat, PointValue, Points};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
 use crate::clock::{Schedule, hash};
 use crate::config::agent::{Profile, Script, ScriptFormat};
 use crate::config::ensure_trusted;
-use crate::outlet::Output;
-use crate::page::feed::LocalSource;
-use crate::page::{Exposition, ParseOptions};
+use crate::exposition::local_source::LocalSource;
+use crate::exposition::{Exposition, ParseOptions};
+use crate::output::Output;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const OUTPUT_BYTES_MAX: usize = 1 << 20;

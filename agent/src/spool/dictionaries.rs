@@ -7,10 +7,10 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use saturn_proto::rounds::Dictionary;
+use saturn_proto::collection::Dictionary;
 use saturn_proto::snappy;
 
-use crate::saved;
+use crate::fs_util;
 
 const DIRECTORIES: [&str; 2] = ["dictionaries", "sources"];
 
@@ -40,7 +40,7 @@ impl Dictionaries {
     pub(super) fn open(directory: &Path) -> Self {
         let mut this =
             Self { directory: directory.to_owned(), files: HashMap::new(), sources: HashMap::new() };
-        let [files, links] = DIRECTORIES.map(|name| saved::list_dir(directory.join(name)));
+        let [files, links] = DIRECTORIES.map(|name| fs_util::list_dir(directory.join(name)));
         for id in files.iter().filter_map(|name| u128::from_str_radix(name, 16).ok()) {
             this.files.insert(id, this.file(id).metadata().map_or(0, |file| file.len() as usize));
         }
@@ -79,7 +79,7 @@ impl Dictionaries {
             .get(&source)
             .filter(|state| state.id == id)
             .and_then(|state| state.dictionary.clone());
-        latest.or_else(|| unpack(&saved::read_state(&self.file(id))?))
+        latest.or_else(|| unpack(&fs_util::read_state(&self.file(id))?))
     }
 
     pub(super) fn latest_id(&self, source: u64) -> Option<u128> {
@@ -110,11 +110,11 @@ impl Dictionaries {
         let _ = std::os::unix::fs::symlink(format!("../dictionaries/{id:032x}"), self.link(source));
         // Verify an existing file, because a power cut may have corrupted it. Without a file, each record
         // embeds the dictionary.
-        if self.has_file(id) && saved::read_state(&self.file(id)).is_some() {
+        if self.has_file(id) && fs_util::read_state(&self.file(id)).is_some() {
             return (collections, 0);
         }
         let packed = pack(dictionary);
-        match saved::write_state(&self.file(id), &packed) {
+        match fs_util::write_state(&self.file(id), &packed) {
             Ok(()) => self.files.insert(id, packed.len()),
             Err(_) => {
                 let _ = std::fs::remove_file(self.file(id).with_extension("new"));

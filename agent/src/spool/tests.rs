@@ -4,7 +4,7 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use saturn_model::Labels;
-use saturn_proto::rounds::DictionaryEntry;
+use saturn_proto::collection::DictionaryEntry;
 
 use super::*;
 use crate::config::units::{ByteSize, ConfigDuration};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::answers::{timestamp_ms, value};
+use crate::comparison::{timestamp_ms, value};
 use crate::{Endpoint, QueryResponse};
 
 /// The metric that writers write.

@@ -7,8 +7,8 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 
 use crate::hosts::ports::free_ports;
-use crate::servers::peers::{external_binary, wait_ready};
 use crate::servers::process::{Process, Signal};
+use crate::servers::reference::{external_binary, wait_ready};
 
 /// The access key, and its secret.
 const KEY: &str = "tests";

@@ -18,8 +18,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use saturn_chaos_tests::{Agent, Cluster, ClusterOptions, LogTolerance, eventually, free_ports};
 use saturn_model::{Labels, MemoryPool};
+use saturn_proto::decoders::{IngestFormat, Point, Points};
 use saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS;
-use saturn_proto::senders::{IngestFormat, Point, Points};
 use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(60);

@@ -1,11 +1,11 @@
 //! Black-box tests of rules, alerts and notifications, including real third-party tools.
 
+pub(crate) mod acknowledgement;
 pub(crate) mod config_api;
-pub(crate) mod late;
+pub(crate) mod failover;
+pub(crate) mod interop;
+pub(crate) mod late_samples;
 pub(crate) mod latency;
-pub(crate) mod links;
-pub(crate) mod owners;
-pub(crate) mod peers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 mod backup;
 mod bucket;
+mod crash;
 mod restores;
-mod steps;
 
 use std::path::Path;
 use std::time::Duration;

@@ -4,6 +4,6 @@ mod apiserver;
 pub(crate) mod chart;
 mod host;
 mod install;
+pub(crate) mod monitoring;
 pub(crate) mod packages;
 pub(crate) mod pods;
-pub(crate) mod watching;

@@ -11,7 +11,7 @@ mod deploy;
 mod faults;
 mod markdown;
 mod members;
+mod protocols;
 mod retention;
-mod senders;
 mod tenants;
 mod tools;

@@ -1,15 +1,15 @@
 //! Tests cluster membership: joins, departures, shard moves, recovery and conflicting settings.
 
+pub(crate) mod cluster_secret;
 pub(crate) mod formats;
-pub(crate) mod guests;
 pub(crate) mod joining;
 pub(crate) mod listening;
-pub(crate) mod move_steps;
+pub(crate) mod move_failpoints;
 pub(crate) mod moves;
 pub(crate) mod recovery;
-pub(crate) mod refusals;
 pub(crate) mod replication;
 pub(crate) mod roles;
 pub(crate) mod settings;
-pub(crate) mod start;
-pub(crate) mod tenants;
+pub(crate) mod startup_errors;
+pub(crate) mod tenant_settings;
+pub(crate) mod wal_replay;

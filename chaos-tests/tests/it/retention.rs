@@ -1,7 +1,7 @@
 //! Tests long-term retention and downsampling.
 
 mod downsampled_windows;
-pub(crate) mod kept_samples;
+pub(crate) mod downsampling;
 mod maintenance;
 mod old_samples;
 mod replicas;

@@ -3,8 +3,8 @@
 pub(crate) mod command_line;
 pub(crate) mod demo;
 pub(crate) mod harness;
+mod import_export;
 pub(crate) mod offline;
 pub(crate) mod operator;
-pub(crate) mod pages;
 pub(crate) mod readme;
-mod transfer;
+pub(crate) mod web_ui;

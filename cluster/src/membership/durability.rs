@@ -35,7 +35,7 @@ use saturn_storage::{Engine, LogPosition};
 use uuid::Uuid;
 
 use crate::files::replace_file;
-use crate::membership::identity::DiskLosses;
+use crate::membership::data_dir::DiskLosses;
 
 /// Maximum number of data directories whose positions are remembered. It is more than a cluster has members.
 const POSITIONS_MAX: usize = 10_000;

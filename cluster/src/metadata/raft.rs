@@ -11,13 +11,13 @@
 //!
 //! A voter is a node id with the generation of its data directory: a node that lost its disk is another voter.
 
-mod answers;
 mod codec;
 pub(crate) mod format;
+mod handlers;
 mod log;
 mod network;
 pub(crate) mod reseed;
-mod state;
+mod state_machine;
 mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,10 +33,10 @@ use saturn_model::ShardId;
 use saturn_ring::{ClusterCommand, ClusterMeta, MemberChange, NodeId, ShardMeta, ShardRecord};
 use saturn_storage::{GroupLog, KeyValue, StorageError};
 
-use crate::steps;
+use crate::failpoints;
 
 pub(crate) use network::{BootstrapPhase, ControlClient};
-use state::{StateMachine, StoredState};
+use state_machine::{StateMachine, StoredState};
 pub use types::StoreEntry;
 use types::{ChangedGroups, Types};
 pub(crate) use types::{GroupId, MetaCommand, ProposeError, StoreCommand, Voter};
@@ -325,7 +325,7 @@ impl RaftGroups {
             {
                 let added = group.raft.add_learner(*new, EmptyNode::new(), false).await;
                 added.map_err(|e| self.write_error(e))?;
-                steps::hit_voter_change(id.shard(), "learner added");
+                failpoints::hit_voter_change(id.shard(), "learner added");
             }
             if known.voters != voters || known.is_joint {
                 let change = ChangeMembers::ReplaceAllVoters(voters.clone());
@@ -429,7 +429,7 @@ mod tests {
 
     use super::*;
     use crate::membership::gossip::GossipView;
-    use crate::membership::levels::MetadataVersion;
+    use crate::membership::metadata_version::MetadataVersion;
     use crate::peers::clients::Connections;
     use crate::peers::rpc_auth::ClusterToken;
 

@@ -4,9 +4,9 @@ use prost::Message as _;
 use saturn_model::Selection;
 use saturn_proto::convert;
 
-use crate::core::{Cluster, ClusterError};
+use crate::handle::{Cluster, ClusterError};
+use crate::join_stage::ServingState;
 use crate::shards::deletions::{commit, late_shards, selectors_bytes_max};
-use crate::stage::ServingState;
 
 impl Cluster {
     /// Deletes the selected samples on all replicas of all shards. Repeating a deletion is safe.

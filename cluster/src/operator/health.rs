@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use saturn_proto::report::RingReport;
 
 use crate::clock;
-use crate::core::{Cluster, ClusterError};
-use crate::membership::pressure::ClientWriteGuard;
+use crate::handle::{Cluster, ClusterError};
+use crate::membership::backpressure::ClientWriteGuard;
 use crate::peers::tls::NodeTls;
 
 /// The health of a node, as far as it concerns the cluster.

@@ -8,9 +8,9 @@ use saturn_ring::{
 };
 
 use crate::clock;
-use crate::core::{Cluster, ClusterError, Force};
-use crate::membership::levels::REPLICATION_CHANGE_VERSION;
-use crate::metadata::authority::LeaderClient;
+use crate::handle::{Cluster, ClusterError, Force};
+use crate::membership::metadata_version::REPLICATION_CHANGE_VERSION;
+use crate::metadata::leader_client::LeaderClient;
 
 impl Cluster {
     /// Returns whether an `Authorization` header proves that the client knows a secret of the cluster.

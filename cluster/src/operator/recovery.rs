@@ -10,8 +10,8 @@ use saturn_ring::{ClusterId, Liveness, NodeId, RecoveryPlan, Survivor};
 use uuid::Uuid;
 
 use crate::clock;
-use crate::core::{Cluster, ClusterError};
-use crate::metadata::authority::LeaderClient;
+use crate::handle::{Cluster, ClusterError};
+use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::reseed::FORMER_CLUSTER_KEY;
 use crate::recovery::{RecoveryStatus, RecoveryStep};
 

@@ -11,12 +11,12 @@ use saturn_ring::{MoveStep, NodeId, Placement, ShardRecord};
 use sha2::{Digest as _, Sha256};
 
 use crate::clock;
-use crate::core::{Cluster, ClusterError};
-use crate::metadata::authority::LeaderClient;
-use crate::report::liveness_text;
+use crate::handle::{Cluster, ClusterError};
+use crate::join_stage::ServingState;
+use crate::metadata::leader_client::LeaderClient;
+use crate::ring_status::liveness_text;
 use crate::shards::repair::Repairer;
 use crate::shards::transfer::{DigestScope, RemoteDigests, WindowDigests};
-use crate::stage::ServingState;
 
 impl Cluster {
     /// All shards, or one.

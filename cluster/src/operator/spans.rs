@@ -6,7 +6,7 @@ use futures::future::join_all;
 use opentelemetry::trace::TraceId;
 use saturn_proto::peer;
 
-use crate::core::Cluster;
+use crate::handle::Cluster;
 use crate::peers::spans;
 
 /// How long another node may take to respond.

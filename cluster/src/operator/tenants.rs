@@ -9,9 +9,9 @@ use saturn_ring::{
     MemberChange, TENANT_SETTINGS, TenantChanges, TenantConfigs, TenantSetting, split_selector,
 };
 
-use crate::core::{Cluster, ClusterError};
-use crate::membership::levels::INGEST_SETTINGS_VERSION;
-use crate::metadata::tenants::{POLL_EVERY, POLL_FAST, live_peers, push_placement};
+use crate::handle::{Cluster, ClusterError};
+use crate::membership::metadata_version::INGEST_SETTINGS_VERSION;
+use crate::metadata::tenant_sync::{POLL_EVERY, POLL_FAST, live_peers, push_placement};
 
 /// Within this time after they know it, nodes pass a change to their storage.
 const APPLIED_WITHIN: Duration = POLL_EVERY.saturating_mul(2);

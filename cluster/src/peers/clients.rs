@@ -25,7 +25,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::GossipView;
-use crate::membership::neighbours::PeerHealth;
+use crate::membership::peer_health::PeerHealth;
 use crate::peers::replica::Replica;
 use crate::peers::rpc_auth::ClusterToken;
 use crate::peers::tls::{self, NodeTls};

@@ -13,7 +13,7 @@ use saturn_storage::{AgreedDeletions, Engine, StorageError};
 use uuid::Uuid;
 
 use crate::membership::durability::LostShards;
-use crate::metadata::authority::LeaderClient;
+use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{MetaCommand, ProposeError, StoreCommand, StoreEntry};
 
 /// Most bytes that the selectors of one deletion may take.

@@ -18,11 +18,11 @@ use saturn_storage::Engine;
 use tokio::sync::watch;
 
 use crate::clock;
-use crate::metadata::authority::LeaderClient;
+use crate::failpoints;
+use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{GroupId, GroupStatus};
 use crate::shards::repair::{ShardComparison, latest_windows};
 use crate::shards::transfer::{DigestScope, PullProgress, Transfers, WindowDigests, differing_windows};
-use crate::steps;
 use crate::tasks;
 
 /// Interval between checks of the placement.
@@ -184,7 +184,7 @@ impl Mover {
         progress: &watch::Sender<PullProgress>,
     ) -> anyhow::Result<ShardRecord> {
         let is_fetching = incoming_move.step() == MoveStep::Begun;
-        let reach = |step| _ = is_fetching.then(|| steps::hit(step));
+        let reach = |step| _ = is_fetching.then(|| failpoints::hit(step));
         reach("fetch: begin adopted");
         let mut fenced_nodes = BTreeSet::new();
         loop {
@@ -333,7 +333,7 @@ impl Mover {
         }
         if self.engine.holds_shard(shard) {
             self.compare(shard, epoch, leaving).await?;
-            steps::hit("clean: compared");
+            failpoints::hit("clean: compared");
         }
         Ok(true)
     }
@@ -349,7 +349,7 @@ impl Mover {
                 placement.with_epochs_locked(&held, |shards| engine.drop_shards(&shards).map(|()| shards))
             };
             let dropped = tokio::task::spawn_blocking(drop).await??;
-            steps::hit("clean: dropped");
+            failpoints::hit("clean: dropped");
             for shard in dropped {
                 tracing::info!(%shard, "deleted the old copy of a shard that moved away");
             }

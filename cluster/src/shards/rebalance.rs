@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use saturn_model::ShardId;
 use saturn_ring::{Liveness, NodeId, Placement, RebalanceAction, RecordStep, ShardRecord};
 
-use crate::metadata::authority::LeaderClient;
+use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::GroupId;
 use crate::shards::moves::fence;
 use crate::tasks;

@@ -32,10 +32,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clock::Clock;
-use crate::membership::behind::{CatchUpState, WRITE_SETTLE_TIME};
+use crate::membership::catch_up::{CatchUpState, WRITE_SETTLE_TIME};
+use crate::membership::data_dir::{DataDir, DiskLosses};
 use crate::membership::durability::LostShards;
-use crate::membership::identity::{DataDir, DiskLosses};
-use crate::metadata::authority::LeaderClient;
+use crate::metadata::leader_client::LeaderClient;
 use crate::shards::markers::RepairMarkers;
 use crate::shards::transfer::{
     DigestScope, PullProgress, Transfers, WindowDigests, day_of, differing_windows,

@@ -10,7 +10,7 @@
 //! its caller.
 
 mod digests;
-pub(crate) mod pace;
+pub(crate) mod rate_limit;
 pub(crate) mod source;
 
 use std::ops::Range;
@@ -31,10 +31,10 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
+use crate::failpoints;
 use crate::peers::clients::NodePeers;
 use crate::peers::wire;
-use crate::steps;
-use pace::{MovesRate, TransferLimiter};
+use rate_limit::{MovesRate, TransferLimiter};
 
 pub(crate) use digests::{
     DayDigests, DigestScope, RemoteDigests, WindowDigests, day_of, differing_windows, windows_of_day,
@@ -428,7 +428,7 @@ impl Pull<'_> {
         received_totals.samples += samples;
         received_totals.bytes += size as u64;
         self.send_to_importer(ImportTask::Samples(chunk), size).await?;
-        steps::hit("fetch: frame received");
+        failpoints::hit("fetch: frame received");
         self.cursor = Some(next);
         self.transfers.received_samples.inc_by(samples);
         self.progress.send_modify(|progress| {
@@ -487,7 +487,7 @@ fn import(
         }
         if is_last || weight >= IMPORT_SAMPLES {
             new_series += importer.ingest(&waiting)?.new_series;
-            steps::hit("fetch: batch stored");
+            failpoints::hit("fetch: batch stored");
             waiting.clear();
             weight = 0;
         }

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::in_order::InsertionOrderMap;
+use super::insertion_order_map::InsertionOrderMap;
 use crate::{Fingerprint, TenantId};
 
 /// Bounded fingerprint cache that all requests share. When it is full, entries without recent use are

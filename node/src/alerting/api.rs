@@ -6,9 +6,9 @@
 mod acknowledge;
 mod alertmanager;
 mod dashboards;
+mod explain;
 mod history;
 mod rules;
-mod why;
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{delete, get, post};
 
-use super::questions::{ReadConsistency, Reply};
-use super::{Alerting, invitation};
+use super::rpc::{ReadConsistency, Reply};
+use super::{Alerting, ack_link};
 use crate::api::form_routes;
 use crate::api::params::Params;
 
@@ -35,7 +35,7 @@ pub(crate) fn read_routes(alerting: Arc<Alerting>) -> Router {
         .route("/api/v1/rules", get(rules::rules))
         .route("/api/v1/alerts", get(rules::alerts))
         .route("/api/v1/alerts/history", get(history::history))
-        .route("/api/v1/alerts/why", get(why::explain_alert))
+        .route("/api/v1/alerts/why", get(explain::explain_alert))
         .route("/api/v1/alerts/route", get(history::route))
         .route("/api/v1/marks", get(history::annotations))
         .route("/api/v1/dashboards", get(dashboards::list))
@@ -52,7 +52,7 @@ pub(crate) fn read_routes(alerting: Arc<Alerting>) -> Router {
 /// The routes of acknowledgement links in notifications.
 pub(crate) fn link_routes(alerting: Arc<Alerting>) -> Router {
     let path = get(acknowledge::show).post(acknowledge::submit);
-    form_routes(Router::new().route(invitation::PATH, path)).with_state(alerting)
+    form_routes(Router::new().route(ack_link::PATH, path)).with_state(alerting)
 }
 
 /// The routes that receive alerts.

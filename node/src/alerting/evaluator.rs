@@ -2,7 +2,7 @@
 
 mod catch_up;
 mod restore;
-mod trouble;
+mod rule_health;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use saturn_cluster::{StoreEntry, steps};
+use saturn_cluster::{StoreEntry, failpoints};
 use saturn_model::{TenantId, TimestampMs};
 use saturn_promql::{VectorSample, format_value};
 use saturn_query_frontend::QueryTime;
@@ -20,15 +20,15 @@ use saturn_ruler::rules::{
     GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, Schedule, SendOptions, alerts_to_send,
 };
 
-use super::ledger::ShardStore;
 use super::query::query_at;
-use super::questions::GroupReport;
+use super::rpc::GroupReport;
+use super::shard_store::ShardStore;
 use super::stored::{Event, EventKind, StoredGroup, event_entry};
 use super::{INTERVAL_MS, RETRY_INTERVAL};
-use crate::ingest::own;
-use crate::life::Serving;
+use crate::ingest::internal;
+use crate::node_state::Serving;
 use catch_up::PrefetchedResults;
-use trouble::UnhealthyRules;
+use rule_health::UnhealthyRules;
 
 /// An evaluation without state changes is committed only this often. A new leader repeats the later ones,
 /// with the same results.
@@ -260,7 +260,7 @@ impl Evaluator {
         evaluation: &mut GroupEvaluation<'_>,
     ) {
         let write = async |samples: &[VectorSample]| {
-            own::write(&self.store.alerting.ingest, serving, self.tenant(), samples).await
+            internal::write(&self.store.alerting.ingest, serving, self.tenant(), samples).await
         };
         let all: Vec<VectorSample> = samples.iter().flat_map(|(_, samples)| samples).cloned().collect();
         if write(&all).await.is_ok() {
@@ -290,13 +290,13 @@ impl Evaluator {
         let events: Vec<StoreEntry> = events.map(|event| event_entry(self.tenant(), &event)).collect();
         let has_events = !events.is_empty();
         if has_events {
-            steps::hit("rules: evaluated");
+            failpoints::hit("rules: evaluated");
         }
         self.store
             .commit(events.into_iter().chain(changes.entries().into_iter().map(entry)).collect())
             .await?;
         if has_events {
-            steps::hit("rules: committed");
+            failpoints::hit("rules: committed");
         }
         Ok(Some(at))
     }

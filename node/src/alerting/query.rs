@@ -8,8 +8,8 @@ use saturn_query_frontend::{
 };
 use saturn_ruler::rules::RuleQueryResult;
 
-use crate::access::tenant::query_context;
-use crate::life::Serving;
+use crate::auth::tenant::query_context;
+use crate::node_state::Serving;
 
 /// Runs an instant query of a rule.
 pub(super) async fn query(

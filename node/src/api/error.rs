@@ -10,7 +10,7 @@ use saturn_model::{OutOfMemory, OverBudget};
 use saturn_query_frontend::QueryError;
 use saturn_replication::ReadError;
 
-use super::answer::{Warnings, json_response};
+use super::response::{Warnings, json_response};
 
 /// Maximum `Retry-After` of an overloaded node, in seconds.
 const WAIT_SECONDS_MAX: u64 = 4;

@@ -8,7 +8,7 @@ use axum::middleware::{self, Next};
 use axum::response::Response;
 use saturn_model::{MatchOp, Matcher};
 use saturn_promql::parse_label_filter;
-use saturn_proto::senders::isolation::{self, EXTRA_FILTERS, EXTRA_LABEL, IsolationError};
+use saturn_proto::decoders::isolation::{self, EXTRA_FILTERS, EXTRA_LABEL, IsolationError};
 use saturn_query_frontend::LabelFilters;
 
 use super::error::ApiError;

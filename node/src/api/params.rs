@@ -7,7 +7,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::header::CONTENT_TYPE;
 use saturn_model::{Matcher, TimestampMs};
 use saturn_promql::{parse_duration, parse_selector};
-use saturn_proto::senders::isolation::reject_filters;
+use saturn_proto::decoders::isolation::reject_filters;
 use saturn_query_frontend::LabelFilters;
 
 use super::error::ApiError;

@@ -9,7 +9,7 @@ use super::settings::{
 };
 use super::value::Value;
 use super::{ConfigError, RawSettings, read_file};
-use crate::access::networks::AllowedNetworks;
+use crate::auth::networks::AllowedNetworks;
 
 /// The Alertmanager configuration of tenants that have none: alerts are visible, and no notifications are
 /// sent.

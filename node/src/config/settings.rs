@@ -34,8 +34,8 @@ pub(super) const CLUSTER_TLS_DIR: &str = "cluster.tls-dir";
 pub(super) const CLUSTER_TLS_OPTIONAL: &str = "cluster.tls-optional";
 pub(super) const MEMORY_MAX: &str = "memory.max";
 pub(super) const RETENTION_TIME: &str = "storage.tsdb.retention.time";
-pub(super) const RETENTION_30M: &str = "storage.retention.half-hours";
-pub(super) const RETENTION_6H: &str = "storage.retention.quarter-days";
+pub(super) const RETENTION_30M_TIME: &str = "storage.retention.half-hours";
+pub(super) const RETENTION_6H_TIME: &str = "storage.retention.quarter-days";
 pub(super) const RETENTION_CLASSES: &str = "storage.retention.classes";
 pub(super) const RETENTION_TENANTS: &str = "storage.retention.tenants";
 pub(super) const DURABILITY_MODE: &str = "storage.durability.mode";
@@ -78,8 +78,8 @@ pub(super) const TENANT_DEFAULT: &str = "tenant.default";
 /// tenant settings.
 pub(super) const TENANT_FLAGS: &[&str] = &[
     RETENTION_TIME,
-    RETENTION_30M,
-    RETENTION_6H,
+    RETENTION_30M_TIME,
+    RETENTION_6H_TIME,
     RETENTION_CLASSES,
     RETENTION_TENANTS,
     DURABILITY_MODE,
@@ -297,7 +297,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "How long samples are kept, in whole days: a duration such as 15d or 1y, or forever.",
     },
     Setting {
-        flag: RETENTION_30M,
+        flag: RETENTION_30M_TIME,
         kind: Kind::Retention,
         unit: "hours",
         min: 2,
@@ -307,7 +307,7 @@ pub(super) const SETTINGS: &[Setting] = &[
              --storage.tsdb.retention.time is set: as long as all samples.",
     },
     Setting {
-        flag: RETENTION_6H,
+        flag: RETENTION_6H_TIME,
         kind: Kind::Retention,
         unit: "hours",
         min: 2,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use saturn_model::TenantId;
-use saturn_proto::senders::duration;
+use saturn_proto::decoders::duration;
 use serde::Deserialize;
 
 use super::settings::SOURCES_FILE;

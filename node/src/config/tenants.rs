@@ -15,7 +15,7 @@ use saturn_ring::{
 };
 
 use super::settings::{
-    self, DURABILITY_MODE, DURABILITY_TENANTS, RETENTION_6H, RETENTION_30M, RETENTION_CLASSES,
+    self, DURABILITY_MODE, DURABILITY_TENANTS, RETENTION_6H_TIME, RETENTION_30M_TIME, RETENTION_CLASSES,
     RETENTION_TENANTS, RETENTION_TIME, SHARDS_OF_TENANTS, SHARDS_PER_TENANT, TENANT_DEFAULT,
 };
 use super::value::{Value, parse_retention};
@@ -91,7 +91,7 @@ impl<'a> Reader<'a> {
         let parse = |text: &str| parse_retention(text, time.min, time.max);
         self.put(RETENTION_TIME, None, RETENTION, ms(self.raw.value(RETENTION_TIME).retention()?));
         let is_time_given = self.raw.explicit(RETENTION_TIME).is_some();
-        for (flag, setting) in [(RETENTION_30M, RETENTION_30M), (RETENTION_6H, RETENTION_6H)] {
+        for (flag, setting) in [(RETENTION_30M_TIME, RETENTION_30M), (RETENTION_6H_TIME, RETENTION_6H)] {
             // If only the retention time is set, it also applies to downsampled data.
             if self.raw.explicit(flag).is_some() || !is_time_given {
                 self.put(flag, None, setting, ms(self.raw.value(flag).retention()?));

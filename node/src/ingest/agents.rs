@@ -12,15 +12,15 @@ use saturn_proto::prometheus::exposition::is_legacy_name;
 use serde::Deserialize;
 
 use super::Ingest;
-use super::owners::fleet;
-use super::owners::inventory::{FleetRequest, InventoryError};
-use super::owners::rollout::RolloutSpec;
-use super::store::TenantWriter;
-use crate::access::caller::Caller;
-use crate::access::tenant::Tenant;
-use crate::api::answer::{Warnings, success_of};
+use super::leaders::fleet;
+use super::leaders::inventory::{FleetRequest, InventoryError};
+use super::leaders::rollout::RolloutSpec;
+use super::writer::TenantWriter;
 use crate::api::error::ApiError;
 use crate::api::params::Params;
+use crate::api::response::{Warnings, success_of};
+use crate::auth::caller::Caller;
+use crate::auth::tenant::Tenant;
 
 const HEARTBEAT_BYTES_MAX: usize = 8 << 10;
 const CONFIG_BYTES_MAX: usize = 64 << 10;

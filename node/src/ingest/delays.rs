@@ -11,7 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use saturn_model::TenantId;
 
-use super::intake::Batches;
+use super::batch_builder::Batches;
 
 /// Maximum time that rules wait, in seconds.
 const WAIT_SECONDS_MAX: usize = 30;

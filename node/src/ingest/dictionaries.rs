@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use saturn_model::{BoundedCache, TenantId};
-use saturn_proto::rounds::{Dictionary, DictionaryStore};
+use saturn_proto::collection::{Dictionary, DictionaryStore};
 
 /// The cached dictionaries, by tenant and id.
 pub(crate) struct DictionaryCache(Mutex<BoundedCache<(TenantId, u128), Arc<Dictionary>>>);

@@ -10,7 +10,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::ingest::intake::WriteSummary;
+use crate::ingest::batch_builder::WriteSummary;
 
 /// The outcome of a write request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -14,24 +14,24 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use saturn_model::MemoryReservation;
+use saturn_proto::collection::decode_compact;
+use saturn_proto::decoders::isolation::ExtraLabels;
+use saturn_proto::decoders::{ContentEncoding, IngestFormat};
 use saturn_proto::fleet::QUEUE_HEADER;
-use saturn_proto::rounds::decode_compact;
-use saturn_proto::senders::isolation::ExtraLabels;
-use saturn_proto::senders::{ContentEncoding, IngestFormat};
 use saturn_query_frontend::{Permit, Requester};
 use tokio::sync::oneshot;
 
+use super::batch_builder::WriteSummary;
 use super::dictionaries::TenantDictionaries;
-use super::in_place::{self, RemoteWriteVersion};
-use super::intake::WriteSummary;
+use super::leaders::deltas::DeltaSource;
 use super::metrics::WriteOutcome;
-use super::owners::deltas::DeltaSource;
-use super::store::{IngestError, TenantWriter};
-use super::{Ingest, points};
-use crate::access::caller::Caller;
-use crate::access::door::{BodyError, read_body};
-use crate::access::tenant::Tenant;
-use crate::quotas::{Charge, Resource};
+use super::writer::{IngestError, TenantWriter};
+use super::zero_copy::{self, RemoteWriteVersion};
+use super::{Ingest, pipeline};
+use crate::auth::caller::Caller;
+use crate::auth::listener::{BodyError, read_body};
+use crate::auth::tenant::Tenant;
+use crate::limits::{Charge, Resource};
 
 /// Extracts the message and its compression from a body.
 pub(super) type Framing = fn(Bytes, ContentEncoding) -> Result<(Bytes, ContentEncoding), IngestError>;
@@ -177,7 +177,7 @@ async fn decode_and_write(
         RemoteWriteVersion::of(&format, &writer.settings, &request).filter(|_| extra.is_empty())
     {
         return writer
-            .write(request.len(), |builder| in_place::decode(version, request, builder, memory))
+            .write(request.len(), |builder| zero_copy::decode(version, request, builder, memory))
             .await;
     }
     let mut points = writer.buffer(bytes_max);
@@ -200,7 +200,7 @@ async fn decode_and_write(
     }
     drop(request);
     points.set_labels(extra)?;
-    points::write(writer, &Arc::new(points), DeltaSource::Client).await
+    pipeline::write(writer, &Arc::new(points), DeltaSource::Client).await
 }
 
 /// A body over the size limit is a permanent error. The client should retry after all other errors.

@@ -16,20 +16,20 @@ use axum::http::StatusCode;
 use parking_lot::Mutex;
 use saturn_cluster::tasks::{self, until_true};
 use saturn_model::{MemoryPool, TenantId};
-use saturn_proto::senders::Points;
+use saturn_proto::decoders::Points;
 use saturn_query_frontend::Requester;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use super::intake::WriteSummary;
-use super::owners::deltas::DeltaSource;
+use super::batch_builder::WriteSummary;
+use super::leaders::deltas::DeltaSource;
 use super::push::with_permit;
-use super::store::{IngestError, TenantWriter};
-use super::{Ingest, points};
-use crate::access::door::HttpListener;
+use super::writer::{IngestError, TenantWriter};
+use super::{Ingest, pipeline};
+use crate::auth::listener::HttpListener;
 use crate::config::sources::SourcesConfig;
-use crate::quotas::{Charge, Resource};
+use crate::limits::{Charge, Resource};
 
 /// A source writes its buffer when it reaches this size.
 const FLUSH_BYTES: usize = 4 << 20;
@@ -172,7 +172,7 @@ impl Source {
             .admission
             .acquire(Requester { tenant: tenant.clone(), is_critical: false, running_max: usize::MAX })
             .await?;
-        let written = with_permit(permit, points::write(&writer, points, origin)).await?;
+        let written = with_permit(permit, pipeline::write(&writer, points, origin)).await?;
         writer.charge(&charge, &written);
         Ok(written)
     }

@@ -11,11 +11,11 @@ use saturn_promql::{ParseLimits, parse_with_limits};
 use super::QueryApi;
 use super::query::missing;
 use super::results::{write_exemplar, write_labels};
-use crate::access::tenant::{Tenant, query_context};
-use crate::api::answer::{Warnings, success};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
-use crate::life::Serving;
+use crate::api::response::{Warnings, success};
+use crate::auth::tenant::{Tenant, query_context};
+use crate::node_state::Serving;
 
 /// `GET` and `POST /api/v1/query_exemplars`
 pub(crate) async fn query(

@@ -9,11 +9,11 @@ use saturn_model::{Labels, METRIC_NAME, Selection, TimestampMs, is_stale_nan};
 use saturn_replication::Freshness;
 
 use super::QueryApi;
-use crate::access::tenant::{Tenant, query_context};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
-use crate::life::Serving;
-use crate::read_path::describe_missing;
+use crate::auth::tenant::{Tenant, query_context};
+use crate::fanout::describe_missing;
+use crate::node_state::Serving;
 
 /// Maximum age of the newest sample: Prometheus's default lookback.
 const LOOKBACK_MS: i64 = 300_000;

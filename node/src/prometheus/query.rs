@@ -20,12 +20,12 @@ use tracing::{Instrument as _, Span};
 use super::QueryApi;
 use super::results::{query_response, write_labels, write_string};
 use super::trace::Trace;
-use crate::access::tenant::Tenants;
-use crate::api::answer::{Warnings, success_of, success_streamed};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
-use crate::life::Serving;
-use crate::read_path::{describe_missing, describe_restore, no_shard_responded};
+use crate::api::response::{Warnings, success_of, success_streamed};
+use crate::auth::tenant::Tenants;
+use crate::fanout::{describe_missing, describe_restore, no_shard_responded};
+use crate::node_state::Serving;
 
 const TRUNCATED: &str = "results truncated due to limit";
 

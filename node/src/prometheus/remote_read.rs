@@ -19,12 +19,12 @@ use saturn_proto::snappy;
 use saturn_replication::{Freshness, ReadError};
 
 use super::QueryApi;
-use crate::access::door::read_body;
-use crate::access::tenant::{Tenant, query_context};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
-use crate::life::Serving;
-use crate::read_path::{describe_missing, describe_restore, describe_unread};
+use crate::auth::listener::read_body;
+use crate::auth::tenant::{Tenant, query_context};
+use crate::fanout::{describe_missing, describe_restore, describe_unread};
+use crate::node_state::Serving;
 
 /// Maximum size of a request, compressed or not. It holds only matchers and times.
 const REQUEST_BYTES_MAX: usize = 1 << 20;

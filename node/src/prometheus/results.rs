@@ -4,7 +4,7 @@ use axum::response::Response;
 use saturn_model::{Exemplar, Histogram, Labels, MemoryReservation, SeriesColumns};
 use saturn_promql::{SampleValue, Value, VectorSample, format_value, histogram_buckets, push_value};
 
-use crate::api::answer::{Warnings, success, success_streamed, to_json};
+use crate::api::response::{Warnings, success, success_streamed, to_json};
 
 /// The response for a query result: `{"resultType":...,"result":...,"stats":...}`. `memory` accounts for the
 /// result.
@@ -186,7 +186,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::api::answer::CHUNK_BYTES;
+    use crate::api::response::CHUNK_BYTES;
     use saturn_model::{Buckets, MemoryPool, TimestampMs};
 
     /// The `data` of the response for a value.

@@ -9,18 +9,18 @@ use axum::response::Response;
 use axum::routing::{get, post};
 
 use super::lists::{cardinality, metadata, search};
-use super::{QueryApi, exemplars, federate, home, query, remote_read};
-use crate::access::caller::Caller;
-use crate::access::tenant::Tenants;
+use super::{QueryApi, exemplars, federate, query, remote_read, routing};
 use crate::api::error::ApiError;
 use crate::api::form_routes;
-use crate::quotas::{Charge, Limiter, Resource};
+use crate::auth::caller::Caller;
+use crate::auth::tenant::Tenants;
+use crate::limits::{Charge, Limiter, Resource};
 
 /// The endpoints that apply label filters.
 pub(crate) fn routes(api: QueryApi) -> Router {
     let reading = Router::new()
         .route("/api/v1/query", get(query::instant).post(query::instant))
-        .route("/api/v1/query_range", get(home::range).post(home::range))
+        .route("/api/v1/query_range", get(routing::range).post(routing::range))
         .route("/api/v1/explain_query", get(query::explain).post(query::explain))
         .route("/api/v1/query_exemplars", get(exemplars::query).post(exemplars::query))
         .route("/api/v1/metadata", get(metadata::metadata))

@@ -12,7 +12,7 @@ use crate::eval::functions::calendar::date_part;
 use crate::eval::functions::instant_functions::{go_max, go_min, value_function};
 use crate::eval::sort::Order;
 use crate::functions::FunctionId;
-use crate::go_text::to_float;
+use crate::go_compat::to_float;
 use crate::histogram::variance;
 use crate::span::Span;
 

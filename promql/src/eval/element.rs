@@ -8,9 +8,9 @@ use saturn_model::{CounterResetHint, Histogram};
 
 use crate::annotations::Annotations;
 use crate::ast::BinaryOp;
+use crate::eval::base::annotator::Operation;
 use crate::eval::base::block::Cell;
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::Operation;
 use crate::histogram::{
     AdditionOutcome, HistogramSum, IncompatibleSchemas, KeepSide, divided, multiplied, same_data, trimmed,
 };

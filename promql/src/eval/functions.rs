@@ -1,6 +1,7 @@
 //! Implementations of the PromQL functions, with one module per family.
 
 pub(crate) mod calendar;
+pub(crate) mod downsampled;
 pub(crate) mod extended;
 pub(crate) mod extrapolate;
 pub(crate) mod histogram;
@@ -13,4 +14,3 @@ pub(crate) mod prorated;
 pub(crate) mod range_functions;
 pub(crate) mod smoothed;
 pub(crate) mod start_timestamps;
-pub(crate) mod thinned;

@@ -18,9 +18,9 @@ mod executor;
 mod functions;
 mod info;
 mod invariance;
+mod pushdown;
 mod requests;
 mod select;
-mod selector_aggregate;
 mod sort;
 
 pub use base::params::{
@@ -31,5 +31,5 @@ pub use engine::{evaluate, evaluate_on};
 pub use executor::{Executor, SequentialExecutor};
 pub(crate) use functions::calendar::format_rfc3339;
 pub use invariance::is_range_independent;
+pub use pushdown::{PartialAggregate, PushdownUnsupported, SelectorAggregate, SeriesAggregator};
 pub use requests::{DataRequest, data_requests, selector_requests};
-pub use selector_aggregate::{PartialAggregate, PushdownUnsupported, SelectorAggregate, SeriesAggregator};

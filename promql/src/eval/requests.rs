@@ -4,10 +4,10 @@ use crate::ast::{Expr, ExprKind};
 use crate::error::EvalError;
 use crate::eval::base::grid::{Grid, positive_duration, request_of, subquery_grid};
 use crate::eval::base::params::{EvalParams, SelectorRequest};
-use crate::eval::functions::thinned::SampleUse;
+use crate::eval::functions::downsampled::SampleUse;
 use crate::eval::info::info_request;
 use crate::eval::invariance::is_step_invariant;
-use crate::eval::selector_aggregate::SelectorAggregate;
+use crate::eval::pushdown::SelectorAggregate;
 use crate::functions::FunctionId;
 
 /// A request that an evaluation makes to its source.

@@ -9,16 +9,16 @@ use saturn_model::{SeriesColumns, is_stale_nan};
 
 use crate::ast::{Extension, VectorSelector};
 use crate::error::EvalError;
+use crate::eval::base::annotator::Annotator;
 use crate::eval::base::block::{Block, Column, histogram_cost};
 use crate::eval::base::counts::StepCounts;
 use crate::eval::base::grid::{Grid, ReferenceTime, request_of};
 use crate::eval::base::params::{SampleValue, SelectorRequest};
-use crate::eval::base::remarks::Annotator;
 use crate::eval::base::window::{has_stale_markers, with_detected_resets, without_stale_markers};
 use crate::eval::engine::{Evaluator, ResetHints};
+use crate::eval::functions::downsampled::SampleUse;
 use crate::eval::functions::smoothed::smooth;
-use crate::eval::functions::thinned::SampleUse;
-use crate::go_text::to_float;
+use crate::go_compat::to_float;
 use crate::span::Span;
 
 /// Which part of a sample an instant selector yields.

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use saturn_model::Histogram;
 
-use crate::go_text::format_general;
+use crate::go_compat::format_general;
 use crate::histogram::histogram_buckets;
 
 /// Formats a histogram with its non-empty buckets, from lowest to highest.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::ast::ExprKind;
-use crate::go_text::to_float;
+use crate::go_compat::to_float;
 use crate::{SampleValue, histogram_difference, histogram_sum, parse, parse_duration};
 use saturn_model::{Buckets, CounterResetHint, Histogram, Labels};
 

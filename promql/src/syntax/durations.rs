@@ -1,7 +1,7 @@
 //! Parses and evaluates durations in selectors: literals, arithmetic, `step()` and `range()`.
 
 use crate::duration::parse_duration;
-use crate::go_text::{to_float, to_integer};
+use crate::go_compat::{to_float, to_integer};
 use crate::span::Span;
 use crate::syntax::ast::{BinaryOp, DurationExpr, DurationExprKind, DurationSetting, NumberLiteral};
 use crate::syntax::parser::{ParseResult, Parser};

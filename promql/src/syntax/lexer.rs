@@ -293,7 +293,7 @@ impl Lexer<'_> {
         if self.rest_of_duration() {
             return Ok(TokenKind::Duration);
         }
-        Err(format!("bad number or duration syntax: {}", crate::go_text::quote(self.word().as_bytes())))
+        Err(format!("bad number or duration syntax: {}", crate::go_compat::quote(self.word().as_bytes())))
     }
 
     /// Consumes a number and returns whether it is well-formed, like `scanNumber` in `lex.go`.

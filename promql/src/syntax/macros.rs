@@ -11,7 +11,7 @@ use saturn_model::METRIC_NAME;
 
 use crate::error::ParseErrorKind;
 use crate::functions::FunctionId;
-use crate::go_text::quote;
+use crate::go_compat::quote;
 use crate::span::Span;
 use crate::syntax::ast::{Call, Expr, ExprKind};
 use crate::syntax::check::check;

@@ -10,7 +10,7 @@ use saturn_model::Matcher;
 
 use crate::error::{ParseError, ParseErrorKind};
 use crate::functions::function_named;
-use crate::go_text::{parse_number, unescape};
+use crate::go_compat::{parse_number, unescape};
 use crate::limits::ParseLimits;
 use crate::span::Span;
 use crate::syntax::ast::{

@@ -8,7 +8,7 @@ use std::fmt::{self, Display, Formatter, Write};
 use saturn_model::{METRIC_NAME, MatchOp, Matcher};
 
 use crate::duration::format_duration;
-use crate::go_text::{format_plain, quote, to_integer};
+use crate::go_compat::{format_plain, quote, to_integer};
 use crate::syntax::ast::{
     Aggregate, At, Binary, Cardinality, DurationExpr, DurationExprKind, DurationSetting, Expr, ExprKind,
     Extension, Grouping, NumberLiteral, Subquery, TimeModifiers, VectorSelector,

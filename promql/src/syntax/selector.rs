@@ -2,7 +2,7 @@
 
 use saturn_model::{METRIC_NAME, MatchOp, Matcher};
 
-use crate::go_text::{format_plain, to_integer};
+use crate::go_compat::{format_plain, to_integer};
 use crate::span::Span;
 use crate::syntax::ast::{
     At, BinaryOp, DurationSetting, Expr, ExprKind, Extension, MatrixSelector, Subquery, TimeModifiers,

@@ -135,7 +135,7 @@ impl TokenKind {
 
 /// Quotes a token, truncated to ten characters.
 fn shorten(text: &str) -> String {
-    let quoted = |text: &str| crate::go_text::quote(text.as_bytes());
+    let quoted = |text: &str| crate::go_compat::quote(text.as_bytes());
     match text.char_indices().nth(10) {
         Some((at, _)) => format!("{}...", quoted(&text[..at])),
         None => quoted(text),

@@ -12,8 +12,8 @@ use saturn_model::{
     Exemplar, Histogram, InvalidHistogram, InvalidLabels, MetricMetadata, Sample, TimestampMs,
 };
 
+use super::auxiliary::{PbExemplar, PbMetadata};
 use super::histogram::PbHistogram;
-use super::notes::{PbExemplar, PbMetadata};
 use crate::WireError;
 use crate::fields::{Field, FieldReader, WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT};
 
@@ -444,7 +444,7 @@ mod tests {
 
     #[test]
     fn exemplars_and_metadata_are_decoded_separately() {
-        let label = |name: &str, value: &str| crate::prometheus::notes::PbLabel {
+        let label = |name: &str, value: &str| crate::prometheus::auxiliary::PbLabel {
             name: name.into(),
             value: value.into(),
         };

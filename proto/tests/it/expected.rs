@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_model::{Buckets, CounterResetHint, MemoryPool, decode_label_pairs};
-use saturn_proto::senders::{self, Points};
+use saturn_proto::decoders::{self, Points};
 use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
@@ -66,8 +66,8 @@ pub(super) fn samples(points: &Points) -> Vec<Value> {
         let mut sample = json!({"labels": map(labels), "t": time, "st": point.start_ms, "exemplars": exemplars});
         match point.value.as_ref()? {
             value if value.is_stale() => sample["v"] = "stale".into(),
-            senders::PointValue::Float(value) => sample["v"] = value.to_string().into(),
-            senders::PointValue::Histogram(h) => {
+            decoders::PointValue::Float(value) => sample["v"] = value.to_string().into(),
+            decoders::PointValue::Histogram(h) => {
                 sample["h"] = json!({
                     "schema": h.schema, "count": h.count, "sum": h.sum.to_string(), "zero_count": h.zero_count,
                     "zero_threshold": h.zero_threshold, "positive": buckets(&h.positive), "negative": buckets(&h.negative),

@@ -18,12 +18,14 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use crate::core::CoordinatorContext;
-use crate::reads::changes::ReadPosition;
+use crate::context::CoordinatorContext;
+use crate::reads::budget::{BudgetTracker, SelectSink, StopOnDrop};
 use crate::reads::confirm::{confirm_shards, local_hashes};
+use crate::reads::position::ReadPosition;
 use crate::reads::progress::{ReplicaCall, preference_order};
-use crate::reads::read::{self, QuorumRead, REPLIES_WAITING_MAX, Round, compute, gather, series_work_items};
-use crate::reads::taking::{BudgetTracker, SelectSink, StopOnDrop};
+use crate::reads::scatter_gather::{
+    self, QuorumRead, REPLIES_WAITING_MAX, Round, compute, gather, series_work_items,
+};
 use crate::{
     LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, MissingShard, PeerError, Peers, ReadError,
     ReadResult, Replies, SelectRequest, ShardRejection, ShardReply,
@@ -204,13 +206,14 @@ async fn select_once<P: Peers>(
     if !reread.is_empty() {
         missing.retain(|missing| !reread.contains(&missing.shard));
         let (more, more_missing) =
-            read::select(core, query, (reread, started), (&budget_tracker, position)).await?;
+            scatter_gather::select(core, query, (reread, started), (&budget_tracker, position)).await?;
         series.extend(more);
         missing.extend(more_missing);
         missing.sort_by_key(|missing: &MissingShard| missing.shard);
     }
     let items = series.iter().map(|series| series_work_items(series)).sum();
-    read::finish(core, started, missing, (items, move || crate::reads::merge::join_series(series))).await
+    scatter_gather::finish(core, started, missing, (items, move || crate::reads::merge::join_series(series)))
+        .await
 }
 
 /// Splits `shards` into those that a confirmation within `age_max` covers, and those that must be compared.

@@ -15,10 +15,10 @@ use saturn_ring::Epoch;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::core::CoordinatorContext;
-use crate::reads::confirmations::Confirmation;
+use crate::context::CoordinatorContext;
+use crate::reads::confirmation_cache::Confirmation;
 use crate::reads::progress::ReplicaCall;
-use crate::reads::read::{QuorumRead, gather};
+use crate::reads::scatter_gather::{QuorumRead, gather};
 use crate::{
     LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, PeerError, Peers, ReadError, Replies, ShardReply,
 };

@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::marks::Coverage;
-use crate::planted::Bug;
+use crate::coverage::Coverage;
+use crate::injected_bugs::Bug;
 use crate::world::run;
 
 /// Seeds of `make test`.

@@ -5,8 +5,8 @@
 use saturn_model::ShardId;
 use saturn_ring::Epoch;
 
-use crate::bits::BitSet;
-use crate::marks::Mark;
+use crate::bitset::BitSet;
+use crate::coverage::Mark;
 use crate::message::Sample;
 use crate::node::deletions::Deletions;
 use crate::world::{Event, HEAL_AT, MS, SECOND, World};

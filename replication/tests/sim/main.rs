@@ -13,13 +13,13 @@
 //! `SATURN_SEED=n` runs one seed, and prints its trace with `SATURN_TRACE=1`. `SATURN_SEEDS=n` runs n seeds.
 
 mod batch;
-mod bits;
-mod checks;
+mod bitset;
 mod client;
-mod marks;
+mod coverage;
+mod injected_bugs;
+mod invariants;
 mod message;
 mod nemesis;
 mod node;
-mod planted;
 mod random;
 mod world;

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use saturn_model::ShardId;
 use saturn_ring::{Epoch, Placement, ShardCommand, ShardRecord};
 
-use crate::bits::BitSet;
+use crate::bitset::BitSet;
 
 /// A sample of a shard, by its number there.
 pub(crate) type Sample = usize;

@@ -8,7 +8,7 @@ use saturn_model::ShardId;
 use saturn_ring::{ClusterId, MemberChange, MemberStatus, NodeId, Placement, PlacementMember, Zone};
 use uuid::Uuid;
 
-use crate::marks::Mark;
+use crate::coverage::Mark;
 use crate::node::{Node, generation, node_id};
 use crate::world::{Event, HEAL_AT, MS, Micros, SECOND, World, index_of};
 
@@ -175,7 +175,7 @@ impl World {
         self.trace_action(node, "is lost", 0, 0);
         let state = &mut self.nodes[node];
         state.lost = true;
-        state.durable.iter_mut().chain(&mut state.visible).for_each(crate::bits::BitSet::clear);
+        state.durable.iter_mut().chain(&mut state.visible).for_each(crate::bitset::BitSet::clear);
         for shard in (0..self.params.shards).map(ShardId) {
             self.check_shard(shard);
         }

@@ -3,12 +3,12 @@
 
 pub(crate) mod coordinator;
 pub(crate) mod deletions;
+pub(crate) mod liveness;
 pub(crate) mod mover;
 pub(crate) mod raft;
 pub(crate) mod rebalance;
 pub(crate) mod repair;
 pub(crate) mod replica;
-pub(crate) mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -18,17 +18,17 @@ use saturn_replication::{MemberList, PlacementHandle};
 use saturn_ring::{Epoch, Generation, NodeId, Placement, RaftReconciler, ShardRecord, Zone};
 use uuid::Uuid;
 
-use crate::bits::BitSet;
-use crate::marks::Mark;
+use crate::bitset::BitSet;
+use crate::coverage::Mark;
+use crate::injected_bugs::Bug;
 use crate::message::{Request, Response, Sample};
 use crate::node::coordinator::{ReadOp, WriteOp};
 use crate::node::deletions::DeletionState;
+use crate::node::liveness::LivenessView;
 use crate::node::mover::{CleanupPass, FenceJob, Mover};
 use crate::node::raft::Proposal;
 use crate::node::repair::Repair;
 use crate::node::replica::{AdmittedAppend, CheckedShard, WaitingStream};
-use crate::node::view::LivenessView;
-use crate::planted::Bug;
 use crate::world::{CallId, Event, MS, Micros, World};
 
 /// Interval between checks for moves to this node.

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use saturn_ring::{ClusterMeta, NodeId};
 
-use crate::checks::FinalReads;
 use crate::client::Clients;
-use crate::marks::{Coverage, Mark};
+use crate::coverage::{Coverage, Mark};
+use crate::injected_bugs::Bug;
+use crate::invariants::FinalReads;
 use crate::message::{Request, Response};
 use crate::node::raft::{Commit, Raft};
 use crate::node::rebalance::PlanCache;
 use crate::node::{Continuation, Node, Timer};
-use crate::planted::Bug;
 use crate::random::{Params, Random, mix};
 
 /// Virtual time, in microseconds.

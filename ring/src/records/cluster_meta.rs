@@ -8,7 +8,7 @@ use std::sync::Arc;
 use saturn_model::TenantId;
 use serde::{Deserialize, Serialize};
 
-use crate::records::keys;
+use crate::records::api_keys;
 use crate::{
     ApiKeys, Generation, KeyChange, KeyError, MemberStatus, NodeId, Placement, PlacementMember,
     TenantChanges, TenantConfigs,
@@ -268,7 +268,7 @@ impl ClusterMeta {
                 Ok(Some(format!("{id} lost acknowledged data and copies it from the other replicas")))
             }
             MemberChange::ChangeKey(id, change) => {
-                Ok(keys::change(Arc::make_mut(&mut self.keys), &id, change)?)
+                Ok(api_keys::change(Arc::make_mut(&mut self.keys), &id, change)?)
             }
             MemberChange::SetReplicationFactor(to) => self.set_replication_factor(to),
             tenant_change => Ok(self.change_tenants(at_ms, tenant_change)),

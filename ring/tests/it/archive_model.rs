@@ -7,7 +7,7 @@
 
 use saturn_ring::{ArchiveIndex, ArchivedObject};
 
-use crate::search;
+use crate::model_checker;
 
 /// Bounds the search, in case a change of the rules makes it endless.
 const STATES_MAX: usize = 12_000_000;
@@ -257,7 +257,7 @@ fn explore(rules: Rules) -> (usize, Option<String>) {
         retention_transitions(rules, s, next);
         leader_transitions(rules, s, next);
     };
-    search::explore([initial_state()], STATES_MAX, successors, violation)
+    model_checker::explore([initial_state()], STATES_MAX, successors, violation)
 }
 
 #[test]

@@ -11,7 +11,7 @@ use saturn_model::{Selection, TenantId, TimestampMs};
 use saturn_ring::{AccessKind, Epoch, FenceDecision, NodeId, ShardRecord, fence};
 use uuid::Uuid;
 
-use crate::search::{self, NAMES, mask, node, nodes};
+use crate::model_checker::{self, NAMES, mask, node, nodes};
 
 const D: usize = 3;
 /// Bounds the search, in case a change of the rules makes it endless.
@@ -310,7 +310,7 @@ fn explore(rules: Rules) -> (usize, Option<String>) {
         found: false,
     };
     let verdict = |s: &State| (s.found && s.replies.count_ones() >= 2).then_some("READ AGAIN");
-    search::explore([first], STATES_MAX, |state, next| successors(&table, rules, state, next), verdict)
+    model_checker::explore([first], STATES_MAX, |state, next| successors(&table, rules, state, next), verdict)
 }
 
 #[test]

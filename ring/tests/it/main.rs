@@ -5,5 +5,5 @@ mod archive_model;
 mod cluster;
 mod deletion_model;
 mod membership;
+mod model_checker;
 mod move_model;
-mod search;

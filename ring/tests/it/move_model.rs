@@ -6,7 +6,7 @@
 
 use saturn_ring::{AccessKind, Epoch, FenceDecision, NodeId, ShardRecord, fence};
 
-use crate::search::{self, NAMES, mask, node, nodes};
+use crate::model_checker::{self, NAMES, mask, node, nodes};
 
 /// A move scenario: the slots' nodes, the moving slot, its target, and the nodes that may be lost. A node
 /// that is a quorum by itself is never lost.
@@ -289,7 +289,7 @@ fn explore(rules: Rules, of: Move) -> (usize, Option<String>) {
         let missed = s.acked && s.read != NONE && table.is_read_complete(s.read.into(), s.misses);
         lost.then_some("LOST").or(missed.then_some("MISSED"))
     };
-    search::explore([first], STATES_MAX, |state, next| successors(&table, rules, state, next), verdict)
+    model_checker::explore([first], STATES_MAX, |state, next| successors(&table, rules, state, next), verdict)
 }
 
 #[test]

@@ -12,11 +12,11 @@ use super::notifier::{Inhibitor, Notifier};
 use super::silences::{Silence, SilenceState};
 use super::state::{StateChange, StoredAlert};
 
-mod posted;
 mod query;
+mod write;
 
-pub use posted::{delete_silence, post_alerts, post_silence};
 pub use query::{get_alerts, get_groups, get_silence, get_silences};
+pub use write::{delete_silence, post_alerts, post_silence};
 
 /// An API response. It must not be cached: send `Cache-Control: no-store`.
 #[derive(Clone, Debug, PartialEq)]

@@ -17,19 +17,19 @@ use crate::yaml::Node;
 
 mod common;
 mod global;
-mod others;
 mod receivers;
 mod route;
+mod unsupported;
 
 pub use super::yaml::InvalidConfig;
 pub use common::{BasicAuth, Credential, HttpClientConfig, OAuth2, Secret, TlsConfig};
 pub use global::GlobalConfig;
-pub use others::UnsupportedChannel;
 pub use receivers::{
     Channel, Discord, Email, Integration, Opsgenie, PagerDuty, Receiver, Responder, Slack, SlackAction,
     SlackConfirm, SlackField, Teams, TeamsV2, Telegram, Threading, Webhook,
 };
 pub use route::{InhibitRule, Route};
+pub use unsupported::UnsupportedChannel;
 
 /// Maximum size of a configuration, in bytes.
 pub const CONFIG_BYTES_MAX: usize = 4 << 20;

@@ -12,7 +12,7 @@ use saturn_model::MatchOp;
 use saturn_promql::quote;
 use serde::{Deserialize, Serialize};
 
-use super::go_text;
+use super::go_compat;
 
 mod classic;
 mod utf8;
@@ -68,7 +68,7 @@ impl Matcher {
     pub fn new(name: String, op: MatchOp, value: String) -> Result<Self, String> {
         let regex = match op {
             MatchOp::Equal | MatchOp::NotEqual => None,
-            MatchOp::Regex | MatchOp::NotRegex => Some(go_text::compile_anchored(&value)?),
+            MatchOp::Regex | MatchOp::NotRegex => Some(go_compat::compile_anchored(&value)?),
         };
         Ok(Self { name, op, value, regex })
     }

@@ -172,7 +172,7 @@ impl Notifier {
                 StateChange::Delete(NotifierKey::Delivery(id)) => drop(self.in_flight.remove(id)),
                 // A rewritten delivery means that its attempt has ended.
                 StateChange::Put(NotifierRecord::Delivery(delivery)) => {
-                    drop(self.in_flight.remove(&delivery.id))
+                    self.in_flight.remove(&delivery.id);
                 }
                 _ => {}
             }

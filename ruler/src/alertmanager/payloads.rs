@@ -16,15 +16,15 @@ use super::state::{Delivery, ReportedAlert};
 use super::yaml;
 use crate::template::{NotificationTemplates, TemplateAlert, TemplateData, TemplateError, to_go_json};
 
-mod answers;
 mod chats;
 mod incidents;
 mod mail;
+mod responses;
 mod slack;
 mod webhook;
 
-pub use answers::{ReceiverResponse, ResponseVerdict, classify_response};
 pub use mail::Mail;
+pub use responses::{ReceiverResponse, ResponseVerdict, classify_response};
 
 /// A rendered notification.
 #[derive(Clone, Debug, PartialEq, Eq)]

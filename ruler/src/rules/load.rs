@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use saturn_model::METRIC_NAME;
 use saturn_promql::{parse, parse_duration};
 
+use super::error::RuleFileError;
 use super::group::{AlertingOptions, Rule, RuleGroup, RuleKind};
-use super::mistake::RuleFileError;
 use crate::template::check_rule_template;
 use crate::yaml::{self, Document, Node, Position, Value};
 

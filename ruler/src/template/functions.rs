@@ -5,7 +5,7 @@ pub(super) mod methods;
 pub(super) mod notifications;
 pub(super) mod numbers;
 pub(super) mod rules;
-pub(super) mod texts;
+pub(super) mod strings;
 
 use std::cell::Cell;
 

@@ -16,7 +16,7 @@ use saturn_model::{Labels, Matcher, ShardId, TenantId};
 use crate::check::{self, CheckObserver, CheckReport, Corruption};
 use crate::error::StorageError;
 use crate::rocks::{CacheHint, ChunkInfo, Meta, Rocks, TableBytes};
-use crate::segments::kept::Tier;
+use crate::segments::downsampling::Tier;
 use crate::segments::keys::{FORMAT_VERSION, INDEX_SERIES, SegmentKey, SeriesKey, SeriesRow, TierSegment};
 use crate::wal::{self, AppendRecord, ReplayResult, ReplaySink};
 

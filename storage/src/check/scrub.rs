@@ -19,7 +19,7 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::rocks::Rocks;
 use crate::segments::keys::SegmentKey;
-use crate::segments::{live, merge};
+use crate::segments::{compaction, live};
 use crate::wal::{self, AppendRecord, ReplaySink};
 
 /// Maximum number of passes over the data if their results differ.
@@ -107,7 +107,7 @@ pub(crate) fn scrub(store: &Store) -> Result<CheckReport, StorageError> {
         };
         // Downsampled data can be rebuilt from the raw samples.
         if !live::drop_corrupt_tier_segments(store, shard, number)? {
-            merge::quarantine_around(store, shard, first_ms);
+            compaction::quarantine_around(store, shard, first_ms);
         }
     }
     if report.corruptions.iter().any(|damage| damage.file.starts_with("wal/")) {

@@ -36,8 +36,8 @@
 
 mod bitpack;
 mod huffman;
-pub(super) mod line;
 pub(super) mod plan;
+pub(super) mod reconstruct;
 mod sparse;
 
 use saturn_model::varint::{put_varint, put_zigzag, unzigzag};
@@ -47,8 +47,8 @@ use super::simd::{self, FloatConversion};
 use crate::wire::Reader;
 use bitpack::BLOCK;
 use huffman::HuffmanCode;
-use line::{Order, Reconstructor};
 use plan::{Buffers, Coder, EncodingPlan, fill_residuals, scale_down};
+use reconstruct::{Order, Reconstructor};
 
 /// The number of residuals in one section.
 const SECTION: usize = 512;

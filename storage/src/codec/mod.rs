@@ -24,20 +24,20 @@
 
 mod bitio;
 mod decimal;
+mod downsampled;
+mod head_chunk;
 mod histograms;
-mod hot;
 mod ints;
 mod simd;
 #[cfg(test)]
 mod tests;
-mod thinned;
 mod timestamps;
 mod values;
 mod xor;
 
+pub(crate) use downsampled::{DownsampledColumns, DownsampledPart, decode_downsampled};
+pub(crate) use head_chunk::HeadChunk;
 pub(crate) use histograms::{decode_histograms, encode_histograms, is_histograms, next_chunk};
-pub(crate) use hot::HeadChunk;
-pub(crate) use thinned::{DownsampledColumns, DownsampledPart, decode_downsampled};
 pub(crate) use timestamps::{decode_timestamps, encode_timestamps, summarize_timestamps};
 #[cfg(test)]
 use values::decode_values;

@@ -15,7 +15,7 @@
     )
 )]
 
-use super::ints::line::Reconstructor;
+use super::ints::reconstruct::Reconstructor;
 
 /// The conversion from decoded integers to float values.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -67,7 +67,7 @@ mod x86 {
     use std::arch::is_x86_feature_detected;
     use std::arch::x86_64::*;
 
-    use super::super::ints::line::Order;
+    use super::super::ints::reconstruct::Order;
     use super::{FloatConversion, Reconstructor, WIDTH_MAX};
 
     /// Unpacks `width` (1 to [`WIDTH_MAX`]) bits into each of `numbers`, as far as whole words can be loaded
@@ -343,7 +343,7 @@ mod x86 {
 #[cfg(test)]
 mod tests {
     use super::super::ints::DecodeTarget;
-    use super::super::ints::line::Order;
+    use super::super::ints::reconstruct::Order;
     use super::*;
     use proptest::prelude::*;
 

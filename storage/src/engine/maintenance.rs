@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::segments::merge::{self, CompactionOutcome};
-use crate::segments::{expiry, join, live};
+use crate::segments::compaction::{self, CompactionOutcome};
+use crate::segments::{expiry, live, tier_compaction};
 
 /// How long a round waits for a requested flush before it checks again.
 const FLUSH_YIELD: Duration = Duration::from_millis(100);
@@ -87,16 +87,16 @@ pub(crate) fn maintain(store: &Store, now_ms: i64) -> Result<(), StorageError> {
 
 /// See `Engine::clean_tombstones`.
 pub(crate) fn clean(store: &Store) -> Result<(), StorageError> {
-    while merge::compact_tombstones(store)? == CompactionOutcome::Done
-        || join::compact_next_span(store, None)? == CompactionOutcome::Done
+    while compaction::compact_tombstones(store)? == CompactionOutcome::Done
+        || tier_compaction::compact_next_span(store, None)? == CompactionOutcome::Done
     {}
     live::remove_obsolete_files(store)
 }
 
 /// Runs one compaction. Tier segments are compacted only when no raw segments are due.
 fn compact_next(store: &Store, now_ms: i64) -> Result<CompactionOutcome, StorageError> {
-    match merge::compact_due(store, now_ms)? {
+    match compaction::compact_due(store, now_ms)? {
         CompactionOutcome::Done => Ok(CompactionOutcome::Done),
-        CompactionOutcome::Idle => join::compact_next_span(store, Some(now_ms)),
+        CompactionOutcome::Idle => tier_compaction::compact_next_span(store, Some(now_ms)),
     }
 }

@@ -9,7 +9,7 @@ use saturn_model::TenantId;
 
 use crate::engine::clock::StorageClock;
 use crate::engine::durability::Durability;
-use crate::engine::steps::FailpointHook;
+use crate::engine::failpoints::FailpointHook;
 use crate::segments::retention::Retention;
 
 /// An option with a default and per-tenant overrides.

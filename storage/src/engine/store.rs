@@ -11,25 +11,25 @@ use parking_lot::{Mutex, RwLock};
 use saturn_model::{ShardBatch, ShardId};
 
 use crate::engine::archive::{ArchiveBackend, ReplicaAgreement};
-use crate::engine::changes::ChangeTracker;
+use crate::engine::change_tracker::ChangeTracker;
 use crate::engine::disk::DiskMonitor;
 use crate::engine::durability::Durability;
 use crate::engine::metrics::{Metrics, gauge};
 use crate::engine::options::{EngineOptions, PerTenant};
 use crate::engine::signals::{FlushSignal, StopSignal};
 use crate::error::StorageError;
-use crate::exchange::known_days::{DayDigestCache, VerificationCache};
-use crate::exchange::known_windows::WindowHashCache;
+use crate::exchange::day_cache::{DayDigestCache, VerificationCache};
+use crate::exchange::window_hashes::WindowHashCache;
 
+use crate::auxiliary::AuxiliaryLimits;
 use crate::head::activity::IdleThreshold;
 use crate::head::index::Dictionary;
-use crate::head::refused::RejectionTracker;
-use crate::head::room::{SeriesLimit, SeriesLimits};
+use crate::head::rejected_series::RejectionTracker;
+use crate::head::series_quota::{SeriesLimit, SeriesLimits};
 use crate::head::shard::{Shard, ShardAppendResult};
-use crate::notes::AuxiliaryLimits;
 use crate::rocks::{Meta, Rocks};
+use crate::segments::disk_index::cache::DiskIndexCache;
 use crate::segments::keys::{CompactionScope, Segment, Window};
-use crate::segments::past::cache::DiskIndexCache;
 use crate::segments::retention::{Retention, RetentionCheckpoint};
 use crate::wal::{self, Wal};
 

@@ -18,13 +18,13 @@ use std::ops::RangeInclusive;
 use roaring::RoaringBitmap;
 use saturn_model::{Fingerprint, Labels, Selection, SeriesColumns, TenantId, TimestampMs};
 
+use crate::auxiliary::put_string;
 use crate::engine::archive::{NAMES, PAGE, StoredObject};
 use crate::error::StorageError;
 use crate::exchange::digest::series_hash;
-use crate::exchange::exported::EXPORT_CHUNK_BYTES_MAX;
+use crate::exchange::export_format::EXPORT_CHUNK_BYTES_MAX;
 use crate::exchange::snapshot::{ExportChunk, ExportCursor, ExportedSeries, ShardSnapshot};
-use crate::notes::put_string;
-use crate::segments::kept::Tier;
+use crate::segments::downsampling::Tier;
 use crate::segments::keys::{SeriesKey, Span, Window};
 use crate::segments::page::{FinishedPage, Page, PageWriter};
 use crate::segments::tiers::{DownsampledChunk, DownsampledDay};

@@ -13,14 +13,14 @@ use saturn_model::{Fingerprint, OmittedSamples, SeriesColumns, ShardId, Timestam
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::archived::span_of;
+use crate::exchange::day_cache::DayDigest;
 use crate::exchange::digest::{scan_all, series_hash};
 use crate::exchange::hash::{SeriesHash, mix};
-use crate::exchange::known_days::DayDigest;
 use crate::head::shard::Shard;
 use crate::rocks::CacheHint;
-use crate::segments::kept::Tier;
+use crate::segments::downsampling::Tier;
 use crate::segments::keys::{CompactionScope, Span};
-use crate::segments::{days, past};
+use crate::segments::{days, disk_index};
 
 /// See `Engine::day_digest`.
 pub(crate) fn compute(store: &Store, shard: ShardId, day: TimestampMs) -> Result<DayDigest, StorageError> {
@@ -35,7 +35,7 @@ pub(crate) fn compute(store: &Store, shard: ShardId, day: TimestampMs) -> Result
     }
     let downsampled = days::downsampled_of(&shard.segments_and_tombstones().0, window);
     let downsampled = downsampled.iter().fold(RoaringBitmap::new(), |all, day| all | &day.ordinals);
-    let downsampled = past::in_key_order(store, &shard, &downsampled, CacheHint::ReadOnce)?;
+    let downsampled = disk_index::in_key_order(store, &shard, &downsampled, CacheHint::ReadOnce)?;
     let downsampled: HashSet<Fingerprint> =
         downsampled.into_iter().map(|(key, _)| key.fingerprint()).collect();
     let mut scan = scan_all(store, shard.clone(), window.start()..=scope.end() - 1)?;

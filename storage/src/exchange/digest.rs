@@ -16,8 +16,8 @@ use crate::exchange::hash::{SeriesHash, bucket_of, histogram_bits, mix};
 use crate::head::shard::Shard;
 use crate::read::Scan;
 use crate::rocks::CacheHint;
+use crate::segments::disk_index;
 use crate::segments::keys::{WINDOW_MS, Window};
-use crate::segments::past;
 
 /// Buckets of a digest.
 pub(crate) const BUCKETS: usize = 256;
@@ -73,7 +73,7 @@ pub(crate) fn scan_all(
         head.segments.iter().for_each(|segment| all |= &segment.ordinals);
         head.present(&all, *range.start(), *range.end())
     };
-    let series = past::in_key_order(store, &shard, &present, CacheHint::ReadOnce)?;
+    let series = disk_index::in_key_order(store, &shard, &present, CacheHint::ReadOnce)?;
     Ok(Scan::new(store, shard, series, range, CacheHint::ReadOnce).without_labels())
 }
 

@@ -26,11 +26,11 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
 use crate::rocks::{DroppedRows, IndexWrite, ResidentSeries};
+use crate::segments::compaction;
 use crate::segments::day_rows::{self, Day};
 use crate::segments::flush;
 use crate::segments::keys::{SeriesRow, TierSegment};
 use crate::segments::live;
-use crate::segments::merge;
 
 /// See `Engine::drop_shards`.
 pub(crate) fn drop_shards(store: &Store, ids: &[ShardId]) -> Result<(), StorageError> {
@@ -72,7 +72,7 @@ fn drop_shard(store: &Store, shard: &Shard) -> Result<(), StorageError> {
     store.count_series();
     store.quarantine.lock().retain(|(shard, _)| *shard != id);
     store.disk_segments.fetch_sub(segments.len() as u64, Ordering::Relaxed);
-    merge::record_dropped(store, &segments);
+    compaction::record_dropped(store, &segments);
     // Apart from reads, only these lists and the cleared shard's lists still refer to the segments.
     drop((segments, tier_data));
     let tier_data = Arc::unwrap_or_clone(cleared.tier_data).into_iter().map(|tier_data| tier_data.segment);

@@ -21,20 +21,20 @@ use std::sync::atomic::Ordering;
 use roaring::RoaringBitmap;
 use saturn_model::{Fingerprint, SeriesColumns, SeriesExemplars, ShardId, TimestampMs};
 
+use crate::auxiliary::DropCounts;
+use crate::auxiliary::ExportedAuxiliary;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::archived::{self, ArchivedName, ArchivedSeries};
-use crate::exchange::kept_chunks::{self, DownsampledDayReader, DownsampledSeries};
+use crate::exchange::downsampled_days::{self, DownsampledDayReader, DownsampledSeries};
 use crate::exchange::snapshot::{ExportChunk, ExportedSeries};
 use crate::head::shard::Shard;
-use crate::notes::DropCounts;
-use crate::notes::ExportedAuxiliary;
 use crate::rocks::{CacheHint, IndexWrite};
 use crate::segments::day_rows::{Day, DayRows};
 use crate::segments::days;
+use crate::segments::disk_index;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, SeriesRow, Span, Window};
 use crate::segments::live::{self, Replacement};
-use crate::segments::past;
 use crate::segments::tiers::{DownsampledChunk, DownsampledDay};
 use crate::segments::writer::{LazyTable, Samples, SegmentWriter};
 
@@ -88,7 +88,7 @@ pub(crate) fn importer(
     let (segments, _) = shard.segments_and_tombstones();
     let mut ordinals = RoaringBitmap::new();
     segments.iter().for_each(|segment| ordinals |= &segment.ordinals);
-    let known = past::in_key_order(store, &shard, &ordinals, CacheHint::ReadOnce)?;
+    let known = disk_index::in_key_order(store, &shard, &ordinals, CacheHint::ReadOnce)?;
     let (mut ordinals, mut aliases) = (HashMap::new(), HashMap::<_, Vec<u32>>::new());
     for (key, ordinal) in known {
         if let Some(earlier) = ordinals.insert(key.fingerprint(), ordinal) {
@@ -117,7 +117,7 @@ impl Importer<'_> {
         self.check_deletions()?;
         let number = *next_segment;
         // Reserve one number for the raw samples, and as many as a compaction uses for downsampled data.
-        *next_segment += 1 + kept_chunks::NUMBERS;
+        *next_segment += 1 + downsampled_days::NUMBERS;
         let known_before = self.ordinals.len();
         let (mut windows, assigned) = self.with_ordinals(windows, *next_segment)?;
         store.failpoint("import: number reserved")?;
@@ -129,7 +129,7 @@ impl Importer<'_> {
                 paths.push(path);
             }
             if !new.is_empty() {
-                let of_day = kept_chunks::write(store, &self.shard, (*window, number + 1), &new)?;
+                let of_day = downsampled_days::write(store, &self.shard, (*window, number + 1), &new)?;
                 let (segments, _) = self.shard.segments_and_tombstones();
                 let (changed, left) =
                     days::without_series(&days::downsampled_of(&segments, *window), &replaced);
@@ -315,7 +315,8 @@ impl Importer<'_> {
             for series in &chunk.series {
                 let (labels, columns) = (&series.columns.labels, &series.columns);
                 if !is_valid(columns, window.start()..window.end())
-                    || !series.tier_data.is_empty() && !kept_chunks::lie_in_day(&series.tier_data, window)
+                    || !series.tier_data.is_empty()
+                        && !downsampled_days::lie_in_day(&series.tier_data, window)
                 {
                     let start = window.start();
                     return Err(invalid(format!(

@@ -18,7 +18,7 @@ use saturn_model::{Labels, SeriesColumns, ShardId, TenantId, TimestampMs};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::exchange::kept_chunks::{self, DownsampledDayReader};
+use crate::exchange::downsampled_days::{self, DownsampledDayReader};
 use crate::head::copy::HeadCopy;
 use crate::rocks::{CacheHint, RowSnapshot, SegmentReader};
 use crate::segments::keys::{Segment, SeriesKey, TierSegment, Tombstone, WINDOW_MS, Window};
@@ -449,7 +449,7 @@ impl<'a> ShardExport<'_, 'a> {
                 Some((ordinal, day)) => day
                     .read(&key, ordinal)?
                     .to_chunks()
-                    .ok_or_else(|| kept_chunks::corrupt(snapshot.store, snapshot.shard))?,
+                    .ok_or_else(|| downsampled_days::corrupt(snapshot.store, snapshot.shard))?,
                 None => Vec::new(),
             };
             if columns.is_empty() && tier_data.is_empty() {

@@ -3,7 +3,7 @@
 //! Entries are separate from ordinals: a series whose samples were flushed and that gets no new ones takes no
 //! space here. A flush takes the whole head and a new one begins, so entries are never freed individually.
 
-use crate::head::run::SeriesBuffer;
+use crate::head::series_buffer::SeriesBuffer;
 
 /// The number of ordinals per directory block. Ordinals are in order of arrival, so series that are active at
 /// the same time are close together; small blocks waste little where they are not.

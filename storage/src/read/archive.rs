@@ -11,9 +11,9 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::archived::{ArchivedName, ArchivedRow, read_names};
 use crate::rocks::SegmentReader;
+use crate::segments::disk_index;
 use crate::segments::keys::{SeriesKey, Tombstone};
 use crate::segments::mask::TombstoneMask;
-use crate::segments::past;
 
 use super::{ReadHints, Scan, SegmentSource};
 
@@ -67,7 +67,8 @@ impl<'a> Scan<'a> {
             let (shard, first_ms, last_ms) = (self.shard.id, deletion.start.0, deletion.end.0);
             // The downsampled data may have nothing left in the deletion's own time range.
             let (start, end) = (TimestampMs(segment.first_ms), TimestampMs(segment.last_ms));
-            let ordinals = past::matching(self.store, &self.shard, &Selection { start, end, ..deletion })?;
+            let ordinals =
+                disk_index::matching(self.store, &self.shard, &Selection { start, end, ..deletion })?;
             Ok(Arc::new(Tombstone { shard, number: u64::MAX, first_ms, last_ms, ordinals }))
         };
         let tombstones = deletions.into_iter().map(tombstone).collect::<Result<Vec<_>, StorageError>>()?;

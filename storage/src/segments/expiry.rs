@@ -26,15 +26,15 @@ use saturn_model::ShardId;
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::exchange::verified;
+use crate::exchange::verification;
 use crate::head::shard::Shard;
-use crate::segments::classes::RetentionClasses;
 use crate::segments::days;
 use crate::segments::keys::{CompactionScope, Segment, SegmentKey, Span, TierSegment, Window};
 use crate::segments::live::{
     Replacement, SegmentChange, apply, commit, prepare_change, remove_obsolete_files,
 };
 use crate::segments::retention::{Cutoffs, Retention, RetentionCheckpoint, RetentionPolicy};
+use crate::segments::retention_classes::RetentionClasses;
 
 /// The scopes of shards that are waiting for verification, and whether that includes the agreement of the
 /// replicas.
@@ -57,8 +57,8 @@ pub(crate) fn expire(store: &Store, now_ms: i64) -> Result<(), StorageError> {
         else {
             continue;
         };
-        let is_agreed = !needs_replicas || verified::check_replicas(store, &shard, scope);
-        has_passed |= is_agreed && verified::check_archive(store, &shard, scope)?;
+        let is_agreed = !needs_replicas || verification::check_replicas(store, &shard, scope);
+        has_passed |= is_agreed && verification::check_archive(store, &shard, scope)?;
     }
     if has_passed { drop_expired(store, now_ms, &mut PendingChecks::new()) } else { Ok(()) }
 }
@@ -222,7 +222,7 @@ fn drop_of_shard(
                 removed.extend(is_all_expired.then_some(segment.key));
                 continue;
             }
-            let is_archived = || verified::is_archived(store, shard.id, scope, &segments);
+            let is_archived = || verification::is_archived(store, shard.id, scope, &segments);
             if is_all_expired || expired == cutoffs.len() && longest < Span::Day {
                 if is_archived() {
                     removed.push(segment.key);
@@ -232,7 +232,7 @@ fn drop_of_shard(
             } else if expired < cutoffs.len() || !days::is_compacted(of_day, &retained) {
                 // A compaction separates the series by their retention, and includes the late samples that would otherwise end up in gaps.
                 to_recompact.extend((segment.span == longest).then_some((shard.id, scope)));
-            } else if !is_archived() || !verified::is_agreed(store, shard.id, day, &segments) {
+            } else if !is_archived() || !verification::is_agreed(store, shard.id, day, &segments) {
                 pending.insert((shard.id, day), true);
             } else if close_for_appends(store, shard, day) {
                 removed.push(segment.key);

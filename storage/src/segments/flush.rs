@@ -31,8 +31,8 @@ use crate::error::StorageError;
 use crate::head::activity::Eviction;
 use crate::head::shard::{FrozenHead, Shard};
 use crate::rocks::ResidentSeries;
+use crate::segments::disk_index;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, Window};
-use crate::segments::past;
 use crate::segments::writer::{LazyTable, Samples, SegmentWriter};
 
 /// The flush thread: flushes on request and at the interval, until it is stopped.
@@ -150,7 +150,7 @@ fn write(
     let tables = write_tables(store, frozen, number)?;
     store.failpoint("flush: pages written")?;
     for (shard, _) in frozen {
-        store.rocks.write_index(past::rows_added(shard, &tables.segments).into_iter())?;
+        store.rocks.write_index(disk_index::rows_added(shard, &tables.segments).into_iter())?;
     }
     store.failpoint("flush: days written")?;
     if !tables.paths.is_empty() {
@@ -158,7 +158,7 @@ fn write(
     }
     store.failpoint("flush: ingested")?;
     let evicted =
-        frozen.iter().flat_map(|(shard, frozen)| past::rows_evicted(shard, &frozen.evicted)).collect();
+        frozen.iter().flat_map(|(shard, frozen)| disk_index::rows_evicted(shard, &frozen.evicted)).collect();
     let segments = tables.segments.iter().map(|segment| &**segment);
     let auxiliary = frozen.iter().flat_map(|(_, frozen)| &frozen.auxiliary);
     store.rocks.commit(segments, frozen.iter().map(resident), (evicted, auxiliary), replay_from)?;

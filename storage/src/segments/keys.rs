@@ -46,7 +46,7 @@ use roaring::RoaringBitmap;
 pub(crate) use saturn_model::WINDOW_MS;
 use saturn_model::{Fingerprint, Labels, ShardId, TenantId};
 
-use crate::segments::kept::Tier;
+use crate::segments::downsampling::Tier;
 use crate::wire::Reader;
 
 /// Version of everything in the data directory.

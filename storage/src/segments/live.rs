@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering;
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::exchange::verified;
+use crate::exchange::verification;
 use crate::head::shard::Shard;
 use crate::rocks::IndexWrite;
+use crate::segments::disk_index;
 use crate::segments::keys::{CompactionScope, Segment, SegmentKey, Span, TierSegment, Tombstone, Window};
-use crate::segments::past;
 use saturn_model::ShardId;
 
 /// A change to one shard's live segments.
@@ -56,7 +56,7 @@ pub(crate) fn prepare_change(store: &Store, shard: Arc<Shard>, replacement: Repl
         left.iter().filter(|segment| tombstone.affects(segment)).any(|segment| {
             !segment.is_downsampled
                 || tiers_left.iter().any(|retained| retained.is_hidden_by(tombstone, segment))
-                || verified::lacks_deletions(store, &shard)
+                || verification::lacks_deletions(store, &shard)
         })
     });
     SegmentChange { shard, removed, added, tiers_removed, tiers_added, tombstones, obsolete_tombstones }
@@ -74,7 +74,7 @@ pub(crate) fn commit_with(
     mut index: Vec<IndexWrite>,
 ) -> Result<(), StorageError> {
     for change in changes {
-        past::rows_removed(store, &change.shard, &change.removed, &change.added, &mut index)?;
+        disk_index::rows_removed(store, &change.shard, &change.removed, &change.added, &mut index)?;
     }
     let removed = changes.iter().flat_map(|change| {
         let retained = change.tiers_removed.iter().map(TierSegment::row_key);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use roaring::RoaringBitmap;
 
-use crate::segments::kept::TierLayout;
+use crate::segments::downsampling::TierLayout;
 use crate::segments::keys::{Segment, Tombstone};
 
 /// The tombstones that hide samples of one segment.

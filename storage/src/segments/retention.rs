@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use saturn_model::{Matcher, TenantId};
 
-use crate::segments::kept::Tier;
+use crate::segments::downsampling::Tier;
 use crate::segments::keys::{Segment, Span};
 
 /// If no retention reaches this length, data expires by windows, and compaction writes no larger segments.

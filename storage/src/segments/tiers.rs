@@ -10,7 +10,7 @@ use std::ops::Range;
 use saturn_model::{SampleTimes, SeriesColumns, union_pieces};
 
 use crate::codec::{DownsampledPart, Effort, Scratch};
-use crate::segments::kept::{DownsampledSamples, Tier};
+use crate::segments::downsampling::{DownsampledSamples, Tier};
 use crate::segments::writer::DOWNSAMPLED_CHUNK_SAMPLES_MAX;
 
 const FINEST_FIRST: [Tier; 3] = [Tier::FiveMinutes, Tier::ThirtyMinutes, Tier::SixHours];

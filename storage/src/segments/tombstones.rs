@@ -25,10 +25,10 @@ use saturn_model::{Selection, ShardId};
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
+use crate::segments::disk_index;
 use crate::segments::flush;
 use crate::segments::keys::Tombstone;
 use crate::segments::mask::visible_ordinals;
-use crate::segments::past;
 
 /// Deletions that the replicas of a shard have agreed on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +80,7 @@ fn apply_deletions(
     for ShardDeletion { shard, selections } in &deletions {
         for selection in selections {
             matches_any |= shard.auxiliary.lock().delete_exemplars(selection) > 0;
-            matches_any |= !past::matching(store, shard, selection)?.is_empty();
+            matches_any |= !disk_index::matching(store, shard, selection)?.is_empty();
         }
     }
     let mut created = Vec::new();
@@ -130,7 +130,7 @@ fn evict_deleted(
     let mut is_any = false;
     for ShardDeletion { shard, selections } in deletions {
         for selection in selections {
-            is_any |= shard.evict_deleted(&past::matching(store, shard, selection)?);
+            is_any |= shard.evict_deleted(&disk_index::matching(store, shard, selection)?);
         }
     }
     store.count_series();
@@ -148,7 +148,7 @@ fn tombstone(
     number: u64,
     selection: &Selection,
 ) -> Result<Option<Tombstone>, StorageError> {
-    let matched = past::matching(store, shard, selection)?;
+    let matched = disk_index::matching(store, shard, selection)?;
     let (first_ms, last_ms) = (selection.start.0, selection.end.0);
     let (segments, tombstones) = shard.segments_and_tombstones();
     let mut ordinals = RoaringBitmap::new();

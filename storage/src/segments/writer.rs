@@ -12,7 +12,7 @@ use saturn_model::Histogram;
 use crate::codec;
 use crate::error::StorageError;
 use crate::rocks::{Rocks, TableWriter};
-use crate::segments::kept::DownsampledSamples;
+use crate::segments::downsampling::DownsampledSamples;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, Window};
 use crate::segments::page::{CHUNK_SAMPLES_MAX, FinishedPage, PageWriter};
 

@@ -50,7 +50,7 @@ use saturn_model::{
     BatchHistograms, Exemplar, Fingerprint, Histogram, Labels, MetricMetadata, ShardId, TenantId,
 };
 
-use crate::notes::{put_exemplar, put_metadata, put_string, take_exemplar, take_metadata};
+use crate::auxiliary::{put_exemplar, put_metadata, put_string, take_exemplar, take_metadata};
 use crate::wire::Reader;
 
 const KIND_MARK: u8 = 1;

@@ -11,8 +11,8 @@ use saturn_model::{Fingerprint, Labels, ShardId, TenantId};
 
 use super::record::{AppendPlan, MARK_BYTES};
 use super::{AckLevel, AppendRecord, HEADER_BYTES, Wal, WalOptions, log_file_path, replay};
+use crate::engine::failpoints::FailpointHook;
 use crate::engine::metrics::Metrics;
-use crate::engine::steps::FailpointHook;
 use crate::error::StorageError;
 
 fn options(dir: &Path) -> WalOptions {

@@ -27,8 +27,8 @@ use super::position::PositionFile;
 use super::record::{MARK_BYTES, encode_mark, put_group};
 use super::replay::end_of;
 use super::{HEADER_BYTES, Header, ReplayResult, create_log_file, log_file_path, sync_dir};
+use crate::engine::failpoints::FailpointHook;
 use crate::engine::metrics::Metrics;
-use crate::engine::steps::FailpointHook;
 use crate::error::StorageError;
 use crate::exchange::snapshot::LogPosition;
 

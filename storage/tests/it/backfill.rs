@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 use saturn_model::{Labels, ShardId, TimestampMs};
 use saturn_storage::{Engine, EngineOptions, ExportScope, StorageError};
 
-use crate::support::{Sending, append, batch, labels, tenant, within};
+use crate::support::{LabelMode, append, batch, labels, tenant, within};
 
 const SHARD: ShardId = ShardId(3);
 const HEAD_BYTES_MAX: usize = 128 << 10;
@@ -35,7 +35,7 @@ fn send(engine: &Engine, times: impl Iterator<Item = i64>) {
     let samples: Vec<(i64, f64)> = times.map(|t| (t, t as f64 * 0.25)).collect();
     let series = series();
     let all: Vec<(&Labels, &[(i64, f64)])> = series.iter().map(|labels| (labels, &*samples)).collect();
-    let batch = batch(&tenant("demo"), SHARD, Sending::WithLabels, &all);
+    let batch = batch(&tenant("demo"), SHARD, LabelMode::WithLabels, &all);
     while let Err(error) = append(engine, vec![batch.clone()]) {
         // Wait and retry, as a client would.
         assert!(matches!(error, StorageError::Overloaded { .. }), "{error}");

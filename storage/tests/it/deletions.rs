@@ -5,7 +5,7 @@ use saturn_model::{Selection, ShardId};
 use saturn_storage::{AgreedDeletions, Engine, ExportChunk, ExportScope, StorageError};
 
 use crate::copy::copy_dir;
-use crate::support::{Sending, append, batch, everything, labels, open, tenant, within};
+use crate::support::{LabelMode, append, batch, everything, labels, open, tenant, within};
 
 const SHARD: ShardId = ShardId(7);
 const OTHER: ShardId = ShardId(8);
@@ -13,7 +13,8 @@ const OTHER: ShardId = ShardId(8);
 fn fill(engine: &Engine, shard: ShardId, from: i64) {
     let samples: Vec<(i64, f64)> = (from..from + 100).map(|t| (t * 1000, 0.5)).collect();
     let (demo, series) = (tenant("demo"), labels(&[("__name__", "m")]));
-    append(engine, vec![batch(&demo, shard, Sending::WithLabels, &[(&series, &samples)])]).expect("appended");
+    append(engine, vec![batch(&demo, shard, LabelMode::WithLabels, &[(&series, &samples)])])
+        .expect("appended");
 }
 
 fn samples(engine: &Engine, shard: ShardId) -> usize {

@@ -10,7 +10,7 @@ use saturn_model::{
 use saturn_storage::{Engine, EngineOptions, ExportChunk, ExportScope};
 
 use crate::copy::copy_dir;
-use crate::support::{Sending, append, batch, everything, labels, open, tenant, within};
+use crate::support::{LabelMode, append, batch, everything, labels, open, tenant, within};
 
 const DROPPED: ShardId = ShardId(7);
 const RETAINED: ShardId = ShardId(8);
@@ -33,7 +33,7 @@ fn fill(engine: &Engine, tenant: &TenantId, shard: ShardId, window: i64) {
     let all: Vec<(Labels, Vec<(i64, f64)>)> =
         (0..20).map(|number| (series(number), samples(number))).collect();
     let all: Vec<(&Labels, &[(i64, f64)])> = all.iter().map(|(l, s)| (l, s.as_slice())).collect();
-    let mut filled: ShardBatch = (*batch(tenant, shard, Sending::WithLabels, &all)).clone();
+    let mut filled: ShardBatch = (*batch(tenant, shard, LabelMode::WithLabels, &all)).clone();
     let labels = labels(&[("trace_id", "x")]);
     filled.push_exemplar(Exemplar { timestamp: TimestampMs(window * WINDOW_MS), value: 1.0, labels });
     let (metric, help, unit) = ("m".to_owned(), "h".to_owned(), String::new());
@@ -102,7 +102,7 @@ fn dropped_shard_is_removed_and_the_wal_does_not_restore_it() {
     check(&open(&crashed));
 
     // Writes create the shard again, without any of its old series.
-    let known = batch(&demo, DROPPED, Sending::FingerprintsOnly, &[(&series(1), &[(5, 1.0)])]);
+    let known = batch(&demo, DROPPED, LabelMode::FingerprintsOnly, &[(&series(1), &[(5, 1.0)])]);
     let unknown = append(&engine, vec![known]).expect("appended").remove(0).unknown;
     assert_eq!(unknown, [0]);
     fill(&engine, &demo, DROPPED, 31);

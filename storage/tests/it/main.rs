@@ -1,10 +1,10 @@
 //! Integration tests of the storage engine, which use only its public API.
 
+mod auxiliary;
 mod backfill;
 mod copy;
 mod deletions;
-mod doors;
 mod drop_shard;
-mod known;
-mod notes;
+mod engine_api;
+mod shard_hashes;
 mod support;

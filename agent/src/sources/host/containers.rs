@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::files::{FileCache, Roots, field, number, words};
 use super::network;
 use crate::clock;
-use crate::page::Exposition;
+use crate::exposition::Exposition;
 
 const CGROUPS: &str = "sys/fs/cgroup/";
 /// The paths of the container descriptions of Docker, containerd, and CRI-O or Podman, as prefix and suffix

@@ -1,7 +1,7 @@
 //! Collectors for block devices, software RAID and ZFS pools.
 
 use super::files::{FileCache, number, words};
-use crate::page::Exposition;
+use crate::exposition::Exposition;
 
 const SECTOR: f64 = 512.0;
 const MS: f64 = 0.001;

@@ -12,7 +12,7 @@ use std::rc::Rc;
 
 use foldhash::HashMap;
 
-use crate::saved;
+use crate::fs_util;
 
 /// Maximum number of open files. Each one takes a page of kernel memory.
 const OPEN_FILES_MAX: usize = 512;
@@ -130,7 +130,7 @@ impl FileCache {
         Rc::clone(
             directories
                 .entry(path.concat())
-                .or_insert_with_key(|path| saved::list_dir(self.roots.path(path)).into()),
+                .or_insert_with_key(|path| fs_util::list_dir(self.roots.path(path)).into()),
         )
     }
 

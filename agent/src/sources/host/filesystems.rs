@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use super::files::FileCache;
-use crate::page::Exposition;
+use crate::exposition::Exposition;
 
 /// The same exclusions as in node_exporter.
 const EXCLUDED_TYPES: &str = "autofs binfmt_misc bpf cgroup cgroup2 configfs debugfs devpts devtmpfs erofs fusectl \

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::files::FileCache;
-use crate::page::{Exposition, sanitized};
+use crate::exposition::{Exposition, sanitized};
 
 const HWMON: &str = "sys/class/hwmon/";
 const SENSORS: [&str; 10] =

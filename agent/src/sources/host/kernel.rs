@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::files::{FileCache, number, words};
-use crate::page::Exposition;
+use crate::exposition::Exposition;
 
 /// The kernel's `USER_HZ`.
 pub(super) const TICKS: f64 = 100.0;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::files::{FileCache, hexadecimal, number, words};
-use crate::page::Exposition;
+use crate::exposition::Exposition;
 
 const INTERFACES: &str = "sys/class/net/";
 /// The columns of `/proc/net/dev`.

@@ -12,8 +12,8 @@ use super::containers::container_id;
 use super::files::{Roots, field, number, words};
 use super::kernel::TICKS;
 use crate::config::agent::{ProcessesConfig as Settings, Resource};
-use crate::page::Exposition;
-use crate::saved;
+use crate::exposition::Exposition;
+use crate::fs_util;
 
 /// How long a group is still reported after it was last among the busiest, because series churn is expensive.
 const GROUP_RETENTION: Duration = Duration::from_mins(10);
@@ -151,7 +151,7 @@ impl Processes {
 
     pub(super) fn collect(&mut self, roots: &Roots, settings: &Settings, metrics: &mut Exposition) {
         let pids =
-            saved::list_dir(roots.path("proc/")).into_iter().filter(|name| name.parse::<u32>().is_ok());
+            fs_util::list_dir(roots.path("proc/")).into_iter().filter(|name| name.parse::<u32>().is_ok());
         self.known = pids.filter_map(|pid| self.read(roots, &pid).map(|process| (pid, process))).collect();
         self.collections += 1;
         self.boot_seconds = self.boot_seconds.or_else(|| field(&roots.read("proc/stat")?, "btime"));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::files::{FileCache, Roots, field, number, words};
 use crate::clock;
-use crate::page::Exposition;
+use crate::exposition::Exposition;
 
 fn os_release(roots: &Roots) -> Option<BTreeMap<String, String>> {
     let text = roots.read("etc/os-release").or_else(|| roots.read("usr/lib/os-release"))?;

@@ -4,12 +4,12 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use saturn_proto::senders::ExpositionFormat;
+use saturn_proto::decoders::ExpositionFormat;
 
 use super::files::Roots;
+use crate::exposition::{Exposition, ParseOptions};
 use crate::health::Health;
-use crate::page::{Exposition, ParseOptions};
-use crate::{clock, saved};
+use crate::{clock, fs_util};
 
 /// The directories that node_exporter packages use.
 const DEFAULT_DIRECTORIES: [&str; 2] =
@@ -60,7 +60,7 @@ impl Textfiles {
             for directory in directories {
                 // A missing directory counts as an unreadable file.
                 files.extend((!directory.exists()).then(|| (pattern.clone(), 0, 0)));
-                for path in saved::list_dir(&directory)
+                for path in fs_util::list_dir(&directory)
                     .iter()
                     .filter(|name| name.ends_with(".prom"))
                     .map(|name| directory.join(name))

@@ -5,12 +5,12 @@ use std::sync::LazyLock;
 
 use anyhow::{Context as _, anyhow};
 use saturn_model::MemoryPool;
-use saturn_proto::senders::ExpositionFormat;
+use saturn_proto::decoders::ExpositionFormat;
 
 use super::target::Target;
 use crate::client::{self, HttpClient};
 use crate::config::job::{Job, NameValidation, ScrapeProtocol};
-use crate::page::syntax_of;
+use crate::exposition::syntax_of;
 
 /// The memory budget for all response bodies that are being received. Only one body is decompressed at a
 /// time.

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use crate::client::{self, HttpClient};
 use crate::clock::hash;
 use crate::config::agent::GroupConfig as Settings;
-use crate::outlet::Output;
+use crate::output::Output;
 
 /// The path at which an agent serves its group name and its own name.
 pub(crate) const MEMBER_PATH: &str = "/-/member";

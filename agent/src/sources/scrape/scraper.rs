@@ -10,17 +10,17 @@ use std::sync::Arc;
 use anyhow::{Context as _, anyhow, ensure};
 use foldhash::quality::FixedState;
 use saturn_model::{Histogram, Labels, METRIC_NAME};
+use saturn_proto::collection::{ABSENT, Collection, DictionaryEntry};
+use saturn_proto::decoders::ExpositionFormat;
 use saturn_proto::prometheus::exposition::is_legacy_name;
 use saturn_proto::prometheus::relabel::{LabelMap, relabel};
-use saturn_proto::rounds::{ABSENT, Collection, DictionaryEntry};
-use saturn_proto::senders::ExpositionFormat;
 
 use super::fetch::TOO_LARGE;
 use super::target::Target;
 use crate::config::job::{Job, NameValidation};
-use crate::page::layout::{DictionaryPool, Layout, SelectedSeries, labels_of};
-use crate::page::series::ExposedSeries;
-use crate::page::{Exposition, ParseOptions};
+use crate::exposition::layout::{DictionaryPool, Layout, SelectedSeries, labels_of};
+use crate::exposition::series::ExposedSeries;
+use crate::exposition::{Exposition, ParseOptions};
 
 const REPORT: [&str; 8] = [
     "up",

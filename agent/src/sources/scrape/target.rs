@@ -7,7 +7,7 @@ use saturn_proto::prometheus::relabel::{LabelMap, relabel};
 
 use crate::config::job::Job;
 use crate::config::units::{ConfigDuration, HttpUrl};
-use crate::page::layout::labels_of;
+use crate::exposition::layout::labels_of;
 use crate::sources::discovery::ADDRESS;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

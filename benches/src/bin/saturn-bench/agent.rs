@@ -23,9 +23,9 @@ use clap::Args;
 use saturn_benches::describe_machine;
 use saturn_chaos_tests::{Agent, NodeExporter, Process, external_binary, free_ports, now_ms, resident_bytes};
 use saturn_model::{Labels, MemoryPool};
+use saturn_proto::collection::{Dictionary, DictionaryStore, decode_compact};
+use saturn_proto::decoders::{IngestFormat, Points};
 use saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS;
-use saturn_proto::rounds::{Dictionary, DictionaryStore, decode_compact};
-use saturn_proto::senders::{IngestFormat, Points};
 use saturn_proto::snappy;
 use serde_json::{Value, json};
 

@@ -8,10 +8,10 @@ mod churn;
 mod credentials;
 mod ingest;
 mod promql;
+mod protocols;
 mod queries;
 mod ring;
 mod rules;
-mod senders;
 mod soak;
 mod storage;
 mod viewers;
@@ -60,7 +60,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Queries(options) => queries::execute(options),
         Benchmark::Ring(options) => ring::execute(options),
         Benchmark::Rules(options) => rules::execute(options),
-        Benchmark::Senders => senders::execute(),
+        Benchmark::Senders => protocols::execute(),
         Benchmark::Soak(options) => soak::execute(options),
         Benchmark::Storage(options) => storage::execute(options),
         Benchmark::Viewers(options) => viewers::execute(options),

@@ -251,7 +251,7 @@ async fn saturnctl_waits_for_a_slow_tls_handshake() -> Result<()> {
         tokio::io::copy_bidirectional(&mut client, &mut server).await
     });
     let mut command = tokio::process::Command::new(&node.cluster.binaries().saturnctl);
-    command.args(["--address", &format!("https://{address}"), "--ca-file"]).arg(node.folder.join("ca.pem"));
+    command.args(["--address", &format!("https://{address}"), "--ca-file"]).arg(node.dir.join("ca.pem"));
     let output = command.args(["query", "instant", "1"]).output().await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     node.finish().await

@@ -9,8 +9,8 @@ use saturn_proto::fleet::{AgentReport, FleetReport};
 use serde_json::{Value, json};
 
 use super::{free_address, small_cluster, target, until};
-use crate::senders::wait_for_value;
-use crate::tools::pages::run_browser_tests;
+use crate::protocols::wait_for_value;
+use crate::tools::web_ui::run_browser_tests;
 
 /// The tenant of requests that name none.
 const TENANT: &str = "anonymous";

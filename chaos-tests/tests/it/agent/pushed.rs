@@ -12,7 +12,7 @@ use saturn_chaos_tests::{Agent, Endpoint, now_ms};
 use serde_json::json;
 
 use super::{Receiver, free_address, serve, small_cluster, status_has, until};
-use crate::senders::{python, wait_for_value};
+use crate::protocols::{python, wait_for_value};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_gateways_deliver_through_outages_of_the_cluster_and_of_one_gateway() -> Result<()> {

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, now_ms};
 
-use super::answers::count;
+use super::cache_consistency::count;
 
 const MINUTE_MS: i64 = 60_000;
 

@@ -10,7 +10,7 @@ use saturn_model::{Fingerprint, Labels, Sample, ShardBatch, TimestampMs};
 use saturn_promql::{EvalParams, parse};
 use saturn_storage::{Engine, EngineOptions, Retention, RetentionPolicy};
 
-use super::kept_samples::{SHARD, evaluate_downsampled, tenant, values};
+use super::downsampling::{SHARD, evaluate_downsampled, tenant, values};
 use crate::faults::crash::Random;
 
 const SECOND: i64 = 1000;

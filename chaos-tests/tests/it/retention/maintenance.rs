@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, ClusterOptions, eventually, now_ms};
 
-use crate::api::answers::count;
+use crate::api::cache_consistency::count;
 
 const DAY_MS: i64 = 86_400_000;
 

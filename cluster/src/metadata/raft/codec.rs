@@ -15,7 +15,7 @@ use saturn_proto::meta as message;
 
 use self::meta::{uuid, uuid_bytes};
 use super::format::{ProtoCodec, Result, missing};
-use super::state::{GroupState, StoredState};
+use super::state_machine::{GroupState, StoredState};
 use super::types::{MetaCommand, Types, Voter};
 
 fn log_id_message(id: &LogId<Voter>) -> message::LogId {

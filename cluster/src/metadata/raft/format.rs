@@ -11,7 +11,7 @@ use saturn_proto::WireError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::membership::levels::MetadataVersion;
+use crate::membership::metadata_version::MetadataVersion;
 
 /// No bytes of version 0 begin with this. They begin with a small number or with a term, and the term would
 /// have to be 2^28 or more: an election every second for eight years.

@@ -11,7 +11,7 @@ use saturn_storage::{GroupLog, GroupLogChange, SyncMode};
 
 use super::format::{self, ProtoCodec, encode};
 use super::types::{GroupId, Types, Voter};
-use crate::membership::levels::MetadataVersion;
+use crate::membership::metadata_version::MetadataVersion;
 
 /// Key of the vote.
 pub(super) const VOTE: u8 = 0;

@@ -24,7 +24,7 @@ use super::codec::SnapshotMessage;
 use super::format::{ProtoCodec, decode, encode};
 use super::types::{GroupId, MetaCommand, ProposeError, Types, Voter};
 use crate::membership::gossip::GossipView;
-use crate::membership::levels::MetadataVersion;
+use crate::membership::metadata_version::MetadataVersion;
 use crate::peers::clients::{Connections, RpcClient};
 use crate::peers::wire;
 

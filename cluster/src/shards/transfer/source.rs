@@ -20,9 +20,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::{DayDigests, DigestScope, WindowDigests};
+use crate::failpoints;
 use crate::peers::replica::Replica;
 use crate::peers::wire;
-use crate::steps;
 
 /// Number of shards that a node sends or computes digests of at the same time.
 const STREAMS_MAX: usize = 8;
@@ -225,7 +225,7 @@ fn send_shard(
         sent.samples += super::samples_of(&chunk);
         sent.bytes += bytes.len() as u64;
         send(Part::Samples(bytes.into()))?;
-        steps::hit("source: frame sent");
+        failpoints::hit("source: frame sent");
     }
     drop(snapshot);
     for auxiliary in replica.engine.export_auxiliary(shard, chunk_bytes) {

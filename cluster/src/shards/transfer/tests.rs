@@ -23,20 +23,20 @@ use uuid::Uuid;
 
 use super::*;
 use crate::clock::Clock;
+use crate::join_stage::{JoinStage, ServingState};
+use crate::membership::data_dir::{DataDir, NodeRole};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::GossipView;
-use crate::membership::identity::{DataDir, NodeRole};
-use crate::membership::levels::MetadataVersion;
-use crate::membership::neighbours::PeerHealth;
-use crate::metadata::authority::LeaderClient;
+use crate::membership::metadata_version::MetadataVersion;
+use crate::membership::peer_health::PeerHealth;
+use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{ControlClient, RaftGroups, Voter};
+use crate::peer_service::PeerService;
 use crate::peers::clients::Connections;
 use crate::peers::replica::{AppendLocks, Replica};
 use crate::peers::rpc_auth::ClusterToken;
 use crate::recovery::RecoveryParticipant;
-use crate::service::PeerService;
 use crate::shards::moves::Mover;
-use crate::stage::{JoinStage, ServingState};
 use crate::{Coordinator, ServingHandles};
 use saturn_storage::EXPORT_BYTES_MAX;
 

@@ -11,7 +11,7 @@ use saturn_ruler::template::{NotificationTemplates, TemplateAlert, TemplateData}
 use super::error_response;
 use super::history::acknowledgement_end;
 use crate::alerting::Alerting;
-use crate::alerting::questions::{AcknowledgeRequest, AlertSelection, TenantRequest};
+use crate::alerting::rpc::{AcknowledgeRequest, AlertSelection, TenantRequest};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 

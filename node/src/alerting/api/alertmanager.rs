@@ -12,13 +12,13 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::{error_response, plain, yaml, yaml_consistency};
-use crate::access::caller::Caller;
-use crate::access::tenant::Tenant;
 use crate::alerting::Alerting;
-use crate::alerting::questions::{Reply, TenantRequest};
+use crate::alerting::rpc::{Reply, TenantRequest};
 use crate::alerting::stored::Document;
 use crate::api::error::ApiError;
 use crate::api::params::Params;
+use crate::auth::caller::Caller;
+use crate::auth::tenant::Tenant;
 
 /// Converts a reply of the tenant store to Alertmanager's response.
 fn respond(reply: Reply) -> Response {

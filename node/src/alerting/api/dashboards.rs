@@ -13,14 +13,14 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::access::caller::Caller;
-use crate::access::tenant::Tenant;
 use crate::alerting::Alerting;
-use crate::alerting::questions::{DashboardRequest, ReadConsistency, Reply, TenantRequest};
+use crate::alerting::rpc::{DashboardRequest, ReadConsistency, Reply, TenantRequest};
 use crate::alerting::stored::{Dashboard, Document, compress, decompress};
-use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
+use crate::api::response::{Warnings, success_of};
+use crate::auth::caller::Caller;
+use crate::auth::tenant::Tenant;
 
 /// Maximum length of a uid, as in Grafana.
 const UID_BYTES_MAX: usize = 40;

@@ -13,16 +13,14 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::error_response;
-use crate::access::caller::Caller;
-use crate::access::tenant::Tenant;
 use crate::alerting::Alerting;
-use crate::alerting::questions::{
-    AcknowledgeRequest, AlertSelection, AlertingRequest, EVENTS_MAX, TenantRequest,
-};
+use crate::alerting::rpc::{AcknowledgeRequest, AlertSelection, AlertingRequest, EVENTS_MAX, TenantRequest};
 use crate::alerting::stored::{Document, Event, EventKind};
-use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
+use crate::api::response::{Warnings, success_of};
+use crate::auth::caller::Caller;
+use crate::auth::tenant::Tenant;
 
 /// Default time range of the history.
 const DEFAULT_RANGE_MS: i64 = 86_400_000;

@@ -15,14 +15,14 @@ use saturn_ruler::rules::{
 use serde::Deserialize;
 
 use super::{error_response, plain, yaml, yaml_consistency};
-use crate::access::caller::Caller;
-use crate::access::tenant::Tenant;
-use crate::alerting::questions::{AlertingRequest, GroupReport, ReadConsistency, Reply, TenantRequest};
+use crate::alerting::rpc::{AlertingRequest, GroupReport, ReadConsistency, Reply, TenantRequest};
 use crate::alerting::stored::{GroupName, StoredGroup};
 use crate::alerting::{Alerting, INTERVAL_MS};
-use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
+use crate::api::response::{Warnings, success_of};
+use crate::auth::caller::Caller;
+use crate::auth::tenant::Tenant;
 use crate::ingest::delays::{DelayHistogram, late_percent};
 
 /// Percentage of late write requests from which the response carries a warning.

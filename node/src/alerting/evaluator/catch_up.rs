@@ -10,7 +10,7 @@ use saturn_query_frontend::QueryTime;
 use saturn_ruler::rules::{RuleGroup, RuleQueryResult, split_by_timestamp};
 
 use crate::alerting::query::query_at;
-use crate::life::Serving;
+use crate::node_state::Serving;
 
 /// Maximum number of evaluations whose results are held at once.
 pub(super) const EVALUATIONS_MAX: usize = 60;

@@ -8,7 +8,7 @@ use saturn_promql::{SampleValue, Value};
 use saturn_ruler::rules::{AlertState, GroupChanges, GroupState, RuleGroup, RuleKind, RuleQueryResult};
 
 use crate::alerting::query::query;
-use crate::life::Serving;
+use crate::node_state::Serving;
 
 /// After a longer outage, alerts start again.
 const LOOKBACK_MS: i64 = 3_600_000;

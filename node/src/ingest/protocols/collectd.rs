@@ -2,10 +2,10 @@
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use saturn_proto::senders::IngestFormat;
+use saturn_proto::decoders::IngestFormat;
 
 use crate::ingest::push::{PushRequest, plain_response};
-use crate::ingest::store::IngestError;
+use crate::ingest::writer::IngestError;
 
 pub(super) async fn write(push: PushRequest) -> Response {
     let format = match push.media_type().as_str() {

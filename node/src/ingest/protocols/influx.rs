@@ -3,12 +3,12 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use saturn_proto::senders::IngestFormat;
+use saturn_proto::decoders::IngestFormat;
 use serde_json::json;
 
 use crate::api::params::Params;
 use crate::ingest::push::PushRequest;
-use crate::ingest::store::IngestError;
+use crate::ingest::writer::IngestError;
 
 /// Telegraf and other clients require this header.
 const VERSION: [(&str, &str); 1] = [("x-influxdb-version", "1.8.0")];

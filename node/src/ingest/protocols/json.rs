@@ -3,10 +3,10 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use saturn_proto::senders::IngestFormat;
+use saturn_proto::decoders::IngestFormat;
 use serde_json::json;
 
-use crate::ingest::intake::WriteSummary;
+use crate::ingest::batch_builder::WriteSummary;
 use crate::ingest::push::PushRequest;
 
 pub(super) async fn write(push: PushRequest) -> Response {

@@ -16,12 +16,12 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use prost::Message;
-use saturn_proto::senders::{ExportResponse, IngestFormat, unframe};
+use saturn_proto::decoders::{ExportResponse, IngestFormat, unframe};
 use serde_json::json;
 
-use crate::ingest::intake::WriteSummary;
+use crate::ingest::batch_builder::WriteSummary;
 use crate::ingest::push::PushRequest;
-use crate::ingest::store::IngestError;
+use crate::ingest::writer::IngestError;
 
 const PROTOBUF: &str = "application/x-protobuf";
 

@@ -2,13 +2,13 @@
 
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
+use saturn_proto::collection::COMPACT_CONTENT_TYPE;
+use saturn_proto::decoders::IngestFormat;
 use saturn_proto::fleet::REPLAY_RATE_HEADER;
 use saturn_proto::prometheus::remote_write2::{DROPPED_HEADER, WRITTEN_HEADERS};
-use saturn_proto::rounds::COMPACT_CONTENT_TYPE;
-use saturn_proto::senders::IngestFormat;
 
 use crate::ingest::push::{PushRequest, plain_response};
-use crate::ingest::store::IngestError;
+use crate::ingest::writer::IngestError;
 
 pub(super) async fn write(mut push: PushRequest) -> Response {
     if push.encoding.is_empty() {

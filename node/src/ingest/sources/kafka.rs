@@ -13,12 +13,12 @@ use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::consumer::{AutoOffsetReset, Consumer, ConsumerRecord};
 use saturn_cluster::tasks::until_true;
 use saturn_model::{MemoryPool, TenantId};
-use saturn_proto::senders::isolation::TENANT_HEADERS;
-use saturn_proto::senders::{ContentEncoding, ExpositionFormat, IngestFormat, Points};
+use saturn_proto::decoders::isolation::TENANT_HEADERS;
+use saturn_proto::decoders::{ContentEncoding, ExpositionFormat, IngestFormat, Points};
 
 use super::{FLUSH_BYTES, RETRY_INTERVAL, Source, reject};
 use crate::config::sources::{KafkaSasl, KafkaTls, RecordFormat, SaslMechanism, TopicConfig};
-use crate::ingest::owners::deltas::DeltaSource;
+use crate::ingest::leaders::deltas::DeltaSource;
 
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for leaving the consumer group.

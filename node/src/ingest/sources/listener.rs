@@ -7,12 +7,12 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::FusedFuture as _;
 use saturn_cluster::tasks::until_true;
-use saturn_proto::senders::{IngestFormat, Points, Statsd, StatsdDialect};
+use saturn_proto::decoders::{IngestFormat, Points, Statsd, StatsdDialect};
 
 use super::sockets::{Chunk, Lines};
 use super::{FLUSH_BYTES, Source, reject};
 use crate::config::sources::{LineProtocol, ListenerConfig};
-use crate::ingest::owners::deltas::DeltaSource;
+use crate::ingest::leaders::deltas::DeltaSource;
 
 /// Memory of all series of a StatsD listener.
 const STATSD_BYTES_MAX: usize = 128 << 20;

@@ -20,12 +20,12 @@ use saturn_proto::report::{
 use serde::Serialize;
 use serde_json::json;
 
-use crate::access::tenant::{Tenant, query_context};
-use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
-use crate::ingest::own::usage::read_metrics;
-use crate::life::Serving;
+use crate::api::response::{Warnings, success_of};
+use crate::auth::tenant::{Tenant, query_context};
+use crate::ingest::internal::usage::read_metrics;
+use crate::node_state::Serving;
 use crate::prometheus::QueryApi;
 use crate::prometheus::query::missing;
 

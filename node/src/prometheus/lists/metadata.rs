@@ -8,11 +8,11 @@ use saturn_model::{METRIC_NAME, MetricMetadata, Selection, TimestampMs};
 use saturn_replication::ListBounds;
 use serde::Serialize;
 
-use crate::access::tenant::{Tenant, query_context};
-use crate::api::answer::{Warnings, success_of};
 use crate::api::error::ApiError;
 use crate::api::params::Params;
-use crate::life::Serving;
+use crate::api::response::{Warnings, success_of};
+use crate::auth::tenant::{Tenant, query_context};
+use crate::node_state::Serving;
 use crate::prometheus::QueryApi;
 use crate::prometheus::query::missing;
 

@@ -11,10 +11,10 @@ use saturn_model::{METRIC_NAME, MatchOp, Matcher, TimestampMs};
 use saturn_replication::{ListBounds, ReadResult};
 use serde_json::{Map, Value, json};
 
-use crate::access::tenant::Tenants;
 use crate::api::error::ApiError;
 use crate::api::params::Params;
-use crate::life::Serving;
+use crate::auth::tenant::Tenants;
+use crate::node_state::Serving;
 use crate::prometheus::QueryApi;
 use crate::prometheus::query::{WithoutMatch, missing, selections};
 

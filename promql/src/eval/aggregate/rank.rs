@@ -12,7 +12,7 @@ use crate::eval::base::block::{Block, Cell};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::label_hash::label_hash;
 use crate::eval::engine::Evaluator;
-use crate::go_text::{format_general, to_integer};
+use crate::go_compat::{format_general, to_integer};
 use crate::span::Span;
 
 impl Evaluator<'_> {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::EvalError;
 use crate::eval::base::params::{EvalParams, SelectorHints, SelectorRequest};
-use crate::eval::functions::thinned::SampleUse;
+use crate::eval::functions::downsampled::SampleUse;
 use crate::syntax::ast::{At, DurationSetting, Extension, Subquery, TimeModifiers, VectorSelector};
 
 /// A sequence of `count` timestamps: `start`, `start + step_ms`, and so on.

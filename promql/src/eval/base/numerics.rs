@@ -3,7 +3,7 @@
 //! Source: Prometheus's `functions.go` and `quantile.go`.
 
 use crate::eval::base::window::LANES;
-use crate::go_text::{count_to_float, to_integer};
+use crate::go_compat::{count_to_float, to_integer};
 pub(crate) use crate::kahan::KahanSum;
 use serde::{Deserialize, Serialize};
 
@@ -186,7 +186,7 @@ pub(crate) fn linear_regression(timestamps: &[i64], values: &[f64], origin: i64)
     let (mut x_sum, mut y_sum) = (KahanSum::default(), KahanSum::default());
     let (mut xy_sum, mut xx_sum) = (KahanSum::default(), KahanSum::default());
     for (timestamp, y) in timestamps.iter().zip(values) {
-        let x = crate::go_text::to_float(timestamp - origin) / 1e3;
+        let x = crate::go_compat::to_float(timestamp - origin) / 1e3;
         x_sum.add(x);
         y_sum.add(*y);
         xy_sum.add(x * y);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::annotations::Annotations;
 use crate::eval::base::grid::Grid;
-use crate::eval::selector_aggregate::{PartialAggregate, SelectorAggregate};
+use crate::eval::pushdown::{PartialAggregate, SelectorAggregate};
 use crate::syntax::durations::DurationContext;
 
 /// Time range and settings of one evaluation.

@@ -20,8 +20,8 @@ use crate::eval::base::grid::{
 };
 use crate::eval::base::params::{SampleValue, StartTimestamps};
 use crate::eval::engine::{Evaluator, ResetHints};
+use crate::eval::functions::downsampled::{self, OmittedWindow, SampleUse};
 use crate::eval::functions::prorated::{self, RequestedRange, WindowFit};
-use crate::eval::functions::thinned::{self, OmittedWindow, SampleUse};
 use crate::eval::select::{advance, sample_cost, sorted_by_labels};
 use crate::functions::FunctionId;
 use crate::histogram::detect_reset;
@@ -189,7 +189,7 @@ impl<'a> HistogramWindow<'a> {
 
     /// The number of histograms, including omitted ones.
     pub(crate) fn count(&self) -> usize {
-        thinned::count(self.values.len(), self.omitted)
+        downsampled::count(self.values.len(), self.omitted)
     }
 }
 
@@ -248,7 +248,7 @@ impl Evaluator<'_> {
             if extension.is_none() { self.params.start_timestamps } else { StartTimestamps::Ignored };
         let margins = RangeMargins::of(extension, self.params);
         let (is_subquery, omitted_aware_function) =
-            (false, function.filter(|function| thinned::depends_on_omitted(*function)));
+            (false, function.filter(|function| downsampled::depends_on_omitted(*function)));
         Ok(RangeInput {
             series,
             reference,
@@ -463,7 +463,7 @@ impl RangeInput {
                 Some(prorated::of_histograms(function, window, requested, compute()?))
             }
             (Some(function), None) if !window.omitted.is_empty() => {
-                thinned::value(function, window).map(SampleValue::Float)
+                downsampled::value(function, window).map(SampleValue::Float)
             }
             _ => compute(),
         }

@@ -18,7 +18,7 @@ use crate::eval::base::names::{BlockBuilder, Duplicates, keep_labels, merge_dupl
 use crate::eval::base::params::SampleValue;
 use crate::eval::element::{ElementAnnotation, combine};
 use crate::eval::engine::Evaluator;
-use crate::go_text::quote;
+use crate::go_compat::quote;
 use crate::span::Span;
 
 /// The indexes of the series on both sides that share one signature.

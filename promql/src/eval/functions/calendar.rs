@@ -1,7 +1,7 @@
 //! Date and time functions, in UTC and the proleptic Gregorian calendar.
 
 use crate::functions::FunctionId;
-use crate::go_text::{to_float, to_integer};
+use crate::go_compat::{to_float, to_integer};
 
 const SECONDS_PER_DAY: i64 = 86_400;
 

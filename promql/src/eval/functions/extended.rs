@@ -10,13 +10,13 @@ use std::sync::Arc;
 use saturn_model::{Histogram, SeriesColumns};
 
 use crate::ast::Extension;
+use crate::eval::base::annotator::Annotator;
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::Annotator;
 use crate::eval::base::window::{HistogramWindow, Window};
 use crate::eval::functions::extrapolate::ChangeFunction;
 use crate::eval::functions::histogram_change::{gauge, is_gauge};
 use crate::eval::functions::smoothed::{MetricKind, interpolate, interpolate_histograms};
-use crate::go_text::to_float;
+use crate::go_compat::to_float;
 use crate::histogram::{HistogramSum, detect_reset, divided};
 
 /// The indexes of the outermost samples that determine the edge values.

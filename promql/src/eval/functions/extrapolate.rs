@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
+use crate::eval::base::annotator::Annotator;
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::Annotator;
 use crate::eval::base::window::Window;
 use crate::eval::functions::histogram_change::histogram_change;
 use crate::eval::functions::start_timestamps::{started_between, starts_overlap};
-use crate::go_text::{count_to_float, to_float};
+use crate::go_compat::{count_to_float, to_float};
 use crate::histogram::{HistogramSum, multiplied};
 
 /// The function to compute: `rate`, `increase` or `delta`.
@@ -283,7 +283,7 @@ impl Timing {
 mod tests {
     use super::*;
     use crate::eval::base::window::HistogramWindow;
-    use crate::eval::functions::thinned::OmittedWindow;
+    use crate::eval::functions::downsampled::OmittedWindow;
 
     fn window<'a>(timestamps: &'a [i64], values: &'a [f64], start: i64, end: i64) -> Window<'a> {
         let histograms = HistogramWindow::default();

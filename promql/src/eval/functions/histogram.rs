@@ -11,15 +11,15 @@ use saturn_model::{Histogram, Labels};
 use crate::annotations::MonotonicityRepair;
 use crate::ast::Expr;
 use crate::error::EvalError;
+use crate::eval::base::annotator::{Annotator, for_metric};
 use crate::eval::base::block::{Block, Cell, SeriesName};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::names::{BlockBuilder, Duplicates, keep_labels};
 use crate::eval::base::numerics::almost_equal;
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::{Annotator, for_metric};
 use crate::eval::base::window::metric_name;
 use crate::eval::engine::Evaluator;
-use crate::go_text::{format_openmetrics, parse_float, quote};
+use crate::go_compat::{format_openmetrics, parse_float, quote};
 use crate::histogram::{histogram_fraction, histogram_quantile};
 use crate::span::Span;
 

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use saturn_model::{CounterResetHint, Histogram};
 
+use crate::eval::base::annotator::Annotator;
 use crate::eval::base::block::Cell;
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::Annotator;
 use crate::eval::base::window::{HistogramWindow, Window};
 use crate::eval::functions::extrapolate::ChangeFunction;
 use crate::eval::functions::start_timestamps::{started_between, starts_overlap};
-use crate::go_text::to_float;
+use crate::go_compat::to_float;
 use crate::histogram::{HistogramSum, detect_reset, divided, with_schema};
 
 /// Whether the histogram's hint marks it as a gauge.

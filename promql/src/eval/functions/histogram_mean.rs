@@ -4,7 +4,7 @@
 
 use saturn_model::{CounterResetHint, Histogram};
 
-use crate::eval::base::remarks::{Annotator, Operation};
+use crate::eval::base::annotator::{Annotator, Operation};
 use crate::histogram::{AdditionOutcome, HistogramSum, IncompatibleSchemas, divided};
 
 /// A running mean of histograms that switches to incremental computation if the sum would overflow.

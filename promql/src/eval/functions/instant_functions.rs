@@ -13,7 +13,7 @@ use crate::eval::functions::calendar::date_part;
 use crate::eval::select::SamplePart;
 use crate::eval::sort::{Order, sorted_indexes};
 use crate::functions::FunctionId;
-use crate::go_text::{quote, to_float};
+use crate::go_compat::{quote, to_float};
 use crate::span::Span;
 
 /// Returns the implementation of `id` if it is a function of a single float.

@@ -10,7 +10,7 @@ use crate::eval::base::params::SampleValue;
 use crate::eval::base::window::{Window, WindowSample};
 use crate::eval::functions::start_timestamps::started_between;
 use crate::functions::FunctionId;
-use crate::go_text::{count_to_float, to_float};
+use crate::go_compat::{count_to_float, to_float};
 use crate::histogram::{detect_reset, same_data};
 
 /// A function of the floats in a window. The window has at least one float.

@@ -11,10 +11,10 @@ use saturn_model::GapAggregate;
 use crate::ast::Extension;
 use crate::eval::base::params::SampleValue;
 use crate::eval::base::window::Window;
+use crate::eval::functions::downsampled;
 use crate::eval::functions::over_time::differ;
-use crate::eval::functions::thinned;
 use crate::functions::FunctionId;
-use crate::go_text::{count_to_float, to_float};
+use crate::go_compat::{count_to_float, to_float};
 use crate::histogram::multiplied;
 
 /// How a range selector's window is fitted to downsampled data.
@@ -38,7 +38,7 @@ impl WindowFit {
             None => Self::Exact,
             Some(Irate | Idelta | LastOverTime | TsOfLastOverTime) => Self::Shifted,
             Some(MinOverTime | MaxOverTime) => Self::Widened,
-            Some(function) if thinned::depends_on_omitted(function) => Self::Prorated,
+            Some(function) if downsampled::depends_on_omitted(function) => Self::Prorated,
             Some(_) => Self::Widened,
         }
     }

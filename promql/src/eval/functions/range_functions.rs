@@ -9,12 +9,12 @@ use saturn_model::Histogram;
 
 use crate::ast::{Call, Expr, ExprKind, Extension};
 use crate::error::EvalError;
+use crate::eval::base::annotator::Annotator;
 use crate::eval::base::block::{Block, SeriesName};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::names::Duplicates;
 use crate::eval::base::numerics::{mean, means, quantile, sums};
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::Annotator;
 use crate::eval::base::window::{Fold, RangeInput, Window, WindowSample, metric_name};
 use crate::eval::engine::Evaluator;
 use crate::eval::functions::extended::extended_change;

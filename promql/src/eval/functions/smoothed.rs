@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use saturn_model::{Histogram, SeriesColumns};
 
+use crate::eval::base::annotator::Annotator;
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::remarks::Annotator;
 use crate::eval::functions::histogram_change::is_gauge;
-use crate::go_text::to_float;
+use crate::go_compat::to_float;
 use crate::histogram::{HistogramSum, detect_reset, multiplied};
 
 /// How to interpolate a decrease. For a counter, it is a reset after which counting restarts from zero.

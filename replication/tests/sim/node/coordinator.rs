@@ -9,11 +9,11 @@ use saturn_model::ShardId;
 use saturn_replication::{QuorumState, QuorumTracker, RESTARTS_MAX, ReadProgress, ReplicaCall};
 use saturn_ring::{Epoch, NodeId, ShardRecord};
 
-use crate::bits::BitSet;
-use crate::marks::Mark;
+use crate::bitset::BitSet;
+use crate::coverage::Mark;
+use crate::injected_bugs::Bug;
 use crate::message::{Rejection, Request, Response, Sample};
 use crate::node::{CALL_TIMEOUT, Continuation, PendingBatch, Timer};
-use crate::planted::Bug;
 use crate::world::{Micros, SECOND, World};
 
 const WRITE_TIMEOUT: Micros = 4 * SECOND;

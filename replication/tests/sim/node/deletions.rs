@@ -8,13 +8,13 @@ use saturn_model::{Selection, ShardId, TenantId, TimestampMs};
 use saturn_ring::{NodeId, RecordStep, ShardCommand, ShardRecord};
 use uuid::Uuid;
 
-use crate::bits::BitSet;
+use crate::bitset::BitSet;
 use crate::client::WRITE_UNTIL;
-use crate::marks::Mark;
+use crate::coverage::Mark;
+use crate::injected_bugs::Bug;
 use crate::node::Node;
 use crate::node::mover::FencePurpose;
 use crate::node::raft::AfterProposal;
-use crate::planted::Bug;
 use crate::world::{Event, World};
 
 /// The history of the clients' deletions.

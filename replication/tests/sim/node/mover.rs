@@ -6,12 +6,12 @@ use std::collections::{BTreeSet, VecDeque};
 use saturn_model::ShardId;
 use saturn_ring::{CleanupStep, Epoch, IncomingMove, IncomingMoveStep, NodeId, ReplicaCleanup, ShardRecord};
 
-use crate::bits::BitSet;
-use crate::marks::Mark;
+use crate::bitset::BitSet;
+use crate::coverage::Mark;
+use crate::injected_bugs::Bug;
 use crate::message::{Request, Response};
 use crate::node::raft::AfterProposal;
 use crate::node::{CALL_TIMEOUT, Continuation, Timer};
-use crate::planted::Bug;
 use crate::world::{MS, Micros, SECOND, World};
 
 const PAUSE_MIN: Micros = 500 * MS;

@@ -13,10 +13,10 @@ use saturn_ring::{
     Epoch, GroupObservation, ReconcileAction, RecordStep, ShardCommand, ShardMeta, ShardRecord,
 };
 
-use crate::marks::Mark;
+use crate::coverage::Mark;
+use crate::injected_bugs::Bug;
 use crate::message::{ProposalOutcome, Request, Response};
 use crate::node::{CALL_TIMEOUT, Continuation, Timer};
-use crate::planted::Bug;
 use crate::world::{CallId, Event, MS, Micros, SECOND, World};
 
 /// How long a proposal looks for a leader.

@@ -10,7 +10,7 @@ use saturn_ring::{
     MemberChange, MemberError, NodeId, Placement, PlannedMove, RebalanceAction, RecordStep, ShardRecord,
 };
 
-use crate::marks::Mark;
+use crate::coverage::Mark;
 use crate::node::Timer;
 use crate::node::mover::FencePurpose;
 use crate::node::raft::AfterProposal;

@@ -4,10 +4,10 @@
 use saturn_model::ShardId;
 use saturn_ring::{ComparisonOutcome, Epoch, RepairRound};
 
-use crate::marks::Mark;
+use crate::coverage::Mark;
+use crate::injected_bugs::Bug;
 use crate::message::{Request, Response};
 use crate::node::{CALL_TIMEOUT, Continuation};
-use crate::planted::Bug;
 use crate::world::World;
 
 /// A shard that is being compared.

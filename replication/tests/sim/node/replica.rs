@@ -6,11 +6,11 @@ use std::rc::Rc;
 use saturn_model::ShardId;
 use saturn_ring::{AccessKind, Epoch, FenceDecision, fence};
 
-use crate::bits::BitSet;
-use crate::marks::Mark;
+use crate::bitset::BitSet;
+use crate::coverage::Mark;
+use crate::injected_bugs::Bug;
 use crate::message::{Rejection, Request, Response, Sample};
 use crate::node::Timer;
-use crate::planted::Bug;
 use crate::world::{CallId, MS, Micros, World};
 
 /// Words of a frame: 64 samples each.

@@ -7,7 +7,7 @@ use saturn_model::{MatchOp, TimestampMs};
 use saturn_promql::quote;
 use serde_json::{Value, json};
 
-use super::super::go_text::compile_anchored;
+use super::super::go_compat::compile_anchored;
 use super::super::matchers::{LabelSet, Matcher, MatcherSyntax, parse_matchers};
 use super::super::notifier::{Inhibitor, Notifier, compare_labels};
 use super::super::silences::SilenceState;

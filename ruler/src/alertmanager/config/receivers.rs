@@ -5,7 +5,7 @@
 use super::super::yaml::{Decoder, KeyStatus};
 use super::common::{Credential, HttpClientConfig};
 use super::global::GlobalConfig;
-use super::others::{self, UnsupportedChannel};
+use super::unsupported::{self, UnsupportedChannel};
 use crate::yaml::Node;
 
 mod chats;
@@ -130,7 +130,7 @@ impl Receiver {
                 "telegram_configs" => (true, Telegram::decode),
                 "discord_configs" => (true, Discord::decode),
                 _ => {
-                    let Some(other) = others::find(key) else {
+                    let Some(other) = unsupported::find(key) else {
                         return Ok(KeyStatus::Unknown);
                     };
                     let new = decoder.list(value, key, |decoder, item| other.decode(decoder, item))?;

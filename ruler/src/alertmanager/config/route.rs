@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use saturn_model::MatchOp;
 use saturn_promql::quote;
 
-use super::super::go_text::compile_anchored;
+use super::super::go_compat::compile_anchored;
 use super::super::matchers::{LabelSet, Matcher, MatcherSyntax, parse_matchers};
 use super::super::yaml::{Decoder, KeyStatus};
 use crate::yaml::Node;

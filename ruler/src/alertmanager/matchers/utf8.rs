@@ -2,7 +2,7 @@
 
 use saturn_model::MatchOp;
 
-use super::{Matcher, go_text};
+use super::{Matcher, go_compat};
 
 /// Whether a character requires a name or value to be quoted.
 pub(super) fn is_reserved(c: char) -> bool {
@@ -35,7 +35,7 @@ impl Token {
 
     fn into_text(self) -> Result<String, String> {
         match self.kind {
-            Kind::Quoted => go_text::unquote(&self.text)
+            Kind::Quoted => go_compat::unquote(&self.text)
                 .ok_or_else(|| format!("{}:{}: {}: invalid input", self.start, self.end, self.text)),
             _ => Ok(self.text),
         }

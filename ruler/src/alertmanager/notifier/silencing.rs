@@ -3,7 +3,7 @@
 use saturn_model::{MatchOp, TimestampMs};
 use saturn_promql::quote;
 
-use super::super::go_text::compile_regex;
+use super::super::go_compat::compile_regex;
 use super::super::matchers::Matcher;
 use super::super::silences::{Silence, SilenceState};
 use super::super::state::{NotifierKey, NotifierRecord, NotifierState, StateChange, StateTransaction};

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::Parameter::{Any, Reflected, Text};
-use super::texts::{escape_html, escape_js, escape_query};
+use super::strings::{escape_html, escape_js, escape_query};
 use super::{Function, fixed, text, variadic};
 use crate::template::print::{Buffer, print_action, sprint, sprintf, sprintln};
 use crate::template::value::{BasicKind, IntegerKind, List, StructKind, Value};

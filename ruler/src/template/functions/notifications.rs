@@ -8,7 +8,7 @@ use base64::engine::general_purpose::URL_SAFE;
 
 use super::Parameter::{Any, Text, Texts, Time as AnyTime, Values};
 use super::rules::{MATCH, REPLACE, SAFE_HTML};
-use super::texts::{WordRest, title, unescape_query};
+use super::strings::{WordRest, title, unescape_query};
 use super::{Function, fixed, numbers, text, variadic};
 use crate::template::json::to_json;
 use crate::template::time::Time;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use saturn_promql::{InvalidDuration, parse_duration, quote};
 
 use super::Parameter::{Any, Sample, Samples, Text};
-use super::texts::{WordRest, escape_query, regex, strip_domain, strip_port, title};
+use super::strings::{WordRest, escape_query, regex, strip_domain, strip_port, title};
 use super::{Function, fixed, numbers, text, variadic};
 use crate::template::value::{ListKind, MapKind, TextKind, Value};
 

@@ -89,27 +89,32 @@ fn conformance_responses() {
     let (mut ids, mut failures) = (Vec::new(), Vec::new());
     // The recording refers to the timeline's silence by its recorded id.
     ids.push(("042256fa-0382-42d3-83a7-4fbb77301750".to_owned(), "s1".to_owned()));
-    for (place, call) in calls.iter().enumerate() {
+    for (place, recorded_call) in calls.iter().enumerate() {
         let now = TimestampMs(at(REQUESTED_AT).0 + i64::try_from(place).expect("few"));
-        let (method, path) =
-            (call["method"].as_str().expect("a text"), call["path"].as_str().expect("a text"));
+        let (method, path) = (
+            recorded_call["method"].as_str().expect("a text"),
+            recorded_call["path"].as_str().expect("a text"),
+        );
         let path = ids.iter().fold(path.to_owned(), |path, (recorded, ours)| path.replace(recorded, ours));
-        let body = translate(&call["request"], &ids, &to_simulated_time);
+        let body = translate(&recorded_call["request"], &ids, &to_simulated_time);
         let new_id = format!("{place:08}-0000-4000-8000-000000000000");
         let WriteResponse { response: ApiResponse { status, body }, changes } =
             call(&server, method, &path, &body, now, &new_id);
         server.commit(changes);
         let body = body.unwrap_or(json!(""));
         if let (Some(recorded), Some(ours)) =
-            (call["response"]["silenceID"].as_str(), body["silenceID"].as_str())
+            (recorded_call["response"]["silenceID"].as_str(), body["silenceID"].as_str())
             && !ids.iter().any(|(known, _)| known == recorded)
         {
             ids.push((recorded.to_owned(), ours.to_owned()));
         }
-        let want = without_times(&call["response"], &ids);
+        let want = without_times(&recorded_call["response"], &ids);
         let got = without_times(&body, &[]);
-        if call["status"] != status || got != want {
-            failures.push(format!("{method} {path}\n got {status} {got}\nwant {} {want}", call["status"]));
+        if recorded_call["status"] != status || got != want {
+            failures.push(format!(
+                "{method} {path}\n got {status} {got}\nwant {} {want}",
+                recorded_call["status"]
+            ));
         }
     }
     super::finish(&failures, calls.len(), 32);

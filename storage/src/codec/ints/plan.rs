@@ -8,7 +8,7 @@ use saturn_model::varint::zigzag;
 
 use super::bitpack::{self, BLOCK, LengthCounts};
 use super::huffman::{self, HuffmanCode};
-use super::line::Order;
+use super::reconstruct::Order;
 use super::sparse;
 use crate::codec::Effort;
 use crate::codec::bitio::bit_length;

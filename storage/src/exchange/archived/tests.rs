@@ -509,7 +509,8 @@ fn days_are_evicted_early_only_if_no_sample_is_lost() {
     };
     assert_eq!(evicted(None, &|_| ()), [true, false], "the archive lacks the second day");
     assert_eq!(evicted(WEEK, &|_| ()), [false, false], "the tenant wants its samples for a month");
-    let leave_alone = |engine: &Engine| crate::segments::merge::quarantine_around(engine.store(), SHARD, DAY);
+    let leave_alone =
+        |engine: &Engine| crate::segments::compaction::quarantine_around(engine.store(), SHARD, DAY);
     assert_eq!(evicted(None, &leave_alone), [true, false], "no archive will take the second day");
 }
 

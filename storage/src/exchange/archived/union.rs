@@ -13,7 +13,7 @@ use crate::engine::archive::StoredObject;
 use crate::error::StorageError;
 use crate::exchange::digest::series_hash;
 use crate::exchange::snapshot::{ExportChunk, ExportedSeries, OpenWindow, ShardExport};
-use crate::segments::kept::Tier;
+use crate::segments::downsampling::Tier;
 use crate::segments::keys::SeriesKey;
 use crate::segments::tiers::{CombinedDay, DownsampledDay};
 

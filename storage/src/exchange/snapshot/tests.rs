@@ -15,7 +15,7 @@ use saturn_model::{
 use super::*;
 use crate::copy::copy_dir;
 use crate::exchange::import::ImportStats;
-use crate::segments::past;
+use crate::segments::disk_index;
 use crate::{Engine, EngineOptions, FailpointHook, Retention};
 
 const SHARD: ShardId = ShardId(1);
@@ -196,9 +196,9 @@ proptest! {
         prop_assert_eq!(&digests(&killed), &digest);
         prop_assert_eq!(&read(&killed), &all);
         killed.flush().expect("flushed");
-        past::verify(killed.store());
+        disk_index::verify(killed.store());
         killed.maintain(FAR).expect("merged");
-        past::verify(killed.store());
+        disk_index::verify(killed.store());
         prop_assert_eq!(&read(&killed), &all);
     }
 
@@ -335,7 +335,7 @@ fn a_crash_at_any_step_leaves_all_or_nothing() {
             append(&source, &[(500, 7, 1.0), (501, 8, 1.0), (3, 9, 1.0)]);
             assert_eq!(digests(&engine), digests(&source), "{step}");
             engine.flush().expect("flushed");
-            past::verify(engine.store());
+            disk_index::verify(engine.store());
             assert_eq!(digests(&engine), digests(&source), "{step}, flushed");
         }
     }

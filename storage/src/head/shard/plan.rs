@@ -7,8 +7,8 @@ use saturn_model::{Fingerprint, ShardBatch};
 use super::Head;
 use crate::error::StorageError;
 use crate::exchange::hash::{SeriesHash, histogram_bits};
-use crate::head::lately::BatchSums;
-use crate::head::room::{SeriesQuota, UnstoredSeries};
+use crate::head::recent_writes::BatchSums;
+use crate::head::series_quota::{SeriesQuota, UnstoredSeries};
 use crate::wal::AppendPlan;
 
 impl Head {

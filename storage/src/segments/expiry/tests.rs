@@ -12,7 +12,7 @@ use saturn_model::{
 
 use super::*;
 use crate::exchange::snapshot::ExportScope;
-use crate::segments::past;
+use crate::segments::disk_index;
 use crate::{Engine, EngineOptions, RetentionPolicy, SeriesRetention};
 
 const MINUTE: i64 = 60_000;
@@ -112,7 +112,7 @@ fn raw_samples_expire_and_downsampled_data_stays() {
             between.iter().all(|(len, known, is_exact)| few.contains(len) && *known == all && !*is_exact)
         );
         assert_eq!(jobs(engine), ["a", "b"]);
-        past::verify(engine.store());
+        disk_index::verify(engine.store());
     };
     check(&engine, 2, 30 * MINUTE, 150..250);
     // A query for five minutes between two retained samples learns that samples were omitted.
@@ -144,7 +144,7 @@ fn raw_samples_expire_and_downsampled_data_stays() {
     engine.maintain(TimestampMs(50 * DAY)).expect("expired");
     engine.flush().expect("flushed");
     assert_eq!((jobs(&engine).len(), engine.store().rocks.tables()), (0, 0));
-    past::verify(engine.store());
+    disk_index::verify(engine.store());
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn series_with_different_retention_expire_without_a_rewrite() {
         assert_eq!(jobs(&engine), left, "on day {day}");
         assert_eq!(engine.store().rocks.tables(), 3 * left.len());
         engine.flush().expect("flushed");
-        past::verify(engine.store());
+        disk_index::verify(engine.store());
     }
     assert_eq!(written(), before, "retention writes no sample");
     assert_eq!(engine.store().metrics.expired_series.get(), 2, "the last series took its window with it");
@@ -196,7 +196,7 @@ fn day_is_recompacted_once_after_a_retention_change() {
     engine.maintain(TimestampMs(5 * DAY)).expect("merged and expired");
     assert_eq!((jobs(&engine), engine.store().rocks.tables()), (vec!["other".to_owned()], 3));
     assert_eq!(engine.store().metrics.retention_waiting.get(), 0);
-    past::verify(engine.store());
+    disk_index::verify(engine.store());
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn deleted_samples_are_removed_from_downsampled_data() {
     assert_eq!((left(), engine.store().rocks.tables()), ((1, Some(61)), tables));
     assert_eq!(engine.store().rocks.load_meta().expect("read").tombstones, []);
     engine.flush().expect("flushed");
-    past::verify(engine.store());
+    disk_index::verify(engine.store());
 }
 
 #[test]
@@ -268,7 +268,7 @@ fn another_replica_imports_downsampled_data() {
         copy();
     }
     assert!(other.scrub().expect("scrubbed").is_clean());
-    past::verify(other.store());
+    disk_index::verify(other.store());
 }
 
 /// The 30-minute tier expires earlier for some series than for others, and the six-hour tier remains.

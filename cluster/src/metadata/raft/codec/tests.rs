@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::super::format::{MAGIC, decode, encode};
 use super::super::types::{StoreCommand, StoreEntry};
 use super::*;
-use crate::membership::levels::MetadataVersion;
+use crate::membership::metadata_version::MetadataVersion;
 
 /// The golden file of each metadata version, which every later release must read. Each line has a name and
 /// the encoded bytes.

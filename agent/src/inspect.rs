@@ -1,0 +1,161 @@
+//! Read-only commands that help to write a configuration: they find scrape targets and show the effect of
+//! relabel rules.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use futures::future::join_all;
+use saturn_model::Labels;
+use saturn_proto::prometheus::relabel::{LabelMap, RelabelRule, relabel};
+use serde_json::{Value, json};
+
+use crate::client::{self, HttpClient};
+use crate::config::job::Job;
+use crate::exposition::layout::labels_of;
+use crate::exposition::{Exposition, ParseOptions, syntax_of};
+use crate::fs_util;
+use crate::health::Health;
+use crate::sources::discovery::DiscoveredTargets;
+use crate::sources::host::files::{Roots, words};
+use crate::sources::scrape::target::{Target, with_defaults};
+
+const LISTENING: &str = "0A";
+
+async fn discovered(job: &Job) -> Vec<Labels> {
+    let (discovery, health) = (DiscoveredTargets::default(), Health::default());
+    let waiting = async {
+        discovery.changed.notified().await;
+        while !discovery.is_complete() {
+            discovery.changed.notified().await;
+        }
+    };
+    tokio::select! {
+        () = discovery.run(job, &health) => {}
+        () = waiting => {}
+    }
+    discovery.targets()
+}
+
+/// The targets that a job would scrape, before and after relabelling.
+pub(crate) async fn targets(job: &Job) -> anyhow::Result<Vec<Value>> {
+    let mut all = BTreeMap::new();
+    for labels in discovered(job).await {
+        if let Some(target) = Target::new(job, &labels)? {
+            all.entry(target).or_insert(labels);
+        }
+    }
+    let map = |labels: &Labels| labels.iter().collect::<Value>();
+    Ok(all.iter().map(|(target, labels)| json!({"url": target.address.to_string(), "discovered": map(labels), "labels": map(&target.labels)})).collect())
+}
+
+/// Describes the effect of each relabel rule on a label set.
+pub(crate) fn explain(rules: &[RelabelRule], mut labels: LabelMap<'_>) -> String {
+    let mut text = format!("{}\n", labels_of(&labels));
+    for (number, rule) in (1..).zip(rules.chunks(1)) {
+        let before = labels.clone();
+        if !relabel(rule, &mut labels) {
+            return text + &format!("  rule {number}: drops it\n");
+        }
+        let removed =
+            before.keys().filter(|name| !labels.contains_key(*name)).map(|name| format!("removes {name}"));
+        let set = labels
+            .iter()
+            .filter(|(name, value)| before.get(*name) != Some(value))
+            .map(|(name, value)| format!("sets {name}={value:?}"));
+        let changes = removed.chain(set).collect::<Vec<_>>().join(", ");
+        let _ = writeln!(
+            text,
+            "  rule {number}: {}",
+            if changes.is_empty() { "changes nothing" } else { &changes }
+        );
+    }
+    text + &format!("  result: {}\n", labels_of(&labels))
+}
+
+pub(crate) async fn explain_targets(job: &Job) -> String {
+    discovered(job)
+        .await
+        .iter()
+        .map(|labels| explain(&job.relabel_configs, with_defaults(job, labels)))
+        .collect()
+}
+
+/// Parses a line of `/proc/net/tcp`. For a listening socket, returns an address that reaches it and the name
+/// of its inode.
+fn listener(line: &str) -> Option<(SocketAddr, String)> {
+    let [_, local, _, LISTENING, _, _, _, _, _, inode, ..] = words(line)[..] else { return None };
+    let (host, port) = local.split_once(':')?;
+    // The address consists of 32-bit words in native byte order.
+    let bytes: Vec<u8> = (0..host.len())
+        .step_by(8)
+        .filter_map(|at| u32::from_str_radix(host.get(at..at + 8)?, 16).ok())
+        .flat_map(u32::to_ne_bytes)
+        .collect();
+    let host = bytes
+        .first_chunk::<16>()
+        .map(|bytes| Ipv6Addr::from(*bytes).to_canonical())
+        .or_else(|| bytes.first_chunk::<4>().map(|bytes| IpAddr::from(*bytes)))?;
+    let host = if host.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { host };
+    Some((SocketAddr::new(host, u16::from_str_radix(port, 16).ok()?), format!("socket:[{inode}]")))
+}
+
+async fn has_metrics(client: &HttpClient, address: SocketAddr) -> anyhow::Result<bool> {
+    let request = client.get(&format!("http://{address}/metrics").try_into()?).await?;
+    let (mut response, mut exposition) =
+        (client::send(request.timeout(Duration::from_secs(3))).await?, Exposition::default());
+    let syntax = syntax_of(client::header(response.headers(), "content-type"), None)?;
+    exposition.parse(&client::body(&mut response).await?, syntax, ParseOptions::default())?;
+    Ok(!exposition.values.is_empty())
+}
+
+/// Generates a scrape job for each local program that serves `/metrics`.
+pub(crate) async fn local_jobs(roots: &Roots, instance: &str) -> String {
+    let sockets =
+        ["proc/net/tcp", "proc/net/tcp6"].map(|path| roots.read(path).unwrap_or_default()).join("\n");
+    let listeners: BTreeMap<_, _> = sockets
+        .lines()
+        .filter_map(listener)
+        .map(|(address, inode)| (address.port(), (address, inode)))
+        .collect();
+    let mut programs = BTreeMap::new();
+    for pid in fs_util::list_dir(roots.path("proc/")) {
+        let (directory, name) =
+            (roots.path(&format!("proc/{pid}/fd")), roots.read(&format!("proc/{pid}/comm")));
+        programs.extend(fs_util::list_dir(&directory).iter().filter_map(|file| {
+            Some((directory.join(file).read_link().ok()?.display().to_string(), name.clone()?))
+        }));
+    }
+    let client = HttpClient::new(&crate::config::http::HttpConfig {
+        follow_redirects: Some(false),
+        ..Default::default()
+    });
+    let results = join_all(listeners.values().map(|(address, _)| has_metrics(&client, *address))).await;
+    let mut jobs: BTreeMap<String, BTreeSet<SocketAddr>> = BTreeMap::new();
+    for ((address, inode), _) in
+        listeners.values().zip(results).filter(|(_, result)| matches!(result, Ok(true)))
+    {
+        jobs.entry(programs.get(inode).cloned().unwrap_or(format!("port-{}", address.port())))
+            .or_default()
+            .insert(*address);
+    }
+    jobs.remove("saturn-agent");
+    let mut text = String::from(if jobs.is_empty() {
+        "# No port of this host answers /metrics.\n"
+    } else {
+        "scrape_configs:\n"
+    });
+    for (name, addresses) in jobs {
+        let _ = writeln!(text, "  - job_name: {}\n    static_configs:", json!(name));
+        for address in addresses {
+            // Set `instance` explicitly, because all hosts have the same loopback address.
+            let _ = writeln!(
+                text,
+                "      - targets: [\"{address}\"]\n        labels: {{instance: \"{instance}:{}\"}}",
+                address.port()
+            );
+        }
+    }
+    text
+}

@@ -1,0 +1,182 @@
+//! A receiver of samples: the Saturn cluster or a `remote_write` entry. It applies external labels and write
+//! relabelling to each collection, and adds stale markers.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashSet;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use saturn_model::STALE_NAN_BITS;
+use saturn_proto::collection::{ABSENT, Collection, Dictionary, DictionaryEntry};
+use saturn_proto::prometheus::relabel::{LabelMap, relabel};
+
+use super::endpoint::{self, Endpoint, QueueKind, Transport};
+use super::queues::SendQueues;
+use super::rewrite::{Rewrite, SourceCache};
+use crate::client::{self, HttpClient};
+use crate::clock::hash;
+use crate::config::http::HttpConfig;
+use crate::config::{Config, agent};
+use crate::exposition::layout::{DictionaryPool, labels_of};
+use crate::health::Health;
+use crate::spool::Spool;
+
+/// Metadata is sent with the first collection of a dictionary, and then at this interval.
+const METADATA_INTERVAL: Duration = Duration::from_mins(5);
+/// The interval at which the spool is synced while there is a backlog. A power cut can lose this much data.
+const SYNC_EVERY: Duration = Duration::from_mins(1);
+
+/// One destination for samples, with its own spool and send queues.
+pub(crate) struct Receiver {
+    pub(crate) name: String,
+    pub(crate) queues: SendQueues,
+    config: Rc<Config>,
+    /// The receiver's index in `remote_write`; `None` for the cluster.
+    pub(super) entry: Option<usize>,
+    rewrites: RefCell<SourceCache<Rewrite>>,
+    metadata_sent_at: RefCell<SourceCache<Option<Instant>>>,
+    synced_at: Cell<Instant>,
+}
+
+impl Receiver {
+    pub(super) fn open(config: &Rc<Config>, entry: Option<usize>, health: &Rc<Health>) -> Self {
+        let settings = &config.agent;
+        // Do not follow redirects: they turn a POST into a GET, whose success would count as a delivery.
+        let client = |http: &HttpConfig| {
+            HttpClient::new(&HttpConfig { follow_redirects: Some(false), ..http.clone() })
+        };
+        let (name, directory, transport, endpoints) = match entry.map(|at| &config.remote_write[at]) {
+            None => {
+                let headers = settings
+                    .tenant
+                    .iter()
+                    .map(|tenant| ("x-scope-orgid".to_owned(), tenant.clone()))
+                    .collect();
+                let transport = Transport {
+                    client: client(&settings.http),
+                    headers,
+                    timeout: client::TIMEOUT,
+                    protocol: settings.protocol,
+                };
+                let endpoints = endpoint::select_endpoints(settings)
+                    .into_iter()
+                    .map(|one| Endpoint::new(one.clone(), one.join_path("/api/v1/write")));
+                ("saturn".to_owned(), "saturn".to_owned(), transport, endpoints.collect())
+            }
+            Some(other) => {
+                let timeout = other.remote_timeout.map_or(client::TIMEOUT, |time| time.0);
+                let transport = Transport {
+                    client: client(&other.http),
+                    headers: other.headers.clone(),
+                    timeout,
+                    protocol: other.protobuf_message,
+                };
+                let directory = format!("remote-write-{:016x}", hash(&[&other.name()]));
+                (
+                    other.name(),
+                    directory,
+                    transport,
+                    vec![Endpoint::new(other.url.clone(), other.url.clone())],
+                )
+            }
+        };
+        let spool = Spool::open(
+            agent::SpoolConfig { path: settings.spool.path.join(directory), ..settings.spool },
+            Rc::clone(health),
+        );
+        let queues = SendQueues::new(spool, transport, endpoints, Rc::clone(health));
+        queues.is_in_order.set(entry.is_some());
+        let (rewrites, metadata_sent_at) = Default::default();
+        Self {
+            name,
+            queues,
+            config: Rc::clone(config),
+            entry,
+            rewrites,
+            metadata_sent_at,
+            synced_at: Instant::now().into(),
+        }
+    }
+
+    pub(super) fn submit(&self, collection: &Collection, queue: QueueKind, pool: &DictionaryPool) {
+        let mut collection = self.transform(collection, pool);
+        if collection.is_regular {
+            self.mark_stale(collection.source, &collection.dictionary, collection.time_ms);
+        }
+        if collection.values.is_empty() {
+            return self.queues.spool.borrow_mut().forget(collection.source);
+        }
+        let mut metadata_sent_at = self.metadata_sent_at.borrow_mut();
+        let metadata_sent_at = metadata_sent_at.get(&collection, || None);
+        if metadata_sent_at.is_none_or(|at| at.elapsed() >= METADATA_INTERVAL) {
+            (collection.includes_metadata, *metadata_sent_at) = (true, Some(Instant::now()));
+        }
+        self.queues.enqueue(collection, queue);
+        if self.synced_at.get().elapsed() >= SYNC_EVERY {
+            self.synced_at.set(Instant::now());
+            let spool = self.queues.spool.borrow();
+            if spool.has_backlog() {
+                let sync = spool.sync_task();
+                tokio::task::spawn_blocking(move || {
+                    if let Err(error) = sync() {
+                        tracing::warn!(%error, "cannot sync the spool, so a power cut may lose samples: check its disk");
+                    }
+                });
+            }
+        }
+    }
+
+    fn transform(&self, collection: &Collection, pool: &DictionaryPool) -> Collection {
+        let (external, entry) =
+            (&self.config.global.external_labels, self.entry.map(|at| &self.config.remote_write[at]));
+        let rules = entry.map_or(&[][..], |entry| &entry.write_relabel_configs);
+        let change = |series: DictionaryEntry| {
+            let pairs =
+                external.iter().map(|(name, value)| (&name[..], &value[..])).chain(series.labels.iter());
+            let mut labels: LabelMap<'_> = pairs.map(|(name, value)| (name.into(), value.into())).collect();
+            relabel(rules, &mut labels)
+                .then(|| DictionaryEntry { labels: labels_of(&labels), ..series.clone() })
+        };
+        let mut collection = if external.is_empty() && rules.is_empty() {
+            collection.clone()
+        } else {
+            self.rewrites
+                .borrow_mut()
+                .get(collection, || Rewrite::new(collection, pool, change))
+                .apply(collection)
+        };
+        let Some(entry) = entry else { return collection };
+        for (at, detail) in &mut collection.details {
+            detail.exemplars.retain(|_| entry.send_exemplars != Some(false));
+            if detail.histogram.take_if(|_| entry.send_native_histograms == Some(false)).is_some() {
+                collection.values[*at] = ABSENT;
+            }
+        }
+        collection
+    }
+
+    /// Writes stale markers for the series that were in the source's previous collection but are not in
+    /// `now`.
+    pub(super) fn mark_stale(&self, source: u64, now: &Dictionary, time_ms: i64) {
+        let Some(before) = self.queues.spool.borrow().previous_dictionary(source, now) else { return };
+        let mut seen: HashSet<_> = now.iter().map(|series| series.labels).collect();
+        let gone = before.iter().filter(|series| series.is_tracked && seen.insert(series.labels.clone()));
+        let gone: Vec<_> = gone.map(|series| DictionaryEntry::new(series.labels)).collect();
+        if !gone.is_empty() {
+            let markers = vec![f64::from_bits(STALE_NAN_BITS); gone.len()];
+            self.queues.enqueue(
+                Collection {
+                    is_regular: false,
+                    ..Collection::new(source, Dictionary::new(gone).into(), time_ms, markers)
+                },
+                QueueKind::Live,
+            );
+        }
+    }
+
+    pub(super) fn forget(&self, source: u64) {
+        self.rewrites.borrow_mut().0.remove(&source);
+        self.metadata_sent_at.borrow_mut().0.remove(&source);
+        self.queues.spool.borrow_mut().forget(source);
+    }
+}

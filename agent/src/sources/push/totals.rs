@@ -1,0 +1,149 @@
+//! The current values of StatsD series and OTLP delta series. Deltas are accumulated into totals here, where
+//! one process sees the whole series.
+//!
+//! Each collection is saved before it is sent, so that a restart continues from values that are at least as
+//! high as any that the cluster has stored.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use saturn_model::{Buckets, CountKind, Histogram, Labels, MemoryPool};
+use saturn_proto::collection::{self, Collection, DictionaryEntry};
+use saturn_proto::decoders::{Point, PointValue, Points, Temporality};
+
+use crate::clock::{hash, now_ms};
+use crate::fs_util;
+use crate::output::Output;
+
+const SERIES_MAX: usize = 20_000;
+/// The time after which an idle series ends.
+const IDLE_MS_MAX: i64 = 5 * 60_000;
+
+struct Total {
+    series: DictionaryEntry,
+    /// The current value, with the timestamp of the last delta.
+    point: Point,
+    until_ms: i64,
+}
+
+pub(super) struct Totals {
+    path: PathBuf,
+    totals: BTreeMap<Labels, Total>,
+}
+
+/// Creates an unlimited point buffer, for data that the agent has produced or limited itself.
+pub(super) fn unlimited_points() -> Points {
+    Points::new(Arc::default(), now_ms(), (usize::MAX, MemoryPool::unlimited().empty_reservation()))
+}
+
+/// Adds two values. Returns `None` if their types or bucket layouts are incompatible.
+fn sum(a: &PointValue, b: &PointValue) -> Option<PointValue> {
+    let (mut a, mut b) = match (a, b) {
+        (PointValue::Float(a), PointValue::Float(b)) => return Some(PointValue::Float(a + b)),
+        (PointValue::Histogram(a), PointValue::Histogram(b)) => (Histogram::clone(a), Histogram::clone(b)),
+        _ => return None,
+    };
+    a.lower_schema_to(b.schema);
+    b.lower_schema_to(a.schema);
+    if (a.schema, a.zero_threshold, &a.custom_values) != (b.schema, b.zero_threshold, &b.custom_values) {
+        return None;
+    }
+    for (ours, theirs) in [(&mut a.positive, &b.positive), (&mut a.negative, &b.negative)] {
+        let mut counts: BTreeMap<_, _> = ours.iter().collect();
+        theirs.iter().for_each(|(index, count)| *counts.entry(index).or_default() += count);
+        *ours = Buckets::from_indexed(counts);
+    }
+    let all = Histogram {
+        count: a.count + b.count,
+        sum: a.sum + b.sum,
+        zero_count: a.zero_count + b.zero_count,
+        ..a
+    };
+    Some(PointValue::Histogram(Arc::new(all.validate(CountKind::Float).ok()?)))
+}
+
+impl Totals {
+    pub(super) fn open(output: &Output) -> Self {
+        let (mut this, mut points) = (
+            Self { path: output.config.agent.spool.path.join("totals"), totals: BTreeMap::new() },
+            unlimited_points(),
+        );
+        // If the saved totals cannot be read, counters restart, and their start timestamps show that.
+        let _ = collection::decode_compact(
+            &fs_util::read_state(&this.path).unwrap_or_default(),
+            &(),
+            &mut points,
+        );
+        collection::series_of(&points)
+            .for_each(|(series, point)| this.add(series, point, IDLE_MS_MAX, output));
+        this
+    }
+
+    /// Adds the deltas of a request that the client may have repeated. As on a node, a delta counts only if
+    /// it is newer than its total.
+    pub(super) fn add_once(&mut self, mut deltas: Vec<(DictionaryEntry, Point)>, output: &Output) {
+        deltas.sort_by_key(|(_, point)| point.time_ms);
+        for (series, point) in deltas {
+            if self.totals.get(&series.labels).is_some_and(|total| point.time_ms <= total.point.time_ms) {
+                output.health.count("deltas_ignored_total", 1);
+            } else {
+                self.add(series, point, IDLE_MS_MAX, output);
+            }
+        }
+    }
+
+    /// Adds a delta, or sets any other value. The series is then kept for `ttl_ms`.
+    pub(super) fn add(&mut self, series: DictionaryEntry, mut point: Point, ttl_ms: i64, output: &Output) {
+        let Some(value) = point.value.as_ref().filter(|value| value.sum().is_finite()) else { return };
+        match self.totals.get(&series.labels).map(|total| &total.point) {
+            None if self.totals.len() >= SERIES_MAX => {
+                output.health.count("statsd_overflow_total", 1);
+                let name = series.labels.metric_name();
+                return output.health.report_problem(
+                    "pushed series",
+                    format!("there are {SERIES_MAX}, so new ones such as {name} are refused: send fewer label values"),
+                );
+            }
+            Some(total) if matches!(point.temporality, Temporality::Delta(_)) => {
+                if let Some(sum) = total.value.as_ref().and_then(|total| sum(total, value)) {
+                    (point.value, point.start_ms) = (Some(sum), total.start_ms);
+                }
+            }
+            _ => {}
+        }
+        self.totals.insert(series.labels.clone(), Total { series, point, until_ms: now_ms() + ttl_ms });
+    }
+
+    pub(super) fn save(&self, output: &Output) {
+        let collection = Collection::from_points(
+            0,
+            now_ms(),
+            self.totals.values().map(|total| (total.series.clone(), total.point.clone())),
+        );
+        output.health.record(
+            "state of pushed series",
+            fs_util::write_state(
+                &self.path,
+                &collection::encode_compact(&[Collection { includes_metadata: true, ..collection }], |_| {
+                    true
+                }),
+            ),
+        );
+    }
+
+    pub(super) fn collection(&mut self, time_ms: i64, output: &Output) -> Collection {
+        self.totals.retain(|_, total| total.until_ms > time_ms);
+        if self.totals.len() < SERIES_MAX {
+            output.health.clear_problem("pushed series");
+        }
+        self.save(output);
+        let points = self.totals.values_mut().map(|Total { series, point, .. }| {
+            (
+                series.clone(),
+                Point { time_ms, exemplars: std::mem::take(&mut point.exemplars), ..point.clone() },
+            )
+        });
+        Collection::from_points(hash(&["totals"]), time_ms, points)
+    }
+}

@@ -1,0 +1,121 @@
+//! The [`Cluster`] handle, its shared state and its error type. Startup is in `lifecycle.rs`, and operator
+//! commands are in `operator/`.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use saturn_ring::NodeId;
+use tokio::sync::{Notify, mpsc, watch};
+
+use crate::join_stage::{ClusterOptions, JoinStage, LocalNode, ServingState};
+use crate::membership::data_dir::DiskLosses;
+use crate::membership::durability::{DurablePositions, LostShards};
+use crate::membership::gossip::{GossipRequest, GossipView};
+use crate::membership::peer_health::PeerHealth;
+use crate::metadata::leader_client::LeaderClient;
+use crate::metadata::raft::ProposeError;
+use crate::peers::clients::Connections;
+use crate::peers::rpc_auth::ClusterToken;
+use crate::recovery::RecoveryParticipant;
+use crate::ring_status::RingStatus;
+use crate::shards::markers::RepairMarkers;
+
+/// The handle through which the rest of a node uses its cluster. Clones share their state.
+#[derive(Clone)]
+pub struct Cluster(pub(crate) Arc<ClusterInner>);
+
+/// The state behind [`Cluster`], which lives as long as the node takes part in the cluster.
+pub(crate) struct ClusterInner {
+    pub(crate) node: LocalNode,
+    pub(crate) options: ClusterOptions,
+    pub(crate) token: ClusterToken,
+    pub(crate) peer_health: Arc<PeerHealth>,
+    /// The shards for which this node's disk has lost data.
+    pub(crate) lost_shards: Arc<LostShards>,
+    pub(crate) ring: RingStatus,
+    pub(crate) stage: watch::Sender<JoinStage>,
+    /// Why the node does not serve yet.
+    pub(crate) waiting_for: watch::Sender<String>,
+    pub(crate) losses: DiskLosses,
+    pub(crate) positions: Arc<DurablePositions>,
+    pub(crate) connections: Arc<Connections>,
+    pub(crate) view: watch::Receiver<GossipView>,
+    pub(crate) gossip: mpsc::Sender<GossipRequest>,
+    /// Whether this node takes part in the initial formation of the cluster.
+    pub(crate) is_initial_member: Arc<AtomicBool>,
+    /// Notified when the node must restart to apply a recovery.
+    pub(crate) restart: Arc<Notify>,
+    pub(crate) markers: Arc<RepairMarkers>,
+}
+
+impl ClusterInner {
+    /// Returns the executor of this node's recovery steps.
+    pub(crate) fn participant(&self) -> RecoveryParticipant {
+        RecoveryParticipant {
+            me: self.node.me.clone(),
+            data: self.node.data.clone(),
+            peer_health: Arc::clone(&self.peer_health),
+            lost_shards: Arc::clone(&self.lost_shards),
+            restart: Arc::clone(&self.restart),
+        }
+    }
+}
+
+/// Error for a cluster operation that was not carried out.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ClusterError {
+    /// The request is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The requested object does not exist.
+    #[error("{0}")]
+    NotFound(String),
+    /// The operation would lose data or availability, and was not forced.
+    #[error("{0}")]
+    Unsafe(String),
+    /// The operation is temporarily impossible.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl From<ProposeError> for ClusterError {
+    fn from(error: ProposeError) -> Self {
+        match error {
+            ProposeError::Rejected(reason) => Self::Invalid(reason),
+            other => Self::Unavailable(other.to_string()),
+        }
+    }
+}
+
+/// Whether the operator forces an unsafe operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Force {
+    /// Unsafe operations are rejected.
+    No,
+    /// Unsafe operations are carried out.
+    Yes,
+}
+
+impl Cluster {
+    /// Why the node does not serve yet.
+    pub fn waiting_for(&self) -> String {
+        self.0.waiting_for.borrow().clone()
+    }
+
+    /// The id of this node.
+    pub fn id(&self) -> &NodeId {
+        &self.0.node.me.id
+    }
+
+    pub(crate) fn leader_client(&self) -> Result<LeaderClient, ClusterError> {
+        let leader_client = self.0.stage.borrow().leader_client().cloned();
+        let not_yet = || ClusterError::Unavailable("this node has not joined a cluster yet".into());
+        leader_client.ok_or_else(not_yet)
+    }
+
+    pub(crate) fn serving(&self) -> Result<Arc<ServingState>, ClusterError> {
+        let serving = self.0.stage.borrow().serving().cloned();
+        let not_yet = || format!("this node is not ready yet: {}", self.waiting_for());
+        serving.ok_or_else(|| ClusterError::Unavailable(not_yet()))
+    }
+}

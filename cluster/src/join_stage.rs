@@ -1,0 +1,146 @@
+//! The stages of joining a cluster, and the options and resources with which a node starts.
+
+use std::net;
+use std::sync::Arc;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use saturn_model::{Matcher, MemoryPool};
+use saturn_replication::PlacementHandle;
+use saturn_ring::{Member, TenantConfigs};
+use saturn_storage::Engine;
+use tokio::sync::mpsc;
+
+use crate::clock::Clock;
+use crate::membership::data_dir::{DataDir, NodeRole};
+use crate::membership::peer_health::SettingText;
+use crate::membership::secret_file::SecretFile;
+use crate::metadata::leader_client::LeaderClient;
+use crate::metadata::service_requests::ServiceRequest;
+use crate::metadata::tenant_sync::TenantFlag;
+use crate::peers::clients::Coordinator;
+use crate::peers::queries::PeerQuery;
+use crate::peers::replica::Replica;
+use crate::peers::tls::NodeTls;
+use crate::shards::moves::Mover;
+use crate::shards::transfer::rate_limit::MovesRate;
+
+/// The operator's settings for a node's part in its cluster.
+#[derive(Clone, Debug)]
+pub struct ClusterOptions {
+    /// Whether the node is a member or a frontend.
+    pub role: NodeRole,
+    /// Gossip addresses `HOST:PORT` of the members. Empty: this node is alone.
+    pub join: Vec<String>,
+    /// Minimum number of nodes that form a new cluster. With 0, it follows from the join list.
+    pub expected: usize,
+    /// Number of replicas of each shard.
+    pub replication_factor: u8,
+    /// Number of shards.
+    pub shards: u16,
+    /// Share of data that this node should hold, relative to the others of its zone.
+    pub weight: u32,
+    /// The cluster's secret. Without one, only this host can reach the node.
+    pub secret: Option<SecretFile>,
+    /// Certificates for connections with other nodes. Without them, these have no TLS.
+    pub tls: Option<NodeTls>,
+    /// Rate limit for incoming shard transfers.
+    pub moves_rate: MovesRate,
+    /// The tenant settings to use until the cluster has initialised its own. A new cluster takes over those
+    /// of its first node.
+    pub tenants: Arc<TenantConfigs>,
+    /// The tenant settings that were set by flags. They are ignored once the cluster has other values.
+    pub tenant_flags: Vec<TenantFlag>,
+    /// Parses a PromQL series selector.
+    pub parse_selector: fn(&str) -> Result<Vec<Matcher>, String>,
+    /// The tenant settings as flags with formatted values, for members that run older releases.
+    pub tenant_texts: Vec<SettingText>,
+}
+
+/// The resources of this node, with its storage already open.
+pub struct LocalNode {
+    /// The identity and addresses that it announces.
+    pub me: Member,
+    /// Its data directory.
+    pub data: DataDir,
+    /// Its clock.
+    pub clock: Arc<Clock>,
+    /// Its storage.
+    pub engine: Engine,
+    /// The memory budget of all requests.
+    pub memory: MemoryPool,
+    /// Its metrics registry.
+    pub registry: Arc<Mutex<Registry>>,
+    /// When its process started.
+    pub started: Instant,
+    /// The channel to the services that handle opaque requests from other nodes.
+    pub service_requests: mpsc::Sender<ServiceRequest>,
+    /// The channel to the handler of forwarded queries.
+    pub queries: mpsc::Sender<PeerQuery>,
+}
+
+/// The sockets on which other nodes reach this one.
+pub struct ClusterSockets {
+    /// The gRPC listener.
+    pub grpc: net::TcpListener,
+    /// The gossip socket.
+    pub gossip: net::UdpSocket,
+}
+
+/// The handles for reads and writes, available once the cluster has confirmed the node.
+#[derive(Clone)]
+pub struct ServingHandles {
+    /// The coordinator over all replicas.
+    pub coordinator: Coordinator,
+    /// The local replica.
+    pub replica: Replica,
+}
+
+/// How far a node has joined its cluster. Each stage includes the resources of the earlier ones.
+#[derive(Clone, Default)]
+pub(crate) enum JoinStage {
+    /// The node waits for a placement.
+    #[default]
+    Joining,
+    /// The node has a placement, and requests its last durable WAL position from its peers.
+    Placed(Arc<PlacementHandle>),
+    /// The node takes part in Raft groups, and waits to be confirmed as a member.
+    Registering(LeaderClient),
+    /// The node serves reads and writes.
+    Serving(Arc<ServingState>),
+}
+
+/// The resources of a node that is serving.
+pub(crate) struct ServingState {
+    pub(crate) leader_client: LeaderClient,
+    pub(crate) handles: ServingHandles,
+    pub(crate) mover: Mover,
+}
+
+impl JoinStage {
+    pub(crate) fn placement(&self) -> Option<&Arc<PlacementHandle>> {
+        match self {
+            Self::Joining => None,
+            Self::Placed(placement) => Some(placement),
+            Self::Registering(_) | Self::Serving(_) => {
+                self.leader_client().map(|leader_client| &leader_client.placement)
+            }
+        }
+    }
+
+    pub(crate) fn leader_client(&self) -> Option<&LeaderClient> {
+        match self {
+            Self::Joining | Self::Placed(_) => None,
+            Self::Registering(leader_client) => Some(leader_client),
+            Self::Serving(serving) => Some(&serving.leader_client),
+        }
+    }
+
+    pub(crate) fn serving(&self) -> Option<&Arc<ServingState>> {
+        match self {
+            Self::Serving(serving) => Some(serving),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! Obtains the placement under which the node serves: it loads its own from an earlier run, forms one as the
+//! bootstrap node, or fetches one from a member.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use saturn_proto::peer::{FounderRequest, PullPlacementRequest};
+use saturn_replication::{PersistGuard, PlacementHandle};
+use saturn_ring::{
+    ClusterId, FormationDecision, FormationView, Member, NodeId, Placement, PlacementMember, WaitReason,
+    check_formation_proposal, decide_formation,
+};
+use saturn_storage::Engine;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use crate::joining::seeds::Seeds;
+use crate::joining::{JoinContext, PULL_TIMEOUT, RestartRequired};
+use crate::membership::data_dir::{DataDir, NodeRole};
+use crate::membership::durability::LostShards;
+use crate::membership::gossip::{GossipRequest, GossipView};
+use crate::peers::replica::AppendLocks;
+use crate::peers::wire;
+use crate::shards::deletions;
+
+/// How long a member may take to respond to a formation proposal.
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(2);
+/// If a node finds itself among nodes of another cluster within this time after its start, it leaves.
+const FOREIGN_CLUSTER_WITHIN: Duration = Duration::from_secs(60);
+
+/// Returns the placement to serve under and the locks that guard appends. A changed placement is in force
+/// once this node has applied the deletions of its shards; appends are blocked meanwhile.
+pub(crate) async fn establish(
+    context: &JoinContext,
+    engine: &Engine,
+    lost_shards: &Arc<LostShards>,
+) -> anyhow::Result<(Arc<PlacementHandle>, AppendLocks)> {
+    let placement = match context.data.load_placement()? {
+        Some(placement) => placement,
+        None => form_or_pull(context).await?,
+    };
+    check_shard_count(&placement, context)?;
+    let announce = GossipRequest::SetPlacement(placement.cluster, placement.version);
+    context.gossip.send(announce).await.context("the gossip task stopped unexpectedly")?;
+    let (data, engine, me) = (context.data.clone(), engine.clone(), context.me.id.clone());
+    let lost_shards = Arc::clone(lost_shards);
+    let append_locks = AppendLocks::new(placement.shard_count());
+    let locks = append_locks.clone();
+    let persist = move |placement: &Placement| {
+        let mut guard: PersistGuard = None;
+        if deletions::prepare(&engine, &me, placement)? {
+            guard = Some(Box::new(locks.lock_all()));
+            deletions::apply(&engine, &me, &lost_shards, placement)?;
+        }
+        data.save_placement(placement)?;
+        Ok(guard)
+    };
+    Ok((Arc::new(PlacementHandle::new(placement, persist)), append_locks))
+}
+
+/// A flag cannot change what was fixed when the cluster formed. An error is better than a silently ignored flag.
+fn check_shard_count(placement: &Placement, context: &JoinContext) -> anyhow::Result<()> {
+    let (wanted, formed) = (context.shards, placement.shard_count());
+    ensure!(
+        wanted == formed,
+        "--cluster.shards is {wanted}, but cluster {} was formed with {formed}, which cannot be changed: set it to \
+         {formed}",
+        placement.cluster
+    );
+    Ok(())
+}
+
+async fn form_or_pull(context: &JoinContext) -> anyhow::Result<Placement> {
+    let mut view = context.view.clone();
+    loop {
+        let snapshot = view.borrow_and_update().clone();
+        let seeds = context.seeds.borrow().clone();
+        if let Some(placement) = step(context, &seeds, &snapshot).await? {
+            return Ok(placement);
+        }
+        let changed = tokio::time::timeout(Duration::from_millis(500), view.changed()).await;
+        if let Ok(Err(_)) = changed {
+            // The gossip task closes its channels one after the other.
+            context.gossip.closed().await;
+            bail!("the gossip task stopped unexpectedly");
+        }
+    }
+}
+
+/// Runs one round of the formation rules. Returns a placement, or `None` if another round is needed.
+async fn step(context: &JoinContext, seeds: &Seeds, view: &GossipView) -> anyhow::Result<Option<Placement>> {
+    let snapshot = FormationView {
+        now: context.started.elapsed(),
+        me: &context.me,
+        placement_version: 0,
+        join: &seeds.addresses,
+        expected: context.expected,
+        replication_factor: context.replication_factor,
+        members: view.members.iter().collect(),
+    };
+    let wait = |new: String| {
+        context.waiting_for.send_if_modified(|text| {
+            let changed = *text != new;
+            *text = new;
+            changed
+        });
+        Ok(None)
+    };
+    match decide_formation(&snapshot) {
+        FormationDecision::Pull(holders) => Ok(pull(context, &holders).await),
+        FormationDecision::Form(_) if !seeds.unresolved.is_empty() => {
+            wait(format!("waiting for names in --cluster.join to resolve: {}", seeds.unresolved.join(", ")))
+        }
+        FormationDecision::Form(alive) => {
+            let members = match propose_formation(context, &alive, view).await {
+                Ok(members) => members,
+                Err(objection) => {
+                    let why = "waiting for all members to agree on the node that forms the cluster";
+                    return wait(format!("{why}: {objection}"));
+                }
+            };
+            let (alive, wanted) = (members.len(), snapshot.required_members());
+            if alive < wanted {
+                return wait(WaitReason::ForMembers { alive, wanted }.to_string());
+            }
+            context.is_initial_member.store(true, Ordering::Release);
+            let cluster = ClusterId(Uuid::new_v4());
+            let placement = Placement::form(cluster, &members, context.shards, context.replication_factor)?;
+            context.data.save_placement(&placement)?;
+            tracing::info!(%cluster, members = members.len(), shards = context.shards, "cluster formed");
+            Ok(Some(placement))
+        }
+        FormationDecision::Formed => Ok(None),
+        FormationDecision::Wait(reason) => wait(reason.to_string()),
+    }
+}
+
+/// Proposes to all other live nodes that this node forms the cluster. Returns the nodes that will store
+/// samples, or the first objection.
+async fn propose_formation(
+    context: &JoinContext,
+    alive: &[PlacementMember],
+    view: &GossipView,
+) -> Result<Vec<PlacementMember>, String> {
+    let request = &FounderRequest {
+        founder: context.me.id.to_string(),
+        members: alive.iter().map(|member| member.id.to_string()).collect(),
+    };
+    let calls = alive.iter().map(|member| async move {
+        let id = &member.id;
+        if *id == context.me.id {
+            return Ok((context.role == NodeRole::Member).then_some(member));
+        }
+        let address = view.member(id).ok_or_else(|| format!("{id} is not known any more"))?.member.grpc_addr;
+        let mut client = context.connections.control(address);
+        let reply = tokio::time::timeout(PROPOSAL_TIMEOUT, client.agree_on_founder(request.clone())).await;
+        let reply = reply.map_err(|_| format!("{id} does not answer at {address}"))?;
+        let reply = reply.map_err(|status| format!("{id}: {}", status.message()))?.into_inner();
+        if reply.objection.is_empty() {
+            Ok((!reply.stores_nothing).then_some(member))
+        } else {
+            Err(reply.objection)
+        }
+    });
+    let members = futures::future::try_join_all(calls).await?;
+    Ok(members.into_iter().flatten().cloned().collect())
+}
+
+/// Handles another node's proposal to form the cluster. The error is this node's objection.
+pub(crate) fn handle_formation_proposal(
+    me: &Member,
+    view: &GossipView,
+    version: u64,
+    request: &FounderRequest,
+) -> Result<(), String> {
+    let members: Result<Vec<NodeId>, _> = request.members.iter().map(|id| NodeId::new(id)).collect();
+    let snapshot = FormationView {
+        now: Duration::ZERO,
+        me,
+        placement_version: version,
+        join: &[],
+        expected: 0,
+        replication_factor: 1,
+        members: view.members.iter().collect(),
+    };
+    match (NodeId::new(&request.founder), members) {
+        (Ok(bootstrap_node), Ok(members)) => check_formation_proposal(&snapshot, &bootstrap_node, &members),
+        _ => Err("the request has an invalid node name".to_owned()),
+    }
+}
+
+/// Fetches the placement from the first of `holders` that responds.
+async fn pull(context: &JoinContext, holders: &[Member]) -> Option<Placement> {
+    for holder in holders {
+        let mut client = context.connections.reader(holder.grpc_addr);
+        let call = client.pull_placement(PullPlacementRequest::default());
+        let reply = match tokio::time::timeout(PULL_TIMEOUT, call).await {
+            Ok(Ok(reply)) => reply.into_inner(),
+            Ok(Err(e)) => {
+                tracing::info!(from = %holder.id, error = %e, "cannot fetch the placement from a member");
+                continue;
+            }
+            Err(_) => {
+                tracing::info!(from = %holder.id, "cannot fetch the placement from a member: no answer");
+                continue;
+            }
+        };
+        let stored = wire::placement_from_bytes(&reply.placement).map_err(anyhow::Error::from);
+        match stored.and_then(|placement| context.data.save_placement(&placement).map(|()| placement)) {
+            Ok(placement) => {
+                tracing::info!(cluster = %placement.cluster, from = %holder.id, "joined the cluster");
+                return Some(placement);
+            }
+            Err(e) => {
+                tracing::warn!(
+                    from = %holder.id, error = format!("{e:#}"),
+                    "cannot store the placement that a member sent"
+                )
+            }
+        }
+    }
+    None
+}
+
+/// Returns an error if the members in the join list belong to another cluster. If this node's cluster was
+/// never confirmed, because its bootstrap node stopped too early, the node discards that cluster and joins
+/// the others.
+pub(crate) async fn watch_for_foreign_cluster(
+    placement: Arc<PlacementHandle>,
+    (me, data): (Member, DataDir),
+    started: Instant,
+    mut view: watch::Receiver<GossipView>,
+) -> anyhow::Result<()> {
+    while started.elapsed() < FOREIGN_CLUSTER_WITHIN {
+        let placement = placement.load();
+        {
+            let view = view.borrow_and_update();
+            let others = placement.members.iter().filter(|member| member.id != me.id);
+            let has_live_member = others.clone().any(|member| view.is_alive(&member.id));
+            if has_live_member {
+                return Ok(());
+            }
+            if let Some(foreign) = &view.foreign {
+                if !data.was_member() {
+                    tracing::warn!(
+                        mine = %placement.cluster, theirs = %foreign.cluster,
+                        "no other member joined the cluster that this node formed; joining the cluster of \
+                         the others"
+                    );
+                    data.remove_placement()?;
+                    return Err(RestartRequired.into());
+                }
+                bail!(
+                    "the data directory belongs to cluster {}, but the node at {} belongs to cluster {}: \
+                     check --cluster.join and --data-dir; to join that cluster, start this node with an \
+                     empty --data-dir",
+                    placement.cluster,
+                    foreign.address,
+                    foreign.cluster
+                );
+            }
+        }
+        if let Ok(Err(_)) = tokio::time::timeout(Duration::from_secs(1), view.changed()).await {
+            return Ok(());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,363 @@
+//! Member registration: the cluster confirms that this node is a member with this data directory, and that
+//! its disk has lost no data.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use saturn_proto::peer::confirm_reply::Verdict;
+use saturn_proto::peer::{ConfirmReply, ConfirmRequest};
+use saturn_ring::{
+    ClusterId, DurablePosition, Generation, Liveness, Member, MemberChange, MemberError, MemberState, NodeId,
+    Placement, PlacementMember, ShardRecord,
+};
+
+use crate::joining::{JoinContext, PULL_TIMEOUT, RestartRequired};
+use crate::membership::data_dir::removed_error;
+use crate::membership::durability::{LostShards, position_from};
+use crate::membership::metadata_version::SUPPORTED_VERSION;
+use crate::metadata::leader_client::LeaderClient;
+use crate::metadata::raft::{GroupId, ProposeError, Voter};
+use crate::peers::wire;
+
+/// Interval between requests for the remembered WAL position of this node.
+const POLL_EVERY: Duration = Duration::from_millis(100);
+/// How long the other replicas must know only this process under its id before it replaces a lost data
+/// directory. A process that already has the id defends it within that time.
+const VOUCHED_FOR: Duration = Duration::from_secs(10);
+/// Time between two attempts to be confirmed.
+const CONFIRM_EVERY: Duration = Duration::from_millis(300);
+/// How long a node waits for the remembered position from members that gossip does not report as down.
+const POSITION_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long it waits if gossip has not reported any member yet.
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a node waits before it changes its generation after a loss. If its data directory is a copy and the
+/// original still runs, gossip reports that within this time, and this node ends.
+const RENEWAL_DELAY: Duration = Duration::from_secs(10);
+
+/// Requests the last durable WAL position of this node from the members, before the node does anything else.
+/// Returns an error if the disk has lost data: the node then restarts under a new generation, see
+/// `durability.rs`.
+pub(crate) async fn check_for_data_loss(placement: &Placement, context: &JoinContext) -> anyhow::Result<()> {
+    let recovered = context.positions.recovered();
+    let remembered =
+        if context.data.was_member() { remembered_position(placement, context).await } else { None };
+    let Some(remembered) = remembered.filter(|remembered| *remembered > recovered) else {
+        context.positions.mark_verified();
+        return Ok(());
+    };
+    tracing::error!(
+        %remembered, found = %recovered,
+        "the disk lost acknowledged data: other members remember a later durable position of this node's \
+         log than the one found. Either the disk does not keep what it reports as synced, or an older \
+         copy replaced the data directory. This node restarts and copies the missing data from the other \
+         replicas before it answers reads"
+    );
+    context.waiting_for.send_replace("the disk lost acknowledged data; restarting to repair it".to_owned());
+    tokio::time::sleep(RENEWAL_DELAY).await;
+    context.data.record_loss()?;
+    Err(RestartRequired.into())
+}
+
+/// The highest position of this data directory that any member remembers.
+async fn remembered_position(placement: &Placement, context: &JoinContext) -> Option<DurablePosition> {
+    let started = Instant::now();
+    let others = placement.members.iter().map(|member| &member.id).filter(|id| **id != context.me.id);
+    let mut pending: BTreeSet<&NodeId> = others.collect();
+    let (mut remembered, mut has_contact) = (None, false);
+    while !pending.is_empty() {
+        let view = context.view.borrow().clone();
+        pending.retain(|id| view.member(id).is_none_or(|state| state.liveness != Liveness::Down));
+        let known: Vec<&MemberState> = pending.iter().filter_map(|id| view.member(id)).collect();
+        has_contact |= !known.is_empty();
+        let replies = known.iter().map(|state| call_confirm(placement.cluster, &state.member, context));
+        let replies = futures::future::join_all(replies).await;
+        for (state, reply) in known.iter().zip(replies) {
+            if let Ok(reply) = reply {
+                remembered = remembered.max(reply.remembered.as_ref().map(position_from));
+                pending.remove(&state.member.id);
+            }
+        }
+        if started.elapsed() > if has_contact { POSITION_TIMEOUT } else { FIRST_CONTACT_TIMEOUT } {
+            break;
+        }
+        if !pending.is_empty() {
+            context.waiting_for.send_replace(
+                "waiting for the other members to report the last durable position of this node's log"
+                    .to_owned(),
+            );
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+    remembered
+}
+
+/// Requests a member's view of this node.
+async fn call_confirm(
+    cluster: ClusterId,
+    member: &Member,
+    context: &JoinContext,
+) -> Result<ConfirmReply, tonic::Status> {
+    let mut client = context.connections.control(member.grpc_addr);
+    let message = ConfirmRequest {
+        cluster: bytes::Bytes::copy_from_slice(cluster.0.as_bytes()),
+        node: context.me.id.to_string(),
+        generation: bytes::Bytes::copy_from_slice(context.me.generation.0.as_bytes()),
+        speaks: SUPPORTED_VERSION,
+    };
+    let reply = tokio::time::timeout(POSITION_TIMEOUT, client.confirm(message)).await;
+    let reply = reply.map_err(|_| tonic::Status::deadline_exceeded("no answer"))??;
+    Ok(reply.into_inner())
+}
+
+/// Returns when the cluster has confirmed this node, with this data directory, as a member. The node serves
+/// nothing before that. A node that is not in the member list joins it.
+pub(crate) async fn become_member(
+    leader_client: &LeaderClient,
+    context: &JoinContext,
+    lost_shards: &LostShards,
+) -> anyhow::Result<()> {
+    let former = context.data.load_losses()?.former.map(Generation);
+    let mut vouched_since = None;
+    loop {
+        let placement = leader_client.placement.load();
+        let listed = placement.members.iter().find(|member| member.id == context.me.id);
+        let wanted = PlacementMember {
+            weight: context.weight,
+            ..listed.cloned().unwrap_or_else(|| PlacementMember::from(&context.me))
+        };
+        let wanted =
+            PlacementMember { zone: context.me.zone.clone(), generation: context.me.generation, ..wanted };
+        let why = match listed {
+            None if context.data.was_member() => bail!(removed_error(&context.me.id)),
+            Some(listed) if *listed == wanted => match confirm(leader_client).await {
+                Ok(()) => {
+                    if is_replacement(leader_client, context) {
+                        tracing::warn!(
+                            "this data directory replaces a lost one; copying its data from the other \
+                             replicas"
+                        );
+                        context.data.record_replacement()?;
+                        lost_shards.mark_replacement();
+                    }
+                    return context.data.remember_membership();
+                }
+                Err(ConfirmError::Rejected(reason)) => bail!(reason),
+                Err(ConfirmError::Unavailable(why)) => why,
+            },
+            Some(listed) if Some(listed.generation) == former => {
+                let (id, generation) = (listed.id.clone(), wanted.generation);
+                let renew = MemberChange::Renew { id, former: listed.generation, generation };
+                match leader_client.change_members(renew).await {
+                    Ok(()) => "its data directory was just registered again".to_owned(),
+                    Err(ProposeError::Rejected(reason)) => bail!(reason),
+                    Err(error) => error.to_string(),
+                }
+            }
+            Some(listed) if listed.generation != wanted.generation && !context.data.was_member() => {
+                replace_lost_directory(leader_client, context, listed.generation, &mut vouched_since).await?
+            }
+            _ => match leader_client.change_members(MemberChange::Register(wanted)).await {
+                Ok(()) => "it was just added to the member list".to_owned(),
+                Err(ProposeError::Rejected(reason)) => bail!(reason),
+                Err(error) => error.to_string(),
+            },
+        };
+        context.waiting_for.send_replace(format!("waiting for the cluster to confirm this node: {why}"));
+        tokio::time::sleep(CONFIRM_EVERY).await;
+    }
+}
+
+/// Registers this new data directory in place of a lost one, once the other replicas have all its data and
+/// have vouched for this node for long enough. Until then, or until the operator decides, the node waits.
+/// Returns the reason for waiting.
+async fn replace_lost_directory(
+    leader_client: &LeaderClient,
+    context: &JoinContext,
+    former: Generation,
+    vouched_since: &mut Option<Instant>,
+) -> anyhow::Result<String> {
+    let (placement, me) = (leader_client.placement.load(), &leader_client.me);
+    let held = || placement.shards.iter().filter(|record| record.is_writer(me));
+    let is_only_copy =
+        |record: &ShardRecord| record.slots.iter().filter(|node| *node == me).count() >= record.quorum();
+    let mut others: BTreeSet<&NodeId> =
+        held().flat_map(ShardRecord::holders).filter(|node| *node != me).collect();
+    let view = context.view.borrow().clone();
+    let known: Vec<&Member> =
+        others.iter().filter_map(|id| view.member(id)).map(|state| &state.member).collect();
+    let replies = known.iter().map(|member| call_confirm(placement.cluster, member, context));
+    for (member, reply) in known.iter().zip(futures::future::join_all(replies).await) {
+        if reply.is_ok_and(|reply| reply.vouches) {
+            others.remove(&member.id);
+        }
+    }
+    if !others.is_empty() {
+        *vouched_since = None;
+    }
+    let why = if held().any(is_only_copy) {
+        "it held the only replica of some samples".to_owned()
+    } else if !others.is_empty() {
+        let others: Vec<&str> = others.into_iter().map(NodeId::as_str).collect();
+        format!("{} must be up and complete first", others.join(", "))
+    } else if vouched_since.get_or_insert_with(Instant::now).elapsed() < VOUCHED_FOR {
+        return Ok("its data directory will take the place of the lost one in a moment".to_owned());
+    } else {
+        let renew = MemberChange::Renew { id: me.clone(), former, generation: context.me.generation };
+        return match leader_client.change_members(renew).await {
+            Ok(()) => Ok("its data directory was just registered in place of the lost one".to_owned()),
+            Err(ProposeError::Rejected(reason)) => bail!(reason),
+            Err(error) => Ok(error.to_string()),
+        };
+    };
+    Ok(format!(
+        "the cluster knows {me} with another data directory, and {why}: start {me} with that directory; if it is lost, run \
+         `saturnctl ring replace {me} {me}`, which needs a majority of the nodes, or else `saturnctl ring recover`"
+    ))
+}
+
+/// Returns when the cluster has accepted this node as a frontend.
+pub(crate) async fn become_frontend(
+    leader_client: &LeaderClient,
+    context: &JoinContext,
+) -> anyhow::Result<()> {
+    let me = &context.me.id;
+    if context.data.was_member() {
+        bail!(
+            "the data directory holds samples of a member, but --roles=frontend stores none: start this \
+             node with an empty --data-dir and another --node.id"
+        );
+    }
+    loop {
+        let why = match request_verdict(leader_client).await {
+            Ok(reply) if reply.verdict() == Verdict::NotAMember => {
+                match adopt_from(leader_client, &reply).await {
+                    Ok(()) => return Ok(()),
+                    Err(why) => why,
+                }
+            }
+            Ok(_) => {
+                bail!("node {me} is a member that stores samples: start this node with another --node.id")
+            }
+            Err(ConfirmError::Rejected(reason)) => bail!(reason),
+            Err(ConfirmError::Unavailable(why)) => why,
+        };
+        context.waiting_for.send_replace(format!("waiting for the cluster to answer this node: {why}"));
+        tokio::time::sleep(CONFIRM_EVERY).await;
+    }
+}
+
+/// Returns whether this new directory holds slots that a lost one held before. Other new nodes hold no slots,
+/// except for the initial members.
+fn is_replacement(leader_client: &LeaderClient, context: &JoinContext) -> bool {
+    let placement = leader_client.placement.load();
+    let is_initial_member = placement.version == 1 || context.is_initial_member.load(Ordering::Acquire);
+    let fills_slots = placement.shards.iter().any(|record| record.slots.contains(&leader_client.me));
+    !context.data.was_member() && !is_initial_member && fills_slots
+}
+
+/// The reason why a node is not confirmed.
+enum ConfirmError {
+    /// The cluster does not know the node as the member that it claims to be.
+    Rejected(String),
+    /// No member could decide.
+    Unavailable(String),
+}
+
+/// Asks the cluster whether this node is the member that it claims to be.
+async fn confirm(leader_client: &LeaderClient) -> Result<(), ConfirmError> {
+    let reply = request_verdict(leader_client).await?;
+    match reply.verdict() {
+        Verdict::NotAMember => Err(ConfirmError::Rejected(removed_error(&leader_client.me))),
+        Verdict::OtherGeneration => {
+            let error = MemberError::OtherGeneration(leader_client.me.clone());
+            Err(ConfirmError::Rejected(error.to_string()))
+        }
+        Verdict::Unknown | Verdict::Member => {
+            adopt_from(leader_client, &reply).await.map_err(ConfirmError::Unavailable)
+        }
+    }
+}
+
+/// Adopts the placement from the leader of the member list.
+async fn adopt_from(leader_client: &LeaderClient, reply: &ConfirmReply) -> Result<(), String> {
+    let theirs = wire::placement_from_bytes(&reply.placement).map_err(|error| error.to_string())?;
+    leader_client.adopt(theirs).await.map(drop).map_err(|error| format!("{error:#}"))
+}
+
+/// Requests the verdict of the member list's leader about this node. It is never [`Verdict::Unavailable`].
+async fn request_verdict(leader_client: &LeaderClient) -> Result<ConfirmReply, ConfirmError> {
+    let placement = leader_client.placement.load();
+    let control = leader_client.groups.control();
+    let mut last = "no member is reachable".to_owned();
+    for member in &placement.members {
+        let reply = if member.id == leader_client.me {
+            check_member(leader_client, &leader_client.me, (leader_client.voter, SUPPORTED_VERSION)).await
+        } else {
+            let Ok(mut client) = control.client(&member.id) else { continue };
+            let message = ConfirmRequest {
+                cluster: bytes::Bytes::copy_from_slice(placement.cluster.0.as_bytes()),
+                node: leader_client.me.to_string(),
+                generation: bytes::Bytes::copy_from_slice(leader_client.voter.0.as_bytes()),
+                speaks: SUPPORTED_VERSION,
+            };
+            match tokio::time::timeout(PULL_TIMEOUT, client.confirm(message)).await {
+                Ok(Ok(reply)) => reply.into_inner(),
+                Ok(Err(status)) => {
+                    last = format!("{}: {}", member.id, status.message());
+                    continue;
+                }
+                Err(_) => {
+                    last = format!("{}: no answer", member.id);
+                    continue;
+                }
+            }
+        };
+        if reply.spoken > SUPPORTED_VERSION {
+            return Err(ConfirmError::Rejected(format!(
+                "the cluster uses metadata level {}, but this version of saturn supports only level \
+                 {SUPPORTED_VERSION}: upgrade this node",
+                reply.spoken
+            )));
+        }
+        if reply.verdict() != Verdict::Unknown {
+            return Ok(reply);
+        }
+        last = "the member list has no leader yet".to_owned();
+    }
+    Err(ConfirmError::Unavailable(last))
+}
+
+/// Decides whether a node is a member. Only the leader of the member list gives a verdict.
+pub(crate) async fn check_member(
+    LeaderClient { groups, placement, .. }: &LeaderClient,
+    node: &NodeId,
+    (voter, speaks): (Voter, u32),
+) -> ConfirmReply {
+    if groups.linearize(GroupId::CLUSTER).await.is_err() {
+        return ConfirmReply::default();
+    }
+    let Some(meta) = groups.cluster_meta().filter(|meta| meta.version > 0) else {
+        return ConfirmReply::default();
+    };
+    if speaks < meta.metadata_version {
+        tracing::warn!(
+            %node, speaks, cluster = meta.metadata_version,
+            "refused a node that runs an older version of saturn: upgrade it"
+        );
+        return ConfirmReply { spoken: meta.metadata_version, ..ConfirmReply::default() };
+    }
+    let verdict = match meta.member(node) {
+        None => Verdict::NotAMember,
+        Some(member) if Voter::from(member) != voter => Verdict::OtherGeneration,
+        Some(_) => Verdict::Member,
+    };
+    let placement = wire::placement_to_bytes(&placement.load());
+    ConfirmReply {
+        verdict: verdict.into(),
+        placement,
+        spoken: meta.metadata_version,
+        ..ConfirmReply::default()
+    }
+}

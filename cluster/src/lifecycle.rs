@@ -1,0 +1,451 @@
+//! The lifecycle of a node in its cluster: joining, opening the Raft groups, serving, and leaving.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use saturn_proto::operator;
+use saturn_replication::{CoordinatorSettings as ReplicationSettings, PlacementHandle};
+use saturn_ring::{KeyRing, Membership, MembershipConfig, Placement};
+use saturn_storage::GroupLog;
+use tokio::net::{TcpListener, UdpSocket};
+use tokio::runtime::Handle;
+use tokio::signal::unix::Signal;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinHandle;
+
+use crate::clock::{self};
+use crate::handle::{Cluster, ClusterInner};
+use crate::join_stage::{ClusterOptions, ClusterSockets, JoinStage, LocalNode, ServingHandles, ServingState};
+use crate::joining::seeds::{SeedResolver, Seeds};
+use crate::joining::{JoinContext, RestartRequired, formation, registration};
+use crate::membership::data_dir::NodeRole;
+use crate::membership::durability::{DurablePositions, LostShards};
+use crate::membership::gossip::{self, GossipRequest, GossipView};
+use crate::membership::peer_health::PeerHealth;
+use crate::metadata::leader_client::LeaderClient;
+use crate::metadata::raft::{BootstrapPhase, ControlClient, RaftGroups, Voter};
+use crate::metadata::reconciler::{self, Reconciler};
+use crate::metadata::tenant_sync::{self, TenantSync};
+use crate::peer_service::{self, PeerService};
+use crate::peers::clients::{Connections, Coordinator, NodePeers};
+use crate::peers::heartbeat::HeartbeatSender;
+use crate::peers::replica::{AppendLocks, Replica};
+use crate::peers::rpc_auth::ClusterToken;
+use crate::peers::secrets;
+use crate::recovery;
+use crate::ring_status::RingStatus;
+use crate::shards::markers::RepairMarkers;
+use crate::shards::moves::Mover;
+use crate::shards::quorum_sync::QuorumChecker;
+use crate::shards::rebalance;
+use crate::shards::repair::Repairer;
+use crate::shards::transfer::Transfers;
+use crate::shards::transfer::source::TransferSource;
+use crate::tasks::{TaskGuard, until_ended, until_true};
+
+/// Time between two log lines that say why the node is not ready yet.
+const LOG_WAITING_EVERY: Duration = Duration::from_secs(10);
+
+/// The handle with which the node stops its cluster tasks, or waits for their failure.
+pub struct ClusterTasks {
+    failure: oneshot::Receiver<anyhow::Error>,
+    leave: watch::Sender<bool>,
+    task: JoinHandle<()>,
+}
+
+impl ClusterTasks {
+    /// Waits for a failure that requires the node to stop, and returns it.
+    pub async fn failed(&mut self) -> anyhow::Error {
+        let failure = (&mut self.failure).await;
+        failure.unwrap_or_else(|_| anyhow::anyhow!("the cluster tasks of this node stopped unexpectedly"))
+    }
+
+    /// Leaves the cluster. Returns when the calls in progress from other nodes have completed.
+    pub async fn leave(self) {
+        self.leave.send_replace(true);
+        // This does not panic: a panic in a background task ends the process.
+        let _ = self.task.await;
+    }
+}
+
+/// The gossip task's ends of its channels.
+type GossipChannels = (watch::Sender<GossipView>, mpsc::Receiver<GossipRequest>);
+
+impl Cluster {
+    /// Starts to join a cluster, on the threads of `runtime`: otherwise a node whose threads are busy with
+    /// queries would be suspected by the others. `hangup` is SIGHUP, which makes it read the secrets again.
+    ///
+    /// # Errors
+    /// If the data directory is damaged, or the sockets cannot be used.
+    pub fn start(
+        node: LocalNode,
+        sockets: ClusterSockets,
+        options: ClusterOptions,
+        runtime: &Handle,
+        hangup: Signal,
+    ) -> anyhow::Result<(Self, ClusterTasks)> {
+        recovery::apply(&node).context("cannot apply the recovery")?;
+        let (gossip, inbox) = mpsc::channel(16);
+        let (view_sender, view) = watch::channel(GossipView::default());
+        let inner = Arc::new(ClusterInner::new(node, options, runtime, view, gossip)?);
+        inner.positions.load(&inner.node.data.positions_path());
+        inner.node.engine.set_replicas(Arc::new(QuorumChecker::new(&inner, runtime)));
+        let (leave, left) = watch::channel(false);
+        let (failed, failure) = oneshot::channel();
+        let running = Arc::clone(&inner);
+        let task = runtime.spawn(async move {
+            running.run(sockets, (view_sender, inbox), hangup, (failed, left)).await;
+        });
+        Ok((Self(inner), ClusterTasks { failure, leave, task }))
+    }
+
+    /// Returns when the cluster has confirmed this node as a member.
+    pub async fn joined(&self) -> ServingHandles {
+        let mut stage = self.0.stage.subscribe();
+        let serving = stage.wait_for(|stage| stage.serving().is_some()).await;
+        let serving = serving.expect("the sender lives as long as this");
+        serving.serving().expect("it was waited for").handles.clone()
+    }
+
+    /// Whether the log of the metadata has failed and must be reopened.
+    pub fn has_log_failed(&self) -> bool {
+        self.0
+            .stage
+            .borrow()
+            .leader_client()
+            .is_some_and(|leader_client| leader_client.groups.has_log_failed())
+    }
+
+    /// Shuts down the Raft groups, which write metadata to the disk.
+    pub async fn close(&self) {
+        let leader_client = self.0.stage.borrow().leader_client().cloned();
+        if let Some(leader_client) = leader_client {
+            leader_client.groups.close().await;
+        }
+    }
+}
+
+impl ClusterInner {
+    fn new(
+        node: LocalNode,
+        options: ClusterOptions,
+        runtime: &Handle,
+        view: watch::Receiver<GossipView>,
+        gossip: mpsc::Sender<GossipRequest>,
+    ) -> anyhow::Result<Self> {
+        let losses = node.data.load_losses()?;
+        let secrets =
+            options.secret.as_ref().map_or(vec![operator::LOOPBACK_SECRET], |file| file.secrets.expose());
+        let token = ClusterToken::derive(&secrets);
+        let stage = watch::Sender::new(JoinStage::default());
+        let mut registry = node.registry.lock();
+        let (me, clock, engine) = (node.me.id.clone(), Arc::clone(&node.clock), node.engine.clone());
+        let peer_health =
+            PeerHealth::new((me, options.role), options.tenant_texts.clone(), clock, engine, &mut registry);
+        let peer_health = Arc::new(peer_health);
+        let lost_shards = Arc::new(LostShards::new(losses, options.shards, &mut registry));
+        let ring =
+            RingStatus::new(view.clone(), stage.subscribe(), Arc::clone(&peer_health), &node, &options);
+        registry.register_collector(Box::new(ring.clone()));
+        drop(registry);
+        Ok(Self {
+            peer_health,
+            lost_shards,
+            ring,
+            stage,
+            waiting_for: watch::Sender::new("starting".to_owned()),
+            losses,
+            positions: Arc::new(DurablePositions::new(node.engine.clone(), node.me.generation)),
+            connections: Arc::new(Connections::new(token.clone(), options.tls.clone(), runtime.clone())),
+            token,
+            view,
+            gossip,
+            is_initial_member: Arc::default(),
+            restart: Arc::default(),
+            markers: Arc::new(RepairMarkers::open(node.data.markers_path(), node.data.was_member())),
+            node,
+            options,
+        })
+    }
+
+    /// Runs until the node leaves. An earlier error goes to `failed`.
+    async fn run(
+        self: Arc<Self>,
+        sockets: ClusterSockets,
+        channels: GossipChannels,
+        hangup: Signal,
+        (failed, left): (oneshot::Sender<anyhow::Error>, watch::Receiver<bool>),
+    ) {
+        let (gossip, grpc, resolver) = match self.open(sockets, channels, left.clone()).await {
+            Ok(opened) => opened,
+            Err(error) => {
+                let _ = failed.send(error);
+                return until_true(left).await;
+            }
+        };
+        let (mut gossip, mut grpc) = (tokio::spawn(gossip), tokio::spawn(grpc));
+        let (resolver, seeds, seeds_now) = resolver;
+        let _resolver =
+            TaskGuard::spawn("join list lookup", resolver.run(seeds, self.view.clone(), self.gossip.clone()));
+        let _waiting = TaskGuard::spawn("log of the start", Arc::clone(&self).log_waiting());
+        let tls = self.options.tls.clone();
+        let _tls = tls.map(|tls| {
+            TaskGuard::spawn("certificate for other nodes", tls.watch_files(Arc::clone(&self.node.registry)))
+        });
+        let secrets =
+            secrets::watch_file(self.options.secret.clone(), hangup, self.token.clone(), self.gossip.clone());
+        let error = tokio::select! {
+            () = until_true(left.clone()) => None,
+            ended = &mut gossip => Some(exit_error(ended, "gossip")),
+            ended = &mut grpc => Some(exit_error(ended, "the RPC server")),
+            // Joining fails if gossip has stopped. In that case, gossip's error is the real cause.
+            failed = self.join(seeds_now) => match failed {
+                Err(_) if self.gossip.is_closed() => Some(exit_error((&mut gossip).await, "gossip")),
+                failed => failed.err(),
+            },
+            () = self.restart.notified() => Some(RestartRequired.into()),
+            () = secrets => Some(anyhow::anyhow!("the task that handles SIGHUP stopped unexpectedly")),
+        };
+        if let Some(error) = error {
+            let _ = failed.send(error);
+            until_true(left).await;
+        }
+        let _ = self.gossip.send(GossipRequest::Leave).await;
+        until_ended(grpc).await;
+        until_ended(gossip).await;
+        self.positions.save(&self.node.data.positions_path());
+    }
+
+    /// Prepares the gossip task, the gRPC server and the seed resolver.
+    async fn open(
+        &self,
+        sockets: ClusterSockets,
+        (view, commands): GossipChannels,
+        left: watch::Receiver<bool>,
+    ) -> anyhow::Result<(
+        impl Future<Output = anyhow::Result<()>> + Send + use<>,
+        impl Future<Output = anyhow::Result<()>> + Send + use<>,
+        (SeedResolver, watch::Sender<Seeds>, watch::Receiver<Seeds>),
+    )> {
+        // The sockets must be registered with the runtime that serves them.
+        let (udp, tcp) = (UdpSocket::from_std(sockets.gossip)?, TcpListener::from_std(sockets.grpc)?);
+        let mut resolver = SeedResolver::new(self.options.join.clone(), self.node.me.clone());
+        let seeds = resolver.resolve().await;
+        let membership = self.membership(&seeds)?;
+        let outputs = (view, Arc::clone(&self.positions));
+        let gossip = gossip::run(membership, udp, self.node.started, commands, outputs);
+        let service = PeerService {
+            me: self.node.me.clone(),
+            view: self.view.clone(),
+            is_initial_member: Arc::clone(&self.is_initial_member),
+            stage: self.stage.subscribe(),
+            streams: TransferSource::new(&self.node.memory),
+            memory: self.node.memory.clone(),
+            positions: Arc::clone(&self.positions),
+            peer_health: Arc::clone(&self.peer_health),
+            service_requests: self.node.service_requests.clone(),
+            queries: self.node.queries.clone(),
+            recovery: self.participant(),
+        };
+        let grpc = peer_service::serve(
+            service,
+            (self.token.clone(), self.options.tls.clone()),
+            tcp,
+            until_true(left),
+        );
+        let (seeds, seeds_now) = watch::channel(seeds);
+        Ok((gossip, grpc, (resolver, seeds, seeds_now)))
+    }
+
+    fn membership(&self, seeds: &Seeds) -> anyhow::Result<Membership> {
+        let mut boot_nonce = [0; saturn_ring::BOOT_NONCE_BYTES];
+        let mut seed = [0; 8];
+        getrandom::fill(&mut boot_nonce).context("cannot draw random bytes")?;
+        getrandom::fill(&mut seed).context("cannot draw random bytes")?;
+        let secrets = self.options.secret.as_ref();
+        let secrets = secrets.map_or(vec![operator::LOOPBACK_SECRET], |file| file.secrets.expose());
+        let placement = self.node.data.load_placement()?;
+        let config = MembershipConfig {
+            me: self.node.me.clone(),
+            boot: u64::try_from(clock::unix_ms()).unwrap_or_default(),
+            keys: KeyRing::new(&secrets)?,
+            seeds: seeds.addresses.clone(),
+            boot_nonce,
+            rng_seed: u64::from_le_bytes(seed),
+            cluster: placement.as_ref().map(|p| p.cluster),
+            placement_version: placement.as_ref().map_or(0, |p| p.version),
+        };
+        Ok(Membership::new(config, self.node.started.elapsed()))
+    }
+
+    /// Logs periodically why the node is not ready, until it is.
+    async fn log_waiting(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(LOG_WAITING_EVERY).await;
+            if self.stage.borrow().serving().is_some() {
+                return;
+            }
+            tracing::info!(reason = self.waiting_for.borrow().as_str(), "this node is not ready yet");
+        }
+    }
+
+    /// Joins the cluster, starts to serve, and runs the background tasks. Returns only when the node must
+    /// stop.
+    async fn join(&self, seeds: watch::Receiver<Seeds>) -> anyhow::Result<()> {
+        let context = &self.join_context(seeds);
+        let data = &self.node.data;
+        let was_member = data.was_member();
+        let (placement, append_locks) =
+            formation::establish(context, &self.node.engine, &self.lost_shards).await?;
+        self.stage.send_replace(JoinStage::Placed(Arc::clone(&placement)));
+        registration::check_for_data_loss(&placement.load(), context).await?;
+        let leader_client = self.open_raft_groups(&placement).await?;
+        self.stage.send_replace(JoinStage::Registering(leader_client.clone()));
+        let bootstrap_phase = self.bootstrap_phase(&placement.load());
+        let _reconciler =
+            TaskGuard::spawn("shepherd", Reconciler::new(leader_client.clone(), bootstrap_phase).run());
+        let following = reconciler::sync_placement(leader_client.clone(), self.gossip.clone());
+        let serving = async {
+            match context.role {
+                NodeRole::Member => {
+                    registration::become_member(&leader_client, context, &self.lost_shards).await?
+                }
+                NodeRole::Frontend => registration::become_frontend(&leader_client, context).await?,
+            }
+            let peers = self.peers(&leader_client, append_locks);
+            // All nodes must use the same tenant settings before the first write or read.
+            let heartbeats =
+                HeartbeatSender { peer_health: Arc::clone(&self.peer_health), peers: Arc::clone(&peers) };
+            heartbeats.send_all(|_| 0).await;
+            let (peer_health, clock) = (Arc::clone(&self.peer_health), Arc::clone(&self.node.clock));
+            let (engine, own) = (self.node.engine.clone(), Arc::clone(&self.options.tenants));
+            let selector = self.options.parse_selector;
+            let tenant_sync =
+                TenantSync::new(leader_client.clone(), peer_health, clock, engine, own, selector);
+            let _tenant_sync = TaskGuard::spawn("tenant settings", tenant_sync.run());
+            tenant_sync::wait_until_initialized(&placement).await;
+            tenant_sync::log_ignored_flags(&self.options.tenant_flags, &placement.load().tenants);
+            let catch_up = Arc::clone(self.peer_health.catch_up());
+            if was_member && placement.load().replication_factor > 1 {
+                catch_up.record_missed(self.node.clock.now_ms());
+            }
+            let (wanted, kept) = (self.options.replication_factor, placement.load().replication_factor);
+            if wanted != kept {
+                tracing::info!(
+                    wanted,
+                    kept,
+                    "the cluster keeps another number of replicas than this node's settings name, which count only \
+                     when a cluster forms: `saturnctl ring replication` changes it"
+                );
+            }
+            let ServingState { handles, mover, .. } = &*self.start_serving(&leader_client, &peers);
+            tracing::info!(
+                cluster = %placement.load().cluster,
+                shards_owned = placement.load().slots_of(&self.node.me.id),
+                ready_after_ms = u64::try_from(self.node.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+                "ready"
+            );
+            let repairer =
+                Repairer::new(leader_client.clone(), mover.transfers(), Arc::clone(&self.node.clock));
+            let repairing = repairer.with_markers(Arc::clone(&self.markers)).run(
+                Arc::clone(&self.lost_shards),
+                catch_up,
+                data.clone(),
+            );
+            let _repairer = TaskGuard::spawn("repair", repairing);
+            let _heartbeats = TaskGuard::spawn("greetings", heartbeats.run(handles.coordinator.clone()));
+            let _mover = TaskGuard::spawn("moves", mover.clone().run());
+            let _rebalancer =
+                TaskGuard::spawn("rebalancing", rebalance::run(leader_client.clone(), self.node.started));
+            std::future::pending::<anyhow::Result<()>>().await
+        };
+        let myself = (self.node.me.clone(), data.clone());
+        let (started, view) = (self.node.started, self.view.clone());
+        let watching = formation::watch_for_foreign_cluster(Arc::clone(&placement), myself, started, view);
+        tokio::try_join!(following, serving, watching).map(|((), (), ())| ())
+    }
+
+    fn join_context(&self, seeds: watch::Receiver<Seeds>) -> JoinContext {
+        JoinContext {
+            role: self.options.role,
+            me: self.node.me.clone(),
+            data: self.node.data.clone(),
+            seeds,
+            expected: self.options.expected,
+            is_initial_member: Arc::clone(&self.is_initial_member),
+            replication_factor: self.options.replication_factor,
+            shards: self.options.shards,
+            weight: self.options.weight,
+            started: self.node.started,
+            view: self.view.clone(),
+            gossip: self.gossip.clone(),
+            connections: Arc::clone(&self.connections),
+            waiting_for: self.waiting_for.clone(),
+            positions: Arc::clone(&self.positions),
+        }
+    }
+
+    /// Whether this node may create Raft groups. A node that has lost its Raft log could create them a second
+    /// time, and so could an empty data directory that replaces a lost one.
+    fn bootstrap_phase(&self, placement: &Placement) -> BootstrapPhase {
+        let was_there = self.node.data.was_member() || placement.version == 1;
+        if self.losses.noticed == 0 && was_there { BootstrapPhase::Possible } else { BootstrapPhase::Over }
+    }
+
+    /// Opens the Raft groups that this node is in.
+    async fn open_raft_groups(&self, placement: &Arc<PlacementHandle>) -> anyhow::Result<LeaderClient> {
+        let path = self.node.data.raft_path();
+        let log = tokio::task::spawn_blocking(move || GroupLog::open(&path)).await?;
+        let log = log.context("cannot open the log of the cluster metadata")?;
+        let (id, voter) = (self.node.me.id.clone(), Voter::from(self.node.me.generation));
+        let (cluster, view) = (placement.load().cluster, self.view.clone());
+        let metadata_version = self.peer_health.metadata_version().clone();
+        let control = ControlClient::new(cluster, view, Arc::clone(&self.connections), metadata_version);
+        let groups = RaftGroups::open(voter, log, control).await?;
+        Ok(LeaderClient { me: id, voter, groups, placement: Arc::clone(placement) })
+    }
+
+    /// Creates the clients for all replicas, including the local one.
+    fn peers(&self, leader_client: &LeaderClient, append_locks: AppendLocks) -> Arc<NodePeers> {
+        let placement = &leader_client.placement;
+        let (me, engine) = (self.node.me.id.clone(), self.node.engine.clone());
+        let replica =
+            Replica::new(me, engine, Arc::clone(placement), append_locks, Arc::clone(&self.lost_shards));
+        Arc::new(NodePeers {
+            replica,
+            cluster: placement.load().cluster,
+            view: self.view.clone(),
+            connections: Arc::clone(&self.connections),
+            positions: Arc::clone(&self.positions),
+            peer_health: Arc::clone(&self.peer_health),
+        })
+    }
+
+    /// Creates the coordinator and enters the serving stage.
+    fn start_serving(&self, leader_client: &LeaderClient, peers: &Arc<NodePeers>) -> Arc<ServingState> {
+        let mut registry = self.node.registry.lock();
+        let transfers = Transfers::new(Arc::clone(peers), self.options.moves_rate.clone(), &mut registry);
+        let coordinator = Coordinator::new(
+            Arc::clone(peers),
+            self.node.me.id.clone(),
+            Arc::clone(&leader_client.placement),
+            ReplicationSettings {
+                tenants: Arc::clone(&self.options.tenants),
+                ..ReplicationSettings::default()
+            },
+            &mut registry,
+        );
+        drop(registry);
+        let mover = Mover::new(leader_client.clone(), Arc::new(transfers), self.node.engine.clone());
+        let handles = ServingHandles { coordinator, replica: peers.replica.clone() };
+        let serving = Arc::new(ServingState { leader_client: leader_client.clone(), handles, mover });
+        self.stage.send_replace(JoinStage::Serving(Arc::clone(&serving)));
+        serving
+    }
+}
+
+fn exit_error(ended: Result<anyhow::Result<()>, tokio::task::JoinError>, what: &str) -> anyhow::Error {
+    let error = ended.context("a background task panicked").and_then(|outcome| outcome).err();
+    error.unwrap_or_else(|| anyhow::anyhow!("{what} stopped unexpectedly"))
+}

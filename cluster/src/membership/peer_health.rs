@@ -1,0 +1,405 @@
+//! Peer health: the state that the members report in heartbeats, and whether this node can reach them.
+//!
+//! Every member exchanges a heartbeat with every other one every few seconds. Gossip cannot replace this: it
+//! also learns about a node through others, so it does not notice when two nodes cannot reach each other.
+//!
+//! From heartbeats a node learns:
+//! - which members do not respond, so that they are called last (`NodePeers::is_alive`);
+//! - the time on the other members' clocks (`clock.rs`);
+//! - whether it missed writes, so that it repairs its shards soon (`repair.rs`);
+//! - which metadata version the members support.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::RwLock;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use saturn_proto::peer;
+use saturn_ring::{ClusterId, NodeId, PlacementMember};
+use saturn_storage::Engine;
+
+use crate::clock::{self, Clock, PeerClock};
+use crate::membership::backpressure::Backpressure;
+use crate::membership::catch_up::CatchUpState;
+use crate::membership::data_dir::NodeRole;
+use crate::membership::metadata_version::{MetadataVersion, SUPPORTED_VERSION};
+use crate::membership::packet_loss::PacketLoss;
+
+/// A frontend without a heartbeat for this long is considered gone.
+const FRONTEND_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// A setting as its flag name and its formatted value.
+pub type SettingText = (String, String);
+
+/// The last reported state of another node.
+#[derive(Clone, Debug, Default)]
+struct PeerState {
+    started: u64,
+    clock: Option<PeerClock>,
+    storage_problem: Option<String>,
+    unreachable: Option<HeartbeatFailures>,
+    /// Batches that this node missed, as reported by the member since its start.
+    missed: u64,
+    /// The highest metadata version that it supports.
+    supported_version: u32,
+    /// Its release of Saturn.
+    version: String,
+    /// When it last reported that it is a frontend.
+    frontend: Option<Instant>,
+    /// When it last sent or answered a heartbeat.
+    last_contact: Option<Instant>,
+    /// Its samples before this time are still to be restored from the archive.
+    restoring_before_ms: Option<i64>,
+}
+
+impl PeerState {
+    fn is_frontend(&self) -> bool {
+        self.frontend.is_some_and(|last_contact| last_contact.elapsed() < FRONTEND_TIMEOUT)
+    }
+}
+
+/// The failed heartbeats of a member that gossip reports alive.
+#[derive(Clone, Debug)]
+struct HeartbeatFailures {
+    since_ms: i64,
+    reason: String,
+    /// Number of consecutive failures. A single one may mean that the node has stopped, which gossip reports
+    /// shortly after.
+    count: u32,
+}
+
+/// The health of all peers, and the state that this node reports in its own heartbeats.
+pub(crate) struct PeerHealth {
+    me: NodeId,
+    role: NodeRole,
+    started: u64,
+    /// Members from before metadata version 2 reject a node whose settings differ from theirs.
+    settings: Vec<SettingText>,
+    clock: Arc<Clock>,
+    engine: Engine,
+    catch_up: Arc<CatchUpState>,
+    packet_loss: PacketLoss,
+    backpressure: Backpressure,
+    metadata_version: MetadataVersion,
+    restoring_before_ms: RwLock<Option<i64>>,
+    peers: RwLock<BTreeMap<NodeId, PeerState>>,
+    unreachable: Gauge,
+}
+
+impl PeerHealth {
+    pub(crate) fn new(
+        (me, role): (NodeId, NodeRole),
+        settings: Vec<SettingText>,
+        clock: Arc<Clock>,
+        engine: Engine,
+        registry: &mut Registry,
+    ) -> Self {
+        let catch_up = Arc::new(CatchUpState::new(registry));
+        let health = Self {
+            me,
+            role,
+            started: u64::try_from(clock::unix_ms()).unwrap_or_default(),
+            settings,
+            clock,
+            engine,
+            catch_up,
+            packet_loss: PacketLoss::new(registry),
+            backpressure: Backpressure::default(),
+            metadata_version: MetadataVersion::default(),
+            restoring_before_ms: RwLock::default(),
+            peers: RwLock::default(),
+            unreachable: Gauge::default(),
+        };
+        let registry = registry.sub_registry_with_prefix("saturn_node");
+        let help = "Members that are alive according to gossip but do not answer this node";
+        registry.register("unreachable_members", help, health.unreachable.clone());
+        health
+    }
+
+    pub(crate) fn role(&self) -> NodeRole {
+        self.role
+    }
+
+    pub(crate) fn catch_up(&self) -> &Arc<CatchUpState> {
+        &self.catch_up
+    }
+
+    pub(crate) fn packet_loss(&self) -> &PacketLoss {
+        &self.packet_loss
+    }
+
+    pub(crate) fn backpressure(&self) -> &Backpressure {
+        &self.backpressure
+    }
+
+    /// Returns why this node's storage rejects writes, if it does.
+    pub(crate) fn storage_problem(&self) -> Option<String> {
+        let refusal = self.engine.rejection_reason()?;
+        let cause = std::error::Error::source(&refusal).map(|cause| format!(": {cause}"));
+        Some(format!("{refusal}{}", cause.unwrap_or_default()))
+    }
+
+    /// Whether the storage has stopped until the node restarts.
+    pub(crate) fn has_storage_stopped(&self) -> bool {
+        self.engine.has_stopped()
+    }
+
+    /// Returns the members that gossip reports alive but that do not respond, each with the start time and
+    /// the reason.
+    pub(crate) fn unreachable(&self) -> BTreeMap<String, String> {
+        let peers = self.peers.read();
+        let silent = |(id, peer_state): (&NodeId, &PeerState)| {
+            let HeartbeatFailures { since_ms, reason: why, .. } =
+                peer_state.unreachable.as_ref().filter(|s| s.count >= 2)?;
+            Some((id.to_string(), format!("since {}: {why}", clock::rfc3339(*since_ms))))
+        };
+        peers.iter().filter_map(silent).collect()
+    }
+
+    /// Returns whether the member answered the last heartbeat, or was not sent one yet.
+    pub(crate) fn is_responsive(&self, node: &NodeId) -> bool {
+        self.peers.read().get(node).is_none_or(|peer_state| peer_state.unreachable.is_none())
+    }
+
+    /// Returns the metadata version that all members support.
+    pub(crate) fn metadata_version(&self) -> &MetadataVersion {
+        &self.metadata_version
+    }
+
+    /// Returns whether all of these members, and the frontends, support this release's metadata version.
+    pub(crate) fn all_support_latest_version(&self, members: &[PlacementMember]) -> bool {
+        let peers = self.peers.read();
+        let speaks = |id| {
+            peers.get(id).is_some_and(|other| {
+                other.unreachable.is_none() && other.supported_version >= SUPPORTED_VERSION
+            })
+        };
+        let frontends = peers.iter().filter(|(_, other)| other.is_frontend()).map(|(id, _)| id);
+        members.iter().map(|member| &member.id).chain(frontends).all(|id| *id == self.me || speaks(id))
+    }
+
+    pub(crate) fn set_restoring(&self, before_ms: Option<i64>) {
+        *self.restoring_before_ms.write() = before_ms;
+    }
+
+    /// The time before which this node or another one is still restoring samples.
+    pub(crate) fn restoring_before_ms(&self) -> Option<i64> {
+        let others = self.peers.read().values().filter_map(|other| other.restoring_before_ms).max();
+        others.max(*self.restoring_before_ms.read())
+    }
+
+    /// Whether another member can take writes.
+    pub(crate) fn has_healthy(&self) -> bool {
+        let is_healthy = |other: &PeerState| {
+            other.unreachable.is_none() && other.storage_problem.is_none() && !other.is_frontend()
+        };
+        self.peers.read().values().any(is_healthy)
+    }
+
+    /// Whether a node is a frontend.
+    pub(crate) fn is_frontend(&self, node: &NodeId) -> bool {
+        if *node == self.me {
+            return self.role == NodeRole::Frontend;
+        }
+        self.peers.read().get(node).is_some_and(PeerState::is_frontend)
+    }
+
+    /// All other frontends.
+    pub(crate) fn frontends(&self) -> Vec<NodeId> {
+        let peers = self.peers.read();
+        peers.iter().filter(|(_, other)| other.is_frontend()).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Returns whether this node has had no contact with a majority of the voters for `timeout`. It may then
+    /// lack their latest decisions.
+    pub(crate) fn is_cut_off(&self, voters: &[NodeId], timeout: Duration) -> bool {
+        let peers = self.peers.read();
+        let has_contact = |id: &NodeId| {
+            let last_contact = peers.get(id).and_then(|other| other.last_contact);
+            *id == self.me || last_contact.is_some_and(|last_contact| last_contact.elapsed() < timeout)
+        };
+        2 * voters.iter().filter(|id| has_contact(id)).count() <= voters.len()
+    }
+
+    /// Returns a member's release of Saturn, if it is known.
+    pub(crate) fn version(&self, node: &NodeId) -> Option<String> {
+        if *node == self.me {
+            return Some(env!("CARGO_PKG_VERSION").into());
+        }
+        Some(self.peers.read().get(node)?.version.clone()).filter(|version| !version.is_empty())
+    }
+
+    /// The problems of a member that this node knows of.
+    pub(crate) fn problems(&self, node: &NodeId) -> Vec<String> {
+        let peers = self.peers.read();
+        let Some(peer_state) = peers.get(node) else { return Vec::new() };
+        let mut problems = Vec::new();
+        if let Some(HeartbeatFailures { since_ms, reason: why, count: 2.. }) = &peer_state.unreachable {
+            let since = clock::rfc3339(*since_ms);
+            problems.push(format!("{} cannot reach it since {since}: {why}", self.me));
+        }
+        if let Some(problem) = &peer_state.storage_problem {
+            problems.push(format!("its storage takes no writes: {problem}"));
+        }
+        if let Some(clock) = peer_state.clock.filter(|clock| clock.ahead_ms.abs() > clock::SKEW_MAX_MS) {
+            let ahead = clock::describe_ms(clock.ahead_ms);
+            problems.push(format!("its clock differs from that of {} by {ahead}", self.me));
+        }
+        problems
+    }
+
+    /// Builds this node's heartbeat message.
+    pub(crate) fn heartbeat(&self, cluster: ClusterId, missed: u64) -> peer::Greeting {
+        let setting = |(flag, text): &SettingText| peer::Setting { flag: flag.clone(), text: text.clone() };
+        peer::Greeting {
+            cluster: bytes::Bytes::copy_from_slice(cluster.0.as_bytes()),
+            node: self.me.to_string(),
+            started: self.started,
+            unix_ms: clock::unix_ms(),
+            clock_doubted: self.clock.jump().is_some(),
+            settings: self.settings.iter().map(setting).collect(),
+            missed,
+            storage_problem: self.storage_problem().unwrap_or_default(),
+            speaks: SUPPORTED_VERSION,
+            spoken: self.metadata_version.get(),
+            stores_nothing: self.role == NodeRole::Frontend,
+            version: env!("CARGO_PKG_VERSION").into(),
+            restoring_before_ms: *self.restoring_before_ms.read(),
+        }
+    }
+
+    /// Records a peer's heartbeat, and returns this node's own.
+    pub(crate) fn handle_heartbeat(&self, heartbeat: peer::Greeting, cluster: ClusterId) -> peer::Greeting {
+        if let Ok(node) = NodeId::new(&heartbeat.node) {
+            self.observe(&node, heartbeat, None);
+        }
+        self.heartbeat(cluster, 0)
+    }
+
+    pub(crate) fn observe(&self, node: &NodeId, heartbeat: peer::Greeting, clock: Option<PeerClock>) {
+        let peer::Greeting {
+            started,
+            missed,
+            storage_problem,
+            speaks,
+            spoken,
+            stores_nothing,
+            version,
+            restoring_before_ms,
+            ..
+        } = heartbeat;
+        self.metadata_version.raise(spoken.min(SUPPORTED_VERSION));
+        let mut peers = self.peers.write();
+        let peer_state = peers.entry(node.clone()).or_default();
+        if peer_state.started != started {
+            *peer_state =
+                PeerState { started, unreachable: peer_state.unreachable.take(), ..PeerState::default() };
+        }
+        peer_state.last_contact = Some(Instant::now());
+        peer_state.supported_version = speaks;
+        peer_state.version = version;
+        peer_state.restoring_before_ms = restoring_before_ms;
+        peer_state.frontend = stores_nothing.then(Instant::now);
+        peer_state.storage_problem = Some(storage_problem).filter(|problem| !problem.is_empty());
+        peer_state.clock = clock.or(peer_state.clock);
+        if missed > peer_state.missed {
+            peer_state.missed = missed;
+            self.catch_up.record_missed(self.clock.now_ms());
+        }
+    }
+
+    /// Forgets all peers except `members` and frontends.
+    pub(crate) fn retain_members(&self, members: &[NodeId]) {
+        self.peers.write().retain(|id, other| members.contains(id) || other.is_frontend());
+    }
+
+    /// Records that gossip reports a node down. Such a node does not count as unreachable.
+    pub(crate) fn record_down(&self, node: &NodeId) {
+        if let Some(peer_state) = self.peers.write().get_mut(node) {
+            (peer_state.unreachable, peer_state.clock) = (None, None);
+        }
+    }
+
+    /// Records that this node may have missed writes until now.
+    pub(crate) fn record_missed_writes(&self) {
+        self.catch_up.record_missed(self.clock.now_ms());
+    }
+
+    /// Updates the metric and compares clocks, after a heartbeat round to all `count` members.
+    pub(crate) fn finish_round(&self, count: usize) {
+        let peers = self.peers.read();
+        let clocks: Vec<PeerClock> = peers.values().filter_map(|peer_state| peer_state.clock).collect();
+        let silent = peers.values().filter(|peer_state| peer_state.unreachable.is_some()).count();
+        drop(peers);
+        self.unreachable.set(i64::try_from(silent).unwrap_or(i64::MAX));
+        self.clock.compare(count, &clocks);
+    }
+
+    pub(crate) fn record_failure(&self, node: &NodeId, why: String) {
+        let mut peers = self.peers.write();
+        let peer_state = peers.entry(node.clone()).or_default();
+        peer_state.clock = None;
+        let new = || HeartbeatFailures { since_ms: clock::unix_ms(), reason: String::new(), count: 0 };
+        let failures = peer_state.unreachable.get_or_insert_with(new);
+        failures.count += 1;
+        if failures.count == 2 {
+            tracing::warn!(
+                %node, why,
+                "a member is alive according to gossip but does not answer this node; check the network \
+                 between them"
+            );
+        }
+        failures.reason = why;
+    }
+
+    pub(crate) fn record_success(&self, node: &NodeId) {
+        let mut peers = self.peers.write();
+        let failures = peers.get_mut(node).and_then(|peer_state| peer_state.unreachable.take());
+        if failures.is_some_and(|failures| failures.count >= 2) {
+            tracing::info!(%node, "the member answers this node again");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_storage::EngineOptions;
+
+    use super::*;
+
+    fn peer_health(dir: &std::path::Path) -> PeerHealth {
+        let registry = &mut Registry::default();
+        let clock = Arc::new(Clock::open(dir.join("clock.json"), registry));
+        let engine = Engine::open(EngineOptions::new(dir), registry).expect("opens");
+        let me = NodeId::new("me").expect("valid");
+        PeerHealth::new((me, NodeRole::Member), Vec::new(), clock, engine, registry)
+    }
+
+    #[test]
+    fn a_node_is_cut_off_without_a_majority() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let node = peer_health(dir.path());
+        let voters = ["me", "b", "c"].map(|name| NodeId::new(name).expect("valid"));
+        let is_cut_off = |timeout| node.is_cut_off(&voters, timeout);
+        assert!(is_cut_off(Duration::from_secs(60)) && !node.is_cut_off(&voters[..1], Duration::ZERO));
+        node.observe(&voters[1], peer::Greeting::default(), None);
+        assert!(!is_cut_off(Duration::from_secs(60)) && is_cut_off(Duration::ZERO));
+    }
+
+    #[test]
+    fn missed_writes_are_recorded_once() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let node = peer_health(dir.path());
+        let other = NodeId::new("other").expect("valid");
+        let greet = |started, missed| {
+            node.observe(&other, peer::Greeting { started, missed, ..peer::Greeting::default() }, None);
+            let last_contact = node.catch_up.since_ms().is_some();
+            node.catch_up.caught_up(tokio::time::Instant::now());
+            last_contact
+        };
+        assert_eq!([greet(1, 0), greet(1, 3), greet(1, 3), greet(1, 4)], [false, true, false, true]);
+        assert_eq!([greet(2, 0), greet(2, 1)], [false, true], "it has started again");
+    }
+}

@@ -1,0 +1,180 @@
+//! The leader client, which sends commands and requests from any node to the leader of any Raft group.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use saturn_model::{Selection, ShardId, TimestampMs};
+use saturn_replication::{Adoption, PlacementHandle};
+use saturn_ring::{
+    ClusterCommand, Epoch, MemberChange, NodeId, Placement, RecordStep, ShardCommand, ShardRecord,
+};
+use uuid::Uuid;
+
+use crate::clock;
+use crate::failpoints;
+use crate::metadata::raft::{GroupId, MetaCommand, ProposeError, RaftGroups, Voter};
+
+/// How long a request searches for the leader.
+const LEADER_SEARCH_TIMEOUT: Duration = Duration::from_secs(15);
+/// Pause after all candidates have failed.
+const LEADER_SEARCH_PAUSE: Duration = Duration::from_millis(250);
+
+/// Finds the leader of a Raft group and has commands committed there. Clones share their state.
+#[derive(Clone)]
+pub(crate) struct LeaderClient {
+    pub(crate) me: NodeId,
+    /// This node's id in the Raft groups.
+    pub(crate) voter: Voter,
+    pub(crate) groups: Arc<RaftGroups>,
+    pub(crate) placement: Arc<PlacementHandle>,
+}
+
+impl LeaderClient {
+    /// Adopts the newer parts of another node's placement.
+    pub(crate) async fn adopt(&self, theirs: Placement) -> anyhow::Result<Adoption> {
+        let handle = Arc::clone(&self.placement);
+        Ok(tokio::task::spawn_blocking(move || handle.adopt_placement(&theirs)).await??)
+    }
+
+    /// Commits a change of the member list.
+    pub(crate) async fn change_members(&self, change: MemberChange) -> Result<(), ProposeError> {
+        self.change_members_at(clock::unix_ms(), change).await
+    }
+
+    /// Commits a change of the member list with an explicit timestamp, from which its time-based effects are
+    /// computed.
+    pub(crate) async fn change_members_at(
+        &self,
+        at_ms: i64,
+        change: MemberChange,
+    ) -> Result<(), ProposeError> {
+        let command = ClusterCommand { at_ms, change };
+        self.propose(GroupId::CLUSTER, MetaCommand::Cluster(command)).await.map(drop)
+    }
+
+    /// Commits the next step of a shard's move after `record`, and applies it here at once. Returns the new
+    /// record.
+    pub(crate) async fn commit_step(
+        &self,
+        shard: ShardId,
+        record: &ShardRecord,
+        step: RecordStep,
+    ) -> anyhow::Result<ShardRecord> {
+        let next = record.apply_step(&step)?;
+        failpoints::hit_record_step(&step, "asked");
+        let at_ms = clock::unix_ms();
+        let command = ShardCommand::Step { at_ms, epoch: record.epoch, step: step.clone() };
+        self.propose(shard.into(), MetaCommand::Shard(command)).await?;
+        failpoints::hit_record_step(&step, "decided");
+        let (placement, adopted) = (Arc::clone(&self.placement), next.clone());
+        tokio::task::spawn_blocking(move || placement.adopt(shard, adopted)).await??;
+        failpoints::hit_record_step(&step, "adopted");
+        Ok(next)
+    }
+
+    /// Commits to the manifest that all nodes of this epoch's record hold the same in a window.
+    pub(crate) async fn seal(
+        &self,
+        shard: ShardId,
+        epoch: Epoch,
+        window: TimestampMs,
+        digest: [u8; 32],
+    ) -> Result<(), ProposeError> {
+        let command = ShardCommand::Seal { epoch, window_ms: window.0, digest };
+        self.propose(shard.into(), MetaCommand::Shard(command)).await.map(drop)
+    }
+
+    /// Commits the deletion of samples of a shard. Returns the new record, which is not in force until nodes
+    /// adopt it.
+    pub(crate) async fn delete(
+        &self,
+        shard: ShardId,
+        id: Uuid,
+        selections: Vec<Selection>,
+    ) -> Result<ShardRecord, ProposeError> {
+        // A group that has had no command yet may not exist yet.
+        let first =
+            self.placement.load().record(shard).filter(|record| record.epoch == Epoch::FIRST).cloned();
+        if let Some(record) = first {
+            self.propose(shard.into(), MetaCommand::Shard(ShardCommand::Bootstrap(record))).await?;
+        }
+        let command = ShardCommand::Delete { id, selections };
+        let record = self.propose(shard.into(), MetaCommand::Shard(command)).await?;
+        record.ok_or_else(|| {
+            ProposeError::Unavailable("the leader's answer has no new record of the shard".to_owned())
+        })
+    }
+
+    /// Has the group's leader propose the command. If the outcome is unknown, the command is proposed again,
+    /// so a repetition must be rejected or change nothing.
+    async fn propose(
+        &self,
+        group: GroupId,
+        command: MetaCommand,
+    ) -> Result<Option<ShardRecord>, ProposeError> {
+        self.call_leader(group, |node| {
+            let command = command.clone();
+            async move {
+                if node == self.me {
+                    self.groups.propose(group, command).await
+                } else {
+                    self.groups.control().propose(&node, group, &command).await
+                }
+            }
+        })
+        .await
+    }
+
+    /// Calls one node after the other until the group's leader responds. A node that does not respond may be
+    /// called again.
+    pub(crate) async fn call_leader<T, F>(
+        &self,
+        group: GroupId,
+        call: impl Fn(NodeId) -> F,
+    ) -> Result<T, ProposeError>
+    where
+        F: Future<Output = Result<T, ProposeError>>,
+    {
+        let started = Instant::now();
+        let mut last = ProposeError::Unavailable(format!("the Raft group of {group} has no leader"));
+        while started.elapsed() < LEADER_SEARCH_TIMEOUT {
+            let mut candidates = self.candidates(group);
+            let mut hints = 0;
+            while let Some(node) = candidates.pop_front() {
+                match call(node.clone()).await {
+                    Ok(response) => return Ok(response),
+                    Err(ProposeError::Rejected(text)) => return Err(ProposeError::Rejected(text)),
+                    Err(ProposeError::NotLeader(Some(leader))) if leader != node && hints < 3 => {
+                        hints += 1;
+                        candidates.push_front(leader);
+                    }
+                    Err(ProposeError::NotLeader(_)) => {}
+                    Err(error) => last = error,
+                }
+            }
+            tokio::time::sleep(LEADER_SEARCH_PAUSE).await;
+        }
+        Err(last)
+    }
+
+    /// Returns the nodes to try, the likeliest leader first.
+    fn candidates(&self, group: GroupId) -> VecDeque<NodeId> {
+        let placement = self.placement.load();
+        let likely: Vec<NodeId> = match group.shard() {
+            Some(shard) => {
+                placement.record(shard).into_iter().flat_map(ShardRecord::writers).cloned().collect()
+            }
+            None => Placement::metadata_voters(&placement.members),
+        };
+        let leader = self.groups.status(group).and_then(|status| status.leader);
+        let mut candidates = VecDeque::new();
+        let others = placement.members.iter().map(|member| member.id.clone());
+        for id in self.groups.name_of(leader).into_iter().chain(likely).chain(others) {
+            if !candidates.contains(&id) {
+                candidates.push_back(id);
+            }
+        }
+        candidates
+    }
+}

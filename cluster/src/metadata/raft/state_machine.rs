@@ -1,0 +1,331 @@
+//! openraft's state machine for one group, which applies committed commands to the metadata.
+//!
+//! The metadata is small. Every batch of applied entries writes it as a whole, without a sync: the entries
+//! are in the log, and the log is purged only behind a state that was stored before. A shard's group also
+//! holds the shard store, of which only the changed entries are written. They are not kept in memory. A
+//! snapshot has both.
+
+use std::sync::Arc;
+
+use openraft::storage::RaftStateMachine;
+use openraft::{
+    Entry, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageError,
+    StorageIOError, StoredMembership,
+};
+use parking_lot::RwLock;
+use saturn_ring::{ClusterMeta, ShardCommand, ShardMeta};
+use saturn_storage::{GroupLog, GroupLogChange, StorageError as LogError, SyncMode};
+use serde::{Deserialize, Serialize};
+
+use super::format::{self, encode};
+use super::types::{
+    ChangedGroups, CommandResult, GroupId, MetaCommand, StoreCommand, StoreEntry, Types, Voter,
+};
+use crate::failpoints;
+use crate::membership::metadata_version::MetadataVersion;
+
+/// Key of the stored state.
+pub(super) const STATE: u8 = 2;
+
+type RaftStorageError = StorageError<Voter>;
+type Membership = StoredMembership<Voter, openraft::EmptyNode>;
+
+/// The state of one of the two kinds of groups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum GroupState {
+    Cluster(ClusterMeta),
+    Shard(ShardMeta),
+}
+
+impl GroupState {
+    pub(super) fn cluster(&self) -> Option<&ClusterMeta> {
+        match self {
+            Self::Cluster(meta) => Some(meta),
+            Self::Shard(_) => None,
+        }
+    }
+
+    pub(super) fn shard(&self) -> Option<&ShardMeta> {
+        match self {
+            Self::Shard(meta) => Some(meta),
+            Self::Cluster(_) => None,
+        }
+    }
+
+    fn apply(&mut self, command: MetaCommand) -> CommandResult {
+        let rejection = match (&mut *self, command) {
+            (Self::Cluster(meta), MetaCommand::Cluster(command)) => {
+                meta.apply(command).err().map(|e| e.to_string())
+            }
+            (Self::Shard(meta), MetaCommand::Shard(command)) => {
+                meta.apply(command).err().map(|e| e.to_string())
+            }
+            (Self::Cluster(_) | Self::Shard(_), _) => {
+                Some("the command is for another kind of Raft group".to_owned())
+            }
+        };
+        let record = self.shard().and_then(|meta| meta.record.clone());
+        CommandResult { rejection, record }
+    }
+}
+
+/// The stored state of a group.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct StoredState {
+    pub(super) applied: Option<LogId<Voter>>,
+    pub(super) membership: Membership,
+    pub(super) state: GroupState,
+    /// The shard store's entries, in snapshots only.
+    #[serde(skip)]
+    pub(super) entries: Vec<StoreEntry>,
+}
+
+/// The state machine of one group. Clones share their state.
+#[derive(Clone)]
+pub(super) struct StateMachine {
+    group: GroupId,
+    me: Voter,
+    log: Arc<GroupLog>,
+    stored: Arc<RwLock<StoredState>>,
+    changes: Arc<ChangedGroups>,
+    metadata_version: MetadataVersion,
+}
+
+impl StateMachine {
+    /// Loads the last stored state, and also returns a shared handle to it.
+    pub(super) fn open(
+        (group, me): (GroupId, Voter),
+        log: Arc<GroupLog>,
+        changes: Arc<ChangedGroups>,
+        metadata_version: MetadataVersion,
+    ) -> anyhow::Result<(Self, Arc<RwLock<StoredState>>)> {
+        let stored = match log.value(group.0, STATE)? {
+            Some(bytes) => {
+                changes.add(group);
+                format::decode(&bytes)?
+            }
+            None => {
+                let state = match group.shard() {
+                    None => GroupState::Cluster(ClusterMeta::default()),
+                    Some(_) => GroupState::Shard(ShardMeta::default()),
+                };
+                StoredState { applied: None, membership: Membership::default(), state, entries: Vec::new() }
+            }
+        };
+        let stored = Arc::new(RwLock::new(stored));
+        let machine = Self { group, me, log, stored: Arc::clone(&stored), changes, metadata_version };
+        machine.update_metadata_version();
+        Ok((machine, stored))
+    }
+
+    /// Triggers the failpoint for the move step that an entry commits. It fires on the leader, before any
+    /// other node knows of the commit.
+    fn trigger_failpoints(&self, entry: &Entry<Types>) {
+        match &entry.payload {
+            _ if entry.log_id.leader_id.node_id != self.me => {}
+            EntryPayload::Normal(MetaCommand::Shard(ShardCommand::Step { step, .. })) => {
+                failpoints::hit_record_step(step, "committed");
+            }
+            EntryPayload::Membership(voters) if voters.get_joint_config().len() > 1 => {
+                failpoints::hit_voter_change(self.group.shard(), "joint");
+            }
+            EntryPayload::Normal(_) | EntryPayload::Membership(_) | EntryPayload::Blank => {}
+        }
+    }
+
+    /// Raises the metadata version that this node writes to the one in the member list.
+    fn update_metadata_version(&self) {
+        let version = self.stored.read().state.cluster().map_or(0, |meta| meta.metadata_version);
+        self.metadata_version.raise(version);
+    }
+
+    /// Writes the metadata, together with changes of the shard store.
+    async fn save(
+        &self,
+        mut changes: Vec<GroupLogChange>,
+        durable: SyncMode,
+    ) -> Result<(), RaftStorageError> {
+        self.update_metadata_version();
+        changes.push(GroupLogChange::Value(STATE, encode(&*self.stored.read(), &self.metadata_version)));
+        let written = self.log.write(self.group.0, changes, durable).await;
+        written.map_err(|e| StorageIOError::write_state_machine(&e).into())
+    }
+
+    /// Returns the log position and the voters of the current state.
+    fn snapshot_meta(&self) -> SnapshotMeta<Voter, openraft::EmptyNode> {
+        let stored = self.stored.read();
+        let index = stored.applied.as_ref().map_or(0, |id| id.index);
+        SnapshotMeta {
+            last_log_id: stored.applied,
+            last_membership: stored.membership.clone(),
+            snapshot_id: format!("{}-{index}", self.group.0),
+        }
+    }
+}
+
+/// Adds a command's shard store changes to `changes`, unless the command is from another term than its log
+/// entry.
+fn apply_store_command(command: StoreCommand, term: u64, changes: &mut Vec<GroupLogChange>) -> CommandResult {
+    if command.term != term {
+        let rejection = Some("another node has led the Raft group meanwhile".to_owned());
+        return CommandResult { rejection, record: None };
+    }
+    changes.extend(command.entries.into_iter().map(|row| GroupLogChange::StoreEntry(row.key, row.value)));
+    CommandResult::default()
+}
+
+impl RaftStateMachine<Types> for StateMachine {
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId<Voter>>, Membership), RaftStorageError> {
+        let stored = self.stored.read();
+        Ok((stored.applied, stored.membership.clone()))
+    }
+
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<CommandResult>, RaftStorageError>
+    where
+        I: IntoIterator<Item = Entry<Types>> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let (mut replies, mut changes, mut has_metadata_changed) = (Vec::new(), Vec::new(), false);
+        {
+            let mut stored = self.stored.write();
+            for entry in entries {
+                self.trigger_failpoints(&entry);
+                stored.applied = Some(entry.log_id);
+                has_metadata_changed |= !matches!(entry.payload, EntryPayload::Normal(MetaCommand::Store(_)));
+                replies.push(match entry.payload {
+                    EntryPayload::Blank => CommandResult::default(),
+                    EntryPayload::Normal(MetaCommand::Store(command)) => {
+                        apply_store_command(command, entry.log_id.leader_id.term, &mut changes)
+                    }
+                    EntryPayload::Normal(command) => stored.state.apply(command),
+                    EntryPayload::Membership(membership) => {
+                        stored.membership = Membership::new(Some(entry.log_id), membership);
+                        CommandResult::default()
+                    }
+                });
+            }
+        }
+        self.save(changes, SyncMode::Later).await?;
+        if has_metadata_changed {
+            self.changes.add(self.group);
+        }
+        Ok(replies)
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Vec<u8>>, RaftStorageError> {
+        Ok(Box::default())
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta<Voter, openraft::EmptyNode>,
+        snapshot: Box<Vec<u8>>,
+    ) -> Result<(), RaftStorageError> {
+        let mut new: StoredState =
+            format::decode(&snapshot).map_err(|e| StorageIOError::read_snapshot(None, &e))?;
+        new.applied.clone_from(&meta.last_log_id);
+        new.membership.clone_from(&meta.last_membership);
+        let rows = std::mem::take(&mut new.entries)
+            .into_iter()
+            .map(|row| GroupLogChange::StoreEntry(row.key, row.value));
+        let changes = std::iter::once(GroupLogChange::ClearStore).chain(rows).collect();
+        *self.stored.write() = new;
+        // The log may be purged up to here.
+        self.save(changes, SyncMode::Now).await?;
+        self.changes.add(self.group);
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, RaftStorageError> {
+        if self.stored.read().applied.is_none() {
+            return Ok(None);
+        }
+        let read = |e: LogError| StorageIOError::read_snapshot(None, &e);
+        let rows = self.log.store_entries(self.group.0, &[]).map_err(read)?;
+        let rows = rows.into_iter().map(|(key, value)| StoreEntry { key, value: Some(value) }).collect();
+        let whole = StoredState { entries: rows, ..self.stored.read().clone() };
+        let bytes = encode(&whole, &self.metadata_version);
+        Ok(Some(Snapshot { meta: self.snapshot_meta(), snapshot: Box::new(bytes) }))
+    }
+}
+
+impl RaftSnapshotBuilder<Types> for StateMachine {
+    /// Only reports how far the stored state has come: openraft purges the log up to there, and takes the
+    /// snapshot that it sends from [`RaftStateMachine::get_current_snapshot`].
+    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, RaftStorageError> {
+        Ok(Snapshot { meta: self.snapshot_meta(), snapshot: Box::default() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn machine(dir: &std::path::Path) -> StateMachine {
+        let log = Arc::new(GroupLog::open(dir).expect("opens"));
+        let metadata_version = MetadataVersion::default();
+        metadata_version.raise(crate::membership::metadata_version::SUPPORTED_VERSION);
+        let id = (GroupId(1), Voter::default());
+        StateMachine::open(id, log, Arc::default(), metadata_version).expect("opens").0
+    }
+
+    fn entry(index: u64, entry_term: u64, (term, key, value): (u64, &str, Option<&str>)) -> Entry<Types> {
+        let rows = vec![StoreEntry { key: key.into(), value: value.map(Into::into) }];
+        let log_id = LogId::new(CommittedLeaderId::new(entry_term, Voter(Uuid::nil())), index);
+        Entry {
+            log_id,
+            payload: EntryPayload::Normal(MetaCommand::Store(StoreCommand { term, entries: rows })),
+        }
+    }
+
+    fn keys(machine: &StateMachine) -> Vec<String> {
+        let rows = machine.log.store_entries(1, &[]).expect("reads").into_iter();
+        rows.map(|(key, _)| String::from_utf8(key).expect("text")).collect()
+    }
+
+    #[tokio::test]
+    async fn only_the_leader_of_the_entrys_term_changes_the_store() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let mut machine = machine(dir.path());
+        let entries = [
+            entry(1, 3, (3, "a", Some("1"))),
+            entry(2, 4, (3, "b", Some("1"))),
+            entry(3, 4, (4, "c", Some("1"))),
+        ];
+        let replies = machine.apply(entries).await.expect("applies");
+        assert_eq!(
+            replies.iter().map(|reply| reply.rejection.is_some()).collect::<Vec<_>>(),
+            [false, true, false]
+        );
+        assert_eq!(keys(&machine), ["a", "c"]);
+        machine.apply([entry(4, 4, (4, "a", None))]).await.expect("applies");
+        assert_eq!(keys(&machine), ["c"]);
+    }
+
+    #[tokio::test]
+    async fn snapshot_replaces_all_store_entries() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().expect("temporary directory"));
+        let [mut from, mut to] = dirs.each_ref().map(|dir| machine(dir.path()));
+        from.apply([entry(1, 1, (1, "a", Some("1"))), entry(2, 1, (1, "b", Some("2")))])
+            .await
+            .expect("applies");
+        to.apply([entry(1, 1, (1, "old", Some("1")))]).await.expect("applies");
+        let Snapshot { meta, snapshot } =
+            from.get_current_snapshot().await.expect("reads").expect("there is one");
+        to.install_snapshot(&meta, snapshot).await.expect("installs");
+        assert_eq!(
+            to.log.store_entries(1, &[]).expect("reads"),
+            from.log.store_entries(1, &[]).expect("reads")
+        );
+        assert_eq!(to.stored.read().applied, from.stored.read().applied);
+    }
+}

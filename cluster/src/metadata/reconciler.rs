@@ -1,0 +1,455 @@
+//! The Raft reconciler, which keeps the leaders and voters of this node's groups correct, and applies their
+//! decisions to this node.
+//!
+//! Raft's own timers are off, and so are its retries: the reconciler makes a leader resend while a live
+//! member lacks a part of its log. `ring/src/reconciler.rs` decides when to start an election.
+//!
+//! A shard's voters follow its record ([`ShardRecord::voters`]), and the other nodes that it names are
+//! learners. The voters of the member list follow the member list.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+use parking_lot::Mutex;
+use saturn_model::ShardId;
+use saturn_proto::peer::PullPlacementRequest;
+use saturn_replication::{AdoptError, Adoption, MemberList};
+use saturn_ring::{
+    ClusterMeta, Epoch, GroupObservation, Liveness, MemberChange, NodeId, Placement, PlacementMember,
+    ReconcileAction, RecordStep, ShardCommand, ShardRecord, should_bootstrap_group,
+};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use crate::clock;
+use crate::membership::data_dir::removed_error;
+use crate::membership::gossip;
+use crate::metadata::leader_client::LeaderClient;
+use crate::metadata::raft::{BootstrapPhase, GroupId, GroupStatus, MetaCommand, Voter};
+use crate::peers::wire;
+use crate::shards::deletions;
+use crate::tasks;
+
+/// Interval between reconciliation passes.
+const RECONCILE_EVERY: Duration = Duration::from_millis(500);
+/// Time between two comparisons of the placement with some other node.
+const COMPARE_EVERY: Duration = Duration::from_secs(3);
+/// Pause after a committed change could not be stored.
+const ADOPT_RETRY: Duration = Duration::from_secs(2);
+/// Pause between two attempts to remove finished deletions from the records.
+const SETTLE_RETRY: Duration = Duration::from_secs(1);
+/// How long another node may take to send its placement.
+const PULL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The background task that reconciles all Raft groups of this node.
+pub(crate) struct Reconciler {
+    leader_client: LeaderClient,
+    started: Instant,
+    policy: saturn_ring::RaftReconciler,
+    /// Groups that are being created, or whose voters are being changed.
+    busy: Arc<Mutex<HashSet<GroupId>>>,
+    /// The running task that drops applied deletions from the records, if any.
+    settling: Option<JoinHandle<()>>,
+    /// Whether this node may create groups.
+    bootstrap_phase: BootstrapPhase,
+}
+
+impl Reconciler {
+    pub(crate) fn new(leader_client: LeaderClient, bootstrap_phase: BootstrapPhase) -> Self {
+        Self {
+            leader_client,
+            started: Instant::now(),
+            policy: saturn_ring::RaftReconciler::default(),
+            busy: Arc::default(),
+            settling: None,
+            bootstrap_phase,
+        }
+    }
+
+    /// Reconciles the groups forever.
+    pub(crate) async fn run(mut self) {
+        let mut view = self.leader_client.groups.control().view();
+        let mut ticks = tokio::time::interval(RECONCILE_EVERY);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {}
+                changed = view.changed() => if changed.is_err() { return },
+            }
+            if self.bootstrap_phase == BootstrapPhase::Possible {
+                self.bootstrap_groups();
+            }
+            self.settle_deletions();
+            for id in self.leader_client.groups.ids() {
+                if let Some(status) = self.leader_client.groups.status(id) {
+                    self.reconcile(id, &status).await;
+                }
+            }
+        }
+    }
+
+    /// Removes deletions from the records once all nodes have done them.
+    fn settle_deletions(&mut self) {
+        if self.settling.as_ref().is_some_and(|settling| !settling.is_finished()) {
+            return;
+        }
+        let placement = self.leader_client.placement.load();
+        let is_led =
+            |shard: ShardId| self.leader_client.groups.status(shard.into()).is_some_and(|s| s.is_leader);
+        let view = self.leader_client.groups.control().view();
+        let all_alive = |record: &ShardRecord| {
+            let view = view.borrow();
+            record.writers().all(|node| *node == self.leader_client.me || view.is_alive(node))
+        };
+        let records = (0..).map(ShardId).zip(&placement.shards);
+        let listed = records.filter(|(_, record)| !record.deletions.is_empty() && all_alive(record));
+        let led: Vec<(ShardId, ShardRecord)> = listed
+            .filter(|(shard, _)| is_led(*shard))
+            .map(|(shard, record)| (shard, record.clone()))
+            .collect();
+        if !led.is_empty() {
+            let leader_client = self.leader_client.clone();
+            self.settling =
+                Some(tasks::spawn("cleanup of deletions", async move { settle(&leader_client, led).await }));
+        }
+    }
+
+    /// Whether a voter is alive and has the expected disk, according to gossip.
+    fn is_alive(&self, voter: Voter) -> bool {
+        voter == self.leader_client.voter
+            || self.leader_client.groups.control().find(voter).is_some_and(|s| s.liveness == Liveness::Alive)
+    }
+
+    /// Creates the groups of a new cluster, each on its first live voter.
+    fn bootstrap_groups(&self) {
+        let placement = self.leader_client.placement.load();
+        let mut to_bootstrap = Vec::new();
+        if placement.version == 1 {
+            let metadata_voters = Placement::metadata_voters(&placement.members);
+            to_bootstrap.extend(self.group_to_bootstrap(GroupId::CLUSTER, &metadata_voters, &placement));
+        }
+        for (shard, record) in (0..).map(ShardId).zip(&placement.shards) {
+            if record.epoch == Epoch::FIRST {
+                to_bootstrap.extend(self.group_to_bootstrap(shard.into(), &record.slots, &placement));
+            }
+        }
+        if to_bootstrap.is_empty() {
+            return;
+        }
+        let mut busy = self.busy.lock();
+        to_bootstrap.retain(|(id, _)| busy.insert(*id));
+        drop(busy);
+        let (groups, busy) = (Arc::clone(&self.leader_client.groups), Arc::clone(&self.busy));
+        tasks::spawn("creation of Raft groups", async move {
+            let ids: Vec<GroupId> = to_bootstrap.iter().map(|(id, _)| *id).collect();
+            groups.bootstrap(to_bootstrap).await;
+            ids.iter().for_each(|id| _ = busy.lock().remove(id));
+        });
+    }
+
+    /// The group with its voters, if it is this node's turn to create it.
+    fn group_to_bootstrap(
+        &self,
+        id: GroupId,
+        nodes: &[NodeId],
+        placement: &Placement,
+    ) -> Option<(GroupId, BTreeSet<Voter>)> {
+        if !nodes.contains(&self.leader_client.me)
+            || self.leader_client.groups.status(id).is_some_and(|s| s.is_initialized)
+        {
+            return None;
+        }
+        let voters = voters_of(nodes, &placement.members)?;
+        should_bootstrap_group(id.0, self.leader_client.voter, &voters, |voter| self.is_alive(voter))
+            .then_some((id, voters))
+    }
+
+    async fn reconcile(&mut self, id: GroupId, status: &GroupStatus) {
+        if status.has_failed {
+            tracing::error!(group = %id, "a Raft group failed on this node; restarting it");
+            if let Err(error) = self.leader_client.groups.reopen(id).await {
+                tracing::error!(group = %id, error = format!("{error:#}"), "cannot restart a Raft group");
+            }
+            return;
+        }
+        let observation = GroupObservation {
+            group: id.0,
+            voters: &status.voters,
+            leader: status.leader,
+            is_leader: status.is_leader,
+            lagging: &status.lagging,
+            is_handover_due: self.is_handover_due(id, status.leader),
+        };
+        let (now, me) = (self.started.elapsed(), self.leader_client.voter);
+        let mut policy = std::mem::take(&mut self.policy);
+        if self.leader_client.groups.control().take_longer_log(id) {
+            policy.saw_longer_log(now, id.0);
+        }
+        let action = policy.reconcile(now, me, &observation, |voter| self.is_alive(voter), random_u16);
+        self.policy = policy;
+        match action {
+            ReconcileAction::Nothing => {}
+            ReconcileAction::Resend => {
+                self.leader_client.groups.resend(id).await;
+                self.check_leadership(id);
+            }
+            ReconcileAction::Campaign => self.leader_client.groups.elect(id).await,
+        }
+        if status.is_leader {
+            self.run_leader_work(id, status);
+        }
+    }
+
+    /// Whether the leader of a shard's group does not hold the shard any more, but this node does.
+    fn is_handover_due(&self, id: GroupId, leader: Option<Voter>) -> bool {
+        let placement = self.leader_client.placement.load();
+        let record = id.shard().and_then(|shard| placement.record(shard));
+        let name =
+            self.leader_client.groups.name_of(leader).filter(|_| leader != Some(self.leader_client.voter));
+        record
+            .zip(name.as_ref())
+            .is_some_and(|(record, name)| record.is_writer(&self.leader_client.me) && !record.is_writer(name))
+    }
+
+    /// Checks with the voters that this node is still their leader. A voter that lost an election ignores
+    /// leaders of older terms. Its response makes this node step down, so that a new election can follow.
+    fn check_leadership(&self, id: GroupId) {
+        if !self.busy.lock().insert(id) {
+            return;
+        }
+        let (groups, busy) = (Arc::clone(&self.leader_client.groups), Arc::clone(&self.busy));
+        tasks::spawn("leadership check", async move {
+            if let Err(error) = groups.linearize(id).await {
+                tracing::debug!(group = %id, %error, "this node does not lead a Raft group any more");
+            }
+            busy.lock().remove(&id);
+        });
+    }
+
+    /// The leader's work: initializes the group's state, and keeps the voters in line with the record.
+    fn run_leader_work(&self, id: GroupId, status: &GroupStatus) {
+        let Some(work) = self.next_leader_work(id, status) else { return };
+        if !self.busy.lock().insert(id) {
+            return;
+        }
+        let (groups, busy) = (Arc::clone(&self.leader_client.groups), Arc::clone(&self.busy));
+        tasks::spawn("leader of a Raft group", async move {
+            let done = match work {
+                LeaderWork::Bootstrap(command) => groups.propose(id, command).await.map(drop),
+                LeaderWork::SetVoters(voters, learners) => groups.set_voters(id, voters, learners).await,
+            };
+            if let Err(error) = done {
+                tracing::info!(
+                    group = %id, %error,
+                    "cannot update a Raft group that this node leads; trying again"
+                );
+            }
+            busy.lock().remove(&id);
+        });
+    }
+
+    fn next_leader_work(&self, id: GroupId, status: &GroupStatus) -> Option<LeaderWork> {
+        // A leader that is no voter any more only completes its own removal.
+        if !status.voters.contains(&self.leader_client.voter) {
+            return None;
+        }
+        let placement = self.leader_client.placement.load();
+        let (nodes, others) = match id.shard() {
+            None => {
+                let meta = self.leader_client.groups.cluster_meta()?;
+                if meta.version == 0 {
+                    let (replication_factor, members) =
+                        (placement.replication_factor, placement.members.clone());
+                    let change = MemberChange::Bootstrap { replication_factor, members };
+                    let command = saturn_ring::ClusterCommand { at_ms: clock::unix_ms(), change };
+                    return Some(LeaderWork::Bootstrap(MetaCommand::Cluster(command)));
+                }
+                (Placement::metadata_voters(&meta.members), Vec::new())
+            }
+            Some(shard) => {
+                let Some(record) = self.leader_client.groups.shard_meta(shard)?.record else {
+                    let record = placement.record(shard)?.clone();
+                    return Some(LeaderWork::Bootstrap(MetaCommand::Shard(ShardCommand::Bootstrap(record))));
+                };
+                let voters = record.voters();
+                let others = record.writers().filter(|node| !voters.contains(node)).cloned().collect();
+                (voters, others)
+            }
+        };
+        let voters = voters_of(&nodes, &placement.members)?;
+        let listed = placement.members.iter().filter(|member| others.contains(&member.id));
+        let learners: BTreeSet<Voter> = listed.map(Voter::from).collect();
+        if status.voters == voters && status.learners == learners && !status.is_joint {
+            return None;
+        }
+        // A voter that is down could not confirm the change in which it is to vote.
+        let coming = voters.iter().chain(&learners).filter(|voter| !status.voters.contains(voter));
+        coming.copied().all(|voter| self.is_alive(voter)).then_some(LeaderWork::SetVoters(voters, learners))
+    }
+}
+
+/// A random number. If the system has no randomness, it is always the same, which only makes elections slow.
+fn random_u16() -> u16 {
+    getrandom::u32().map_or(0, |number| (number >> 16) as u16)
+}
+
+/// A pending task of a group's leader.
+enum LeaderWork {
+    Bootstrap(MetaCommand),
+    /// Set the voters and the learners.
+    SetVoters(BTreeSet<Voter>, BTreeSet<Voter>),
+}
+
+/// Removes deletions from the records of shards whose nodes have all done them. It covers all shards that this
+/// node leads at once, because a deletion affects all of them.
+async fn settle(leader_client: &LeaderClient, shards: Vec<(ShardId, ShardRecord)>) {
+    let nodes: BTreeSet<&NodeId> = shards.iter().flat_map(|(_, record)| record.writers()).collect();
+    let placement = leader_client.placement.load();
+    let push = async |node: &NodeId| {
+        if *node == leader_client.me {
+            return Some(node.clone());
+        }
+        let pushed = leader_client.groups.control().push_placement(node, &placement).await;
+        let failed = |error| tracing::debug!(%node, error, "a node did not confirm its deletions");
+        pushed.map_err(failed).ok().map(|()| node.clone())
+    };
+    let known: BTreeSet<NodeId> =
+        futures::future::join_all(nodes.into_iter().map(push)).await.into_iter().flatten().collect();
+    let steps = shards.iter().filter(|(shard, record)| placement.record(*shard) == Some(record));
+    let steps = steps.map(async |(shard, record)| {
+        let known = known.clone();
+        let settled = async {
+            deletions::record_for_archive(leader_client, *shard, record).await?;
+            anyhow::Ok(leader_client.commit_step(*shard, record, RecordStep::Settle { known }).await?)
+        };
+        if let Err(error) = settled.await {
+            tracing::debug!(
+                %shard, error = format!("{error:#}"),
+                "cannot finish the deletions of a shard yet; trying again"
+            );
+        }
+    });
+    futures::future::join_all(steps).await;
+    tokio::time::sleep(SETTLE_RETRY).await;
+}
+
+/// The nodes as voters; `None` while one of them is not in the member list.
+fn voters_of(nodes: &[NodeId], members: &[PlacementMember]) -> Option<BTreeSet<Voter>> {
+    let voter = |id: &NodeId| members.iter().find(|member| member.id == *id).map(Voter::from);
+    nodes.iter().map(voter).collect()
+}
+
+/// Keeps this node's placement in sync with its Raft groups and with other nodes. Returns when the node is no
+/// longer a member.
+pub(crate) async fn sync_placement(
+    leader_client: LeaderClient,
+    gossip: mpsc::Sender<gossip::GossipRequest>,
+) -> anyhow::Result<()> {
+    let mut compare = tokio::time::interval(COMPARE_EVERY);
+    compare.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut turn = 0;
+    let mut was_member = false;
+    loop {
+        was_member |=
+            check_membership(&leader_client.placement.load(), &leader_client.me, leader_client.voter).is_ok();
+        let adoption = tokio::select! {
+            changed = leader_client.groups.changes().take() => {
+                let records = changed.iter().filter_map(|id| {
+                    let shard = id.shard()?;
+                    Some((shard, leader_client.groups.shard_meta(shard)?.record?))
+                });
+                let records: Vec<(ShardId, ShardRecord)> = records.collect();
+                let meta = leader_client.groups.cluster_meta();
+                let members = meta.map(|meta| {
+                    let ClusterMeta { replication_factor, version, members, tenants, keys, .. } = meta;
+                    MemberList { replication_factor, version, members, tenants, keys }
+                });
+                let placement = Arc::clone(&leader_client.placement);
+                let adopt =
+                    tokio::task::spawn_blocking(move || placement.adopt_all(&records, members.as_ref()));
+                match adopt.await.context("cannot apply a committed change of the metadata")? {
+                    // The others continue without this node. It follows once the disk has space again.
+                    Err(error @ AdoptError::Persist(_)) => {
+                        let error = format!("{:#}", anyhow::Error::from(error));
+                        tracing::error!(
+                            error,
+                            "cannot apply a committed change of the metadata; trying again"
+                        );
+                        changed.into_iter().for_each(|id| leader_client.groups.changes().add(id));
+                        tokio::time::sleep(ADOPT_RETRY).await;
+                        Adoption::AlreadyKnown
+                    }
+                    adopted => adopted.context("cannot apply a committed change of the metadata")?,
+                }
+            }
+            _ = compare.tick() => {
+                turn += 1;
+                pull_from_next_peer(&leader_client, turn).await
+            }
+        };
+        if adoption == Adoption::Adopted {
+            let placement = leader_client.placement.load();
+            // A node that is about to join is not in the member list yet.
+            if was_member {
+                check_membership(&placement, &leader_client.me, leader_client.voter)?;
+            }
+            let announce = gossip::GossipRequest::SetPlacement(placement.cluster, placement.version);
+            gossip.send(announce).await.context("the gossip task stopped unexpectedly")?;
+        }
+    }
+}
+
+/// A node that was removed from the cluster must stop.
+fn check_membership(placement: &Placement, me: &NodeId, voter: Voter) -> anyhow::Result<()> {
+    match placement.members.iter().find(|member| member.id == *me) {
+        Some(member) if Voter::from(member) == voter => Ok(()),
+        Some(_) => bail!(
+            "the cluster has replaced this data directory of node {me} by another one: to use this node \
+             again, start it with an empty --data-dir and another --node.id"
+        ),
+        None => bail!(removed_error(me)),
+    }
+}
+
+/// Pulls a newer placement from one of the other nodes, chosen round-robin.
+async fn pull_from_next_peer(leader_client: &LeaderClient, turn: usize) -> Adoption {
+    let placement = leader_client.placement.load();
+    let control = leader_client.groups.control();
+    let others: Vec<NodeId> = {
+        let view = control.view();
+        let view = view.borrow();
+        let others = placement.members.iter().map(|member| &member.id);
+        others.filter(|id| **id != leader_client.me && view.is_alive(id)).cloned().collect()
+    };
+    let Some(node) = others.get(turn % others.len().max(1)) else { return Adoption::AlreadyKnown };
+    match pull_from(leader_client, node, &placement).await {
+        Ok(adoption) => adoption,
+        Err(error) => {
+            tracing::debug!(
+                %node, error = format!("{error:#}"),
+                "cannot compare placements with another node"
+            );
+            Adoption::AlreadyKnown
+        }
+    }
+}
+
+async fn pull_from(
+    leader_client: &LeaderClient,
+    node: &NodeId,
+    mine: &Placement,
+) -> anyhow::Result<Adoption> {
+    let mut client = leader_client.groups.control().client(node).map_err(anyhow::Error::msg)?;
+    let request = PullPlacementRequest {
+        cluster: bytes::Bytes::copy_from_slice(mine.cluster.0.as_bytes()),
+        fingerprint: mine.fingerprint(),
+    };
+    let reply = tokio::time::timeout(PULL_TIMEOUT, client.pull_placement(request)).await??.into_inner();
+    if reply.placement.is_empty() {
+        return Ok(Adoption::AlreadyKnown);
+    }
+    let theirs = wire::placement_from_bytes(&reply.placement)?;
+    leader_client.adopt(theirs).await
+}

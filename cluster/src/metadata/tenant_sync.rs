@@ -1,0 +1,341 @@
+//! Distributes changes of tenant settings and API keys, and applies them on every node.
+//!
+//! Group 0 commits the changes (`ring/src/records/tenants.rs`) together with the member list. Its leader
+//! pushes them to all nodes at once, instead of waiting until these compare placements. It switches writes to
+//! a new shuffle shard size only when enough nodes know it, so that no query can miss a shard. Every node
+//! passes the storage-related settings to its storage engine.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use saturn_model::{Limits, Matcher, TenantId};
+use saturn_replication::PlacementHandle;
+use saturn_ring::{
+    ApiKeys, DURABILITY, FOREVER, MemberChange, NodeId, Placement, TenantConfigs, TenantSetting, UNLIMITED,
+};
+use saturn_storage::{
+    Durability, Engine, PerTenant, Retention, RetentionPolicy, SeriesLimits, SeriesRetention,
+};
+
+use crate::clock::{self, Clock};
+use crate::membership::metadata_version::SUPPORTED_VERSION;
+use crate::membership::peer_health::PeerHealth;
+use crate::metadata::leader_client::LeaderClient;
+use crate::metadata::raft::GroupId;
+
+/// Interval between checks for changed settings.
+pub(crate) const POLL_EVERY: Duration = Duration::from_millis(250);
+/// The shorter interval before the settings are initialised, because a new cluster waits for that.
+pub(crate) const POLL_FAST: Duration = Duration::from_millis(50);
+/// Maximum time that a new cluster waits for the settings to be initialised.
+const INIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Pause after a change could not be committed.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long to wait for live nodes that cannot be reached.
+const PUSH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between checks whether queries can read fewer shards.
+const NARROW_EVERY: Duration = Duration::from_secs(60);
+
+/// A tenant setting that was given as a command-line flag.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TenantFlag {
+    /// The flag without its dashes.
+    pub flag: &'static str,
+    /// The tenant; `None`: the default of all tenants.
+    pub tenant: Option<TenantId>,
+    /// Name of the setting; `None`: the flag names the tenant of requests that do not name one.
+    pub setting: Option<&'static str>,
+    /// The flag's value.
+    pub value: u64,
+}
+
+/// Logs the flags of this node that are ignored, because the cluster has other values.
+pub(crate) fn log_ignored_flags(flags: &[TenantFlag], tenants: &TenantConfigs) {
+    if !tenants.is_initialized() {
+        return;
+    }
+    for TenantFlag { flag, tenant, setting, value } in flags {
+        let name = |tenant: &Option<TenantId>| tenant.as_ref().map_or("", TenantId::as_str).to_owned();
+        let (here, cluster) = match setting.and_then(TenantSetting::by_name) {
+            Some(setting) => {
+                (setting.format_value(*value), setting.format_value(tenants.value(tenant.as_ref(), setting)))
+            }
+            None => (name(tenant), name(&tenants.default_tenant)),
+        };
+        if here != cluster {
+            tracing::warn!(
+                flag,
+                tenant = name(tenant),
+                here,
+                cluster,
+                "ignoring a flag, because the cluster has another value: remove the flag, or change the \
+                 cluster's value with saturnctl tenant set"
+            );
+        }
+    }
+}
+
+/// Waits until the cluster has initialised its tenant settings. The wait is limited, because members of older
+/// releases cannot initialise them.
+pub(crate) async fn wait_until_initialized(placement: &PlacementHandle) {
+    let began = Instant::now();
+    while !placement.load().tenants.is_initialized() && began.elapsed() < INIT_TIMEOUT {
+        tokio::time::sleep(POLL_FAST).await;
+    }
+}
+
+/// Returns one shard's share of a series limit, with a margin because hashing gives some shards more series
+/// than others.
+fn per_shard_limit(series: u64, shards: u64) -> u64 {
+    if shards <= 1 || series == UNLIMITED {
+        return series;
+    }
+    let part = series.div_ceil(shards);
+    part + 2 * part.isqrt()
+}
+
+/// Passes retention, durability and series limits to the storage engine.
+fn apply_to_storage(
+    engine: &Engine,
+    tenants: &TenantConfigs,
+    shards: u16,
+    selector: fn(&str) -> Result<Vec<Matcher>, String>,
+) {
+    let value = |tenant, name| {
+        let setting = TenantSetting::by_name(name).expect("the table has both");
+        tenants.value(tenant, setting)
+    };
+    let synced = |tenant| {
+        if value(tenant, DURABILITY) == 0 { Durability::Fsync } else { Durability::Interval }
+    };
+    let with_own = |name| {
+        let has_own = move |tenant: &&TenantId| tenants.own_value(Some(tenant), name).is_some();
+        tenants.records.keys().filter(has_own)
+    };
+    let durability: BTreeMap<TenantId, Durability> =
+        with_own(DURABILITY).map(|tenant| (tenant.clone(), synced(Some(tenant)))).collect();
+    let limits = |limits: Limits, written: u16| {
+        let shards = if written == 0 { shards } else { written.min(shards) };
+        SeriesLimits {
+            series: per_shard_limit(limits.series_max, shards.into()),
+            per_metric: per_shard_limit(limits.series_per_metric_max, shards.into()),
+            hosts: limits.hosts_max,
+        }
+    };
+    let of = |tenant: &TenantId| limits(tenants.limits(tenant), tenants.shard_size(tenant).written);
+    let default =
+        limits(tenants.default_limits(), tenants.default.shard_size.unwrap_or_default().current.written);
+    engine.set_tenants(
+        retention_of(tenants, selector),
+        PerTenant { default: synced(None), tenants: durability },
+        PerTenant {
+            default,
+            tenants: tenants.records.keys().map(|tenant| (tenant.clone(), of(tenant))).collect(),
+        },
+    );
+}
+
+/// Builds the retention of all tenants and of their per-series overrides.
+fn retention_of(
+    tenants: &TenantConfigs,
+    read_selector: fn(&str) -> Result<Vec<Matcher>, String>,
+) -> Retention {
+    let retention = |ms: u64| (ms != FOREVER).then(|| Duration::from_millis(ms));
+    let tiers = |[samples, half_hours, quarter_days, five_minutes]: [u64; 4]| RetentionPolicy {
+        samples: retention(samples),
+        thirty_minutes: retention(half_hours),
+        six_hours: retention(quarter_days),
+        five_minutes: Duration::from_millis(five_minutes),
+    };
+    let default = tiers(tenants.retentions(None));
+    let own = tenants.records.keys().map(|tenant| (tenant.clone(), tiers(tenants.retentions(Some(tenant)))));
+    let series = tenants.series_retentions().into_iter().filter_map(|(tenant, selector, retention)| {
+        // The selector was validated when it was set.
+        let matchers = read_selector(selector).ok()?;
+        Some(SeriesRetention { tenant: tenant.clone(), matchers, policy: tiers(retention) })
+    });
+    Retention {
+        default,
+        tenants: own.filter(|(_, tiers)| *tiers != default).collect(),
+        series: series.collect(),
+    }
+}
+
+/// Returns the other live nodes: members and frontends.
+pub(crate) fn live_peers(
+    leader_client: &LeaderClient,
+    peer_health: &PeerHealth,
+    placement: &Placement,
+) -> Vec<NodeId> {
+    let view = leader_client.groups.control().view();
+    let view = view.borrow();
+    let nodes = placement.members.iter().map(|member| member.id.clone()).chain(peer_health.frontends());
+    nodes.filter(|id| *id != leader_client.me && view.is_alive(id)).collect()
+}
+
+/// Sends the current placement to nodes, and returns those that have stored it.
+pub(crate) async fn push_placement(
+    leader_client: &LeaderClient,
+    placement: &Placement,
+    nodes: Vec<NodeId>,
+) -> Vec<NodeId> {
+    let control = leader_client.groups.control();
+    let pushes = nodes
+        .into_iter()
+        .map(|node| async move { control.push_placement(&node, placement).await.map(|()| node) });
+    let missed = |error: &_| tracing::debug!(error, "cannot send the tenant settings to a node");
+    futures::future::join_all(pushes)
+        .await
+        .into_iter()
+        .filter_map(|pushed| pushed.inspect_err(missed).ok())
+        .collect()
+}
+
+/// The progress of pushing one version of the settings and keys to the other nodes.
+struct PushProgress {
+    tenants: Arc<TenantConfigs>,
+    keys: Arc<ApiKeys>,
+    since: Instant,
+    nodes: BTreeSet<NodeId>,
+}
+
+impl PushProgress {
+    /// Starts with only this node having these settings.
+    fn new(tenants: &Arc<TenantConfigs>, keys: &Arc<ApiKeys>, me: &NodeId) -> Self {
+        let (tenants, keys) = (Arc::clone(tenants), Arc::clone(keys));
+        Self { tenants, keys, since: Instant::now(), nodes: BTreeSet::from([me.clone()]) }
+    }
+
+    fn is_current(&self, placement: &Placement) -> bool {
+        Arc::ptr_eq(&self.tenants, &placement.tenants) && Arc::ptr_eq(&self.keys, &placement.keys)
+    }
+}
+
+/// The background task that applies tenant settings locally and, on the leader of the member list,
+/// distributes them.
+pub(crate) struct TenantSync {
+    leader_client: LeaderClient,
+    peer_health: Arc<PeerHealth>,
+    clock: Arc<Clock>,
+    engine: Engine,
+    /// The settings from this node's flags.
+    from_flags: Arc<TenantConfigs>,
+    selector: fn(&str) -> Result<Vec<Matcher>, String>,
+    /// The settings that were last passed to the storage engine.
+    applied: Option<Arc<TenantConfigs>>,
+    pushed: PushProgress,
+    narrowed: Instant,
+}
+
+impl TenantSync {
+    pub(crate) fn new(
+        leader_client: LeaderClient,
+        peer_health: Arc<PeerHealth>,
+        clock: Arc<Clock>,
+        engine: Engine,
+        own: Arc<TenantConfigs>,
+        selector: fn(&str) -> Result<Vec<Matcher>, String>,
+    ) -> Self {
+        let (pushed, now) =
+            (PushProgress::new(&Arc::default(), &Arc::default(), &leader_client.me), Instant::now());
+        Self {
+            leader_client,
+            peer_health,
+            clock,
+            engine,
+            from_flags: own,
+            selector,
+            applied: None,
+            pushed,
+            narrowed: now,
+        }
+    }
+
+    /// Runs forever.
+    pub(crate) async fn run(mut self) {
+        loop {
+            let placement = self.leader_client.placement.load();
+            let is_decided = placement.tenants.is_initialized();
+            let now = if is_decided { &placement.tenants } else { &self.from_flags };
+            if self.applied.as_ref().is_none_or(|applied| !Arc::ptr_eq(applied, now)) {
+                apply_to_storage(&self.engine, now, placement.shard_count(), self.selector);
+                self.applied = Some(Arc::clone(now));
+            }
+            let is_leader =
+                self.leader_client.groups.status(GroupId::CLUSTER).is_some_and(|status| status.is_leader);
+            if is_leader && let Err(error) = self.lead(&placement).await {
+                tracing::info!(error, "cannot apply the tenant settings everywhere yet; trying again");
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            tokio::time::sleep(if is_decided { POLL_EVERY } else { POLL_FAST }).await;
+        }
+    }
+
+    /// Runs the duties of the member list's leader.
+    async fn lead(&mut self, placement: &Placement) -> Result<(), String> {
+        let tenants = &placement.tenants;
+        if self.peer_health.metadata_version().get() < SUPPORTED_VERSION {
+            // Until all members support this release's metadata version, this node writes the version that
+            // the oldest of them can read.
+            if !self.peer_health.all_support_latest_version(&placement.members) {
+                return Ok(());
+            }
+            self.commit(clock::unix_ms(), MemberChange::SetMetadataVersion(SUPPORTED_VERSION)).await?;
+            tracing::info!(level = SUPPORTED_VERSION, "all members now use this level of metadata");
+            return Ok(());
+        }
+        if !tenants.is_initialized() {
+            return self
+                .commit(clock::unix_ms(), MemberChange::InitTenants((*self.from_flags).clone()))
+                .await;
+        }
+        self.push(placement).await;
+        if tenants.has_pending_shard_sizes() && self.is_widely_known(placement) {
+            return self
+                .commit(self.clock.latest_ms(), MemberChange::ApplyShardSizes(tenants.widened_version))
+                .await;
+        }
+        if self.narrowed.elapsed() > NARROW_EVERY {
+            self.narrowed = Instant::now();
+            let now_ms = self.clock.retention_ms();
+            if !tenants.narrowable(now_ms).is_empty() {
+                return self.commit(now_ms, MemberChange::NarrowReads).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn commit(&self, at_ms: i64, change: MemberChange) -> Result<(), String> {
+        self.leader_client.change_members_at(at_ms, change).await.map_err(|error| error.to_string())
+    }
+
+    /// Sends the current settings and keys to all live nodes.
+    async fn push(&mut self, placement: &Placement) {
+        if !self.pushed.is_current(placement) {
+            self.pushed = PushProgress::new(&placement.tenants, &placement.keys, &self.leader_client.me);
+        }
+        let pushed = push_placement(&self.leader_client, placement, self.missing(placement)).await;
+        self.pushed.nodes.extend(pushed);
+    }
+
+    /// Returns the live nodes that have not received the settings yet.
+    fn missing(&self, placement: &Placement) -> Vec<NodeId> {
+        let mut missing = live_peers(&self.leader_client, &self.peer_health, placement);
+        missing.retain(|node| !self.pushed.nodes.contains(node));
+        missing
+    }
+
+    /// Returns whether enough nodes have the new settings. Every quorum of a shard then includes one of them,
+    /// which rejects queries from nodes that do not.
+    fn is_widely_known(&self, placement: &Placement) -> bool {
+        let PushProgress { since, nodes: informed, .. } = &self.pushed;
+        let is_fenced = placement.shards.iter().all(|record| {
+            let known = record.slots.iter().filter(|node| informed.contains(*node)).count();
+            let is_known_to_target =
+                record.moving.as_ref().is_none_or(|moving| informed.contains(&moving.to));
+            known + record.quorum() > record.slots.len() && is_known_to_target
+        });
+        is_fenced && (since.elapsed() > PUSH_TIMEOUT || self.missing(placement).is_empty())
+    }
+}

@@ -1,0 +1,201 @@
+//! API keys: authentication, and the operator commands that create, rotate, change and revoke them.
+//!
+//! A key is `saturn_ID_SECRET`. The cluster knows only the hash of the secret.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use saturn_ring::{
+    ApiKey, ApiKeys, Grant, KEY_SETTINGS, KeyChange, MemberChange, NodeId, Placement, SecretDigest,
+    TenantChanges,
+};
+use sha2::{Digest as _, Sha256};
+
+use crate::clock;
+use crate::handle::{Cluster, ClusterError};
+use crate::intervals::Intervals;
+use crate::membership::metadata_version::{API_KEYS_VERSION, KEY_SETTINGS_VERSION};
+use crate::metadata::tenant_sync::{POLL_FAST, live_peers, push_placement};
+use crate::operator::tenants::validate_settings;
+use crate::peers::rpc_auth::constant_time_eq;
+
+/// The prefix of every key, so that scanners for leaked secrets find it.
+const PREFIX: &str = "saturn_";
+/// How long this node may take to apply a committed change.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A key that was created or got a new secret. This is the only time that the secret is known.
+#[derive(Clone, PartialEq, Eq)]
+pub struct IssuedKey {
+    /// The key's id.
+    pub id: String,
+    /// The full token that clients send.
+    pub token: String,
+}
+
+/// Returns whether a string has the form of an API key.
+pub fn is_api_key(token: &str) -> bool {
+    token.starts_with(PREFIX)
+}
+
+impl Cluster {
+    /// All keys by their ids.
+    ///
+    /// # Errors
+    /// If this node has not joined a cluster yet.
+    pub fn keys(&self) -> Result<Arc<ApiKeys>, ClusterError> {
+        Ok(Arc::clone(&self.leader_client()?.placement.load().keys))
+    }
+
+    /// The key and its id, if `token` is a key that is accepted now.
+    ///
+    /// # Errors
+    /// If this node has not joined a cluster yet.
+    pub fn authenticate_key(&self, token: &str) -> Result<Option<(String, ApiKey)>, ClusterError> {
+        let Some((id, secret)) = token.strip_prefix(PREFIX).and_then(|rest| rest.split_once('_')) else {
+            return Ok(None);
+        };
+        let (keys, given) = (self.keys()?, digest(secret));
+        let Some(key) = keys.get(id) else { return Ok(None) };
+        let is_valid =
+            key.valid_digests(clock::unix_ms()).filter(|wanted| constant_time_eq(&given, *wanted)).count()
+                > 0;
+        Ok(is_valid.then(|| (id.to_owned(), key.clone())))
+    }
+
+    /// Returns whether this node has lost contact with a majority of the metadata voters for a while. It may
+    /// then not know which keys are revoked.
+    pub fn is_cut_off(&self) -> bool {
+        let Ok(leader_client) = self.leader_client() else { return true };
+        let voters = Placement::metadata_voters(&leader_client.placement.load().members);
+        self.0.peer_health.is_cut_off(&voters, Intervals::get().key_cut_off)
+    }
+
+    /// Creates a key that expires after `lifetime`, if that is given.
+    ///
+    /// # Errors
+    ///
+    /// If the cluster cannot commit the change now, or has too many keys.
+    pub async fn create_key(
+        &self,
+        name: String,
+        grant: Grant,
+        lifetime: Option<Duration>,
+    ) -> Result<IssuedKey, ClusterError> {
+        let keys = self.keys()?;
+        let mut id = random_hex::<4>()?;
+        while keys.contains_key(&id) {
+            id = random_hex::<4>()?;
+        }
+        let (new, digest) = new_secret(&id)?;
+        let created_ms = clock::unix_ms();
+        let expires_ms = lifetime.map(|lifetime| created_ms.saturating_add(whole_ms(lifetime)));
+        let (former, settings) = (None, BTreeMap::new());
+        let key = ApiKey { name, grant, created_ms, expires_ms, digest, former, settings };
+        // The client may use the key at once, and with any node.
+        self.change_key(&id, KeyChange::Create(key)).await?;
+        Ok(new)
+    }
+
+    /// Gives a key a new secret. The previous one is accepted for `overlap`.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such key, or if the cluster cannot commit the change now.
+    pub async fn rotate_key(&self, id: &str, overlap: Duration) -> Result<IssuedKey, ClusterError> {
+        self.ensure_key_exists(id)?;
+        let (new, digest) = new_secret(id)?;
+        let former_until_ms = clock::unix_ms().saturating_add(whole_ms(overlap));
+        self.change_key(id, KeyChange::Rotate { digest, former_until_ms }).await?;
+        Ok(new)
+    }
+
+    /// Revokes a key. Returns the live nodes that may not know that yet. They accept the key until they learn
+    /// of it from another node.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such key, or if the cluster cannot commit the change now.
+    pub async fn revoke_key(&self, id: &str) -> Result<Vec<NodeId>, ClusterError> {
+        self.ensure_key_exists(id)?;
+        self.change_key(id, KeyChange::Revoke).await
+    }
+
+    /// Changes settings of a key. They are in force on all reachable nodes when this returns.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such key, if a value is invalid, or if the cluster cannot commit the change now.
+    pub async fn set_key(&self, id: &str, changes: TenantChanges) -> Result<(), ClusterError> {
+        self.ensure_key_exists(id)?;
+        validate_settings(&changes, KEY_SETTINGS)?;
+        let keys = self.keys()?;
+        let is_set = |(name, value): (&String, &Option<u64>)| {
+            keys.get(id).is_some_and(|key| key.settings.get(name) == value.as_ref())
+        };
+        if changes.iter().all(is_set) {
+            return Ok(());
+        }
+        if self.0.peer_health.metadata_version().get() < KEY_SETTINGS_VERSION {
+            let text = "keys can have no settings until all members run this version of saturn";
+            return Err(ClusterError::Unavailable(text.into()));
+        }
+        self.change_key(id, KeyChange::Set(changes)).await.map(drop)
+    }
+
+    fn ensure_key_exists(&self, id: &str) -> Result<(), ClusterError> {
+        let is_known = self.keys()?.contains_key(id);
+        let unknown = || ClusterError::NotFound(format!("there is no key {id}: see `saturnctl key ls`"));
+        is_known.then_some(()).ok_or_else(unknown)
+    }
+
+    /// Commits a change of a key and pushes it to all live nodes. Returns the nodes that could not be
+    /// reached.
+    async fn change_key(&self, id: &str, change: KeyChange) -> Result<Vec<NodeId>, ClusterError> {
+        let leader_client = self.leader_client()?;
+        if self.0.peer_health.metadata_version().get() < API_KEYS_VERSION {
+            let text = "there can be no API keys until all members run this version of saturn";
+            return Err(ClusterError::Unavailable(text.into()));
+        }
+        let before = leader_client.placement.load();
+        leader_client.change_members(MemberChange::ChangeKey(id.to_owned(), change)).await?;
+        let applied = async {
+            while Arc::ptr_eq(&leader_client.placement.load().keys, &before.keys) {
+                tokio::time::sleep(POLL_FAST).await;
+            }
+        };
+        let placement = match tokio::time::timeout(APPLY_TIMEOUT, applied).await {
+            Ok(()) => leader_client.placement.load(),
+            Err(_) => {
+                let text =
+                    "the change is committed, but has not come back to this node yet: see `saturnctl key ls`";
+                return Err(ClusterError::Unavailable(text.into()));
+            }
+        };
+        let others = live_peers(&leader_client, &self.0.peer_health, &placement);
+        let pushed = push_placement(&leader_client, &placement, others.clone()).await;
+        Ok(others.into_iter().filter(|node| !pushed.contains(node)).collect())
+    }
+}
+
+fn new_secret(id: &str) -> Result<(IssuedKey, SecretDigest), ClusterError> {
+    let secret = random_hex::<32>()?;
+    let digest = digest(&secret);
+    Ok((IssuedKey { id: id.to_owned(), token: format!("{PREFIX}{id}_{secret}") }, digest))
+}
+
+fn digest(secret: &str) -> SecretDigest {
+    Sha256::digest(secret).into()
+}
+
+fn random_hex<const BYTES: usize>() -> Result<String, ClusterError> {
+    let mut bytes = [0; BYTES];
+    getrandom::fill(&mut bytes)
+        .map_err(|error| ClusterError::Unavailable(format!("cannot draw random bytes: {error}")))?;
+    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+fn whole_ms(time: Duration) -> i64 {
+    i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,496 @@
+//! The gRPC service for calls from other nodes.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use anyhow::Context as _;
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use prost::Message as _;
+use saturn_model::{MemoryPool, OutOfMemory, TenantId};
+use saturn_proto::peer::peer_server::{Peer, PeerServer};
+use saturn_proto::{convert, peer};
+use saturn_replication::{PlacementHandle, ReplicaChanges, SelectRequest};
+use saturn_ring::{ClusterId, Epoch, Generation, Member, NodeId, Placement};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+use tracing::{Instrument as _, Span};
+use uuid::Uuid;
+
+use crate::canary;
+use crate::failpoints;
+use crate::join_stage::JoinStage;
+use crate::joining::{formation, registration};
+use crate::membership::durability::DurablePositions;
+use crate::membership::gossip::GossipView;
+use crate::membership::peer_health::PeerHealth;
+use crate::metadata::raft::{BootstrapPhase, GroupId, ProposeError, RaftGroups, Voter};
+use crate::metadata::service_requests::{self, ServiceRequest};
+use crate::peers::queries::{self, PeerQuery};
+use crate::peers::replica::Replica;
+use crate::peers::rpc_auth::ClusterToken;
+use crate::peers::tls::NodeTls;
+use crate::peers::{clients, listener, spans, wire};
+use crate::recovery::RecoveryParticipant;
+use crate::shards::transfer::source;
+
+/// Size at which a frame of a response is sent.
+const FRAME_BYTES: usize = 1 << 20;
+/// Frames that may wait for the network before reading pauses.
+const FRAMES_WAITING_MAX: usize = 2;
+/// Maximum number of queued batches of label responses.
+const LABELS_WAITING_MAX: usize = 16;
+
+/// Handles the RPCs of other nodes.
+pub(crate) struct PeerService {
+    pub(crate) me: Member,
+    pub(crate) view: watch::Receiver<GossipView>,
+    /// Set when this node has agreed that another one forms the cluster with it.
+    pub(crate) is_initial_member: Arc<AtomicBool>,
+    pub(crate) stage: watch::Receiver<JoinStage>,
+    pub(crate) streams: source::TransferSource,
+    /// The memory budget of all requests.
+    pub(crate) memory: MemoryPool,
+    pub(crate) positions: Arc<DurablePositions>,
+    pub(crate) peer_health: Arc<PeerHealth>,
+    /// The channel to the services that handle opaque requests.
+    pub(crate) service_requests: mpsc::Sender<ServiceRequest>,
+    /// The channel to the handler of forwarded queries.
+    pub(crate) queries: mpsc::Sender<PeerQuery>,
+    pub(crate) recovery: RecoveryParticipant,
+}
+
+type LabelsStream = BoxStream<'static, Result<peer::ShardLabels, Status>>;
+type FrameStream = ReceiverStream<Result<peer::SelectFrame, Status>>;
+type PieceStream = BoxStream<'static, Result<peer::QueryPiece, Status>>;
+
+impl PeerService {
+    /// This node's replica, if the caller belongs to the same cluster.
+    fn replica(&self, cluster: &[u8]) -> Result<Replica, Status> {
+        let replica = self.stage.borrow().serving().map(|serving| serving.handles.replica.clone());
+        let replica = replica.ok_or_else(not_joined)?;
+        check_cluster(cluster, &replica.placement)?;
+        Ok(replica)
+    }
+}
+
+impl PeerService {
+    /// This node's metadata, if the caller belongs to the same cluster.
+    fn metadata(&self, cluster: &[u8]) -> Result<(Arc<PlacementHandle>, Arc<RaftGroups>), Status> {
+        let leader_client = self.stage.borrow().leader_client().cloned().ok_or_else(not_joined)?;
+        check_cluster(cluster, &leader_client.placement)?;
+        Ok((leader_client.placement, leader_client.groups))
+    }
+
+    /// Returns whether this node has complete data and sees the node alive with this generation. See
+    /// `ConfirmReply`.
+    fn vouches_for(&self, id: &NodeId, generation: Generation) -> bool {
+        let view = self.view.borrow();
+        let is_seen = view.is_alive(id) && view.member(id).is_some_and(|s| s.member.generation == generation);
+        let stage = self.stage.borrow();
+        is_seen && stage.serving().is_some_and(|serving| serving.handles.replica.is_complete())
+    }
+
+    /// This node's placement, once it has one.
+    fn placement(&self) -> Option<Arc<PlacementHandle>> {
+        self.stage.borrow().placement().cloned()
+    }
+}
+
+fn not_joined() -> Status {
+    Status::unavailable("this node has not joined a cluster yet")
+}
+
+fn check_cluster(theirs: &[u8], placement: &PlacementHandle) -> Result<(), Status> {
+    let mine = placement.load().cluster;
+    if cluster_from(theirs)? == mine {
+        Ok(())
+    } else {
+        Err(Status::failed_precondition(format!("this node belongs to another cluster, {mine}")))
+    }
+}
+
+/// Serves other nodes until `stop` resolves, and then completes the calls in progress.
+pub(crate) fn serve(
+    service: PeerService,
+    (token, tls): (ClusterToken, Option<NodeTls>),
+    listener: TcpListener,
+    stop: impl Future<Output = ()> + Send + 'static,
+) -> impl Future<Output = anyhow::Result<()>> + Send + 'static {
+    let service = PeerServer::new(service)
+        .max_decoding_message_size(wire::MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(wire::MESSAGE_BYTES_MAX);
+    let check = move |request| token.check(request);
+    let service = tonic::service::interceptor::InterceptedService::new(service, check);
+    let server = tonic::transport::Server::builder()
+        .initial_stream_window_size(clients::STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(clients::CONNECTION_WINDOW_BYTES)
+        .http2_keepalive_interval(Some(clients::KEEP_ALIVE_EVERY))
+        .http2_keepalive_timeout(Some(clients::KEEP_ALIVE_TIMEOUT))
+        .trace_fn(|request| spans::from_headers(request.headers(), || method(request.uri())))
+        .add_service(service)
+        .serve_with_incoming_shutdown(listener::connections(listener, tls), stop);
+    async move { server.await.context("the RPC server failed") }
+}
+
+/// Returns the method name of a gRPC path, such as `Select` for `/saturn.Peer/Select`.
+fn method(uri: &http::Uri) -> String {
+    uri.path().rsplit('/').next().unwrap_or_default().to_owned()
+}
+
+/// Returns whether a group may still need to be created, which is the case until it commits its first change.
+/// Returns `None` if there is no such group.
+fn bootstrap_phase_of(placement: &Placement, group: GroupId) -> Option<BootstrapPhase> {
+    let is_first = match group.shard() {
+        Some(shard) => placement.record(shard)?.epoch == Epoch::FIRST,
+        None if group == GroupId::CLUSTER => placement.version <= 1,
+        None => return None,
+    };
+    Some(if is_first { BootstrapPhase::Possible } else { BootstrapPhase::Over })
+}
+
+fn cluster_from(bytes: &[u8]) -> Result<ClusterId, Status> {
+    let id = Uuid::from_slice(bytes).map(ClusterId);
+    id.map_err(|_| Status::invalid_argument("the cluster id is not 16 bytes"))
+}
+
+fn invalid(error: saturn_proto::WireError) -> Status {
+    Status::invalid_argument(error.to_string())
+}
+
+fn out_of_memory(error: OutOfMemory) -> Status {
+    Status::resource_exhausted(error.to_string())
+}
+
+/// Reads shard after shard, no faster than the caller takes the frames, and stops when it is gone.
+fn send_series(
+    replica: &Replica,
+    request: &SelectRequest,
+    frames: &mpsc::Sender<Result<peer::SelectFrame, Status>>,
+) {
+    for (shard, epoch) in &request.shards {
+        let mut writer = wire::FrameWriter::new(*shard, FRAME_BYTES);
+        let read = replica.read_shard((*shard, *epoch), request, |_, series| {
+            let sent = writer.push(series).is_none_or(|frame| frames.blocking_send(Ok(frame)).is_ok());
+            if sent { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        if frames.blocking_send(Ok(writer.finish(read))).is_err() {
+            return;
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Peer for PeerService {
+    type SelectStream = FrameStream;
+    type LabelsStream = LabelsStream;
+    type StreamShardStream = source::FrameStream;
+    type QueryStream = PieceStream;
+
+    async fn append(
+        &self,
+        request: Request<peer::AppendRequest>,
+    ) -> Result<Response<peer::AppendReply>, Status> {
+        let message = request.into_inner();
+        let replica = self.replica(&message.cluster)?;
+        // The message is already in memory, and its batches take about as much again.
+        let held = self.memory.reserve(2 * message.encoded_len()).map_err(out_of_memory)?;
+        let request = wire::append_request_from(&message).map_err(invalid)?;
+        drop(message);
+        // The append runs in its own task, so that it is completed even if the caller hangs up.
+        let appending = async move {
+            let _held = held;
+            replica.append(request).await
+        };
+        let append = tokio::spawn(appending.in_current_span());
+        let replies = append.await.map_err(|e| Status::internal(e.to_string()))?;
+        let durable = Some(self.positions.own_message());
+        Ok(Response::new(wire::append_reply_message(
+            replies,
+            durable,
+            self.peer_health.backpressure().is_overloaded(),
+        )))
+    }
+
+    async fn find(&self, request: Request<peer::FindRequest>) -> Result<Response<peer::FindReply>, Status> {
+        let message = request.into_inner();
+        self.replica(&message.cluster)?;
+        let serving = self.stage.borrow().serving().cloned().ok_or_else(not_joined)?;
+        let selection =
+            message.selection.ok_or_else(|| Status::invalid_argument("the selection is missing"))?;
+        let selection = convert::selection_from_message(&selection).map_err(invalid)?;
+        let found = canary::find(&serving.handles.coordinator, &selection, &self.memory).await;
+        Ok(Response::new(peer::FindReply { found: found.map_err(Status::unavailable)? }))
+    }
+
+    async fn select(&self, request: Request<peer::SelectRequest>) -> Result<Response<FrameStream>, Status> {
+        let message = request.into_inner();
+        let replica = self.replica(&message.cluster)?;
+        let request = wire::select_request_from(&message).map_err(invalid)?;
+        let memory = self.memory.low_priority();
+        let held = memory.reserve(FRAME_BYTES * (FRAMES_WAITING_MAX + 1)).map_err(out_of_memory)?;
+        let (frames, response) = mpsc::channel(FRAMES_WAITING_MAX);
+        let span = Span::current();
+        tokio::task::spawn_blocking(move || {
+            let _held = held;
+            span.in_scope(|| send_series(&replica, &request, &frames));
+        });
+        Ok(Response::new(ReceiverStream::new(response)))
+    }
+
+    async fn labels(&self, request: Request<peer::LabelsRequest>) -> Result<Response<LabelsStream>, Status> {
+        let message = request.into_inner();
+        let replica = self.replica(&message.cluster)?;
+        let request = wire::labels_request_from(&message).map_err(invalid)?;
+        let is_together = message.together;
+        let (replies, responses) = mpsc::channel(LABELS_WAITING_MAX);
+        let responding = async move {
+            // The caller notices that shards are missing.
+            if let Err(error) = replica.labels(request, replies).await {
+                tracing::warn!(%error, "cannot answer a label query of another node");
+            }
+        };
+        tokio::spawn(responding.in_current_span());
+        let messages = ReceiverStream::new(responses).flat_map(move |replies| {
+            let mut responses: Vec<_> = replies.into_iter().map(wire::shard_labels_message).collect();
+            if is_together && let Some(last) = responses.pop() {
+                responses = vec![peer::ShardLabels { others: responses, ..last }];
+            }
+            stream::iter(responses.into_iter().map(Ok))
+        });
+        Ok(Response::new(messages.boxed()))
+    }
+
+    async fn count(
+        &self,
+        request: Request<peer::CountRequest>,
+    ) -> Result<Response<peer::CountReply>, Status> {
+        let message = request.into_inner();
+        let replica = self.replica(&message.cluster)?;
+        let request = wire::count_request_from(&message).map_err(invalid)?;
+        Ok(Response::new(wire::count_reply_message(replica.cardinality(request).await)))
+    }
+
+    async fn clean_tombstones(
+        &self,
+        request: Request<peer::CleanTombstonesRequest>,
+    ) -> Result<Response<peer::CleanTombstonesReply>, Status> {
+        let replica = self.replica(&request.into_inner().cluster)?;
+        replica.clean_tombstones().await.map_err(|e| Status::unavailable(e.to_string()))?;
+        Ok(Response::new(peer::CleanTombstonesReply {}))
+    }
+
+    async fn stream_shard(
+        &self,
+        request: Request<peer::StreamShardRequest>,
+    ) -> Result<Response<source::FrameStream>, Status> {
+        let message = request.into_inner();
+        let replica = self.replica(&message.cluster)?;
+        let request = source::stream_request_from(&message).map_err(invalid)?;
+        Ok(Response::new(self.streams.start(replica, request)?))
+    }
+
+    async fn shard_digest(
+        &self,
+        request: Request<peer::ShardDigestRequest>,
+    ) -> Result<Response<peer::ShardDigestReply>, Status> {
+        let message = request.into_inner();
+        let replica = self.replica(&message.cluster)?;
+        let (shard, windows) = source::digest_request_from(&message).map_err(invalid)?;
+        Ok(Response::new(self.streams.digest(replica, shard, windows).await?))
+    }
+
+    async fn list_windows(
+        &self,
+        request: Request<peer::ListWindowsRequest>,
+    ) -> Result<Response<peer::ListWindowsReply>, Status> {
+        let message = request.into_inner();
+        let replica = self.replica(&message.cluster)?;
+        let listed = tokio::task::spawn_blocking(move || source::list_windows(&replica, &message)).await;
+        Ok(Response::new(listed.map_err(|error| Status::internal(error.to_string()))?.map_err(invalid)?))
+    }
+
+    async fn pull_placement(
+        &self,
+        request: Request<peer::PullPlacementRequest>,
+    ) -> Result<Response<peer::PlacementReply>, Status> {
+        let peer::PullPlacementRequest { cluster: caller_cluster, fingerprint } = request.into_inner();
+        let Some(handle) = self.placement() else {
+            return Ok(Response::new(peer::PlacementReply::default()));
+        };
+        let placement = handle.load();
+        if !caller_cluster.is_empty() && cluster_from(&caller_cluster)? != placement.cluster {
+            return Err(Status::failed_precondition("this node belongs to another cluster"));
+        }
+        if fingerprint == placement.fingerprint() {
+            return Ok(Response::new(peer::PlacementReply::default()));
+        }
+        Ok(Response::new(peer::PlacementReply { placement: wire::placement_to_bytes(&placement) }))
+    }
+
+    async fn push_placement(
+        &self,
+        request: Request<peer::PushPlacementRequest>,
+    ) -> Result<Response<peer::PushPlacementReply>, Status> {
+        let message = request.into_inner();
+        let (handle, _) = self.metadata(&message.cluster)?;
+        let placement = wire::placement_from_bytes(&message.placement).map_err(invalid)?;
+        let adopt = tokio::task::spawn_blocking(move || handle.adopt_placement(&placement));
+        let adopted = adopt.await.map_err(|e| Status::internal(e.to_string()))?;
+        adopted.map_err(|e| Status::failed_precondition(e.to_string()))?;
+        Ok(Response::new(peer::PushPlacementReply {}))
+    }
+
+    async fn push_record(
+        &self,
+        request: Request<peer::PushRecordRequest>,
+    ) -> Result<Response<peer::PushRecordReply>, Status> {
+        let message = request.into_inner();
+        let (handle, _) = self.metadata(&message.cluster)?;
+        let shard = saturn_proto::convert::shard_from_number(message.shard).map_err(invalid)?;
+        let record = message.record.ok_or_else(|| Status::invalid_argument("the request has no record"))?;
+        let record = wire::record_from(record).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let adopt = tokio::task::spawn_blocking(move || handle.adopt(shard, record));
+        let adopted = adopt.await.map_err(|e| Status::internal(e.to_string()))?;
+        adopted.map_err(|e| Status::failed_precondition(e.to_string()))?;
+        failpoints::hit("source: record adopted");
+        Ok(Response::new(peer::PushRecordReply {}))
+    }
+
+    async fn raft(&self, request: Request<peer::RaftRequest>) -> Result<Response<peer::RaftReply>, Status> {
+        let message = request.into_inner();
+        let (placement, groups) = self.metadata(&message.cluster)?;
+        let bootstrap_phase = bootstrap_phase_of(&placement.load(), GroupId(message.group))
+            .ok_or_else(|| Status::invalid_argument(format!("there is no Raft group {}", message.group)))?;
+        // The handler runs in its own task, so that a caller that hangs up does not cancel it.
+        let response = tokio::spawn(async move { groups.handle_message(&message, bootstrap_phase).await });
+        let payload = response.await.map_err(|e| Status::internal(e.to_string()))?;
+        let payload = payload.map_err(|e| Status::failed_precondition(format!("{e:#}")))?;
+        Ok(Response::new(peer::RaftReply { payload: payload.into() }))
+    }
+
+    async fn propose(
+        &self,
+        request: Request<peer::ProposeRequest>,
+    ) -> Result<Response<peer::ProposeReply>, Status> {
+        let message = request.into_inner();
+        let (_, groups) = self.metadata(&message.cluster)?;
+        Ok(Response::new(groups.handle_proposal(&message).await))
+    }
+
+    async fn confirm(
+        &self,
+        request: Request<peer::ConfirmRequest>,
+    ) -> Result<Response<peer::ConfirmReply>, Status> {
+        let message = request.into_inner();
+        let (placement, leader_client) = {
+            let stage = self.stage.borrow();
+            (stage.placement().cloned().ok_or_else(not_joined)?, stage.leader_client().cloned())
+        };
+        check_cluster(&message.cluster, &placement)?;
+        let id = NodeId::new(&message.node).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let generation = Uuid::from_slice(&message.generation);
+        let generation =
+            generation.map_err(|_| Status::invalid_argument("the generation is not 16 bytes"))?;
+        // A node can report remembered positions before it takes part in Raft groups.
+        let mut reply = match leader_client {
+            Some(leader_client) => {
+                registration::check_member(&leader_client, &id, (Voter(generation), message.speaks)).await
+            }
+            None => peer::ConfirmReply::default(),
+        };
+        reply.remembered = self.positions.remembered_message(&id, Generation(generation));
+        reply.vouches = self.vouches_for(&id, Generation(generation));
+        Ok(Response::new(reply))
+    }
+
+    async fn agree_on_founder(
+        &self,
+        request: Request<peer::FounderRequest>,
+    ) -> Result<Response<peer::FounderReply>, Status> {
+        let version = self.placement().map_or(0, |placement| placement.load().version);
+        let view = self.view.borrow().clone();
+        let response = formation::handle_formation_proposal(&self.me, &view, version, request.get_ref());
+        if response.is_ok() {
+            self.is_initial_member.store(true, Ordering::Release);
+        }
+        let (objection, stores_nothing) =
+            (response.err().unwrap_or_default(), self.peer_health.is_frontend(&self.me.id));
+        Ok(Response::new(peer::FounderReply { objection, stores_nothing }))
+    }
+
+    async fn ask(&self, request: Request<peer::AskRequest>) -> Result<Response<peer::AskReply>, Status> {
+        use peer::ask_reply::Outcome;
+        let message = request.into_inner();
+        let leader_client = self.stage.borrow().leader_client().cloned().ok_or_else(not_joined)?;
+        check_cluster(&message.cluster, &leader_client.placement)?;
+        let shard = message.shard.map(convert::shard_from_number).transpose().map_err(invalid)?;
+        let outcome =
+            match service_requests::dispatch(&leader_client, &self.service_requests, shard, message.question)
+                .await
+            {
+                Ok(response) => Outcome::Answer(response),
+                Err(ProposeError::NotLeader(leader)) => {
+                    Outcome::Leader(leader.map(|id| id.to_string()).unwrap_or_default())
+                }
+                Err(error) => Outcome::Unavailable(error.to_string()),
+            };
+        Ok(Response::new(peer::AskReply { outcome: Some(outcome) }))
+    }
+
+    async fn changes(
+        &self,
+        request: Request<peer::ChangesRequest>,
+    ) -> Result<Response<peer::ChangesReply>, Status> {
+        let peer::ChangesRequest { cluster, tenants, since } = request.into_inner();
+        let replica = self.replica(&cluster)?;
+        let tenants: Result<Vec<TenantId>, _> = tenants.iter().map(|tenant| TenantId::new(tenant)).collect();
+        let tenants = tenants.map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let ReplicaChanges { now, from } = replica.changes(&tenants, since.map(wire::position_from));
+        Ok(Response::new(peer::ChangesReply { now: Some(wire::position(now)), from_ms: from.0 }))
+    }
+
+    async fn query(&self, request: Request<peer::QueryRequest>) -> Result<Response<PieceStream>, Status> {
+        let query = request.into_inner();
+        self.replica(&query.cluster)?;
+        Ok(Response::new(queries::dispatch(&self.queries, query).await?))
+    }
+
+    async fn spans(
+        &self,
+        request: Request<peer::SpansRequest>,
+    ) -> Result<Response<peer::SpansReply>, Status> {
+        let peer::SpansRequest { cluster, trace } = request.into_inner();
+        self.metadata(&cluster)?;
+        Ok(Response::new(peer::SpansReply { spans: spans::buffered(&trace) }))
+    }
+
+    async fn recover(
+        &self,
+        request: Request<peer::RecoverRequest>,
+    ) -> Result<Response<peer::RecoverReply>, Status> {
+        let peer::RecoverRequest { cluster, step } = request.into_inner();
+        let leader_client = self.stage.borrow().leader_client().cloned().ok_or_else(not_joined)?;
+        check_cluster(&cluster, &leader_client.placement)?;
+        let take = || {
+            anyhow::Ok(serde_json::to_vec(
+                &self.recovery.run_step(&leader_client, &serde_json::from_slice(&step)?)?,
+            )?)
+        };
+        let state = take().map_err(|error| Status::unavailable(format!("{error:#}")))?;
+        Ok(Response::new(peer::RecoverReply { state: state.into() }))
+    }
+
+    async fn greet(&self, request: Request<peer::Greeting>) -> Result<Response<peer::Greeting>, Status> {
+        let heartbeat = request.into_inner();
+        let cluster = cluster_from(&heartbeat.cluster)?;
+        // A node without a placement can report its health, too.
+        if let Some(placement) = self.placement() {
+            check_cluster(&heartbeat.cluster, &placement)?;
+        }
+        Ok(Response::new(self.peer_health.handle_heartbeat(heartbeat, cluster)))
+    }
+}

@@ -1,0 +1,180 @@
+//! The shard store: a key-value store in each shard's Raft group, which holds rules, alerts, silences and the
+//! archive index.
+//!
+//! Only the leader of a group changes its entries, and only within one Raft term, a [`Leadership`]. So a
+//! leader that was replaced without noticing cannot change anything. All other nodes call the leader
+//! ([`Cluster::call_leader`]). This crate does not interpret their requests: it passes them to the receiver
+//! of [`LocalNode::service_requests`](crate::LocalNode).
+
+use bytes::Bytes;
+use saturn_model::ShardId;
+use saturn_ring::{NodeId, ShardRecord};
+use saturn_storage::KeyValue;
+
+use crate::handle::{Cluster, ClusterError};
+use crate::membership::metadata_version::SHARD_STORE_VERSION;
+use crate::metadata::leader_client::LeaderClient;
+use crate::metadata::raft::{MetaCommand, ProposeError, StoreCommand, StoreEntry};
+use crate::metadata::service_requests;
+
+/// This node's leadership of a shard's Raft group in one term.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Leadership {
+    /// The shard.
+    pub shard: ShardId,
+    term: u64,
+}
+
+impl Leadership {
+    /// Returns the Raft term, which no other leader of the group has.
+    pub fn term(self) -> u64 {
+        self.term
+    }
+}
+
+impl Cluster {
+    /// The shards whose Raft groups this node leads, as far as it knows.
+    pub fn leaderships(&self) -> Vec<Leadership> {
+        let Ok(leader_client) = self.leader_client() else { return Vec::new() };
+        leader_client
+            .groups
+            .led_shards()
+            .into_iter()
+            .map(|(shard, term)| Leadership { shard, term })
+            .collect()
+    }
+
+    /// Returns a read-only handle for a shard that has no quorum, if this node has a replica of it. Its
+    /// entries may lack the last changes.
+    pub fn read_only_access(&self, shard: ShardId) -> Option<Leadership> {
+        let leader_client = self.leader_client().ok()?;
+        let is_replica = leader_client.placement.load().record(shard)?.slots.contains(&leader_client.me);
+        // No leader has this term.
+        (is_replica && self.0.ring.lacks_quorum(shard)).then_some(Leadership { shard, term: 0 })
+    }
+
+    /// Succeeds if this node still leads the group and has applied everything that was committed before the
+    /// call.
+    ///
+    /// # Errors
+    ///
+    /// If it is not the leader, or no majority confirms it.
+    pub async fn confirm_leadership(&self, leadership: Leadership) -> Result<(), ClusterError> {
+        let leader_client = self.leader_client()?;
+        leader_client.groups.linearize(leadership.shard.into()).await?;
+        if leader_client.groups.led_shards().contains(&(leadership.shard, leadership.term)) {
+            return Ok(());
+        }
+        Err(ClusterError::Unavailable(format!(
+            "another node leads the Raft group of shard {} now",
+            leadership.shard
+        )))
+    }
+
+    /// Returns the entries of a shard's store whose keys begin with `prefix`, as this node has applied them.
+    ///
+    /// # Errors
+    ///
+    /// If they cannot be read.
+    pub fn read_entries(&self, shard: ShardId, prefix: &str) -> Result<Vec<KeyValue>, ClusterError> {
+        let entries = self.leader_client()?.groups.store_entries(shard, prefix.as_bytes());
+        entries.map_err(|error| ClusterError::Unavailable(error.to_string()))
+    }
+
+    /// Writes entries atomically. If this fails, the write may still have taken effect, so read the entries
+    /// again.
+    ///
+    /// # Errors
+    ///
+    /// If this node is no longer the leader, if there is no majority, or if some member runs a release
+    /// without shard stores.
+    pub async fn write_entries(
+        &self,
+        leadership: Leadership,
+        entries: Vec<StoreEntry>,
+    ) -> Result<(), ClusterError> {
+        let leader_client = self.leader_client()?;
+        if leader_client.groups.control().metadata_version().get() < SHARD_STORE_VERSION {
+            let text = "rules and alerts cannot be changed until all members run this version of saturn";
+            return Err(ClusterError::Unavailable(text.into()));
+        }
+        let command = MetaCommand::Store(StoreCommand { term: leadership.term, entries });
+        let proposed = leader_client.groups.propose(leadership.shard.into(), command).await;
+        proposed.map(drop).map_err(|error| ClusterError::Unavailable(error.to_string()))
+    }
+
+    /// Sends a service request to the leader of a shard's Raft group. The request may arrive twice.
+    ///
+    /// # Errors
+    ///
+    /// If no leader responds.
+    pub async fn call_leader(&self, shard: ShardId, request: Bytes) -> Result<Bytes, ClusterError> {
+        let leader_client = self.leader_client()?;
+        let call = |node| self.call_node(&leader_client, node, Some(shard), request.clone());
+        leader_client.call_leader(shard.into(), call).await.map_err(ClusterError::from)
+    }
+
+    /// Sends a service request to all live members concurrently.
+    ///
+    /// # Errors
+    ///
+    /// If this node has not joined a cluster yet.
+    pub async fn call_members(
+        &self,
+        request: Bytes,
+    ) -> Result<Vec<(NodeId, Result<Bytes, ClusterError>)>, ClusterError> {
+        let leader_client = &self.leader_client()?;
+        let members: Vec<NodeId> = {
+            let (view, placement) = (self.0.view.borrow(), leader_client.placement.load());
+            let members = placement.members.iter().map(|member| &member.id);
+            members.filter(|id| **id == leader_client.me || view.is_alive(id)).cloned().collect()
+        };
+        let responses = members.into_iter().map(|node| {
+            let request = request.clone();
+            async move {
+                let response = self.call_node(leader_client, node.clone(), None, request).await;
+                (node, response.map_err(ClusterError::from))
+            }
+        });
+        Ok(futures::future::join_all(responses).await)
+    }
+
+    /// Sends a service request to one member.
+    ///
+    /// # Errors
+    ///
+    /// If it does not respond.
+    pub async fn call_member(&self, node: NodeId, request: Bytes) -> Result<Bytes, ClusterError> {
+        Ok(self.call_node(&self.leader_client()?, node, None, request).await?)
+    }
+
+    /// Returns the other live voters of a shard's Raft group. Each of them could become its leader.
+    pub fn followers(&self, shard: ShardId) -> Vec<NodeId> {
+        let Ok(leader_client) = self.leader_client() else { return Vec::new() };
+        let (view, placement) = (self.0.view.borrow(), leader_client.placement.load());
+        let voters = placement.record(shard).map(ShardRecord::voters).unwrap_or_default();
+        voters.into_iter().filter(|id| *id != leader_client.me && view.is_alive(id)).collect()
+    }
+
+    /// Starts an election for this node in a shard's Raft group. The voters deny it while they hear from
+    /// another leader.
+    pub async fn campaign(&self, shard: ShardId) {
+        if let Ok(leader_client) = self.leader_client() {
+            leader_client.groups.elect(shard.into()).await;
+        }
+    }
+
+    async fn call_node(
+        &self,
+        leader_client: &LeaderClient,
+        node: NodeId,
+        shard: Option<ShardId>,
+        request: Bytes,
+    ) -> Result<Bytes, ProposeError> {
+        if node == leader_client.me {
+            return service_requests::dispatch(leader_client, &self.0.node.service_requests, shard, request)
+                .await;
+        }
+        leader_client.groups.control().call_service(&node, shard, request).await
+    }
+}

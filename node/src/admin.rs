@@ -1,0 +1,58 @@
+//! Status and admin API: the node, the ring, tenants, API keys, the archive and the storage.
+
+pub(crate) mod archive;
+pub(crate) mod keys;
+pub(crate) mod queries;
+pub(crate) mod ring;
+pub(crate) mod routes;
+pub(crate) mod status;
+pub(crate) mod storage;
+pub(crate) mod tenants;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use saturn_cluster::Clock;
+use saturn_ring::{NodeId, Zone};
+
+use crate::api::error::ApiError;
+use crate::archiver::Archiver;
+use crate::auth::AccessControl;
+use crate::node_state::NodeState;
+use crate::reload::Reloader;
+
+/// The state of the admin and status handlers.
+#[derive(Clone)]
+pub(crate) struct AdminState {
+    pub(crate) state: NodeState,
+    pub(crate) access: AccessControl,
+    pub(crate) clock: Arc<Clock>,
+    pub(crate) registry: Arc<Mutex<Registry>>,
+    pub(crate) disk: status::DiskProbe,
+    pub(crate) info: Arc<NodeInfo>,
+    pub(crate) reloader: Arc<Reloader>,
+    /// `None` if no archive is configured.
+    pub(crate) archiver: Option<Arc<Archiver>>,
+}
+
+/// The facts about this node that do not change while the process runs.
+pub(crate) struct NodeInfo {
+    pub(crate) node_id: NodeId,
+    pub(crate) zone: Zone,
+    /// When the process started.
+    pub(crate) started: jiff::Timestamp,
+}
+
+impl AdminState {
+    /// All metrics of this process, in the text format of `encode`.
+    fn encode_metrics(
+        &self,
+        encode: fn(&mut String, &Registry) -> std::fmt::Result,
+    ) -> Result<String, ApiError> {
+        let mut text = String::new();
+        let encoded = encode(&mut text, &self.registry.lock());
+        encoded.map_err(|error| ApiError::internal(format!("cannot encode the metrics: {error}")))?;
+        Ok(text)
+    }
+}

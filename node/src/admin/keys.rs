@@ -1,0 +1,122 @@
+//! Admin API of API keys: `GET /api/v1/admin/keys` lists them, `POST` creates one, and
+//! `POST /api/v1/admin/keys/ID/ACTION` changes one.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use axum::extract::{Path, State};
+use axum::response::Response;
+use saturn_cluster::{IssuedKey, clock};
+use saturn_model::TenantId;
+use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport};
+use saturn_ring::{AccessScope, ApiKey, Grant, TenantSetting};
+
+use super::{AdminState, tenants};
+use crate::api::error::ApiError;
+use crate::api::params::Params;
+use crate::api::response::{Warnings, success_of};
+
+/// Maximum length of a key's name.
+const NAME_CHARS_MAX: usize = 200;
+
+/// `GET /api/v1/admin/keys`: all keys, without their secrets. `lastUsed` is the last use on this node.
+pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    let keys = admin.state.cluster()?.keys()?;
+    let used = admin.access.authenticator.key_uses();
+    let report = |(id, key): (&String, &ApiKey)| KeyReport {
+        id: id.clone(),
+        name: key.name.clone(),
+        scopes: key.grant.scopes.iter().map(|scope| scope.name().to_owned()).collect(),
+        tenants: key.grant.tenants.as_ref().map(|all| all.iter().map(ToString::to_string).collect()),
+        created: clock::rfc3339(key.created_ms),
+        expires: key.expires_ms.map(clock::rfc3339),
+        last_used: used.get(id).copied().map(clock::rfc3339),
+        settings: key
+            .settings
+            .iter()
+            .map(|(name, value)| (name.clone(), format_setting(name, *value)))
+            .collect(),
+    };
+    Ok(success_of(&keys.iter().map(report).collect::<Vec<_>>(), &Warnings::default()))
+}
+
+/// `POST /api/v1/admin/keys`: creates a key called `name` with each `scope`, for each `tenant` or for
+/// `all_tenants=true`. It expires after `expires`, if given.
+pub(crate) async fn create(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
+    let name = params.get("name").map(str::trim).unwrap_or_default();
+    if name.is_empty() || name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
+        let text = format!("expected up to {NAME_CHARS_MAX} characters that say what the key is for");
+        return Err(ApiError::parameter("name", &text));
+    }
+    let grant = Grant { scopes: scopes(&params)?, tenants: tenants(&params)? };
+    let lifetime = duration_parameter(&params, "expires")?;
+    let new = admin.state.cluster()?.create_key(name.to_owned(), grant, lifetime).await?;
+    Ok(success_of(&new_key_report(new), &Warnings::default()))
+}
+
+/// `POST /api/v1/admin/keys/ID/ACTION`: `rotate` gives the key a new secret and accepts the old one for
+/// `overlap`; `revoke` revokes it; `set` changes its settings with `set=NAME=VALUE` or `unset=NAME`.
+pub(crate) async fn change(
+    State(admin): State<AdminState>,
+    Path((id, action)): Path<(String, String)>,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let cluster = admin.state.cluster()?;
+    match action.as_str() {
+        "rotate" => {
+            let overlap = duration_parameter(&params, "overlap")?.unwrap_or_default();
+            Ok(success_of(&new_key_report(cluster.rotate_key(&id, overlap).await?), &Warnings::default()))
+        }
+        "revoke" => {
+            let unaware = cluster.revoke_key(&id).await?.iter().map(ToString::to_string).collect();
+            Ok(success_of(&RevokedKeyReport { id, unaware }, &Warnings::default()))
+        }
+        "set" => {
+            cluster.set_key(&id, tenants::changes(&params, TenantSetting::key_setting)?).await?;
+            list(State(admin)).await
+        }
+        other => {
+            Err(ApiError::not_found(format!("unknown action {other:?}: expected rotate, revoke or set")))
+        }
+    }
+}
+
+/// Formats the value of a setting.
+fn format_setting(name: &str, value: u64) -> String {
+    TenantSetting::key_setting(name).map_or_else(|| value.to_string(), |setting| setting.format_value(value))
+}
+
+fn new_key_report(IssuedKey { id, token }: IssuedKey) -> NewKeyReport {
+    NewKeyReport { id, key: token }
+}
+
+fn scopes(params: &Params) -> Result<BTreeSet<AccessScope>, ApiError> {
+    let named = |name: &str| {
+        let expected = AccessScope::ALL.map(AccessScope::name).join(", ");
+        let unknown =
+            || ApiError::parameter("scope", &format!("unknown scope {name:?}: expected {expected}"));
+        AccessScope::from_name(name).ok_or_else(unknown)
+    };
+    let scopes: BTreeSet<AccessScope> = params.all("scope").map(named).collect::<Result<_, _>>()?;
+    if scopes.is_empty() {
+        return Err(ApiError::parameter("scope", "missing: without one, the key allows nothing"));
+    }
+    Ok(scopes)
+}
+
+/// The tenants of a new key. `None` means all tenants.
+fn tenants(params: &Params) -> Result<Option<BTreeSet<TenantId>>, ApiError> {
+    let named = |name| TenantId::new(name).map_err(|error| ApiError::parameter("tenant", &error.to_string()));
+    let tenants: BTreeSet<TenantId> = params.all("tenant").map(named).collect::<Result<_, _>>()?;
+    match (params.get("all_tenants"), tenants.is_empty()) {
+        (Some("true"), true) => Ok(None),
+        (None | Some("false"), false) => Ok(Some(tenants)),
+        _ => Err(ApiError::bad_data("whose data is the key for? Expected tenant=NAME or all_tenants=true")),
+    }
+}
+
+fn duration_parameter(params: &Params, name: &'static str) -> Result<Option<Duration>, ApiError> {
+    let Some(ms) = params.duration_ms(name)? else { return Ok(None) };
+    let ms = u64::try_from(ms).map_err(|_| ApiError::parameter(name, "expected a duration above 0"))?;
+    Ok(Some(Duration::from_millis(ms)))
+}

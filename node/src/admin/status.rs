@@ -1,0 +1,209 @@
+//! Status endpoints of the node: health, readiness, metrics, configuration, ring and build information.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::extract::State;
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use prometheus_client::encoding::{prometheus_text, text};
+use saturn_cluster::clock;
+use saturn_model::{MatchOp, Matcher};
+use saturn_proto::report::NodeReport;
+use saturn_storage::Engine;
+use tokio::sync::Mutex;
+
+use super::AdminState;
+use crate::api::error::ApiError;
+use crate::api::params::Params;
+use crate::api::response::{Warnings, success_of};
+use crate::node_state::Lifecycle;
+use crate::process::exposition;
+
+/// How long a measurement of the disk is cached.
+const MEASUREMENT_TTL: Duration = Duration::from_secs(1);
+
+/// `GET /-/healthy`, with Prometheus's response text.
+pub(crate) async fn healthy() -> &'static str {
+    "Saturn is Healthy.\n"
+}
+
+/// `GET /-/ready`: 200 when this node can serve reads and writes. The body names problems that do not prevent
+/// that.
+pub(crate) async fn ready(State(admin): State<AdminState>) -> Response {
+    let unavailable = |why: &str| {
+        (StatusCode::SERVICE_UNAVAILABLE, format!("Service Unavailable: {why}\n")).into_response()
+    };
+    let phase = admin.state.0.borrow().clone();
+    let Lifecycle::Serving(serving) = &phase else { return unavailable(&phase.waiting_for()) };
+    match serving.cluster.check_ready() {
+        Ok(notices) => {
+            let notices: String = notices.iter().map(|remark| format!("{remark}\n")).collect();
+            format!("Saturn is Ready.\n{notices}").into_response()
+        }
+        Err(error) => unavailable(&error.to_string()),
+    }
+}
+
+/// `GET /api/v1/notifications`: the problems that `/-/ready` names, in the format of Prometheus's
+/// notifications.
+pub(crate) async fn notifications(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    let problems = match admin.state.cluster()?.check_ready() {
+        Ok(notices) => notices.iter().map(ToString::to_string).collect(),
+        Err(error) => vec![error.to_string()],
+    };
+    let date = jiff::Timestamp::now().to_string();
+    let notification = |text: &String| serde_json::json!({"text": text, "date": date, "active": true});
+    Ok(success_of(&problems.iter().map(notification).collect::<Vec<_>>(), &Warnings::default()))
+}
+
+/// `GET /api/v1/status/self_metrics`: the contents of `/metrics` as JSON, filtered by `metric_name_pattern`.
+pub(crate) async fn self_metrics(
+    State(admin): State<AdminState>,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let pattern = params.get("metric_name_pattern").unwrap_or(".*");
+    let pattern = Matcher::new("name", MatchOp::Regex, pattern);
+    let pattern = pattern.map_err(|error| ApiError::parameter("metric_name_pattern", &error.to_string()))?;
+    let text = admin.encode_metrics(prometheus_text::encode)?;
+    Ok(success_of(&exposition::families(&text, |name| pattern.matches(name)), &Warnings::default()))
+}
+
+/// `GET /metrics`: in the OpenMetrics format if the client accepts it, and otherwise in the Prometheus text
+/// format.
+pub(crate) async fn metrics(
+    State(admin): State<AdminState>,
+    headers: HeaderMap,
+) -> Result<Response, ApiError> {
+    let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();
+    let (content_type, text) = if accepted.contains("application/openmetrics-text") {
+        ("application/openmetrics-text; version=1.0.0; charset=utf-8", admin.encode_metrics(text::encode)?)
+    } else {
+        ("text/plain; version=0.0.4; charset=utf-8", admin.encode_metrics(prometheus_text::encode)?)
+    };
+    Ok(([(CONTENT_TYPE, content_type)], text).into_response())
+}
+
+/// `POST /-/reload`: reloads the settings.
+pub(crate) async fn reload(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    let reloaded = tokio::task::spawn_blocking(move || admin.reloader.reload()).await;
+    let reloaded = reloaded.map_err(|e| ApiError::internal(e.to_string()))?;
+    let why = |error| {
+        format!("the settings are invalid; those before stay in force: {:#}", anyhow::Error::new(error))
+    };
+    Ok(success_of(&reloaded.map_err(|error| ApiError::internal(why(error)))?, &Warnings::default()))
+}
+
+/// The fallback for unknown paths.
+pub(crate) async fn not_found(uri: axum::http::Uri) -> ApiError {
+    ApiError::not_found(format!("there is no endpoint at {}", uri.path()))
+}
+
+/// `GET /api/v1/status/buildinfo`.
+pub(crate) async fn buildinfo() -> Response {
+    let info = serde_json::json!({
+        "application": "Saturn",
+        "version": env!("CARGO_PKG_VERSION"),
+        "revision": "",
+        "branch": "",
+        "buildUser": "",
+        "buildDate": "",
+        "goVersion": "",
+        // Grafana lets users edit rules only if these features are present.
+        "features": {"ruler_config_api": "true", "alertmanager_config_api": "true"},
+    });
+    success_of(&info, &Warnings::default())
+}
+
+/// `GET /api/v1/status/runtimeinfo`. The fields that are specific to Go are empty.
+pub(crate) async fn runtimeinfo(State(admin): State<AdminState>) -> Response {
+    let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let directory = std::env::current_dir().unwrap_or_default();
+    let info = serde_json::json!({
+        "startTime": admin.info.started.to_string(),
+        "CWD": directory.display().to_string(),
+        "hostname": hostname.trim(),
+        "serverTime": jiff::Timestamp::now().to_string(),
+        "reloadConfigSuccess": admin.reloader.is_valid(),
+        "lastConfigTime": clock::rfc3339(admin.reloader.last_success_ms()),
+        "corruptionCount": 0,
+        "goroutineCount": 0,
+        "GOMAXPROCS": std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
+        "GOMEMLIMIT": 0,
+        "GOGC": "",
+        "GODEBUG": "",
+        "storageRetention": "",
+    });
+    success_of(&info, &Warnings::default())
+}
+
+/// `GET /api/v1/status/config`: the effective settings, as a configuration file.
+pub(crate) async fn config(State(admin): State<AdminState>) -> Response {
+    success_of(&serde_json::json!({ "yaml": admin.reloader.effective().yaml() }), &Warnings::default())
+}
+
+/// `GET /api/v1/status/flags`: the effective settings, by flag.
+pub(crate) async fn flags(State(admin): State<AdminState>) -> Response {
+    success_of(&admin.reloader.effective().flags(), &Warnings::default())
+}
+
+/// `GET /api/v1/status/ring`: the members and their shards.
+pub(crate) async fn ring(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    Ok(success_of(&admin.state.cluster()?.report(), &Warnings::default()))
+}
+
+/// Measures how long the disk takes for a durable write. The result is cached, because each measurement costs a
+/// write.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DiskProbe(Arc<Mutex<Option<Measurement>>>);
+
+/// The time and the result of a measurement.
+type Measurement = (Instant, Option<Duration>);
+
+impl DiskProbe {
+    /// The latest measurement, or a new one; `None` if the write failed. One thread measures, and all callers
+    /// wait for it.
+    async fn measure(&self, engine: &Engine) -> Option<Duration> {
+        let mut last = self.0.lock().await;
+        match *last {
+            Some((at, took)) if at.elapsed() < MEASUREMENT_TTL => took,
+            _ => {
+                let engine = engine.clone();
+                let measured = tokio::task::spawn_blocking(move || engine.measure_fsync()).await;
+                let took = measured.ok().and_then(Result::ok);
+                *last = Some((Instant::now(), took));
+                took
+            }
+        }
+    }
+}
+
+/// `GET /api/v1/status/node`: this node's clock, disk and contents.
+pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    let (engine, health) = (admin.state.engine()?, admin.state.cluster()?.health());
+    let fsync = admin.disk.measure(&engine).await;
+    let stats = tokio::task::spawn_blocking(move || engine.stats()).await;
+    let stats = stats.map_err(|e| ApiError::internal(e.to_string()))?;
+    let report = NodeReport {
+        id: admin.info.node_id.to_string(),
+        zone: admin.info.zone.to_string(),
+        version: env!("CARGO_PKG_VERSION").into(),
+        ready: admin.state.serving().is_ok(),
+        unix_ms: clock::unix_ms(),
+        fsync_ms: fsync.map(|took| took.as_secs_f64() * 1000.0),
+        series: stats.series,
+        head_samples: stats.head_samples,
+        wal_bytes: stats.wal_bytes,
+        disk_bytes: stats.disk_bytes,
+        web_certificate_expires: admin.access.authenticator.web.expires(),
+        node_certificate_expires: health.certificate_expires,
+        storage_problem: health.storage_problem,
+        clock_jump_ms: admin.clock.jump().map(|jump| jump.by_ms),
+        behind_since: health.lagging_since,
+        lost_shards: health.lost_shards,
+        unreachable: health.unreachable,
+        resent_segments_ratio: health.resent_segments_ratio,
+    };
+    Ok(success_of(&report, &Warnings::default()))
+}

@@ -1,0 +1,112 @@
+//! Admin API of the storage: deleting series and cleaning tombstones as in Prometheus, and flushes,
+//! compactions and scrubs. These endpoints are disabled by default.
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::WARNING;
+use axum::response::{IntoResponse as _, Response};
+use saturn_model::{Selection, TimestampMs};
+use saturn_storage::{Corruption, Engine, StorageError};
+use serde_json::json;
+
+use super::AdminState;
+use crate::api::error::ApiError;
+use crate::api::params::Params;
+use crate::api::response::{Warnings, success_of};
+use crate::auth::tenant::Tenant;
+
+/// `POST /api/v1/admin/tsdb/delete_series`: deletes the tenant's matching samples on all replicas of all shards.
+pub(crate) async fn delete_series(
+    State(admin): State<AdminState>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let start = params.time("start")?.unwrap_or(TimestampMs(i64::MIN));
+    let end = params.time("end")?.unwrap_or(TimestampMs(i64::MAX));
+    if end < start {
+        return Err(ApiError::parameter("end", "end timestamp must not be before start time"));
+    }
+    let selectors = params.selectors()?;
+    if selectors.is_empty() {
+        return Err(ApiError::bad_data("no match[] parameter provided"));
+    }
+    let selection = |matchers| Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
+    let selections: Vec<Selection> = selectors.into_iter().map(selection).collect();
+    admin.state.cluster()?.delete_series(&selections).await?;
+    let warning = is_widened(&admin, start, end).then_some([(WARNING, WIDENED)]);
+    Ok((StatusCode::NO_CONTENT, warning, ()).into_response())
+}
+
+const WIDENED: &str = "299 saturn \"the range ends in a downsampled day; downsampled series lose whole periods of their finest resolution\"";
+
+/// Whether an end of a deletion cuts a period of a day that this node has downsampled.
+fn is_widened(admin: &AdminState, start: TimestampMs, end: TimestampMs) -> bool {
+    const DAY_MS: i64 = 86_400_000;
+    let Ok(serving) = admin.state.serving() else { return false };
+    let cuts = [start.0.saturating_sub(1), end.0].into_iter().filter(|time| time % (DAY_MS / 4) != 0);
+    let days: Vec<i64> = cuts.map(|time| time.div_euclid(DAY_MS)).collect();
+    let shards = serving.cluster.held_shards().unwrap_or_default();
+    shards
+        .into_iter()
+        .flat_map(|shard| serving.engine.days(shard))
+        .any(|day| day.is_downsampled && days.contains(&day.start.0.div_euclid(DAY_MS)))
+}
+
+/// `POST /api/v1/admin/tsdb/clean_tombstones`: frees the space of deleted samples, for all tenants.
+pub(crate) async fn clean_tombstones(State(admin): State<AdminState>) -> Result<StatusCode, ApiError> {
+    let missing = admin.state.serving()?.coordinator.clean_tombstones().await;
+    if missing.is_empty() {
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    let named: Vec<String> = missing.iter().map(|(node, why)| format!("{node} ({why})")).collect();
+    Err(ApiError::unavailable(format!(
+        "failed on {} nodes, done on all others; repeat the request: {}",
+        named.len(),
+        named.join(", ")
+    )))
+}
+
+/// `POST /api/v1/admin/tsdb/flush`: writes the samples in this node's memory to disk, and responds when that is done.
+pub(crate) async fn flush(State(admin): State<AdminState>) -> Result<StatusCode, ApiError> {
+    run_blocking(&admin, "flush", Engine::flush).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// `POST /api/v1/admin/tsdb/compact`: runs one round of retention and compaction on this node, and responds when it ends.
+pub(crate) async fn compact(State(admin): State<AdminState>) -> Result<StatusCode, ApiError> {
+    // Only a serving node has the cluster's retention settings.
+    admin.state.serving()?;
+    run_blocking(&admin, "compaction", Engine::compact).await.map(|()| StatusCode::NO_CONTENT)
+}
+
+/// Runs an operation of the storage engine off the async threads. It continues if the client disconnects.
+async fn run_blocking<T: Send + 'static>(
+    admin: &AdminState,
+    name: &str,
+    operation: fn(&Engine) -> Result<T, StorageError>,
+) -> Result<T, ApiError> {
+    let engine = admin.state.engine()?;
+    match tokio::task::spawn_blocking(move || operation(&engine)).await {
+        Ok(Ok(outcome)) => Ok(outcome),
+        Ok(Err(error)) => Err(ApiError::unavailable(format!("the {name} failed: {error}"))),
+        Err(error) => Err(ApiError::internal(format!("the {name} failed: {error}"))),
+    }
+}
+
+/// `POST /api/v1/admin/tsdb/scrub`: verifies the checksums of all data on this node's disk, and reports any
+/// damage.
+pub(crate) async fn scrub(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    let report = run_blocking(&admin, "scrub", Engine::scrub).await?;
+    let damage = |damage: &Corruption| {
+        json!({
+            "file": damage.file, "shard": damage.shard.map(|shard| shard.0), "segment": damage.segment,
+            "firstMs": damage.range_ms.map(|range| range.0), "lastMs": damage.range_ms.map(|range| range.1),
+            "series": damage.series, "seriesCount": damage.series_count, "what": damage.description,
+        })
+    };
+    let damage: Vec<serde_json::Value> = report.corruptions.iter().map(damage).collect();
+    let data = json!({
+        "segments": report.segments, "samples": report.samples, "rows": report.rows, "bytes": report.bytes,
+        "damage": damage, "moreDamage": report.unlisted_corruptions,
+    });
+    Ok(success_of(&data, &Warnings::default()))
+}

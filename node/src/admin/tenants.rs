@@ -1,0 +1,156 @@
+//! Admin API of tenant settings: `GET` shows them, and `POST` changes them.
+//!
+//! `/api/v1/admin/tenants` has the defaults for all tenants, and `/api/v1/admin/tenants/NAME` the settings of
+//! one.
+
+use axum::extract::{Path, RawPathParams, State};
+use axum::response::Response;
+use saturn_model::TenantId;
+use saturn_ring::{FOREVER, SettingUnit, TenantChanges, TenantSetting, UNLIMITED};
+
+use super::AdminState;
+use crate::api::error::ApiError;
+use crate::api::params::Params;
+use crate::api::response::{Warnings, success_of};
+use crate::ingest::settings;
+
+/// `GET /api/v1/admin/tenants`: the defaults, and then the tenants with their own values.
+pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    Ok(success_of(&admin.state.cluster()?.tenants()?, &Warnings::default()))
+}
+
+/// `GET /api/v1/admin/tenants/NAME`: all settings of the tenant.
+pub(crate) async fn show(State(admin): State<AdminState>, path: RawPathParams) -> Result<Response, ApiError> {
+    let tenant = tenant_in(&path)?;
+    Ok(success_of(&admin.state.cluster()?.tenant(tenant.as_ref())?, &Warnings::default()))
+}
+
+/// `POST` to either path: `set=NAME=VALUE` sets a value, and `unset=NAME` resets it to the default. Responds
+/// with the new settings once all members have applied them. With `dry_run=true`, nothing is changed.
+pub(crate) async fn change(
+    State(admin): State<AdminState>,
+    path: RawPathParams,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let (tenant, cluster) = (tenant_in(&path)?, admin.state.cluster()?);
+    let changes = changes(&params, TenantSetting::by_name)?;
+    if params.get("dry_run") == Some("true") {
+        return Ok(success_of(&cluster.preview_tenant(tenant.as_ref(), &changes)?, &Warnings::default()));
+    }
+    cluster.set_tenant(tenant.clone(), changes).await?;
+    Ok(success_of(&cluster.tenant(tenant.as_ref())?, &Warnings::default()))
+}
+
+/// `GET /api/v1/admin/ingest[/NAME]`: the effective ingest settings, as YAML.
+pub(crate) async fn ingest(
+    State(admin): State<AdminState>,
+    path: RawPathParams,
+) -> Result<Response, ApiError> {
+    let tenants = admin.state.serving()?.coordinator.tenants();
+    Ok(success_of(&tenants.ingest(tenant_in(&path)?.as_ref()), &Warnings::default()))
+}
+
+/// `POST /api/v1/admin/ingest[/NAME]`: `text` replaces the settings, and `reset=true` removes them.
+pub(crate) async fn set_ingest(
+    State(admin): State<AdminState>,
+    path: RawPathParams,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let text = params.get("text").or((params.get("reset") == Some("true")).then_some(""));
+    let text = text
+        .ok_or_else(|| ApiError::bad_data("the request changes nothing: expected text=YAML or reset=true"))?;
+    settings::parse(text).map_err(ApiError::bad_data)?;
+    admin.state.cluster()?.set_ingest(tenant_in(&path)?, text).await?;
+    ingest(State(admin), path).await
+}
+
+/// Parses the parameters `set=NAME=VALUE` and `unset=NAME`. `named` looks up a setting.
+pub(super) fn changes(
+    params: &Params,
+    named: fn(&str) -> Option<&'static TenantSetting>,
+) -> Result<TenantChanges, ApiError> {
+    let mut changes = TenantChanges::new();
+    for pair in params.all("set") {
+        // The name may contain a selector with further equals signs.
+        let Some((name, text)) = pair.rsplit_once('=') else {
+            return Err(ApiError::parameter("set", &format!("expected NAME=VALUE, not {pair:?}")));
+        };
+        // Unknown names are rejected later, together with values that are out of bounds.
+        let unit = named(name).map_or(SettingUnit::Count, |setting| setting.unit);
+        changes.insert(name.to_owned(), Some(value(name, text, unit)?));
+    }
+    changes.extend(params.all("unset").map(|name| (name.to_owned(), None)));
+    if changes.is_empty() {
+        return Err(ApiError::bad_data("the request changes nothing: expected set=NAME=VALUE or unset=NAME"));
+    }
+    Ok(changes)
+}
+
+/// `GET /api/v1/admin/tenants/{name}/shards`: the shards that a tenant's writes and queries use.
+pub(crate) async fn shards(
+    State(admin): State<AdminState>,
+    Path(name): Path<String>,
+) -> Result<Response, ApiError> {
+    let tenant = TenantId::new(&name).map_err(|e| ApiError::parameter("name", &e.to_string()))?;
+    Ok(success_of(&admin.state.cluster()?.shards_of(&tenant)?, &Warnings::default()))
+}
+
+fn tenant_in(path: &RawPathParams) -> Result<Option<TenantId>, ApiError> {
+    let name = path.iter().find(|(key, _)| *key == "name").map(|(_, name)| name);
+    let tenant = name.map(TenantId::new).transpose();
+    tenant.map_err(|error| ApiError::bad_data(error.to_string()))
+}
+
+/// Parses the value of a setting.
+fn value(name: &str, text: &str, unit: SettingUnit) -> Result<u64, ApiError> {
+    let wrong = |expected: &str| {
+        ApiError::parameter("set", &format!("invalid value {text:?} for {name}: expected {expected}"))
+    };
+    let duration = || saturn_promql::parse_duration(text).ok().and_then(|ms| u64::try_from(ms).ok());
+    match unit {
+        SettingUnit::Count | SettingUnit::Bytes if text == "unlimited" => Ok(UNLIMITED),
+        SettingUnit::Count | SettingUnit::Bytes => text.parse().map_err(|_| wrong("a whole number")),
+        SettingUnit::Retention if text == "forever" => Ok(FOREVER),
+        SettingUnit::Retention => duration().ok_or_else(|| wrong("a duration such as 30d, or forever")),
+        SettingUnit::Duration => duration().ok_or_else(|| wrong("a duration such as 10m")),
+        SettingUnit::Durability => match text {
+            "fsync" => Ok(0),
+            "interval" => Ok(1),
+            _ => Err(wrong("fsync or interval")),
+        },
+        SettingUnit::Boolean => match text {
+            "no" => Ok(0),
+            "yes" => Ok(1),
+            _ => Err(wrong("yes or no")),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_read_as_they_are_shown() {
+        for (name, text, wanted) in [
+            ("retention", "30d", 30 * 86_400_000),
+            ("retention", "forever", u64::MAX),
+            ("query_timeout", "90s", 90_000),
+            ("durability", "interval", 1),
+            ("shards", "16", 16),
+            ("series_max", "unlimited", u64::MAX),
+            ("suspended", "yes", 1),
+        ] {
+            let setting = TenantSetting::by_name(name).expect(name);
+            let read = value(name, text, setting.unit).expect(text);
+            assert_eq!((read, setting.format_value(read)), (wanted, text.to_owned()));
+        }
+        for (name, text) in
+            [("retention", "long"), ("durability", "maybe"), ("shards", "-1"), ("suspended", "1")]
+        {
+            let unit = TenantSetting::by_name(name).expect(name).unit;
+            let text = value(name, text, unit).expect_err(text).into_plain().1;
+            assert!(text.contains(name) && text.contains("expected"), "{text}");
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! Balances rule evaluation across nodes.
+//!
+//! The leader of a shard's Raft group evaluates the rules in that shard, so a node that stays up while the
+//! others restart ends up with all rules. If they use most of its evaluation capacity, it hands some shards
+//! over to other nodes.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use saturn_cluster::Intervals;
+use saturn_cluster::{Cluster, tasks};
+use saturn_model::ShardId;
+use saturn_ring::NodeId;
+
+use super::Alerting;
+use super::leader::ShardLeader;
+use super::rpc::AlertingRequest;
+
+/// The share of its evaluation capacity above which a node hands shards over.
+const BUSY_MAX: f64 = 0.7;
+/// Voters reject candidates for 2 seconds after they last heard from their leader.
+const ELECTION_DELAY: Duration = Duration::from_millis(2500);
+/// How long this node does not take back a shard that it handed over.
+const HANDOVER_GRACE: Duration = Duration::from_secs(10);
+
+/// The rule load of this node, and its recent handovers.
+#[derive(Debug, Default)]
+pub(super) struct Balancer {
+    /// The share of the evaluation capacity that was used in the last interval.
+    busy: Mutex<f64>,
+    handed_over: Mutex<HashMap<ShardId, Instant>>,
+}
+
+impl Balancer {
+    pub(super) fn busy(&self) -> f64 {
+        *self.busy.lock()
+    }
+
+    /// Whether this node recently handed the shard over.
+    pub(super) fn is_handed_over(&self, shard: ShardId) -> bool {
+        self.handed_over.lock().get(&shard).is_some_and(|since| since.elapsed() < HANDOVER_GRACE)
+    }
+}
+
+/// A shard that can be handed over.
+struct ShardLoad {
+    shard: ShardId,
+    /// Its share of the evaluation capacity.
+    busy: f64,
+    /// The nodes that could lead it.
+    others: Vec<NodeId>,
+}
+
+impl Alerting {
+    /// Measures the load and hands shards over. Never returns.
+    pub(super) async fn balance(&self) {
+        loop {
+            let began = Instant::now();
+            tokio::time::sleep(Intervals::get().rule_balancing).await;
+            let time = began.elapsed().as_secs_f64() * self.config.concurrency as f64;
+            let worked: Vec<(Arc<ShardLeader>, f64)> = self
+                .led_shards
+                .all()
+                .into_iter()
+                .map(|leader| (Arc::clone(&leader), leader.take_busy_seconds() / time))
+                .collect();
+            let busy = worked.iter().map(|(_, share)| share).sum();
+            *self.balancer.busy.lock() = busy;
+            self.metrics.set_busy(busy);
+            if busy > BUSY_MAX
+                && let Ok(serving) = self.state.serving()
+            {
+                self.hand_over(&serving.cluster, busy, worked).await;
+            }
+        }
+    }
+
+    async fn hand_over(&self, cluster: &Cluster, busy: f64, worked: Vec<(Arc<ShardLeader>, f64)>) {
+        let Ok(responses) = cluster.call_members(AlertingRequest::Busy.json()).await else { return };
+        let loads = responses.into_iter().filter_map(|(node, response)| {
+            let load: f64 = serde_json::from_slice(&response.ok()?).ok()?;
+            Some((node, load))
+        });
+        let leaders: BTreeMap<ShardId, Arc<ShardLeader>> =
+            worked.iter().map(|(leader, _)| (leader.shard(), Arc::clone(leader))).collect();
+        // Notifications in flight are sent twice when a tenant store moves.
+        let movable = worked.iter().filter(|(leader, _)| leader.has_no_tenant_store());
+        let shards = movable.map(|(leader, busy)| {
+            let shard = leader.shard();
+            ShardLoad { shard, busy: *busy, others: cluster.followers(shard) }
+        });
+        for (shard, node) in plan(busy, shards.collect(), loads.collect()) {
+            tracing::info!(%shard, %node, "the rules of this node take {:.0} % of its time for rules: another node \
+                takes over those in a shard", busy * 100.0);
+            // This can take long if many rules are waiting to be evaluated.
+            leaders[&shard].stop_gracefully().await;
+            self.balancer.handed_over.lock().insert(shard, Instant::now());
+            self.led_shards.unload(shard);
+            if let Err(error) = cluster.call_member(node, AlertingRequest::Lead(shard.0).json()).await {
+                tracing::info!(%shard, %error, "cannot pass on the rules in a shard");
+                self.balancer.handed_over.lock().remove(&shard);
+            }
+        }
+    }
+
+    /// Takes over a shard that another node hands over.
+    pub(super) fn lead(&self, shard: ShardId) -> Result<(), String> {
+        let cluster = self.state.cluster().map_err(|error| error.to_string())?;
+        tasks::spawn("take-over of a shard's Raft group", async move {
+            tokio::time::sleep(ELECTION_DELAY).await;
+            cluster.campaign(shard).await;
+        });
+        Ok(())
+    }
+}
+
+/// Chooses the shards to hand over, busiest first, and their new leaders. No node gets more load than this
+/// one keeps.
+fn plan(
+    mut busy: f64,
+    mut shards: Vec<ShardLoad>,
+    mut loads: BTreeMap<NodeId, f64>,
+) -> Vec<(ShardId, NodeId)> {
+    shards.sort_by(|a, b| b.busy.total_cmp(&a.busy));
+    let mut handed_over = Vec::new();
+    for shard in shards {
+        if busy <= BUSY_MAX {
+            break;
+        }
+        let others = loads.iter_mut().filter(|(node, _)| shard.others.contains(node));
+        let Some((node, load)) = others.min_by(|(_, a), (_, b)| a.total_cmp(b)) else { continue };
+        if *load + shard.busy < busy - shard.busy {
+            (*load, busy) = (*load + shard.busy, busy - shard.busy);
+            handed_over.push((shard.shard, node.clone()));
+        }
+    }
+    handed_over
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(name: &str) -> NodeId {
+        NodeId::new(name).expect("valid")
+    }
+
+    /// The shards that a node with all shards hands over to `b` and `c`.
+    fn handed_over(shares: &[f64], b: f64, c: f64) -> Vec<(u16, String)> {
+        let shards = (0..).zip(shares).map(|(shard, busy)| ShardLoad {
+            shard: ShardId(shard),
+            busy: *busy,
+            others: vec![node("b"), node("c")],
+        });
+        let plan = plan(shares.iter().sum(), shards.collect(), [(node("b"), b), (node("c"), c)].into());
+        plan.into_iter().map(|(shard, node)| (shard.0, node.to_string())).collect()
+    }
+
+    #[test]
+    fn a_busy_node_hands_over_what_others_have_capacity_for() {
+        assert_eq!(handed_over(&[0.3, 0.3], 0.0, 0.0), []);
+        assert_eq!(
+            handed_over(&[0.2, 0.5, 0.2], 0.3, 0.1),
+            [(0, "c".to_owned())],
+            "the largest would only move the problem"
+        );
+        let some = handed_over(&[0.25, 0.25, 0.25, 0.25], 0.0, 0.1);
+        assert_eq!(some, [(0, "b".to_owned()), (1, "c".to_owned())]);
+        assert_eq!(handed_over(&[0.5, 0.5], 0.9, 0.8), [], "all are busy");
+    }
+}

@@ -1,0 +1,169 @@
+//! OpenID Connect client for signing users in to the web UI.
+
+use std::path::PathBuf;
+
+use oauth2::basic::{
+    BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
+};
+use oauth2::url::{ParseError, Url};
+use oauth2::{
+    AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointNotSet, EndpointSet,
+    ExtraTokenFields, HttpRequest, HttpResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
+    StandardRevocableToken, StandardTokenResponse, TokenResponse as _, TokenUrl,
+};
+use serde::{Deserialize, Serialize};
+
+use super::jwt::{self, Claims, Endpoints, Issuer, IssuerSettings, check_url};
+use super::session::SessionUser;
+
+/// The section `sign_in` of the web configuration.
+#[derive(Clone, Debug, Deserialize, PartialEq)]
+#[serde(deny_unknown_fields)]
+pub(super) struct SignInSettings {
+    issuer: String,
+    client_id: String,
+    #[serde(default)]
+    pub(super) client_secret_file: Option<PathBuf>,
+    /// The external URL of Saturn.
+    url: String,
+    /// The scopes to request besides `openid`.
+    #[serde(default = "default_scopes")]
+    scopes: Vec<String>,
+    #[serde(default = "jwt::default_claim")]
+    groups_claim: String,
+}
+
+/// With these scopes, users are shown by name or email address instead of by an opaque id.
+fn default_scopes() -> Vec<String> {
+    ["email", "profile"].map(str::to_owned).into()
+}
+
+/// The OpenID Connect provider of the web configuration.
+pub(super) struct OidcProvider {
+    settings: SignInSettings,
+    secret: Option<String>,
+    pub(super) issuer: Issuer,
+}
+
+/// The values of a sign-in that must match when the browser returns from the provider.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SignInAttempt {
+    pub(super) state: String,
+    nonce: String,
+    verifier: String,
+}
+
+/// The additional field of the token response that identifies the user.
+#[derive(Debug, Serialize, Deserialize)]
+struct IdToken {
+    id_token: String,
+}
+
+impl ExtraTokenFields for IdToken {}
+
+type Client = oauth2::Client<
+    BasicErrorResponse,
+    StandardTokenResponse<IdToken, BasicTokenType>,
+    BasicTokenIntrospectionResponse,
+    StandardRevocableToken,
+    BasicRevocationErrorResponse,
+    EndpointSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointNotSet,
+    EndpointSet,
+>;
+
+impl OidcProvider {
+    /// Creates a provider. `secret` is the content of `client_secret_file`.
+    pub(super) fn new(settings: SignInSettings, secret: Option<&[u8]>) -> Result<Self, String> {
+        check_url(&settings.url)?;
+        let secret = secret.map(|secret| String::from_utf8_lossy(secret).trim().to_owned());
+        let issuer = IssuerSettings {
+            issuer: settings.issuer.clone(),
+            audience: settings.client_id.clone(),
+            keys_file: None,
+            keys_url: None,
+            groups_claim: settings.groups_claim.clone(),
+        };
+        Ok(Self { issuer: Issuer::new(issuer, None)?, settings, secret })
+    }
+
+    /// Whether browsers connect with TLS.
+    pub(super) fn is_secure(&self) -> bool {
+        self.settings.url.starts_with("https:")
+    }
+
+    fn endpoints(&self) -> Result<Endpoints, String> {
+        self.issuer.endpoints().ok_or_else(|| {
+            "the sign-in provider does not answer yet: the log of this node says why".to_owned()
+        })
+    }
+
+    fn client(&self, endpoints: &Endpoints) -> Result<Client, ParseError> {
+        let callback = format!("{}/-/sign-in/callback", self.settings.url.trim_end_matches('/'));
+        let mut client = oauth2::Client::new(ClientId::new(self.settings.client_id.clone()));
+        if let Some(secret) = &self.secret {
+            client = client.set_client_secret(ClientSecret::new(secret.clone()));
+        }
+        Ok(client
+            .set_auth_uri(AuthUrl::new(endpoints.authorization_endpoint.clone())?)
+            .set_token_uri(TokenUrl::new(endpoints.token_endpoint.clone())?)
+            .set_redirect_uri(RedirectUrl::new(callback)?))
+    }
+
+    /// Starts a sign-in. Returns the provider's URL for the browser.
+    pub(super) fn begin(&self) -> Result<(Url, SignInAttempt), String> {
+        let client = self.client(&self.endpoints()?).map_err(|error| error.to_string())?;
+        let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
+        let nonce = CsrfToken::new_random().into_secret();
+        let scopes = std::iter::once("openid".to_owned()).chain(self.settings.scopes.iter().cloned());
+        let (url, state) = client
+            .authorize_url(CsrfToken::new_random)
+            .add_scopes(scopes.map(Scope::new))
+            .add_extra_param("nonce", &nonce)
+            .set_pkce_challenge(challenge)
+            .url();
+        Ok((url, SignInAttempt { state: state.into_secret(), nonce, verifier: verifier.into_secret() }))
+    }
+
+    /// Completes a sign-in with the authorization code from the callback.
+    pub(super) async fn finish(&self, attempt: SignInAttempt, code: String) -> Result<SessionUser, String> {
+        let endpoints = self.endpoints()?;
+        let http = jwt::client()?;
+        let send = |request: HttpRequest| send(http.clone(), request);
+        let client = self.client(&endpoints).map_err(|error| error.to_string())?;
+        let request = client.exchange_code(AuthorizationCode::new(code));
+        let request = request.set_pkce_verifier(PkceCodeVerifier::new(attempt.verifier));
+        let response = request.request_async(&send).await;
+        let response = response
+            .map_err(|error| format!("the provider gave no token: {:#}", anyhow::Error::from(error)))?;
+        let mut claims =
+            self.issuer.verify(&response.extra_fields().id_token).map_err(|error| error.to_string())?;
+        if claims.strings("nonce") != [attempt.nonce] {
+            return Err("the provider's token is for another sign-in".to_owned());
+        }
+        let groups = &self.settings.groups_claim;
+        // Some providers leave the groups out of the token.
+        if let Some(url) = endpoints.userinfo_endpoint.filter(|_| !claims.others.contains_key(groups)) {
+            let more: Claims =
+                jwt::fetch(http.get(url).bearer_auth(response.access_token().secret())).await?;
+            if more.sub == claims.sub {
+                claims.others.extend(more.others);
+            }
+        }
+        let readable =
+            ["email", "preferred_username", "name"].iter().find_map(|claim| claims.strings(claim).pop());
+        let name = readable.unwrap_or_else(|| claims.sub.clone());
+        Ok(SessionUser { name, groups: claims.strings(groups), sub: claims.sub })
+    }
+}
+
+async fn send(client: reqwest::Client, request: HttpRequest) -> Result<HttpResponse, reqwest::Error> {
+    let answer = client.execute(request.try_into()?).await?;
+    let mut response = HttpResponse::default();
+    *response.status_mut() = answer.status();
+    *response.headers_mut() = answer.headers().clone();
+    *response.body_mut() = answer.bytes().await?.into();
+    Ok(response)
+}

@@ -1,0 +1,99 @@
+//! Browser sessions, stored in signed cookies.
+
+use std::time::Duration;
+
+use axum::http::header::COOKIE;
+use axum::http::{HeaderMap, HeaderValue};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::roles::Principal;
+use super::signed_token::{SigningKeys, sign, verify};
+
+/// The session cookie. Users keep their groups until it expires and they sign in again.
+pub(super) const SESSION: Cookie = Cookie { name: "saturn_session", lifetime: Duration::from_secs(8 * 3600) };
+/// The cookie of a sign-in in progress. It lasts long enough to type a password.
+pub(super) const ATTEMPT: Cookie = Cookie { name: "saturn_sign_in", lifetime: Duration::from_secs(600) };
+
+/// The name and lifetime of a cookie.
+pub(super) struct Cookie {
+    name: &'static str,
+    lifetime: Duration,
+}
+
+/// A signed-in user.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SessionUser {
+    pub(super) sub: String,
+    /// The display name.
+    pub(super) name: String,
+    pub(super) groups: Vec<String>,
+}
+
+impl SessionUser {
+    /// Returns the user of the request's session cookie.
+    pub(super) fn from_cookie(headers: &HeaderMap, keys: &SigningKeys) -> Option<Self> {
+        SESSION.read(headers, keys)
+    }
+
+    pub(super) fn principals(&self) -> impl Iterator<Item = Principal> {
+        self.groups.iter().cloned().map(Principal::Group).chain([Principal::Subject(self.sub.clone())])
+    }
+}
+
+impl Cookie {
+    /// The `Set-Cookie` value that stores `content`.
+    pub(super) fn set<T: Serialize>(&self, content: T, keys: &SigningKeys, is_secure: bool) -> HeaderValue {
+        self.header(&sign(self.name, content, self.lifetime, keys), self.lifetime, is_secure)
+    }
+
+    /// The `Set-Cookie` value that removes the cookie.
+    pub(super) fn clear(&self, is_secure: bool) -> HeaderValue {
+        self.header("", Duration::ZERO, is_secure)
+    }
+
+    fn header(&self, value: &str, lifetime: Duration, is_secure: bool) -> HeaderValue {
+        let (name, age) = (self.name, lifetime.as_secs());
+        let secure = if is_secure { "; Secure" } else { "" };
+        let text = format!("{name}={value}; Path=/; Max-Age={age}; HttpOnly; SameSite=Lax{secure}");
+        text.parse().expect("tokens are plain text")
+    }
+
+    /// Returns the content of the cookie if its signature is valid and it has not expired.
+    pub(super) fn read<T: DeserializeOwned>(&self, headers: &HeaderMap, keys: &SigningKeys) -> Option<T> {
+        let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
+        let mut pairs =
+            cookies.flat_map(|text| text.split(';')).filter_map(|pair| pair.trim().split_once('='));
+        let (_, token) = pairs.find(|(name, _)| *name == self.name)?;
+        verify(self.name, token, keys)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cookie_is_valid_only_for_its_purpose_and_lifetime() {
+        let (old, new) = (vec![[1; 32]], vec![[2; 32]]);
+        let user = || SessionUser { sub: "1".into(), name: "ann".into(), groups: vec!["sre".into()] };
+        // The request headers of a browser that received this cookie.
+        let sent = |kept: HeaderValue| {
+            let pair = kept.to_str().expect("plain").split(';').next().expect("a pair").to_owned();
+            let text = format!("other=1; {pair}").replace(ATTEMPT.name, SESSION.name);
+            HeaderMap::from_iter([(COOKIE, text.parse::<HeaderValue>().expect("plain"))])
+        };
+        let headers = sent(SESSION.set(user(), &old, true));
+        // During a secret rotation, both keys are accepted.
+        let both = [&new[..], &old[..]].concat();
+        assert!(SessionUser::from_cookie(&headers, &both).is_some_and(|user| user.groups == ["sre"]));
+        assert!(SessionUser::from_cookie(&headers, &new).is_none());
+        assert!(SessionUser::from_cookie(&sent(ATTEMPT.set(user(), &old, true)), &old).is_none());
+        assert!(SessionUser::from_cookie(&sent(SESSION.clear(true)), &old).is_none());
+        assert!(SessionUser::from_cookie(&HeaderMap::new(), &old).is_none());
+        let past = Cookie { name: SESSION.name, lifetime: Duration::ZERO };
+        let headers = sent(past.set(user(), &old, true));
+        std::thread::sleep(Duration::from_millis(1100));
+        assert!(SessionUser::from_cookie(&headers, &old).is_none());
+    }
+}

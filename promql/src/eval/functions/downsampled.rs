@@ -1,0 +1,149 @@
+//! Range functions for windows in which the source has omitted samples.
+//!
+//! A window `(start, end]` keeps its first sample, its last two samples, and the samples at which a counter
+//! decreased. Each sample carries the number of samples omitted since its predecessor, and the one aggregate
+//! of them that the function needs. The results are therefore bit-identical to those from all samples, except
+//! that sums add the same numbers in a different order.
+
+use saturn_model::GapAggregate;
+use serde::{Deserialize, Serialize};
+
+use crate::eval::base::numerics::KahanSum;
+use crate::eval::base::window::Window;
+use crate::eval::functions::extrapolate::{ChangeFunction, PlainTiming};
+use crate::eval::functions::over_time::{differ, larger, smaller};
+use crate::functions::FunctionId;
+use crate::go_compat::count_to_float;
+
+/// The samples of a selector that the evaluation needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SampleUse {
+    /// Every sample.
+    #[serde(rename = "Samples")]
+    All,
+    /// The edges of each window, the number of samples between them, and optionally an aggregate of those
+    /// samples.
+    Windows(Option<GapAggregate>),
+}
+
+/// The count and aggregate of the samples omitted before each float of a window. Both are empty for raw data.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct OmittedWindow<'a> {
+    pub(crate) counts: &'a [u32],
+    pub(crate) aggregates: &'a [f64],
+}
+
+impl SampleUse {
+    /// The needs of an instant selector.
+    pub(crate) const NEWEST: Self = Self::Windows(None);
+
+    /// The needs of a range function.
+    pub(crate) fn of(function: FunctionId) -> Self {
+        use FunctionId::{
+            AbsentOverTime, AvgOverTime, Changes, CountOverTime, Delta, FirstOverTime, Idelta, Increase,
+            Irate, LastOverTime, MaxOverTime, MinOverTime, PresentOverTime, Rate, Resets, SumOverTime,
+            TsOfFirstOverTime, TsOfLastOverTime,
+        };
+        Self::Windows(match function {
+            Rate | Increase => Some(GapAggregate::ResetCorrection),
+            Resets => Some(GapAggregate::Resets),
+            Changes => Some(GapAggregate::Changes),
+            SumOverTime | AvgOverTime => Some(GapAggregate::Sum),
+            MinOverTime => Some(GapAggregate::Min),
+            MaxOverTime => Some(GapAggregate::Max),
+            Delta | Irate | Idelta | CountOverTime | FirstOverTime | LastOverTime | PresentOverTime
+            | AbsentOverTime | TsOfFirstOverTime | TsOfLastOverTime => None,
+            _ => return Self::All,
+        })
+    }
+}
+
+impl OmittedWindow<'_> {
+    pub(crate) fn is_empty(self) -> bool {
+        self.counts.is_empty()
+    }
+}
+
+/// Whether a function's result depends on omitted samples. The other functions get all the samples that they
+/// use.
+pub(crate) fn depends_on_omitted(function: FunctionId) -> bool {
+    let counts = matches!(function, FunctionId::Delta | FunctionId::CountOverTime);
+    counts || matches!(SampleUse::of(function), SampleUse::Windows(Some(_)))
+}
+
+/// Computes such a function over a window of floats. Samples omitted before the first sample are outside the
+/// window.
+pub(crate) fn value(function: FunctionId, window: Window<'_>) -> Option<f64> {
+    let (values, OmittedWindow { counts, aggregates }) = (window.values, window.omitted);
+    let ([first, ..], [.., last]) = (values, values) else { return None };
+    let needs_aggregates = matches!(SampleUse::of(function), SampleUse::Windows(Some(_)));
+    let is_unknown = |at: usize| {
+        counts[at] > 0 && aggregates.get(at).is_none_or(|aggregate| GapAggregate::is_unknown(*aggregate))
+    };
+    if needs_aggregates && (1..values.len()).any(is_unknown) {
+        // The result would need the raw samples, which no longer exist.
+        return None;
+    }
+    let sum = || {
+        let mut sum = KahanSum::default();
+        sum.add(*first);
+        for at in 1..values.len() {
+            if counts[at] > 0 {
+                sum.add(aggregates[at]);
+            }
+            sum.add(values[at]);
+        }
+        sum.total()
+    };
+    // Folds over the gaps, using the aggregate of the omitted samples, or the two adjacent samples if none
+    // were omitted.
+    let fold = |start: f64, of_two: fn(f64, f64, f64) -> f64, of_aggregate: fn(f64, f64) -> f64| {
+        (1..values.len()).fold(start, |result, at| match counts[at] {
+            0 => of_two(result, values[at - 1], values[at]),
+            _ => of_aggregate(result, aggregates[at]),
+        })
+    };
+    // Considers both the samples and the aggregates of the omitted samples between them.
+    let extreme = |of_two: fn(f64, f64) -> f64| {
+        let mut best = *first;
+        for at in 1..values.len() {
+            if counts[at] > 0 {
+                best = of_two(best, aggregates[at]);
+            }
+            best = of_two(best, values[at]);
+        }
+        Some(best)
+    };
+    let count = count(values.len(), counts);
+    let change = |change: ChangeFunction, result: f64| {
+        let timing = PlainTiming::of((window.timestamps, count), (window.start, window.end), change)?;
+        Some(timing.extrapolate(*first, result))
+    };
+    let correct_reset =
+        |change: f64, before: f64, value: f64| if value < before { change + before } else { change };
+    let add = |sum: f64, aggregate: f64| sum + aggregate;
+    match function {
+        FunctionId::Rate => change(ChangeFunction::Rate, fold(last - first, correct_reset, add)),
+        FunctionId::Increase => change(ChangeFunction::Increase, fold(last - first, correct_reset, add)),
+        FunctionId::Delta => change(ChangeFunction::Delta, last - first),
+        FunctionId::Resets => Some(fold(0.0, |count, before, value| count + one_if(value < before), add)),
+        FunctionId::Changes => {
+            Some(fold(0.0, |count, before, value| count + one_if(differ(before, value)), add))
+        }
+        FunctionId::CountOverTime => Some(count_to_float(count)),
+        FunctionId::SumOverTime => Some(sum()),
+        FunctionId::AvgOverTime => Some(sum() / count_to_float(count)),
+        FunctionId::MinOverTime => extreme(smaller),
+        FunctionId::MaxOverTime => extreme(larger),
+        _ => None,
+    }
+}
+
+/// The number of samples in a window, including omitted ones.
+pub(crate) fn count(samples: usize, omitted: &[u32]) -> usize {
+    samples + omitted.iter().skip(1).map(|count| *count as usize).sum::<usize>()
+}
+
+fn one_if(condition: bool) -> f64 {
+    f64::from(u8::from(condition))
+}

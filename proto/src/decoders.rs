@@ -1,0 +1,146 @@
+//! Decoders of the ingest protocols. Each one turns bytes into [`Points`], and knows nothing of tenants,
+//! shards or HTTP.
+//!
+//! An invalid line or point is skipped and reported, and the rest is kept. An error means that the whole body
+//! is unusable. `docs/send/` describes how each protocol's names and types are translated.
+
+mod collectd;
+mod datadog;
+mod encoding;
+mod graphite;
+mod influx;
+pub mod isolation;
+mod json;
+mod message;
+mod otlp;
+pub(crate) mod points;
+mod remote_write;
+mod settings;
+mod statsd;
+mod tags;
+mod text;
+
+use std::sync::Arc;
+
+pub use encoding::ContentEncoding;
+pub use otlp::response::{ExportResponse, GRPC_EXPORT_PATH, unframe};
+pub use points::{DecodeError, Point, PointValue, Points, SkippedItems, Temporality};
+use saturn_model::MemoryPool;
+pub use settings::{HaPairs, IngestSettings, duration};
+pub use statsd::{Statsd, StatsdDialect};
+pub use text::ExpositionFormat;
+
+/// The format of a request body. StatsD is not among these, because it keeps state between requests: see
+/// [`Statsd`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IngestFormat {
+    /// Prometheus remote-write 1.0.
+    RemoteWrite,
+    /// Prometheus remote-write 2.0.
+    RemoteWrite2,
+    /// The agent's compact protocol. The request must include all of its dictionaries.
+    Compact,
+    /// OpenTelemetry, as protobuf.
+    Otlp,
+    /// OpenTelemetry, as JSON.
+    OtlpJson,
+    /// Influx line protocol.
+    Influx {
+        /// Nanoseconds per unit of its timestamps. With `None`, the unit is inferred from their magnitude.
+        precision_ns: Option<i64>,
+        /// The database or bucket that the client names.
+        database: String,
+    },
+    /// Prometheus's exposition formats.
+    Text(ExpositionFormat),
+    /// An exposition pushed as to a Pushgateway, with the labels of its group.
+    Push(ExpositionFormat, Vec<(String, String)>),
+    /// Graphite's plaintext.
+    Graphite,
+    /// The JSON of collectd's `write_http`.
+    Collectd,
+    /// Datadog's series as JSON, version 1 or 2.
+    Datadog,
+    /// Datadog's series as its agent sends them.
+    DatadogProtobuf,
+    /// Saturn's plain JSON.
+    Json,
+    /// A record of prometheus-kafka-adapter.
+    KafkaAdapter,
+}
+
+impl IngestFormat {
+    /// Decodes a body and adds its points.
+    ///
+    /// # Errors
+    ///
+    /// If it is malformed as a whole, or becomes too large.
+    pub fn decode(&self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+        match self {
+            Self::RemoteWrite => remote_write::decode(body, points),
+            Self::RemoteWrite2 => remote_write::decode_2(body, points),
+            Self::Compact if crate::collection::decode_compact(body, &(), points)?.is_empty() => Ok(()),
+            Self::Compact => Err(crate::WireError::Invalid("a row has no dictionary".into()).into()),
+            Self::Otlp => otlp::decode(body, points),
+            Self::OtlpJson => otlp::decode_json(body, points),
+            Self::Influx { precision_ns, database } => {
+                influx::decode(body, (*precision_ns, database), points)
+            }
+            Self::Text(syntax) => text::decode(body, (*syntax, &[]), points),
+            Self::Push(syntax, group) => text::decode_push(body, (*syntax, group), points),
+            Self::Graphite => graphite::decode(body, points),
+            Self::Collectd => collectd::decode(body, points),
+            Self::Datadog => datadog::decode(body, points),
+            Self::DatadogProtobuf => datadog::decode_protobuf(body, points),
+            Self::Json => json::decode(body, points),
+            Self::KafkaAdapter => json::decode_adapter(body, points),
+        }
+    }
+}
+
+/// Passes arbitrary bytes to every decoder, for tests and for libFuzzer (`make fuzz`).
+///
+/// # Panics
+///
+/// If a decoder panics, or produces labels that are not canonical.
+pub fn fuzz(body: &[u8]) {
+    const BYTES_MAX: usize = 1 << 20;
+    let memory = MemoryPool::unlimited();
+    let mut settings = IngestSettings::default();
+    if body.len() % 2 == 1 {
+        settings.otlp.promote_all_resource_attributes = true;
+        settings.otlp.promote_scope_metadata = true;
+        settings.otlp.convert_histograms_to_nhcb = true;
+        settings.otlp.translation_strategy = settings::TranslationStrategy::NoUTF8EscapingWithSuffixes;
+    }
+    let mut points = Points::new(Arc::new(settings), 1, (BYTES_MAX, memory.empty_reservation()));
+    for encoding in
+        [ContentEncoding::Gzip, ContentEncoding::Deflate, ContentEncoding::Zstd, ContentEncoding::Snappy]
+    {
+        let _ = encoding.decompress(body, BYTES_MAX, &memory.empty_reservation());
+    }
+    for format in [
+        IngestFormat::RemoteWrite,
+        IngestFormat::RemoteWrite2,
+        IngestFormat::Compact,
+        IngestFormat::Otlp,
+        IngestFormat::OtlpJson,
+        IngestFormat::Influx { precision_ns: None, database: String::new() },
+        IngestFormat::Text(ExpositionFormat::OpenMetrics),
+        IngestFormat::Push(ExpositionFormat::Classic, Vec::new()),
+        IngestFormat::Push(ExpositionFormat::Protobuf, Vec::new()),
+        IngestFormat::Graphite,
+        IngestFormat::Collectd,
+        IngestFormat::Datadog,
+        IngestFormat::DatadogProtobuf,
+        IngestFormat::Json,
+        IngestFormat::KafkaAdapter,
+    ] {
+        let _ = format.decode(body, &mut points);
+    }
+    let mut statsd = Statsd::new(StatsdDialect::Statsd, BYTES_MAX);
+    let _ = statsd.decode(body, &mut points).and_then(|()| statsd.flush(&mut points));
+    for (labels, _) in points.iter() {
+        assert!(saturn_model::Labels::from_encoded(labels).is_ok(), "invalid labels {labels:?}");
+    }
+}

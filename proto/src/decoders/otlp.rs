@@ -1,0 +1,224 @@
+//! Decoder for OpenTelemetry metrics. It translates them as Prometheus's own receiver does, except that a
+//! point that cannot be translated does not affect the others.
+//!
+//! This file iterates over resources, scopes and metrics. `names.rs` and `attributes.rs` produce labels, and
+//! `data_points.rs` produces samples. JSON is converted to protobuf first (`json.rs`), whose table also names
+//! the field numbers that are used here.
+
+mod attributes;
+mod data_points;
+mod json;
+mod names;
+pub(super) mod response;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use saturn_model::{METRIC_NAME, MetricType};
+
+use super::message::FieldValue;
+use super::points::{DecodeError, ItemError, Point, Points, Temporality, utf8};
+use super::settings::{DeltaMode, OtlpSettings};
+use super::tags::{Rank, Tags};
+use data_points::{MetricConverter, MetricShape};
+
+/// Attributes of a resource that become `job` and `instance`.
+const IDENTIFYING: [&str; 3] = ["service.namespace", "service.name", "service.instance.id"];
+/// Interval between `target_info` samples: half of the query look-back.
+const TARGET_INFO_EVERY_MS: usize = 150_000;
+/// At most a day of `target_info` samples, so that one point with a wrong timestamp does not create millions.
+const TARGET_INFOS_MAX: usize = 576;
+const DELTA: u64 = 1;
+const CUMULATIVE: u64 = 2;
+
+pub(super) fn decode_json(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+    let message = json::to_protobuf(body)?;
+    points.charge(message.len())?;
+    decode(&message, points)
+}
+
+pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+    let (settings, mut targets) = (Arc::clone(&points.settings), HashSet::new());
+    let mut reader = OtlpDecoder { settings: &settings.otlp, tags: Tags::default(), points };
+    FieldValue::Bytes(body, 0).each(1, |resource_metrics| {
+        let ([resource], first) = (resource_metrics.get([1])?, reader.points.iter().len());
+        let target = reader.resource(resource)?;
+        let shared = reader.tags.len();
+        resource_metrics.each(2, |scope_metrics| {
+            reader.tags.truncate(shared);
+            reader.scope(scope_metrics)
+        })?;
+        target.map_or(Ok(()), |target| reader.target_info((target, first), &mut targets))
+    })
+}
+
+struct OtlpDecoder<'a> {
+    settings: &'a OtlpSettings,
+    tags: Tags,
+    points: &'a mut Points,
+}
+
+/// Ignores the rejection of a resource or scope attribute that cannot become a label. Otherwise all of its
+/// points would be lost.
+fn ignore_rejection(outcome: Result<(), ItemError>) -> Result<(), DecodeError> {
+    if let Err(ItemError::Failed(error)) = outcome { Err(error) } else { Ok(()) }
+}
+
+impl OtlpDecoder<'_> {
+    /// Sets the labels that all series of a resource have. Returns those of its `target_info`, if it has one.
+    fn resource(&mut self, resource: FieldValue<'_>) -> Result<Option<String>, DecodeError> {
+        let (mut target, mut identity, mut has_others) = (Tags::default(), <[String; 3]>::default(), false);
+        self.tags.truncate(0);
+        resource.each(1, |attribute| {
+            ignore_rejection(attributes::read(attribute).and_then(|(key, value)| {
+                let identifying = IDENTIFYING.iter().position(|known| *known == key);
+                match identifying {
+                    Some(at) => identity[at] = value.to_string(),
+                    None => has_others = true,
+                }
+                if identifying.is_none() || self.settings.keep_identifying_resource_attributes {
+                    names::push_label(&mut target, self.settings, Rank::Own, (key, &value))?;
+                }
+                if self.settings.promotes(key) {
+                    names::push_label(&mut self.tags, self.settings, Rank::Inherited, (key, &value))?;
+                }
+                Ok(())
+            }))
+        })?;
+        let [namespace, name, instance] = identity;
+        let job = if namespace.is_empty() || name.is_empty() { name } else { format!("{namespace}/{name}") };
+        for (name, value) in
+            [("job", &job), ("instance", &instance)].into_iter().filter(|(_, value)| !value.is_empty())
+        {
+            self.tags.push(Rank::Fixed, name, value);
+            target.push(Rank::Fixed, name, value);
+        }
+        if !has_others || job.is_empty() && instance.is_empty() || target.is_full() {
+            return Ok(None);
+        }
+        let mut labels = String::new();
+        target.push(Rank::Fixed, METRIC_NAME, "target_info");
+        target.encode(&mut labels);
+        Ok(Some(labels))
+    }
+
+    /// Adds `target_info` for the time range of the points from `first` on, unless the request has it
+    /// already.
+    fn target_info(
+        &mut self,
+        (labels, first): (String, usize),
+        seen: &mut HashSet<(String, i64)>,
+    ) -> Result<(), DecodeError> {
+        let times = self.points.tail(first).map(|point| (point.time_ms, point.time_ms));
+        let Some((first_ms, last_ms)) = times.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))) else {
+            return Ok(());
+        };
+        for time_ms in
+            (first_ms..last_ms).step_by(TARGET_INFO_EVERY_MS).take(TARGET_INFOS_MAX).chain([last_ms])
+        {
+            self.points.charge(labels.len())?;
+            if seen.insert((labels.clone(), time_ms)) {
+                self.points.push_encoded(&labels, Point::float(time_ms, 1.0))?;
+            }
+        }
+        let described = self.points.metadata_mut("target_info")?;
+        (described.kind, described.help) = (MetricType::Gauge, "Target metadata".to_owned());
+        Ok(())
+    }
+
+    fn scope(&mut self, scope_metrics: FieldValue<'_>) -> Result<(), DecodeError> {
+        let [scope, schema_url] = scope_metrics.get([1, 3])?;
+        let [name, version] = scope.get([1, 2])?;
+        if self.settings.promote_scope_metadata && !name.bytes().is_empty() {
+            let own = [("name", name), ("version", version), ("schema_url", schema_url)];
+            let mut push = |key: &str, value: &str| {
+                names::push_label(
+                    &mut self.tags,
+                    self.settings,
+                    Rank::Fixed,
+                    (&format!("otel_scope_{key}"), value),
+                )
+            };
+            for (key, value) in own {
+                ignore_rejection(utf8(value.bytes()).and_then(|value| push(key, value)))?;
+            }
+            scope.each(3, |attribute| {
+                ignore_rejection(attributes::read(attribute).and_then(|(key, value)| {
+                    if own.iter().any(|(taken, _)| *taken == key) { Ok(()) } else { push(key, &value) }
+                }))
+            })?;
+        }
+        let shared = self.tags.len();
+        scope_metrics.each(2, |metric| {
+            self.tags.truncate(shared);
+            self.metric(metric)
+        })
+    }
+
+    fn metric(&mut self, metric: FieldValue<'_>) -> Result<(), DecodeError> {
+        let [name, help, unit, data @ ..] = metric.get([1, 2, 3, 5, 7, 9, 10, 11])?;
+        let Some((shape, data)) = MetricShape::ALL.into_iter().zip(data).find(|(_, data)| data.is_present())
+        else {
+            return Ok(());
+        };
+        let [original, help, unit] = [name, help, unit].map(|text| String::from_utf8_lossy(text.bytes()));
+        let [temporality, is_monotonic] = data.get([2, 3])?.map(FieldValue::number);
+        let mut described = match shape {
+            MetricShape::Sum if is_monotonic != 0 => MetricType::Counter,
+            MetricShape::Gauge | MetricShape::Sum => MetricType::Gauge,
+            MetricShape::Histogram | MetricShape::Exponential => MetricType::Histogram,
+            MetricShape::Summary => MetricType::Summary,
+        };
+        let suffix = match shape {
+            MetricShape::Gauge if unit == "1" => "ratio",
+            _ if described == MetricType::Counter => "total",
+            _ => "",
+        };
+        let name = names::metric(self.settings.translation_strategy, (&original, &unit), suffix);
+        let temporality =
+            if matches!(shape, MetricShape::Gauge | MetricShape::Summary) { CUMULATIVE } else { temporality };
+        let kind = match (temporality, self.points.settings.deltas) {
+            _ if name.is_empty() => Err("its name has no usable character"),
+            (CUMULATIVE, _) if described == MetricType::Gauge => Ok(Temporality::Unspecified),
+            (CUMULATIVE, _) => Ok(Temporality::Cumulative),
+            (DELTA, DeltaMode::Accumulate) => Ok(Temporality::Delta(0)),
+            (DELTA, DeltaMode::Store) => {
+                described = MetricType::Unknown;
+                Ok(Temporality::Unspecified)
+            }
+            (DELTA, DeltaMode::Refuse) => {
+                Err("the tenant's ingest settings say deltas: refuse; give the sender \
+                OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative")
+            }
+            _ => Err("its temporality is neither cumulative nor delta"),
+        };
+        let unit = names::unit(&unit);
+        if self.settings.type_and_unit_labels {
+            let described =
+                if described == MetricType::Unknown { String::new() } else { described.to_string() };
+            self.tags.push(Rank::Fixed, "__type__", &described);
+            self.tags.push(Rank::Fixed, "__unit__", &unit);
+        }
+        let (shared, before) = (self.tags.len(), self.points.iter().len());
+        data.each(1, |point| {
+            self.tags.truncate(shared);
+            let outcome = kind.map_err(ItemError::from).and_then(|kind| {
+                MetricConverter {
+                    name: &name,
+                    shape,
+                    kind,
+                    settings: self.settings,
+                    tags: &mut self.tags,
+                    points: self.points,
+                }
+                .add(point)
+            });
+            self.points.record_outcome(outcome, || format!("metric {original:?}"))
+        })?;
+        if self.points.iter().len() > before {
+            let metadata = self.points.metadata_mut(&name)?;
+            (metadata.kind, metadata.help, metadata.unit) = (described, help.into_owned(), unit);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,148 @@
+//! Reads and writes the downsampled data of days whose raw samples are gone, series by series.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use roaring::RoaringBitmap;
+use saturn_model::ShardId;
+
+use crate::codec::DownsampledPart;
+use crate::engine::store::Store;
+use crate::error::StorageError;
+use crate::head::shard::Shard;
+use crate::rocks::{CacheHint, SegmentReader};
+use crate::segments::downsampling::{DownsampledSamples, Tier};
+use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, TierSegment, Tombstone, Window};
+use crate::segments::mask::TombstoneMask;
+use crate::segments::tiers::{DownsampledChunk, DownsampledDay};
+use crate::segments::writer::{LazyTable, SegmentWriter};
+
+/// A cursor over a downsampled day.
+pub(crate) struct DownsampledDayReader<'a> {
+    store: &'a Store,
+    day: Arc<Segment>,
+    mask: TombstoneMask,
+    readers: Vec<(TierSegment, SegmentReader<'a>)>,
+}
+
+impl<'a> DownsampledDayReader<'a> {
+    pub(crate) fn new(
+        store: &'a Store,
+        day: &Arc<Segment>,
+        (tier_data, tombstones): (&[TierSegment], &[Arc<Tombstone>]),
+    ) -> Self {
+        let of_day = Tier::ALL.into_iter().flat_map(|tier| TierSegment::of_day(tier_data, tier, day));
+        let reader = |tier_data: &TierSegment| {
+            (tier_data.clone(), store.rocks.segment_reader(&tier_data.segment, CacheHint::ReadOnce))
+        };
+        let (mask, readers) = (TombstoneMask::new(tombstones, day), of_day.map(reader).collect());
+        Self { store, day: Arc::clone(day), mask, readers }
+    }
+
+    /// The ordinal under which the day has a series.
+    pub(crate) fn ordinal_of(&self, mut ordinals: impl Iterator<Item = u32>) -> Option<u32> {
+        ordinals.find(|ordinal| self.day.ordinals.contains(*ordinal))
+    }
+
+    /// Reads the downsampled data of a series, without deleted periods. Series must be read in ascending
+    /// order.
+    pub(crate) fn read(&mut self, key: &SeriesKey, ordinal: u32) -> Result<DownsampledDay, StorageError> {
+        let mut parts = Vec::new();
+        for (tier_data, reader) in
+            self.readers.iter_mut().filter(|(tier_data, _)| tier_data.segment.ordinals.contains(ordinal))
+        {
+            reader.copy_chunks(key, |chunk| {
+                let part = chunk.between(self.day.key.window.start(), self.day.end());
+                parts.extend((!part.range.is_empty()).then_some((tier_data.tier, part)));
+            })?;
+        }
+        let mut downsampled =
+            DownsampledDay::from_parts(parts).ok_or_else(|| corrupt(self.store, self.day.key.shard))?;
+        self.mask.ranges(ordinal).for_each(|(first_ms, last_ms)| downsampled.delete(first_ms, last_ms));
+        Ok(downsampled)
+    }
+}
+
+/// The error for stored downsampled data that cannot be decoded.
+pub(crate) fn corrupt(store: &Store, shard: ShardId) -> StorageError {
+    store.rocks.inconsistent(format!("downsampled data of shard {shard} is damaged"))
+}
+
+/// Whether all chunks are valid and lie in the day that begins with this window.
+pub(crate) fn lie_in_day(chunks: &[DownsampledChunk], window: Window) -> bool {
+    let day = window.start()..window.start() + Span::Day.ms();
+    Span::Day.first_window(window) == window
+        && chunks.iter().all(|chunk| {
+            let times = &chunk.timestamps;
+            !times.is_empty()
+                && times.is_sorted_by(|a, b| a < b)
+                && times.iter().all(|time| day.contains(time))
+        })
+}
+
+/// Segments that an import or a compaction has written, with their files.
+#[derive(Default)]
+pub(crate) struct WrittenSegments {
+    pub(crate) segments: Vec<Arc<Segment>>,
+    pub(crate) tier_data: Vec<TierSegment>,
+    pub(crate) paths: Vec<PathBuf>,
+}
+
+/// The downsampled data of a series and day.
+pub(crate) struct DownsampledSeries {
+    pub(crate) key: SeriesKey,
+    pub(crate) ordinal: u32,
+    pub(crate) tier_data: DownsampledDay,
+}
+
+/// How many segment numbers [`write`] uses.
+pub(crate) const NUMBERS: u64 = 1 + Tier::ALL.len() as u64;
+
+/// Writes the downsampled data of a day. It uses `number` and the following numbers as a compaction would.
+pub(crate) fn write(
+    store: &Store,
+    shard: &Shard,
+    (day, number): (Window, u64),
+    series: &[DownsampledSeries],
+) -> Result<WrittenSegments, StorageError> {
+    let mut written = WrittenSegments::default();
+    let key = |segment| SegmentKey { window: day, segment, shard: shard.id };
+    let (mut first_ms, mut last_ms, mut ordinals) = (i64::MAX, i64::MIN, RoaringBitmap::new());
+    let is_present = |tier: &Tier| series.iter().any(|series| series.tier_data.has(*tier));
+    for tier in Tier::ALL.into_iter().filter(|tier| Tier::STANDARD.contains(tier) || is_present(tier)) {
+        let number = tier.number(number);
+        let mut table = LazyTable::new(&store.rocks, store.table_path(day, number), day);
+        let mut writer = SegmentWriter::new(&mut table, key(number), Span::Day);
+        for DownsampledSeries { key, ordinal, tier_data } in series {
+            let parts = tier_data.parts(tier).cloned();
+            let (histograms, floats): (Vec<_>, Vec<_>) = parts.partition(DownsampledPart::has_histograms);
+            let mut next_part = 0;
+            for (parts, of_histograms) in [(floats, false), (histograms, true)] {
+                let mut joined = DownsampledSamples::default();
+                if parts.is_empty() {
+                    continue;
+                }
+                joined.concatenate(&parts, of_histograms).ok_or_else(|| corrupt(store, shard.id))?;
+                next_part = writer.push_downsampled((*key, next_part), *ordinal, &joined)?;
+            }
+        }
+        let segment = writer.finish_even_if_empty()?;
+        if !segment.ordinals.is_empty() {
+            (first_ms, last_ms) = (first_ms.min(segment.first_ms), last_ms.max(segment.last_ms));
+            ordinals |= &segment.ordinals;
+        }
+        written.tier_data.push(TierSegment { tier, segment: Arc::new(segment) });
+        if let Some((path, bytes)) = table.finish()? {
+            store.metrics.imported_bytes.inc_by(bytes);
+            written.paths.push(path);
+        }
+    }
+    if ordinals.is_empty() {
+        return Ok(WrittenSegments::default());
+    }
+    ordinals.optimize();
+    let (key, span) = (key(number), Span::Day);
+    let day_segment = Segment { key, span, samples: 0, first_ms, last_ms, ordinals, is_downsampled: true };
+    written.segments.push(Arc::new(day_segment));
+    Ok(written)
+}

@@ -1,0 +1,625 @@
+//! Compaction: combines the segments of each day into a few canonical segments.
+//!
+//! Flushes write segments of 2 h windows. Compactions combine those of one window, then those of half a day,
+//! then those of a day: a closed day ends as one segment per shard, whose bytes depend only on its samples. A
+//! compaction reads all segments of a [`CompactionScope`], shard by shard, removes duplicates and deleted
+//! samples, and writes one table file with one segment per shard. The order of steps makes it safe:
+//! 1. A synced write permanently reserves the compaction's number.
+//! 2. The table file is written and ingested. It is durable, but no read sees it yet.
+//! 3. One synced write to `meta` makes the new segments live instead of the old ones, and removes tombstones
+//!    that no live segment needs any more.
+//! 4. In memory, the new segments replace the old ones, atomically for readers.
+//! 5. Files are removed once none of their segments is live or in use by a read.
+//!
+//! Series with different retention policies go into different files, so that retention can remove whole files
+//! (`expiry.rs`). Besides the raw samples of a day, a compaction writes its downsampled data, which is
+//! retained for longer (`downsampling.rs`).
+//!
+//! A crash before step 3 leaves a file without live segments, and one after step 3 leaves the old files;
+//! startup removes both. Retention (`expiry.rs`) is steps 3 to 5 without new segments.
+//!
+//! Steps 1, 3 and 4 hold the lock that flushes take; step 2, which takes long, does not. In the meantime,
+//! flushes add segments, which the compaction ignores; deletions hide samples, including those of the new
+//! segment, because their numbers are higher; and retention may drop the input segments, which aborts the
+//! compaction. Only one compaction runs at a time. If a shard's data in a scope is corrupt, or too dense for
+//! a larger span, it is left unchanged until the next startup.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+use std::time::Instant;
+
+use roaring::RoaringBitmap;
+use saturn_model::{SeriesColumns, ShardId};
+
+use crate::engine::store::Store;
+use crate::error::StorageError;
+use crate::exchange::{downsampled_days, verification};
+use crate::head::shard::Shard;
+use crate::rocks::CacheHint;
+use crate::segments::days;
+use crate::segments::disk_index;
+use crate::segments::downsampling::{DownsampledSamples, Tier};
+use crate::segments::keys::{
+    CompactionScope, Segment, SegmentKey, SeriesKey, Span, TierSegment, Tombstone, WINDOW_MS, Window,
+};
+use crate::segments::late_samples::LateSampleMerger;
+use crate::segments::live::{
+    Replacement, SegmentChange, apply, commit, prepare_change, remove_obsolete_files,
+};
+use crate::segments::mask::TombstoneMask;
+use crate::segments::retention::{Retention, RetentionPolicy};
+use crate::segments::retention_classes::RetentionClasses;
+use crate::segments::tiers::is_counter_name;
+use crate::segments::writer::{LazyTable, SERIES_SAMPLES_MAX, Samples, SegmentWriter};
+
+/// A window with more than this many segments in one shard is compacted even while it is open. A compacted
+/// day or half day with more than this many later segments is compacted again.
+const SEGMENTS_MAX: usize = 4;
+/// How long after its end a window or day still counts as open, in milliseconds. Late samples are common in
+/// this time.
+const GRACE_MS: i64 = WINDOW_MS / 2;
+/// Late samples are compacted into their day once they reach one in this many of the day's samples.
+const LATE_SHARE: u64 = 20;
+/// Late samples are also compacted once this many segment numbers have been used since.
+const LATE_NUMBERS: u64 = 16;
+/// Tables are rewritten without dropped shards once those hold one sample for this many other samples.
+const DROPPED_SHARE: u64 = 4;
+
+/// Whether the scope has ended and its grace period has passed, so that only a few late samples are still
+/// expected.
+fn is_closed(scope: CompactionScope, now_ms: i64) -> bool {
+    scope.end().saturating_add(GRACE_MS) <= now_ms
+}
+
+/// One shard's input to a compaction.
+#[derive(Debug)]
+struct ShardInput {
+    shard: Arc<Shard>,
+    segments: Vec<Arc<Segment>>,
+    tombstones: Arc<Vec<Arc<Tombstone>>>,
+    /// For the compaction of a day: its downsampled segments, into which late samples are merged.
+    downsampled: Vec<Arc<Segment>>,
+}
+
+impl ShardInput {
+    /// Whether all input segments are still live.
+    fn is_live(&self, scope: CompactionScope) -> bool {
+        let (live, _) = self.shard.segments_and_tombstones();
+        if downsampled_in(&live, scope) != self.downsampled {
+            return false;
+        }
+        let live: HashSet<SegmentKey> =
+            live.iter().filter(|segment| !segment.is_downsampled).map(|segment| segment.key).collect();
+        self.segments.iter().all(|segment| live.contains(&segment.key))
+    }
+}
+
+fn downsampled_in(segments: &[Arc<Segment>], scope: CompactionScope) -> Vec<Arc<Segment>> {
+    if scope.span == Span::Day { days::downsampled_of(segments, scope.window) } else { Vec::new() }
+}
+
+/// One planned compaction.
+#[derive(Debug)]
+struct CompactionJob {
+    number: u64,
+    scope: CompactionScope,
+    retention: Arc<Retention>,
+    /// The retention policies by which series are separated into files.
+    policies: Vec<RetentionPolicy>,
+    inputs: Vec<ShardInput>,
+}
+
+impl CompactionJob {
+    /// The numbers of the tables that all shards share. Each policy has one for raw samples and one per tier,
+    /// because tiers expire later.
+    fn shared_numbers(&self) -> Range<u64> {
+        let tables: usize = self.policies.iter().map(|policy| 1 + policy.tiers(self.scope.span).len()).sum();
+        self.number..self.number + tables as u64
+    }
+
+    /// The first number of an input's own tables, which hold its downsampled data with late samples merged
+    /// in.
+    fn late_samples_number(&self, input: usize) -> u64 {
+        let before = self.inputs[..input].iter().filter(|input| !input.downsampled.is_empty()).count();
+        self.shared_numbers().end + before as u64 * downsampled_days::NUMBERS
+    }
+
+    fn numbers(&self) -> Range<u64> {
+        self.number..self.late_samples_number(self.inputs.len())
+    }
+
+    fn is_live(&self) -> bool {
+        self.inputs.iter().all(|input| input.is_live(self.scope))
+    }
+}
+
+/// The reason why a compaction ended early.
+#[derive(Debug)]
+enum CompactionError {
+    Error(StorageError),
+    /// An error in the data of this shard.
+    InShard(ShardId, StorageError),
+    /// A series of this shard has too many samples for one segment.
+    TooDense(ShardId),
+    /// Retention removed the input segments.
+    InputRemoved,
+    /// The engine is being closed. The next startup removes the written files.
+    Stopping,
+}
+
+impl From<StorageError> for CompactionError {
+    fn from(error: StorageError) -> Self {
+        Self::Error(error)
+    }
+}
+
+/// Whether a compaction attempt found work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CompactionOutcome {
+    Done,
+    Idle,
+}
+
+/// The criterion that selects scopes for compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CompactionTrigger {
+    /// Closed scopes with several segments at this time, and windows with too many segments.
+    At(i64),
+    /// Scopes in which tombstones hide samples.
+    Tombstones,
+}
+
+impl CompactionTrigger {
+    fn includes(self, scope: CompactionScope) -> bool {
+        match self {
+            Self::At(now_ms) => is_closed(scope, now_ms),
+            Self::Tombstones => true,
+        }
+    }
+
+    /// Whether the tables of a scope have so many samples of dropped shards that they are due for a rewrite.
+    fn reclaims_dropped(
+        self,
+        scope: CompactionScope,
+        dropped: u64,
+        live: &HashMap<CompactionScope, u64>,
+    ) -> bool {
+        let live = live.get(&scope).copied().unwrap_or(0);
+        self.includes(scope) && (self == Self::Tombstones || dropped >= live / DROPPED_SHARE)
+    }
+}
+
+/// Compacts one scope in which tombstones hide samples, if there is one.
+pub(crate) fn compact_tombstones(store: &Store) -> Result<CompactionOutcome, StorageError> {
+    compact_next(store, CompactionTrigger::Tombstones)
+}
+
+/// Runs the most urgent compaction, if any is due.
+pub(crate) fn compact_due(store: &Store, now_ms: i64) -> Result<CompactionOutcome, StorageError> {
+    compact_next(store, CompactionTrigger::At(now_ms))
+}
+
+fn compact_next(store: &Store, trigger: CompactionTrigger) -> Result<CompactionOutcome, StorageError> {
+    let _only_one = store.compacting.lock();
+    let Some(job) = begin(store, trigger)? else {
+        return Ok(CompactionOutcome::Idle);
+    };
+    let started = Instant::now();
+    match compact(store, &job) {
+        Ok(()) => {
+            store.dropped.lock().remove(&job.scope);
+            store.metrics.compaction_duration.observe(started.elapsed().as_secs_f64());
+        }
+        Err(CompactionError::InputRemoved) => {
+            job.numbers().try_for_each(|number| store.rocks.remove_table(job.scope.window, number))?;
+        }
+        Err(CompactionError::InShard(_, StorageError::Corrupt { .. })) if !job.is_live() => {}
+        Err(CompactionError::InShard(shard, error @ StorageError::Corrupt { .. })) => {
+            tracing::error!(
+                error = &error as &dyn std::error::Error,
+                shard = shard.0,
+                start_ms = job.scope.window.start(),
+                "cannot merge damaged data of a shard; keeping it as it is, repair it from another replica"
+            );
+            store.metrics.corrupt_reads.inc();
+            store.quarantine.lock().insert((shard, job.scope));
+        }
+        Err(CompactionError::TooDense(shard)) => {
+            tracing::info!(
+                shard = shard.0,
+                start_ms = job.scope.window.start(),
+                samples_max = SERIES_SAMPLES_MAX,
+                "keeping smaller segments: a series has too many samples for one segment of this time range"
+            );
+            store.quarantine.lock().insert((shard, job.scope));
+        }
+        Err(CompactionError::Stopping) => return Ok(CompactionOutcome::Idle),
+        Err(CompactionError::Error(error) | CompactionError::InShard(_, error)) => return Err(error),
+    }
+    // Only running queries still read the input segments.
+    drop(job);
+    remove_obsolete_files(store)?;
+    Ok(CompactionOutcome::Done)
+}
+
+/// Excludes the shard's window, half day and day around `time_ms` from compaction until the next startup.
+pub(crate) fn quarantine_around(store: &Store, shard: ShardId, time_ms: i64) {
+    let Some(window) = Window::of(time_ms) else {
+        return;
+    };
+    let scopes = [Span::Window, Span::HalfDay, Span::Day]
+        .map(|span| (shard, CompactionScope { span, window: span.first_window(window) }));
+    store.quarantine.lock().extend(scopes);
+}
+
+/// Records the segments of a dropped shard. Tables are rewritten once they hold many such samples.
+pub(crate) fn record_dropped(store: &Store, dropped_segments: &[Arc<Segment>]) {
+    let mut dropped = store.dropped.lock();
+    for segment in dropped_segments.iter().filter(|segment| !segment.is_downsampled) {
+        *dropped.entry(CompactionScope::of(segment.span, segment)).or_default() += segment.samples;
+    }
+}
+
+/// Chooses a compaction and permanently reserves its numbers.
+fn begin(store: &Store, trigger: CompactionTrigger) -> Result<Option<CompactionJob>, StorageError> {
+    let mut next_segment = store.next_segment.lock();
+    store.wal().check()?;
+    let Some((scope, inputs)) = choose(store, trigger, *next_segment) else {
+        return Ok(None);
+    };
+    let retention = store.retention();
+    let is_last = scope.span == retention.longest_span();
+    let policies = if is_last { retention.policies() } else { vec![retention.default] };
+    let job = CompactionJob { number: *next_segment, scope, retention, policies, inputs };
+    *next_segment = job.numbers().end;
+    store.rocks.reserve_number(*next_segment)?;
+    store.failpoint("merge: number reserved")?;
+    Ok(Some(job))
+}
+
+/// Chooses the due scope with the most segments in one shard, and returns it with its inputs.
+fn choose(
+    store: &Store,
+    trigger: CompactionTrigger,
+    next_segment: u64,
+) -> Option<(CompactionScope, Vec<ShardInput>)> {
+    let mut quarantine = store.quarantine.lock().clone();
+    let (mut to_recompact, retention) = (store.needs_recompaction.lock().clone(), store.retention());
+    let mut wanted: HashMap<CompactionScope, Vec<ShardId>> = HashMap::new();
+    let mut hidden: HashSet<CompactionScope> = HashSet::new();
+    let mut inputs = Vec::new();
+    let mut dropped = store.dropped.lock();
+    let mut beside_dropped: HashMap<CompactionScope, u64> = HashMap::new();
+    for shard in store.all_shards() {
+        let (all, tombstones) = shard.segments_and_tombstones();
+        let tier_data = shard.tier_segments();
+        for (scope, day) in days::by_day(&all).filter(|(_, day)| days::has_late_samples(day, &tier_data)) {
+            // The archive gets late samples only as long as they are raw.
+            if !verification::is_archived(store, shard.id, scope, &all) {
+                quarantine.insert((shard.id, scope));
+            } else if days::has_uncompacted_imports(day, &tier_data) {
+                to_recompact.insert((shard.id, scope));
+            }
+        }
+        let segments: Vec<_> = all.iter().filter(|segment| !segment.is_downsampled).cloned().collect();
+        for segment in &segments {
+            let scope = CompactionScope::of(segment.span, segment);
+            if dropped.contains_key(&scope) {
+                *beside_dropped.entry(scope).or_default() += segment.samples;
+            }
+        }
+        if let CompactionTrigger::At(now_ms) = trigger {
+            let (longest, policies) = (retention.longest_span(), retention.policies().len());
+            let is_eligible = |scope: CompactionScope| !quarantine.contains(&(shard.id, scope));
+            let needs_recompaction = |scope: CompactionScope| to_recompact.contains(&(shard.id, scope));
+            let found = (&segments[..], &tier_data[..]);
+            for scope in due_scopes(
+                found,
+                (longest, policies),
+                (now_ms, next_segment),
+                is_eligible,
+                needs_recompaction,
+            ) {
+                wanted.entry(scope).or_default().push(shard.id);
+            }
+        }
+        for segment in segments.iter().filter(|s| tombstones.iter().any(|t| t.affects(s))) {
+            let scope = CompactionScope::of(segment.span, segment);
+            if trigger.includes(scope) && !quarantine.contains(&(shard.id, scope)) {
+                hidden.insert(scope);
+            }
+        }
+        inputs.push((shard, all, segments, tombstones));
+    }
+    // If no shard has other segments in a scope, its tables are removed as a whole or compacted in a larger
+    // scope.
+    dropped.retain(|scope, _| beside_dropped.contains_key(scope));
+    hidden.extend(
+        dropped
+            .iter()
+            .filter(|(scope, samples)| trigger.reclaims_dropped(**scope, **samples, &beside_dropped))
+            .map(|(scope, _)| *scope),
+    );
+    // A table is removed once no shard needs it. So if it has hidden samples, all of its shards are rewritten;
+    // otherwise the space would not be freed.
+    let mut jobs: BTreeMap<CompactionScope, Vec<ShardInput>> = BTreeMap::new();
+    for (shard, all, segments, tombstones) in inputs {
+        let of_shard = wanted.iter().filter(|(_, shards)| shards.binary_search(&shard.id).is_ok());
+        let scopes: HashSet<CompactionScope> =
+            of_shard.map(|(scope, _)| *scope).chain(hidden.iter().copied()).collect();
+        for scope in scopes.into_iter().filter(|scope| !quarantine.contains(&(shard.id, *scope))) {
+            let segments: Vec<_> =
+                segments.iter().filter(|segment| scope.contains(segment)).cloned().collect();
+            if !segments.is_empty() {
+                let (shard, tombstones) = (Arc::clone(&shard), Arc::clone(&tombstones));
+                let input =
+                    ShardInput { shard, segments, tombstones, downsampled: downsampled_in(&all, scope) };
+                jobs.entry(scope).or_default().push(input);
+            }
+        }
+    }
+    let most = |inputs: &Vec<ShardInput>| inputs.iter().map(|input| input.segments.len()).max();
+    jobs.into_iter().max_by_key(|(_, inputs)| most(inputs))
+}
+
+/// The scopes of a shard that need compaction, in window order: the largest scopes that are due, and smaller
+/// ones elsewhere.
+fn due_scopes(
+    (segments, tier_data): (&[Arc<Segment>], &[TierSegment]),
+    (longest, policies): (Span, usize),
+    (now_ms, next_segment): (i64, u64),
+    is_eligible: impl Fn(CompactionScope) -> bool,
+    needs_recompaction: impl Fn(CompactionScope) -> bool,
+) -> Vec<CompactionScope> {
+    let mut wanted: Vec<CompactionScope> = Vec::new();
+    for span in [Span::Day, Span::HalfDay, Span::Window].into_iter().filter(|span| *span <= longest) {
+        let smaller: Vec<&Arc<Segment>> = segments
+            .iter()
+            .filter(|segment| segment.span <= span && !wanted.iter().any(|scope| scope.contains(segment)))
+            .collect();
+        for group in smaller.chunk_by(|a, b| CompactionScope::of(span, a) == CompactionScope::of(span, b)) {
+            let scope = CompactionScope::of(span, group[0]);
+            let is_due = if is_closed(scope, now_ms) {
+                let lacks_tiers = |day: &&Arc<Segment>| {
+                    day.span == span && !TierSegment::has_standard_tiers(tier_data, day)
+                };
+                // A compaction leaves up to this many segments in a scope.
+                let segments_max = if span == longest { policies } else { 1 };
+                is_worth_compacting(group, (span, segments_max), next_segment)
+                    || needs_recompaction(scope)
+                    // Earlier versions of Saturn wrote no downsampled data.
+                    || span == Span::Day && group.iter().any(lacks_tiers)
+            } else {
+                span == Span::Window && group.len() > SEGMENTS_MAX
+            };
+            if is_due && is_eligible(scope) {
+                wanted.push(scope);
+            }
+        }
+    }
+    wanted
+}
+
+/// Whether the segments of a closed scope should be compacted into one, or one per retention policy.
+fn is_worth_compacting(
+    group: &[&Arc<Segment>],
+    (span, segments_max): (Span, usize),
+    next_segment: u64,
+) -> bool {
+    match span {
+        Span::Window => return group.len() > segments_max,
+        // The compaction of the day will follow.
+        Span::HalfDay if group.len() == 1 => return false,
+        Span::HalfDay | Span::Day | Span::Days32 => {}
+    }
+    let (compacted, late): (Vec<_>, Vec<_>) = group.iter().partition(|segment| segment.span == span);
+    if compacted.is_empty() {
+        return true;
+    }
+    let samples = |some: &[&&Arc<Segment>]| some.iter().map(|segment| segment.samples).sum::<u64>();
+    let is_old = |segment: &&&Arc<Segment>| segment.key.segment + LATE_NUMBERS <= next_segment;
+    late.len() > SEGMENTS_MAX
+        || !late.is_empty() && samples(&late) >= samples(&compacted) / LATE_SHARE
+        || late.iter().any(is_old)
+}
+
+/// The segment writers for the series of one shard that share a retention policy.
+struct PolicyWriters<'t, 'a> {
+    raw: SegmentWriter<'t, 'a>,
+    tier_data: Vec<(Tier, SegmentWriter<'t, 'a>)>,
+}
+
+impl PolicyWriters<'_, '_> {
+    fn finish(self, compacted: &mut Replacement) -> Result<(), StorageError> {
+        let tier_data = self.tier_data.into_iter().map(|(tier, writer)| {
+            Ok(TierSegment { tier, segment: Arc::new(writer.finish_even_if_empty()?) })
+        });
+        let tier_data = tier_data.collect::<Result<Vec<_>, StorageError>>()?;
+        if let Some(all) = self.raw.finish()? {
+            compacted.added.push(Arc::new(all));
+            compacted.tiers_added.extend(tier_data);
+        }
+        Ok(())
+    }
+}
+
+fn compact(store: &Store, job: &CompactionJob) -> Result<(), CompactionError> {
+    let CompactionJob { scope, inputs, policies, .. } = job;
+    let CompactionScope { span, window } = *scope;
+    let numbers = job.shared_numbers();
+    let table = |number| LazyTable::new(&store.rocks, store.table_path(window, number), window);
+    let mut tables: Vec<LazyTable<'_>> = numbers.clone().map(table).collect();
+    let (mut compacted, mut late_paths) = (Vec::with_capacity(inputs.len()), Vec::new());
+    for (at, input) in inputs.iter().enumerate() {
+        let key = |segment| SegmentKey { window, segment, shard: input.shard.id };
+        let mut writers = tables
+            .iter_mut()
+            .zip(numbers.clone())
+            .map(|(table, number)| SegmentWriter::new(table, key(number), span));
+        let mut next = || writers.next().expect("there is a table for each ladder and kind");
+        let of_policy = |policy: &RetentionPolicy| PolicyWriters {
+            raw: next(),
+            tier_data: policy.tiers(span).iter().map(|tier| (*tier, next())).collect(),
+        };
+        let writers = policies.iter().map(of_policy).collect();
+        let of_shard = |error| CompactionError::InShard(input.shard.id, error);
+        let mut late_samples =
+            LateSampleMerger::new(store, &input.shard, &input.downsampled, &input.tombstones)
+                .map_err(of_shard)?;
+        let mut replacement = compact_shard(store, job, input, (writers, &mut late_samples))?;
+        let (with_late, replaced) =
+            late_samples.finish((window, job.late_samples_number(at))).map_err(of_shard)?;
+        let (changed, left) = days::without_series(&input.downsampled, &replaced);
+        replacement.removed = input.segments.iter().map(|segment| segment.key).chain(changed).collect();
+        replacement.added.extend(left.into_iter().chain(with_late.segments));
+        replacement.tiers_added.extend(with_late.tier_data);
+        late_paths.extend(with_late.paths);
+        compacted.push(replacement);
+    }
+    store.failpoint("merge: pages written")?;
+    let finished = tables.into_iter().map(LazyTable::finish).collect::<Result<Vec<_>, _>>()?;
+    let (mut paths, bytes): (Vec<_>, Vec<_>) = finished.into_iter().flatten().unzip();
+    paths.extend(late_paths);
+    if !paths.is_empty() {
+        store.failpoint("merge: table finished")?;
+        store.rocks.ingest(paths)?;
+        store.metrics.compacted_bytes.inc_by(bytes.iter().sum());
+    }
+    store.failpoint("merge: ingested")?;
+    let samples: u64 =
+        compacted.iter().flat_map(|compacted| &compacted.added).map(|segment| segment.samples).sum();
+    finish(store, job, compacted)?;
+    let mut to_recompact = store.needs_recompaction.lock();
+    inputs.iter().for_each(|input| _ = to_recompact.remove(&(input.shard.id, *scope)));
+    store.metrics.compacted_samples.inc_by(samples);
+    Ok(())
+}
+
+/// Commits the new segments and makes them visible to reads (steps 3 and 4).
+fn finish(store: &Store, job: &CompactionJob, compacted: Vec<Replacement>) -> Result<(), CompactionError> {
+    let _no_flush = store.next_segment.lock();
+    if !job.is_live() {
+        return Err(CompactionError::InputRemoved);
+    }
+    // There may be more segments and tombstones than when the compaction began.
+    let changes = job
+        .inputs
+        .iter()
+        .zip(compacted)
+        .map(|(input, compacted)| prepare_change(store, Arc::clone(&input.shard), compacted));
+    let changes: Vec<SegmentChange> = changes.collect();
+    commit(store, &changes)?;
+    store.failpoint("merge: committed")?;
+    apply(store, changes);
+    // Merging late samples changes how the samples of a window are stored, and therefore its digest.
+    if job.inputs.iter().any(|input| !input.downsampled.is_empty()) {
+        store.window_hashes.invalidate_all();
+    }
+    Ok(())
+}
+
+/// Caches whether the current metric is named like a counter. The series of one metric are adjacent, so its
+/// name is read once.
+#[derive(Default)]
+struct CounterNameCache {
+    last: Option<([u8; 4], bool)>,
+}
+
+impl CounterNameCache {
+    fn is_counter(
+        &mut self,
+        store: &Store,
+        shard: &Shard,
+        (key, ordinal): (SeriesKey, u32),
+    ) -> Result<bool, StorageError> {
+        let hash = key.metric_hash();
+        if let Some((known, is_counter)) = self.last
+            && known == hash
+        {
+            return Ok(is_counter);
+        }
+        let described = disk_index::labels_of(store, shard, &RoaringBitmap::from_iter([ordinal]))?;
+        let name = described.first().map_or("", |series| series.labels.metric_name());
+        let is_counter = is_counter_name(name);
+        self.last = Some((hash, is_counter));
+        Ok(is_counter)
+    }
+}
+
+/// Writes the compacted samples of one shard.
+fn compact_shard(
+    store: &Store,
+    job: &CompactionJob,
+    input: &ShardInput,
+    (mut writers, late_samples): (Vec<PolicyWriters<'_, '_>>, &mut LateSampleMerger<'_>),
+) -> Result<Replacement, CompactionError> {
+    let of_shard = |error| CompactionError::InShard(input.shard.id, error);
+    let everything: RangeInclusive<i64> = i64::MIN..=i64::MAX;
+    let mut ordinals = RoaringBitmap::new();
+    for segment in &input.segments {
+        ordinals |= &segment.ordinals;
+    }
+    let times = (job.scope.window.start(), job.scope.end());
+    let classes = RetentionClasses::of(store, &input.shard, &job.retention, times).map_err(of_shard)?;
+    let policy_index = |ordinal: u32| {
+        let policy = classes.policy(ordinal);
+        job.policies.iter().position(|own| *own == policy).unwrap_or(0)
+    };
+    let series =
+        disk_index::in_key_order(store, &input.shard, &ordinals, CacheHint::ReadOnce).map_err(of_shard)?;
+    let mut sources: Vec<_> = input
+        .segments
+        .iter()
+        .map(|s| {
+            (s, TombstoneMask::new(&input.tombstones, s), store.rocks.segment_reader(s, CacheHint::ReadOnce))
+        })
+        .collect();
+    let (mut columns, mut tier_data) = (SeriesColumns::default(), DownsampledSamples::default());
+    let mut metric = CounterNameCache::default();
+    // A series that was evicted and came back has several ordinals. It keeps all of them, so that it can be
+    // found by any of them.
+    for same in series.chunk_by(|a, b| a.0 == b.0) {
+        if store.maintenance_stop.is_stopping() {
+            return Err(CompactionError::Stopping);
+        }
+        columns.clear_samples();
+        let key = same[0].0;
+        for (segment, mask, reader) in &mut sources {
+            if let Some((_, ordinal)) = same.iter().find(|(_, ordinal)| segment.ordinals.contains(*ordinal)) {
+                reader.read(&key, *ordinal, &everything, mask, &mut columns).map_err(of_shard)?;
+            }
+            if columns.timestamps.len() + columns.histograms.timestamps.len() > SERIES_SAMPLES_MAX {
+                return Err(CompactionError::TooDense(input.shard.id));
+            }
+        }
+        late_samples.apply(key, &mut columns).map_err(of_shard)?;
+        let writers = &mut writers[policy_index(same[0].1)];
+        if !columns.is_empty() {
+            writers.raw.push(key, same[0].1, Samples::of(&columns))?;
+            same[1..].iter().for_each(|(_, ordinal)| writers.raw.add_ordinal(*ordinal));
+        }
+        let histograms = &columns.histograms;
+        for (tier, writer) in &mut writers.tier_data {
+            let mut part = 0;
+            if !columns.timestamps.is_empty() {
+                let is_counter = metric.is_counter(store, &input.shard, same[0]).map_err(of_shard)?;
+                tier_data.downsample(tier.layout(), is_counter, &columns.timestamps, &columns.values);
+                part = writer.push_downsampled((key, part), same[0].1, &tier_data)?;
+            }
+            if !histograms.timestamps.is_empty() {
+                tier_data.downsample_histograms(tier.layout(), &histograms.timestamps, &histograms.values);
+                writer.push_downsampled((key, part), same[0].1, &tier_data)?;
+            }
+            if !columns.is_empty() {
+                same[1..].iter().for_each(|(_, ordinal)| writer.add_ordinal(*ordinal));
+            }
+        }
+    }
+    let mut compacted = Replacement::default();
+    writers.into_iter().try_for_each(|writers| writers.finish(&mut compacted))?;
+    Ok(compacted)
+}
+
+#[cfg(test)]
+mod tests;
