@@ -7,17 +7,17 @@ use std::sync::atomic::AtomicBool;
 use saturn_ring::NodeId;
 use tokio::sync::{Notify, mpsc, watch};
 
-use crate::join_stage::{ClusterOptions, JoinStage, LocalNode, ServingState};
+use crate::joining::recovery::RecoveryParticipant;
+use crate::joining::stage::{ClusterOptions, JoinStage, LocalNode, ServingState};
 use crate::membership::data_dir::DiskLosses;
 use crate::membership::durability::{DurablePositions, LostShards};
 use crate::membership::gossip::{GossipRequest, GossipView};
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::ProposeError;
+use crate::operator::ring_status::RingStatus;
 use crate::peers::clients::Connections;
 use crate::peers::rpc_auth::ClusterToken;
-use crate::recovery::RecoveryParticipant;
-use crate::ring_status::RingStatus;
 use crate::shards::markers::RepairMarkers;
 
 /// The handle through which the rest of a node uses its cluster. Clones share their state.

@@ -4,8 +4,10 @@
 //! If the data directory does not fit the cluster, the node stops with an error that says why.
 
 pub(crate) mod formation;
+pub(crate) mod recovery;
 pub(crate) mod registration;
 pub(crate) mod seeds;
+pub(crate) mod stage;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -14,11 +14,12 @@ use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-use crate::clock::{self};
 use crate::handle::{Cluster, ClusterInner};
-use crate::join_stage::{ClusterOptions, ClusterSockets, JoinStage, LocalNode, ServingHandles, ServingState};
 use crate::joining::seeds::{SeedResolver, Seeds};
-use crate::joining::{JoinContext, RestartRequired, formation, registration};
+use crate::joining::stage::{
+    ClusterOptions, ClusterSockets, JoinStage, LocalNode, ServingHandles, ServingState,
+};
+use crate::joining::{JoinContext, RestartRequired, formation, recovery, registration};
 use crate::membership::data_dir::NodeRole;
 use crate::membership::durability::{DurablePositions, LostShards};
 use crate::membership::gossip::{self, GossipRequest, GossipView};
@@ -27,14 +28,15 @@ use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{BootstrapPhase, ControlClient, RaftGroups, Voter};
 use crate::metadata::reconciler::{self, Reconciler};
 use crate::metadata::tenant_sync::{self, TenantSync};
+use crate::operator::ring_status::RingStatus;
 use crate::peer_service::{self, PeerService};
 use crate::peers::clients::{Connections, Coordinator, NodePeers};
 use crate::peers::heartbeat::HeartbeatSender;
 use crate::peers::replica::{AppendLocks, Replica};
 use crate::peers::rpc_auth::ClusterToken;
 use crate::peers::secrets;
-use crate::recovery;
-use crate::ring_status::RingStatus;
+use crate::runtime::clock;
+use crate::runtime::tasks::{TaskGuard, until_ended, until_true};
 use crate::shards::markers::RepairMarkers;
 use crate::shards::moves::Mover;
 use crate::shards::quorum_sync::QuorumChecker;
@@ -42,7 +44,6 @@ use crate::shards::rebalance;
 use crate::shards::repair::Repairer;
 use crate::shards::transfer::Transfers;
 use crate::shards::transfer::source::TransferSource;
-use crate::tasks::{TaskGuard, until_ended, until_true};
 
 /// Time between two log lines that say why the node is not ready yet.
 const LOG_WAITING_EVERY: Duration = Duration::from_secs(10);

@@ -3,5 +3,4 @@
 pub(crate) mod leader_client;
 pub(crate) mod raft;
 pub(crate) mod reconciler;
-pub(crate) mod service_requests;
 pub(crate) mod tenant_sync;

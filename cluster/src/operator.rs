@@ -1,10 +1,13 @@
 //! Operator commands and reports, as methods of the cluster handle.
 
 pub(crate) mod api_keys;
+pub(crate) mod backup;
+pub(crate) mod canary;
 pub(crate) mod deletions;
 pub(crate) mod health;
 pub(crate) mod members;
 pub(crate) mod recovery;
+pub(crate) mod ring_status;
 pub(crate) mod shards;
 pub(crate) mod spans;
 pub(crate) mod tenants;

@@ -20,21 +20,22 @@ use tonic::{Request, Response, Status};
 use tracing::{Instrument as _, Span};
 use uuid::Uuid;
 
-use crate::canary;
-use crate::failpoints;
-use crate::join_stage::JoinStage;
+use crate::joining::recovery::RecoveryParticipant;
+use crate::joining::stage::JoinStage;
 use crate::joining::{formation, registration};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::GossipView;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::raft::{BootstrapPhase, GroupId, ProposeError, RaftGroups, Voter};
-use crate::metadata::service_requests::{self, ServiceRequest};
-use crate::peers::queries::{self, PeerQuery};
+use crate::operator::canary;
 use crate::peers::replica::Replica;
 use crate::peers::rpc_auth::ClusterToken;
 use crate::peers::tls::NodeTls;
 use crate::peers::{clients, listener, spans, wire};
-use crate::recovery::RecoveryParticipant;
+use crate::runtime::failpoints;
+use crate::services::queries::{self, PeerQuery};
+use crate::services::registry as service_requests;
+use crate::services::registry::ServiceRequest;
 use crate::shards::transfer::source;
 
 /// Size at which a frame of a response is sent.

@@ -4,7 +4,6 @@
 pub(crate) mod clients;
 pub(crate) mod heartbeat;
 pub(crate) mod listener;
-pub(crate) mod queries;
 pub(crate) mod replica;
 pub(crate) mod rpc_auth;
 pub(crate) mod secrets;

@@ -32,8 +32,9 @@ use tokio::sync::Notify;
 
 use crate::config::ArchiveConfig;
 use crate::node_state::{NodeState, Serving};
-pub(crate) use eviction::Eviction;
 use metrics::ArchiveMetrics;
+
+pub(crate) use eviction::Eviction;
 pub(crate) use restore::{RestoreOptions, RestorePlan};
 
 /// How often the archiver checks whether the node has started to serve.

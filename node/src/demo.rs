@@ -16,13 +16,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use parking_lot::Mutex;
-use saturn_cluster::{Intervals, clock};
+use saturn_cluster::Intervals;
+use saturn_cluster::clock;
 
 use crate::StopSignals;
 use inbox::Messages;
-pub(crate) use nodes::die_with_parent_if_child;
 use nodes::{NodeConfig, Nodes};
 use shop::Shop;
+
+pub(crate) use nodes::die_with_parent_if_child;
 
 const NODES: u16 = 3;
 const TENANT: &str = "demo";

@@ -12,7 +12,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use saturn_cluster::{MovesRate, clock};
+use saturn_cluster::MovesRate;
+use saturn_cluster::clock;
 use saturn_proto::report::ReloadReport;
 use tokio::signal::unix::Signal;
 

@@ -1,6 +1,6 @@
 //! Names of the failpoints in moves, alerting and archiving, at which tests crash a node.
 //!
-//! `cluster/src/failpoints.rs` kills the process at one of them. They are listed here so that tests can
+//! `cluster/src/runtime/failpoints.rs` kills the process at one of them. They are listed here so that tests can
 //! iterate over them.
 
 /// The role of the node that reaches a failpoint.

@@ -17,7 +17,7 @@ use saturn_ring::{Generation, NodeId, Placement};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::files::replace_file;
+use crate::runtime::files::replace_file;
 
 /// Version of the data directory's layout.
 const FORMAT: u32 = 1;

@@ -34,8 +34,8 @@ use saturn_ring::{DurablePosition, Generation, NodeId};
 use saturn_storage::{Engine, LogPosition};
 use uuid::Uuid;
 
-use crate::files::replace_file;
 use crate::membership::data_dir::DiskLosses;
+use crate::runtime::files::replace_file;
 
 /// Maximum number of data directories whose positions are remembered. It is more than a cluster has members.
 const POSITIONS_MAX: usize = 10_000;

@@ -20,12 +20,12 @@ use saturn_proto::peer;
 use saturn_ring::{ClusterId, NodeId, PlacementMember};
 use saturn_storage::Engine;
 
-use crate::clock::{self, Clock, PeerClock};
 use crate::membership::backpressure::Backpressure;
 use crate::membership::catch_up::CatchUpState;
 use crate::membership::data_dir::NodeRole;
 use crate::membership::metadata_version::{MetadataVersion, SUPPORTED_VERSION};
 use crate::membership::packet_loss::PacketLoss;
+use crate::runtime::clock::{self, Clock, PeerClock};
 
 /// A frontend without a heartbeat for this long is considered gone.
 const FRONTEND_TIMEOUT: Duration = Duration::from_secs(15);

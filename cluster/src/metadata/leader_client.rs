@@ -11,9 +11,8 @@ use saturn_ring::{
 };
 use uuid::Uuid;
 
-use crate::clock;
-use crate::failpoints;
 use crate::metadata::raft::{GroupId, MetaCommand, ProposeError, RaftGroups, Voter};
+use crate::runtime::{clock, failpoints};
 
 /// How long a request searches for the leader.
 const LEADER_SEARCH_TIMEOUT: Duration = Duration::from_secs(15);

@@ -33,12 +33,12 @@ use saturn_model::ShardId;
 use saturn_ring::{ClusterCommand, ClusterMeta, MemberChange, NodeId, ShardMeta, ShardRecord};
 use saturn_storage::{GroupLog, KeyValue, StorageError};
 
-use crate::failpoints;
+use crate::runtime::failpoints;
+use state_machine::{StateMachine, StoredState};
+use types::{ChangedGroups, Types};
 
 pub(crate) use network::{BootstrapPhase, ControlClient};
-use state_machine::{StateMachine, StoredState};
 pub use types::StoreEntry;
-use types::{ChangedGroups, Types};
 pub(crate) use types::{GroupId, MetaCommand, ProposeError, StoreCommand, Voter};
 
 /// How long a proposal may take on the node that leads the group.

@@ -23,14 +23,13 @@ use saturn_ring::{
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::clock;
 use crate::membership::data_dir::removed_error;
 use crate::membership::gossip;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{BootstrapPhase, GroupId, GroupStatus, MetaCommand, Voter};
 use crate::peers::wire;
+use crate::runtime::{clock, tasks};
 use crate::shards::deletions;
-use crate::tasks;
 
 /// Interval between reconciliation passes.
 const RECONCILE_EVERY: Duration = Duration::from_millis(500);

@@ -18,11 +18,11 @@ use saturn_storage::{
     Durability, Engine, PerTenant, Retention, RetentionPolicy, SeriesLimits, SeriesRetention,
 };
 
-use crate::clock::{self, Clock};
 use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::GroupId;
+use crate::runtime::clock::{self, Clock};
 
 /// Interval between checks for changed settings.
 pub(crate) const POLL_EVERY: Duration = Duration::from_millis(250);

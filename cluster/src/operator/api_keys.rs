@@ -12,13 +12,13 @@ use saturn_ring::{
 };
 use sha2::{Digest as _, Sha256};
 
-use crate::clock;
 use crate::handle::{Cluster, ClusterError};
-use crate::intervals::Intervals;
 use crate::membership::metadata_version::{API_KEYS_VERSION, KEY_SETTINGS_VERSION};
 use crate::metadata::tenant_sync::{POLL_FAST, live_peers, push_placement};
 use crate::operator::tenants::validate_settings;
 use crate::peers::rpc_auth::constant_time_eq;
+use crate::runtime::clock;
+use crate::runtime::intervals::Intervals;
 
 /// The prefix of every key, so that scanners for leaked secrets find it.
 const PREFIX: &str = "saturn_";

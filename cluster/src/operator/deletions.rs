@@ -5,7 +5,7 @@ use saturn_model::Selection;
 use saturn_proto::convert;
 
 use crate::handle::{Cluster, ClusterError};
-use crate::join_stage::ServingState;
+use crate::joining::stage::ServingState;
 use crate::shards::deletions::{commit, late_shards, selectors_bytes_max};
 
 impl Cluster {

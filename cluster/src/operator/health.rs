@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use saturn_proto::report::RingReport;
 
-use crate::clock;
 use crate::handle::{Cluster, ClusterError};
 use crate::membership::backpressure::ClientWriteGuard;
 use crate::peers::tls::NodeTls;
+use crate::runtime::clock;
 
 /// The health of a node, as far as it concerns the cluster.
 #[derive(Clone, Debug, PartialEq)]

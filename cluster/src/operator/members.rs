@@ -7,10 +7,10 @@ use saturn_ring::{
     PlannedMove, ShardRecord,
 };
 
-use crate::clock;
 use crate::handle::{Cluster, ClusterError, Force};
 use crate::membership::metadata_version::REPLICATION_CHANGE_VERSION;
 use crate::metadata::leader_client::LeaderClient;
+use crate::runtime::clock;
 
 impl Cluster {
     /// Returns whether an `Authorization` header proves that the client knows a secret of the cluster.

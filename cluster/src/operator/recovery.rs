@@ -9,11 +9,11 @@ use saturn_proto::report::RecoveryReport;
 use saturn_ring::{ClusterId, Liveness, NodeId, RecoveryPlan, Survivor};
 use uuid::Uuid;
 
-use crate::clock;
 use crate::handle::{Cluster, ClusterError};
+use crate::joining::recovery::{RecoveryStatus, RecoveryStep};
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::reseed::FORMER_CLUSTER_KEY;
-use crate::recovery::{RecoveryStatus, RecoveryStep};
+use crate::runtime::clock;
 
 /// How long a node may take for a step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);

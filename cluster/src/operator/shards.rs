@@ -10,11 +10,11 @@ use saturn_proto::report::{
 use saturn_ring::{MoveStep, NodeId, Placement, ShardRecord};
 use sha2::{Digest as _, Sha256};
 
-use crate::clock;
 use crate::handle::{Cluster, ClusterError};
-use crate::join_stage::ServingState;
+use crate::joining::stage::ServingState;
 use crate::metadata::leader_client::LeaderClient;
-use crate::ring_status::liveness_text;
+use crate::operator::ring_status::liveness_text;
+use crate::runtime::clock;
 use crate::shards::repair::Repairer;
 use crate::shards::transfer::{DigestScope, RemoteDigests, WindowDigests};
 

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use saturn_ring::{ClusterId, NodeId};
 
-use crate::clock::{self, PeerClock};
 use crate::membership::data_dir::NodeRole;
 use crate::membership::peer_health::PeerHealth;
 use crate::peers::clients::{Coordinator, NodePeers};
+use crate::runtime::clock::{self, PeerClock};
 
 /// Interval between heartbeats.
 pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::peers::tls::{NodeTls, PeerStream};
-use crate::tasks;
+use crate::runtime::tasks;
 
 /// A new connection must send its first bytes, and finish its TLS handshake, within this time.
 const FIRST_BYTES_WITHIN: Duration = Duration::from_secs(10);

@@ -21,7 +21,7 @@ use saturn_storage::{AppendOutcome, Engine, ReadLimits, SeriesLimit, SeriesStrea
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard, mpsc};
 
 use crate::membership::durability::LostShards;
-use crate::tasks;
+use crate::runtime::tasks;
 
 /// Maximum size of the samples in one shard's read response: 64 Mi samples.
 const SHARD_BYTES_MAX: u64 = 1 << 30;

@@ -12,7 +12,7 @@ use saturn_model::ShardId;
 use saturn_ring::NodeId;
 use serde::{Deserialize, Serialize};
 
-use crate::files::replace_file;
+use crate::runtime::files::replace_file;
 
 /// The marker that stands for a node's current position, whatever that is.
 const NOW: u64 = u64::MAX;

@@ -17,13 +17,11 @@ use saturn_ring::{
 use saturn_storage::Engine;
 use tokio::sync::watch;
 
-use crate::clock;
-use crate::failpoints;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{GroupId, GroupStatus};
+use crate::runtime::{clock, failpoints, tasks};
 use crate::shards::repair::{ShardComparison, latest_windows};
 use crate::shards::transfer::{DigestScope, PullProgress, Transfers, WindowDigests, differing_windows};
-use crate::tasks;
 
 /// Interval between checks of the placement.
 const POLL_EVERY: Duration = Duration::from_millis(250);

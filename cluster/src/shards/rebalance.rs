@@ -11,8 +11,8 @@ use saturn_ring::{Liveness, NodeId, Placement, RebalanceAction, RecordStep, Shar
 
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::GroupId;
+use crate::runtime::tasks;
 use crate::shards::moves::fence;
-use crate::tasks;
 
 /// Interval between rebalancing passes.
 const REBALANCE_EVERY: Duration = Duration::from_millis(500);

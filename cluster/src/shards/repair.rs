@@ -31,11 +31,11 @@ use saturn_ring::{ComparisonOutcome, Epoch, NodeId, RepairRound, ShardMeta, Shar
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::clock::Clock;
 use crate::membership::catch_up::{CatchUpState, WRITE_SETTLE_TIME};
 use crate::membership::data_dir::{DataDir, DiskLosses};
 use crate::membership::durability::LostShards;
 use crate::metadata::leader_client::LeaderClient;
+use crate::runtime::clock::Clock;
 use crate::shards::markers::RepairMarkers;
 use crate::shards::transfer::{
     DigestScope, PullProgress, Transfers, WindowDigests, day_of, differing_windows,

@@ -31,9 +31,9 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
-use crate::failpoints;
 use crate::peers::clients::NodePeers;
 use crate::peers::wire;
+use crate::runtime::failpoints;
 use rate_limit::{MovesRate, TransferLimiter};
 
 pub(crate) use digests::{

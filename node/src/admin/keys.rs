@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use saturn_cluster::{IssuedKey, clock};
+use saturn_cluster::IssuedKey;
+use saturn_cluster::clock;
 use saturn_model::TenantId;
 use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport};
 use saturn_ring::{AccessScope, ApiKey, Grant, TenantSetting};

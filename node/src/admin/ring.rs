@@ -5,7 +5,8 @@
 
 use axum::extract::{RawPathParams, State};
 use axum::response::Response;
-use saturn_cluster::{Force, clock};
+use saturn_cluster::Force;
+use saturn_cluster::clock;
 use saturn_model::{Labels, LabelsBuilder, MatchOp, Matcher};
 use saturn_ring::{MemberChange, MemberStatus, NodeId};
 

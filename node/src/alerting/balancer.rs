@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use saturn_cluster::Intervals;
-use saturn_cluster::{Cluster, tasks};
+use saturn_cluster::tasks;
+use saturn_cluster::{Cluster, Intervals};
 use saturn_model::ShardId;
 use saturn_ring::NodeId;
 

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use saturn_cluster::{StoreEntry, failpoints};
+use saturn_cluster::StoreEntry;
+use saturn_cluster::failpoints;
 use saturn_model::{TenantId, TimestampMs};
 use saturn_promql::{VectorSample, format_value};
 use saturn_query_frontend::QueryTime;

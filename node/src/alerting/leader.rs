@@ -10,13 +10,12 @@ use saturn_cluster::{Cluster, Leadership, StoreEntry};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ruler::rules::{GroupState, parse_group};
 
-use super::Alerting;
-use super::cleanup;
 use super::evaluator::Evaluator;
 use super::rpc::GroupReport;
 use super::shard_store::ShardStore;
 use super::stored::{GroupName, StoredGroup, parts, put, read, remove, state_key};
 use super::tenant_store::TenantStore;
+use super::{Alerting, cleanup};
 
 /// How often the node checks which shards it leads.
 const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _};
-use saturn_cluster::{StoreEntry, failpoints, tasks};
+use saturn_cluster::StoreEntry;
+use saturn_cluster::{failpoints, tasks};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ruler::alertmanager::api::{self, ServerInfo, WriteResponse};
 use saturn_ruler::alertmanager::check::timeline;

@@ -15,8 +15,8 @@ use super::format::encode;
 use super::log::{LogStore, PURGED, VOTE};
 use super::state_machine::{GroupState, STATE, StateMachine, StoredState};
 use super::types::{GroupId, Voter};
-use crate::clock;
 use crate::membership::metadata_version::{MetadataVersion, SUPPORTED_VERSION};
+use crate::runtime::clock;
 
 /// The shard store key that holds the id of the cluster from which this one was recovered.
 pub(crate) const FORMER_CLUSTER_KEY: &str = "archive/recovered-from";

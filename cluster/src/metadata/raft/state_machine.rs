@@ -21,8 +21,8 @@ use super::format::{self, encode};
 use super::types::{
     ChangedGroups, CommandResult, GroupId, MetaCommand, StoreCommand, StoreEntry, Types, Voter,
 };
-use crate::failpoints;
 use crate::membership::metadata_version::MetadataVersion;
+use crate::runtime::failpoints;
 
 /// Key of the stored state.
 pub(super) const STATE: u8 = 2;

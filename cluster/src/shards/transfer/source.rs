@@ -20,9 +20,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::{DayDigests, DigestScope, WindowDigests};
-use crate::failpoints;
 use crate::peers::replica::Replica;
 use crate::peers::wire;
+use crate::runtime::failpoints;
 
 /// Number of shards that a node sends or computes digests of at the same time.
 const STREAMS_MAX: usize = 8;

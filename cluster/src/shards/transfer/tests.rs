@@ -14,7 +14,7 @@ use saturn_replication::PlacementHandle;
 use saturn_ring::{
     ClusterId, Generation, Liveness, Member, MemberState, Placement, PlacementMember, ShardRecord, Zone,
 };
-use saturn_storage::{EngineOptions, GroupLog};
+use saturn_storage::{EXPORT_BYTES_MAX, EngineOptions, GroupLog};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
@@ -22,8 +22,8 @@ use tokio_stream::wrappers::TcpListenerStream;
 use uuid::Uuid;
 
 use super::*;
-use crate::clock::Clock;
-use crate::join_stage::{JoinStage, ServingState};
+use crate::joining::recovery::RecoveryParticipant;
+use crate::joining::stage::{JoinStage, ServingState};
 use crate::membership::data_dir::{DataDir, NodeRole};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::GossipView;
@@ -35,10 +35,9 @@ use crate::peer_service::PeerService;
 use crate::peers::clients::Connections;
 use crate::peers::replica::{AppendLocks, Replica};
 use crate::peers::rpc_auth::ClusterToken;
-use crate::recovery::RecoveryParticipant;
+use crate::runtime::clock::Clock;
 use crate::shards::moves::Mover;
 use crate::{Coordinator, ServingHandles};
-use saturn_storage::EXPORT_BYTES_MAX;
 
 const SHARD: ShardId = ShardId(2);
 

@@ -17,7 +17,7 @@ use saturn_ring::{
 };
 use tokio::sync::watch;
 
-use crate::join_stage::{ClusterOptions, JoinStage, LocalNode};
+use crate::joining::stage::{ClusterOptions, JoinStage, LocalNode};
 use crate::membership::gossip::GossipView;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::raft::{GroupId, RaftGroups};

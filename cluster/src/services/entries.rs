@@ -15,7 +15,7 @@ use crate::handle::{Cluster, ClusterError};
 use crate::membership::metadata_version::SHARD_STORE_VERSION;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{MetaCommand, ProposeError, StoreCommand, StoreEntry};
-use crate::metadata::service_requests;
+use crate::services::registry as service_requests;
 
 /// This node's leadership of a shard's Raft group in one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -8,7 +8,7 @@ use saturn_proto::peer;
 use saturn_ring::NodeId;
 
 use crate::handle::Cluster;
-use crate::peers::queries::PeerResponse;
+use crate::services::queries::PeerResponse;
 
 /// The interval at which a node that has not responded yet is probed, and the timeout of each probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);

@@ -13,13 +13,13 @@ use saturn_ring::{Member, RecoveryPlan, Survivor};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::files::replace_file;
-use crate::join_stage::LocalNode;
+use crate::joining::stage::LocalNode;
 use crate::membership::data_dir::{DataDir, DiskLosses};
 use crate::membership::durability::LostShards;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::reseed::reseed;
+use crate::runtime::files::replace_file;
 use crate::shards::deletions;
 
 /// A request of the coordinating node to each node.

@@ -24,7 +24,7 @@ use prometheus_client::registry::Registry;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
-use crate::files::replace_file;
+use crate::runtime::files::replace_file;
 
 /// The maximum difference between two clocks that count as agreeing.
 pub const SKEW_MAX_MS: i64 = 60_000;

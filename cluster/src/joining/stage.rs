@@ -12,17 +12,17 @@ use saturn_ring::{Member, TenantConfigs};
 use saturn_storage::Engine;
 use tokio::sync::mpsc;
 
-use crate::clock::Clock;
 use crate::membership::data_dir::{DataDir, NodeRole};
 use crate::membership::peer_health::SettingText;
 use crate::membership::secret_file::SecretFile;
 use crate::metadata::leader_client::LeaderClient;
-use crate::metadata::service_requests::ServiceRequest;
 use crate::metadata::tenant_sync::TenantFlag;
 use crate::peers::clients::Coordinator;
-use crate::peers::queries::PeerQuery;
 use crate::peers::replica::Replica;
 use crate::peers::tls::NodeTls;
+use crate::runtime::clock::Clock;
+use crate::services::queries::PeerQuery;
+use crate::services::registry::ServiceRequest;
 use crate::shards::moves::Mover;
 use crate::shards::transfer::rate_limit::MovesRate;
 

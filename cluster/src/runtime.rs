@@ -1,0 +1,8 @@
+//! Runtime support for all parts of a node: the clock, background tasks, timer intervals, atomic file writes
+//! and failpoints.
+
+pub mod clock;
+pub mod failpoints;
+pub(crate) mod files;
+pub(crate) mod intervals;
+pub mod tasks;
