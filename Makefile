@@ -170,7 +170,7 @@ COVERAGE := "-Cpasses=sancov-module", "-Cllvm-args=-sanitizer-coverage-level=4 -
 .PHONY: fuzz
 fuzz: build-deps ## all decoders of senders under libFuzzer (FUZZ_SECONDS=n, SEED_DIR=folder)
 	mkdir -p $(CACHE)/corpus
-	cargo run --manifest-path proto/fuzz/Cargo.toml --target host-tuple --config 'target."cfg(all())".rustflags=[$(COVERAGE)]' -- \
+	cargo run --manifest-path formats/fuzz/Cargo.toml --target host-tuple --config 'target."cfg(all())".rustflags=[$(COVERAGE)]' -- \
 		-max_total_time=$(FUZZ_SECONDS) -max_len=4096 -timeout=5 -artifact_prefix=$(CACHE)/ $(CACHE)/corpus $(SEED_DIR)
 
 # Repeated only after a change in ui/. The folders are listed too, so that a deleted file counts.

@@ -14,7 +14,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
-use saturn_proto::prometheus::relabel::RelabelRule;
+use saturn_formats::prometheus::relabel::RelabelRule;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 

@@ -15,8 +15,8 @@ mod text;
 mod tests;
 
 use anyhow::{anyhow, bail};
-use saturn_proto::collection::SampleDetail;
-use saturn_proto::decoders::ExpositionFormat;
+use saturn_formats::collection::SampleDetail;
+use saturn_formats::decoders::ExpositionFormat;
 
 /// Terminates each line of a shape. This byte never occurs in UTF-8.
 const END: u8 = 0xff;

@@ -6,7 +6,7 @@ pub(crate) mod trial;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use saturn_proto::fleet::{HEARTBEAT_PATH, Heartbeat, HeartbeatResponse};
+use saturn_formats::fleet::{HEARTBEAT_PATH, Heartbeat, HeartbeatResponse};
 use serde::Deserialize as _;
 use tokio::time::{Instant, sleep_until};
 

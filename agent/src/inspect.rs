@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
+use saturn_formats::prometheus::relabel::{LabelMap, RelabelRule, relabel};
 use saturn_model::Labels;
-use saturn_proto::prometheus::relabel::{LabelMap, RelabelRule, relabel};
 use serde_json::{Value, json};
 
 use crate::client::{self, HttpClient};

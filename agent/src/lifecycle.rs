@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use http::StatusCode;
-use saturn_proto::collection::Collection;
+use saturn_formats::collection::Collection;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};

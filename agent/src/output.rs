@@ -14,16 +14,17 @@ use std::rc::Rc;
 
 use anyhow::ensure;
 use futures::future::join_all;
-use saturn_proto::collection::{Collection, Dictionary};
+use saturn_formats::collection::{Collection, Dictionary};
 
 use crate::clock::{self, Schedule};
 use crate::config::Config;
 use crate::exposition::layout::DictionaryPool;
 use crate::health::Health;
 use aggregator::Aggregator;
-pub(crate) use endpoint::QueueKind;
 use queues::{SendIntervals, SendQueues};
 use receiver::Receiver;
+
+pub(crate) use endpoint::QueueKind;
 
 /// The output pipeline and the shared state that all sources use. It lives as long as one configuration.
 pub(crate) struct Output {

@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use saturn_proto::collection::{Collection, Dictionary};
+use saturn_formats::collection::{Collection, Dictionary};
 
 use crate::config::agent::SpoolConfig as Settings;
 use crate::health::Health;

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-use saturn_proto::collection::Collection;
-use saturn_proto::prometheus::exposition::put_sample;
+use saturn_formats::collection::Collection;
+use saturn_formats::prometheus::exposition::put_sample;
 
 use crate::clock;
 use crate::exposition::Exposition;

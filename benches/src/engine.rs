@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use prometheus_client::registry::Registry;
+use saturn_formats::prometheus::remote_write::{self, TimeSeries};
+use saturn_formats::snappy;
 use saturn_model::{
     Fingerprint, FingerprintCache, Labels, MatchOp, Matcher, Selection, ShardBatch, ShardId, TenantId,
     TimestampMs, append_label_pair,
 };
-use saturn_proto::prometheus::remote_write::{self, TimeSeries};
-use saturn_proto::snappy;
 use saturn_storage::{Engine, EngineOptions, OfflineInspector};
 use tokio::task::JoinSet;
 

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use anyhow::{Result, anyhow};
 use saturn_chaos_tests::remote_write::{compress, encode_labels, put_series};
+use saturn_formats::prometheus::remote_write;
+use saturn_formats::snappy;
 use saturn_model::{METRIC_NAME, is_stale_nan};
-use saturn_proto::prometheus::remote_write;
-use saturn_proto::snappy;
 
 use crate::recording::read_recording;
 

@@ -158,7 +158,7 @@ fn cluster_from(bytes: &[u8]) -> Result<ClusterId, Status> {
     id.map_err(|_| Status::invalid_argument("the cluster id is not 16 bytes"))
 }
 
-fn invalid(error: saturn_proto::WireError) -> Status {
+fn invalid(error: saturn_model::WireError) -> Status {
     Status::invalid_argument(error.to_string())
 }
 

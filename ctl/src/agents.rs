@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use reqwest::{Method, Url};
-use saturn_proto::fleet::{AgentReport, ConfigReport, FleetReport};
+use saturn_formats::fleet::{AgentReport, ConfigReport, FleetReport};
 use serde_json::Value;
 
 use crate::api::ApiClient;

@@ -10,7 +10,8 @@ use reqwest::header::{
     AUTHORIZATION, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
 };
 use reqwest::{Certificate, Method, StatusCode};
-use saturn_proto::{operator, snappy};
+use saturn_formats::snappy;
+use saturn_proto::operator;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -16,9 +16,9 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use reqwest::header::{HeaderName, HeaderValue};
+use saturn_formats::prometheus::remote_read::TimeSeries;
 use saturn_model::Matcher;
 use saturn_promql::{parse_duration, parse_selector};
-use saturn_proto::prometheus::remote_read::TimeSeries;
 use saturn_proto::report::TenantReport;
 
 use crate::api::{ApiClient, TenantArg, parse_header, parse_label};

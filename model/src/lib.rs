@@ -32,6 +32,7 @@ mod sample;
 mod series;
 mod tenant;
 pub mod varint;
+mod wire_error;
 
 pub use batch::{BatchHistograms, ShardBatch};
 pub use cardinality::{
@@ -61,3 +62,4 @@ pub use series::{
     union_pieces,
 };
 pub use tenant::{InvalidTenant, TenantId};
+pub use wire_error::WireError;

@@ -1,4 +1,4 @@
-//! What senders push: each protocol is a page in `protocols/` and a decoder in `proto/src/decoders/`.
+//! What senders push: each protocol is a page in `protocols/` and a decoder in `formats/src/decoders/`.
 //!
 //! * `push.rs` takes a request of any protocol: quota, gate, body. `sources/` read listeners and Kafka instead.
 //! * `in_place.rs` is the way of plain remote-write. All else takes `points.rs`: HA pairs, relabel rules and deltas, by the tenant's `settings.rs`.

@@ -10,10 +10,10 @@ use saturn_model::{
     BatchHistograms, Cardinality, DistinctCounter, Exemplar, Fingerprint, GapAggregate, Histogram,
     HistogramColumns, LabelCardinality, Labels, MatchOp, Matcher, MetricMetadata, MetricType, OmittedSamples,
     QueryWindows, RejectedSeries, Resolution, Selection, SeriesColumns, ShardBatch, ShardId, TenantId,
-    TimestampMs,
+    TimestampMs, WireError,
 };
 
-use crate::{WireError, peer};
+use crate::peer;
 
 /// A batch, stamped with the epoch of its shard's placement, as sent to a replica.
 pub fn batch_to_message(batch: &ShardBatch, epoch: u64) -> peer::AppendBatch {

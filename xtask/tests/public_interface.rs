@@ -20,11 +20,11 @@ const PUBLIC_TYPES: [&str; 18] = [
     "node/src/operator",
     "node/src/prometheus",
     "proto/src/audit.rs",
-    "proto/src/fleet.rs",
-    "proto/src/prometheus/relabel.rs",
+    "formats/src/fleet.rs",
+    "formats/src/prometheus/relabel.rs",
     "proto/src/report.rs",
-    "proto/src/decoders/json.rs",
-    "proto/src/decoders/settings.rs",
+    "formats/src/decoders/json.rs",
+    "formats/src/decoders/settings.rs",
     "ruler/src/rules/api.rs",
 ];
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::ensure;
-use saturn_proto::prometheus::relabel::RelabelRule;
+use saturn_formats::prometheus::relabel::RelabelRule;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

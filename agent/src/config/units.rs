@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
+use saturn_formats::prometheus::exposition::parse_quoted;
 use saturn_model::{Labels, METRIC_NAME, MatchOp, Matcher};
-use saturn_proto::prometheus::exposition::parse_quoted;
 use serde::Deserialize;
 
 /// A duration, such as `15s` or `1h30m`.

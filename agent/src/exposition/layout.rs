@@ -7,9 +7,9 @@ use std::hash::BuildHasher as _;
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
+use saturn_formats::collection::{ABSENT, Collection, Dictionary, DictionaryEntry, SampleDetail};
+use saturn_formats::prometheus::relabel::LabelMap;
 use saturn_model::{Buckets, CUSTOM_BUCKETS_SCHEMA, CountKind, Histogram, Labels};
-use saturn_proto::collection::{ABSENT, Collection, Dictionary, DictionaryEntry, SampleDetail};
-use saturn_proto::prometheus::relabel::LabelMap;
 
 use super::series::{ExposedSeries, RelatedLines};
 use super::{Exposition, NO_TIME};

@@ -4,8 +4,8 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use saturn_formats::collection::Collection;
 use saturn_model::{MetricMetadata, MetricType};
-use saturn_proto::collection::Collection;
 
 use super::layout::{DictionaryPool, Layout, SelectedSeries, labels_of};
 use super::{Exposition, ParseOptions};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use prost::Message;
+use saturn_formats::collection::SampleDetail;
+use saturn_formats::prometheus::auxiliary::PbLabel;
+use saturn_formats::prometheus::exposition::format_bound;
+use saturn_formats::prometheus::histogram::{BucketSpan, PbHistogram};
 use saturn_model::{Labels, TimestampMs};
-use saturn_proto::collection::SampleDetail;
-use saturn_proto::prometheus::auxiliary::PbLabel;
-use saturn_proto::prometheus::exposition::format_bound;
-use saturn_proto::prometheus::histogram::{BucketSpan, PbHistogram};
 
 use super::{Exposition, NO_TIME, ParseOptions};
 

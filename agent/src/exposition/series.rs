@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use saturn_formats::prometheus::exposition::{format_bound, is_legacy_name, parse_quoted};
+use saturn_formats::prometheus::relabel::LabelMap;
 use saturn_model::{METRIC_NAME, MetricMetadata, MetricType, append_label_pair, decode_label_pairs};
-use saturn_proto::prometheus::exposition::{format_bound, is_legacy_name, parse_quoted};
-use saturn_proto::prometheus::relabel::LabelMap;
 
 use super::{END, Exposition, ParseOptions, TIMED};
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use proptest::prelude::*;
+use saturn_formats::collection::Collection;
+use saturn_formats::decoders::PointValue as Sample;
 use saturn_model::{Histogram, Labels};
-use saturn_proto::collection::Collection;
-use saturn_proto::decoders::PointValue as Sample;
 use saturn_test_support::conformance;
 use serde_json::{Value, json};
 

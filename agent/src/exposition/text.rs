@@ -2,8 +2,8 @@
 //! so it only finds the end of each series and does not parse labels.
 
 use anyhow::{anyhow, ensure};
+use saturn_formats::collection::SampleDetail;
 use saturn_model::{Exemplar, Labels, TimestampMs};
-use saturn_proto::collection::SampleDetail;
 
 use super::series::{BLANKS, name_len, parse_labels};
 use super::{Exposition, NO_TIME, ParseOptions};

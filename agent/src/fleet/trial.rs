@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
-use saturn_proto::fleet::{ConfigOffer, RejectedConfig};
+use saturn_formats::fleet::{ConfigOffer, RejectedConfig};
 use serde::{Deserialize, Serialize};
 
 use crate::output::Output;

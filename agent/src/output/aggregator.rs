@@ -5,9 +5,9 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use saturn_formats::collection::{Collection, DictionaryEntry};
+use saturn_formats::decoders::{Point, PointValue};
 use saturn_model::Labels;
-use saturn_proto::collection::{Collection, DictionaryEntry};
-use saturn_proto::decoders::{Point, PointValue};
 
 use super::aggregate::{AggregationState, Sample, group_of, infix};
 use super::rewrite::{Rewrite, SourceCache};

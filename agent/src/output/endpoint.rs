@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use reqwest::Response;
-use saturn_proto::collection::{self, COMPACT_CONTENT_TYPE, COMPACT_PATH, Collection};
-use saturn_proto::fleet::{QUEUE_HEADER, REPLAY_RATE_HEADER};
-use saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS;
-use saturn_proto::snappy;
+use saturn_formats::collection::{self, COMPACT_CONTENT_TYPE, COMPACT_PATH, Collection};
+use saturn_formats::fleet::{QUEUE_HEADER, REPLAY_RATE_HEADER};
+use saturn_formats::prometheus::remote_write2::WRITTEN_HEADERS;
+use saturn_formats::snappy;
 
 use crate::client::{self, HttpClient};
 use crate::clock::hash;

@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
-use saturn_proto::collection::Collection;
+use saturn_formats::collection::Collection;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 

@@ -6,9 +6,9 @@ use std::collections::HashSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use saturn_formats::collection::{ABSENT, Collection, Dictionary, DictionaryEntry};
+use saturn_formats::prometheus::relabel::{LabelMap, relabel};
 use saturn_model::STALE_NAN_BITS;
-use saturn_proto::collection::{ABSENT, Collection, Dictionary, DictionaryEntry};
-use saturn_proto::prometheus::relabel::{LabelMap, relabel};
 
 use super::endpoint::{self, Endpoint, QueueKind, Transport};
 use super::queues::SendQueues;

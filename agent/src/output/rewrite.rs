@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use saturn_proto::collection::{Collection, Dictionary, DictionaryEntry};
+use saturn_formats::collection::{Collection, Dictionary, DictionaryEntry};
 
 use crate::exposition::layout::DictionaryPool;
 

@@ -15,8 +15,8 @@ use std::time::Duration;
 use anyhow::ensure;
 use futures::future::{FutureExt as _, LocalBoxFuture, join_all};
 use reqwest::Response;
+use saturn_formats::prometheus::relabel::LabelMap;
 use saturn_model::Labels;
-use saturn_proto::prometheus::relabel::LabelMap;
 use serde_json::Value;
 use tokio::sync::Notify;
 

@@ -20,7 +20,7 @@ mod textfile;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use saturn_proto::collection::Collection;
+use saturn_formats::collection::Collection;
 
 use crate::config::Config;
 use crate::config::agent::{AutoMode, Profile};

@@ -11,9 +11,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use saturn_formats::collection::{self, Collection, DictionaryEntry};
+use saturn_formats::decoders::{Point, Points, Statsd, StatsdDialect, Temporality};
 use saturn_model::{METRIC_NAME, MetricType};
-use saturn_proto::collection::{self, Collection, DictionaryEntry};
-use saturn_proto::decoders::{Point, Points, Statsd, StatsdDialect, Temporality};
 use tokio::net::{UdpSocket, UnixDatagram};
 use tokio::task::spawn_local;
 

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Resource, Rlimit, Signal};
+use saturn_formats::decoders::{ExpositionFormat, IngestFormat, PointValue, Points};
 use saturn_model::{METRIC_NAME, MemoryPool, decode_label_pairs};
-use saturn_proto::decoders::{ExpositionFormat, IngestFormat, PointValue, Points};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use saturn_proto::collection::Dictionary;
-use saturn_proto::snappy;
+use saturn_formats::collection::Dictionary;
+use saturn_formats::snappy;
 
 use crate::fs_util;
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use proptest::prelude::*;
+use saturn_formats::collection::DictionaryEntry;
 use saturn_model::Labels;
-use saturn_proto::collection::DictionaryEntry;
 
 use super::*;
 use crate::config::units::{ByteSize, ConfigDuration};

@@ -17,9 +17,9 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use saturn_chaos_tests::{Agent, Cluster, ClusterOptions, LogTolerance, eventually, free_ports};
+use saturn_formats::decoders::{IngestFormat, Point, Points};
+use saturn_formats::prometheus::remote_write2::WRITTEN_HEADERS;
 use saturn_model::{Labels, MemoryPool};
-use saturn_proto::decoders::{IngestFormat, Point, Points};
-use saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS;
 use serde_json::{Value, json};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -101,7 +101,7 @@ impl Receiver {
             let mut points =
                 Points::new(Arc::default(), 0, (usize::MAX, MemoryPool::unlimited().empty_reservation()));
             IngestFormat::RemoteWrite2
-                .decode(&saturn_proto::snappy::decompress(&body, usize::MAX).expect("snappy"), &mut points)
+                .decode(&saturn_formats::snappy::decompress(&body, usize::MAX).expect("snappy"), &mut points)
                 .expect("valid");
             intercept(points.iter().len()).unwrap_or_else(|| {
                 kept.lock().extend(

@@ -1,7 +1,7 @@
 //! Tests every ingest protocol with recorded requests, with real clients, and under faults.
 
 mod clients;
-#[path = "../../../proto/tests/it/expected.rs"]
+#[path = "../../../formats/tests/it/expected.rs"]
 mod expected;
 mod failover;
 mod kafka;

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use prost::Message as _;
 use saturn_model::{
     CardinalityFilter, Fingerprint, Footprint, Labels, SeriesColumns, SeriesExemplars, ShardHashes, ShardId,
-    TimestampMs,
+    TimestampMs, WireError,
 };
-use saturn_proto::{WireError, convert, peer};
+use saturn_proto::{convert, peer};
 use saturn_replication::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, FencedBatch, LabelItems, LabelsQuery,
     LabelsRequest, LabelsResponse, PeerError, ReplicaPosition, Replies, SelectRequest, ShardRejection,

@@ -7,9 +7,9 @@ use std::io::{BufReader, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use saturn_formats::prometheus::blocks::{IndexReader, parse_tombstones};
+use saturn_formats::prometheus::remote_read::{Label, TimeSeries};
 use saturn_model::Matcher;
-use saturn_proto::prometheus::blocks::{IndexReader, parse_tombstones};
-use saturn_proto::prometheus::remote_read::{Label, TimeSeries};
 use serde::Deserialize;
 
 use super::writer::RemoteWriter;

@@ -6,9 +6,9 @@ use std::fs::File;
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 
 use anyhow::{Context as _, bail};
+use saturn_formats::prometheus::exposition::{SampleLine, put_line};
+use saturn_formats::prometheus::remote_read::{PbSample, TimeSeries, labels_to_messages};
 use saturn_model::{Labels, is_stale_nan};
-use saturn_proto::prometheus::exposition::{SampleLine, put_line};
-use saturn_proto::prometheus::remote_read::{PbSample, TimeSeries, labels_to_messages};
 
 use super::prometheus::read_slice;
 use super::writer::RemoteWriter;

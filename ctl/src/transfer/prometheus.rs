@@ -2,9 +2,9 @@
 
 use anyhow::{Context as _, bail};
 use prost::Message as _;
+use saturn_formats::prometheus::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse, TimeSeries};
+use saturn_formats::snappy;
 use saturn_model::Matcher;
-use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse, TimeSeries};
-use saturn_proto::snappy;
 
 use super::writer::RemoteWriter;
 use super::{SampleSelection, ServerImportArgs, TimeSlices};

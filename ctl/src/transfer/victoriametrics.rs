@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use saturn_proto::prometheus::remote_read::{Label, PbSample, TimeSeries};
+use saturn_formats::prometheus::remote_read::{Label, PbSample, TimeSeries};
 use serde::Deserialize;
 
 use super::writer::RemoteWriter;

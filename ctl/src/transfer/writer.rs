@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use prost::Message as _;
-use saturn_proto::prometheus::remote_read::{Label, QueryResult, TimeSeries};
-use saturn_proto::prometheus::remote_write2::DROPPED_HEADER;
+use saturn_formats::prometheus::remote_read::{Label, QueryResult, TimeSeries};
+use saturn_formats::prometheus::remote_write2::DROPPED_HEADER;
 use serde::Serialize;
 
 use crate::api::ApiClient;

@@ -6,9 +6,9 @@ use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{self, Next};
 use axum::response::Response;
+use saturn_formats::decoders::isolation::{self, EXTRA_FILTERS, EXTRA_LABEL, IsolationError};
 use saturn_model::{MatchOp, Matcher};
 use saturn_promql::parse_label_filter;
-use saturn_proto::decoders::isolation::{self, EXTRA_FILTERS, EXTRA_LABEL, IsolationError};
 use saturn_query_frontend::LabelFilters;
 
 use super::error::ApiError;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::extract::{FromRequest, Request};
 use axum::http::header::CONTENT_TYPE;
+use saturn_formats::decoders::isolation::reject_filters;
 use saturn_model::{Matcher, TimestampMs};
 use saturn_promql::{parse_duration, parse_selector};
-use saturn_proto::decoders::isolation::reject_filters;
 use saturn_query_frontend::LabelFilters;
 
 use super::error::ApiError;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
+use saturn_formats::decoders::isolation::TENANT_HEADERS;
 use saturn_model::TenantId;
-use saturn_proto::decoders::isolation::TENANT_HEADERS;
 use saturn_query_frontend::QueryContext;
 use saturn_ring::Grant;
 

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use saturn_formats::decoders::duration;
 use saturn_model::TenantId;
-use saturn_proto::decoders::duration;
 use serde::Deserialize;
 
 use super::settings::SOURCES_FILE;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use saturn_cluster::clock;
+use saturn_formats::prometheus::exposition::put_sample;
+use saturn_formats::prometheus::remote_write::{put_metadata, put_time_series};
+use saturn_formats::snappy;
 use saturn_model::{Labels, Sample, TimestampMs};
-use saturn_proto::prometheus::exposition::put_sample;
-use saturn_proto::prometheus::remote_write::{put_metadata, put_time_series};
-use saturn_proto::snappy;
 
 use super::nodes::{NodeConfig, send};
 use super::shop::Shop;

@@ -7,8 +7,8 @@ use axum::Router;
 use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::response::Response;
 use axum::routing::{delete, get, post};
-use saturn_proto::fleet::{HEARTBEAT_PATH, Heartbeat};
-use saturn_proto::prometheus::exposition::is_legacy_name;
+use saturn_formats::fleet::{HEARTBEAT_PATH, Heartbeat};
+use saturn_formats::prometheus::exposition::is_legacy_name;
 use serde::Deserialize;
 
 use super::Ingest;

@@ -15,13 +15,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use saturn_cluster::Coordinator;
+use saturn_formats::prometheus::remote_write::SeriesContents;
 use saturn_model::{
     Exemplar, Fingerprint, FingerprintCache, Histogram, InvalidHistogram, Limits, METRIC_NAME,
     MetricMetadata, RequestFingerprints, Sample, ShardBatch, ShardId, TenantFingerprints, TenantId,
-    TimestampMs, append_label_pair,
+    TimestampMs, WireError, append_label_pair,
 };
-use saturn_proto::WireError;
-use saturn_proto::prometheus::remote_write::SeriesContents;
 use saturn_replication::{LabelSource, RejectedNewSeries, ShardWrite, Tenant, WriteError};
 use saturn_ring::{ShuffleShard, TenantConfigs};
 use serde::{Deserialize, Serialize};

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use saturn_formats::collection::{Dictionary, DictionaryStore};
 use saturn_model::{BoundedCache, TenantId};
-use saturn_proto::collection::{Dictionary, DictionaryStore};
 
 /// The cached dictionaries, by tenant and id.
 pub(crate) struct DictionaryCache(Mutex<BoundedCache<(TenantId, u128), Arc<Dictionary>>>);

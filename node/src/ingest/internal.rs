@@ -5,10 +5,9 @@ pub(crate) mod usage;
 
 use std::sync::Arc;
 
-use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs};
+use saturn_formats::prometheus::remote_write::SeriesContents;
+use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs, WireError};
 use saturn_promql::{SampleValue, VectorSample};
-use saturn_proto::WireError;
-use saturn_proto::prometheus::remote_write::SeriesContents;
 use saturn_replication::LabelSource;
 
 use super::Ingest;

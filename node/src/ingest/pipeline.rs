@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use saturn_formats::decoders::{Point, Points, Temporality};
+use saturn_formats::prometheus::relabel::{LabelMap, relabel};
 use saturn_model::{append_label_pair, decode_label_pairs};
-use saturn_proto::decoders::{Point, Points, Temporality};
-use saturn_proto::prometheus::relabel::{LabelMap, relabel};
 
 use super::batch_builder::{WriteSummary, allowed_times};
 use super::leaders::deltas::{self, DeltaSource};

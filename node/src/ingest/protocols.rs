@@ -11,8 +11,8 @@ mod text;
 
 use axum::Router;
 use axum::routing::{MethodRouter, get, post};
-use saturn_proto::collection::COMPACT_PATH;
-use saturn_proto::decoders::GRPC_EXPORT_PATH;
+use saturn_formats::collection::COMPACT_PATH;
+use saturn_formats::decoders::GRPC_EXPORT_PATH;
 
 use super::Ingest;
 

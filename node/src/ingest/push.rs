@@ -13,11 +13,11 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use saturn_formats::collection::decode_compact;
+use saturn_formats::decoders::isolation::ExtraLabels;
+use saturn_formats::decoders::{ContentEncoding, IngestFormat};
+use saturn_formats::fleet::QUEUE_HEADER;
 use saturn_model::MemoryReservation;
-use saturn_proto::collection::decode_compact;
-use saturn_proto::decoders::isolation::ExtraLabels;
-use saturn_proto::decoders::{ContentEncoding, IngestFormat};
-use saturn_proto::fleet::QUEUE_HEADER;
 use saturn_query_frontend::{Permit, Requester};
 use tokio::sync::oneshot;
 

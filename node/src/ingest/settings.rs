@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use saturn_formats::decoders::IngestSettings;
 use saturn_model::TenantId;
-use saturn_proto::decoders::IngestSettings;
 use saturn_ring::TenantConfigs;
 
 /// Size limit of one tenant's YAML, because every node holds that of all tenants.

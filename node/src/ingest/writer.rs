@@ -7,12 +7,12 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use saturn_formats::decoders::{DecodeError, IngestSettings, Point, PointValue, Points, Temporality};
+use saturn_formats::prometheus::remote_write::SeriesContents;
 use saturn_model::{
-    Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs, decode_label_pairs,
+    Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs, WireError,
+    decode_label_pairs,
 };
-use saturn_proto::WireError;
-use saturn_proto::decoders::{DecodeError, IngestSettings, Point, PointValue, Points, Temporality};
-use saturn_proto::prometheus::remote_write::SeriesContents;
 use saturn_query_frontend::QueueFull;
 use saturn_replication::{LabelSource, Tenant};
 

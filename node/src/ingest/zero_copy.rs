@@ -3,11 +3,12 @@
 
 use std::collections::HashSet;
 
-use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, MemoryReservation, Sample, TimestampMs};
-use saturn_proto::WireError;
-use saturn_proto::decoders::{IngestFormat, IngestSettings};
-use saturn_proto::prometheus::remote_write::{SeriesContents, TimeSeries, walk_metadata, walk_request};
-use saturn_proto::prometheus::remote_write2::{Symbols, TimeSeries2, walk_request2};
+use saturn_formats::decoders::{IngestFormat, IngestSettings};
+use saturn_formats::prometheus::remote_write::{SeriesContents, TimeSeries, walk_metadata, walk_request};
+use saturn_formats::prometheus::remote_write2::{Symbols, TimeSeries2, walk_request2};
+use saturn_model::{
+    Exemplar, Histogram, InvalidHistogram, Labels, MemoryReservation, Sample, TimestampMs, WireError,
+};
 use saturn_replication::LabelSource;
 
 use super::batch_builder::{BatchBuilder, Batches, DecodedSeries};
@@ -204,9 +205,9 @@ impl DecodedSeries for Resolved<'_> {
 mod tests {
     use super::*;
     use crate::ingest::batch_builder::WriteSummary;
+    use saturn_formats::prometheus::remote_write::put_time_series;
     use saturn_model::varint::put_varint;
     use saturn_model::{Fingerprint, FingerprintCache, Limits, MemoryPool, MetricMetadata, TenantId};
-    use saturn_proto::prometheus::remote_write::put_time_series;
     use saturn_replication::{ShardWrite, Tenant};
     use saturn_ring::ShuffleShard;
 
@@ -323,7 +324,7 @@ mod tests {
 
     #[test]
     fn exemplars_are_stored_with_or_without_samples_and_invalid_ones_are_dropped() {
-        use saturn_proto::prometheus::remote_write::put_series_message;
+        use saturn_formats::prometheus::remote_write::put_series_message;
         let exemplar = |time, id: &str| Exemplar {
             timestamp: TimestampMs(time),
             value: 1.5,
@@ -342,7 +343,7 @@ mod tests {
         put_series_message(&mut request, [("__name__", "nonsense")], &[], &[exemplar(-1, "b")]);
         for metadata in [described("alone", "h"), described("", "h"), described("both", &"h".repeat(10_000))]
         {
-            saturn_proto::prometheus::remote_write::put_metadata(&mut request, &metadata);
+            saturn_formats::prometheus::remote_write::put_metadata(&mut request, &metadata);
         }
         let split = split_request(&tenant("t", 0, 1), &fingerprints(), request);
         let WriteSummary { samples, exemplars, metadata, rejected_auxiliary: refused_notes, .. } =

@@ -1,6 +1,6 @@
 //! The node's own metrics as JSON.
 
-use saturn_proto::prometheus::exposition::SampleLine;
+use saturn_formats::prometheus::exposition::SampleLine;
 use serde_json::{Value, json};
 
 /// Converts the Prometheus text format to the JSON of Prometheus's `self_metrics` endpoint. `is_wanted`

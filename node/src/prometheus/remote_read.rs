@@ -8,14 +8,14 @@ use axum::http::StatusCode;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 use prost::Message as _;
-use saturn_model::{Matcher, OverBudget, QueryWindows, SampleBudget, Selection, SeriesColumns, TimestampMs};
-use saturn_proto::prometheus::histogram::PbHistogram;
-use saturn_proto::prometheus::histogram_chunks::histogram_chunks;
-use saturn_proto::prometheus::remote_read::{
+use saturn_formats::prometheus::histogram::PbHistogram;
+use saturn_formats::prometheus::histogram_chunks::histogram_chunks;
+use saturn_formats::prometheus::remote_read::{
     Chunk, ChunkedReadResponse, ChunkedSeries, PbSample, Query, QueryResult, ReadRequest, ReadResponse,
     TimeSeries, frame, labels_to_messages, xor_chunks,
 };
-use saturn_proto::snappy;
+use saturn_formats::snappy;
+use saturn_model::{Matcher, OverBudget, QueryWindows, SampleBudget, Selection, SeriesColumns, TimestampMs};
 use saturn_replication::{Freshness, ReadError};
 
 use super::QueryApi;

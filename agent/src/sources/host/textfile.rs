@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use saturn_proto::decoders::ExpositionFormat;
+use saturn_formats::decoders::ExpositionFormat;
 
 use super::files::Roots;
 use crate::exposition::{Exposition, ParseOptions};

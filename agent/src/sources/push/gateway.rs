@@ -14,15 +14,14 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body_util::BodyExt as _;
 use prost::Message as _;
-use saturn_model::{MemoryPool, MemoryReservation};
-use saturn_proto::WireError;
-use saturn_proto::collection::series_of;
-use saturn_proto::decoders::isolation::{self, ExtraLabels, IsolationError, TENANT_HEADERS};
-use saturn_proto::decoders::{
+use saturn_formats::collection::series_of;
+use saturn_formats::decoders::isolation::{self, ExtraLabels, IsolationError, TENANT_HEADERS};
+use saturn_formats::decoders::{
     ContentEncoding, DecodeError, ExportResponse, GRPC_EXPORT_PATH, IngestFormat, PointValue, Points,
     Temporality, unframe,
 };
-use saturn_proto::fleet::{HEARTBEAT_PATH, QUEUE_HEADER};
+use saturn_formats::fleet::{HEARTBEAT_PATH, QUEUE_HEADER};
+use saturn_model::{MemoryPool, MemoryReservation, WireError};
 use sha2::{Digest as _, Sha256};
 
 use super::PushSource;
@@ -131,7 +130,7 @@ fn remote_write_response(points: &Points) -> Response {
     let floats = values().filter(|value| matches!(value, PointValue::Float(_))).count();
     let counts =
         [floats, values().count() - floats, points.iter().map(|(_, point)| point.exemplars.len()).sum()];
-    for (name, count) in saturn_proto::prometheus::remote_write2::WRITTEN_HEADERS.into_iter().zip(counts) {
+    for (name, count) in saturn_formats::prometheus::remote_write2::WRITTEN_HEADERS.into_iter().zip(counts) {
         reply.headers_mut().insert(name, count.into());
     }
     reply

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use saturn_formats::collection::{self, Collection, DictionaryEntry};
+use saturn_formats::decoders::{Point, PointValue, Points, Temporality};
 use saturn_model::{Buckets, CountKind, Histogram, Labels, MemoryPool};
-use saturn_proto::collection::{self, Collection, DictionaryEntry};
-use saturn_proto::decoders::{Point, PointValue, Points, Temporality};
 
 use crate::clock::{hash, now_ms};
 use crate::fs_util;

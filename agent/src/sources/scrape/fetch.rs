@@ -4,8 +4,8 @@ use std::io::Read as _;
 use std::sync::LazyLock;
 
 use anyhow::{Context as _, anyhow};
+use saturn_formats::decoders::ExpositionFormat;
 use saturn_model::MemoryPool;
-use saturn_proto::decoders::ExpositionFormat;
 
 use super::target::Target;
 use crate::client::{self, HttpClient};

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow, ensure};
 use foldhash::quality::FixedState;
+use saturn_formats::collection::{ABSENT, Collection, DictionaryEntry};
+use saturn_formats::decoders::ExpositionFormat;
+use saturn_formats::prometheus::exposition::is_legacy_name;
+use saturn_formats::prometheus::relabel::{LabelMap, relabel};
 use saturn_model::{Histogram, Labels, METRIC_NAME};
-use saturn_proto::collection::{ABSENT, Collection, DictionaryEntry};
-use saturn_proto::decoders::ExpositionFormat;
-use saturn_proto::prometheus::exposition::is_legacy_name;
-use saturn_proto::prometheus::relabel::{LabelMap, relabel};
 
 use super::fetch::TOO_LARGE;
 use super::target::Target;

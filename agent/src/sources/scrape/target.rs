@@ -2,8 +2,8 @@
 //! URL.
 
 use anyhow::{Context as _, ensure};
+use saturn_formats::prometheus::relabel::{LabelMap, relabel};
 use saturn_model::Labels;
-use saturn_proto::prometheus::relabel::{LabelMap, relabel};
 
 use crate::config::job::Job;
 use crate::config::units::{ConfigDuration, HttpUrl};

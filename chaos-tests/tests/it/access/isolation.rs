@@ -5,7 +5,7 @@ use prost::Message as _;
 use reqwest::{Client, Method, Response, StatusCode};
 use saturn_chaos_tests::remote_write::{Series, compress, encode};
 use saturn_chaos_tests::{Cluster, now_ms};
-use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
+use saturn_formats::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
 
 use super::keys::{authenticated_cluster, create};
 

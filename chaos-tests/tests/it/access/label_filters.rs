@@ -5,7 +5,7 @@ use anyhow::{Context as _, Result, ensure};
 use prost::Message as _;
 use saturn_chaos_tests::remote_write::{Series, Series2, compress, encode, encode2};
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, HttpResponse, now_ms};
-use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
+use saturn_formats::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
 use serde_json::json;
 
 const EVERYTHING: &str = "{__name__=~\".+\"}";

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use saturn_chaos_tests::{
     Agent, Endpoint, Process, Prometheus, PrometheusOptions, eventually, external_binary, now_ms,
 };
-use saturn_proto::fleet::QUEUE_HEADER;
+use saturn_formats::fleet::QUEUE_HEADER;
 use serde_json::json;
 
 use super::{Receiver, free_address, items, serve, small_cluster, status_has, text, until};

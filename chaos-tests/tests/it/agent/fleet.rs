@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::{Agent, Cluster, eventually, now_ms};
-use saturn_proto::fleet::{AgentReport, FleetReport};
+use saturn_formats::fleet::{AgentReport, FleetReport};
 use serde_json::{Value, json};
 
 use super::{free_address, small_cluster, target, until};

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{Agent, NodeExporter};
-use saturn_proto::prometheus::exposition::SampleLine;
+use saturn_formats::prometheus::exposition::SampleLine;
 use saturn_test_support::conformance;
 use serde_json::json;
 

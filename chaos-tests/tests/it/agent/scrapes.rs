@@ -12,8 +12,8 @@ use axum::http::{HeaderMap, Response, Uri};
 use axum::routing::{get, post};
 use parking_lot::Mutex;
 use saturn_chaos_tests::{Agent, Process, SaturnBinaries, Signal, external_binary, now_ms};
+use saturn_formats::decoders::{Point, PointValue as Sample};
 use saturn_model::Labels;
-use saturn_proto::decoders::{Point, PointValue as Sample};
 use saturn_test_support::conformance;
 use serde_json::{Value, json};
 

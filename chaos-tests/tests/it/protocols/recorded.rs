@@ -7,9 +7,9 @@ use std::net::{TcpStream, UdpSocket};
 use anyhow::{Context as _, Result, ensure};
 use prost::Message as _;
 use saturn_chaos_tests::{Cluster, Endpoint, free_ports, now_ms};
-use saturn_proto::decoders::IngestFormat;
-use saturn_proto::prometheus::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse};
-use saturn_proto::snappy;
+use saturn_formats::decoders::IngestFormat;
+use saturn_formats::prometheus::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse};
+use saturn_formats::snappy;
 use saturn_test_support::conformance;
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@
 //! (`membership/metadata_version.rs`).
 
 use prost::Message;
-use saturn_proto::WireError;
+use saturn_model::WireError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -7,8 +7,8 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use saturn_model::{MemoryPool, MemoryReservation, ShardId, TimestampMs, WINDOW_MS};
-use saturn_proto::{WireError, convert, peer};
+use saturn_model::{MemoryPool, MemoryReservation, ShardId, TimestampMs, WINDOW_MS, WireError};
+use saturn_proto::{convert, peer};
 use saturn_replication::ShardRejection;
 use saturn_ring::Epoch;
 use saturn_storage::{

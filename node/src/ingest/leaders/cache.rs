@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use saturn_cluster::Leadership;
+use saturn_formats::decoders::Points;
 use saturn_model::{Fingerprint, Labels, TenantId};
-use saturn_proto::decoders::Points;
 
 use super::election::Election;
 use super::inventory::Inventory;

@@ -11,20 +11,21 @@ use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use saturn_cluster::Leadership;
+use saturn_formats::decoders::{Point, PointValue, Temporality};
 use saturn_model::{
     Exemplar, Fingerprint, Histogram, Labels, Limits, MatchOp, Matcher, Selection, TimestampMs,
     append_label_pair, decode_label_pairs,
 };
-use saturn_proto::decoders::{Point, PointValue, Temporality};
 use saturn_replication::{Completeness, Freshness};
 use serde::{Deserialize, Serialize};
 
 use super::cache::{TargetTotals, Totals};
-pub(crate) use super::total::DeltaSource;
 use super::total::{self, DeltaOutcome, Total};
 use super::{LeaderRequest, call_leader};
 use crate::ingest::batch_builder::{WriteSummary, allowed_times};
 use crate::ingest::writer::{IngestError, TenantWriter};
+
+pub(crate) use super::total::DeltaSource;
 
 /// Series with the same values of these labels have the same leader, so most requests need only one.
 const TARGET_LABELS: [&str; 3] = ["host", "instance", "job"];

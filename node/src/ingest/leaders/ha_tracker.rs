@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use saturn_cluster::{Leadership, StoreEntry};
+use saturn_formats::decoders::{HaPairs, Points};
 use saturn_model::{Fingerprint, decode_label_pairs};
-use saturn_proto::decoders::{HaPairs, Points};
 use serde::{Deserialize, Serialize};
 
 use super::cache::Elections;

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
+use saturn_formats::fleet::{AgentReport, FleetReport, Heartbeat, HeartbeatResponse};
 use saturn_model::{Labels, LabelsBuilder, METRIC_NAME, STALE_NAN_BITS};
-use saturn_proto::fleet::{AgentReport, FleetReport, Heartbeat, HeartbeatResponse};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -324,7 +324,7 @@ impl Inventory {
 
 #[cfg(test)]
 mod tests {
-    use saturn_proto::fleet::RejectedConfig;
+    use saturn_formats::fleet::RejectedConfig;
 
     use super::*;
 

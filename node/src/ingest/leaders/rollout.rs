@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use saturn_proto::fleet::{AgentReport, ConfigOffer, ConfigReport};
+use saturn_formats::fleet::{AgentReport, ConfigOffer, ConfigReport};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use saturn_formats::decoders::{Point, PointValue, Temporality};
 use saturn_model::{CountKind, SeriesColumns};
-use saturn_proto::decoders::{Point, PointValue, Temporality};
 use serde::{Deserialize, Serialize};
 
 /// A total remembers the timestamps of its deltas for this long, and up to this number.

@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use saturn_proto::decoders::IngestFormat;
+use saturn_formats::decoders::IngestFormat;
 
 use crate::ingest::push::{PushRequest, plain_response};
 use crate::ingest::writer::IngestError;

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use saturn_proto::decoders::IngestFormat;
+use saturn_formats::decoders::IngestFormat;
 use serde_json::json;
 
 use crate::api::params::Params;

@@ -16,7 +16,7 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use prost::Message;
-use saturn_proto::decoders::{ExportResponse, IngestFormat, unframe};
+use saturn_formats::decoders::{ExportResponse, IngestFormat, unframe};
 use serde_json::json;
 
 use crate::ingest::batch_builder::WriteSummary;

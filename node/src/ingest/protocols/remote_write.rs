@@ -2,10 +2,10 @@
 
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
-use saturn_proto::collection::COMPACT_CONTENT_TYPE;
-use saturn_proto::decoders::IngestFormat;
-use saturn_proto::fleet::REPLAY_RATE_HEADER;
-use saturn_proto::prometheus::remote_write2::{DROPPED_HEADER, WRITTEN_HEADERS};
+use saturn_formats::collection::COMPACT_CONTENT_TYPE;
+use saturn_formats::decoders::IngestFormat;
+use saturn_formats::fleet::REPLAY_RATE_HEADER;
+use saturn_formats::prometheus::remote_write2::{DROPPED_HEADER, WRITTEN_HEADERS};
 
 use crate::ingest::push::{PushRequest, plain_response};
 use crate::ingest::writer::IngestError;

@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use percent_encoding::percent_decode_str;
-use saturn_proto::decoders::{ExpositionFormat, IngestFormat};
+use saturn_formats::decoders::{ExpositionFormat, IngestFormat};
 
 use crate::ingest::push::{PushRequest, plain_response};
 use crate::ingest::writer::IngestError;

@@ -12,9 +12,9 @@ use krafka::Kafka;
 use krafka::auth::{AuthConfig, TlsConfig};
 use krafka::consumer::{AutoOffsetReset, Consumer, ConsumerRecord};
 use saturn_cluster::tasks::until_true;
+use saturn_formats::decoders::isolation::TENANT_HEADERS;
+use saturn_formats::decoders::{ContentEncoding, ExpositionFormat, IngestFormat, Points};
 use saturn_model::{MemoryPool, TenantId};
-use saturn_proto::decoders::isolation::TENANT_HEADERS;
-use saturn_proto::decoders::{ContentEncoding, ExpositionFormat, IngestFormat, Points};
 
 use super::{FLUSH_BYTES, RETRY_INTERVAL, Source, reject};
 use crate::config::sources::{KafkaSasl, KafkaTls, RecordFormat, SaslMechanism, TopicConfig};

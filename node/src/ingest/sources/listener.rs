@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::FusedFuture as _;
 use saturn_cluster::tasks::until_true;
-use saturn_proto::decoders::{IngestFormat, Points, Statsd, StatsdDialect};
+use saturn_formats::decoders::{IngestFormat, Points, Statsd, StatsdDialect};
 
 use super::sockets::{Chunk, Lines};
 use super::{FLUSH_BYTES, Source, reject};

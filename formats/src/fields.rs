@@ -1,8 +1,7 @@
 //! A zero-copy reader for the fields of a protobuf message.
 
+use saturn_model::WireError;
 use saturn_model::varint::take_varint;
-
-use crate::WireError;
 
 pub(crate) const WIRE_VARINT: u64 = 0;
 pub(crate) const WIRE_FIXED64: u64 = 1;

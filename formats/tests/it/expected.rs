@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
+use saturn_formats::decoders::{self, Points};
 use saturn_model::{Buckets, CounterResetHint, MemoryPool, decode_label_pairs};
-use saturn_proto::decoders::{self, Points};
 use saturn_test_support::conformance;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 //! The block's header claims the decompressed size. It is compared with the limit before anything is
 //! allocated, so that a forged header costs nothing.
 
-use crate::WireError;
+use saturn_model::WireError;
 
 /// The decompressed size that a block claims, if it is at most `bytes_max` and credible.
 ///

@@ -1,8 +1,8 @@
 //! Zero-copy access to protobuf messages by field number. An absent field reads as 0 or as empty.
 
+use saturn_model::WireError;
 use saturn_model::varint::{take_varint, unzigzag};
 
-use crate::WireError;
 use crate::fields::{Field, FieldReader};
 
 /// The content of a field, or a whole message.

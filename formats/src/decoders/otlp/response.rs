@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use prost::Message;
+use saturn_model::WireError;
 use serde_json::{Value, json};
 
-use crate::WireError;
 use crate::decoders::encoding::ContentEncoding;
 
 /// The path of OTLP's only gRPC method for metrics.

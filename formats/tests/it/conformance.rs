@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_model::MemoryPool;
-use saturn_proto::decoders::{
+use saturn_formats::decoders::{
     ContentEncoding, ExpositionFormat, IngestFormat, Points, Statsd, StatsdDialect, fuzz,
 };
-use saturn_proto::prometheus::relabel::{LabelMap, RelabelRule, relabel};
+use saturn_formats::prometheus::relabel::{LabelMap, RelabelRule, relabel};
+use saturn_model::MemoryPool;
 use saturn_test_support::conformance::assert_compared;
 use serde_json::{Value, json};
 

@@ -5,11 +5,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use saturn_model::varint::put_varint;
-use saturn_model::{Labels, MetricMetadata, MetricType};
+use saturn_model::{Labels, MetricMetadata, MetricType, WireError};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::reader::{Reader, put_bytes};
-use crate::WireError;
 
 /// Flags of a series.
 const TRACKED: u8 = 1;

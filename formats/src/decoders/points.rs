@@ -6,13 +6,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use saturn_model::{
-    Exemplar, Histogram, MemoryReservation, MetricMetadata, MetricType, OutOfMemory, is_stale_nan,
+    Exemplar, Histogram, MemoryReservation, MetricMetadata, MetricType, OutOfMemory, WireError, is_stale_nan,
 };
 
 use super::isolation::ExtraLabels;
 use super::settings::IngestSettings;
 use super::tags::Tags;
-use crate::WireError;
 
 /// Maximum number of rejections whose message is kept.
 const MESSAGES_MAX: usize = 10;

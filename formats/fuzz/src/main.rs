@@ -2,4 +2,4 @@
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|body: &[u8]| saturn_proto::decoders::fuzz(body));
+libfuzzer_sys::fuzz_target!(|body: &[u8]| saturn_formats::decoders::fuzz(body));

@@ -1,9 +1,7 @@
 //! Reads and writes the varints and strings that rows and dictionaries consist of.
 
-use saturn_model::Labels;
 use saturn_model::varint::{put_varint, take_varint, unzigzag};
-
-use crate::WireError;
+use saturn_model::{Labels, WireError};
 
 pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);

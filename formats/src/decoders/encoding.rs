@@ -3,10 +3,10 @@
 use std::io::Read;
 
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
-use saturn_model::MemoryReservation;
+use saturn_model::{MemoryReservation, WireError};
 
 use super::points::DecodeError;
-use crate::{WireError, snappy};
+use crate::snappy;
 
 /// Bytes that are decompressed between two checks of the size limit and the memory budget.
 const STEP: u64 = 256 << 10;

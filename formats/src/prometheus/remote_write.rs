@@ -9,12 +9,11 @@
 use prost::Message as _;
 use saturn_model::varint::put_varint;
 use saturn_model::{
-    Exemplar, Histogram, InvalidHistogram, InvalidLabels, MetricMetadata, Sample, TimestampMs,
+    Exemplar, Histogram, InvalidHistogram, InvalidLabels, MetricMetadata, Sample, TimestampMs, WireError,
 };
 
 use super::auxiliary::{PbExemplar, PbMetadata};
 use super::histogram::PbHistogram;
-use crate::WireError;
 use crate::fields::{Field, FieldReader, WIRE_BYTES, WIRE_FIXED64, WIRE_VARINT};
 
 /// Tag of a message or string in field 1.

@@ -22,10 +22,11 @@ mod text;
 
 use std::sync::Arc;
 
+use saturn_model::MemoryPool;
+
 pub use encoding::ContentEncoding;
 pub use otlp::response::{ExportResponse, GRPC_EXPORT_PATH, unframe};
 pub use points::{DecodeError, Point, PointValue, Points, SkippedItems, Temporality};
-use saturn_model::MemoryPool;
 pub use settings::{HaPairs, IngestSettings, duration};
 pub use statsd::{Statsd, StatsdDialect};
 pub use text::ExpositionFormat;
@@ -80,7 +81,7 @@ impl IngestFormat {
             Self::RemoteWrite => remote_write::decode(body, points),
             Self::RemoteWrite2 => remote_write::decode_2(body, points),
             Self::Compact if crate::collection::decode_compact(body, &(), points)?.is_empty() => Ok(()),
-            Self::Compact => Err(crate::WireError::Invalid("a row has no dictionary".into()).into()),
+            Self::Compact => Err(saturn_model::WireError::Invalid("a row has no dictionary".into()).into()),
             Self::Otlp => otlp::decode(body, points),
             Self::OtlpJson => otlp::decode_json(body, points),
             Self::Influx { precision_ns, database } => {

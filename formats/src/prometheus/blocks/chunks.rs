@@ -1,9 +1,8 @@
 //! Reads Prometheus's chunks of floats and of native histograms. `remote_read.rs` and `histogram_chunks.rs` write them.
 
 use saturn_model::varint::{take_varint, unzigzag};
-use saturn_model::{CUSTOM_BUCKETS_SCHEMA, is_stale_nan};
+use saturn_model::{CUSTOM_BUCKETS_SCHEMA, WireError, is_stale_nan};
 
-use crate::WireError;
 use crate::prometheus::histogram::{BucketSpan, PbHistogram};
 use crate::prometheus::remote_read::{PbSample, TimeSeries};
 

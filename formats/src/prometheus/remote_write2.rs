@@ -9,12 +9,11 @@
 use prost::Message;
 use saturn_model::varint::take_varint;
 use saturn_model::{
-    Exemplar, Histogram, InvalidHistogram, Labels, MetricMetadata, MetricType, Sample, TimestampMs,
+    Exemplar, Histogram, InvalidHistogram, Labels, MetricMetadata, MetricType, Sample, TimestampMs, WireError,
 };
 
 use super::histogram::PbHistogram;
 use super::remote_write::{SeriesContents, walk_sample};
-use crate::WireError;
 use crate::fields::{Field, FieldReader};
 
 /// Saturn's response header with the number of samples that relabel rules dropped, or that came from the

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use saturn_model::varint::{put_varint, unzigzag, zigzag};
-use saturn_model::{CountKind, Exemplar, Histogram, TimestampMs};
+use saturn_model::{CountKind, Exemplar, Histogram, TimestampMs, WireError};
 
 use super::dictionary::Dictionary;
 use super::reader::{Reader, put_bytes};
 use super::{Collection, SampleDetail};
-use crate::WireError;
 
 /// Most values are integer multiples of 1, 0.001 or 0.000001. The lowest two bits select the scale, or say
 /// that eight raw bytes follow.

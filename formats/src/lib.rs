@@ -1,0 +1,13 @@
+//! The formats in which clients send and read samples, and their conversion to the model.
+//!
+//! - [`prometheus`]: remote write, remote read, and the other formats that Prometheus defines.
+//! - [`decoders`]: OTLP, InfluxDB, StatsD and all other ingestion protocols.
+//! - [`collection`]: the compact format that agents spool and send. [`fleet`]: their heartbeats.
+//! - [`snappy`]: block decompression that checks the claimed size before it allocates.
+
+pub mod collection;
+pub mod decoders;
+mod fields;
+pub mod fleet;
+pub mod prometheus;
+pub mod snappy;
