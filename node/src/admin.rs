@@ -15,12 +15,13 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_cluster::Clock;
 use saturn_ring::{NodeId, Zone};
+use saturn_api::{ApiError, AccessControl};
+use saturn_cluster::node_state::NodeState;
 
-use crate::api::error::ApiError;
 use crate::archiver::Archiver;
-use crate::auth::AccessControl;
-use crate::node_state::NodeState;
 use crate::reload::Reloader;
+
+
 
 /// The state of the admin and status handlers.
 #[derive(Clone)]

@@ -17,10 +17,7 @@ use anyhow::bail;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use saturn_archive::{
-    ArchiveError, ArchiveLeaderState, ArchiveSpan, ArchiveView, OWNERS, ObjectReader, PREFIX, PendingObject,
-    read_index,
-};
+use saturn_archive::{ArchiveError, ArchiveLeaderState, ArchiveSpan, ArchiveView, OWNERS, ObjectReader, PREFIX, PendingObject, read_index};
 use saturn_cluster::tasks::TaskGuard;
 use saturn_cluster::{Clock, Intervals, Leadership};
 use saturn_model::ShardId;
@@ -29,10 +26,12 @@ use saturn_ring::ClusterId;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
+use saturn_cluster::node_state::{NodeState, Serving};
 
 use crate::config::ArchiveConfig;
-use crate::node_state::{NodeState, Serving};
 use metrics::ArchiveMetrics;
+
+
 
 pub(crate) use eviction::Eviction;
 pub(crate) use restore::{RestoreOptions, RestorePlan};

@@ -28,6 +28,11 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use saturn_cluster::{NodeRole, NodeTls, SecretFile};
 use saturn_model::TenantId;
 use saturn_ring::REPLICATION_FACTORS;
+use saturn_api::{AdminApi, WebConfig};
+
+use settings::{SETTINGS, Setting};
+use value::Value;
+
 
 pub(crate) use alerting::AlertingConfig;
 pub(crate) use archive::ArchiveConfig;
@@ -38,10 +43,6 @@ pub(crate) use storage::StorageConfig;
 pub(crate) use tenants::TenantConfig;
 pub(crate) use value::Origin;
 
-use crate::auth::AdminApi;
-use crate::auth::web_config::WebConfig;
-use settings::{SETTINGS, Setting};
-use value::Value;
 
 /// The file in the data directory where a standalone node keeps the secret that it generated.
 const OWN_SECRET_FILE: &str = "cluster-secret";

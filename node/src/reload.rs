@@ -12,14 +12,15 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use saturn_cluster::MovesRate;
-use saturn_cluster::clock;
+use saturn_cluster::{MovesRate, clock};
 use saturn_proto::report::ReloadReport;
 use tokio::signal::unix::Signal;
+use saturn_api::HttpListener;
 
-use crate::auth::listener::HttpListener;
 use crate::config::{Config, ConfigError, EffectiveSettings, RELOADABLE};
 use crate::process::logging::LogLevel;
+
+
 
 /// A function that reads the settings again.
 pub(crate) type ReadSettings = dyn Fn() -> Result<Config, ConfigError> + Send + Sync;

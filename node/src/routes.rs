@@ -12,14 +12,18 @@ use axum::response::Response;
 use saturn_cluster::spans;
 use saturn_ring::AccessScope;
 use tracing::{Instrument as _, Span};
+use saturn_alerting as alerting;
+use saturn_ingest as ingest;
+use saturn_alerting::Alerting;
+use saturn_api::Filtering::{self, Applied, Rejected};
+use saturn_api::{AccessControl, Permission, sign_in};
+use saturn_ingest::Ingest;
+use saturn_query_frontend::{api as prometheus, QueryApi, unsupported};
 
 use crate::admin::{self, AdminState};
-use crate::alerting::{self, Alerting};
-use crate::api::filters::Filtering::{self, Applied, Rejected};
-use crate::auth::{AccessControl, Permission, sign_in};
-use crate::ingest::{self, Ingest};
-use crate::prometheus::{self, QueryApi, unsupported};
 use crate::ui;
+
+
 
 /// Routes by the right that they ask for, and by what they do with label filters.
 type Groups = Vec<(Permission, Filtering, Router)>;

@@ -12,12 +12,9 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
 use saturn_cluster::tasks::{TaskGuard, until_ended, until_true};
-use saturn_cluster::{
-    Clock, Cluster, ClusterOptions, ClusterSockets, ClusterTasks, DataDir, Intervals, LocalNode, MovesRate,
-    PeerQuery, RestartRequired, ServiceRequest, ServingHandles,
-};
+use saturn_cluster::{Clock, Cluster, ClusterOptions, ClusterSockets, ClusterTasks, DataDir, Intervals, LocalNode, MovesRate, PeerQuery, RestartRequired, ServiceRequest, ServingHandles};
 use saturn_model::MemoryPool;
-use saturn_query_frontend::{Frontend, FrontendConfig as FrontendSettings};
+use saturn_query_frontend::{Frontend, FrontendConfig as FrontendSettings, QuorumSource, QueriedMetrics, QueryApi, routing};
 use saturn_ring::{Member, NodeId, Zone};
 use saturn_storage::{Engine, EngineOpener, EngineOptions, OpenProgress, StorageClock};
 use sd_notify::NotifyState;
@@ -25,35 +22,25 @@ use tokio::net::{TcpListener, UdpSocket};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, watch};
+use saturn_alerting::{Alerting, rpc};
+use saturn_api::{AccessControl, AuditLog, Authenticator, HttpListener, Limiter};
+use saturn_ingest::{WriteAdmission, SeriesCache, IngestDelays, DictionaryCache, WriteMetrics, Sources, Ingest};
+use saturn_ingest as ingest;
+use saturn_cluster::node_state::{Lifecycle, NodeState, Serving};
 
 use crate::StopSignals;
 use crate::admin::status::DiskProbe;
 use crate::admin::{AdminState, NodeInfo};
-use crate::alerting::{Alerting, rpc};
 use crate::archiver::Archiver;
-use crate::auth::AccessControl;
-use crate::auth::audit::AuditLog;
-use crate::auth::authenticator::Authenticator;
-use crate::auth::listener::HttpListener;
 use crate::config::Config;
-use crate::fanout::QuorumSource;
-use crate::ingest::admission::WriteAdmission;
-use crate::ingest::batch_builder::SeriesCache;
-use crate::ingest::delays::IngestDelays;
-use crate::ingest::dictionaries::DictionaryCache;
-use crate::ingest::internal::canary::Canary;
-use crate::ingest::metrics::WriteMetrics;
-use crate::ingest::sources::Sources;
-use crate::ingest::{self, Ingest};
-use crate::limits::Limiter;
-use crate::limits::queried_metrics::QueriedMetrics;
-use crate::node_state::{Lifecycle, NodeState, Serving};
+use crate::canary::Canary;
 use crate::process::logging::LogLevel;
 use crate::process::memory::{self, MemoryMetrics};
 use crate::process::metrics::ProcessMetrics;
-use crate::prometheus::{QueryApi, routing};
 use crate::reload::{ReadSettings, Reloader};
 use crate::routes::{self, Endpoints};
+
+
 
 /// How long requests in flight may take when the node stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use saturn_model::{Limits, MemoryPool, TenantId};
+use saturn_api::{FairQueue, Permit, QueueFull, Requester};
 
 use crate::QueryError;
-use crate::fair_queue::{FairQueue, Permit, QueueFull, Requester};
+
+
 
 /// How often a query that waits for memory checks whether enough is free.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -11,6 +11,7 @@ use crate::QueryError;
 use crate::fetch::selections;
 use crate::frontend::{Frontend, QueryRequest, SeriesSource, params, parse};
 
+
 /// Queries are not estimated while at most one part in this many of the memory is in use.
 const UNCHECKED_MEMORY_DIVISOR: usize = 4;
 
@@ -110,10 +111,8 @@ mod tests {
     use saturn_promql::{PartialAggregate, SelectorAggregate};
 
     use super::*;
-    use crate::{
-        CacheMode, FetchError, FetchedSeries, FrontendConfig, LabelFilters, QueryContext, QueryTime,
-        ReadResolution, ReadScope,
-    };
+    use crate::{CacheMode, FetchError, FetchedSeries, FrontendConfig, QueryContext, QueryTime, ReadResolution, ReadScope};
+use saturn_api::LabelFilters;
 
     /// An empty source that estimates the given number of samples and counts its reads.
     struct Source(u64, AtomicUsize);

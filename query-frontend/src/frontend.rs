@@ -12,26 +12,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use prometheus_client::registry::Registry;
-use saturn_model::{
-    GapAggregate, Limit as _, Limits, MemoryPool, MemoryReservation, OutOfMemory, QueryWindows, Resolutions,
-    SampleBudget, Selection, SelectionEstimate, SeriesColumns, TenantId, TimestampMs,
-};
+use saturn_model::{GapAggregate, Limit as _, Limits, MemoryPool, MemoryReservation, OutOfMemory, QueryWindows, Resolutions, SampleBudget, Selection, SelectionEstimate, SeriesColumns, TenantId, TimestampMs};
 use saturn_promql::ast::{Expr, ExprKind};
-use saturn_promql::{
-    Annotations, EvalError, EvalParams, ParseLimits, PartialAggregate, QueryResult, Queryable,
-    RenderedAnnotations, SampleStats, SelectorAggregate, SelectorHints, SelectorRequest, SourceError, Value,
-    evaluate_on, is_range_independent, parse_with_limits,
-};
-
+use saturn_promql::{Annotations, EvalError, EvalParams, ParseLimits, PartialAggregate, QueryResult, Queryable, RenderedAnnotations, SampleStats, SelectorAggregate, SelectorHints, SelectorRequest, SourceError, Value, evaluate_on, is_range_independent, parse_with_limits};
 use tracing::{Instrument as _, info_span};
+use saturn_api::LabelFilters;
 
 use crate::admission::{Admission, QueryContext, QueryPermit};
 use crate::error::QueryError;
 use crate::executor::ParallelExecutor;
-use crate::filters::LabelFilters;
 use crate::metrics::{Metrics, Outcome};
 use crate::query_log::{QueryLog, QueryLogEntry};
 use crate::results_cache::{self, CacheKey, ResultsCache, StepResults};
+
+
+
 
 /// Maximum number of steps of a range query, as in Prometheus.
 const STEPS_MAX: i128 = 11_000;

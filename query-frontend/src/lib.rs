@@ -20,8 +20,8 @@ pub mod tenants;
 pub use admission::{QueryContext, QueryPermit};
 pub use error::QueryError;
 pub use estimate::{PlannedRead, QueryPlan};
-pub use fair_queue::{FairQueue, Permit, QueueFull, Requester};
-pub use filters::LabelFilters;
+pub use saturn_api::{FairQueue, Permit, QueueFull, Requester};
+pub use saturn_api::LabelFilters;
 pub use frontend::{
     CacheMode, FetchError, FetchedSeries, Frontend, FrontendConfig, QueryRequest, QueryResponse, QueryTime,
     QueryTimings, ReadResolution, ReadScope, SeriesSource,

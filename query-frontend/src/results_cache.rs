@@ -15,8 +15,9 @@ use parking_lot::Mutex;
 use saturn_model::{BoundedCache, SeriesColumns, TenantId, TimestampMs};
 use saturn_promql::Annotations;
 use tokio::sync::Semaphore;
+use saturn_api::LabelFilters;
 
-use crate::filters::LabelFilters;
+
 
 /// Cached results of range queries. `M` is the source's read position.
 pub(crate) struct ResultsCache<M> {

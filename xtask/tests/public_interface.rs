@@ -12,10 +12,10 @@ const PUBLIC_TYPES: [&str; 18] = [
     "agent/src/config",
     "agent/src/output/aggregate.rs",
     "ctl/src",
-    "node/src/auth/jwt.rs",
-    "node/src/auth/roles.rs",
-    "node/src/auth/tls.rs",
-    "node/src/auth/web_config.rs",
+    "api/src/auth/jwt.rs",
+    "api/src/auth/roles.rs",
+    "api/src/tls.rs",
+    "api/src/auth/web_config.rs",
     "node/src/config",
     "node/src/operator",
     "node/src/prometheus",
@@ -127,9 +127,9 @@ fn the_reference_has_every_serialized_field() {
 #[test]
 fn the_reference_has_the_metrics_of_usage_and_sources() {
     let sources = sources(&[
-        "node/src/ingest/internal/usage.rs",
-        "node/src/ingest/sources.rs",
-        "node/src/ingest/sources",
+        "node/src/usage.rs",
+        "ingest/src/sources.rs",
+        "ingest/src/sources",
     ]);
     let is_name =
         |text: &&str| text.starts_with("saturn_") && text.chars().all(|c| c.is_ascii_lowercase() || c == '_');

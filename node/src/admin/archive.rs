@@ -6,13 +6,13 @@ use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
 use saturn_proto::report::{ArchiveNodeReport, ArchiveReport};
+use saturn_alerting::rpc;
+use saturn_api::{ApiError, Params, Warnings, success_of};
 
 use super::AdminState;
-use crate::alerting::rpc;
-use crate::api::error::ApiError;
-use crate::api::params::Params;
-use crate::api::response::{Warnings, success_of};
 use crate::archiver::{Archiver, RestoreOptions};
+
+
 
 /// Default maximum age of the raw samples that are restored.
 const DEFAULT_RAW_AGE_MS: i64 = 30 * 86_400_000;

@@ -6,16 +6,15 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use saturn_cluster::IssuedKey;
-use saturn_cluster::clock;
+use saturn_cluster::{IssuedKey, clock};
 use saturn_model::TenantId;
 use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport};
 use saturn_ring::{AccessScope, ApiKey, Grant, TenantSetting};
+use saturn_api::{ApiError, Params, Warnings, success_of};
 
 use super::{AdminState, tenants};
-use crate::api::error::ApiError;
-use crate::api::params::Params;
-use crate::api::response::{Warnings, success_of};
+
+
 
 /// Maximum length of a key's name.
 const NAME_CHARS_MAX: usize = 200;

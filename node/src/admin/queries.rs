@@ -5,13 +5,11 @@ use axum::response::Response;
 use saturn_cluster::clock;
 use saturn_proto::report::QueryReport;
 use saturn_query_frontend::QueryLogEntry;
+use saturn_api::{ApiError, Params, Warnings, success_of, Tenants};
 
 use super::AdminState;
-use crate::api::error::ApiError;
-use crate::api::params::Params;
-use crate::api::response::{Warnings, success_of};
-use crate::auth::tenant::Tenants;
-use crate::ingest::internal::usage::usage;
+use crate::usage::usage;
+
 
 /// Default time range of a usage report.
 const USAGE_MS: i64 = 24 * 3_600_000;

@@ -5,18 +5,13 @@
 
 use axum::extract::{RawPathParams, State};
 use axum::response::Response;
-use saturn_cluster::Force;
-use saturn_cluster::clock;
+use saturn_cluster::{Force, clock};
 use saturn_model::{Labels, LabelsBuilder, MatchOp, Matcher};
 use saturn_ring::{MemberChange, MemberStatus, NodeId};
+use saturn_api::{ApiError, Params, Warnings, success_of, Permission, Caller, Tenant};
 
 use super::AdminState;
-use crate::api::error::ApiError;
-use crate::api::params::Params;
-use crate::api::response::{Warnings, success_of};
-use crate::auth::Permission;
-use crate::auth::caller::Caller;
-use crate::auth::tenant::Tenant;
+
 
 /// `POST /api/v1/admin/ring/ACTION`: `drain`, `undrain` and `forget` of `node`, `replace` of `old` by `new`,
 /// `replication` with `factor`, `pause`, `resume`. Responds with the resulting plan.

@@ -2,9 +2,10 @@
 
 use axum::Router;
 use axum::routing::{get, post};
+use saturn_api::form_routes;
 
 use super::{AdminState, archive, keys, queries, ring, status, storage, tenants};
-use crate::api::form_routes;
+
 
 /// Health probes for load balancers. They exist only at the root.
 pub(crate) fn probes(admin: AdminState) -> Router {

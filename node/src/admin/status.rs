@@ -13,13 +13,13 @@ use saturn_model::{MatchOp, Matcher};
 use saturn_proto::report::NodeReport;
 use saturn_storage::Engine;
 use tokio::sync::Mutex;
+use saturn_api::{ApiError, Params, Warnings, success_of};
+use saturn_cluster::node_state::Lifecycle;
 
 use super::AdminState;
-use crate::api::error::ApiError;
-use crate::api::params::Params;
-use crate::api::response::{Warnings, success_of};
-use crate::node_state::Lifecycle;
 use crate::process::exposition;
+
+
 
 /// How long a measurement of the disk is cached.
 const MEASUREMENT_TTL: Duration = Duration::from_secs(1);

@@ -8,12 +8,10 @@ use axum::response::{IntoResponse as _, Response};
 use saturn_model::{Selection, TimestampMs};
 use saturn_storage::{Corruption, Engine, StorageError};
 use serde_json::json;
+use saturn_api::{ApiError, Params, Warnings, success_of, Tenant};
 
 use super::AdminState;
-use crate::api::error::ApiError;
-use crate::api::params::Params;
-use crate::api::response::{Warnings, success_of};
-use crate::auth::tenant::Tenant;
+
 
 /// `POST /api/v1/admin/tsdb/delete_series`: deletes the tenant's matching samples on all replicas of all shards.
 pub(crate) async fn delete_series(

@@ -7,12 +7,11 @@ use axum::extract::{Path, RawPathParams, State};
 use axum::response::Response;
 use saturn_model::TenantId;
 use saturn_ring::{FOREVER, SettingUnit, TenantChanges, TenantSetting, UNLIMITED};
+use saturn_api::{ApiError, Params, Warnings, success_of};
+use saturn_ingest::settings;
 
 use super::AdminState;
-use crate::api::error::ApiError;
-use crate::api::params::Params;
-use crate::api::response::{Warnings, success_of};
-use crate::ingest::settings;
+
 
 /// `GET /api/v1/admin/tenants`: the defaults, and then the tenants with their own values.
 pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, ApiError> {

@@ -9,9 +9,11 @@ use saturn_archive::{ArchiveSpan, DAY_MS};
 use saturn_model::{ShardId, TimestampMs};
 use saturn_storage::ArchiveBackend as _;
 use serde::{Deserialize, Serialize};
+use saturn_cluster::node_state::Serving;
 
 use super::Archiver;
-use crate::node_state::Serving;
+
+
 
 /// Minimum time between two evictions, so that retention has freed the space of one before the next is
 /// requested.

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use saturn_archive::{
-    ArchiveLeaderState, ArchiveRound, ArchiveSpan, PendingObject, ShardDeletions, ShardGroup, StoreWrite,
-};
+use saturn_archive::{ArchiveLeaderState, ArchiveRound, ArchiveSpan, PendingObject, ShardDeletions, ShardGroup, StoreWrite};
 use saturn_cluster::{Cluster, ClusterError, ClusterSettings, Leadership, StoreEntry};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ring::{ArchivedObject, PARQUET_EXPORT, TenantSetting};
 use saturn_storage::KeyValue;
+use saturn_cluster::node_state::Serving;
 
 use super::Archiver;
-use crate::node_state::Serving;
+
+
 
 pub(super) struct LedShard<'a> {
     pub(super) archiver: &'a Archiver,

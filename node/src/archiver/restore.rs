@@ -18,9 +18,11 @@ use saturn_model::{ShardId, TimestampMs};
 use saturn_proto::report::RestoreReport;
 use saturn_ring::ArchiveIndex;
 use serde::{Deserialize, Serialize};
+use saturn_cluster::node_state::Serving;
 
 use super::{Archiver, group};
-use crate::node_state::Serving;
+
+
 
 /// The key that holds the token of the last restore that changed a group's entries.
 const RESTORED: &str = "archive/restored";

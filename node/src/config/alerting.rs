@@ -2,14 +2,12 @@
 
 use saturn_model::{Labels, TimestampMs};
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
+use saturn_alerting::AllowedNetworks;
 
-use super::settings::{
-    ALERTING_ALERTMANAGERS, ALERTING_CONCURRENCY, ALERTING_CONFIG_FILE, ALERTING_EXTERNAL_LABELS,
-    ALERTING_EXTERNAL_URL, ALERTING_PRIVATE_NETWORKS, HTTP_LISTEN,
-};
+use super::settings::{ALERTING_ALERTMANAGERS, ALERTING_CONCURRENCY, ALERTING_CONFIG_FILE, ALERTING_EXTERNAL_LABELS, ALERTING_EXTERNAL_URL, ALERTING_PRIVATE_NETWORKS, HTTP_LISTEN};
 use super::value::Value;
 use super::{ConfigError, RawSettings, read_file};
-use crate::auth::networks::AllowedNetworks;
+
 
 /// The Alertmanager configuration of tenants that have none: alerts are visible, and no notifications are
 /// sent.

@@ -1,0 +1,116 @@
+//! HTTP API of rules and alerts, with the paths of Prometheus, Alertmanager, Mimir and Cortex.
+//!
+//! In Prometheus, `/api/v1/alerts` lists alerts; in Mimir it is the Alertmanager configuration. Saturn serves
+//! the latter below `/am`.
+
+mod acknowledge;
+mod alertmanager;
+mod dashboards;
+mod explain;
+mod history;
+mod rules;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{delete, get, post};
+use saturn_api::{form_routes, Params};
+
+use super::rpc::{ReadConsistency, Reply};
+use super::{Alerting, ack_link};
+
+
+
+/// Maximum body size of a request that posts alerts.
+const ALERTS_BYTES_MAX: usize = 16 << 20;
+/// Path prefixes of `/api/v2`: none for Prometheus and amtool, the others for Grafana.
+const ALERTMANAGER_PREFIXES: [&str; 3] = ["", "/alertmanager", "/am/alertmanager"];
+
+/// The routes that list rules, alerts and silences.
+pub(crate) fn read_routes(alerting: Arc<Alerting>) -> Router {
+    let mut routes = Router::new()
+        .route("/api/v1/rules", get(rules::rules))
+        .route("/api/v1/alerts", get(rules::alerts))
+        .route("/api/v1/alerts/history", get(history::history))
+        .route("/api/v1/alerts/why", get(explain::explain_alert))
+        .route("/api/v1/alerts/route", get(history::route))
+        .route("/api/v1/marks", get(history::annotations))
+        .route("/api/v1/dashboards", get(dashboards::list))
+        .route("/api/v1/dashboards/{uid}", get(dashboards::show))
+        .route("/api/v1/dashboards/{uid}/versions", get(dashboards::versions));
+    for prefix in ALERTMANAGER_PREFIXES {
+        for path in ["status", "receivers", "alerts", "alerts/groups", "silences", "silence/{id}"] {
+            routes = routes.route(&format!("{prefix}/api/v2/{path}"), get(alertmanager::read));
+        }
+    }
+    form_routes(routes).with_state(alerting)
+}
+
+/// The routes of acknowledgement links in notifications.
+pub(crate) fn link_routes(alerting: Arc<Alerting>) -> Router {
+    let path = get(acknowledge::show).post(acknowledge::submit);
+    form_routes(Router::new().route(ack_link::PATH, path)).with_state(alerting)
+}
+
+/// The routes that receive alerts.
+pub(crate) fn write_routes(alerting: Arc<Alerting>) -> Router {
+    let routes = ALERTMANAGER_PREFIXES.iter().fold(Router::new(), |routes, prefix| {
+        routes.route(&format!("{prefix}/api/v2/alerts"), post(alertmanager::post_alerts))
+    });
+    routes.layer(DefaultBodyLimit::max(ALERTS_BYTES_MAX)).with_state(alerting)
+}
+
+/// The routes that change rules, silences and the Alertmanager configuration, or return their YAML.
+pub(crate) fn management_routes(alerting: Arc<Alerting>) -> Router {
+    let mut routes = Router::new()
+        .route("/config/v1/rules", get(rules::all_as_mimir))
+        .route("/rules", get(rules::all_as_cortex))
+        .route("/am/api/v1/alerts", alertmanager::configuration())
+        .route("/api/v1/alerts/acknowledge", post(history::acknowledge))
+        .route("/api/v1/alerting/versions", get(history::versions))
+        .route("/api/v1/marks", post(history::annotate))
+        .route("/api/v1/dashboards", post(dashboards::set))
+        .route("/api/v1/dashboards/{uid}", delete(dashboards::delete));
+    for prefix in ["/config/v1/rules", "/rules", "/api/v1/rules"] {
+        routes = routes
+            .route(&format!("{prefix}/{{namespace}}"), rules::namespace())
+            .route(&format!("{prefix}/{{namespace}}/{{group}}"), rules::group());
+    }
+    for prefix in ALERTMANAGER_PREFIXES {
+        routes = routes
+            .route(&format!("{prefix}/api/v2/silences"), post(alertmanager::post_silence))
+            .route(&format!("{prefix}/api/v2/silence/{{id}}"), delete(alertmanager::delete_silence));
+    }
+    form_routes(routes).with_state(alerting)
+}
+
+/// The consistency of a YAML response. YAML cannot carry a warning, so a replica responds only if the client
+/// asks for a partial response.
+fn yaml_consistency(params: &Params) -> ReadConsistency {
+    if params.get("partial_response") == Some("true") {
+        ReadConsistency::LeaderOrReplica
+    } else {
+        ReadConsistency::Leader
+    }
+}
+
+/// A plain-text response, as Mimir and Cortex send it.
+fn plain(status: StatusCode, text: &str) -> Response {
+    (status, format!("{text}\n")).into_response()
+}
+
+fn yaml(text: String) -> Response {
+    let mut response = text.into_response();
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/yaml"));
+    response
+}
+
+/// Converts an error reply of the tenant store to a plain-text response.
+fn error_response(reply: &Reply) -> Response {
+    let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    plain(status, reply.body.as_str().unwrap_or_default())
+}

@@ -1,0 +1,142 @@
+//! Alertmanager's API v2, and the configuration API of Mimir and Cortex.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use axum::http::header::CACHE_CONTROL;
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{MethodRouter, get};
+use serde::Deserialize;
+use serde_json::Value;
+use uuid::Uuid;
+use saturn_api::{ApiError, Params, Caller, Tenant};
+
+use super::{error_response, plain, yaml, yaml_consistency};
+use crate::Alerting;
+use crate::rpc::{Reply, TenantRequest};
+use crate::stored::Document;
+
+
+
+/// Converts a reply of the tenant store to Alertmanager's response.
+fn respond(reply: Reply) -> Response {
+    let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let no_store = [(CACHE_CONTROL, "no-store")];
+    match reply.body {
+        Value::Null => (status, no_store).into_response(),
+        body => (status, no_store, axum::Json(body)).into_response(),
+    }
+}
+
+/// Parses a JSON body. The handler rejects `null` with its own error message.
+fn json(body: &str) -> Result<Value, Reply> {
+    serde_json::from_str(body).map_err(|error| {
+        let message = format!("parsing body from \"\" failed, because {error}");
+        Reply { status: 400, body: serde_json::json!({"code": 400, "message": message}) }
+    })
+}
+
+/// `GET` of any path below `/api/v2`.
+pub(super) async fn read(
+    State(alerting): State<Arc<Alerting>>,
+    uri: Uri,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let page = uri.path().split_once("/api/v2/").map_or("", |(_, page)| page).to_owned();
+    let parameters = params.pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    Ok(respond(
+        alerting
+            .call_tenant_store(&tenant.id, TenantRequest::Alertmanager { path: page, parameters })
+            .await?,
+    ))
+}
+
+/// `POST /api/v2/alerts`
+pub(super) async fn post_alerts(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    body: String,
+) -> Result<Response, ApiError> {
+    match json(&body) {
+        Ok(alerts) => {
+            Ok(respond(alerting.call_tenant_store(&tenant.id, TenantRequest::Alerts(alerts)).await?))
+        }
+        Err(reply) => Ok(respond(reply)),
+    }
+}
+
+/// `POST /api/v2/silences`
+pub(super) async fn post_silence(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    body: String,
+) -> Result<Response, ApiError> {
+    let new_id = Uuid::new_v4().to_string();
+    match json(&body) {
+        Ok(body) => Ok(respond(
+            alerting.call_tenant_store(&tenant.id, TenantRequest::SetSilence { body, new_id }).await?,
+        )),
+        Err(reply) => Ok(respond(reply)),
+    }
+}
+
+/// The silence id in a path, which may also contain the tenant.
+#[derive(Deserialize)]
+pub(super) struct SilencePath {
+    id: String,
+}
+
+/// `DELETE /api/v2/silence/{id}`
+pub(super) async fn delete_silence(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    Path(SilencePath { id }): Path<SilencePath>,
+    caller: Caller,
+) -> Result<Response, ApiError> {
+    let request = TenantRequest::EndSilence { id, by: caller.name };
+    Ok(respond(alerting.call_tenant_store(&tenant.id, request).await?))
+}
+
+/// The routes that get, set and delete the Alertmanager configuration.
+pub(super) fn configuration() -> MethodRouter<Arc<Alerting>> {
+    get(show).post(set).delete(remove)
+}
+
+async fn show(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let (reply, _) = alerting
+        .read_tenant_store(&tenant.id, TenantRequest::Configuration, yaml_consistency(&params))
+        .await?;
+    let document: Option<Document> =
+        serde_json::from_value(reply.body).map_err(|error| ApiError::internal(error.to_string()))?;
+    let text = document.and_then(|document| document.text);
+    let missing = || plain(StatusCode::NOT_FOUND, "alertmanager storage object not found");
+    Ok(text.map_or_else(missing, yaml))
+}
+
+async fn set(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    caller: Caller,
+    text: String,
+) -> Result<Response, ApiError> {
+    let request = TenantRequest::SetConfiguration { text: Some(text), by: caller.name };
+    let reply = alerting.call_tenant_store(&tenant.id, request).await?;
+    Ok(if reply.status == 200 { StatusCode::CREATED.into_response() } else { error_response(&reply) })
+}
+
+async fn remove(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    caller: Caller,
+) -> Result<Response, ApiError> {
+    alerting
+        .call_tenant_store(&tenant.id, TenantRequest::SetConfiguration { text: None, by: caller.name })
+        .await?;
+    Ok(StatusCode::OK.into_response())
+}

@@ -1,0 +1,105 @@
+//! Explains why an alert did or did not fire, by evaluating its rule again over a time range.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::response::Response;
+use saturn_model::{TenantId, TimestampMs};
+use saturn_promql::Value;
+use saturn_ruler::rules::{AlertCondition, EvaluationStep, Explanation, GroupEvaluation, GroupState, RuleGroup, RuleKind, RuleQueryResult, Schedule};
+use serde_json::json;
+use saturn_api::{ApiError, Params, Warnings, success_of, Tenant};
+use saturn_cluster::node_state::Serving;
+
+use crate::querier::query;
+use crate::rpc::ReadConsistency;
+use crate::{Alerting, INTERVAL_MS};
+
+
+
+/// Default time range.
+const DEFAULT_RANGE_MS: i64 = 3_600_000;
+/// Maximum number of evaluations per request.
+const EVALUATIONS_MAX: i64 = 2_000;
+
+/// `GET /api/v1/alerts/why`: explains the alert `rule` in `namespace` and `group`.
+pub(super) async fn explain_alert(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let required = |name| params.get(name).ok_or_else(|| ApiError::parameter(name, "it is missing"));
+    let (namespace, group_name, name) = (required("namespace")?, required("group")?, required("rule")?);
+    let end = params.time("end")?.unwrap_or(alerting.now());
+    let start = params.time("start")?.unwrap_or(TimestampMs(end.0 - DEFAULT_RANGE_MS));
+    let groups = alerting.stored_groups(&tenant.id, ReadConsistency::Leader).await?;
+    let mut found = groups
+        .into_iter()
+        .filter(|(stored, group)| stored.name.namespace == namespace && group.name == group_name);
+    let missing =
+        || ApiError::not_found(format!("there is no alert {name} in group {group_name} of {namespace}"));
+    let (_, mut group) = found.next().ok_or_else(missing)?;
+    group.rules.retain(|rule| rule.name == name && matches!(rule.kind, RuleKind::Alerting(_)));
+    group.rules.truncate(1);
+    let Some(RuleKind::Alerting(alert)) = group.rules.first().map(|rule| &rule.kind) else {
+        return Err(missing());
+    };
+
+    let schedule = Schedule::of(&tenant.id, namespace, &group, INTERVAL_MS);
+    // The alert may have become active before the requested range.
+    let first = schedule.at_or_before(TimestampMs(start.0 - alert.for_ms - alert.keep_firing_for_ms));
+    if (end.0 - first.0) / schedule.interval_ms > EVALUATIONS_MAX {
+        let text = format!(
+            "the range has more than {EVALUATIONS_MAX} evaluations of this rule: choose a shorter one"
+        );
+        return Err(ApiError::bad_data(text));
+    }
+    let serving = alerting.state.serving()?;
+    let (mut state, mut at, mut explained) = (GroupState::new(&group), first, Vec::new());
+    while at <= end {
+        let (next, reasons) = explain(&alerting, &serving, &tenant.id, &group, (&state, at)).await?;
+        if at >= start {
+            explained.extend(reasons);
+        }
+        state = next;
+        at = schedule.next_after(at);
+    }
+    Ok(success_of(&json!({ "slots": explained }), &Warnings::default()))
+}
+
+/// Evaluates the group once without writing anything. Returns the new state and the reasons for it.
+async fn explain(
+    alerting: &Alerting,
+    serving: &Serving,
+    tenant: &TenantId,
+    group: &RuleGroup,
+    (before, at): (&GroupState, TimestampMs),
+) -> Result<(GroupState, Vec<Explanation>), ApiError> {
+    let mut evaluation = GroupEvaluation::new(group, before, at, 0, alerting.external());
+    let mut time = at;
+    loop {
+        let result = match evaluation.next() {
+            EvaluationStep::Query { text, time: query_time } => {
+                time = query_time;
+                Some(query(serving, tenant, text, query_time, None).await)
+            }
+            EvaluationStep::Write(_) => None,
+            EvaluationStep::Done => break,
+        };
+        match result {
+            Some(result) => evaluation.complete_query(result),
+            None => evaluation.complete_write(Ok(())),
+        }
+    }
+    let (after, _) = evaluation.finish();
+    let rule = &group.rules[0];
+    let condition = AlertCondition::of(rule);
+    let operand = match query(serving, tenant, &condition.operand, time, None).await {
+        RuleQueryResult::Complete(Value::Vector(samples)) => samples,
+        RuleQueryResult::Complete(_) => Vec::new(),
+        RuleQueryResult::Incomplete(reason) => return Err(ApiError::unavailable(reason)),
+        RuleQueryResult::Failed(reason) => return Err(ApiError::bad_data(reason)),
+    };
+    let reasons = condition.explain(group, rule, &operand, &after.rules[0], at);
+    Ok((after, reasons))
+}

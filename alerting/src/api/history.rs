@@ -1,0 +1,187 @@
+//! HTTP API of the alert history, annotations, acknowledgements, routing previews and the version history of
+//! rules.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use saturn_cluster::clock;
+use saturn_model::TimestampMs;
+use serde::Serialize;
+use serde_json::json;
+use saturn_api::{ApiError, Params, Warnings, success_of, Caller, Tenant};
+
+use super::error_response;
+use crate::Alerting;
+use crate::rpc::{AcknowledgeRequest, AlertSelection, AlertingRequest, EVENTS_MAX, TenantRequest};
+use crate::stored::{Document, Event, EventKind};
+
+
+
+/// Default time range of the history.
+const DEFAULT_RANGE_MS: i64 = 86_400_000;
+/// Maximum size of the text and labels of an annotation.
+const ANNOTATION_BYTES_MAX: usize = 4000;
+/// Default duration of an acknowledgement.
+const DEFAULT_ACKNOWLEDGEMENT_MS: i64 = 86_400_000;
+
+/// `GET /api/v1/alerts/history`: events, newest first.
+pub(super) async fn history(
+    State(alerting): State<Arc<Alerting>>,
+    tenant: Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    events(&alerting, tenant, &params, false).await
+}
+
+/// `GET /api/v1/annotations`: annotations, newest first.
+pub(super) async fn annotations(
+    State(alerting): State<Arc<Alerting>>,
+    tenant: Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    events(&alerting, tenant, &params, true).await
+}
+
+/// `POST /api/v1/annotations`: `text`, `label=NAME=VALUE`, and an optional `time`.
+pub(super) async fn annotate(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    caller: Caller,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let text = params.get("text").ok_or_else(|| ApiError::parameter("text", "it is missing"))?;
+    let labels = labels(&params)?;
+    let bytes: usize =
+        text.len() + labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+    if bytes > ANNOTATION_BYTES_MAX {
+        let text = format!(
+            "text and labels have {bytes} bytes, over the limit of {ANNOTATION_BYTES_MAX}: shorten them"
+        );
+        return Err(ApiError::bad_data(text));
+    }
+    let at = params.time("time")?.unwrap_or(alerting.now());
+    let event = Event { at, kind: EventKind::Annotation, labels, by: caller.name, detail: text.to_owned() };
+    alerting.call_tenant_store(&tenant.id, TenantRequest::Annotate(event)).await?;
+    Ok(success_of(&json!({"time": clock::rfc3339(at.0)}), &Warnings::default()))
+}
+
+fn labels(params: &Params) -> Result<BTreeMap<String, String>, ApiError> {
+    let pair = |text: &str| {
+        let (name, value) = text.split_once('=')?;
+        Some((name.to_owned(), value.to_owned()))
+    };
+    let wrong = |text| ApiError::parameter("label", &format!("expected NAME=VALUE, not {text:?}"));
+    params.all("label").map(|text| pair(text).ok_or_else(|| wrong(text))).collect()
+}
+
+/// `GET /api/v1/alerts/route`: the receivers of an alert with the labels `label=NAME=VALUE`, and when they
+/// are notified.
+pub(super) async fn route(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let reply = alerting.call_tenant_store(&tenant.id, TenantRequest::Route(labels(&params)?)).await?;
+    Ok(success_of(&reply.body, &Warnings::default()))
+}
+
+async fn events(
+    alerting: &Alerting,
+    Tenant(tenant): Tenant,
+    params: &Params,
+    are_annotations: bool,
+) -> Result<Response, ApiError> {
+    let end = params.time("end")?.unwrap_or(alerting.now());
+    let start = params.time("start")?.unwrap_or(TimestampMs(end.0 - DEFAULT_RANGE_MS));
+    let (selectors, limit) = (params.selectors()?, params.limit()?.unwrap_or(EVENTS_MAX));
+    let request = AlertingRequest::Events { tenant: tenant.id.clone(), start, end, are_annotations };
+    let (events, missing) = alerting.call_all::<Vec<Event>>(&request).await?;
+    let mut events: Vec<Event> = events.into_iter().flatten().collect();
+    events.sort_by_key(|event| std::cmp::Reverse(event.at));
+    let is_selected = |event: &&Event| {
+        let value = |name: &str| event.labels.get(name).map_or("", String::as_str);
+        selectors.is_empty()
+            || selectors.iter().any(|matchers| matchers.iter().all(|one| one.matches(value(one.name()))))
+    };
+    let shown = events.iter().filter(is_selected).take(limit).map(|event| {
+        json!({
+            "time": clock::rfc3339(event.at.0),
+            "event": event.kind,
+            "labels": event.labels,
+            "by": event.by,
+            "detail": event.detail,
+        })
+    });
+    let data = json!({ "events": shown.collect::<Vec<_>>() });
+    Ok(success_of(&data, &Warnings { missing, ..Warnings::default() }))
+}
+
+/// The end of an acknowledgement, from the parameter `for`.
+pub(super) fn acknowledgement_end(alerting: &Alerting, params: &Params) -> Result<TimestampMs, ApiError> {
+    Ok(TimestampMs(alerting.now().0 + params.duration_ms("for")?.unwrap_or(DEFAULT_ACKNOWLEDGEMENT_MS)))
+}
+
+/// `POST /api/v1/alerts/acknowledge`: `match`, `comment`, and the duration `for`.
+pub(super) async fn acknowledge(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    caller: Caller,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let selector = params.get("match").ok_or_else(|| {
+        ApiError::parameter("match", "expected a selector of alerts, such as {alertname=\"Down\"}")
+    })?;
+    let acknowledgement = AcknowledgeRequest {
+        alerts: AlertSelection::Selected(selector.to_owned()),
+        by: params.get("by").unwrap_or(&caller.name).to_owned(),
+        comment: params.get("comment").unwrap_or_default().to_owned(),
+        until: acknowledgement_end(&alerting, &params)?,
+    };
+    let reply = alerting.call_tenant_store(&tenant.id, TenantRequest::Acknowledge(acknowledgement)).await?;
+    match reply.status {
+        200 => Ok(success_of(&json!({"alerts": reply.body}), &Warnings::default())),
+        404 => Err(ApiError::not_found(reply.body.as_str().unwrap_or_default())),
+        _ => Ok(error_response(&reply)),
+    }
+}
+
+/// One version of a rule group or configuration.
+#[derive(Serialize)]
+struct Version {
+    version: u64,
+    time: String,
+    by: String,
+    /// `None` if this version is a deletion.
+    text: Option<String>,
+}
+
+/// `GET /api/v1/alerting/versions`: the versions of the group named by `namespace` and `group`, or of the
+/// Alertmanager configuration.
+pub(super) async fn versions(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let group_key = match (params.get("namespace"), params.get("group")) {
+        (Some(namespace), Some(group)) => Some((namespace.to_owned(), group.to_owned())),
+        (None, None) => None,
+        _ => return Err(ApiError::bad_data("expected both namespace and group, or neither")),
+    };
+    let reply = alerting.call_tenant_store(&tenant.id, TenantRequest::Versions(group_key)).await?;
+    if reply.status != StatusCode::OK {
+        return Ok(error_response(&reply).into_response());
+    }
+    let versions: Vec<Document> =
+        serde_json::from_value(reply.body).map_err(|error| ApiError::internal(error.to_string()))?;
+    let shown = |document: Document| Version {
+        version: document.version,
+        time: clock::rfc3339(document.at.0),
+        by: document.by,
+        text: document.text,
+    };
+    let versions: Vec<Version> = versions.into_iter().map(shown).collect();
+    Ok(success_of(&json!({ "versions": versions }), &Warnings::default()))
+}

@@ -1,0 +1,257 @@
+//! Rules API: rules and their states in Prometheus's format, and the configuration API of Mimir and Cortex.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{MethodRouter, get};
+use saturn_model::TenantId;
+use saturn_ruler::rules::{EvaluationTiming, GroupState, GroupView, RuleGroup, RulesFilter, Schedule, alerts_response, namespaces_to_yaml, parse_group, rules_response};
+use serde::Deserialize;
+use saturn_api::{ApiError, Params, Warnings, success_of, Caller, Tenant};
+use saturn_ingest::{DelayHistogram, late_percent};
+
+use super::{error_response, plain, yaml, yaml_consistency};
+use crate::rpc::{AlertingRequest, GroupReport, ReadConsistency, Reply, TenantRequest};
+use crate::stored::{GroupName, StoredGroup};
+use crate::{Alerting, INTERVAL_MS};
+
+
+
+/// Percentage of late write requests from which the response carries a warning.
+const LATE_PERCENT_MAX: f64 = 1.0;
+
+/// A rule group with its evaluation state.
+struct GroupWithState {
+    stored: StoredGroup,
+    group: RuleGroup,
+    state: GroupState,
+    timings: Vec<EvaluationTiming>,
+}
+
+impl GroupWithState {
+    fn view(&self) -> GroupView<'_> {
+        let name = &self.stored.name;
+        let schedule = Schedule::of(&name.tenant, &name.namespace, &self.group, INTERVAL_MS);
+        GroupView {
+            file: &name.namespace,
+            group: &self.group,
+            interval_ms: schedule.interval_ms,
+            state: &self.state,
+            timings: &self.timings,
+        }
+    }
+}
+
+impl Alerting {
+    pub(super) async fn stored_groups(
+        self: &Arc<Self>,
+        tenant: &TenantId,
+        source: ReadConsistency,
+    ) -> Result<Vec<(StoredGroup, RuleGroup)>, ApiError> {
+        let (Reply { body, .. }, _) = self.read_tenant_store(tenant, TenantRequest::Rules, source).await?;
+        let groups: Vec<StoredGroup> =
+            serde_json::from_value(body).map_err(|error| ApiError::internal(error.to_string()))?;
+        let parsed = |stored: StoredGroup| {
+            let group = parse_group(stored.document.text.as_deref().unwrap_or_default()).ok()?;
+            Some((stored, group))
+        };
+        Ok(groups.into_iter().filter_map(parsed).collect())
+    }
+
+    /// The tenant's groups with their states. A group that no node currently evaluates has an initial state.
+    async fn groups_with_state(
+        self: &Arc<Self>,
+        tenant: &TenantId,
+    ) -> Result<(Vec<GroupWithState>, Warnings), ApiError> {
+        let (request, only) = (AlertingRequest::States(tenant.clone()), [tenant.clone()]);
+        let (groups, states, delays) = tokio::join!(
+            self.stored_groups(tenant, ReadConsistency::Leader),
+            self.call_all::<Vec<GroupReport>>(&request),
+            self.delays(&only)
+        );
+        let (reports, mut warnings) = states?;
+        let mut reports: BTreeMap<GroupName, GroupReport> =
+            reports.into_iter().flatten().map(|report| (report.name.clone(), report)).collect();
+        let with_state = |(stored, group): (StoredGroup, RuleGroup)| {
+            let report = reports.remove(&stored.name);
+            let report = report.filter(|report| report.version == stored.document.version);
+            let (state, timings) = match report {
+                Some(report) => (report.state, report.timings),
+                None => (GroupState::new(&group), Vec::new()),
+            };
+            GroupWithState { stored, group, state, timings }
+        };
+        let with_state: Vec<GroupWithState> = groups?.into_iter().map(with_state).collect();
+        if with_state.iter().all(|with_state| with_state.state.last_evaluation.is_some()) {
+            // Other nodes have taken over the groups of the nodes that did not respond.
+            warnings.clear();
+        }
+        if !with_state.is_empty() {
+            warnings.extend(delays.get(tenant).and_then(late_samples_warning));
+        }
+        Ok((with_state, Warnings { warnings, ..Warnings::default() }))
+    }
+}
+
+/// A warning if rules miss samples that arrive too late.
+fn late_samples_warning(counts: &DelayHistogram) -> Option<String> {
+    let percent = late_percent(counts);
+    (percent >= LATE_PERCENT_MAX).then(|| {
+        format!(
+            "{percent:.0} % of the latest write requests held samples that were 30 seconds old or more, which rules do not \
+             wait for: look at the clocks and the queues of the senders, or set query_offset for these rules"
+        )
+    })
+}
+
+/// `GET /api/v1/rules`
+pub(super) async fn rules(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let filter = RulesFilter::from_parameters(params.pairs())
+        .map_err(|error| ApiError::bad_data(error.to_string()))?;
+    let (with_state, warnings) = alerting.groups_with_state(&tenant.id).await?;
+    let views: Vec<GroupView<'_>> = with_state.iter().map(GroupWithState::view).collect();
+    let response = rules_response(&views, &filter).map_err(|error| ApiError::bad_data(error.to_string()))?;
+    Ok(success_of(&response, &warnings))
+}
+
+/// `GET /api/v1/alerts`
+pub(super) async fn alerts(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+) -> Result<Response, ApiError> {
+    let (with_state, warnings) = alerting.groups_with_state(&tenant.id).await?;
+    let views: Vec<GroupView<'_>> = with_state.iter().map(GroupWithState::view).collect();
+    Ok(success_of(&alerts_response(&views), &warnings))
+}
+
+/// The tenant's groups as YAML, by namespace. `None` if there are none.
+async fn listed(
+    alerting: &Arc<Alerting>,
+    tenant: &TenantId,
+    namespace: Option<&str>,
+    params: &Params,
+) -> Result<Option<Response>, ApiError> {
+    let groups = alerting.stored_groups(tenant, yaml_consistency(params)).await?;
+    let mut namespaces: BTreeMap<&str, Vec<&RuleGroup>> = BTreeMap::new();
+    for (stored, group) in &groups {
+        if namespace.is_none_or(|wanted| wanted == stored.name.namespace) {
+            namespaces.entry(&stored.name.namespace).or_default().push(group);
+        }
+    }
+    Ok((!namespaces.is_empty()).then(|| yaml(namespaces_to_yaml(&namespaces))))
+}
+
+/// `GET /config/v1/rules`
+pub(super) async fn all_as_mimir(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let listed = listed(&alerting, &tenant.id, None, &params).await?;
+    Ok(listed.unwrap_or_else(|| yaml("{}\n".into())))
+}
+
+/// `GET /rules`
+pub(super) async fn all_as_cortex(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    Ok(listed(&alerting, &tenant.id, None, &params).await?.unwrap_or_else(no_groups))
+}
+
+fn no_groups() -> Response {
+    plain(StatusCode::NOT_FOUND, "no rule groups found")
+}
+
+/// The response of Mimir and Cortex to a stored change.
+fn accepted() -> Response {
+    let body = axum::Json(serde_json::json!({"status": "success"}));
+    (StatusCode::ACCEPTED, body).into_response()
+}
+
+/// The namespace in a path, which may also contain the tenant.
+#[derive(Deserialize)]
+struct NamespacePath {
+    namespace: String,
+}
+
+/// The namespace and group in a path.
+#[derive(Deserialize)]
+struct GroupPath {
+    namespace: String,
+    group: String,
+}
+
+/// The routes that list and delete the groups of a namespace, and store a group.
+pub(super) fn namespace() -> MethodRouter<Arc<Alerting>> {
+    let show = async |State(alerting): State<Arc<Alerting>>,
+                      Tenant(tenant): Tenant,
+                      Path(NamespacePath { namespace }): Path<NamespacePath>,
+                      params: Params| {
+        let listed = listed(&alerting, &tenant.id, Some(&namespace), &params).await?;
+        Ok::<_, ApiError>(listed.unwrap_or_else(no_groups))
+    };
+    get(show).post(set_group).delete(delete_namespace)
+}
+
+async fn set_group(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    Path(NamespacePath { namespace }): Path<NamespacePath>,
+    caller: Caller,
+    text: String,
+) -> Result<Response, ApiError> {
+    let reply = alerting
+        .call_tenant_store(&tenant.id, TenantRequest::SetRules { namespace, text, by: caller.name })
+        .await?;
+    Ok(if reply.status == 200 { accepted() } else { error_response(&reply) })
+}
+
+async fn delete_namespace(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    Path(NamespacePath { namespace }): Path<NamespacePath>,
+    caller: Caller,
+) -> Result<Response, ApiError> {
+    let request = TenantRequest::DeleteRules { namespace, group: None, by: caller.name };
+    let reply = alerting.call_tenant_store(&tenant.id, request).await?;
+    let is_there = reply.body.as_u64().is_some_and(|count| count > 0);
+    Ok(if is_there { accepted() } else { plain(StatusCode::NOT_FOUND, "group namespace does not exist") })
+}
+
+/// The routes that get and delete one group.
+pub(super) fn group() -> MethodRouter<Arc<Alerting>> {
+    get(show_group).delete(delete_group)
+}
+
+async fn show_group(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    Path(GroupPath { namespace, group: name }): Path<GroupPath>,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let groups = alerting.stored_groups(&tenant.id, yaml_consistency(&params)).await?;
+    let found =
+        groups.iter().find(|(stored, group)| stored.name.namespace == namespace && group.name == name);
+    let missing = || plain(StatusCode::NOT_FOUND, "group does not exist");
+    Ok(found.map_or_else(missing, |(_, group)| yaml(group.to_yaml())))
+}
+
+async fn delete_group(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    Path(GroupPath { namespace, group }): Path<GroupPath>,
+    caller: Caller,
+) -> Result<Response, ApiError> {
+    let request = TenantRequest::DeleteRules { namespace, group: Some(group), by: caller.name };
+    alerting.call_tenant_store(&tenant.id, request).await?;
+    Ok(accepted())
+}

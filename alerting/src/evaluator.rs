@@ -1,0 +1,355 @@
+//! Evaluates a rule group at each of its scheduled times. State changes are committed before alerts are sent.
+
+mod catch_up;
+mod restore;
+mod rule_health;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use parking_lot::Mutex;
+use saturn_cluster::{StoreEntry, failpoints};
+use saturn_model::{TenantId, TimestampMs};
+use saturn_promql::{VectorSample, format_value};
+use saturn_query_frontend::QueryTime;
+use saturn_ruler::rules::{AlertChange, AlertState, CATCH_UP_MS_MAX, EvaluationStep, EvaluationTiming, GroupChanges, GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, Schedule, SendOptions, alerts_to_send};
+use saturn_cluster::services::shard_store::ShardStore;
+use saturn_ingest::appender as internal;
+use saturn_cluster::node_state::Serving;
+
+use crate::querier::query_at;
+use super::rpc::GroupReport;
+use super::stored::{Event, EventKind, StoredGroup, event_entry};
+use super::{INTERVAL_MS, RETRY_INTERVAL};
+use catch_up::PrefetchedResults;
+use rule_health::UnhealthyRules;
+
+
+
+/// An evaluation without state changes is committed only this often. A new leader repeats the later ones,
+/// with the same results.
+const CHECKPOINT_INTERVAL_MS: i64 = 60_000;
+/// How often a firing alert is resent to the built-in Alertmanager. The alert stays valid for four times as
+/// long, so that an outage of this shard does not resolve it.
+const BUILT_IN_RESEND_MS: i64 = 900_000;
+/// How often a firing alert is resent to external Alertmanagers, as in Prometheus.
+const EXTERNAL_RESEND_MS: i64 = 60_000;
+
+/// The evaluation loop and state of one rule group.
+pub(super) struct Evaluator {
+    pub(super) store: Arc<ShardStore>,
+    pub(super) stored: StoredGroup,
+    pub(super) group: RuleGroup,
+    pub(super) schedule: Schedule,
+    /// The queries that do not read the group's own output.
+    independent_queries: BTreeSet<String>,
+    /// Held during an evaluation.
+    pub(super) evaluating: tokio::sync::Mutex<()>,
+    progress: Mutex<Progress>,
+}
+
+/// The state of a group after its last evaluation.
+struct Progress {
+    state: Arc<GroupState>,
+    timings: Vec<EvaluationTiming>,
+    /// Time of the last committed evaluation.
+    stored: Option<TimestampMs>,
+    unhealthy: UnhealthyRules,
+}
+
+/// An evaluation with incomplete query results is retried for this long: other nodes take over within seconds
+/// after a failure.
+const COMPLETE_WITHIN_MS: i64 = 5_000;
+
+/// Rules wait at least this long for samples, so more recent writes are later than the evaluation time.
+const AGE_MAX: Duration = Duration::from_secs(1);
+
+impl Evaluator {
+    pub(super) fn new(
+        store: Arc<ShardStore>,
+        stored: StoredGroup,
+        group: RuleGroup,
+        state: GroupState,
+    ) -> Self {
+        let name = &stored.name;
+        let schedule = Schedule::of(&name.tenant, &name.namespace, &group, INTERVAL_MS);
+        let progress = Progress {
+            stored: state.last_evaluation,
+            state: Arc::new(state),
+            timings: Vec::new(),
+            unhealthy: UnhealthyRules::default(),
+        };
+        let (evaluating, progress) = (tokio::sync::Mutex::default(), Mutex::new(progress));
+        let independent_queries = group.prefetchable_queries().into_iter().map(str::to_owned).collect();
+        Self { store, stored, group, schedule, independent_queries, evaluating, progress }
+    }
+
+    pub(super) fn state(&self) -> Arc<GroupState> {
+        Arc::clone(&self.progress.lock().state)
+    }
+
+    pub(super) fn tenant(&self) -> &TenantId {
+        &self.stored.name.tenant
+    }
+
+    /// How long the next evaluation is overdue, in milliseconds.
+    pub(super) fn lag_ms(&self, now: TimestampMs) -> i64 {
+        let last = self.progress.lock().state.last_evaluation;
+        last.map_or(0, |last| (now.0 - self.schedule.next_after(last).0).max(0))
+    }
+
+    pub(super) fn report(&self) -> GroupReport {
+        let progress = self.progress.lock();
+        GroupReport {
+            name: self.stored.name.clone(),
+            version: self.stored.document.version,
+            state: (*progress.state).clone(),
+            timings: progress.timings.clone(),
+        }
+    }
+
+    /// The time after which a group without a committed evaluation is due. Its first leader may have failed
+    /// before the first evaluation, so this is when the group was saved. An older group without state was
+    /// restored from an archive, and starts now.
+    fn first_due(&self) -> TimestampMs {
+        let (saved, now) = (self.stored.document.at, self.store.alerting.now());
+        if (0..CATCH_UP_MS_MAX).contains(&(now.0 - saved.0)) { saved } else { now }
+    }
+
+    /// Runs all evaluations in order, including missed ones. Never returns.
+    pub(super) async fn run(self: Arc<Self>) {
+        let alerting = &self.store.alerting;
+        let mut last =
+            self.state().last_evaluation.unwrap_or_else(|| self.schedule.at_or_before(self.first_due()));
+        // The previous leader may have failed after it committed an evaluation and before it sent the alerts.
+        let mut is_sent = false;
+        loop {
+            // A group with a query offset need not wait for the newest samples.
+            let wait_ms = alerting.wait_ms(self.tenant()) - self.group.query_offset_ms.unwrap_or(0);
+            let wait_ms = wait_ms.max(0);
+            let missed = self.schedule.missed(last, TimestampMs(alerting.now().0 - wait_ms));
+            if let Some((from, to)) = missed.gap {
+                let (tenant, group) = (self.tenant(), &self.group.name);
+                tracing::warn!(%tenant, group, %from, %to, "rules were not evaluated for too long: these slots are lost");
+            }
+            let times = missed.times.len();
+            alerting.metrics.record_catch_up(self.tenant(), times.saturating_sub(1));
+            let mut prefetched = PrefetchedResults::default();
+            for (index, at) in missed.times.iter().copied().enumerate() {
+                let _evaluating = self.evaluating.lock().await;
+                let evaluation = self.evaluate(&missed.times, index, &mut prefetched);
+                match AssertUnwindSafe(evaluation).catch_unwind().await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) => {
+                        tracing::debug!(
+                            group = self.group.name,
+                            error,
+                            "cannot evaluate a group of rules yet"
+                        );
+                        tokio::time::sleep(RETRY_INTERVAL).await;
+                        break;
+                    }
+                    // One rule must not crash the node repeatedly.
+                    Err(_) => {
+                        let (tenant, group) = (self.tenant(), &self.group.name);
+                        tracing::error!(%tenant, group, slot = %at, "a defect of Saturn: the rules are not evaluated at this time");
+                    }
+                }
+                last = at;
+            }
+            if times > 0 || !is_sent {
+                let sent = self.send_due_alerts(last).await;
+                is_sent = sent.is_ok();
+                if let Err(error) = sent
+                    && times > 0
+                {
+                    let (tenant, group) = (self.tenant(), &self.group.name);
+                    tracing::warn!(%tenant, group, error, "cannot pass alerts on yet; trying again every second");
+                }
+            }
+            let next = self.schedule.next_after(last).0 + wait_ms - alerting.now().0;
+            let next = Duration::from_millis(next.try_into().unwrap_or(0));
+            tokio::time::sleep(if is_sent { next } else { next.min(RETRY_INTERVAL) }).await;
+        }
+    }
+
+    /// Runs one of the due evaluations, and commits its state changes.
+    async fn evaluate(
+        &self,
+        times: &[TimestampMs],
+        index: usize,
+        prefetched: &mut PrefetchedResults,
+    ) -> Result<(), String> {
+        let at = times[index];
+        let alerting = &self.store.alerting;
+        let _permit = alerting.evaluations.acquire().await.map_err(|error| error.to_string())?;
+        let began = Instant::now();
+        // Two leaders would write two values for one timestamp.
+        self.store.confirm().await.map_err(|refusal| refusal.to_string())?;
+        let serving = alerting.state.serving().map_err(|error| error.to_string())?;
+        if index.is_multiple_of(catch_up::EVALUATIONS_MAX) {
+            let next = &times[index..times.len().min(index + catch_up::EVALUATIONS_MAX)];
+            *prefetched = PrefetchedResults::fetch(&serving, self.tenant(), &self.group, next).await;
+        }
+        let before = self.state();
+        let mut evaluation = GroupEvaluation::new(&self.group, &before, at, 0, alerting.external());
+        let mut timings = vec![EvaluationTiming { at: alerting.now(), seconds: 0.0 }; self.group.rules.len()];
+        let mut unwritten = Vec::new();
+        loop {
+            let (rule, began) = (evaluation.rule(), Instant::now());
+            let reads_own_output = |text: &str| !self.independent_queries.contains(text);
+            let needs_output = match evaluation.next() {
+                EvaluationStep::Query { text, .. } => reads_own_output(text),
+                EvaluationStep::Write(_) => false,
+                EvaluationStep::Done => true,
+            };
+            if needs_output && !unwritten.is_empty() {
+                self.write(&serving, std::mem::take(&mut unwritten), &mut evaluation).await;
+            }
+            match evaluation.next() {
+                EvaluationStep::Query { text, time } => {
+                    let result = match prefetched.take(text, time) {
+                        Some(result) => result,
+                        None => {
+                            let age_max = if reads_own_output(text) { Duration::ZERO } else { AGE_MAX };
+                            let time = QueryTime::Instant(time);
+                            query_at(&serving, self.tenant(), text, time, (None, age_max)).await
+                        }
+                    };
+                    evaluation.complete_query(result);
+                }
+                EvaluationStep::Write(samples) => {
+                    unwritten.push((rule, samples.to_vec()));
+                    evaluation.complete_write(Ok(()));
+                }
+                EvaluationStep::Done => break,
+            }
+            if let Some(timing) = timings.get_mut(rule) {
+                timing.seconds += began.elapsed().as_secs_f64();
+            }
+        }
+        let (mut after, mut changes) = evaluation.finish();
+        let is_new = is_incomplete(&after) && !is_incomplete(&before);
+        if is_new && alerting.now().0 - at.0 < alerting.wait_ms(self.tenant()) + COMPLETE_WITHIN_MS {
+            return Err("answers are incomplete".into());
+        }
+        if before.last_evaluation.is_none() {
+            restore::from_series(&serving, self.tenant(), &self.group, &mut after, &mut changes).await;
+        }
+        let stored = self.commit(at, &changes).await?;
+        self.store.has_worked(began.elapsed());
+        let failed = after.rules.iter().filter(|rule| matches!(rule.health, RuleHealth::Failed(_))).count();
+        let incomplete =
+            after.rules.iter().filter(|rule| matches!(rule.health, RuleHealth::Incomplete { .. })).count();
+        let took = timings.iter().map(|timing| timing.seconds).sum();
+        alerting.metrics.record_evaluation(self.tenant(), (after.rules.len(), failed, incomplete), took);
+        let mut progress = self.progress.lock();
+        (progress.state, progress.timings, progress.stored) = (Arc::new(after), timings, stored);
+        Ok(())
+    }
+
+    /// Writes the output of several rules in one request.
+    async fn write(
+        &self,
+        serving: &Serving,
+        samples: Vec<(usize, Vec<VectorSample>)>,
+        evaluation: &mut GroupEvaluation<'_>,
+    ) {
+        let write = async |samples: &[VectorSample]| {
+            internal::write(&self.store.alerting.ingest, serving, self.tenant(), samples).await
+        };
+        let all: Vec<VectorSample> = samples.iter().flat_map(|(_, samples)| samples).cloned().collect();
+        if write(&all).await.is_ok() {
+            return;
+        }
+        // Retry rule by rule, to find out whose samples were rejected.
+        for (rule, samples) in samples {
+            if let Err(reason) = write(&samples).await {
+                evaluation.fail_write(rule, reason);
+            }
+        }
+    }
+
+    /// Commits state changes and their history events. Returns the time of the last committed evaluation.
+    async fn commit(&self, at: TimestampMs, changes: &GroupChanges) -> Result<Option<TimestampMs>, String> {
+        let stored = self.progress.lock().stored;
+        let is_due = stored.is_none_or(|stored| at.0 - stored.0 >= CHECKPOINT_INTERVAL_MS);
+        if changes.is_empty() && !is_due {
+            return Ok(stored);
+        }
+        let prefix = self.stored.name.prefix();
+        let entry = |(key, text): (String, Option<String>)| StoreEntry {
+            key: format!("{prefix}state/{key}").into(),
+            value: text.map(Into::into),
+        };
+        let events = changes.alerts.iter().filter_map(|change| event(change, at));
+        let events: Vec<StoreEntry> = events.map(|event| event_entry(self.tenant(), &event)).collect();
+        let has_events = !events.is_empty();
+        if has_events {
+            failpoints::hit("rules: evaluated");
+        }
+        self.store
+            .commit(events.into_iter().chain(changes.entries().into_iter().map(entry)).collect())
+            .await?;
+        if has_events {
+            failpoints::hit("rules: committed");
+        }
+        Ok(Some(at))
+    }
+
+    /// Sends the alerts that are due after an evaluation.
+    async fn send_due_alerts(&self, at: TimestampMs) -> Result<(), String> {
+        let (state, mut unhealthy) = {
+            let progress = self.progress.lock();
+            (Arc::clone(&progress.state), progress.unhealthy.clone())
+        };
+        let mut sent = (*state).clone();
+        let mut alerts = alerts_to_send(&self.group, &mut sent, at, &self.send_options());
+        alerts.extend(unhealthy.alerts(&self.stored.name, &self.group, &state, at));
+        if !alerts.is_empty() {
+            self.send(&alerts).await?;
+        }
+        let mut progress = self.progress.lock();
+        (progress.state, progress.unhealthy) = (Arc::new(sent), unhealthy);
+        Ok(())
+    }
+
+    pub(super) fn send_options(&self) -> SendOptions<'_> {
+        let alerting = &self.store.alerting;
+        let is_built_in = alerting.config.alertmanagers.is_empty();
+        SendOptions {
+            resend_delay_ms: if is_built_in { BUILT_IN_RESEND_MS } else { EXTERNAL_RESEND_MS },
+            interval_ms: self.schedule.interval_ms,
+            server: alerting.external(),
+        }
+    }
+
+    pub(super) async fn send(&self, alerts: &[OutgoingAlert]) -> Result<(), String> {
+        self.store.alerting.send_alerts(self.tenant(), alerts).await
+    }
+}
+
+fn is_incomplete(state: &GroupState) -> bool {
+    state.rules.iter().any(|rule| matches!(rule.health, RuleHealth::Incomplete { .. }))
+}
+
+/// The history event for a change of an alert.
+fn event(change: &AlertChange, at: TimestampMs) -> Option<Event> {
+    let kind = match (change.before, change.after.as_ref().map(|alert| alert.state)) {
+        (Some(AlertState::Firing { .. }), Some(AlertState::Firing { .. }))
+        | (Some(AlertState::Resolved { .. }), None) => {
+            return None;
+        }
+        (_, Some(AlertState::Pending)) => EventKind::Pending,
+        (_, Some(AlertState::Firing { .. })) => EventKind::Firing,
+        (_, Some(AlertState::Resolved { .. })) => EventKind::Resolved,
+        (_, None) => EventKind::Cleared,
+    };
+    let pairs = change.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let detail = change.after.as_ref().map(|alert| format!("value {}", format_value(alert.value)));
+    let (labels, by) = (pairs.collect::<BTreeMap<_, _>>(), String::new());
+    Some(Event { at, kind, labels, by, detail: detail.unwrap_or_default() })
+}

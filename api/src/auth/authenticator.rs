@@ -1,0 +1,346 @@
+//! Authentication: identifies the caller from the headers, cookies and client certificate of a request.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use axum::http::header::{AUTHORIZATION, HeaderName, ORIGIN, REFERER};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Uri};
+use parking_lot::Mutex;
+use saturn_cluster::clock;
+use saturn_proto::audit::AuditEntry;
+use saturn_cluster::node_state::NodeState;
+
+use super::audit::AuditLog;
+use super::basic_auth::name_and_password;
+use super::caller::{Authentication, Caller, default_grant};
+use super::failure_limiter::FailureLimiter;
+use super::jwt::TokenError;
+use crate::listener::{certificate_names, client_address};
+use super::roles::Principal;
+use super::session::SessionUser;
+use super::signed_token;
+use super::web_config::{ActiveWebConfig, WebConfig};
+use crate::error::ApiError;
+
+
+
+/// Headers that proxies add.
+const PROXY_HEADERS: [&str; 3] = ["forwarded", "via", "x-forwarded-for"];
+
+/// Checks the credentials of requests.
+pub(crate) struct Authenticator {
+    pub(crate) state: NodeState,
+    /// Whether the cluster has a secret. Without one, only this host can reach the node.
+    pub(crate) has_secret: bool,
+    /// Whether requests without credentials are allowed if the web configuration has no users.
+    pub(crate) allows_anonymous: bool,
+    pub(crate) web: WebConfig,
+    pub(crate) audit: AuditLog,
+    /// When each API key was last used here (Unix milliseconds).
+    key_uses: Mutex<BTreeMap<String, i64>>,
+    failures: FailureLimiter,
+    /// Denied requests of authenticated callers.
+    denials: FailureLimiter,
+    /// Signs cookies if the cluster has no secret.
+    local_cookie_key: [u8; 32],
+}
+
+/// A caller, and the tenant that the user name of basic authentication names.
+pub(super) type Identity = (Caller, Option<String>);
+
+/// The credential in an `Authorization` header.
+enum Credential {
+    Token(String),
+    Password(String, String),
+}
+
+impl Credential {
+    /// The name under which the audit log and the failure counts list the credential. It contains no secret.
+    fn name(&self) -> String {
+        match self {
+            Self::Token(token) | Self::Password(_, token) if saturn_cluster::is_api_key(token) => {
+                format!("key {:.8}", token.split('_').nth(1).unwrap_or_default())
+            }
+            Self::Token(_) => "a token".to_owned(),
+            Self::Password(name, _) => format!("user {name}"),
+        }
+    }
+}
+
+impl Authenticator {
+    pub(crate) fn new(
+        state: NodeState,
+        has_secret: bool,
+        allows_anonymous: bool,
+        web: WebConfig,
+        audit: AuditLog,
+    ) -> Self {
+        let (key_uses, failures) = (Mutex::default(), FailureLimiter::default());
+        let mut local_cookie_key = [0; 32];
+        getrandom::fill(&mut local_cookie_key).expect("the system has random bytes");
+        Self {
+            state,
+            has_secret,
+            allows_anonymous,
+            web,
+            audit,
+            key_uses,
+            failures,
+            denials: FailureLimiter::default(),
+            local_cookie_key,
+        }
+    }
+
+    /// Keys that sign cookies.
+    pub(super) fn cookie_keys(&self) -> Result<signed_token::SigningKeys, ApiError> {
+        // The default secret is public, and so are the keys derived from it.
+        Ok(if self.has_secret { self.state.cluster()?.cookie_keys() } else { vec![self.local_cookie_key] })
+    }
+
+    /// When each API key was last used here (Unix milliseconds).
+    pub(crate) fn key_uses(&self) -> BTreeMap<String, i64> {
+        self.key_uses.lock().clone()
+    }
+
+    /// Identifies the caller of a request.
+    pub(super) async fn authenticate(&self, parts: &Parts) -> Result<Identity, ApiError> {
+        let web = self.web.current();
+        let is_open = web.is_open(self.allows_anonymous);
+        let foreign = key_of_other_clients(parts).map(|key| format!("Bearer {key}"));
+        let header = parts.headers.get(AUTHORIZATION).map(|header| header.as_bytes());
+        let header = header.filter(|header| !is_open || !is_placeholder(header));
+        let Some(header) = foreign.as_ref().map(String::as_bytes).or(header) else {
+            return Ok((self.without_header(&web, parts)?, None));
+        };
+        // The default secret is public, so it counts only where anonymous access is allowed.
+        if (self.has_secret || is_open)
+            && self.state.cluster().is_ok_and(|cluster| cluster.is_operator(header))
+        {
+            return Ok((Caller::operator(), None));
+        }
+        let credential = parse_credential(header)?;
+        if let Some(identity) = self.check_key(&credential)? {
+            return Ok(identity);
+        }
+        if let Some(caller) = check_token(&web, &credential)? {
+            return Ok((caller, None));
+        }
+        let (from, name) = (client_address(parts), credential.name());
+        let subjects = [from.as_str(), &name];
+        if let Some(identity) = self.check_password(&web, header, &credential, subjects).await {
+            return Ok(identity);
+        }
+        if self.failures.is_exceeded(subjects) {
+            return Err(ApiError::too_many("too many wrong credentials: try again in a minute"));
+        }
+        if self.failures.count(subjects, header) {
+            let (who, what) = (name, "sign-in refused".to_owned());
+            self.audit.record_in_background(AuditEntry {
+                who,
+                from,
+                what,
+                status: 401,
+                ..AuditEntry::default()
+            });
+        }
+        Err(invalid_credentials())
+    }
+
+    /// Records a denied request of an authenticated caller in the audit log. The entries are rate-limited, so
+    /// that they cannot fill the disk.
+    pub(super) fn record_denial(&self, caller: &Caller, parts: &Parts, error: &ApiError) {
+        let ((status, with), who, from) =
+            (error.clone().into_plain(), caller.name.clone(), client_address(parts));
+        let what = format!("{} {}", parts.method, parts.uri.path());
+        if caller.authentication != Authentication::None
+            && self.denials.count([&who, &from], format!("{what} {with}").as_bytes())
+        {
+            self.audit.record_in_background(AuditEntry {
+                who,
+                from,
+                what,
+                with,
+                status: status.as_u16(),
+                ..AuditEntry::default()
+            });
+        }
+    }
+
+    /// Identifies the caller by its session cookie or client certificate, or as anonymous.
+    fn without_header(&self, web: &ActiveWebConfig, parts: &Parts) -> Result<Caller, ApiError> {
+        if web.provider.is_some()
+            && let Some(person) = SessionUser::from_cookie(&parts.headers, &self.cookie_keys()?)
+        {
+            return Ok(Caller::authenticated(
+                format!("person {}", person.name),
+                web.roles.grants(person.principals()),
+            ));
+        }
+        let names = certificate_names(parts);
+        if let Some(name) = names.first().filter(|_| !web.roles.is_empty()) {
+            let grants = web.roles.grants(names.iter().cloned().map(Principal::Certificate));
+            return Ok(Caller::authenticated(format!("certificate {name}"), grants));
+        }
+        if !web.is_open(self.allows_anonymous) {
+            return Err(invalid_credentials());
+        }
+        // A node without a secret is reachable only from this host, so a user of the web UI there may also
+        // change the cluster.
+        if !self.has_secret && is_local_web_ui(&client_address(parts), &parts.headers) {
+            return Ok(Caller::operator());
+        }
+        Ok(Caller::anonymous(default_grant(self.has_secret)))
+    }
+
+    /// Authenticates an API key.
+    fn check_key(&self, credential: &Credential) -> Result<Option<Identity>, ApiError> {
+        let (token, tenant) = match credential {
+            Credential::Token(token) => (token, None),
+            Credential::Password(name, password) => {
+                (password, Some(name.clone()).filter(|name| !name.is_empty()))
+            }
+        };
+        if !saturn_cluster::is_api_key(token) {
+            return Ok(None);
+        }
+        let Some((id, key)) = self.state.cluster()?.authenticate_key(token)? else { return Ok(None) };
+        self.key_uses.lock().insert(id.clone(), clock::unix_ms());
+        Ok(Some((Caller::with_api_key(id, key), tenant)))
+    }
+
+    /// Authenticates a user of the web configuration. On an open node without users, the user name is the
+    /// tenant.
+    async fn check_password(
+        &self,
+        web: &ActiveWebConfig,
+        header: &[u8],
+        credential: &Credential,
+        subjects: [&str; 2],
+    ) -> Option<Identity> {
+        let Credential::Password(name, password) = credential else { return None };
+        let Some(users) = &web.users else {
+            let is_open = web.is_open(self.allows_anonymous) && !saturn_cluster::is_api_key(password);
+            return is_open.then(|| (Caller::anonymous(default_grant(self.has_secret)), Some(name.clone())));
+        };
+        let is_valid = match users.cached(header) {
+            Some(is_valid) => is_valid,
+            None => !self.failures.is_exceeded(subjects) && users.verify(header).await,
+        };
+        is_valid.then(|| {
+            let everything = || vec![default_grant(self.has_secret)];
+            let roles = Some(&web.roles).filter(|roles| !roles.is_empty());
+            let grants = roles.map_or_else(everything, |roles| roles.grants([Principal::User(name.clone())]));
+            (Caller::authenticated(format!("user {name}"), grants), None)
+        })
+    }
+}
+
+/// Whether the request comes from Saturn's own web UI in a browser on this host.
+///
+/// Any client can send the browser's headers, so the connection must also come from this host, and not
+/// through a proxy. A host name other than `localhost` could resolve to anything.
+fn is_local_web_ui(from: &str, headers: &HeaderMap) -> bool {
+    let is_loopback = |address: &str| address.parse().is_ok_and(|address: IpAddr| address.is_loopback());
+    if !is_loopback(from) || PROXY_HEADERS.iter().any(|header| headers.contains_key(*header)) {
+        return false;
+    }
+    let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
+    let page = text(ORIGIN).or(text(REFERER)).and_then(|page| page.parse::<Uri>().ok());
+    let host = page.as_ref().and_then(Uri::host).unwrap_or_default().trim_matches(['[', ']']);
+    let is_here = host == "localhost" || is_loopback(host);
+    is_here && headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin")
+}
+
+/// Authenticates a token of an external issuer.
+fn check_token(web: &ActiveWebConfig, credential: &Credential) -> Result<Option<Caller>, ApiError> {
+    let Credential::Token(token) = credential else { return Ok(None) };
+    let mut unknown = None;
+    for issuer in &web.issuers {
+        match issuer.subject(token) {
+            Ok(subject) => {
+                let grants = web.roles.grants(subject.names.iter().cloned());
+                return Ok(Some(Caller::authenticated(format!("subject {}", subject.name), grants)));
+            }
+            Err(TokenError::Invalid) => {}
+            Err(unverified) => unknown = Some(ApiError::unavailable(unverified.to_string())),
+        }
+    }
+    unknown.map_or(Ok(None), Err)
+}
+
+/// Finds an API key where the clients of InfluxDB, Grafana Cloud or Datadog put theirs.
+fn key_of_other_clients(parts: &Parts) -> Option<String> {
+    let header = |name: &str| parts.headers.get(name)?.to_str().ok();
+    let in_header = header("authorization").and_then(|text| match text.split_once(' ')? {
+        ("Token", token) => token.rsplit(':').next(),
+        ("Bearer", token) => Some(token.split_once(':')?.1),
+        _ => None,
+    });
+    let query = parts.uri.query().filter(|_| parts.uri.path().ends_with("/write"));
+    let in_query = query.and_then(|query| query.split('&').find_map(|pair| pair.strip_prefix("p=")));
+    [in_header, header("dd-api-key"), in_query]
+        .into_iter()
+        .flatten()
+        .find(|key| saturn_cluster::is_api_key(key))
+        .map(str::to_owned)
+}
+
+/// Whether the header is what InfluxDB clients send without configured credentials: any token, or
+/// `root:root`.
+fn is_placeholder(header: &[u8]) -> bool {
+    header.starts_with(b"Token") || header == b"Basic cm9vdDpyb290"
+}
+
+fn parse_credential(header: &[u8]) -> Result<Credential, ApiError> {
+    let token = || {
+        let (scheme, token) = std::str::from_utf8(header).ok()?.split_once(' ')?;
+        scheme.eq_ignore_ascii_case("bearer").then(|| token.trim().to_owned())
+    };
+    if let Some(token) = token() {
+        return Ok(Credential::Token(token));
+    }
+    let basic = name_and_password(header).map_err(|malformed| ApiError::bad_data(malformed.to_string()))?;
+    basic.map(|(name, password)| Credential::Password(name, password)).ok_or_else(invalid_credentials)
+}
+
+/// The error for all failed authentications. It does not reveal which part was wrong.
+fn invalid_credentials() -> ApiError {
+    ApiError::unauthorized(
+        "missing or wrong credentials: send an API key (`Authorization: Bearer saturn_...`, or as the password of \
+         basic authentication), or a user and password",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn only_the_local_web_ui_may_change_a_cluster_without_a_secret() {
+        let headers = |site: &str, name: HeaderName, page: &str| {
+            let site = (HeaderName::from_static("sec-fetch-site"), site.parse().expect("text"));
+            HeaderMap::from_iter([site, (name, page.parse().expect("text"))])
+        };
+        let asks = |site: &str, name: HeaderName, page: &str| {
+            is_local_web_ui("127.0.0.1", &headers(site, name, page))
+        };
+        for page in ["http://127.0.0.1:9090", "http://localhost:9090/#/cluster", "http://[::1]:9090/"] {
+            assert!(asks("same-origin", REFERER, page) && asks("same-origin", ORIGIN, page), "{page}");
+            assert!(!asks("cross-site", ORIGIN, page) && !asks("same-site", REFERER, page), "{page}");
+        }
+        for page in
+            ["https://saturn.example.com/", "http://10.0.0.1:9090/", "null", "http://localhost.example/"]
+        {
+            assert!(!asks("same-origin", ORIGIN, page), "{page}");
+        }
+        assert!(!is_local_web_ui("127.0.0.1", &HeaderMap::new()));
+        // Any client can send these headers.
+        let mut said = headers("same-origin", ORIGIN, "http://localhost:9090");
+        assert!(is_local_web_ui("::1", &said) && !is_local_web_ui("10.0.0.7", &said));
+        said.insert("x-forwarded-for", HeaderValue::from_static("10.0.0.7"));
+        assert!(!is_local_web_ui("::1", &said));
+    }
+}

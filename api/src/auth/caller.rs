@@ -1,0 +1,139 @@
+//! The authenticated caller of a request, and its permissions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use saturn_model::TenantId;
+use saturn_ring::{AccessScope, ApiKey, CRITICAL, Grant};
+
+use super::Permission;
+use crate::error::ApiError;
+
+
+
+/// The identity and grants of the client that sent a request.
+#[derive(Clone, Debug)]
+pub(crate) struct Caller {
+    /// The name in the audit log.
+    pub(crate) name: String,
+    grants: Vec<Grant>,
+    pub(super) authentication: Authentication,
+    /// The id of the API key, and its settings.
+    key: Option<(String, BTreeMap<String, u64>)>,
+}
+
+/// How the caller authenticated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Authentication {
+    /// No credentials.
+    None,
+    /// A credential that can be revoked.
+    Credential,
+    /// The cluster secret.
+    Secret,
+}
+
+impl Caller {
+    /// An unauthenticated caller, where anonymous access is allowed.
+    pub(super) fn anonymous(grant: Grant) -> Self {
+        Self {
+            name: "anonymous".into(),
+            grants: vec![grant],
+            authentication: Authentication::None,
+            key: None,
+        }
+    }
+
+    /// A caller with a credential. `name` appears in the audit log.
+    pub(super) fn authenticated(name: String, grants: Vec<Grant>) -> Self {
+        Self { name, grants, authentication: Authentication::Credential, key: None }
+    }
+
+    /// A caller with an API key.
+    pub(super) fn with_api_key(id: String, key: ApiKey) -> Self {
+        let caller = Self::authenticated(format!("key {id}"), vec![key.grant]);
+        Self { key: Some((id, key.settings)), ..caller }
+    }
+
+    /// A caller with the cluster secret.
+    pub(super) fn operator() -> Self {
+        Self {
+            name: "operator".into(),
+            grants: vec![Grant::everything()],
+            authentication: Authentication::Secret,
+            key: None,
+        }
+    }
+
+    /// The id and the settings of the caller's API key.
+    pub(crate) fn key(&self) -> Option<(&str, &BTreeMap<String, u64>)> {
+        self.key.as_ref().map(|(id, settings)| (id.as_str(), settings))
+    }
+
+    /// Whether the caller's requests have priority under overload.
+    pub(crate) fn is_critical(&self) -> bool {
+        self.key().is_some_and(|(_, settings)| settings.get(CRITICAL).is_some_and(|value| *value != 0))
+    }
+
+    /// The union of the caller's grants that include a scope.
+    fn grant_for(&self, scope: AccessScope) -> Option<Grant> {
+        let mut grants = self.grants.iter().filter(|grant| grant.scopes.contains(&scope));
+        let mut all = grants.next()?.clone();
+        for grant in grants {
+            all.tenants = all.tenants.zip(grant.tenants.as_ref()).map(|(mut all, more)| {
+                all.extend(more.iter().cloned());
+                all
+            });
+        }
+        Some(all)
+    }
+
+    /// The caller's scopes, each with its tenants. `None` means all tenants.
+    pub(super) fn scopes(&self) -> BTreeMap<&'static str, Option<BTreeSet<TenantId>>> {
+        let of = |scope: AccessScope| Some((scope.name(), self.grant_for(scope)?.tenants));
+        AccessScope::ALL.into_iter().filter_map(of).collect()
+    }
+
+    /// Checks a permission. Returns the grant that gives it, which names the allowed tenants.
+    pub(crate) fn check(&self, permission: Permission) -> Result<Grant, ApiError> {
+        let Some(scope) = permission.scope() else { return Ok(Grant::everything()) };
+        let is_for_all = !matches!(permission, Permission::Tenant(_));
+        let grant = self.grant_for(scope).filter(|grant| !is_for_all || grant.covers_all());
+        // Without this rule, a web page on the same host could change the cluster on behalf of its visitor.
+        let is_enough = permission != Permission::Operate || self.authentication != Authentication::None;
+        grant.filter(|_| is_enough).ok_or_else(|| {
+            let needs = match permission {
+                Permission::Public | Permission::Tenant(_) => format!("the scope {}", scope.name()),
+                Permission::Cluster(_) => format!("the scope {} for all tenants", scope.name()),
+                Permission::Operate => {
+                    "the cluster secret (saturnctl --secret-file), or the scope admin for all tenants"
+                        .to_owned()
+                }
+            };
+            let text = format!("{} may not do this: it needs {needs}", self.name);
+            if self.authentication == Authentication::None {
+                ApiError::unauthorized(text)
+            } else {
+                ApiError::forbidden(text)
+            }
+        })
+    }
+}
+
+/// All scopes, except `admin` if the cluster has a secret.
+pub(super) fn default_grant(has_secret: bool) -> Grant {
+    let mut grant = Grant::everything();
+    if has_secret {
+        grant.scopes.remove(&AccessScope::Admin);
+    }
+    grant
+}
+
+impl<S: Sync> FromRequestParts<S> for Caller {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        Ok(parts.extensions.get::<Self>().expect("all routes are behind a guard").clone())
+    }
+}

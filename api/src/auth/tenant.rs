@@ -1,0 +1,247 @@
+//! Finds the tenant of a request.
+//!
+//! The tenant can be in the headers `X-Scope-OrgID` and `THANOS-TENANT`, in the user name of basic authentication, and in the path
+//! `/t/<tenant>/`; if there are several, they must agree. The caller's credential must cover it. Without any, it is the
+//! only tenant of the credential, or the cluster's default tenant. Queries can name several tenants: `a|b`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::extract::{FromRequestParts, RawPathParams};
+use axum::http::HeaderMap;
+use axum::http::request::Parts;
+use saturn_formats::decoders::isolation::TENANT_HEADERS;
+use saturn_model::TenantId;
+use saturn_query_frontend::QueryContext;
+use saturn_ring::Grant;
+use saturn_cluster::node_state::NodeState;
+
+use super::caller::Caller;
+use crate::error::ApiError;
+
+
+
+/// Tenant headers of VictoriaMetrics. Its tenants are pairs of numbers, which do not map to names.
+const NUMBERED_TENANT_HEADERS: [&str; 2] = ["AccountID", "ProjectID"];
+/// Separates the tenants of a federated query.
+const SEPARATOR: char = '|';
+
+/// The tenant of a request, with its settings.
+pub(crate) struct Tenant(pub(crate) Arc<saturn_replication::Tenant>);
+
+/// The distinct tenants of a query. There is at least one.
+pub(crate) struct Tenants {
+    all: Vec<Arc<saturn_replication::Tenant>>,
+    is_critical: bool,
+    caller: String,
+}
+
+impl Tenants {
+    /// The tenants of a query that another node forwarded.
+    pub(crate) fn forwarded(
+        all: Vec<Arc<saturn_replication::Tenant>>,
+        caller_name: String,
+        is_critical: bool,
+    ) -> Self {
+        Self { all, is_critical, caller: caller_name }
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &saturn_replication::Tenant> {
+        self.all.iter().map(|tenant| &**tenant)
+    }
+
+    /// The tenants, their strictest limits and the caller.
+    pub(crate) fn query_context(&self) -> QueryContext {
+        let limits = self.all.iter().map(|tenant| tenant.limits.clone());
+        QueryContext {
+            tenants: self.all.iter().map(|tenant| tenant.id.clone()).collect(),
+            limits: limits.reduce(|all, limits| all.strictest(&limits)).unwrap_or_default(),
+            is_critical: self.is_critical,
+            caller: self.caller.clone(),
+        }
+    }
+
+    pub(crate) fn is_federated(&self) -> bool {
+        self.all.len() > 1
+    }
+
+    pub(crate) fn get(&self, id: &TenantId) -> &saturn_replication::Tenant {
+        self.all.iter().find(|tenant| tenant.id == *id).expect("it is one of them")
+    }
+}
+
+/// The result of tenant resolution, stored in the request's extensions.
+#[derive(Clone)]
+pub(super) struct ResolvedTenants(Result<Vec<Arc<saturn_replication::Tenant>>, ApiError>);
+
+impl ResolvedTenants {
+    pub(super) fn names(&self) -> String {
+        self.0.iter().flatten().map(|tenant| tenant.id.as_str()).collect::<Vec<_>>().join("|")
+    }
+}
+
+/// The query context of a request for one tenant.
+pub(crate) fn query_context(tenant: &saturn_replication::Tenant) -> QueryContext {
+    let (tenants, limits) = (vec![tenant.id.clone()], tenant.limits.clone());
+    QueryContext { tenants, limits, is_critical: false, caller: String::new() }
+}
+
+impl<S: Sync> FromRequestParts<S> for Tenants {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        let ResolvedTenants(tenants) = parts.extensions.get().expect("all routes are behind a guard");
+        let caller: Option<&Caller> = parts.extensions.get();
+        let is_critical = caller.is_some_and(Caller::is_critical);
+        let caller_name = caller.map(|caller| caller.name.clone()).unwrap_or_default();
+        Ok(Self { all: tenants.clone()?, is_critical, caller: caller_name })
+    }
+}
+
+impl<S: Sync> FromRequestParts<S> for Tenant {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        let Tenants { all, .. } = Tenants::from_request_parts(parts, state).await?;
+        match <[_; 1]>::try_from(all) {
+            Ok([tenant]) => Ok(Self(tenant)),
+            Err(_) => Err(ApiError::bad_data(
+                "this endpoint takes one tenant; only queries, series and labels take several",
+            )),
+        }
+    }
+}
+
+/// Returns the tenant names of a request, after checking that the grant covers them. An empty set means the
+/// default tenant.
+pub(super) async fn requested_names(
+    parts: &mut Parts,
+    grant: &Grant,
+    from_user: Option<String>,
+) -> Result<BTreeSet<TenantId>, ApiError> {
+    let path = RawPathParams::from_request_parts(parts, &()).await.ok();
+    let from_path =
+        path.as_ref().and_then(|p| p.iter().find(|(name, _)| *name == "tenant")).map(|(_, value)| value);
+    let [mimir, thanos] = TENANT_HEADERS.map(|name| from_header(&parts.headers, name));
+    let sources = [
+        ("the header X-Scope-OrgID", mimir?),
+        ("the header THANOS-TENANT", thanos?),
+        ("the user of basic authentication", from_user),
+        ("the path", from_path.map(str::to_owned)),
+    ];
+    let Some(text) = agreed_name(&sources)? else {
+        let numbered = NUMBERED_TENANT_HEADERS.into_iter().find(|name| parts.headers.contains_key(*name));
+        if let Some(name) = numbered.filter(|_| grant.tenants.is_none()) {
+            return Err(ApiError::bad_data(format!(
+                "the header {name} is not supported: name the tenant in the header X-Scope-OrgID"
+            )));
+        }
+        return match &grant.tenants {
+            Some(tenants) if tenants.len() != 1 => Err(ApiError::bad_data(
+                "your credential is for several tenants: name one in the header X-Scope-OrgID",
+            )),
+            only => Ok(only.clone().unwrap_or_default()),
+        };
+    };
+    let names: Result<BTreeSet<TenantId>, _> = text.split(SEPARATOR).map(TenantId::new).collect();
+    let names = names.map_err(|error| ApiError::bad_data(error.to_string()))?;
+    match names.iter().find(|name| !grant.covers(name)) {
+        None => Ok(names),
+        Some(other) if names.len() > 1 => {
+            Err(ApiError::bad_data(format!("your credential does not cover tenant {other}")))
+        }
+        Some(other) => Err(ApiError::forbidden(format!("your credential does not cover tenant {other}"))),
+    }
+}
+
+/// Looks up the current settings of the tenants, and rejects suspended ones.
+pub(super) fn resolve(names: &BTreeSet<TenantId>, state: &NodeState, is_operator: bool) -> ResolvedTenants {
+    let find = || {
+        let coordinator = &state.serving()?.coordinator;
+        if names.is_empty() {
+            let default = coordinator.tenants().default_tenant.clone();
+            let default = default.expect("the flags of a node name one, and so does the cluster");
+            return Ok(vec![coordinator.tenant(&default)]);
+        }
+        Ok(names.iter().map(|name| coordinator.tenant(name)).collect())
+    };
+    let is_rejected = |tenant: &Arc<saturn_replication::Tenant>| tenant.is_suspended && !is_operator;
+    ResolvedTenants(find().and_then(
+        |tenants: Vec<_>| match tenants.iter().find(|tenant| is_rejected(tenant)) {
+            None => Ok(tenants),
+            Some(tenant) => Err(ApiError::forbidden(format!(
+                "tenant {id} is suspended: an operator can resume it with `saturnctl tenant resume {id}`",
+                id = tenant.id
+            ))),
+        },
+    ))
+}
+
+/// Returns the tenant name if all sources that give one agree. A proxy that checks one of the sources can
+/// rely on this.
+fn agreed_name<'a>(sources: &'a [(&str, Option<String>)]) -> Result<Option<&'a str>, ApiError> {
+    let mut named = sources.iter().filter_map(|(source, name)| Some((source, name.as_deref()?)));
+    let Some((source, name)) = named.next() else { return Ok(None) };
+    match named.find(|(_, other)| *other != name) {
+        None => Ok(Some(name)),
+        Some((other_source, other)) => Err(ApiError::bad_data(format!(
+            "the request names two tenants: {name:?} in {source}, {other:?} in {other_source}; use only one"
+        ))),
+    }
+}
+
+fn from_header(headers: &HeaderMap, name: &str) -> Result<Option<String>, ApiError> {
+    let mut values = headers.get_all(name).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    if values.next().is_some() {
+        return Err(ApiError::bad_data(format!("more than one {name} header")));
+    }
+    let text = value.to_str().map_err(|_| ApiError::bad_data(format!("{name} is not plain text")))?;
+    Ok(Some(text.to_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::extract::Request;
+    use axum::http::StatusCode;
+    use saturn_ring::AccessScope;
+
+    use super::*;
+
+    #[test]
+    fn sources_that_disagree_are_rejected() {
+        let named = |header: Option<&str>, path: Option<&str>| {
+            let sources = [("the header", header.map(Into::into)), ("the path", path.map(Into::into))];
+            agreed_name(&sources).map(|name| name.map(str::to_owned)).map_err(|e| e.into_plain().1)
+        };
+        assert_eq!(named(None, None), Ok(None));
+        assert_eq!(named(Some("a"), None), Ok(Some("a".into())));
+        assert_eq!(named(Some("a"), Some("a")), Ok(Some("a".into())));
+        let text = named(Some("b"), Some("a")).expect_err("two tenants");
+        assert!(text.contains("\"b\" in the header, \"a\" in the path"), "{text}");
+    }
+
+    #[tokio::test]
+    async fn a_header_can_only_narrow_what_the_credential_allows() {
+        let names = |names: &[&str]| -> BTreeSet<TenantId> {
+            names.iter().map(|name| TenantId::new(name).expect("valid")).collect()
+        };
+        let ask = async |granted: Option<&[&str]>, header: Option<&str>| {
+            let grant = Grant { scopes: AccessScope::ALL.into(), tenants: granted.map(names) };
+            let mut request = Request::new(());
+            if let Some(header) = header {
+                request.headers_mut().insert("x-scope-orgid", header.parse().expect("text"));
+            }
+            let mut parts = request.into_parts().0;
+            requested_names(&mut parts, &grant, None).await.map_err(|error| error.into_plain().0)
+        };
+        assert_eq!(ask(None, None).await, Ok(names(&[])));
+        assert_eq!(ask(None, Some("b|a|b")).await, Ok(names(&["a", "b"])));
+        assert_eq!(ask(Some(&["a"]), None).await, Ok(names(&["a"])));
+        assert_eq!(ask(Some(&["a", "b"]), None).await, Err(StatusCode::BAD_REQUEST));
+        assert_eq!(ask(Some(&["a", "b"]), Some("b")).await, Ok(names(&["b"])));
+        assert_eq!(ask(Some(&["a"]), Some("b")).await, Err(StatusCode::FORBIDDEN));
+        assert_eq!(ask(Some(&["a"]), Some("a|b")).await, Err(StatusCode::BAD_REQUEST));
+        assert_eq!(ask(None, Some("a|")).await, Err(StatusCode::BAD_REQUEST));
+    }
+}

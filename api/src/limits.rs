@@ -1,0 +1,244 @@
+//! Rate limits and usage counters of tenants and API keys.
+//!
+//! Samples are charged after they have been counted, and a subject may send no more while its balance is
+//! negative (`token_bucket.rs`). A rejection is therefore cheap, because the body is not read, and no single
+//! request is too large for a rate.
+//!
+//! A limit applies to the whole cluster. Each node reports its demand to the leader of a shard that follows
+//! from the subject's name, and learns the demand on all nodes (`demand.rs`). If that is near the limit, each
+//! node allows its proportional share.
+
+mod demand;
+mod metrics;
+pub(crate) mod queried_metrics;
+mod token_bucket;
+
+use std::collections::HashMap;
+use std::time::Instant;
+
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use saturn_model::TenantId;
+use saturn_replication::{RejectedNewSeries, Tenant};
+
+use crate::error::ApiError;
+use crate::auth::caller::Caller;
+use token_bucket::TokenBucket;
+use metrics::TenantMetrics;
+
+
+
+pub(crate) use demand::{Demand, DemandTable, REPORT_INTERVAL};
+pub(crate) use metrics::TenantUsage;
+pub(crate) use token_bucket::{Rate, Resource, Subject};
+
+/// Maximum `Retry-After` of a rejection.
+const WAIT_SECONDS_MAX: f64 = 60.0;
+
+/// A tenant or API key has exceeded a limit.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct LimitExceeded {
+    message: String,
+    /// The `Retry-After` value, in seconds.
+    pub(crate) wait_seconds: u64,
+}
+
+impl From<LimitExceeded> for ApiError {
+    fn from(error: LimitExceeded) -> Self {
+        Self::too_many_for(error.message, error.wait_seconds)
+    }
+}
+
+/// The subjects that a request is charged to, each with its limit.
+pub(crate) struct Charge {
+    tenant: TenantId,
+    resource: Resource,
+    subjects: Vec<(Subject, Rate)>,
+}
+
+impl Charge {
+    /// The charge for samples that a socket listener or Kafka consumer writes to a tenant.
+    pub(crate) fn of_tenant(tenant: &Tenant, resource: Resource) -> Self {
+        let subjects = vec![(Subject::Tenant(tenant.id.clone()), Rate::of_tenant(&tenant.limits, resource))];
+        Self { tenant: tenant.id.clone(), resource, subjects }
+    }
+
+    /// The charge for a request of a caller: the tenant, and the API key if it has its own limit.
+    pub(crate) fn new(tenant: &Tenant, caller: &Caller, resource: Resource) -> Self {
+        let mut charge = Self::of_tenant(tenant, resource);
+        charge.subjects.extend(caller.key().and_then(|(id, settings)| {
+            let limit_rate = Rate::of_key(settings, resource)?;
+            Some((Subject::Key(id.to_owned()), limit_rate))
+        }));
+        charge
+    }
+}
+
+/// The rate limiters and usage counters of all tenants and API keys on this node.
+pub(crate) struct Limiter {
+    buckets: Mutex<HashMap<(Subject, Resource), TokenBucket>>,
+    metrics: TenantMetrics,
+    demands: DemandTable,
+    /// The estimated disk usage of the tenants that have a storage limit.
+    stored: Mutex<HashMap<TenantId, u64>>,
+}
+
+impl Limiter {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
+        let (metrics, demands) = (TenantMetrics::new(registry), DemandTable::default());
+        Self { buckets: Mutex::default(), metrics, demands, stored: Mutex::default() }
+    }
+
+    /// Checks the rate limits of all subjects of a charge.
+    ///
+    /// # Errors
+    ///
+    /// If a subject's balance is negative.
+    pub(crate) fn admit(&self, charge: &Charge) -> Result<(), LimitExceeded> {
+        let mut buckets = self.buckets.lock();
+        for (subject, limit_rate) in &charge.subjects {
+            let now = Instant::now();
+            let bucket = buckets.entry((subject.clone(), charge.resource));
+            let bucket = bucket.or_insert_with(|| TokenBucket::new(*limit_rate, now));
+            let Err(wait_seconds) = bucket.admit(*limit_rate, now) else { continue };
+            drop(buckets);
+            self.metrics.count_rejected_request(&charge.tenant, charge.resource.limit());
+            let (rate, limit, what) =
+                (limit_rate.per_second, charge.resource.limit(), charge.resource.unit());
+            let raise = match subject {
+                Subject::Tenant(tenant) => format!("saturnctl tenant set --tenant {tenant} {limit}=..."),
+                Subject::Key(id) => format!("saturnctl key set {id} {limit}=..."),
+            };
+            let text = format!(
+                "{subject} is over its limit of {rate} {what} per second ({limit}): send less, or raise the limit with \
+                 `{raise}`"
+            );
+            return Err(LimitExceeded {
+                message: text,
+                wait_seconds: wait_seconds.clamp(1.0, WAIT_SECONDS_MAX) as u64,
+            });
+        }
+        Ok(())
+    }
+
+    /// Checks a tenant's storage limit.
+    ///
+    /// # Errors
+    ///
+    /// If the tenant has too much data on disk.
+    pub(crate) fn check_stored(&self, tenant: &Tenant) -> Result<(), LimitExceeded> {
+        let max = tenant.limits.stored_bytes_max;
+        if max == u64::MAX {
+            return Ok(());
+        }
+        let stored = self.stored.lock().get(&tenant.id).copied().unwrap_or(0);
+        if stored <= max {
+            return Ok(());
+        }
+        self.metrics.count_rejected_request(&tenant.id, "stored_bytes_max");
+        let text = format!(
+            "tenant {} has {stored} bytes of samples on disk, over its limit of {max} (tenant setting \
+             stored_bytes_max): shorten its retention, delete series, or raise the limit",
+            tenant.id
+        );
+        Err(LimitExceeded { message: text, wait_seconds: WAIT_SECONDS_MAX as u64 })
+    }
+
+    /// Updates the disk usage of tenants.
+    pub(crate) fn set_stored(&self, stored: HashMap<TenantId, u64>) {
+        *self.stored.lock() = stored;
+    }
+
+    /// Deducts an amount from all subjects of a charge.
+    pub(crate) fn charge(&self, charge: &Charge, amount: usize) {
+        self.metrics.count(&charge.tenant, charge.resource, amount as u64);
+        let mut buckets = self.buckets.lock();
+        for (subject, _) in &charge.subjects {
+            if let Some(bucket) = buckets.get_mut(&(subject.clone(), charge.resource)) {
+                bucket.charge(amount as f64);
+            }
+        }
+    }
+
+    /// Counts the samples that a query has read.
+    pub(crate) fn count_read(&self, tenant: &TenantId, samples: u64) {
+        self.metrics.count_read(tenant, samples);
+    }
+
+    /// Returns the usage of each tenant since the last call.
+    pub(crate) fn take_usage(&self) -> Vec<(TenantId, TenantUsage)> {
+        self.metrics.take_usage()
+    }
+
+    /// Counts new series of a tenant that a limit rejected.
+    pub(crate) fn count_rejected_series(&self, tenant: &TenantId, rejected: &[RejectedNewSeries]) {
+        for rejected in rejected {
+            self.metrics.count_rejected_samples(tenant, &rejected.limit, rejected.samples as u64);
+        }
+    }
+
+    /// Returns this node's demand since the last call, where it is significant for a limit. Also removes idle
+    /// buckets.
+    pub(crate) fn take_demand(&self) -> Vec<Demand> {
+        let now = Instant::now();
+        let mut buckets = self.buckets.lock();
+        buckets.retain(|_, bucket| !bucket.is_idle(now));
+        self.metrics.retain(|tenant| {
+            [Resource::Samples, Resource::Queries]
+                .iter()
+                .any(|resource| buckets.contains_key(&(Subject::Tenant(tenant.clone()), *resource)))
+        });
+        let demands = buckets.iter_mut().filter_map(|((subject, resource), bucket)| {
+            let per_second = bucket.take_demand(now)?;
+            Some(Demand { subject: subject.clone(), resource: *resource, per_second })
+        });
+        demands.collect()
+    }
+
+    /// Sets this node's share of each limit from its own demand and the cluster's total.
+    pub(crate) fn set_shares(&self, demands: &[Demand], totals: &[f64]) {
+        let mut buckets = self.buckets.lock();
+        for (demand, total) in demands.iter().zip(totals) {
+            if let Some(bucket) = buckets.get_mut(&(demand.subject.clone(), demand.resource)) {
+                bucket.set_share(demand.per_second, *total);
+            }
+        }
+    }
+
+    /// The demand that other nodes have reported to this one.
+    pub(crate) fn demands(&self) -> &DemandTable {
+        &self.demands
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use saturn_model::Limits;
+
+    use super::*;
+
+    /// A write of 1,000 samples takes 0.8 ms of a core (`make excess`).
+    const TWO_PERCENT_OF_A_WRITE: Duration = Duration::from_micros(16);
+
+    #[test]
+    fn limits_cost_less_than_two_percent_of_a_write() {
+        const REQUESTS: u32 = 20_000;
+        let limiter = Limiter::new(&mut Registry::default());
+        let tenants: Vec<TenantId> =
+            (0..500).map(|i| TenantId::new(&format!("team-{i}")).expect("valid")).collect();
+        let limits = Limits::default();
+        let begun = Instant::now();
+        for tenant in tenants.iter().cycle().take(REQUESTS as usize) {
+            let limit_rate = Rate::of_tenant(&limits, Resource::Samples);
+            let subjects = vec![(Subject::Tenant(tenant.clone()), limit_rate)];
+            let charge = Charge { tenant: tenant.clone(), resource: Resource::Samples, subjects };
+            limiter.admit(&charge).expect("far below the limit");
+            limiter.charge(&charge, 1000);
+        }
+        let each = begun.elapsed() / REQUESTS;
+        assert!(each < TWO_PERCENT_OF_A_WRITE, "{each:?}");
+    }
+}

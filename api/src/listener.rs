@@ -1,0 +1,436 @@
+//! HTTP listener: accepts connections, and limits their number and how slow a client may be.
+//!
+//! A connection gets a buffer only when its first bytes arrive. The server disconnects clients that send
+//! nothing, send a header or body too slowly, or do not read the response.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::request::Parts;
+use bytes::Bytes;
+use http_body::{Body as _, Frame, SizeHint};
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::graceful::{GracefulShutdown, Watcher};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use saturn_cluster::accept;
+use saturn_model::{MemoryPool, MemoryReservation};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, Sleep, sleep, timeout};
+use tower::ServiceExt as _;
+
+use crate::auth::web_config::{ActiveWebConfig, WebConfig};
+use crate::error::ApiError;
+
+
+
+/// A new connection must send its first bytes within this time.
+const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
+/// The header of the next request must be complete within this time. This is also how long an idle connection
+/// lives.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
+/// A request body must deliver this many bytes in each [`BODY_READ_PERIOD`], or end.
+const BODY_BYTES_MIN: u64 = 10 << 10;
+const BODY_READ_PERIOD: Duration = Duration::from_secs(10);
+/// An unread request body is drained for this long, and up to [`DRAIN_BYTES_MAX`]. A client that is
+/// disconnected while it sends does not see the error response.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+const DRAIN_BYTES_MAX: usize = 64 << 20;
+/// A client that reads nothing of the response for this long is disconnected.
+const RESPONSE_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Largest header of a request, and largest part of a body that is read at once.
+const BUFFER_BYTES_MAX: usize = 128 << 10;
+/// Memory per connection: a task and two buffers.
+const CONNECTION_BYTES: usize = 24 << 10;
+/// Additional memory of a TLS connection: keys, and one record in each direction.
+const TLS_BYTES: usize = 40 << 10;
+/// The first bytes of an HTTP/2 connection. No HTTP/1 method starts with them.
+const HTTP2_PREFACE: &[u8; 3] = b"PRI";
+/// The first byte of a TLS connection.
+const TLS_HANDSHAKE: u8 = 0x16;
+/// The response to a plain HTTP request on a TLS port, as in Go's HTTP server.
+const NO_TLS_RESPONSE: &[u8] =
+    b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
+/// Time between pings to a silent HTTP/2 client.
+const PING_INTERVAL: Duration = Duration::from_secs(30);
+/// Open files that are reserved for other uses than HTTP connections.
+const RESERVED_FILES: usize = 2048;
+
+/// Accepts HTTP connections within the configured limits.
+#[derive(Clone, Debug)]
+pub(crate) struct HttpListener {
+    permits: Arc<Semaphore>,
+    /// The total number of permits, including those in use.
+    permits_max: Arc<AtomicUsize>,
+    memory: MemoryPool,
+    web: WebConfig,
+    open: Gauge,
+    rejected: Counter,
+}
+
+/// The permit of one open connection.
+struct ConnectionPermit {
+    _permit: OwnedSemaphorePermit,
+    memory: MemoryPool,
+    open: Gauge,
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        self.open.dec();
+    }
+}
+
+/// Reduces the connection limit to what the limit of open files allows.
+fn effective_limit(connections_max: usize) -> usize {
+    let files_max = usize::try_from(raise_file_limit()).unwrap_or(usize::MAX);
+    let left = files_max.saturating_sub(RESERVED_FILES).max(files_max / 2);
+    let allowed = connections_max.min(left).min(Semaphore::MAX_PERMITS);
+    if allowed < connections_max {
+        tracing::info!(
+            connections_max,
+            files_max,
+            allowed,
+            "the limit of open files (ulimit -n) is too low for --http.max-connections: allowing fewer connections"
+        );
+    }
+    allowed
+}
+
+impl HttpListener {
+    /// Allows at most `connections_max` connections, or fewer if the storage and the connections between
+    /// nodes would run out of file descriptors.
+    pub(crate) fn new(
+        connections_max: usize,
+        memory: MemoryPool,
+        web: WebConfig,
+        registry: &mut Registry,
+    ) -> Self {
+        let allowed = effective_limit(connections_max);
+        let (permits, permits_max) = (Arc::new(Semaphore::new(allowed)), Arc::new(AtomicUsize::new(allowed)));
+        let (open, rejected) = (Gauge::default(), Counter::default());
+        let listener = Self { permits, permits_max, memory, web, open, rejected };
+        let registry = registry.sub_registry_with_prefix("saturn_http");
+        registry.register("connections", "Open HTTP connections", listener.open.clone());
+        let help = "HTTP connections closed at once because there were too many or memory was short";
+        registry.register("connections_refused", help, listener.rejected.clone());
+        listener
+    }
+
+    /// Changes the connection limit. Open connections stay; if there are too many, new ones are accepted once
+    /// enough have closed.
+    pub(crate) fn set_connections_max(&self, connections_max: usize) {
+        let allowed = effective_limit(connections_max);
+        let before = self.permits_max.swap(allowed, Ordering::Relaxed);
+        self.permits.add_permits(allowed.saturating_sub(before));
+        let surplus = before.saturating_sub(allowed);
+        let permits = Arc::clone(&self.permits);
+        tokio::spawn(async move {
+            for _ in 0..surplus {
+                permits.acquire().await.expect("it is never closed").forget();
+            }
+        });
+    }
+
+    fn try_acquire(&self) -> Option<ConnectionPermit> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok()?;
+        self.open.inc();
+        Some(ConnectionPermit { _permit: permit, memory: self.memory.clone(), open: self.open.clone() })
+    }
+
+    /// Serves connections until `stop` resolves, and then completes the requests in flight.
+    pub(crate) async fn serve(
+        self,
+        listener: TcpListener,
+        router: Router,
+        stop: impl Future<Output = ()>,
+    ) -> io::Result<()> {
+        let connections = GracefulShutdown::new();
+        let mut stop = std::pin::pin!(stop);
+        loop {
+            let stream = tokio::select! {
+                stream = accept(&listener) => stream,
+                () = &mut stop => break,
+            };
+            match self.try_acquire() {
+                Some(permit) => {
+                    let http = Connection {
+                        router: router.clone(),
+                        web: self.web.current(),
+                        watcher: connections.watcher(),
+                    };
+                    tokio::spawn(serve_connection(stream, permit, http));
+                }
+                None => _ = self.rejected.inc(),
+            }
+        }
+        drop(listener);
+        connections.shutdown().await;
+        Ok(())
+    }
+}
+
+/// Raises the process's limit of open files as far as the system allows, and returns it.
+fn raise_file_limit() -> u64 {
+    let limit = getrlimit(Resource::Nofile);
+    let all = Rlimit { current: limit.maximum, ..limit };
+    let allowed = if setrlimit(Resource::Nofile, all).is_ok() { limit.maximum } else { limit.current };
+    allowed.unwrap_or(u64::MAX)
+}
+
+/// Serves one connection. Errors are ignored: the client disconnected or violated the protocol.
+async fn serve_connection(stream: TcpStream, permit: ConnectionPermit, http: Connection) {
+    let _ = stream.set_nodelay(true);
+    let write_timeout = u32::try_from(RESPONSE_WRITE_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
+    let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, write_timeout);
+    let Ok(address) = stream.peer_addr().map(|address| address.ip()) else { return };
+    let Ok(Ok(first)) = timeout(FIRST_BYTES_TIMEOUT, first_bytes(&stream)).await else { return };
+    let bytes = CONNECTION_BYTES + if http.web.tls.is_some() { TLS_BYTES } else { 0 };
+    let Ok(_buffers) = permit.memory.reserve(bytes) else { return };
+    let web = Arc::clone(&http.web);
+    match &web.tls {
+        None => http.serve(stream, Client { address, names: Arc::default() }, first == *HTTP2_PREFACE).await,
+        // Boxed, so that plain connections, which can be many, do not reserve the space.
+        Some(_) if first[0] != TLS_HANDSHAKE => Box::pin(reject_plain_http(stream)).await,
+        Some(tls) => {
+            let Ok(Ok((stream, names))) = timeout(FIRST_BYTES_TIMEOUT, Box::pin(tls.accept(stream))).await
+            else {
+                return;
+            };
+            let client = Client { address, names: names.into() };
+            let is_http2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
+            Box::pin(http.serve(stream, client, is_http2)).await;
+        }
+    }
+}
+
+/// Tells a plain HTTP client that the port needs TLS.
+async fn reject_plain_http(mut stream: TcpStream) {
+    // Unread bytes would reset the connection before the client has read the response.
+    let _ = timeout(FIRST_BYTES_TIMEOUT, stream.read(&mut [0; 4096])).await;
+    let _ = stream.write_all(NO_TLS_RESPONSE).await;
+}
+
+/// The peer of a connection.
+#[derive(Clone)]
+struct Client {
+    address: IpAddr,
+    /// The names in its certificate.
+    names: Arc<[String]>,
+}
+
+/// The address of the client, or of the proxy in front of it.
+pub(super) fn client_address(parts: &Parts) -> String {
+    let client: Option<&Client> = parts.extensions.get();
+    client.map(|client| client.address.to_canonical().to_string()).unwrap_or_default()
+}
+
+/// The names in the client's certificate.
+pub(super) fn certificate_names(parts: &Parts) -> &[String] {
+    parts.extensions.get().map_or(&[], |client: &Client| &client.names)
+}
+
+/// Waits for the first bytes without consuming them.
+async fn first_bytes(stream: &TcpStream) -> io::Result<[u8; HTTP2_PREFACE.len()]> {
+    let mut first = [0; HTTP2_PREFACE.len()];
+    loop {
+        let seen = stream.peek(&mut first).await?;
+        if seen == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if seen == first.len() || first[..seen] != HTTP2_PREFACE[..seen] {
+            return Ok(first);
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// The router and settings that serve the requests of one connection.
+struct Connection {
+    router: Router,
+    web: Arc<ActiveWebConfig>,
+    watcher: Watcher,
+}
+
+impl Connection {
+    async fn serve(
+        self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        client: Client,
+        is_http2: bool,
+    ) {
+        let Self { router, web, watcher } = self;
+        let response = hyper::service::service_fn(move |request: Request<Incoming>| {
+            let mut request = request.map(|body| Body::new(PacedBody::new(body)));
+            request.extensions_mut().insert(client.clone());
+            let (router, web) = (router.clone(), Arc::clone(&web));
+            async move {
+                let mut response = router.oneshot(request).await.unwrap_or_else(|never| match never {});
+                response.headers_mut().extend(web.headers.clone());
+                Ok::<_, Infallible>(response)
+            }
+        });
+        let stream = TokioIo::new(stream);
+        if is_http2 {
+            let mut http = http2::Builder::new(TokioExecutor::new());
+            http.timer(TokioTimer::new())
+                .keep_alive_interval(PING_INTERVAL)
+                .keep_alive_timeout(PING_INTERVAL);
+            let _ = watcher.watch(http.serve_connection(stream, response)).await;
+        } else {
+            let mut http = http1::Builder::new();
+            http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(BUFFER_BYTES_MAX);
+            let _ = watcher.watch(http.serve_connection(stream, response)).await;
+        }
+    }
+}
+
+/// The client sends the request body too slowly.
+#[derive(Debug, thiserror::Error)]
+#[error("the request body arrives too slowly: less than {BODY_BYTES_MIN} bytes in {BODY_READ_PERIOD:?}")]
+pub(crate) struct BodyTooSlow;
+
+/// A body that must arrive at a minimum rate while it is being read.
+struct PacedBody {
+    /// `None` once the body has been read to its end.
+    body: Option<Incoming>,
+    /// Set while the body is being read.
+    deadline: Option<Pin<Box<Sleep>>>,
+    /// Bytes received since the deadline was set.
+    bytes: u64,
+}
+
+impl PacedBody {
+    fn new(body: Incoming) -> Self {
+        Self { body: Some(body), deadline: None, bytes: 0 }
+    }
+}
+
+impl Drop for PacedBody {
+    fn drop(&mut self) {
+        if let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) {
+            tokio::spawn(timeout(DRAIN_TIMEOUT, discard(body)));
+        }
+    }
+}
+
+async fn discard(mut body: Incoming) {
+    let mut left = DRAIN_BYTES_MAX;
+    while let Some(Ok(frame)) = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+    {
+        let Some(rest) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { break };
+        left = rest;
+    }
+}
+
+impl http_body::Body for PacedBody {
+    type Data = Bytes;
+    type Error = axum::BoxError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        let this = self.get_mut();
+        let Some(body) = &mut this.body else { return Poll::Ready(None) };
+        if let Poll::Ready(frame) = Pin::new(body).poll_frame(context) {
+            if !matches!(frame, Some(Ok(_))) {
+                this.body = None;
+            }
+            let bytes = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref().map(Bytes::len));
+            this.bytes += bytes.unwrap_or(0) as u64;
+            if this.bytes >= BODY_BYTES_MIN {
+                (this.deadline, this.bytes) = (None, 0);
+            }
+            return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
+        }
+        let new = || Box::pin(tokio::time::sleep_until(Instant::now() + BODY_READ_PERIOD));
+        ready!(this.deadline.get_or_insert_with(new).as_mut().poll(context));
+        Poll::Ready(Some(Err(BodyTooSlow.into())))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.as_ref().is_none_or(Incoming::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.as_ref().map_or(SizeHint::with_exact(0), Incoming::size_hint)
+    }
+}
+
+/// The reason why a request body could not be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BodyError {
+    /// The body exceeds the size limit.
+    #[error("the request body is larger than the limit of {bytes_max} bytes")]
+    TooLarge {
+        /// The limit.
+        bytes_max: usize,
+    },
+    /// The node has no memory for the body.
+    #[error(transparent)]
+    OutOfMemory(#[from] saturn_model::OutOfMemory),
+    /// The client is too slow, or disconnected.
+    #[error("cannot read the request body: {0}")]
+    Broken(String),
+}
+
+/// Reads a whole body. Takes memory from the budget as the bytes arrive.
+pub(crate) async fn read_body(
+    mut body: Body,
+    bytes_max: usize,
+    memory: &MemoryPool,
+) -> Result<(Bytes, MemoryReservation), BodyError> {
+    let taken = memory.empty_reservation();
+    if body.size_hint().lower() > bytes_max as u64 {
+        return Err(BodyError::TooLarge { bytes_max });
+    }
+    let mut bytes = Vec::new();
+    loop {
+        let frame = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
+        let Some(frame) = frame else { break };
+        let frame = frame.map_err(|error| BodyError::Broken(describe(&error)))?;
+        let Ok(data) = frame.into_data() else { continue };
+        if bytes.len() + data.len() > bytes_max {
+            return Err(BodyError::TooLarge { bytes_max });
+        }
+        taken.grow(data.len())?;
+        bytes.extend_from_slice(&data);
+    }
+    Ok((bytes.into(), taken))
+}
+
+/// The message of the root cause. The errors that wrap it add nothing.
+fn describe(error: &axum::Error) -> String {
+    let mut error: &dyn std::error::Error = error;
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
+}
+
+impl From<BodyError> for ApiError {
+    fn from(error: BodyError) -> Self {
+        let text = error.to_string();
+        match error {
+            BodyError::TooLarge { .. } => Self::too_large(text),
+            BodyError::OutOfMemory(_) => Self::unavailable(text),
+            BodyError::Broken(_) => Self::bad_data(text),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Request parameters from the URL and the form body, with times and durations in Prometheus's formats.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::{FromRequest, Request};
+use axum::http::header::CONTENT_TYPE;
+use saturn_formats::decoders::isolation::reject_filters;
+use saturn_model::{Matcher, TimestampMs};
+use saturn_promql::{parse_duration, parse_selector};
+
+use crate::LabelFilters;
+use super::error::ApiError;
+use super::filters::{self, Filtering};
+
+
+
+/// The parameters of a request, in their original order.
+pub(crate) struct Params {
+    pairs: Vec<(String, String)>,
+    /// The number of parameters that come from the URL. The others come from the form.
+    in_url: usize,
+}
+
+impl<S: Send + Sync> FromRequest<S> for Params {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        let query = request.uri().query().unwrap_or_default();
+        let mut pairs: Vec<(String, String)> =
+            form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+        let (in_url, filtering) = (pairs.len(), request.extensions().get::<Filtering>().copied());
+        let content_type = request.headers().get(CONTENT_TYPE).and_then(|v| v.to_str().ok());
+        if content_type.is_some_and(|t| t.starts_with("application/x-www-form-urlencoded")) {
+            let body = Bytes::from_request(request, state).await;
+            let body =
+                body.map_err(|e| ApiError::bad_data(format!("cannot read the form parameters: {e}")))?;
+            pairs.extend(form_urlencoded::parse(&body).into_owned());
+        }
+        if filtering == Some(Filtering::Rejected) {
+            reject_filters(pairs.iter().map(|(name, _)| name))?;
+        }
+        Ok(Self { pairs, in_url })
+    }
+}
+
+impl FromIterator<(String, String)> for Params {
+    fn from_iter<T: IntoIterator<Item = (String, String)>>(pairs: T) -> Self {
+        let pairs: Vec<_> = pairs.into_iter().collect();
+        Self { in_url: pairs.len(), pairs }
+    }
+}
+
+impl Params {
+    /// The first value of `name`, unless it is empty.
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.all(name).next().filter(|value| !value.is_empty())
+    }
+
+    /// All names and values.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// All values of `name`.
+    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.pairs.iter().filter(move |(n, _)| n == name).map(|(_, value)| value.as_str())
+    }
+
+    /// A time, if given.
+    pub(crate) fn time(&self, name: &'static str) -> Result<Option<TimestampMs>, ApiError> {
+        let parse = |text| {
+            // Prometheus names the parameter twice.
+            let invalid =
+                |e: String| ApiError::parameter(name, &format!("Invalid time value for '{name}': {e}"));
+            parse_time(text).map_err(invalid)
+        };
+        self.get(name).map(parse).transpose()
+    }
+
+    /// A required time.
+    pub(crate) fn required_time(&self, name: &'static str) -> Result<TimestampMs, ApiError> {
+        let text = self.all(name).next().unwrap_or_default();
+        parse_time(text).map_err(|e| ApiError::parameter(name, &e))
+    }
+
+    /// A duration in milliseconds, if given.
+    pub(crate) fn duration_ms(&self, name: &'static str) -> Result<Option<i64>, ApiError> {
+        let parse = |text| parse_duration_param(text).map_err(|e| ApiError::parameter(name, &e));
+        self.get(name).map(parse).transpose()
+    }
+
+    /// A required duration in milliseconds.
+    pub(crate) fn required_duration_ms(&self, name: &'static str) -> Result<i64, ApiError> {
+        let text = self.all(name).next().unwrap_or_default();
+        parse_duration_param(text).map_err(|e| ApiError::parameter(name, &e))
+    }
+
+    /// The query timeout, if given.
+    pub(crate) fn timeout(&self) -> Result<Option<Duration>, ApiError> {
+        let ms = self.duration_ms("timeout")?;
+        Ok(ms.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0))))
+    }
+
+    /// The maximum number of results, from `limit`. Zero means no limit.
+    pub(crate) fn limit(&self) -> Result<Option<usize>, ApiError> {
+        let Some(text) = self.get("limit") else { return Ok(None) };
+        let limit: usize = text
+            .parse()
+            .map_err(|_| ApiError::parameter("limit", &format!("{text:?} is not a non-negative number")))?;
+        Ok(Some(limit).filter(|limit| *limit > 0))
+    }
+
+    /// The label filters. Those in the form can only narrow those in the URL, which a proxy may have set.
+    pub(crate) fn filters(&self) -> Result<LabelFilters, ApiError> {
+        let (in_url, in_form) = self.pairs.split_at(self.in_url);
+        filters::narrow(filters::narrow(LabelFilters::default(), in_url)?, in_form)
+    }
+
+    /// The selectors in `match[]` with the label filters applied, one list of matchers each.
+    pub(crate) fn selectors(&self) -> Result<Vec<Vec<Matcher>>, ApiError> {
+        let (filters, mut selectors) = (self.filters()?, Vec::new());
+        for text in self.all("match[]") {
+            let selector =
+                parse_selector(text).map_err(|e| ApiError::parameter("match[]", &e.to_string()))?;
+            selectors.extend(filters.apply(&selector));
+        }
+        Ok(selectors)
+    }
+}
+
+/// Parses Unix seconds with an optional fraction, or an RFC 3339 time.
+pub(crate) fn parse_time(text: &str) -> Result<TimestampMs, String> {
+    let invalid = || format!("cannot parse {text:?} to a valid timestamp");
+    if let Ok(seconds) = text.parse::<f64>() {
+        return float_to_ms(seconds).map(TimestampMs).ok_or_else(invalid);
+    }
+    let time: jiff::Timestamp = text.parse().map_err(|_| invalid())?;
+    Ok(TimestampMs(time.as_millisecond()))
+}
+
+/// Parses seconds with an optional fraction, or a Prometheus duration such as `1m30s`.
+fn parse_duration_param(text: &str) -> Result<i64, String> {
+    let invalid = || format!("cannot parse {text:?} to a valid duration");
+    if let Ok(seconds) = text.parse::<f64>() {
+        return float_to_ms(seconds)
+            .ok_or_else(|| format!("cannot parse {text:?} to a valid duration. It overflows int64"));
+    }
+    parse_duration(text).map_err(|_| invalid())
+}
+
+/// Converts seconds to whole milliseconds, if the result is exact in a float.
+fn float_to_ms(seconds: f64) -> Option<i64> {
+    let ms = (seconds * 1000.0).round();
+    (ms.abs() < 9e15).then_some(ms as i64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_seconds_or_rfc3339() {
+        assert_eq!(parse_time("1435781451.781"), Ok(TimestampMs(1_435_781_451_781)));
+        assert_eq!(parse_time("4"), Ok(TimestampMs(4000)));
+        assert_eq!(parse_time("2015-07-01T20:10:51.781Z"), Ok(TimestampMs(1_435_781_451_781)));
+        for bad in ["", "yesterday", "NaN", "1e300", "inf"] {
+            assert!(parse_time(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn durations_are_seconds_or_prometheus_durations() {
+        assert_eq!(parse_duration_param("15"), Ok(15_000));
+        assert_eq!(parse_duration_param("0.5"), Ok(500));
+        assert_eq!(parse_duration_param("1m30s"), Ok(90_000));
+        assert!(parse_duration_param("1 minute").is_err());
+    }
+}

@@ -1,0 +1,95 @@
+//! Internal writes: samples that the node produces itself, such as rule results, usage and canary samples.
+
+pub(crate) mod canary;
+pub(crate) mod usage;
+
+use std::sync::Arc;
+
+use saturn_formats::prometheus::remote_write::SeriesContents;
+use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs, WireError};
+use saturn_promql::{SampleValue, VectorSample};
+use saturn_replication::LabelSource;
+use saturn_cluster::node_state::Serving;
+
+use super::Ingest;
+use super::batch_builder::{BatchBuilder, DecodedSeries};
+
+
+
+/// Approximate size of a sample in a client's request.
+const SAMPLE_BYTES: usize = 200;
+
+impl DecodedSeries for VectorSample {
+    fn label_bytes(&self) -> Option<&[u8]> {
+        None
+    }
+
+    fn labels_into<'a>(&'a self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<(), WireError> {
+        labels.extend(self.labels.iter());
+        Ok(())
+    }
+
+    fn walk_samples(&self, mut visit: impl FnMut(Sample)) -> Result<SeriesContents, WireError> {
+        match self.value {
+            SampleValue::Float(value) => {
+                visit(Sample { timestamp: self.timestamp, value });
+                Ok(SeriesContents::default())
+            }
+            SampleValue::Histogram(_) => Ok(SeriesContents { histograms: 1, exemplars: 0 }),
+        }
+    }
+
+    fn walk_histograms(
+        &self,
+        mut visit: impl FnMut(TimestampMs, Result<Histogram, InvalidHistogram>),
+    ) -> Result<(), WireError> {
+        if let SampleValue::Histogram(histogram) = &self.value {
+            visit(self.timestamp, Ok((**histogram).clone()));
+        }
+        Ok(())
+    }
+
+    fn walk_exemplars(&self, _: impl FnMut(Option<Exemplar>)) -> Result<(), WireError> {
+        Ok(())
+    }
+}
+
+struct SampleLabels(Vec<Labels>);
+
+impl LabelSource for SampleLabels {
+    fn labels(&self, series: u32) -> Labels {
+        self.0[series as usize].clone()
+    }
+}
+
+/// Stores samples, each of a different series. Valid samples are stored even if others are rejected.
+///
+/// # Errors
+///
+/// If a sample was rejected, or a shard has no quorum.
+pub(crate) async fn write(
+    ingest: &Ingest,
+    serving: &Serving,
+    tenant: &TenantId,
+    samples: &[VectorSample],
+) -> Result<(), String> {
+    let _in_flight = serving.cluster.client_write();
+    let (batches, labels) = {
+        // The order matters: the cache must not be newer than the limits that validate new series.
+        let cache = ingest.series_cache.fingerprints(&serving.coordinator.tenants());
+        let tenant = serving.coordinator.tenant(tenant);
+        let latest_ms = ingest.clock.latest_ms();
+        let cache = cache.for_tenant(&tenant.id);
+        let mut builder = BatchBuilder::new(&tenant, &cache, latest_ms, samples.len() * SAMPLE_BYTES);
+        let mut labels = Vec::with_capacity(samples.len());
+        for sample in samples {
+            if builder.add(sample).map_err(|error| error.to_string())? {
+                labels.push(sample.labels.clone());
+            }
+        }
+        (builder.finish(), SampleLabels(labels))
+    };
+    let written = batches.write(&serving.coordinator, Arc::new(labels)).await;
+    let rejects = written.map_err(|error| error.to_string())?.0.rejects;
+    if rejects.series == 0 { Ok(()) } else { Err(rejects.describe()) }
+}

@@ -1,0 +1,192 @@
+//! Metrics of the write path.
+
+use std::fmt::Write as _;
+use std::time::{Duration, Instant};
+
+use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::{Registry, Unit};
+
+use crate::batch_builder::WriteSummary;
+
+
+
+/// The outcome of a write request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum WriteOutcome {
+    Stored,
+    PartlyInvalid,
+    Invalid,
+    Unavailable,
+    /// The tenant or its key is over a limit.
+    OverLimit,
+    /// The client disconnected before the response.
+    Abandoned,
+    /// The request used unknown dictionaries, and the agent sends it again with them.
+    UnknownDictionary,
+}
+
+impl EncodeLabelValue for WriteOutcome {
+    fn encode(&self, encoder: &mut LabelValueEncoder<'_>) -> Result<(), std::fmt::Error> {
+        encoder.write_str(match self {
+            Self::Stored => "stored",
+            Self::PartlyInvalid => "partly_invalid",
+            Self::Invalid => "invalid",
+            Self::Unavailable => "unavailable",
+            Self::OverLimit => "over_limit",
+            Self::Abandoned => "abandoned",
+            Self::UnknownDictionary => "unknown_dictionary",
+        })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OutcomeLabel {
+    outcome: WriteOutcome,
+}
+
+/// Counters of write requests.
+pub(crate) struct WriteMetrics {
+    writes: Family<OutcomeLabel, Counter>,
+    written_samples: Counter,
+    rejected_samples: Counter,
+    dropped_samples: Counter,
+    /// Strings, events and missing values.
+    pub(super) ignored_values: Counter,
+    pub(super) ha_failovers: Counter,
+    pub(super) lost_datagrams: Counter,
+    pub(super) kafka_failures: Counter,
+    /// By topic and partition.
+    pub(super) kafka_lag: Family<[(&'static str, String); 2], Gauge>,
+    written_exemplars: Counter,
+    written_metadata: Counter,
+    rejected_auxiliary: Counter,
+    write_duration_seconds: Histogram,
+    sample_age_seconds: Histogram,
+}
+
+/// Times a write request. The request counts as abandoned if the timer is dropped before `end`.
+pub(crate) struct RequestTimer<'a> {
+    metrics: &'a WriteMetrics,
+    arrived: Instant,
+    outcome: WriteOutcome,
+}
+
+impl RequestTimer<'_> {
+    /// Records the outcome.
+    pub(crate) fn end(mut self, outcome: WriteOutcome) {
+        self.outcome = outcome;
+    }
+}
+
+impl Drop for RequestTimer<'_> {
+    fn drop(&mut self) {
+        self.metrics.count_write(self.outcome, self.arrived.elapsed());
+    }
+}
+
+impl WriteMetrics {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
+        let metrics = Self {
+            writes: Family::default(),
+            written_samples: Counter::default(),
+            rejected_samples: Counter::default(),
+            dropped_samples: Counter::default(),
+            ignored_values: Counter::default(),
+            ha_failovers: Counter::default(),
+            lost_datagrams: Counter::default(),
+            kafka_failures: Counter::default(),
+            kafka_lag: Family::default(),
+            written_exemplars: Counter::default(),
+            written_metadata: Counter::default(),
+            rejected_auxiliary: Counter::default(),
+            write_duration_seconds: Histogram::new(exponential_buckets(0.000_5, 2.0, 15)),
+            sample_age_seconds: Histogram::new(exponential_buckets(0.05, 4.0, 12)),
+        };
+        let registry = registry.sub_registry_with_prefix("saturn_node");
+        registry.register("write_requests", "Write requests by result", metrics.writes.clone());
+        let samples = metrics.written_samples.clone();
+        registry.register("written_samples", "Samples acknowledged", samples);
+        let samples = metrics.rejected_samples.clone();
+        registry.register("rejected_samples", "Samples rejected as invalid", samples);
+        registry.register(
+            "kafka_lag_records",
+            "Records of a partition that this node has yet to read",
+            metrics.kafka_lag.clone(),
+        );
+        let mut counter = |name: &str, help: &str, counter: &Counter| {
+            registry.register(name, help, counter.clone());
+        };
+        counter(
+            "dropped_samples",
+            "Samples that relabel rules dropped, or that came from the standby of an HA pair",
+            &metrics.dropped_samples,
+        );
+        counter(
+            "ignored_values",
+            "Strings, events and missing values, which are no samples",
+            &metrics.ignored_values,
+        );
+        counter(
+            "ha_failovers",
+            "Times that the other replica of an HA pair took over",
+            &metrics.ha_failovers,
+        );
+        counter(
+            "lost_datagrams",
+            "Datagrams that the kernel dropped because a listener was behind",
+            &metrics.lost_datagrams,
+        );
+        counter(
+            "kafka_failures",
+            "Failures to read from Kafka; the node connects again",
+            &metrics.kafka_failures,
+        );
+        counter("written_exemplars", "Exemplars acknowledged", &metrics.written_exemplars);
+        counter("written_metadata", "Metadata entries acknowledged", &metrics.written_metadata);
+        counter(
+            "refused_notes",
+            "Invalid exemplars and metadata entries that were dropped",
+            &metrics.rejected_auxiliary,
+        );
+        registry.register_with_unit(
+            "write_duration",
+            "Duration of write requests, from the headers to the answer",
+            Unit::Seconds,
+            metrics.write_duration_seconds.clone(),
+        );
+        registry.register_with_unit(
+            "sample_age",
+            "Age of the newest sample of each write request when it arrives",
+            Unit::Seconds,
+            metrics.sample_age_seconds.clone(),
+        );
+        metrics
+    }
+
+    /// Starts to time a write request.
+    pub(crate) fn begin(&self) -> RequestTimer<'_> {
+        RequestTimer { metrics: self, arrived: Instant::now(), outcome: WriteOutcome::Abandoned }
+    }
+
+    pub(crate) fn count_age(&self, age_ms: i64) {
+        self.sample_age_seconds.observe(age_ms.max(0) as f64 / 1000.0);
+    }
+
+    fn count_write(&self, outcome: WriteOutcome, took: Duration) {
+        self.writes.get_or_create(&OutcomeLabel { outcome }).inc();
+        self.write_duration_seconds.observe(took.as_secs_f64());
+    }
+
+    pub(crate) fn count_samples(&self, written: &WriteSummary) {
+        self.written_samples.inc_by(written.samples as u64);
+        self.rejected_samples.inc_by(written.rejects.samples as u64);
+        self.dropped_samples.inc_by(written.dropped as u64);
+        self.written_exemplars.inc_by(written.exemplars as u64);
+        self.written_metadata.inc_by(written.metadata as u64);
+        self.rejected_auxiliary.inc_by(written.rejected_auxiliary as u64);
+    }
+}

@@ -1,0 +1,40 @@
+//! Handlers for Datadog's series endpoints, and for the other endpoints that its agent calls.
+
+use axum::Json;
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use saturn_formats::decoders::IngestFormat;
+use serde_json::json;
+
+use crate::push::PushRequest;
+
+
+pub(super) async fn series(push: PushRequest) -> Response {
+    let format = if push.media_type() == "application/x-protobuf" {
+        IngestFormat::DatadogProtobuf
+    } else {
+        IngestFormat::Datadog
+    };
+    let is_1 = push.parts.uri.path().ends_with("/v1/series");
+    match push.store(Ok(format)).await.map(|written| written.rejects.messages) {
+        // The version 1 client treats even an empty list of errors as a failure.
+        Ok(errors) if is_1 && errors.is_empty() => {
+            (StatusCode::ACCEPTED, Json(json!({"status": "ok"}))).into_response()
+        }
+        Ok(errors) => (StatusCode::ACCEPTED, Json(json!({"errors": errors}))).into_response(),
+        Err(error) => error.response(Json(json!({"errors": [error.message]}))),
+    }
+}
+
+pub(super) async fn other(uri: Uri) -> impl IntoResponse {
+    let (status, body) = match uri.path().trim_end_matches('/').rsplit('/').next() {
+        Some("validate") => (StatusCode::OK, json!({"valid": true})),
+        Some("check_run" | "metadata" | "intake") => (StatusCode::ACCEPTED, json!({"status": "ok"})),
+        // A success would lose the data silently.
+        _ => (
+            StatusCode::NOT_FOUND,
+            json!({"errors": ["Saturn takes only series here: send distributions to a DogStatsD listener"]}),
+        ),
+    };
+    (status, Json(body))
+}

@@ -1,0 +1,91 @@
+//! Handlers for InfluxDB's write endpoints, versions 1 and 2, and for the probes of its clients.
+
+use axum::Json;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use saturn_formats::decoders::IngestFormat;
+use serde_json::json;
+use saturn_api::Params;
+
+use crate::push::PushRequest;
+use crate::writer::IngestError;
+
+
+/// Telegraf and other clients require this header.
+const VERSION: [(&str, &str); 1] = [("x-influxdb-version", "1.8.0")];
+
+pub(super) async fn write_v1(push: PushRequest) -> Result<impl IntoResponse, Response> {
+    write(push).await.map_err(|error| {
+        let printable = format!("{:.500}", error.message.replace(|next: char| !next.is_ascii_graphic(), " "));
+        error.response(([("x-influxdb-error", printable)], Json(json!({"error": error.message}))))
+    })
+}
+
+pub(super) async fn write_v2(push: PushRequest) -> Result<impl IntoResponse, Response> {
+    write(push).await.map_err(|error| {
+        let code = match error.status {
+            StatusCode::SERVICE_UNAVAILABLE => "unavailable",
+            StatusCode::TOO_MANY_REQUESTS => "too many requests",
+            StatusCode::PAYLOAD_TOO_LARGE => "request too large",
+            StatusCode::FORBIDDEN => "forbidden",
+            _ => "invalid",
+        };
+        error.response(Json(json!({"code": code, "message": error.message})))
+    })
+}
+
+async fn write(push: PushRequest) -> Result<impl IntoResponse, IngestError> {
+    let precision_ns = match push.parameters("precision").pop().unwrap_or_default().as_str() {
+        "" => Ok(None),
+        "n" | "ns" => Ok(Some(1)),
+        "u" | "us" | "µ" => Ok(Some(1000)),
+        "ms" => Ok(Some(1_000_000)),
+        "s" => Ok(Some(1_000_000_000)),
+        "m" => Ok(Some(60_000_000_000)),
+        "h" => Ok(Some(3_600_000_000_000)),
+        other => {
+            Err(IngestError::invalid(format!("invalid precision {other:?}: expected ns, us, ms, s, m or h")))
+        }
+    };
+    let database =
+        push.parameters("db").pop().or_else(|| push.parameters("bucket").pop()).unwrap_or_default();
+    let rejects = push
+        .store(precision_ns.map(|precision_ns| IngestFormat::Influx { precision_ns, database }))
+        .await?
+        .rejects;
+    if rejects.series > 0 {
+        // Telegraf does not retry a request whose error contains these words.
+        return Err(IngestError::invalid(format!(
+            "partial write: {} dropped={}",
+            rejects.messages.join("\n"),
+            rejects.samples
+        )));
+    }
+    Ok(ping().await)
+}
+
+pub(super) async fn ping() -> impl IntoResponse {
+    (StatusCode::NO_CONTENT, VERSION)
+}
+
+pub(super) async fn health() -> impl IntoResponse {
+    Json(
+        json!({"name": "influxdb", "status": "pass", "message": "ready for queries and writes", "checks": []}),
+    )
+}
+
+/// Accepts `CREATE DATABASE` and `SHOW DATABASES`. Saturn has no databases, so every one counts as created.
+pub(super) async fn query(params: Params) -> impl IntoResponse {
+    let statement = params.get("q").unwrap_or_default().trim().to_ascii_uppercase();
+    let result = if statement.starts_with("CREATE DATABASE") {
+        json!({"statement_id": 0})
+    } else if statement.starts_with("SHOW DATABASES") {
+        json!({"statement_id": 0, "series": [{"name": "databases", "columns": ["name"], "values": [["saturn"]]}]})
+    } else {
+        return (
+            StatusCode::BAD_REQUEST,
+            Json(json!({"error": "Saturn has no InfluxQL: send PromQL to /api/v1/query"})),
+        );
+    };
+    (StatusCode::OK, Json(json!({"results": [result]})))
+}

@@ -1,0 +1,135 @@
+//! Handlers for OTLP over HTTP and gRPC. A partly rejected request gets a partial success, because the client
+//! must not repeat it.
+//!
+//! The single gRPC method is served here instead of by tonic, so that it has the same listener,
+//! authentication, rate limits and memory budget as any other request.
+
+use std::convert::Infallible;
+
+use axum::Json;
+use axum::body::Body;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::{IntoResponse as _, Response};
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
+use http_body::Frame;
+use http_body_util::StreamBody;
+use percent_encoding::{CONTROLS, utf8_percent_encode};
+use prost::Message;
+use saturn_formats::decoders::{ExportResponse, IngestFormat, unframe};
+use serde_json::json;
+
+use crate::batch_builder::WriteSummary;
+use crate::push::PushRequest;
+use crate::writer::IngestError;
+
+
+
+const PROTOBUF: &str = "application/x-protobuf";
+
+/// `google.rpc.Status`
+#[derive(Message)]
+struct Status {
+    #[prost(int32, tag = "1")]
+    code: i32,
+    #[prost(string, tag = "2")]
+    message: String,
+    #[prost(message, tag = "3")]
+    details: Option<Detail>,
+}
+
+/// `google.protobuf.Any` with a `google.rpc.RetryInfo`.
+#[derive(Message)]
+struct Detail {
+    #[prost(string, tag = "1")]
+    type_url: String,
+    #[prost(message, required, tag = "2")]
+    value: RetryInfo,
+}
+
+#[derive(Message)]
+struct RetryInfo {
+    /// A `Duration`, whose seconds are its first field.
+    #[prost(message, required, tag = "1")]
+    seconds: u64,
+}
+
+fn exported(WriteSummary { rejects, .. }: WriteSummary) -> ExportResponse {
+    ExportResponse::new(rejects.samples, &rejects.messages)
+}
+
+impl Status {
+    fn of(error: &IngestError) -> Self {
+        const INVALID_ARGUMENT: i32 = 3;
+        const PERMISSION_DENIED: i32 = 7;
+        const RESOURCE_EXHAUSTED: i32 = 8;
+        const UNAVAILABLE: i32 = 14;
+        let code = match error.status {
+            StatusCode::SERVICE_UNAVAILABLE => UNAVAILABLE,
+            StatusCode::TOO_MANY_REQUESTS => RESOURCE_EXHAUSTED,
+            StatusCode::FORBIDDEN => PERMISSION_DENIED,
+            // This includes requests that are too large: clients would retry gRPC's own codes for that.
+            _ => INVALID_ARGUMENT,
+        };
+        let retry = |seconds| Detail {
+            type_url: "type.googleapis.com/google.rpc.RetryInfo".to_owned(),
+            value: RetryInfo { seconds },
+        };
+        Self { code, message: format!("{:.1000}", error.message), details: error.wait_seconds.map(retry) }
+    }
+}
+
+pub(super) async fn http(push: PushRequest) -> Response {
+    let format = match push.media_type().as_str() {
+        PROTOBUF => Ok(IngestFormat::Otlp),
+        "application/json" => Ok(IngestFormat::OtlpJson),
+        other => Err(IngestError::unsupported(format!(
+            "content type {other:?} is not supported: expected {PROTOBUF} or application/json"
+        ))),
+    };
+    let is_protobuf = matches!(format, Ok(IngestFormat::Otlp));
+    match push.store(format).await.map(exported) {
+        Ok(exported) if is_protobuf => ([(CONTENT_TYPE, PROTOBUF)], exported.encode_to_vec()).into_response(),
+        Err(error) if is_protobuf => {
+            error.response(([(CONTENT_TYPE, PROTOBUF)], Status::of(&error).encode_to_vec()))
+        }
+        Ok(exported) => Json(exported.to_json()).into_response(),
+        Err(error) => {
+            error.response(Json(json!({"code": Status::of(&error).code, "message": error.message})))
+        }
+    }
+}
+
+pub(super) async fn grpc(mut push: PushRequest) -> Response {
+    if !push.media_type().starts_with("application/grpc") {
+        return (
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "this path is for gRPC: send other requests to /v1/metrics\n",
+        )
+            .into_response();
+    }
+    push.encoding = push.header("grpc-encoding");
+    push.framing = |body, encoding| unframe(&body, encoding).map_err(IngestError::invalid);
+    let content_type = [(CONTENT_TYPE, "application/grpc")];
+    match push.store(Ok(IngestFormat::Otlp)).await {
+        Ok(written) => {
+            let mut trailers = HeaderMap::new();
+            trailers.insert("grpc-status", HeaderValue::from(0));
+            let frames = [Frame::data(exported(written).framed()), Frame::trailers(trailers)];
+            (content_type, Body::new(StreamBody::new(futures::stream::iter(frames.map(Ok::<_, Infallible>)))))
+                .into_response()
+        }
+        Err(error) => {
+            let status = Status::of(&error);
+            let headers = [
+                ("grpc-status", status.code.to_string()),
+                (
+                    "grpc-message",
+                    utf8_percent_encode(&status.message, const { &CONTROLS.add(b'%') }).to_string(),
+                ),
+                ("grpc-status-details-bin", BASE64_STANDARD_NO_PAD.encode(status.encode_to_vec())),
+            ];
+            (content_type, headers).into_response()
+        }
+    }
+}

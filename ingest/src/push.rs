@@ -1,0 +1,230 @@
+//! A write request of any protocol. Rate limits and admission control apply before its body is read, and
+//! worker threads decode and store it.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::Poll;
+
+use axum::body::Body;
+use axum::extract::{FromRequest, FromRequestParts as _, Request};
+use axum::http::header::RETRY_AFTER;
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use saturn_formats::collection::decode_compact;
+use saturn_formats::decoders::isolation::ExtraLabels;
+use saturn_formats::decoders::{ContentEncoding, IngestFormat};
+use saturn_formats::fleet::QUEUE_HEADER;
+use saturn_model::MemoryReservation;
+use saturn_api::{Permit, Requester, Caller, BodyError, read_body, Tenant, Charge, Resource};
+use tokio::sync::oneshot;
+
+use super::batch_builder::WriteSummary;
+use super::dictionaries::TenantDictionaries;
+use crate::deltas::DeltaSource;
+use super::metrics::WriteOutcome;
+use super::writer::{IngestError, TenantWriter};
+use super::zero_copy::{self, RemoteWriteVersion};
+use super::{Ingest, pipeline};
+
+
+
+/// Extracts the message and its compression from a body.
+pub(super) type Framing = fn(Bytes, ContentEncoding) -> Result<(Bytes, ContentEncoding), IngestError>;
+
+/// Extractor for a write request whose body has not been read yet.
+pub(super) struct PushRequest {
+    pub(super) ingest: Ingest,
+    pub(super) parts: Parts,
+    body: Body,
+    /// The name of the body's compression.
+    pub(super) encoding: String,
+    pub(super) framing: Framing,
+}
+
+impl FromRequest<Ingest> for PushRequest {
+    type Rejection = Infallible;
+
+    async fn from_request(request: Request, ingest: &Ingest) -> Result<Self, Infallible> {
+        let (parts, body) = request.into_parts();
+        let mut push = Self {
+            ingest: ingest.clone(),
+            parts,
+            body,
+            encoding: String::new(),
+            framing: |body, encoding| Ok((body, encoding)),
+        };
+        push.encoding = push.header("content-encoding");
+        Ok(push)
+    }
+}
+
+impl PushRequest {
+    /// A header value in lower case, or an empty string.
+    pub(super) fn header(&self, name: &str) -> String {
+        String::from_utf8_lossy(self.parts.headers.get(name).map_or(b"", HeaderValue::as_bytes))
+            .to_ascii_lowercase()
+    }
+
+    /// The content type without its parameters.
+    pub(super) fn media_type(&self) -> String {
+        self.header("content-type").split(';').next().unwrap_or_default().trim().to_owned()
+    }
+
+    /// The values of a URL parameter.
+    pub(super) fn parameters(&self, wanted: &str) -> Vec<String> {
+        let pairs = form_urlencoded::parse(self.parts.uri.query().unwrap_or_default().as_bytes());
+        pairs.filter(|(name, _)| name == wanted).map(|(_, value)| value.into_owned()).collect()
+    }
+
+    /// Returns when all valid samples are durable on a quorum. `format` is the result of the protocol's
+    /// header checks.
+    pub(super) async fn store(
+        self,
+        format: Result<IngestFormat, IngestError>,
+    ) -> Result<WriteSummary, IngestError> {
+        let metrics = Arc::clone(&self.ingest.metrics);
+        let timer = metrics.begin();
+        let result = async { self.receive(format?).await }.await;
+        timer.end(match &result {
+            Ok(written) if written.rejects.series == 0 => WriteOutcome::Stored,
+            Ok(_) => WriteOutcome::PartlyInvalid,
+            Err(error) => error.outcome,
+        });
+        result
+    }
+
+    async fn receive(self, format: IngestFormat) -> Result<WriteSummary, IngestError> {
+        let Self { ingest, mut parts, body, encoding, framing } = self;
+        let Tenant(tenant) = Tenant::from_request_parts(&mut parts, &()).await?;
+        let caller = Caller::from_request_parts(&mut parts, &()).await?;
+        let extra =
+            ExtraLabels::from_query(parts.uri.query().unwrap_or_default()).map_err(IngestError::invalid)?;
+        let unknown = || {
+            IngestError::unsupported(format!(
+                "content encoding {encoding:?} is not supported: expected gzip, zstd, deflate or snappy"
+            ))
+        };
+        let encoding = ContentEncoding::from_name(&encoding).ok_or_else(unknown)?;
+        let (writer, charge) =
+            (TenantWriter::new(&ingest, &tenant.id)?, Charge::new(&tenant, &caller, Resource::Samples));
+        writer.admit(&charge)?;
+        let requester = Requester {
+            tenant: tenant.id.clone(),
+            is_critical: caller.is_critical(),
+            running_max: usize::MAX,
+        };
+        ingest.admission.check(&requester)?;
+        if parts.headers.get(QUEUE_HEADER).is_some_and(|lane| lane == "replay") && ingest.admission.is_busy()
+        {
+            return Err(IngestError::unavailable(
+                "this node is busy, and takes fresh samples first; try again later",
+            ));
+        }
+        let (body, memory) =
+            read_body(body, tenant.limits.write_body_bytes_max, &ingest.memory).await.map_err(body_error)?;
+        let (message, permit) = (framing(body, encoding)?, ingest.admission.acquire(requester));
+        let (_caller, caller_is_gone) = oneshot::channel::<()>();
+        // The worker acquires the permit, so that the permit is not idle until an HTTP thread is scheduled.
+        let storing = async move {
+            let permit = tokio::select! {
+                permit = permit => permit?,
+                _ = caller_is_gone => return Err(IngestError::unavailable("the sender is gone")),
+            };
+            // Let started writes continue first: their clients are waiting for the log.
+            tokio::task::yield_now().await;
+            let written =
+                with_permit(permit, decode_and_write(&writer, format, &extra, message, memory)).await?;
+            writer.charge(&charge, &written);
+            Ok(written)
+        };
+        ingest
+            .workers
+            .spawn(storing)
+            .await
+            .map_err(|error| IngestError::unavailable(format!("cannot store the request: {error}")))?
+    }
+}
+
+/// Holds the admission permit until the work first waits.
+pub(super) async fn with_permit<T>(permit: Permit, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    let begun = futures::poll!(&mut work);
+    drop(permit);
+    match begun {
+        Poll::Ready(done) => done,
+        Poll::Pending => work.await,
+    }
+}
+
+async fn decode_and_write(
+    writer: &TenantWriter,
+    format: IngestFormat,
+    extra: &ExtraLabels,
+    (body, encoding): (Bytes, ContentEncoding),
+    memory: MemoryReservation,
+) -> Result<WriteSummary, IngestError> {
+    let bytes_max = writer.tenant.limits.write_decoded_bytes_max;
+    let request = encoding.decompress(&body, bytes_max, &memory)?;
+    drop(body);
+    // The batches take about half the size of the request.
+    memory.grow(request.len() / 2).map_err(IngestError::unavailable)?;
+    if let Some(version) =
+        RemoteWriteVersion::of(&format, &writer.settings, &request).filter(|_| extra.is_empty())
+    {
+        return writer
+            .write(request.len(), |builder| zero_copy::decode(version, request, builder, memory))
+            .await;
+    }
+    let mut points = writer.buffer(bytes_max);
+    if format == IngestFormat::Compact {
+        let missing = decode_compact(
+            &request,
+            &TenantDictionaries(&writer.ingest.dictionaries, &writer.tenant.id),
+            &mut points,
+        )?;
+        if !missing.is_empty() {
+            let ids: String = missing.iter().take(1000).map(|id| format!("\n{id:032x}")).collect();
+            let error = IngestError::new(
+                StatusCode::CONFLICT,
+                format!("send the rows again with these dictionaries:{ids}"),
+            );
+            return Err(IngestError { outcome: WriteOutcome::UnknownDictionary, ..error });
+        }
+    } else {
+        format.decode(&request, &mut points)?;
+    }
+    drop(request);
+    points.set_labels(extra)?;
+    pipeline::write(writer, &Arc::new(points), DeltaSource::Client).await
+}
+
+/// A body over the size limit is a permanent error. The client should retry after all other errors.
+fn body_error(error: BodyError) -> IngestError {
+    match error {
+        BodyError::TooLarge { .. } => IngestError::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("{error} (tenant setting write_body_bytes_max)"),
+        ),
+        _ => IngestError::unavailable(error),
+    }
+}
+
+impl IngestError {
+    /// The error response, with a body in the protocol's own format.
+    pub(super) fn response(&self, body: impl IntoResponse) -> Response {
+        (self.status, self.wait_seconds.map(|seconds| [(RETRY_AFTER, seconds)]), body).into_response()
+    }
+}
+
+/// The response of protocols with plain-text errors. A partly rejected request gets a 400, although the rest
+/// is stored.
+pub(super) fn plain_response(result: Result<WriteSummary, IngestError>, success: StatusCode) -> Response {
+    match result {
+        Ok(written) if written.rejects.series == 0 => success.into_response(),
+        Ok(written) => (StatusCode::BAD_REQUEST, written.rejects.describe()).into_response(),
+        Err(error) => error.response(format!("{}\n", error.message)),
+    }
+}

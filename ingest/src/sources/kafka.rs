@@ -1,0 +1,211 @@
+//! Kafka consumer: reads a topic as a member of a consumer group.
+//!
+//! Offsets are committed only when all earlier records are durable on a quorum, or permanently rejected.
+//! After a failure the node continues from the committed offsets, and so may read records twice. That is
+//! harmless: a sample without a timestamp gets that of its record.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use krafka::Kafka;
+use krafka::auth::{AuthConfig, TlsConfig};
+use krafka::consumer::{AutoOffsetReset, Consumer, ConsumerRecord};
+use saturn_cluster::tasks::until_true;
+use saturn_formats::decoders::isolation::TENANT_HEADERS;
+use saturn_formats::decoders::{ContentEncoding, ExpositionFormat, IngestFormat, Points};
+use saturn_model::{MemoryPool, TenantId};
+
+use super::{FLUSH_BYTES, RETRY_INTERVAL, Source, reject};
+use crate::sources::config::{KafkaSasl, KafkaTls, RecordFormat, SaslMechanism, TopicConfig};
+use crate::deltas::DeltaSource;
+
+
+
+const POLL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for leaving the consumer group.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum number of records per poll.
+const RECORDS_MAX: i32 = 5000;
+const FETCH_BYTES_MAX: i32 = 8 << 20;
+/// Maximum size of a decompressed record.
+const RECORD_BYTES_MAX: usize = 32 << 20;
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+
+pub(super) async fn run(source: Source, config: TopicConfig) {
+    let mut topic = Topic { source: &source, config: &config, consumer: None, reported: Vec::new() };
+    let reading = async {
+        // A node that cannot store samples must not take partitions from nodes that can.
+        source.buffer(&config.tenant).await;
+        loop {
+            if let Err(error) = topic.read().await {
+                source.ingest.metrics.kafka_failures.inc();
+                source.warn("cannot read from Kafka; connecting again", &format!("{error:#}"));
+                topic.leave().await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        }
+    };
+    tokio::select! {
+        () = reading => {}
+        () = until_true(source.stop.clone()) => {}
+    }
+    topic.leave().await;
+}
+
+struct Topic<'a> {
+    source: &'a Source,
+    config: &'a TopicConfig,
+    consumer: Option<Consumer>,
+    /// The labels under which the lag is reported.
+    reported: Vec<[(&'static str, String); 2]>,
+}
+
+impl Topic<'_> {
+    async fn leave(&mut self) {
+        self.report(Vec::new());
+        if let Some(consumer) = self.consumer.take() {
+            // If this fails, the group notices after the session timeout.
+            let _ = tokio::time::timeout(LEAVE_TIMEOUT, consumer.close()).await;
+        }
+    }
+
+    /// Reads some records, stores them, and commits their offsets.
+    async fn read(&mut self) -> anyhow::Result<()> {
+        let Some(consumer) = &self.consumer else {
+            self.consumer = Some(connect(self.config).await?);
+            return Ok(());
+        };
+        let records = consumer.poll(POLL_TIMEOUT).await?;
+        if !records.is_empty() {
+            self.store(&records).await;
+            consumer.commit().await.context("cannot commit offsets")?;
+        }
+        let lags = consumer.lag().await.into_iter().filter_map(|(of, lag)| Some((of.partition, lag.lag?)));
+        self.report(lags.collect());
+        Ok(())
+    }
+
+    fn report(&mut self, lags: Vec<(i32, u64)>) {
+        let (gauges, before) = (&self.source.ingest.metrics.kafka_lag, std::mem::take(&mut self.reported));
+        for (partition, lag) in lags {
+            let labels = [("topic", self.config.topic.clone()), ("partition", partition.to_string())];
+            gauges.get_or_create(&labels).set(lag.cast_signed());
+            self.reported.push(labels);
+        }
+        before
+            .iter()
+            .filter(|labels| !self.reported.contains(labels))
+            .for_each(|labels| _ = gauges.remove(labels));
+    }
+
+    async fn store(&self, records: &[ConsumerRecord]) {
+        let Self { source, config, .. } = self;
+        let mut by_tenant: HashMap<TenantId, Vec<&ConsumerRecord>> = HashMap::new();
+        for record in records {
+            by_tenant
+                .entry(tenant_of(config, record).unwrap_or_else(|_| config.tenant.clone()))
+                .or_default()
+                .push(record);
+        }
+        for (tenant, records) in by_tenant {
+            let mut records = records.into_iter();
+            while records.len() > 0 {
+                let mut points = source.buffer(&tenant).await;
+                while points.bytes() < FLUSH_BYTES
+                    && let Some(record) = records.next()
+                {
+                    points.now_ms =
+                        if record.timestamp > 0 { record.timestamp } else { source.ingest.clock.now_ms() };
+                    let (named, position) = (points.skipped.messages.len(), || {
+                        format!("partition {}, offset {}", record.partition, record.offset)
+                    });
+                    match tenant_of(config, record).and_then(|_| decode(config.format, record, &mut points)) {
+                        Ok(()) => points.skipped.messages[named..]
+                            .iter_mut()
+                            .for_each(|text| *text = format!("{}: {text}", position())),
+                        Err(error) => reject(&mut points, format!("{}: {error}", position())),
+                    }
+                }
+                source.store(&tenant, points, DeltaSource::Client).await;
+            }
+        }
+    }
+}
+
+fn tenant_of(config: &TopicConfig, record: &ConsumerRecord) -> anyhow::Result<TenantId> {
+    let header = |name: &str| record.header_str(name).or_else(|| record.header_str(&name.to_lowercase()));
+    let mut in_headers = TENANT_HEADERS.into_iter().filter_map(header);
+    let in_header = in_headers.next();
+    anyhow::ensure!(in_headers.all(|other| Some(other) == in_header), "its headers name two tenants");
+    let named = in_header.or(record.key_str().filter(|_| config.format == RecordFormat::Mimir));
+    Ok(named.map_or_else(|| Ok(config.tenant.clone()), TenantId::new)?)
+}
+
+fn decode(format: RecordFormat, record: &ConsumerRecord, points: &mut Points) -> anyhow::Result<()> {
+    let Some(value) = &record.value else { return Ok(()) };
+    let format = match format {
+        RecordFormat::RemoteWrite => {
+            let encoding =
+                if value.starts_with(&ZSTD_MAGIC) { ContentEncoding::Zstd } else { ContentEncoding::Snappy };
+            let request =
+                encoding.decompress(value, RECORD_BYTES_MAX, &MemoryPool::unlimited().empty_reservation())?;
+            return Ok(IngestFormat::RemoteWrite.decode(&request, points)?);
+        }
+        RecordFormat::Mimir => {
+            let is_known = record
+                .header("Version")
+                .flatten()
+                .is_none_or(|version| matches!(version[..], [0, 0, 0, 0 | 1]));
+            ensure!(is_known, "only versions 0 and 1 of Mimir's records are supported");
+            IngestFormat::RemoteWrite
+        }
+        RecordFormat::OtlpProto => IngestFormat::Otlp,
+        RecordFormat::OtlpJson => IngestFormat::OtlpJson,
+        RecordFormat::Influx => IngestFormat::Influx { precision_ns: None, database: String::new() },
+        RecordFormat::Graphite => IngestFormat::Graphite,
+        RecordFormat::Text => IngestFormat::Text(ExpositionFormat::Classic),
+        RecordFormat::Json => IngestFormat::Json,
+        RecordFormat::PrometheusKafkaAdapter => IngestFormat::KafkaAdapter,
+    };
+    Ok(format.decode(value, points)?)
+}
+
+async fn connect(config: &TopicConfig) -> anyhow::Result<Consumer> {
+    let mut security = config.sasl.as_ref().map_or_else(|| Ok(AuthConfig::plaintext()), sasl)?;
+    if let Some(KafkaTls { ca_file, cert_file, key_file }) = &config.tls {
+        let mut tls = ca_file
+            .as_ref()
+            .map_or_else(|| TlsConfig::new().with_native_roots(), |file| TlsConfig::new().with_ca_cert(file));
+        if let Some(certificate) = cert_file {
+            tls = tls.with_client_cert(certificate, key_file.as_ref().unwrap_or(certificate));
+        }
+        security = security.with_tls(tls);
+    }
+    let kafka =
+        Kafka::builder(config.brokers.join(",")).client_id("saturn").security(security).connect().await?;
+    let consumer = kafka
+        .consumer(config.group.clone().unwrap_or_else(|| format!("saturn-{}", config.topic)))
+        .enable_auto_commit(false)
+        .auto_offset_reset(AutoOffsetReset::Earliest)
+        .session_timeout(config.session_timeout)
+        .heartbeat_interval(config.session_timeout / 10)
+        .max_poll_records(RECORDS_MAX)
+        .max_buffered_records(RECORDS_MAX)
+        .fetch_max_bytes(FETCH_BYTES_MAX)
+        .metrics_push(false)
+        .build()
+        .await?;
+    consumer.subscribe([&config.topic]).await?;
+    Ok(consumer)
+}
+
+fn sasl(KafkaSasl { mechanism, username, password_file }: &KafkaSasl) -> anyhow::Result<AuthConfig> {
+    let password = std::fs::read_to_string(password_file)
+        .with_context(|| format!("cannot read {}", password_file.display()))?;
+    Ok(match mechanism {
+        SaslMechanism::Plain => AuthConfig::sasl_plain(username, password.trim()),
+        SaslMechanism::ScramSha256 => AuthConfig::sasl_scram_sha256(username, password.trim()),
+        SaslMechanism::ScramSha512 => AuthConfig::sasl_scram_sha512(username, password.trim()),
+    })
+}

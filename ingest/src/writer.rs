@@ -1,0 +1,264 @@
+//! Writes the samples of one tenant, and defines the errors that clients receive.
+//!
+//! Clients decide by the status whether to retry. All of them retry a 503, so every temporary error has that
+//! status.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use saturn_formats::decoders::{DecodeError, IngestSettings, Point, PointValue, Points, Temporality};
+use saturn_formats::prometheus::remote_write::SeriesContents;
+use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs, WireError, decode_label_pairs};
+use saturn_api::{QueueFull, ApiError, jittered_retry_after, Charge};
+use saturn_replication::{LabelSource, Tenant};
+use saturn_cluster::node_state::Serving;
+
+use super::Ingest;
+use super::batch_builder::{BatchBuilder, Batches, DecodedSeries, WriteSummary};
+use super::metrics::WriteOutcome;
+
+
+
+/// A counter gets a zero sample at its start time while it is younger than this. Writing it again changes
+/// nothing.
+const JUST_STARTED_MS: i64 = 5 * 60_000;
+
+/// The reason why a whole write request failed.
+#[derive(Debug)]
+pub(super) struct IngestError {
+    pub(super) status: StatusCode,
+    pub(super) message: String,
+    /// The `Retry-After` value. `None` if the request must not be retried.
+    pub(super) wait_seconds: Option<u64>,
+    pub(super) outcome: WriteOutcome,
+}
+
+impl IngestError {
+    pub(super) fn new(status: StatusCode, text: impl Display) -> Self {
+        if status.is_server_error() {
+            return Self::unavailable(text);
+        }
+        Self { status, message: text.to_string(), wait_seconds: None, outcome: WriteOutcome::Invalid }
+    }
+
+    pub(super) fn invalid(text: impl Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, text)
+    }
+
+    pub(super) fn unsupported(text: impl Display) -> Self {
+        Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
+    }
+
+    pub(super) fn unavailable(text: impl Display) -> Self {
+        let (status, outcome) = (StatusCode::SERVICE_UNAVAILABLE, WriteOutcome::Unavailable);
+        Self { status, message: text.to_string(), wait_seconds: Some(jittered_retry_after()), outcome }
+    }
+}
+
+impl From<ApiError> for IngestError {
+    fn from(error: ApiError) -> Self {
+        let (status, text) = error.into_plain();
+        Self::new(status, text)
+    }
+}
+
+impl From<QueueFull> for IngestError {
+    fn from(full: QueueFull) -> Self {
+        Self::unavailable(format!("this node has too much to do: {full}; try again later"))
+    }
+}
+
+impl From<DecodeError> for IngestError {
+    fn from(error: DecodeError) -> Self {
+        match error {
+            DecodeError::Wire(WireError::TooLarge { .. }) => Self::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                format!("{error} (tenant setting write_decoded_bytes_max)"),
+            ),
+            DecodeError::Wire(_) => Self::invalid(error),
+            DecodeError::OutOfMemory(_) => Self::unavailable(error),
+        }
+    }
+}
+
+/// Writes samples for one tenant on a serving node.
+pub(super) struct TenantWriter {
+    pub(super) ingest: Ingest,
+    pub(super) serving: Arc<Serving>,
+    pub(super) tenant: Arc<Tenant>,
+    pub(super) settings: Arc<IngestSettings>,
+}
+
+impl TenantWriter {
+    pub(super) fn new(ingest: &Ingest, tenant: &TenantId) -> Result<Self, IngestError> {
+        let serving = ingest.state.serving().map_err(ApiError::from)?;
+        let settings =
+            ingest.settings.get(&serving.coordinator.tenants(), tenant).map_err(IngestError::unavailable)?;
+        Ok(Self { ingest: ingest.clone(), tenant: serving.coordinator.tenant(tenant), serving, settings })
+    }
+
+    /// Rejects a tenant or API key that is over its rate or storage limit.
+    pub(super) fn admit(&self, charge: &Charge) -> Result<(), IngestError> {
+        let limits = &self.ingest.limits;
+        limits.admit(charge).and_then(|()| limits.check_stored(&self.tenant)).map_err(|error| {
+            let (status, text) = if self.tenant.delays_writes {
+                (StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+            } else {
+                (
+                    StatusCode::TOO_MANY_REQUESTS,
+                    format!("{error}. Prometheus drops these samples, unless it has retry_on_http_429"),
+                )
+            };
+            IngestError {
+                status,
+                message: text,
+                wait_seconds: Some(error.wait_seconds),
+                outcome: WriteOutcome::OverLimit,
+            }
+        })
+    }
+
+    /// Charges a stored request to the rate limits. Failed requests are free, because the client must repeat
+    /// them.
+    pub(super) fn charge(&self, charge: &Charge, written: &WriteSummary) {
+        self.ingest.limits.charge(charge, written.samples);
+        self.ingest.metrics.count_samples(written);
+    }
+
+    /// An empty buffer for points, charged to the node's memory budget.
+    pub(super) fn buffer(&self, bytes_max: usize) -> Points {
+        Points::new(
+            Arc::clone(&self.settings),
+            self.ingest.clock.now_ms(),
+            (bytes_max, self.ingest.memory.empty_reservation()),
+        )
+    }
+
+    /// Writes the series that `fill` adds to the builder to the quorum of each shard. `bytes` is their
+    /// approximate size.
+    pub(super) async fn write<L: LabelSource>(
+        &self,
+        bytes: usize,
+        fill: impl FnOnce(BatchBuilder<'_>) -> Result<(Batches, L), WireError>,
+    ) -> Result<WriteSummary, IngestError> {
+        let Self { ingest, serving, tenant, .. } = self;
+        let _in_flight = serving.cluster.client_write();
+        let (batches, labels) = {
+            // The order matters: the cache must not be newer than the limits that validate new series.
+            let cache = ingest.series_cache.fingerprints(&serving.coordinator.tenants());
+            let tenant = serving.coordinator.tenant(&tenant.id);
+            let cache = cache.for_tenant(&tenant.id);
+            fill(BatchBuilder::new(&tenant, &cache, ingest.clock.latest_ms(), bytes))
+                .map_err(DecodeError::from)?
+        };
+        let now_ms = ingest.clock.now_ms();
+        if let Some(newest) = batches.newest() {
+            ingest.metrics.count_age(now_ms.saturating_sub(newest.0));
+        }
+        ingest.delays.observe(&tenant.id, &batches, now_ms);
+        let (written, rejected) =
+            batches.write(&serving.coordinator, Arc::new(labels)).await.map_err(IngestError::unavailable)?;
+        ingest.limits.count_rejected_series(&tenant.id, &rejected);
+        Ok(written)
+    }
+
+    /// Writes the selected points unchanged, and all metadata.
+    pub(super) async fn write_points(
+        &self,
+        points: &Arc<Points>,
+        is_wanted: impl Fn(&Point) -> bool,
+    ) -> Result<WriteSummary, IngestError> {
+        self.write(points.bytes(), |mut builder| {
+            let mut indexes = Vec::with_capacity(points.iter().len());
+            for (at, (labels, point)) in points.iter().enumerate().filter(|(_, (_, point))| is_wanted(point))
+            {
+                let zero =
+                    self.settings.created_timestamp_zero_ingestion.then(|| zero_before(point)).flatten();
+                for point in zero.iter().chain([point]) {
+                    if builder.add(&Labelled(labels, point))? {
+                        indexes.push(at);
+                    }
+                }
+            }
+            points.metadata.values().for_each(|metadata| builder.add_metadata(metadata.clone()));
+            Ok((builder.finish(), PointLabels(Arc::clone(points), indexes)))
+        })
+        .await
+    }
+}
+
+/// The zero sample of a counter at its start time, if it started recently.
+fn zero_before(point: &Point) -> Option<Point> {
+    let has_just_started =
+        point.start_ms > 0 && (1..=JUST_STARTED_MS).contains(&point.time_ms.saturating_sub(point.start_ms));
+    let value = match point.value.as_ref().filter(|value| {
+        point.temporality == Temporality::Cumulative && has_just_started && !value.is_stale()
+    })? {
+        PointValue::Float(_) => PointValue::Float(0.0),
+        PointValue::Histogram(histogram) => {
+            let Histogram { schema, zero_threshold, .. } = **histogram;
+            PointValue::Histogram(Arc::new(Histogram {
+                schema,
+                zero_threshold,
+                custom_values: Arc::clone(&histogram.custom_values),
+                ..Histogram::default()
+            }))
+        }
+    };
+    Some(Point { time_ms: point.start_ms, value: Some(value), ..Point::default() })
+}
+
+/// Points, and the indexes of those that the builder accepted.
+struct PointLabels(Arc<Points>, Vec<usize>);
+
+impl LabelSource for PointLabels {
+    fn labels(&self, series: u32) -> Labels {
+        Labels::from_encoded(self.0.labels(self.1[series as usize])).expect("the series was admitted")
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.0.bytes()
+    }
+}
+
+/// A point with the canonical encoding of its labels.
+struct Labelled<'a>(&'a str, &'a Point);
+
+impl DecodedSeries for Labelled<'_> {
+    /// Remote-write keys in the same cache start with the tag of a label, so such bytes are not used.
+    fn label_bytes(&self) -> Option<&[u8]> {
+        Some(self.0.as_bytes()).filter(|bytes| bytes.first().is_some_and(|first| *first != 0x0a))
+    }
+
+    fn labels_into<'a>(&'a self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<(), WireError> {
+        labels.extend(decode_label_pairs(self.0));
+        Ok(())
+    }
+
+    fn walk_samples(&self, mut visit: impl FnMut(Sample)) -> Result<SeriesContents, WireError> {
+        let Point { time_ms, value, exemplars, .. } = self.1;
+        if let Some(PointValue::Float(value)) = value {
+            visit(Sample { timestamp: TimestampMs(*time_ms), value: *value });
+        }
+        Ok(SeriesContents {
+            histograms: matches!(value, Some(PointValue::Histogram(_))).into(),
+            exemplars: exemplars.len(),
+        })
+    }
+
+    fn walk_histograms(
+        &self,
+        mut visit: impl FnMut(TimestampMs, Result<Histogram, InvalidHistogram>),
+    ) -> Result<(), WireError> {
+        if let Some(PointValue::Histogram(histogram)) = &self.1.value {
+            visit(TimestampMs(self.1.time_ms), Ok((**histogram).clone()));
+        }
+        Ok(())
+    }
+
+    fn walk_exemplars(&self, visit: impl FnMut(Option<Exemplar>)) -> Result<(), WireError> {
+        self.1.exemplars.iter().cloned().map(Some).for_each(visit);
+        Ok(())
+    }
+}

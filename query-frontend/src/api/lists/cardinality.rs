@@ -1,0 +1,291 @@
+//! `/api/v1/status/tsdb` and `/api/v1/cardinality/...`: the number of series by metric name, label and label
+//! pair.
+//!
+//! The counts come from the indexes of the replicas. One replica per shard counts, so each series counts
+//! once. Only series in memory count, and a series leaves memory an hour after its last sample. The lists of
+//! several nodes, of at least [`NODE_ENTRIES_MIN`] entries each, are summed entry by entry. The number of
+//! distinct values of a label is exact if a single node counted all of them, and otherwise within a few
+//! percent.
+
+use axum::Json;
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use saturn_cluster::clock;
+use saturn_model::{Cardinality, CardinalityFilter, LabelCardinality, METRIC_NAME, MatchOp, Matcher, top_counts};
+use saturn_proto::report::{CardinalityReport, LabelReport, MetricReport, RejectedSeriesReport, UnusedReport};
+use serde::Serialize;
+use serde_json::json;
+use saturn_api::{ApiError, Params, Warnings, success_of, Tenant, query_context};
+use saturn_node::usage::read_metrics;
+use saturn_cluster::node_state::Serving;
+
+use crate::api::QueryApi;
+use crate::api::query::missing;
+
+
+/// The default and the maximum of `limit`, as in Prometheus.
+const ENTRIES_DEFAULT: usize = 10;
+const ENTRIES_MAX: usize = 10_000;
+/// The default and the maximum of `limit` for the endpoints of Mimir.
+const MIMIR_LIMIT: usize = 20;
+const MIMIR_LIMIT_MAX: usize = 500;
+/// The default of `last`: how long a metric must be unread to count as unused.
+const UNUSED_MS: i64 = 30 * 24 * HOUR_MS;
+const HOUR_MS: i64 = 3_600_000;
+/// Maximum number of labels per request.
+const LABELS_MAX: usize = 100;
+/// Number of labels that are shown for each metric.
+const LABELS_NAMED: usize = 3;
+/// Minimum length of each node's lists, so that they include the entries that rank high in the sum.
+const NODE_ENTRIES_MIN: usize = 1000;
+
+/// A name and its count.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Entry {
+    name: String,
+    value: u64,
+}
+
+/// Statistics of the head. Times are in milliseconds, with Prometheus's sentinel values if there is no
+/// sample.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct HeadStats {
+    num_series: u64,
+    num_label_pairs: u64,
+    chunk_count: u64,
+    min_time: i64,
+    max_time: i64,
+}
+
+/// The response of `/api/v1/status/tsdb`.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct TsdbStatus {
+    head_stats: HeadStats,
+    series_count_by_metric_name: Vec<Entry>,
+    label_value_count_by_label_name: Vec<Entry>,
+    memory_in_bytes_by_label_name: Vec<Entry>,
+    series_count_by_label_value_pair: Vec<Entry>,
+}
+
+/// `GET /api/v1/status/tsdb`
+pub(crate) async fn tsdb(
+    State(api): State<QueryApi>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let limit = match params.get("limit").map(str::parse::<usize>) {
+        None => ENTRIES_DEFAULT,
+        Some(Ok(limit @ 1..=ENTRIES_MAX)) => limit,
+        Some(_) => {
+            return Err(ApiError::bad_data(format!("limit must be a number from 1 to {ENTRIES_MAX}")));
+        }
+    };
+    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
+    let _permit = frontend.admit(&query_context(&tenant)).await?;
+    let counted = CardinalityFilter { matchers: filtered(&params, &[])?, ..CardinalityFilter::default() };
+    let response = coordinator.cardinality(&tenant.id, &counted, limit.max(NODE_ENTRIES_MIN)).await?;
+    let missing = missing(&params, &response.completeness, tenant.read_shards.len())?;
+    Ok(success_of(&status(response.value, limit), &Warnings { missing, ..Warnings::default() }))
+}
+
+/// `GET /api/v1/cardinality/label_names`: the labels with the most values, in Mimir's format.
+pub(crate) async fn label_names(
+    State(api): State<QueryApi>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let limit = mimir_limit(&params)?;
+    let counted = CardinalityFilter { matchers: selector(&params)?, ..CardinalityFilter::default() };
+    let counts = count(&api, &tenant, &params, &counted, NODE_ENTRIES_MIN).await?;
+    let entry = |label: &LabelCardinality| json!({"label_name": label.name, "label_values_count": label.values.count()});
+    Ok(Json(json!({
+        "label_values_count_total": counts.label_pairs.count(),
+        "label_names_count": counts.labels.len(),
+        "cardinality": counts.labels.iter().take(limit).map(entry).collect::<Vec<_>>(),
+    }))
+    .into_response())
+}
+
+/// `GET /api/v1/cardinality/label_values`: the values of the `label_names[]` with the most series, in Mimir's format.
+pub(crate) async fn label_values(
+    State(api): State<QueryApi>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let limit = mimir_limit(&params)?;
+    let matchers = selector(&params)?;
+    let names: Vec<&str> = params.all("label_names[]").collect();
+    if names.is_empty() {
+        return Err(ApiError::parameter("label_names[]", "missing: name the labels"));
+    }
+    let of_all = CardinalityFilter { matchers: matchers.clone(), ..CardinalityFilter::default() };
+    let total = count(&api, &tenant, &params, &of_all, 1).await?.series;
+    let mut labels = Vec::new();
+    for name in names.into_iter().take(LABELS_MAX) {
+        let has_label = Matcher::new(name, MatchOp::NotEqual, "").expect("no regular expression");
+        let counted = CardinalityFilter {
+            matchers: matchers.iter().cloned().chain([has_label]).collect(),
+            labels: vec![name.to_owned()],
+            since: None,
+        };
+        let counts = count(&api, &tenant, &params, &counted, limit.max(NODE_ENTRIES_MIN)).await?;
+        let entry = |(pair, series): &(String, u64)| {
+            let value = pair.split_once('=').map_or("", |(_, value)| value);
+            json!({"label_value": value, "series_count": series})
+        };
+        labels.push(json!({
+            "label_name": name,
+            "label_values_count": counts.labels.first().map_or(0, |label| label.values.count()),
+            "series_count": counts.series,
+            "cardinality": counts.series_by_pair.iter().take(limit).map(entry).collect::<Vec<_>>(),
+        }));
+    }
+    Ok(Json(json!({"series_count_total": total, "labels": labels})).into_response())
+}
+
+/// `GET /api/v1/cardinality/metrics`: the metrics with the most active series, their labels with the most
+/// values, and the rejected series. With `since`, only series created after that time count.
+pub(crate) async fn metrics(
+    State(api): State<QueryApi>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let limit = mimir_limit(&params)?;
+    let (matchers, since) = (selector(&params)?, params.time("since")?);
+    let counted = CardinalityFilter { matchers: matchers.clone(), since, labels: Vec::new() };
+    let counts = count(&api, &tenant, &params, &counted, NODE_ENTRIES_MIN).await?;
+    let mut metrics = Vec::new();
+    for (metric, series) in counts.series_by_metric.into_iter().take(limit) {
+        let named = Matcher::new(METRIC_NAME, MatchOp::Equal, &metric).expect("no regular expression");
+        let matchers = matchers.iter().cloned().chain([named]).collect();
+        let of_metric = CardinalityFilter { matchers, since, labels: Vec::new() };
+        let of_metric = count(&api, &tenant, &params, &of_metric, LABELS_MAX).await?;
+        metrics.push(MetricReport { metric, series, labels: labels(of_metric.labels) });
+    }
+    let refused = RejectedSeriesReport {
+        metrics: counts.rejected.metrics.iter().take(limit).map(entry_of).collect(),
+        labels: labels(counts.rejected.labels),
+    };
+    let series_max = Some(tenant.limits.series_max).filter(|max| *max < u64::MAX);
+    let report = CardinalityReport { series: counts.series, series_max, metrics, refused };
+    Ok(success_of(&report, &Warnings::default()))
+}
+
+/// `GET /api/v1/cardinality/unused`: the active metrics that no query and no rule has read within `last`.
+pub(crate) async fn unused(
+    State(api): State<QueryApi>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let last_ms = params.duration_ms("last")?.unwrap_or(UNUSED_MS);
+    if last_ms < HOUR_MS {
+        return Err(ApiError::parameter("last", "expected at least 1h"));
+    }
+    let counted = CardinalityFilter { labels: vec![METRIC_NAME.to_owned()], ..CardinalityFilter::default() };
+    let counts = count(&api, &tenant, &params, &counted, ENTRIES_MAX).await?;
+    let (read, since) = read_metrics(&*api.state.serving()?, &tenant.id, last_ms).await?;
+    let unread = counts.series_by_metric.into_iter().filter(|(metric, _)| !read.contains(metric));
+    let report = UnusedReport {
+        series: counts.series,
+        metrics: unread.map(|(name, count)| LabelReport { name, count }).collect(),
+        since: since.map(clock::rfc3339),
+    };
+    Ok(success_of(&report, &Warnings::default()))
+}
+
+/// The labels with the most values, without the name of the metric.
+fn labels(labels: Vec<LabelCardinality>) -> Vec<LabelReport> {
+    let others = labels.iter().filter(|label| label.name != METRIC_NAME);
+    others.map(entry_of).take(LABELS_NAMED).collect()
+}
+
+fn entry_of(label: &LabelCardinality) -> LabelReport {
+    LabelReport { name: label.name.clone(), count: label.values.count() }
+}
+
+/// Counts a tenant's series. All shards must respond, because partial counts would mislead.
+async fn count(
+    api: &QueryApi,
+    tenant: &saturn_replication::Tenant,
+    params: &Params,
+    counted: &CardinalityFilter,
+    top: usize,
+) -> Result<Cardinality, ApiError> {
+    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
+    let _permit = frontend.admit(&query_context(tenant)).await?;
+    let response = coordinator.cardinality(&tenant.id, counted, top).await?;
+    match missing(params, &response.completeness, tenant.read_shards.len())?.first() {
+        None => Ok(response.value),
+        Some(missing) => Err(ApiError::unavailable(missing)),
+    }
+}
+
+/// The matchers of `selector`, if it is given, and of the label filters.
+fn selector(params: &Params) -> Result<Vec<Matcher>, ApiError> {
+    let selector = params.get("selector").map(saturn_promql::parse_selector).transpose();
+    filtered(
+        params,
+        &selector.map_err(|error| ApiError::parameter("selector", &error.to_string()))?.unwrap_or_default(),
+    )
+}
+
+/// Applies the label filters to a selector. The counts of several alternatives cannot be added up, because they may overlap.
+fn filtered(params: &Params, selector: &[Matcher]) -> Result<Vec<Matcher>, ApiError> {
+    let alternatives: Vec<_> = params.filters()?.apply(selector).collect();
+    let [matchers] = <[_; 1]>::try_from(alternatives)
+        .map_err(|_| ApiError::parameter("extra_filters[]", "this endpoint takes only one filter"))?;
+    Ok(matchers)
+}
+
+fn mimir_limit(params: &Params) -> Result<usize, ApiError> {
+    let limit = params.limit()?.unwrap_or(MIMIR_LIMIT);
+    let is_valid = limit <= MIMIR_LIMIT_MAX;
+    is_valid
+        .then_some(limit)
+        .ok_or_else(|| ApiError::parameter("limit", &format!("expected a number up to {MIMIR_LIMIT_MAX}")))
+}
+
+fn status(counted: Cardinality, limit: usize) -> TsdbStatus {
+    let (min_time, max_time) = counted.times.unwrap_or((i64::MAX, i64::MIN));
+    let values = counted.labels.iter().map(|label| (label.name.clone(), label.values.count()));
+    let bytes = counted.labels.iter().map(|label| (label.name.clone(), label.bytes()));
+    TsdbStatus {
+        head_stats: HeadStats {
+            num_series: counted.series,
+            num_label_pairs: counted.label_pairs.count(),
+            chunk_count: counted.chunks,
+            min_time,
+            max_time,
+        },
+        label_value_count_by_label_name: entries(values, limit),
+        memory_in_bytes_by_label_name: entries(bytes, limit),
+        series_count_by_metric_name: entries(counted.series_by_metric, limit),
+        series_count_by_label_value_pair: entries(counted.series_by_pair, limit),
+    }
+}
+
+fn entries(counts: impl IntoIterator<Item = (String, u64)>, limit: usize) -> Vec<Entry> {
+    top_counts(counts, limit).into_iter().map(|(name, value)| Entry { name, value }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_head_has_prometheus_times_and_lists_are_truncated() {
+        let stats = status(Cardinality::default(), 10).head_stats;
+        assert_eq!((stats.min_time, stats.max_time), (i64::MAX, i64::MIN));
+        let counted = Cardinality {
+            times: Some((5, 9)),
+            series_by_metric: vec![("b".into(), 1), ("a".into(), 1), ("c".into(), 7)],
+            ..Cardinality::default()
+        };
+        let status = status(counted, 2);
+        assert_eq!((status.head_stats.min_time, status.head_stats.max_time), (5, 9));
+        let entry = |name: &str, value| Entry { name: name.into(), value };
+        assert_eq!(status.series_count_by_metric_name, [entry("c", 7), entry("a", 1)]);
+    }
+}

@@ -1,0 +1,111 @@
+//! `/api/v1/metadata`: the type, help text and unit of a tenant's metrics.
+
+use std::collections::{BTreeMap, HashSet};
+
+use axum::extract::State;
+use axum::response::Response;
+use saturn_model::{METRIC_NAME, MetricMetadata, Selection, TimestampMs};
+use saturn_replication::ListBounds;
+use serde::Serialize;
+use saturn_api::{ApiError, Params, Warnings, success_of, Tenant, query_context};
+use saturn_cluster::node_state::Serving;
+
+use crate::api::QueryApi;
+use crate::api::query::missing;
+
+
+
+/// The suffixes that the series of a metric family can have.
+const SUFFIXES: [&str; 8] = ["", "_total", "_bucket", "_sum", "_count", "_gsum", "_gcount", "_info"];
+
+/// One variant of a metric's metadata.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Entry {
+    r#type: String,
+    help: String,
+    unit: String,
+}
+
+/// `GET /api/v1/metadata`
+pub(crate) async fn metadata(
+    State(api): State<QueryApi>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let limit = number(&params, "limit")?;
+    let per_metric = number(&params, "limit_per_metric")?.filter(|limit| *limit > 0);
+    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
+    let (_permit, budget) = (frontend.admit(&query_context(&tenant)).await?, frontend.budget(&tenant.limits));
+    let limit = limit.unwrap_or(usize::MAX);
+    let filters = params.filters()?;
+    // With label filters, the limit applies to the visible metrics.
+    let bounds =
+        ListBounds { limit: if filters.is_unrestricted() { limit } else { usize::MAX }, budget: &budget };
+    let response = coordinator.metadata(&tenant.id, params.get("metric"), bounds).await?;
+    let mut incomplete = missing(&params, &response.completeness, tenant.read_shards.len())?;
+    let mut all = response.value.items;
+    if !filters.is_unrestricted() {
+        let mut visible = HashSet::new();
+        for matchers in filters.apply(&[]).collect::<Vec<_>>() {
+            let (start, end) = (TimestampMs(0), TimestampMs(i64::MAX));
+            let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
+            let bounds = ListBounds { limit: usize::MAX, budget: &budget };
+            let names = coordinator.label_values(&selection, METRIC_NAME, bounds).await?;
+            incomplete.extend(missing(&params, &names.completeness, tenant.read_shards.len())?);
+            visible.extend(names.value.items);
+        }
+        all.retain(|family| {
+            SUFFIXES.iter().any(|suffix| visible.contains(&format!("{}{suffix}", family.metric)))
+        });
+        incomplete.sort();
+        incomplete.dedup();
+    }
+    let metrics = by_metric(all, limit, per_metric.unwrap_or(usize::MAX));
+    Ok(success_of(&metrics, &Warnings { missing: incomplete, ..Warnings::default() }))
+}
+
+/// Parses a limit. As in Prometheus, a negative value means no limit.
+fn number(params: &Params, name: &'static str) -> Result<Option<usize>, ApiError> {
+    let Some(text) = params.get(name) else { return Ok(None) };
+    let number: i64 = text.parse().map_err(|_| ApiError::bad_data(format!("{name} must be a number")))?;
+    Ok(usize::try_from(number).ok())
+}
+
+fn by_metric(all: Vec<MetricMetadata>, limit: usize, per_metric: usize) -> BTreeMap<String, Vec<Entry>> {
+    let mut metrics: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
+    for MetricMetadata { metric, kind, help, unit } in all {
+        if !metrics.contains_key(&metric) && metrics.len() >= limit {
+            continue;
+        }
+        let known = metrics.entry(metric).or_default();
+        if known.len() < per_metric {
+            known.push(Entry { r#type: kind.to_string(), help, unit });
+        }
+    }
+    metrics
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saturn_model::MetricType;
+
+    #[test]
+    fn metrics_and_their_variants_are_limited() {
+        let entry = |metric: &str, help: &str| MetricMetadata {
+            metric: metric.into(),
+            kind: MetricType::GaugeHistogram,
+            help: help.into(),
+            unit: "s".into(),
+        };
+        let all = || vec![entry("a", "1"), entry("a", "2"), entry("b", "1"), entry("c", "1")];
+        let counts = |limit, per_metric| -> Vec<(String, usize)> {
+            by_metric(all(), limit, per_metric).into_iter().map(|(name, entry)| (name, entry.len())).collect()
+        };
+        assert_eq!(counts(9, 9), [("a".into(), 2), ("b".into(), 1), ("c".into(), 1)]);
+        assert_eq!(counts(2, 1), [("a".into(), 1), ("b".into(), 1)]);
+        assert_eq!(counts(0, 1), []);
+        let text = serde_json::to_string(&by_metric(all(), 1, 1)).expect("serialises");
+        assert_eq!(text, r#"{"a":[{"type":"gaugehistogram","help":"1","unit":"s"}]}"#);
+    }
+}

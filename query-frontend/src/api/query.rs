@@ -1,0 +1,392 @@
+//! The query, series and label endpoints of Prometheus's HTTP API.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{RawPathParams, State};
+use axum::response::Response;
+use saturn_cluster::Cluster;
+use saturn_model::{Labels, LimitedList, SampleBudget, Selection, TenantId, TimestampMs};
+use saturn_promql::{SampleStats, Value};
+use saturn_proto::report::{QueryPlanReport, ReadReport};
+use saturn_replication::{Completeness, ListBounds, ReadError, ReadResult};
+use tracing::{Instrument as _, Span};
+use saturn_api::{ApiError, Params, Warnings, success_of, success_streamed, Tenants};
+use saturn_cluster::node_state::Serving;
+
+use crate::tenants::{self, OWN_TENANT_LABEL, TENANT_LABEL};
+use crate::{CacheMode, PlannedRead, QueryRequest, QueryResponse, QueryTime, QueryTimings, ReadResolution};
+use super::QueryApi;
+use super::results::{query_response, write_labels, write_string};
+use super::trace::Trace;
+use crate::fanout::{describe_missing, describe_restore, no_shard_responded};
+
+
+
+const TRUNCATED: &str = "results truncated due to limit";
+
+/// `/api/v1/query`
+pub(crate) async fn instant(
+    State(api): State<QueryApi>,
+    tenants: Tenants,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let (time, clock_warning) = match params.time("time")? {
+        Some(time) => (time, None),
+        None => (TimestampMs(api.clock.now_ms()), api.clock.warning()),
+    };
+    run(&api, &tenants, &params, (QueryTime::Instant(time), clock_warning)).await
+}
+
+/// `/api/v1/query_range`, computed by this node.
+pub(super) async fn range(api: &QueryApi, tenants: &Tenants, params: &Params) -> Result<Response, ApiError> {
+    run(api, tenants, params, (range_of(params)?, None)).await
+}
+
+fn range_of(params: &Params) -> Result<QueryTime, ApiError> {
+    Ok(QueryTime::Range {
+        start: params.required_time("start")?,
+        end: params.required_time("end")?,
+        step_ms: params.required_duration_ms("step")?,
+    })
+}
+
+fn request(tenants: &Tenants, params: &Params, time: QueryTime) -> Result<QueryRequest, ApiError> {
+    Ok(QueryRequest {
+        context: tenants.query_context(),
+        text: params.get("query").unwrap_or_default().to_owned(),
+        time,
+        timeout: params.timeout()?,
+        lookback_ms: params.duration_ms("lookback_delta")?,
+        cache: match (params.get("nocache"), params.get("stats")) {
+            (None | Some("0" | "false"), None) => CacheMode::Use,
+            // Statistics must cover the whole query, so they bypass the cache.
+            _ => CacheMode::Bypass,
+        },
+        age_max: Duration::ZERO,
+        filters: params.filters()?,
+        resolution: match params.get("max_source_resolution") {
+            None | Some("auto") => ReadResolution::Auto,
+            Some(_) => match params.duration_ms("max_source_resolution")? {
+                Some(0) => ReadResolution::Raw,
+                _ => ReadResolution::Auto,
+            },
+        },
+    })
+}
+
+/// Runs a query. `clock_warning` says why the default evaluation time may be wrong.
+async fn run(
+    api: &QueryApi,
+    tenants: &Tenants,
+    params: &Params,
+    (time, clock_warning): (QueryTime, Option<String>),
+) -> Result<Response, ApiError> {
+    let limit = params.limit()?;
+    let request = request(tenants, params, time)?;
+    let (serving, traced) = (api.state.serving()?, Trace::if_wanted(params)?);
+    let span = traced.as_ref().map_or_else(Span::current, |trace| trace.span.clone());
+    let QueryResponse { mut value, mut warnings, infos, missing, timings, samples, memory } =
+        serving.frontend.query(request).instrument(span).await?;
+    if let Some(tenant) = tenants.iter().next() {
+        api.limits.count_read(&tenant.id, samples.read());
+    }
+    check_partial_response(params, &missing)?;
+    warnings.extend(clock_warning);
+    if limit.is_some_and(|limit| truncate(&mut value, limit)) {
+        warnings.push(TRUNCATED.into());
+    }
+    let stats = params.get("stats").map(|detail| query_stats(&timings, &samples, detail == "all"));
+    let trace = match traced {
+        Some(trace) => Some(trace.tree(&serving.cluster).await),
+        None => None,
+    };
+    Ok(query_response(value, stats.as_ref(), &Warnings { warnings, infos, missing, trace }, memory))
+}
+
+/// Prometheus's `stats`, with times in seconds. Sorting is part of the evaluation, so its time is zero.
+fn query_stats(timings: &QueryTimings, samples: &SampleStats, per_step: bool) -> serde_json::Value {
+    let seconds = |duration: Duration| duration.as_secs_f64();
+    let mut counts = serde_json::json!({
+        "totalQueryableSamples": samples.queryable(),
+        "samplesRead": samples.read(),
+        "peakSamples": samples.peak,
+    });
+    if per_step {
+        let steps = |counts: &[(i64, u64)]| -> serde_json::Value {
+            counts.iter().map(|(time, count)| serde_json::json!([*time as f64 / 1000.0, count])).collect()
+        };
+        counts["totalQueryableSamplesPerStep"] = steps(&samples.queryable_per_step);
+        counts["samplesReadPerStep"] = steps(&samples.read_per_step);
+    }
+    serde_json::json!({
+        "timings": {
+            "evalTotalTime": seconds(timings.preparation + timings.evaluation),
+            "resultSortTime": 0.0,
+            "queryPreparationTime": seconds(timings.preparation),
+            "innerEvalTime": seconds(timings.evaluation),
+            "execQueueTime": seconds(timings.queue),
+            "execTotalTime": seconds(timings.total),
+        },
+        "samples": counts,
+    })
+}
+
+/// Truncates a result to `limit` series. Returns whether it had more.
+fn truncate(value: &mut Value, limit: usize) -> bool {
+    match value {
+        Value::Vector(samples) if samples.len() > limit => samples.truncate(limit),
+        Value::Matrix(series) if series.len() > limit => series.truncate(limit),
+        _ => return false,
+    }
+    true
+}
+
+/// `/api/v1/explain_query`: estimates the reads of a query without running it. With a `step`, it is a range
+/// query.
+pub(crate) async fn explain(
+    State(api): State<QueryApi>,
+    tenants: Tenants,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let time = match params.get("step") {
+        Some(_) => range_of(&params)?,
+        None => QueryTime::Instant(params.time("time")?.unwrap_or(TimestampMs(api.clock.now_ms()))),
+    };
+    let request = request(&tenants, &params, time)?;
+    let plan = api.state.serving()?.frontend.explain(&request).await?;
+    let text = |time: TimestampMs| {
+        let time = jiff::Timestamp::from_millisecond(time.0).unwrap_or_default();
+        time.to_string()
+    };
+    let read = |read: PlannedRead| ReadReport {
+        selector: read.selector,
+        start: text(read.range.0),
+        end: text(read.range.1),
+        series: read.estimate.series,
+        samples: read.estimate.samples,
+        bytes: read.bytes,
+    };
+    let report = QueryPlanReport { reads: plan.reads.into_iter().map(read).collect(), seconds: plan.seconds };
+    Ok(success_of(&report, &Warnings::default()))
+}
+
+/// `/api/v1/format_query`: the query in its canonical format.
+pub(crate) async fn format(params: Params) -> Result<Response, ApiError> {
+    let expr = parsed_query(&params)?;
+    Ok(success_of(&expr.to_string(), &Warnings::default()))
+}
+
+/// `/api/v1/parse_query`: the syntax tree.
+pub(crate) async fn parse(params: Params) -> Result<Response, ApiError> {
+    let expr = parsed_query(&params)?;
+    Ok(success_of(&super::ast::tree(&expr), &Warnings::default()))
+}
+
+fn parsed_query(params: &Params) -> Result<saturn_promql::ast::Expr, ApiError> {
+    let text = params.get("query").unwrap_or_default();
+    saturn_promql::parse(text).map_err(|e| ApiError::parameter("query", &e.to_string()))
+}
+
+/// The behaviour of a label endpoint when no `match[]` is given.
+pub(super) enum WithoutMatch {
+    MatchAll,
+    Reject,
+}
+
+/// The selections of a label endpoint: one per `match[]` and tenant.
+pub(super) fn selections(
+    tenants: &Tenants,
+    params: &Params,
+    without_match: WithoutMatch,
+) -> Result<Vec<Selection>, ApiError> {
+    let start = params.time("start")?.unwrap_or(TimestampMs(0));
+    let end = params.time("end")?.unwrap_or(TimestampMs(i64::MAX));
+    if end < start {
+        return Err(ApiError::parameter("end", "end timestamp must not be before start time"));
+    }
+    let mut selectors = params.selectors()?;
+    if selectors.is_empty() {
+        match without_match {
+            WithoutMatch::MatchAll => selectors.extend(params.filters()?.apply(&[])),
+            WithoutMatch::Reject => return Err(ApiError::bad_data("no match[] parameter provided")),
+        }
+    }
+    let ids: Vec<TenantId> = tenants.iter().map(|tenant| tenant.id.clone()).collect();
+    let mut selections = Vec::new();
+    for selector in &selectors {
+        let (chosen, matchers) = tenants::select_tenants(&ids, selector);
+        let selection = |tenant: &TenantId| {
+            let (tenant, matchers) = (tenant.clone(), matchers.clone());
+            Selection { tenant, matchers, start, end, windows: None }
+        };
+        selections.extend(chosen.into_iter().map(selection));
+    }
+    Ok(selections)
+}
+
+/// Collects the items that several selections return, and what the result does not cover.
+struct Listing<'a, T> {
+    params: &'a Params,
+    items: BTreeSet<T>,
+    missing: BTreeSet<String>,
+    /// Maximum number of items. No selection or shard is asked for more.
+    limit: usize,
+    truncated: bool,
+    /// The memory reservation of the items.
+    budget: Arc<SampleBudget>,
+}
+
+impl<'a, T: Ord + Send + 'static> Listing<'a, T> {
+    fn new(params: &'a Params, budget: Arc<SampleBudget>) -> Result<Self, ApiError> {
+        let limit = params.limit()?.unwrap_or(usize::MAX);
+        let (items, missing) = (BTreeSet::new(), BTreeSet::new());
+        Ok(Self { params, items, missing, limit, truncated: false, budget })
+    }
+
+    fn bounds(&self) -> ListBounds<'_> {
+        ListBounds { limit: self.limit, budget: &self.budget }
+    }
+
+    /// Adds a warning if the selections' samples are still being restored.
+    fn warn_of_restore(&mut self, cluster: &Cluster, selections: &[Selection]) -> Result<(), ApiError> {
+        let missing =
+            Vec::from_iter(selections.iter().find_map(|selection| describe_restore(cluster, selection)));
+        check_partial_response(self.params, &missing)?;
+        self.missing.extend(missing);
+        Ok(())
+    }
+
+    /// Adds the items of one selection. `shards` is the number of shards that were asked.
+    fn add(
+        &mut self,
+        response: Result<ReadResult<LimitedList<T>>, ReadError>,
+        shards: usize,
+        shown: impl Fn(T) -> T,
+    ) -> Result<(), ApiError> {
+        let ReadResult { value, completeness } = response.map_err(ApiError::from)?;
+        self.missing.extend(missing(self.params, &completeness, shards)?);
+        self.items.extend(value.items.into_iter().map(shown));
+        self.truncated |= value.truncated;
+        Ok(())
+    }
+
+    /// Builds the response. `write` writes one item.
+    fn finish(self, write: fn(&mut String, &T)) -> Response {
+        let mut warnings = Vec::new();
+        let mut items: Vec<T> = self.items.into_iter().collect();
+        if self.truncated || items.len() > self.limit {
+            items.truncate(self.limit);
+            warnings.push(TRUNCATED.into());
+        }
+        let extras =
+            Warnings { warnings, missing: self.missing.into_iter().collect(), ..Warnings::default() };
+        success_streamed(items, write, ("", String::new()), &extras, self.budget)
+    }
+}
+
+/// The warnings about what a response does not cover. Returns an error if no shard responded, or if the
+/// client accepts only complete results.
+pub(super) fn missing(
+    params: &Params,
+    completeness: &Completeness,
+    shards: usize,
+) -> Result<Vec<String>, ApiError> {
+    let missing = describe_missing(completeness);
+    if no_shard_responded(completeness, shards) {
+        return Err(ApiError::unavailable(missing.join("; ")));
+    }
+    check_partial_response(params, &missing)?;
+    Ok(missing)
+}
+
+/// With `partial_response=false`, an incomplete result is an error, as in Thanos.
+fn check_partial_response(params: &Params, missing: &[String]) -> Result<(), ApiError> {
+    if missing.is_empty() || params.get("partial_response") != Some("false") {
+        return Ok(());
+    }
+    Err(ApiError::unavailable(missing.join("; ")))
+}
+
+/// `/api/v1/series`
+pub(crate) async fn series(
+    State(api): State<QueryApi>,
+    tenants: Tenants,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let (selections, context) =
+        (selections(&tenants, &params, WithoutMatch::Reject)?, tenants.query_context());
+    let Serving { cluster, coordinator, frontend, .. } = &*api.state.serving()?;
+    let _permit = frontend.admit(&context).await?;
+    let mut listing = Listing::new(&params, frontend.budget(&context.limits))?;
+    listing.warn_of_restore(cluster, &selections)?;
+    for selection in &selections {
+        let response = coordinator.series(selection, listing.bounds()).await;
+        let marked = |labels: Labels| {
+            if tenants.is_federated() {
+                tenants::with_tenant_label(&labels, &selection.tenant)
+            } else {
+                labels
+            }
+        };
+        listing.add(response, tenants.get(&selection.tenant).read_shards.len(), marked)?;
+    }
+    Ok(listing.finish(write_labels))
+}
+
+/// `/api/v1/labels`
+pub(crate) async fn labels(
+    State(api): State<QueryApi>,
+    tenants: Tenants,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let (selections, context) =
+        (selections(&tenants, &params, WithoutMatch::MatchAll)?, tenants.query_context());
+    let Serving { cluster, coordinator, frontend, .. } = &*api.state.serving()?;
+    let _permit = frontend.admit(&context).await?;
+    let mut listing = Listing::new(&params, frontend.budget(&context.limits))?;
+    listing.warn_of_restore(cluster, &selections)?;
+    for selection in &selections {
+        let response = coordinator.label_names(selection, listing.bounds()).await;
+        let shown = |name: String| match name.as_str() {
+            TENANT_LABEL if tenants.is_federated() => OWN_TENANT_LABEL.to_owned(),
+            _ => name,
+        };
+        listing.add(response, tenants.get(&selection.tenant).read_shards.len(), shown)?;
+    }
+    if tenants.is_federated() && !listing.items.is_empty() {
+        listing.items.insert(TENANT_LABEL.to_owned());
+    }
+    Ok(listing.finish(write_string))
+}
+
+/// `/api/v1/label/<name>/values`
+pub(crate) async fn label_values(
+    State(api): State<QueryApi>,
+    tenants: Tenants,
+    path: RawPathParams,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let name = path.iter().find(|(key, _)| *key == "name").map(|(_, value)| value).unwrap_or_default();
+    let name = super::lists::names::unescape(name);
+    if name.is_empty() {
+        return Err(ApiError::bad_data(format!("invalid label name: {name:?}")));
+    }
+    let (selections, context) =
+        (selections(&tenants, &params, WithoutMatch::MatchAll)?, tenants.query_context());
+    let Serving { cluster, coordinator, frontend, .. } = &*api.state.serving()?;
+    let _permit = frontend.admit(&context).await?;
+    let mut listing = Listing::new(&params, frontend.budget(&context.limits))?;
+    listing.warn_of_restore(cluster, &selections)?;
+    if tenants.is_federated() && name == TENANT_LABEL {
+        listing.items.extend(selections.iter().map(|selection| selection.tenant.to_string()));
+        return Ok(listing.finish(write_string));
+    }
+    let name = if tenants.is_federated() && name == OWN_TENANT_LABEL { TENANT_LABEL } else { &name };
+    for selection in &selections {
+        let response = coordinator.label_values(selection, name, listing.bounds()).await;
+        listing.add(response, tenants.get(&selection.tenant).read_shards.len(), |value| value)?;
+    }
+    Ok(listing.finish(write_string))
+}

@@ -1,0 +1,197 @@
+//! `POST /api/v1/read`: Prometheus remote-read, sampled and streamed.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{RawQuery, State};
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use axum::response::{IntoResponse, Response};
+use prost::Message as _;
+use saturn_formats::prometheus::histogram::PbHistogram;
+use saturn_formats::prometheus::histogram_chunks::histogram_chunks;
+use saturn_formats::prometheus::remote_read::{Chunk, ChunkedReadResponse, ChunkedSeries, PbSample, Query, QueryResult, ReadRequest, ReadResponse, TimeSeries, frame, labels_to_messages, xor_chunks};
+use saturn_formats::snappy;
+use saturn_model::{Matcher, OverBudget, QueryWindows, SampleBudget, Selection, SeriesColumns, TimestampMs};
+use saturn_replication::{Freshness, ReadError};
+use saturn_api::{ApiError, Params, read_body, Tenant, query_context};
+use saturn_cluster::node_state::Serving;
+
+use super::QueryApi;
+use crate::fanout::{describe_missing, describe_restore, describe_unread};
+
+
+
+/// Maximum size of a request, compressed or not. It holds only matchers and times.
+const REQUEST_BYTES_MAX: usize = 1 << 20;
+const SAMPLES: i32 = 0;
+const STREAMED_XOR_CHUNKS: i32 = 1;
+const STREAM_TYPE: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
+/// Maximum number of chunks per frame. With 120 samples each, a frame stays well below the usual 1 MiB.
+const FRAME_CHUNKS_MAX: usize = 500;
+
+/// Responds in the first supported response type of the client's list, or with samples if there is no list.
+pub(crate) async fn read(
+    State(api): State<QueryApi>,
+    Tenant(tenant): Tenant,
+    RawQuery(parameters): RawQuery,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let serving = api.state.serving()?;
+    let frontend = &serving.frontend;
+    let (body, _held) = read_body(body, REQUEST_BYTES_MAX, &api.memory).await?;
+    let decoded = snappy::decompress(&body, REQUEST_BYTES_MAX);
+    let decoded = decoded.map_err(|e| ApiError::bad_data(e.to_string()))?;
+    let request = ReadRequest::decode(decoded.as_slice()).map_err(|e| ApiError::bad_data(e.to_string()))?;
+    let form = match request.accepted_response_types.as_slice() {
+        [] => SAMPLES,
+        wanted => {
+            *wanted.iter().find(|form| [SAMPLES, STREAMED_XOR_CHUNKS].contains(*form)).ok_or_else(|| {
+                ApiError::bad_data(format!("none of the requested response types {wanted:?} is supported"))
+            })?
+        }
+    };
+    let params: Params =
+        form_urlencoded::parse(parameters.unwrap_or_default().as_bytes()).into_owned().collect();
+    let (filters, allows_partial) = (params.filters()?, params.get("partial_response") == Some("true"));
+    let mut results = Vec::with_capacity(request.queries.len());
+    let (_permit, budget) = (frontend.admit(&query_context(&tenant)).await?, frontend.budget(&tenant.limits));
+    for query in &request.queries {
+        let matchers = query.matchers.iter().map(|m| m.to_matcher()).collect::<Result<Vec<_>, _>>();
+        let matchers = matchers.map_err(|e| ApiError::bad_data(e.to_string()))?;
+        let mut all = Vec::new();
+        for matchers in filters.apply(&matchers).collect::<Vec<_>>() {
+            let (series, missing) = select(&serving, &tenant, query, matchers, &budget).await?;
+            // The protocol has no place for warnings, so an incomplete result is an error unless the client
+            // asks for a partial response.
+            if let Some(text) = missing.filter(|_| !allows_partial) {
+                return Err(ApiError::unavailable(text));
+            }
+            all.extend(series);
+        }
+        all.sort_by(|a, b| a.labels.cmp(&b.labels));
+        all.dedup_by(|a, b| a.labels == b.labels);
+        results.push(all);
+    }
+    Ok(if form == STREAMED_XOR_CHUNKS { streamed(results, budget) } else { sampled(&results) })
+}
+
+/// The series of one query, and a message if they are incomplete.
+async fn select(
+    Serving { cluster, coordinator, .. }: &Serving,
+    tenant: &saturn_replication::Tenant,
+    query: &Query,
+    matchers: Vec<Matcher>,
+    budget: &Arc<SampleBudget>,
+) -> Result<(Vec<SeriesColumns>, Option<String>), ApiError> {
+    let (first_ms, last_ms) = (query.start_timestamp_ms, query.end_timestamp_ms);
+    let selection = Selection {
+        tenant: tenant.id.clone(),
+        matchers,
+        start: TimestampMs(first_ms),
+        end: TimestampMs(last_ms),
+        windows: Some(QueryWindows::for_raw_samples(first_ms, last_ms)),
+    };
+    let response =
+        coordinator.select(&selection, tenant.limits.query_series_max, budget, Freshness::default()).await;
+    let response = response.map_err(|error| match error {
+        ReadError::OverBudget(OverBudget::Samples { samples_max }) => {
+            ApiError::bad_data(format!("exceeded sample limit ({samples_max})"))
+        }
+        other => other.into(),
+    })?;
+    let missing = describe_missing(&response.completeness)
+        .into_iter()
+        .next()
+        .or_else(|| describe_unread(&response.value));
+    let missing = missing.or_else(|| describe_restore(cluster, &selection));
+    // Downsampled data is read in whole periods, so trim it to the range.
+    let within = |series: SeriesColumns| {
+        let is_whole = series.omitted.is_empty() && series.histograms.omitted.is_empty();
+        if is_whole { series } else { series.between(first_ms, last_ms) }
+    };
+    Ok((response.value.into_iter().map(within).filter(|series| !series.is_empty()).collect(), missing))
+}
+
+fn sampled(results: &[Vec<SeriesColumns>]) -> Response {
+    let series = |series: &SeriesColumns| TimeSeries {
+        labels: labels_to_messages(&series.labels),
+        samples: series
+            .timestamps
+            .iter()
+            .zip(&series.values)
+            .map(|(timestamp, value)| PbSample { value: *value, timestamp: *timestamp })
+            .collect(),
+        histograms: series
+            .histograms
+            .timestamps
+            .iter()
+            .zip(&series.histograms.values)
+            .map(|(timestamp, histogram)| PbHistogram::from_model(*timestamp, histogram))
+            .collect(),
+    };
+    let result = |all: &Vec<SeriesColumns>| QueryResult { timeseries: all.iter().map(series).collect() };
+    let message = ReadResponse { results: results.iter().map(result).collect() };
+    let body = snappy::compress(&message.encode_to_vec());
+    let headers = [(CONTENT_TYPE, "application/x-protobuf"), (CONTENT_ENCODING, "snappy")];
+    (StatusCode::OK, headers, body).into_response()
+}
+
+/// Encodes frames as the client reads them. `budget` accounts for the results until then.
+fn streamed(results: Vec<Vec<SeriesColumns>>, budget: Arc<SampleBudget>) -> Response {
+    let frames = results.into_iter().zip(0..).flat_map(|(all, query_index)| {
+        all.into_iter().flat_map(move |series| frames_of(&series, query_index))
+    });
+    let frames = frames.inspect(move |_| _ = &budget);
+    let stream = futures::stream::iter(frames.map(Ok::<_, std::convert::Infallible>));
+    (StatusCode::OK, [(CONTENT_TYPE, STREAM_TYPE)], Body::from_stream(stream)).into_response()
+}
+
+/// Floats and native histograms go into separate chunks that do not overlap in time.
+fn chunks_of(series: &SeriesColumns) -> Vec<Chunk> {
+    let (mut float_times, mut floats) = (series.timestamps.as_slice(), series.values.as_slice());
+    let columns = &series.histograms;
+    let (mut times, mut histograms) = (columns.timestamps.as_slice(), columns.values.as_slice());
+    let before = |times: &[i64], other: &[i64]| match other.first() {
+        Some(first) => times.partition_point(|time| time < first),
+        None => times.len(),
+    };
+    let mut chunks = Vec::new();
+    while !float_times.is_empty() || !times.is_empty() {
+        let len = before(float_times, times);
+        chunks.extend(xor_chunks(&float_times[..len], &floats[..len]));
+        (float_times, floats) = (&float_times[len..], &floats[len..]);
+        let len = before(times, float_times);
+        chunks.extend(histogram_chunks(&times[..len], &histograms[..len]));
+        (times, histograms) = (&times[len..], &histograms[len..]);
+    }
+    chunks
+}
+
+fn frames_of(series: &SeriesColumns, query_index: i64) -> Vec<Vec<u8>> {
+    let chunks = chunks_of(series);
+    let labels = labels_to_messages(&series.labels);
+    chunks
+        .chunks(FRAME_CHUNKS_MAX)
+        .map(|chunks| {
+            let series = ChunkedSeries { labels: labels.clone(), chunks: chunks.to_vec() };
+            frame(&ChunkedReadResponse { chunked_series: vec![series], query_index })
+        })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use saturn_model::{Histogram, Labels};
+
+    #[test]
+    fn float_and_histogram_chunks_alternate() {
+        let mut series = SeriesColumns::floats(Labels::empty(), vec![1, 2, 5], vec![1.0; 3]);
+        series.merge_histograms(&[3, 4, 6], &[1, 2, 3].map(|_| Arc::new(Histogram::default())));
+        let chunks = chunks_of(&series);
+        let seen: Vec<(i64, i64, i32)> =
+            chunks.iter().map(|chunk| (chunk.min_time_ms, chunk.max_time_ms, chunk.encoding)).collect();
+        assert_eq!(seen, [(1, 2, 1), (3, 4, 3), (5, 5, 1), (6, 6, 3)]);
+    }
+}

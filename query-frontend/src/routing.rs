@@ -1,0 +1,125 @@
+//! Query routing: identical range queries are forwarded to the same node, whichever node receives them. They
+//! share that node's results cache, so the cluster computes each step of a dashboard only once.
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::CACHE_CONTROL;
+use axum::response::{IntoResponse as _, Response};
+use futures::{StreamExt as _, TryStreamExt as _};
+use saturn_cluster::{PeerQuery, PeerResponse};
+use saturn_formats::decoders::isolation::is_filter;
+use saturn_model::TenantId;
+use saturn_proto::peer;
+use saturn_replication::ReadPosition;
+use tokio::sync::mpsc;
+use tracing::{Instrument as _, info_span};
+use saturn_api::{ApiError, Params, forwarded, Tenants};
+
+use crate::ReadScope;
+use crate::api::{QueryApi, query};
+use crate::pushdown::{self, PushdownRequest};
+
+
+/// Parameters that ask for the cost of a query. Such queries bypass the cache, and are not forwarded.
+const COST_PARAMETERS: [&str; 3] = ["trace", "stats", "nocache"];
+
+/// `/api/v1/query_range`
+pub(super) async fn range(
+    State(api): State<QueryApi>,
+    tenants: Tenants,
+    params: Params,
+) -> Result<Response, ApiError> {
+    match forward(&api, &tenants, &params).await {
+        Some(reply) => Ok(reply),
+        None => query::range(&api, &tenants, &params).await,
+    }
+}
+
+/// Forwards the query to its node. Returns `None` if that is this node, or if it gives no complete response.
+async fn forward(api: &QueryApi, tenants: &Tenants, params: &Params) -> Option<Response> {
+    if COST_PARAMETERS.iter().any(|name| params.get(name).is_some()) {
+        return None;
+    }
+    // The other node may run version 0.2.0, which ignores label filters.
+    if params.pairs().any(|(name, _)| is_filter(name)) {
+        return None;
+    }
+    let serving = api.state.serving().ok()?;
+    let first = tenants.iter().next()?;
+    let target = serving.coordinator.route_query(&first.id, params.get("query")?)?;
+    if target == *serving.cluster.id() {
+        return None;
+    }
+    let context = tenants.query_context();
+    let parameter = |(name, value): (&str, &str)| peer::Parameter { name: name.into(), value: value.into() };
+    let query = peer::QueryRequest {
+        cluster: Default::default(),
+        tenants: context.tenants.iter().map(ToString::to_string).collect(),
+        by: context.caller,
+        is_critical: context.is_critical,
+        parameters: params.pairs().map(parameter).collect(),
+        part: Default::default(),
+    };
+    let call = serving
+        .cluster
+        .forward_query(&target, query)
+        .instrument(info_span!("ask where it belongs", node = %target));
+    let PeerResponse { status, body } = call.await?;
+    Some(forwarded(StatusCode::from_u16(status).ok()?, Body::from_stream(body)))
+}
+
+/// Serves the queries of other nodes. Never returns.
+pub(crate) async fn serve_peers(api: QueryApi, mut requests: mpsc::Receiver<PeerQuery>) {
+    while let Some(PeerQuery { query, span, response: mut reply }) = requests.recv().await {
+        let api = api.clone();
+        let serving_peer = async move {
+            tokio::select! {
+                found = serve_peer(&api, query) => {
+                    if let Some(found) = found {
+                        // The caller may be gone.
+                        let _ = reply.send(found);
+                    }
+                }
+                () = reply.closed() => {}
+            }
+        };
+        tokio::spawn(serving_peer.instrument(span));
+    }
+}
+
+/// Computes a partial aggregate for another node. `None` makes that node read the series instead.
+async fn serve_pushdown(api: &QueryApi, pushdown: &[u8]) -> Option<PeerResponse> {
+    let mut pushdown: PushdownRequest = serde_json::from_slice(pushdown).ok()?;
+    pushdown.selection.windows = pushdown.windows;
+    let serving = api.state.serving().ok()?;
+    let limits = &serving.coordinator.tenant(&pushdown.selection.tenant).limits;
+    let (budget, position) = (serving.frontend.budget(limits), ReadPosition::default());
+    let scope = ReadScope { budget: &budget, position: Some(&position), age_max: pushdown.age_max };
+    let groups = serving.source.aggregate_locally(&pushdown, scope).await.ok()??;
+    pushdown::respond(&pushdown, &position, &groups)
+}
+
+/// Serves one query of another node. `None` makes that node run the query itself.
+async fn serve_peer(api: &QueryApi, query: peer::QueryRequest) -> Option<PeerResponse> {
+    if !query.part.is_empty() {
+        return serve_pushdown(api, &query.part).await;
+    }
+    let names: Result<Vec<TenantId>, _> = query.tenants.iter().map(|name| TenantId::new(name)).collect();
+    let coordinator = &api.state.serving().ok()?.coordinator;
+    let all = names.ok()?.iter().map(|name| coordinator.tenant(name)).collect();
+    let tenants = Tenants::forwarded(all, query.by, query.is_critical);
+    let params = query.parameters.into_iter().map(|parameter| (parameter.name, parameter.value));
+    let reply = query::range(api, &tenants, &params.collect()).await;
+    if reply.as_ref().is_err_and(ApiError::is_unavailable) {
+        return None;
+    }
+    let response = reply.into_response();
+    // The other node may reach replicas that this one cannot.
+    let is_complete = !response.headers().contains_key(CACHE_CONTROL);
+    is_complete.then(|| {
+        let status = response.status().as_u16();
+        let body = response.into_body().into_data_stream().map_err(|error| error.to_string());
+        PeerResponse { status, body: body.boxed() }
+    })
+}
