@@ -36,13 +36,18 @@ pub trait ShardGroup: Sync {
     /// If the node does not know the record.
     fn deletions(&self) -> Result<ShardDeletions>;
 
+    /// Whether the entry with `key` changes so often that a change must not trigger an upload.
+    fn changes_often(&self, _key: &[u8]) -> bool {
+        false
+    }
+
     /// Writes shard store entries atomically.
     fn write_entries(&self, entries: Vec<StoreWrite>) -> impl Future<Output = Result<()>> + Send;
 
     /// Copies the samples of a span that this node lacks from a quorum of the replicas.
     fn fetch_missing_samples(&self, span: ArchiveSpan) -> impl Future<Output = Result<()>> + Send;
 
-    /// Failpoint hook, called at each of `saturn_ring::steps::ARCHIVE_STEPS`.
+    /// Failpoint hook, called at each of `saturn_ring::failpoints::ARCHIVE_FAILPOINTS`.
     fn reach(&self, _step: &str) {}
 
     /// Reports the number of objects that this round still has to write.
@@ -181,11 +186,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         let entries: Vec<_> =
             entries.into_iter().filter(|(key, _)| !key.starts_with(PREFIX.as_bytes())).collect();
         // Frequently changing entries do not trigger a new object; they are included in the next one.
-        let triggers_upload = |key: &[u8]| {
-            let key = String::from_utf8_lossy(key);
-            !key.starts_with("event/") && !key.contains("/state/")
-        };
-        let changing = entries.iter().filter(|(key, _)| triggers_upload(key));
+        let changing = entries.iter().filter(|(key, _)| !self.group.changes_often(key));
         let hash = changing.fold(Sha256::new(), |hash, (key, value)| {
             let lengths = [key.len(), value.len()].map(|length| (length as u64).to_le_bytes());
             hash.chain_update(lengths.concat()).chain_update(key).chain_update(value)

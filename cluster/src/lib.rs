@@ -1,28 +1,25 @@
 //! The control plane: membership, ownership of shards, and the transfer of samples between nodes.
 //!
-//! The rest of a node uses it only through [`Cluster`]. The modules are listed from the bottom up, and no
-//! directory imports a later one:
+//! The rest of a node uses it through [`Cluster`] and [`NodeState`], and receives calls from it through the
+//! traits [`Service`] and [`PeerQueryHandler`].
+//!
 //! - `membership/`: this node's identity, gossip, and peer health.
 //! - `peers/`: calls between nodes, and the local replica.
 //! - `metadata/`: the Raft groups that hold the cluster's metadata, their reconciler, and the leader client.
 //! - `shards/`: moves, repair and deletions.
-//! - `joining/`: cluster formation and member registration.
+//! - `joining/`: cluster formation, member registration, and recovery after the loss of a majority.
+//! - `operator/`: operator commands and reports.
+//! - `services/`: requests between the services of nodes, and the key-value store of each shard.
+//! - `runtime/`: the clock, background tasks, timer intervals and failpoints.
 //! - `peer_service.rs`: the gRPC service, which dispatches the calls of other nodes to the modules above.
-//! - `lifecycle.rs`: startup and shutdown. `handle.rs`: the shared state. `join_stage.rs`: the progress of
-//!   joining.
-//! - `operator/`: operator commands and reports. `ring_status.rs`: the ring report and its metrics.
-//! - `shard_store.rs`: the key-value store in each shard's Raft group, for the rest of a node.
-//! - `backup.rs`: export and import of the cluster's settings.
-//! - `recovery.rs`: forms a new cluster from the surviving nodes after the loss of a majority.
-//! - `canary.rs`: checks that a sample written through one node can be read through another.
-//! - [`Clock`]: the time to use when clocks disagree. [`tasks`]: background tasks whose panic ends the node.
-//!   [`failpoints`]: points at which tests kill a node. [`Intervals`]: periods that tests shorten.
+//! - `lifecycle.rs`: startup and shutdown. `handle.rs`: the shared state. `node_state.rs`: the node's phase.
 
 mod handle;
 mod joining;
 mod lifecycle;
 mod membership;
 mod metadata;
+mod node_state;
 mod operator;
 mod peer_service;
 mod peers;
@@ -40,6 +37,7 @@ pub use membership::peer_health::SettingText;
 pub use membership::secret_file::{SecretFile, SecretFileError, Secrets};
 pub use metadata::raft::StoreEntry;
 pub use metadata::tenant_sync::TenantFlag;
+pub use node_state::{Lifecycle, NodeContext, NodeState, NotReady, Serving};
 pub use operator::api_keys::{IssuedKey, is_api_key};
 pub use operator::backup::ClusterSettings;
 pub use operator::health::ClusterHealth;
@@ -53,7 +51,9 @@ pub use runtime::clock::Clock;
 pub use runtime::files::replace_file;
 pub use runtime::intervals::Intervals;
 pub use runtime::{clock, failpoints, tasks};
+pub use services::calls::{CallError, Rejection, Reply, encode_json};
 pub use services::entries::Leadership;
-pub use services::queries::{PeerQuery, PeerResponse};
-pub use services::registry::ServiceRequest;
+pub use services::queries::{PeerQueryHandler, PeerResponse};
+pub use services::registry::{Service, ServiceError, ServiceRequest, Services};
+pub use services::{documents, store};
 pub use shards::transfer::rate_limit::MovesRate;

@@ -245,8 +245,7 @@ impl ClusterInner {
             memory: self.node.memory.clone(),
             positions: Arc::clone(&self.positions),
             peer_health: Arc::clone(&self.peer_health),
-            service_requests: self.node.service_requests.clone(),
-            queries: self.node.queries.clone(),
+            services: self.node.services.clone(),
             recovery: self.participant(),
         };
         let grpc = peer_service::serve(

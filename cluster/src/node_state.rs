@@ -2,22 +2,28 @@
 
 use std::sync::Arc;
 
-use saturn_query_frontend::{Frontend, QuorumSource};
+use saturn_model::{Fingerprint, MemoryPool, ShardId, TenantId};
 use saturn_storage::Engine;
 use tokio::sync::watch;
-use saturn_api::ApiError;
 
-use crate::{Cluster, Coordinator};
-
-
+use crate::handle::Cluster;
+use crate::peers::clients::Coordinator;
+use crate::peers::replica::Replica;
+use crate::runtime::clock::Clock;
+use crate::services::registry::ServiceError;
 
 /// The phase of a node's lifecycle.
 #[derive(Clone)]
-pub(crate) enum Lifecycle {
+pub enum Lifecycle {
     /// The storage is opening, or waits for the disk. The string describes the progress or the problem.
     Opening(String),
     /// The node waits for the cluster to confirm it as a member.
-    Joining { engine: Engine, cluster: Cluster },
+    Joining {
+        /// The storage engine.
+        engine: Engine,
+        /// The cluster handle.
+        cluster: Cluster,
+    },
     /// The node accepts writes and queries.
     Serving(Arc<Serving>),
     /// The node still serves, but will stop soon: clients should use another node.
@@ -25,18 +31,43 @@ pub(crate) enum Lifecycle {
 }
 
 /// The handles of a node that has joined its cluster.
-pub(crate) struct Serving {
-    pub(crate) engine: Engine,
-    pub(crate) cluster: Cluster,
-    pub(crate) coordinator: Coordinator,
-    pub(crate) frontend: Frontend<QuorumSource>,
-    /// Where it has its series from.
-    pub(crate) source: Arc<QuorumSource>,
+pub struct Serving {
+    /// The storage engine.
+    pub engine: Engine,
+    /// The cluster handle.
+    pub cluster: Cluster,
+    /// Quorum reads and writes over all replicas.
+    pub coordinator: Coordinator,
+    /// The local replica.
+    pub replica: Replica,
+}
+
+impl Serving {
+    /// The number of shards in the cluster.
+    pub fn shard_count(&self, tenant: &TenantId) -> u16 {
+        self.coordinator.tenant(tenant).write_shards.cluster_shards()
+    }
+
+    /// The shard whose leader holds a tenant's documents and notification state.
+    pub fn tenant_shard(&self, tenant: &TenantId) -> ShardId {
+        Fingerprint::of(tenant, "").shard(self.shard_count(tenant))
+    }
+}
+
+/// The resources that all services of a node share.
+#[derive(Clone)]
+pub struct NodeContext {
+    /// The lifecycle state.
+    pub state: NodeState,
+    /// The clock.
+    pub clock: Arc<Clock>,
+    /// The memory budget of all requests.
+    pub memory: MemoryPool,
 }
 
 impl Lifecycle {
     /// The reason why the node is not ready.
-    pub(crate) fn waiting_for(&self) -> String {
+    pub fn waiting_for(&self) -> String {
         match self {
             Self::Opening(progress) => progress.clone(),
             Self::Joining { cluster, .. } => cluster.waiting_for(),
@@ -49,17 +80,17 @@ impl Lifecycle {
 /// The node has not yet reached the phase that a request needs.
 #[derive(Debug, thiserror::Error)]
 #[error("this node is not ready yet: {0}")]
-pub(crate) struct NotReady(String);
+pub struct NotReady(String);
 
-impl From<NotReady> for ApiError {
+impl From<NotReady> for ServiceError {
     fn from(error: NotReady) -> Self {
-        Self::unavailable(error.to_string())
+        Self::failed(error)
     }
 }
 
 /// Read access to the current lifecycle phase.
 #[derive(Clone)]
-pub(crate) struct NodeState(pub(crate) watch::Receiver<Lifecycle>);
+pub struct NodeState(pub watch::Receiver<Lifecycle>);
 
 impl NodeState {
     /// Returns the handles for serving clients.
@@ -67,7 +98,7 @@ impl NodeState {
     /// # Errors
     ///
     /// If this node has not joined a cluster yet.
-    pub(crate) fn serving(&self) -> Result<Arc<Serving>, NotReady> {
+    pub fn serving(&self) -> Result<Arc<Serving>, NotReady> {
         match &*self.0.borrow() {
             Lifecycle::Serving(serving) | Lifecycle::Stopping(serving) => Ok(Arc::clone(serving)),
             other => Err(NotReady(other.waiting_for())),
@@ -79,7 +110,7 @@ impl NodeState {
     /// # Errors
     ///
     /// If it is not open yet.
-    pub(crate) fn engine(&self) -> Result<Engine, NotReady> {
+    pub fn engine(&self) -> Result<Engine, NotReady> {
         match &*self.0.borrow() {
             Lifecycle::Opening(progress) => Err(NotReady(progress.clone())),
             Lifecycle::Joining { engine, .. } => Ok(engine.clone()),
@@ -92,7 +123,7 @@ impl NodeState {
     /// # Errors
     ///
     /// If the storage is not open yet.
-    pub(crate) fn cluster(&self) -> Result<Cluster, NotReady> {
+    pub fn cluster(&self) -> Result<Cluster, NotReady> {
         match &*self.0.borrow() {
             Lifecycle::Opening(progress) => Err(NotReady(progress.clone())),
             Lifecycle::Joining { cluster, .. } => Ok(cluster.clone()),

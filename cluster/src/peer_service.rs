@@ -1,5 +1,6 @@
 //! The gRPC service for calls from other nodes.
 
+use crate::services::registry::{ServiceRequest, Services};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,9 +34,6 @@ use crate::peers::rpc_auth::ClusterToken;
 use crate::peers::tls::NodeTls;
 use crate::peers::{clients, listener, spans, wire};
 use crate::runtime::failpoints;
-use crate::services::queries::{self, PeerQuery};
-use crate::services::registry as service_requests;
-use crate::services::registry::ServiceRequest;
 use crate::shards::transfer::source;
 
 /// Size at which a frame of a response is sent.
@@ -57,10 +55,8 @@ pub(crate) struct PeerService {
     pub(crate) memory: MemoryPool,
     pub(crate) positions: Arc<DurablePositions>,
     pub(crate) peer_health: Arc<PeerHealth>,
-    /// The channel to the services that handle opaque requests.
-    pub(crate) service_requests: mpsc::Sender<ServiceRequest>,
-    /// The channel to the handler of forwarded queries.
-    pub(crate) queries: mpsc::Sender<PeerQuery>,
+    /// The services that handle requests and queries from other nodes.
+    pub(crate) services: Services,
     pub(crate) recovery: RecoveryParticipant,
 }
 
@@ -429,16 +425,17 @@ impl Peer for PeerService {
         let leader_client = self.stage.borrow().leader_client().cloned().ok_or_else(not_joined)?;
         check_cluster(&message.cluster, &leader_client.placement)?;
         let shard = message.shard.map(convert::shard_from_number).transpose().map_err(invalid)?;
-        let outcome =
-            match service_requests::dispatch(&leader_client, &self.service_requests, shard, message.question)
-                .await
-            {
-                Ok(response) => Outcome::Answer(response),
-                Err(ProposeError::NotLeader(leader)) => {
-                    Outcome::Leader(leader.map(|id| id.to_string()).unwrap_or_default())
-                }
-                Err(error) => Outcome::Unavailable(error.to_string()),
-            };
+        let outcome = match self
+            .services
+            .dispatch(&leader_client, ServiceRequest { shard, body: message.question })
+            .await
+        {
+            Ok(response) => Outcome::Answer(response),
+            Err(ProposeError::NotLeader(leader)) => {
+                Outcome::Leader(leader.map(|id| id.to_string()).unwrap_or_default())
+            }
+            Err(error) => Outcome::Unavailable(error.to_string()),
+        };
         Ok(Response::new(peer::AskReply { outcome: Some(outcome) }))
     }
 
@@ -457,7 +454,10 @@ impl Peer for PeerService {
     async fn query(&self, request: Request<peer::QueryRequest>) -> Result<Response<PieceStream>, Status> {
         let query = request.into_inner();
         self.replica(&query.cluster)?;
-        Ok(Response::new(queries::dispatch(&self.queries, query).await?))
+        let response = self.services.dispatch_query(query).await;
+        let response =
+            response.ok_or_else(|| Status::unavailable("this node cannot answer the query now"))?;
+        Ok(Response::new(response.into_stream()))
     }
 
     async fn spans(

@@ -10,7 +10,6 @@ use saturn_model::{Matcher, MemoryPool};
 use saturn_replication::PlacementHandle;
 use saturn_ring::{Member, TenantConfigs};
 use saturn_storage::Engine;
-use tokio::sync::mpsc;
 
 use crate::membership::data_dir::{DataDir, NodeRole};
 use crate::membership::peer_health::SettingText;
@@ -21,8 +20,7 @@ use crate::peers::clients::Coordinator;
 use crate::peers::replica::Replica;
 use crate::peers::tls::NodeTls;
 use crate::runtime::clock::Clock;
-use crate::services::queries::PeerQuery;
-use crate::services::registry::ServiceRequest;
+use crate::services::registry::Services;
 use crate::shards::moves::Mover;
 use crate::shards::transfer::rate_limit::MovesRate;
 
@@ -74,10 +72,8 @@ pub struct LocalNode {
     pub registry: Arc<Mutex<Registry>>,
     /// When its process started.
     pub started: Instant,
-    /// The channel to the services that handle opaque requests from other nodes.
-    pub service_requests: mpsc::Sender<ServiceRequest>,
-    /// The channel to the handler of forwarded queries.
-    pub queries: mpsc::Sender<PeerQuery>,
+    /// The services that handle requests and queries from other nodes.
+    pub services: Services,
 }
 
 /// The sockets on which other nodes reach this one.

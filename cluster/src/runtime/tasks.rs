@@ -76,7 +76,7 @@ mod tests {
             let _ = spawn("sweeper", async { panic!("on purpose") }).await;
             return;
         }
-        let test = "tasks::tests::a_panic_ends_the_process_and_names_the_task";
+        let test = "runtime::tasks::tests::a_panic_ends_the_process_and_names_the_task";
         let mut command = Command::new(std::env::current_exe().expect("this test"));
         let output =
             command.args(["--exact", test, "--nocapture"]).env(CHILD_VAR, "1").output().expect("runs");

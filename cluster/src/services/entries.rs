@@ -3,8 +3,8 @@
 //!
 //! Only the leader of a group changes its entries, and only within one Raft term, a [`Leadership`]. So a
 //! leader that was replaced without noticing cannot change anything. All other nodes call the leader
-//! ([`Cluster::call_leader`]). This crate does not interpret their requests: it passes them to the receiver
-//! of [`LocalNode::service_requests`](crate::LocalNode).
+//! ([`Cluster::call_leader`]). This crate does not interpret their requests: it passes them to a
+//! [`Service`](crate::Service).
 
 use bytes::Bytes;
 use saturn_model::ShardId;
@@ -15,7 +15,7 @@ use crate::handle::{Cluster, ClusterError};
 use crate::membership::metadata_version::SHARD_STORE_VERSION;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{MetaCommand, ProposeError, StoreCommand, StoreEntry};
-use crate::services::registry as service_requests;
+use crate::services::registry::ServiceRequest;
 
 /// This node's leadership of a shard's Raft group in one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,6 +33,11 @@ impl Leadership {
 }
 
 impl Cluster {
+    /// This node's leadership of one shard, as far as it knows.
+    pub fn leadership(&self, shard: ShardId) -> Option<Leadership> {
+        self.leaderships().into_iter().find(|leadership| leadership.shard == shard)
+    }
+
     /// The shards whose Raft groups this node leads, as far as it knows.
     pub fn leaderships(&self) -> Vec<Leadership> {
         let Ok(leader_client) = self.leader_client() else { return Vec::new() };
@@ -46,7 +51,7 @@ impl Cluster {
 
     /// Returns a read-only handle for a shard that has no quorum, if this node has a replica of it. Its
     /// entries may lack the last changes.
-    pub fn read_only_access(&self, shard: ShardId) -> Option<Leadership> {
+    pub(super) fn read_only_access(&self, shard: ShardId) -> Option<Leadership> {
         let leader_client = self.leader_client().ok()?;
         let is_replica = leader_client.placement.load().record(shard)?.slots.contains(&leader_client.me);
         // No leader has this term.
@@ -172,7 +177,11 @@ impl Cluster {
         request: Bytes,
     ) -> Result<Bytes, ProposeError> {
         if node == leader_client.me {
-            return service_requests::dispatch(leader_client, &self.0.node.service_requests, shard, request)
+            return self
+                .0
+                .node
+                .services
+                .dispatch(leader_client, ServiceRequest { shard, body: request })
                 .await;
         }
         leader_client.groups.control().call_service(&node, shard, request).await

@@ -93,8 +93,7 @@ async fn serve(replica: Replica) -> SocketAddr {
         memory: MemoryPool::unlimited(),
         positions,
         peer_health: neighbours,
-        service_requests: mpsc::channel(1).0,
-        queries: mpsc::channel(1).0,
+        services: crate::Services::new(tokio::runtime::Handle::current(), |_| "none"),
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
     let address = listener.local_addr().expect("bound");

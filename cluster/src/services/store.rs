@@ -1,0 +1,160 @@
+//! The key-value store of a shard that this node leads. Values are JSON, and keys are readable paths.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
+use saturn_model::ShardId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::handle::{Cluster, ClusterError};
+use crate::metadata::raft::StoreEntry;
+use crate::services::entries::Leadership;
+use crate::services::registry::ServiceError;
+
+/// Maximum size of one Raft entry. Larger commits are split.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// The characters that are escaped in a key segment.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'/').add(b'%');
+
+/// The reason why a shard store cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    /// The shard's Raft group is unavailable, or another node leads it.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// A value cannot be decoded.
+    #[error("cannot read the stored entry {key}: {reason}")]
+    InvalidEntry {
+        /// The key of the entry.
+        key: String,
+        /// The decoding error.
+        reason: serde_json::Error,
+    },
+}
+
+impl From<StoreError> for ServiceError {
+    fn from(error: StoreError) -> Self {
+        Self::failed(error)
+    }
+}
+
+/// The entries of a shard, for one term of this node's leadership of its Raft group.
+pub struct ShardStore {
+    cluster: Cluster,
+    leadership: Leadership,
+    /// Set when a write fails. This node then does not know what is stored, or is no longer the leader.
+    is_stale: AtomicBool,
+}
+
+impl ShardStore {
+    /// Opens the store once this node has applied everything that earlier leaders committed.
+    ///
+    /// # Errors
+    ///
+    /// If this node is not the leader, or no majority confirms it.
+    pub async fn open(cluster: Cluster, leadership: Leadership) -> Result<Self, StoreError> {
+        cluster.confirm_leadership(leadership).await?;
+        Ok(Self { cluster, leadership, is_stale: AtomicBool::new(false) })
+    }
+
+    /// Opens this node's replica for reading, if it has one and the shard has no quorum. Also returns the
+    /// warning for the user.
+    pub fn without_quorum(cluster: &Cluster, shard: ShardId) -> Option<(Self, String)> {
+        let leadership = cluster.read_only_access(shard)?;
+        let warning = format!("shard {shard} has no quorum: the answer may lack the last changes");
+        Some((Self { cluster: cluster.clone(), leadership, is_stale: AtomicBool::new(false) }, warning))
+    }
+
+    /// The shard of this store.
+    pub fn shard(&self) -> ShardId {
+        self.leadership.shard
+    }
+
+    /// Whether the store was opened in this term, and all its writes succeeded. If not, it must be opened again.
+    pub fn is_current(&self, leadership: Leadership) -> bool {
+        self.leadership == leadership && !self.is_stale.load(Ordering::Acquire)
+    }
+
+    /// Returns the entries whose keys start with `prefix`.
+    ///
+    /// # Errors
+    ///
+    /// If they cannot be read.
+    pub fn scan(&self, prefix: &str) -> Result<Vec<(String, Vec<u8>)>, StoreError> {
+        let entries = self.cluster.read_entries(self.shard(), prefix)?.into_iter();
+        Ok(entries.map(|(key, value)| (String::from_utf8_lossy(&key).into_owned(), value)).collect())
+    }
+
+    /// Returns the decoded values of the entries whose keys start with `prefix`.
+    ///
+    /// # Errors
+    ///
+    /// If they cannot be read, or one is not a `T`.
+    pub fn values<T: DeserializeOwned>(&self, prefix: &str) -> Result<Vec<T>, StoreError> {
+        self.scan(prefix)?.iter().map(|(key, value)| read(key, value)).collect()
+    }
+
+    /// Checks that this node still leads the shard.
+    ///
+    /// # Errors
+    ///
+    /// If it does not, or no majority confirms it.
+    pub async fn confirm(&self) -> Result<(), StoreError> {
+        Ok(self.cluster.confirm_leadership(self.leadership).await?)
+    }
+
+    /// Writes entries.
+    ///
+    /// # Errors
+    ///
+    /// If a write fails. It may still have taken effect, so the store is no longer current.
+    pub async fn commit(&self, entries: Vec<StoreEntry>) -> Result<(), StoreError> {
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        for entry in entries {
+            bytes += entry.key.len() + entry.value.as_ref().map_or(0, Vec::len);
+            batch.push(entry);
+            if bytes > BATCH_BYTES_MAX {
+                self.write(std::mem::take(&mut batch)).await?;
+                bytes = 0;
+            }
+        }
+        if batch.is_empty() { Ok(()) } else { self.write(batch).await }
+    }
+
+    async fn write(&self, entries: Vec<StoreEntry>) -> Result<(), StoreError> {
+        let written = self.cluster.write_entries(self.leadership, entries).await;
+        Ok(written.inspect_err(|_| self.is_stale.store(true, Ordering::Release))?)
+    }
+}
+
+/// Joins segments into a key.
+pub fn key<const N: usize>(parts: [&str; N]) -> String {
+    parts.map(|part| utf8_percent_encode(part, ESCAPED).to_string()).join("/")
+}
+
+/// Splits a key into its segments.
+pub fn parts(key: &str) -> Vec<String> {
+    key.split('/').map(|part| percent_decode_str(part).decode_utf8_lossy().into_owned()).collect()
+}
+
+/// An entry that stores a value as JSON.
+pub fn put(key: String, value: &impl Serialize) -> StoreEntry {
+    let value = serde_json::to_vec(value).expect("stored values have string keys");
+    StoreEntry { key: key.into(), value: Some(value) }
+}
+
+/// An entry that removes a key.
+pub fn remove(key: impl Into<Vec<u8>>) -> StoreEntry {
+    StoreEntry { key: key.into(), value: None }
+}
+
+/// Decodes the value of an entry.
+///
+/// # Errors
+///
+/// If it is not a `T`.
+pub fn read<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T, StoreError> {
+    serde_json::from_slice(value).map_err(|reason| StoreError::InvalidEntry { key: key.to_owned(), reason })
+}
