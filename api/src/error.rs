@@ -5,9 +5,8 @@ use std::hash::{BuildHasher as _, RandomState};
 use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use saturn_cluster::ClusterError;
+use saturn_cluster::{CallError, ClusterError, NotReady, Rejection};
 use saturn_model::{OutOfMemory, OverBudget};
-use saturn_query_frontend::QueryError;
 use saturn_replication::ReadError;
 
 use super::response::{Warnings, json_response};
@@ -17,7 +16,7 @@ const WAIT_SECONDS_MAX: u64 = 4;
 
 /// An error response of the HTTP API.
 #[derive(Clone, Debug)]
-pub(crate) struct ApiError {
+pub struct ApiError {
     status: StatusCode,
     error_type: &'static str,
     message: String,
@@ -27,7 +26,7 @@ pub(crate) struct ApiError {
 
 /// A random `Retry-After` value in seconds, so that clients that were rejected together do not retry
 /// together.
-pub(crate) fn jittered_retry_after() -> u64 {
+pub fn jittered_retry_after() -> u64 {
     // `RandomState` has random keys and needs no system call.
     1 + RandomState::new().hash_one(()) % WAIT_SECONDS_MAX
 }
@@ -38,12 +37,12 @@ impl ApiError {
     }
 
     /// 400: the request is invalid.
-    pub(crate) fn bad_data(message: impl Into<String>) -> Self {
+    pub fn bad_data(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "bad_data", message)
     }
 
     /// 400: a parameter is invalid.
-    pub(crate) fn parameter(name: &str, reason: &str) -> Self {
+    pub fn parameter(name: &str, reason: &str) -> Self {
         Self::bad_data(format!("invalid parameter {name:?}: {reason}"))
     }
 
@@ -53,7 +52,7 @@ impl ApiError {
     }
 
     /// 404: the resource does not exist.
-    pub(crate) fn not_found(message: impl Into<String>) -> Self {
+    pub fn not_found(message: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not_found", message)
     }
 
@@ -72,12 +71,12 @@ impl ApiError {
     }
 
     /// 403: the caller lacks the permission.
-    pub(crate) fn forbidden(message: impl Into<String>) -> Self {
+    pub fn forbidden(message: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, "forbidden", message)
     }
 
     /// 429: the caller exceeds a rate limit.
-    pub(crate) fn too_many(message: impl Into<String>) -> Self {
+    pub fn too_many(message: impl Into<String>) -> Self {
         Self::new(StatusCode::TOO_MANY_REQUESTS, "too_many_requests", message)
     }
 
@@ -86,8 +85,18 @@ impl ApiError {
         Self { wait_seconds: Some(wait_seconds), ..Self::too_many(message) }
     }
 
+    /// 422: the query cannot be evaluated, or exceeds a limit.
+    pub fn execution(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::UNPROCESSABLE_ENTITY, "execution", message)
+    }
+
+    /// 503: the query timed out.
+    pub fn timeout(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "timeout", message)
+    }
+
     /// 503: a temporary failure.
-    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
+    pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
     }
 
@@ -97,22 +106,17 @@ impl ApiError {
     }
 
     /// 500: a bug in Saturn.
-    pub(crate) fn internal(message: impl Into<String>) -> Self {
+    pub fn internal(message: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message)
     }
 
-    /// Whether the status is 404.
-    pub(crate) fn is_not_found(&self) -> bool {
-        self.status == StatusCode::NOT_FOUND
-    }
-
     /// Whether another node might be able to serve the request.
-    pub(crate) fn is_unavailable(&self) -> bool {
+    pub fn is_unavailable(&self) -> bool {
         self.error_type == "unavailable"
     }
 
     /// The status and message, for clients that expect plain text.
-    pub(crate) fn into_plain(self) -> (StatusCode, String) {
+    pub fn into_plain(self) -> (StatusCode, String) {
         (self.status, self.message)
     }
 }
@@ -128,17 +132,30 @@ impl From<ClusterError> for ApiError {
     }
 }
 
-impl From<QueryError> for ApiError {
-    fn from(error: QueryError) -> Self {
-        let message = error.to_string();
+impl From<NotReady> for ApiError {
+    fn from(error: NotReady) -> Self {
+        Self::unavailable(error.to_string())
+    }
+}
+
+impl From<CallError> for ApiError {
+    fn from(error: CallError) -> Self {
         match error {
-            QueryError::Invalid { .. } | QueryError::InvalidRange(_) => Self::bad_data(message),
-            QueryError::Execution(_) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "execution", message),
-            QueryError::Timeout { .. } => Self::new(StatusCode::SERVICE_UNAVAILABLE, "timeout", message),
-            QueryError::Overloaded { .. } | QueryError::OutOfMemory(_) | QueryError::Unavailable(_) => {
-                Self::unavailable(message)
+            CallError::Cluster(error) => error.into(),
+            CallError::NotReady(_) | CallError::LeaderUnavailable { .. } => {
+                Self::unavailable(error.to_string())
             }
-            QueryError::Internal(_) => Self::internal(message),
+            CallError::InvalidResponse(_) => Self::internal(error.to_string()),
+        }
+    }
+}
+
+impl From<Rejection> for ApiError {
+    fn from(Rejection { status, message }: Rejection) -> Self {
+        match StatusCode::from_u16(status) {
+            Ok(StatusCode::NOT_FOUND) => Self::not_found(message),
+            Ok(StatusCode::CONFLICT) => Self::conflict(message),
+            _ => Self::bad_data(message),
         }
     }
 }
@@ -155,7 +172,7 @@ impl From<ReadError> for ApiError {
         match error {
             ReadError::TooManySeries { .. }
             | ReadError::OverBudget(OverBudget::Samples { .. } | OverBudget::Bytes { .. }) => {
-                Self::new(StatusCode::UNPROCESSABLE_ENTITY, "execution", message)
+                Self::execution(message)
             }
             ReadError::OverBudget(OverBudget::Memory(_)) => Self::unavailable(message),
             ReadError::Internal(_) => Self::internal(message),

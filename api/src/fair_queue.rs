@@ -16,6 +16,15 @@ use tokio::sync::oneshot;
 #[derive(Clone)]
 pub struct FairQueue(Arc<Inner>);
 
+/// The capacity of a [`FairQueue`].
+#[derive(Clone, Copy, Debug)]
+pub struct QueueLimits {
+    /// Maximum number of running requests.
+    pub running_max: usize,
+    /// Maximum number of queued requests.
+    pub queue_max: usize,
+}
+
 struct Inner {
     gauge: Gauge,
     state: Mutex<State>,
@@ -113,7 +122,7 @@ impl State {
 
 impl FairQueue {
     /// Creates a queue. `gauge` counts the running requests.
-    pub fn new((running_max, queue_max): (usize, usize), gauge: Gauge) -> Self {
+    pub fn new(QueueLimits { running_max, queue_max }: QueueLimits, gauge: Gauge) -> Self {
         let state = State {
             running_max,
             queue_max,
@@ -234,7 +243,7 @@ mod tests {
     use super::*;
 
     fn queue(running: usize, queue: usize) -> FairQueue {
-        FairQueue::new((running, queue), Gauge::default())
+        FairQueue::new(QueueLimits { running_max: running, queue_max: queue }, Gauge::default())
     }
 
     fn requester(tenant: &str) -> Requester {

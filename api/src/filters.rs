@@ -2,21 +2,19 @@
 //!
 //! An endpoint either applies them or rejects the request. Rejecting is the default: see [`Filtering`].
 
-use axum::Router;
-use axum::extract::Request;
-use axum::middleware::{self, Next};
+use axum::extract::{Request, State};
+use axum::middleware::Next;
 use axum::response::Response;
 use saturn_formats::decoders::isolation::{self, EXTRA_FILTERS, EXTRA_LABEL, IsolationError};
 use saturn_model::{MatchOp, Matcher};
 use saturn_promql::parse_label_filter;
 
-use crate::LabelFilters;
 use super::error::ApiError;
-
+use crate::label_filters::LabelFilters;
 
 /// Whether a group of endpoints applies or rejects label filters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Filtering {
+pub enum Filtering {
     /// The handlers apply the filters, or they neither show nor change data of a tenant.
     Applied,
     /// A request with a filter is rejected: here if it is in the URL, and by `Params` if it is in the form.
@@ -24,17 +22,17 @@ pub(crate) enum Filtering {
 }
 
 impl Filtering {
-    /// The same routes, which reject the isolation parameters and headers that they cannot apply.
-    pub(crate) fn enforce(self, routes: Router) -> Router {
-        routes.layer(middleware::from_fn(move |request: Request, next: Next| self.check(request, next)))
-    }
-
-    async fn check(self, mut request: Request, next: Next) -> Result<Response, ApiError> {
+    /// Middleware that rejects the isolation parameters and headers that the routes cannot apply.
+    pub(crate) async fn enforce(
+        State(filtering): State<Self>,
+        mut request: Request,
+        next: Next,
+    ) -> Result<Response, ApiError> {
         isolation::check_headers(|name| request.headers().contains_key(name))?;
-        if self == Self::Rejected {
+        if filtering == Self::Rejected {
             let query = request.uri().query().unwrap_or_default();
             isolation::reject_filters(form_urlencoded::parse(query.as_bytes()).map(|(name, _)| name))?;
-            request.extensions_mut().insert(self);
+            request.extensions_mut().insert(filtering);
         }
         Ok(next.run(request).await)
     }
@@ -48,7 +46,7 @@ impl From<IsolationError> for ApiError {
 
 /// Narrows `filters` by the request's parameters: a series must have all extra labels, and match one of the
 /// extra filters.
-pub(super) fn narrow(filters: LabelFilters, pairs: &[(String, String)]) -> Result<LabelFilters, ApiError> {
+pub(crate) fn narrow(filters: LabelFilters, pairs: &[(String, String)]) -> Result<LabelFilters, ApiError> {
     let (mut labels, mut selectors) = (Vec::new(), Vec::new());
     let too_many = || {
         let max = LabelFilters::ALTERNATIVES_MAX;

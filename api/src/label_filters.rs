@@ -37,7 +37,7 @@ impl LabelFilters {
     }
 
     /// Approximate memory size of the filters.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let bytes = |matcher: &Matcher| size_of::<Matcher>() + matcher.name().len() + matcher.value().len();
         self.alternatives.iter().flatten().map(bytes).sum()
     }

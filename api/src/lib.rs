@@ -1,21 +1,46 @@
-//! What all endpoints share, whoever their audience is: `params.rs` in, `answer.rs` or `error.rs` out.
+//! The HTTP layer that all endpoints share. It has no endpoints of its own, except for signing in.
+//!
+//! A request passes [`HttpListener`] (connections, TLS and timeouts), and then the layers of the [`Pipeline`]
+//! (tracing, authentication, tenant resolution, audit log and rate limits). Its handler reads [`Params`], and
+//! responds with [`success`] or an [`ApiError`]. [`FairQueue`] shares a node's capacity among tenants.
 
-pub(crate) mod error;
-pub(crate) mod filters;
-pub(crate) mod params;
-pub(crate) mod response;
+mod auth;
+mod body;
+mod client;
+mod config_error;
+mod error;
+mod fair_queue;
+mod filters;
+mod label_filters;
+mod limits;
+mod listener;
+mod params;
+mod pipeline;
+mod response;
+mod sampling;
+mod tls;
 
-use axum::Router;
-use axum::extract::DefaultBodyLimit;
-use tower_http::CompressionLevel;
-use tower_http::compression::CompressionLayer;
-
-/// Maximum size of a form body.
-pub(crate) const FORM_BYTES_MAX: usize = 1 << 20;
-
-/// Limits the bodies of these routes to the size of a form, and compresses their responses if the client
-/// accepts that.
-pub(crate) fn form_routes<S: Clone + Send + Sync + 'static>(routes: Router<S>) -> Router<S> {
-    let compression = CompressionLayer::new().gzip(true).zstd(true).quality(CompressionLevel::Fastest);
-    routes.layer(DefaultBodyLimit::max(FORM_BYTES_MAX)).layer(compression)
-}
+pub use auth::audit::AuditLog;
+pub use auth::authenticator::Authenticator;
+pub use auth::caller::Caller;
+pub use auth::permission::Permission;
+pub use auth::signed_token::{sign_token, verify_token};
+pub use auth::tenant::{Tenant, Tenants};
+pub use auth::web_config::WebConfig;
+pub use body::{BodyError, read_body};
+pub use config_error::ConfigFileError;
+pub use error::{ApiError, jittered_retry_after};
+pub use fair_queue::{FairQueue, Permit, QueueFull, QueueLimits, Requester};
+pub use filters::Filtering;
+pub use label_filters::LabelFilters;
+pub use limits::LimitExceeded;
+pub use limits::metrics::TenantUsage;
+pub use limits::service::RateLimitService;
+pub use limits::token_bucket::Resource;
+pub use limits::{Charge, Limiter};
+pub use listener::HttpListener;
+pub use params::{Params, form_routes};
+pub use pipeline::{AdminApi, Pipeline, RouteGroup};
+pub use response::{
+    CHUNK_BYTES, ListFrame, Warnings, forwarded, success, success_of, success_streamed, to_json,
+};

@@ -8,10 +8,10 @@
 //! from the subject's name, and learns the demand on all nodes (`demand.rs`). If that is near the limit, each
 //! node allows its proportional share.
 
-mod demand;
-mod metrics;
-pub(crate) mod queried_metrics;
-mod token_bucket;
+pub(crate) mod demand;
+pub(crate) mod metrics;
+pub(crate) mod service;
+pub(crate) mod token_bucket;
 
 use std::collections::HashMap;
 use std::time::Instant;
@@ -21,16 +21,13 @@ use prometheus_client::registry::Registry;
 use saturn_model::TenantId;
 use saturn_replication::{RejectedNewSeries, Tenant};
 
-use crate::error::ApiError;
 use crate::auth::caller::Caller;
-use token_bucket::TokenBucket;
+use crate::error::ApiError;
+use crate::limits::demand::{Demand, DemandTable};
+use crate::limits::metrics::TenantUsage;
+use crate::limits::token_bucket::{Rate, Resource, Subject};
 use metrics::TenantMetrics;
-
-
-
-pub(crate) use demand::{Demand, DemandTable, REPORT_INTERVAL};
-pub(crate) use metrics::TenantUsage;
-pub(crate) use token_bucket::{Rate, Resource, Subject};
+use token_bucket::TokenBucket;
 
 /// Maximum `Retry-After` of a rejection.
 const WAIT_SECONDS_MAX: f64 = 60.0;
@@ -38,10 +35,10 @@ const WAIT_SECONDS_MAX: f64 = 60.0;
 /// A tenant or API key has exceeded a limit.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct LimitExceeded {
+pub struct LimitExceeded {
     message: String,
     /// The `Retry-After` value, in seconds.
-    pub(crate) wait_seconds: u64,
+    pub wait_seconds: u64,
 }
 
 impl From<LimitExceeded> for ApiError {
@@ -51,7 +48,7 @@ impl From<LimitExceeded> for ApiError {
 }
 
 /// The subjects that a request is charged to, each with its limit.
-pub(crate) struct Charge {
+pub struct Charge {
     tenant: TenantId,
     resource: Resource,
     subjects: Vec<(Subject, Rate)>,
@@ -59,13 +56,13 @@ pub(crate) struct Charge {
 
 impl Charge {
     /// The charge for samples that a socket listener or Kafka consumer writes to a tenant.
-    pub(crate) fn of_tenant(tenant: &Tenant, resource: Resource) -> Self {
+    pub fn of_tenant(tenant: &Tenant, resource: Resource) -> Self {
         let subjects = vec![(Subject::Tenant(tenant.id.clone()), Rate::of_tenant(&tenant.limits, resource))];
         Self { tenant: tenant.id.clone(), resource, subjects }
     }
 
     /// The charge for a request of a caller: the tenant, and the API key if it has its own limit.
-    pub(crate) fn new(tenant: &Tenant, caller: &Caller, resource: Resource) -> Self {
+    pub fn new(tenant: &Tenant, caller: &Caller, resource: Resource) -> Self {
         let mut charge = Self::of_tenant(tenant, resource);
         charge.subjects.extend(caller.key().and_then(|(id, settings)| {
             let limit_rate = Rate::of_key(settings, resource)?;
@@ -76,7 +73,7 @@ impl Charge {
 }
 
 /// The rate limiters and usage counters of all tenants and API keys on this node.
-pub(crate) struct Limiter {
+pub struct Limiter {
     buckets: Mutex<HashMap<(Subject, Resource), TokenBucket>>,
     metrics: TenantMetrics,
     demands: DemandTable,
@@ -85,7 +82,8 @@ pub(crate) struct Limiter {
 }
 
 impl Limiter {
-    pub(crate) fn new(registry: &mut Registry) -> Self {
+    /// Creates a limiter, and registers its metrics.
+    pub fn new(registry: &mut Registry) -> Self {
         let (metrics, demands) = (TenantMetrics::new(registry), DemandTable::default());
         Self { buckets: Mutex::default(), metrics, demands, stored: Mutex::default() }
     }
@@ -95,7 +93,7 @@ impl Limiter {
     /// # Errors
     ///
     /// If a subject's balance is negative.
-    pub(crate) fn admit(&self, charge: &Charge) -> Result<(), LimitExceeded> {
+    pub fn admit(&self, charge: &Charge) -> Result<(), LimitExceeded> {
         let mut buckets = self.buckets.lock();
         for (subject, limit_rate) in &charge.subjects {
             let now = Instant::now();
@@ -127,7 +125,7 @@ impl Limiter {
     /// # Errors
     ///
     /// If the tenant has too much data on disk.
-    pub(crate) fn check_stored(&self, tenant: &Tenant) -> Result<(), LimitExceeded> {
+    pub fn check_stored(&self, tenant: &Tenant) -> Result<(), LimitExceeded> {
         let max = tenant.limits.stored_bytes_max;
         if max == u64::MAX {
             return Ok(());
@@ -146,12 +144,12 @@ impl Limiter {
     }
 
     /// Updates the disk usage of tenants.
-    pub(crate) fn set_stored(&self, stored: HashMap<TenantId, u64>) {
+    pub fn set_stored(&self, stored: HashMap<TenantId, u64>) {
         *self.stored.lock() = stored;
     }
 
     /// Deducts an amount from all subjects of a charge.
-    pub(crate) fn charge(&self, charge: &Charge, amount: usize) {
+    pub fn charge(&self, charge: &Charge, amount: usize) {
         self.metrics.count(&charge.tenant, charge.resource, amount as u64);
         let mut buckets = self.buckets.lock();
         for (subject, _) in &charge.subjects {
@@ -162,17 +160,17 @@ impl Limiter {
     }
 
     /// Counts the samples that a query has read.
-    pub(crate) fn count_read(&self, tenant: &TenantId, samples: u64) {
+    pub fn count_read(&self, tenant: &TenantId, samples: u64) {
         self.metrics.count_read(tenant, samples);
     }
 
     /// Returns the usage of each tenant since the last call.
-    pub(crate) fn take_usage(&self) -> Vec<(TenantId, TenantUsage)> {
+    pub fn take_usage(&self) -> Vec<(TenantId, TenantUsage)> {
         self.metrics.take_usage()
     }
 
     /// Counts new series of a tenant that a limit rejected.
-    pub(crate) fn count_rejected_series(&self, tenant: &TenantId, rejected: &[RejectedNewSeries]) {
+    pub fn count_rejected_series(&self, tenant: &TenantId, rejected: &[RejectedNewSeries]) {
         for rejected in rejected {
             self.metrics.count_rejected_samples(tenant, &rejected.limit, rejected.samples as u64);
         }

@@ -5,19 +5,13 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::request::Parts;
-use bytes::Bytes;
-use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -27,30 +21,22 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use saturn_cluster::accept;
-use saturn_model::{MemoryPool, MemoryReservation};
+use saturn_model::MemoryPool;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, Sleep, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tower::ServiceExt as _;
 
 use crate::auth::web_config::{ActiveWebConfig, WebConfig};
-use crate::error::ApiError;
-
-
+use crate::body::PacedBody;
+use crate::client::Client;
 
 /// A new connection must send its first bytes within this time.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
 /// The header of the next request must be complete within this time. This is also how long an idle connection
 /// lives.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
-/// A request body must deliver this many bytes in each [`BODY_READ_PERIOD`], or end.
-const BODY_BYTES_MIN: u64 = 10 << 10;
-const BODY_READ_PERIOD: Duration = Duration::from_secs(10);
-/// An unread request body is drained for this long, and up to [`DRAIN_BYTES_MAX`]. A client that is
-/// disconnected while it sends does not see the error response.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-const DRAIN_BYTES_MAX: usize = 64 << 20;
 /// A client that reads nothing of the response for this long is disconnected.
 const RESPONSE_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest header of a request, and largest part of a body that is read at once.
@@ -73,7 +59,7 @@ const RESERVED_FILES: usize = 2048;
 
 /// Accepts HTTP connections within the configured limits.
 #[derive(Clone, Debug)]
-pub(crate) struct HttpListener {
+pub struct HttpListener {
     permits: Arc<Semaphore>,
     /// The total number of permits, including those in use.
     permits_max: Arc<AtomicUsize>,
@@ -115,12 +101,7 @@ fn effective_limit(connections_max: usize) -> usize {
 impl HttpListener {
     /// Allows at most `connections_max` connections, or fewer if the storage and the connections between
     /// nodes would run out of file descriptors.
-    pub(crate) fn new(
-        connections_max: usize,
-        memory: MemoryPool,
-        web: WebConfig,
-        registry: &mut Registry,
-    ) -> Self {
+    pub fn new(connections_max: usize, memory: MemoryPool, web: WebConfig, registry: &mut Registry) -> Self {
         let allowed = effective_limit(connections_max);
         let (permits, permits_max) = (Arc::new(Semaphore::new(allowed)), Arc::new(AtomicUsize::new(allowed)));
         let (open, rejected) = (Gauge::default(), Counter::default());
@@ -134,7 +115,7 @@ impl HttpListener {
 
     /// Changes the connection limit. Open connections stay; if there are too many, new ones are accepted once
     /// enough have closed.
-    pub(crate) fn set_connections_max(&self, connections_max: usize) {
+    pub fn set_connections_max(&self, connections_max: usize) {
         let allowed = effective_limit(connections_max);
         let before = self.permits_max.swap(allowed, Ordering::Relaxed);
         self.permits.add_permits(allowed.saturating_sub(before));
@@ -154,7 +135,7 @@ impl HttpListener {
     }
 
     /// Serves connections until `stop` resolves, and then completes the requests in flight.
-    pub(crate) async fn serve(
+    pub async fn serve(
         self,
         listener: TcpListener,
         router: Router,
@@ -226,25 +207,6 @@ async fn reject_plain_http(mut stream: TcpStream) {
     let _ = stream.write_all(NO_TLS_RESPONSE).await;
 }
 
-/// The peer of a connection.
-#[derive(Clone)]
-struct Client {
-    address: IpAddr,
-    /// The names in its certificate.
-    names: Arc<[String]>,
-}
-
-/// The address of the client, or of the proxy in front of it.
-pub(super) fn client_address(parts: &Parts) -> String {
-    let client: Option<&Client> = parts.extensions.get();
-    client.map(|client| client.address.to_canonical().to_string()).unwrap_or_default()
-}
-
-/// The names in the client's certificate.
-pub(super) fn certificate_names(parts: &Parts) -> &[String] {
-    parts.extensions.get().map_or(&[], |client: &Client| &client.names)
-}
-
 /// Waits for the first bytes without consuming them.
 async fn first_bytes(stream: &TcpStream) -> io::Result<[u8; HTTP2_PREFACE.len()]> {
     let mut first = [0; HTTP2_PREFACE.len()];
@@ -296,141 +258,6 @@ impl Connection {
             let mut http = http1::Builder::new();
             http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(BUFFER_BYTES_MAX);
             let _ = watcher.watch(http.serve_connection(stream, response)).await;
-        }
-    }
-}
-
-/// The client sends the request body too slowly.
-#[derive(Debug, thiserror::Error)]
-#[error("the request body arrives too slowly: less than {BODY_BYTES_MIN} bytes in {BODY_READ_PERIOD:?}")]
-pub(crate) struct BodyTooSlow;
-
-/// A body that must arrive at a minimum rate while it is being read.
-struct PacedBody {
-    /// `None` once the body has been read to its end.
-    body: Option<Incoming>,
-    /// Set while the body is being read.
-    deadline: Option<Pin<Box<Sleep>>>,
-    /// Bytes received since the deadline was set.
-    bytes: u64,
-}
-
-impl PacedBody {
-    fn new(body: Incoming) -> Self {
-        Self { body: Some(body), deadline: None, bytes: 0 }
-    }
-}
-
-impl Drop for PacedBody {
-    fn drop(&mut self) {
-        if let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) {
-            tokio::spawn(timeout(DRAIN_TIMEOUT, discard(body)));
-        }
-    }
-}
-
-async fn discard(mut body: Incoming) {
-    let mut left = DRAIN_BYTES_MAX;
-    while let Some(Ok(frame)) = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
-    {
-        let Some(rest) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { break };
-        left = rest;
-    }
-}
-
-impl http_body::Body for PacedBody {
-    type Data = Bytes;
-    type Error = axum::BoxError;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        let this = self.get_mut();
-        let Some(body) = &mut this.body else { return Poll::Ready(None) };
-        if let Poll::Ready(frame) = Pin::new(body).poll_frame(context) {
-            if !matches!(frame, Some(Ok(_))) {
-                this.body = None;
-            }
-            let bytes = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref().map(Bytes::len));
-            this.bytes += bytes.unwrap_or(0) as u64;
-            if this.bytes >= BODY_BYTES_MIN {
-                (this.deadline, this.bytes) = (None, 0);
-            }
-            return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
-        }
-        let new = || Box::pin(tokio::time::sleep_until(Instant::now() + BODY_READ_PERIOD));
-        ready!(this.deadline.get_or_insert_with(new).as_mut().poll(context));
-        Poll::Ready(Some(Err(BodyTooSlow.into())))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.as_ref().is_none_or(Incoming::is_end_stream)
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.as_ref().map_or(SizeHint::with_exact(0), Incoming::size_hint)
-    }
-}
-
-/// The reason why a request body could not be read.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum BodyError {
-    /// The body exceeds the size limit.
-    #[error("the request body is larger than the limit of {bytes_max} bytes")]
-    TooLarge {
-        /// The limit.
-        bytes_max: usize,
-    },
-    /// The node has no memory for the body.
-    #[error(transparent)]
-    OutOfMemory(#[from] saturn_model::OutOfMemory),
-    /// The client is too slow, or disconnected.
-    #[error("cannot read the request body: {0}")]
-    Broken(String),
-}
-
-/// Reads a whole body. Takes memory from the budget as the bytes arrive.
-pub(crate) async fn read_body(
-    mut body: Body,
-    bytes_max: usize,
-    memory: &MemoryPool,
-) -> Result<(Bytes, MemoryReservation), BodyError> {
-    let taken = memory.empty_reservation();
-    if body.size_hint().lower() > bytes_max as u64 {
-        return Err(BodyError::TooLarge { bytes_max });
-    }
-    let mut bytes = Vec::new();
-    loop {
-        let frame = std::future::poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
-        let Some(frame) = frame else { break };
-        let frame = frame.map_err(|error| BodyError::Broken(describe(&error)))?;
-        let Ok(data) = frame.into_data() else { continue };
-        if bytes.len() + data.len() > bytes_max {
-            return Err(BodyError::TooLarge { bytes_max });
-        }
-        taken.grow(data.len())?;
-        bytes.extend_from_slice(&data);
-    }
-    Ok((bytes.into(), taken))
-}
-
-/// The message of the root cause. The errors that wrap it add nothing.
-fn describe(error: &axum::Error) -> String {
-    let mut error: &dyn std::error::Error = error;
-    while let Some(source) = error.source() {
-        error = source;
-    }
-    error.to_string()
-}
-
-impl From<BodyError> for ApiError {
-    fn from(error: BodyError) -> Self {
-        let text = error.to_string();
-        match error {
-            BodyError::TooLarge { .. } => Self::too_large(text),
-            BodyError::OutOfMemory(_) => Self::unavailable(text),
-            BodyError::Broken(_) => Self::bad_data(text),
         }
     }
 }

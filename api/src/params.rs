@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
+use axum::Router;
 use axum::body::Bytes;
-use axum::extract::{FromRequest, Request};
+use axum::extract::{DefaultBodyLimit, FromRequest, Request};
 use axum::http::header::CONTENT_TYPE;
 use saturn_formats::decoders::isolation::reject_filters;
 use saturn_model::{Matcher, TimestampMs};
 use saturn_promql::{parse_duration, parse_selector};
+use tower_http::CompressionLevel;
+use tower_http::compression::CompressionLayer;
 
-use crate::LabelFilters;
 use super::error::ApiError;
 use super::filters::{self, Filtering};
-
-
+use crate::label_filters::LabelFilters;
 
 /// The parameters of a request, in their original order.
-pub(crate) struct Params {
+pub struct Params {
     pairs: Vec<(String, String)>,
     /// The number of parameters that come from the URL. The others come from the form.
     in_url: usize,
@@ -53,57 +54,57 @@ impl FromIterator<(String, String)> for Params {
 
 impl Params {
     /// The first value of `name`, unless it is empty.
-    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+    pub fn get(&self, name: &str) -> Option<&str> {
         self.all(name).next().filter(|value| !value.is_empty())
     }
 
     /// All names and values.
-    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         self.pairs.iter().map(|(name, value)| (name.as_str(), value.as_str()))
     }
 
     /// All values of `name`.
-    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+    pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.pairs.iter().filter(move |(n, _)| n == name).map(|(_, value)| value.as_str())
     }
 
     /// A time, if given.
-    pub(crate) fn time(&self, name: &'static str) -> Result<Option<TimestampMs>, ApiError> {
+    pub fn time(&self, name: &'static str) -> Result<Option<TimestampMs>, ApiError> {
         let parse = |text| {
             // Prometheus names the parameter twice.
             let invalid =
-                |e: String| ApiError::parameter(name, &format!("Invalid time value for '{name}': {e}"));
+                |e: ParseError| ApiError::parameter(name, &format!("Invalid time value for '{name}': {e}"));
             parse_time(text).map_err(invalid)
         };
         self.get(name).map(parse).transpose()
     }
 
     /// A required time.
-    pub(crate) fn required_time(&self, name: &'static str) -> Result<TimestampMs, ApiError> {
+    pub fn required_time(&self, name: &'static str) -> Result<TimestampMs, ApiError> {
         let text = self.all(name).next().unwrap_or_default();
-        parse_time(text).map_err(|e| ApiError::parameter(name, &e))
+        parse_time(text).map_err(|e| ApiError::parameter(name, &e.to_string()))
     }
 
     /// A duration in milliseconds, if given.
-    pub(crate) fn duration_ms(&self, name: &'static str) -> Result<Option<i64>, ApiError> {
-        let parse = |text| parse_duration_param(text).map_err(|e| ApiError::parameter(name, &e));
+    pub fn duration_ms(&self, name: &'static str) -> Result<Option<i64>, ApiError> {
+        let parse = |text| parse_duration_param(text).map_err(|e| ApiError::parameter(name, &e.to_string()));
         self.get(name).map(parse).transpose()
     }
 
     /// A required duration in milliseconds.
-    pub(crate) fn required_duration_ms(&self, name: &'static str) -> Result<i64, ApiError> {
+    pub fn required_duration_ms(&self, name: &'static str) -> Result<i64, ApiError> {
         let text = self.all(name).next().unwrap_or_default();
-        parse_duration_param(text).map_err(|e| ApiError::parameter(name, &e))
+        parse_duration_param(text).map_err(|e| ApiError::parameter(name, &e.to_string()))
     }
 
     /// The query timeout, if given.
-    pub(crate) fn timeout(&self) -> Result<Option<Duration>, ApiError> {
+    pub fn timeout(&self) -> Result<Option<Duration>, ApiError> {
         let ms = self.duration_ms("timeout")?;
         Ok(ms.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0))))
     }
 
     /// The maximum number of results, from `limit`. Zero means no limit.
-    pub(crate) fn limit(&self) -> Result<Option<usize>, ApiError> {
+    pub fn limit(&self) -> Result<Option<usize>, ApiError> {
         let Some(text) = self.get("limit") else { return Ok(None) };
         let limit: usize = text
             .parse()
@@ -112,13 +113,13 @@ impl Params {
     }
 
     /// The label filters. Those in the form can only narrow those in the URL, which a proxy may have set.
-    pub(crate) fn filters(&self) -> Result<LabelFilters, ApiError> {
+    pub fn filters(&self) -> Result<LabelFilters, ApiError> {
         let (in_url, in_form) = self.pairs.split_at(self.in_url);
         filters::narrow(filters::narrow(LabelFilters::default(), in_url)?, in_form)
     }
 
     /// The selectors in `match[]` with the label filters applied, one list of matchers each.
-    pub(crate) fn selectors(&self) -> Result<Vec<Vec<Matcher>>, ApiError> {
+    pub fn selectors(&self) -> Result<Vec<Vec<Matcher>>, ApiError> {
         let (filters, mut selectors) = (self.filters()?, Vec::new());
         for text in self.all("match[]") {
             let selector =
@@ -129,9 +130,20 @@ impl Params {
     }
 }
 
+/// An invalid time or duration, with the messages of Prometheus.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum ParseError {
+    #[error("cannot parse {0:?} to a valid timestamp")]
+    Time(String),
+    #[error("cannot parse {0:?} to a valid duration")]
+    Duration(String),
+    #[error("cannot parse {0:?} to a valid duration. It overflows int64")]
+    Overflow(String),
+}
+
 /// Parses Unix seconds with an optional fraction, or an RFC 3339 time.
-pub(crate) fn parse_time(text: &str) -> Result<TimestampMs, String> {
-    let invalid = || format!("cannot parse {text:?} to a valid timestamp");
+fn parse_time(text: &str) -> Result<TimestampMs, ParseError> {
+    let invalid = || ParseError::Time(text.to_owned());
     if let Ok(seconds) = text.parse::<f64>() {
         return float_to_ms(seconds).map(TimestampMs).ok_or_else(invalid);
     }
@@ -140,11 +152,10 @@ pub(crate) fn parse_time(text: &str) -> Result<TimestampMs, String> {
 }
 
 /// Parses seconds with an optional fraction, or a Prometheus duration such as `1m30s`.
-fn parse_duration_param(text: &str) -> Result<i64, String> {
-    let invalid = || format!("cannot parse {text:?} to a valid duration");
+fn parse_duration_param(text: &str) -> Result<i64, ParseError> {
+    let invalid = || ParseError::Duration(text.to_owned());
     if let Ok(seconds) = text.parse::<f64>() {
-        return float_to_ms(seconds)
-            .ok_or_else(|| format!("cannot parse {text:?} to a valid duration. It overflows int64"));
+        return float_to_ms(seconds).ok_or_else(|| ParseError::Overflow(text.to_owned()));
     }
     parse_duration(text).map_err(|_| invalid())
 }
@@ -153,6 +164,16 @@ fn parse_duration_param(text: &str) -> Result<i64, String> {
 fn float_to_ms(seconds: f64) -> Option<i64> {
     let ms = (seconds * 1000.0).round();
     (ms.abs() < 9e15).then_some(ms as i64)
+}
+
+/// Maximum size of a form body.
+pub(crate) const FORM_BYTES_MAX: usize = 1 << 20;
+
+/// Limits the bodies of these routes to the size of a form, and compresses their responses if the client
+/// accepts that.
+pub fn form_routes<S: Clone + Send + Sync + 'static>(routes: Router<S>) -> Router<S> {
+    let compression = CompressionLayer::new().gzip(true).zstd(true).quality(CompressionLevel::Fastest);
+    routes.layer(DefaultBodyLimit::max(FORM_BYTES_MAX)).layer(compression)
 }
 
 #[cfg(test)]

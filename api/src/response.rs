@@ -9,22 +9,33 @@ use serde::Serialize;
 /// The start of a successful response.
 const BEFORE_DATA: &str = r#"{"status":"success","data":"#;
 /// Chunk size of streamed responses.
-pub(crate) const CHUNK_BYTES: usize = 64 << 10;
+pub const CHUNK_BYTES: usize = 64 << 10;
 
 /// The warnings, infos and trace of a successful response.
 #[derive(Debug, Default)]
-pub(crate) struct Warnings {
-    pub(crate) warnings: Vec<String>,
-    pub(crate) infos: Vec<String>,
+pub struct Warnings {
+    /// The warnings of the query.
+    pub warnings: Vec<String>,
+    /// The informational annotations of the query.
+    pub infos: Vec<String>,
     /// The data that the response does not cover. These are sent as warnings, and the response must not be
     /// cached.
-    pub(crate) missing: Vec<String>,
+    pub missing: Vec<String>,
     /// The query trace, if the client asked for one.
-    pub(crate) trace: Option<serde_json::Value>,
+    pub trace: Option<serde_json::Value>,
+}
+
+/// The JSON text before and after a list in the data of a response.
+#[derive(Default)]
+pub struct ListFrame {
+    /// The text before the opening bracket.
+    pub before: &'static str,
+    /// The text after the closing bracket.
+    pub after: String,
 }
 
 /// A successful response whose `data` is JSON already.
-pub(crate) fn success(data: &str, extras: &Warnings) -> Response {
+pub fn success(data: &str, extras: &Warnings) -> Response {
     json_response(StatusCode::OK, extras, format!("{BEFORE_DATA}{data}{}", after_data(extras)).into())
 }
 
@@ -45,11 +56,11 @@ fn after_data(extras: &Warnings) -> String {
 }
 
 /// A successful response whose data is any serializable value.
-pub(crate) fn success_of<T: Serialize>(data: &T, extras: &Warnings) -> Response {
+pub fn success_of<T: Serialize>(data: &T, extras: &Warnings) -> Response {
     success(&to_json(data), extras)
 }
 
-pub(super) fn json_response(status: StatusCode, extras: &Warnings, body: Body) -> Response {
+pub(crate) fn json_response(status: StatusCode, extras: &Warnings, body: Body) -> Response {
     let mut response = (status, [(CONTENT_TYPE, "application/json")], body).into_response();
     if !extras.missing.is_empty() {
         response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -58,20 +69,21 @@ pub(super) fn json_response(status: StatusCode, extras: &Warnings, body: Body) -
 }
 
 /// The response of another node to a forwarded request.
-pub(crate) fn forwarded(status: StatusCode, body: Body) -> Response {
+pub fn forwarded(status: StatusCode, body: Body) -> Response {
     json_response(status, &Warnings::default(), body)
 }
 
-pub(crate) fn to_json<T: Serialize + ?Sized>(value: &T) -> String {
+/// Encodes a value as JSON.
+pub fn to_json<T: Serialize + ?Sized>(value: &T) -> String {
     serde_json::to_string(value).expect("strings, numbers and maps of them serialise")
 }
 
-/// A successful response whose data is a list between the strings `before` and `after`. A long list is
+/// A successful response whose data is a list within a frame. A long list is
 /// streamed in chunks while the client reads it; `memory` accounts for the items until then.
-pub(crate) fn success_streamed<T: Send + 'static>(
+pub fn success_streamed<T: Send + 'static>(
     items: Vec<T>,
     write: fn(&mut String, &T),
-    (before, after): (&str, String),
+    ListFrame { before, after }: ListFrame,
     extras: &Warnings,
     memory: impl Send + 'static,
 ) -> Response {

@@ -1,6 +1,5 @@
 //! TLS for the HTTP listener, configured like Prometheus's `tls_server_config`.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -16,24 +15,12 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use x509_parser::extensions::GeneralName;
 
-/// An error in a configuration file.
-#[derive(Debug, thiserror::Error)]
-#[error("{path}: {message}")]
-pub(crate) struct ConfigFileError {
-    path: PathBuf,
-    message: String,
-}
-
-impl ConfigFileError {
-    pub(super) fn new(path: &Path, text: impl fmt::Display) -> Self {
-        Self { path: path.to_owned(), message: text.to_string() }
-    }
-}
+use crate::config_error::{ConfigFileError, SettingError};
 
 /// The section `tls_server_config`, with the keys of Prometheus.
 #[derive(Debug, Default, Deserialize, PartialEq)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct TlsSettings {
+pub(crate) struct TlsSettings {
     cert_file: Option<PathBuf>,
     key_file: Option<PathBuf>,
     client_ca_file: Option<PathBuf>,
@@ -90,14 +77,14 @@ impl Curve {
 
 /// The contents of the certificate and key files.
 #[derive(PartialEq)]
-pub(super) struct TlsFiles {
+pub(crate) struct TlsFiles {
     certificate: Vec<u8>,
     key: Vec<u8>,
     client_authorities: Option<Vec<u8>>,
 }
 
 /// A TLS acceptor with one server certificate.
-pub(super) struct Tls {
+pub(crate) struct Tls {
     acceptor: TlsAcceptor,
     client_auth: ClientAuth,
     /// If not empty, a client certificate must contain one of these names.
@@ -108,7 +95,7 @@ pub(super) struct Tls {
 
 impl TlsSettings {
     /// Reads the files. Relative paths start at the directory of the configuration file.
-    pub(super) fn read(&self, path: &Path, directory: &Path) -> Result<TlsFiles, ConfigFileError> {
+    pub(crate) fn read(&self, path: &Path, directory: &Path) -> Result<TlsFiles, ConfigFileError> {
         let read = |file: &Path| {
             let file = directory.join(file);
             std::fs::read(&file).map_err(|error| ConfigFileError::new(&file, error))
@@ -124,24 +111,22 @@ impl TlsSettings {
         })
     }
 
-    pub(super) fn load(&self, files: &TlsFiles, http2: bool) -> Result<Tls, String> {
+    pub(crate) fn load(&self, files: &TlsFiles, http2: bool) -> Result<Tls, SettingError> {
         let certificates = certificates("cert_file", &files.certificate)?;
-        let (_, own) = x509_parser::parse_x509_certificate(&certificates[0])
-            .map_err(|error| format!("cert_file has an invalid certificate: {error}"))?;
+        let (_, own) = x509_parser::parse_x509_certificate(&certificates[0]).map_err(|error| {
+            SettingError::InvalidCertificate { key: "cert_file", reason: error.to_string() }
+        })?;
         let expires = own.validity().not_after.timestamp();
-        let key = PrivateKeyDer::from_pem_slice(&files.key)
-            .map_err(|error| format!("key_file has no private key in PEM: {error}"))?;
+        let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(SettingError::NoPrivateKey)?;
         let provider = Arc::new(self.provider()?);
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&self.versions()?)
-            .map_err(|error| format!("the TLS settings do not go together: {error}"))?;
+            .map_err(SettingError::ConflictingTlsSettings)?;
         let builder = match self.verifier(files, provider)? {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };
-        let mut config = builder
-            .with_single_cert(certificates, key)
-            .map_err(|error| format!("cert_file and key_file do not go together: {error}"))?;
+        let mut config = builder.with_single_cert(certificates, key).map_err(SettingError::KeyMismatch)?;
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         if http2 {
             config.alpn_protocols.insert(0, b"h2".to_vec());
@@ -154,17 +139,17 @@ impl TlsSettings {
         })
     }
 
-    fn versions(&self) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+    fn versions(&self) -> Result<Vec<&'static SupportedProtocolVersion>, SettingError> {
         let least = self.min_version.unwrap_or(Version::Tls12);
         let most = self.max_version.unwrap_or(Version::Tls13);
         let all = [(Version::Tls12, &rustls::version::TLS12), (Version::Tls13, &rustls::version::TLS13)];
         let allowed = all.into_iter().filter(|(version, _)| (least..=most).contains(version));
         let versions: Vec<_> = allowed.map(|(_, version)| version).collect();
-        if versions.is_empty() { Err("min_version is above max_version".to_owned()) } else { Ok(versions) }
+        if versions.is_empty() { Err(SettingError::NoTlsVersion) } else { Ok(versions) }
     }
 
     /// The supported cipher suites and curves that the configuration allows.
-    fn provider(&self) -> Result<CryptoProvider, String> {
+    fn provider(&self) -> Result<CryptoProvider, SettingError> {
         let mut provider = aws_lc_rs::default_provider();
         if !self.cipher_suites.is_empty() {
             let name = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite());
@@ -173,10 +158,10 @@ impl TlsSettings {
             let is_of_13 = |name: &str| name.starts_with("TLS13_");
             if let Some(unknown) = self.cipher_suites.iter().find(|name| !known.contains(name)) {
                 let known: Vec<String> = known.into_iter().filter(|name| !is_of_13(name)).collect();
-                return Err(format!(
-                    "invalid cipher suite {unknown:?}: expected one of {}",
-                    known.join(", ")
-                ));
+                return Err(SettingError::UnknownCipherSuite {
+                    name: unknown.clone(),
+                    supported: known.join(", "),
+                });
             }
             provider
                 .cipher_suites
@@ -196,55 +181,54 @@ impl TlsSettings {
         &self,
         files: &TlsFiles,
         provider: Arc<CryptoProvider>,
-    ) -> Result<Option<Arc<dyn ClientCertVerifier>>, String> {
+    ) -> Result<Option<Arc<dyn ClientCertVerifier>>, SettingError> {
         let authorities = match (self.client_auth_type, &files.client_authorities) {
             (ClientAuth::NoClientCert, None) if self.client_allowed_sans.is_empty() => return Ok(None),
             (ClientAuth::NoClientCert, _) => {
-                return Err("client_auth_type is missing: expected RequireAndVerifyClientCert or \
-                            VerifyClientCertIfGiven, because the file is about certificates of clients"
-                    .to_owned());
+                return Err(SettingError::NoClientAuthType);
             }
-            (_, None) => return Err("client_ca_file is missing: client_auth_type needs it".to_owned()),
+            (_, None) => return Err(SettingError::NoClientAuthority),
             (_, Some(authorities)) => certificates("client_ca_file", authorities)?,
         };
         let mut roots = RootCertStore::empty();
         for authority in authorities {
-            roots
-                .add(authority)
-                .map_err(|error| format!("client_ca_file has an invalid certificate: {error}"))?;
+            roots.add(authority).map_err(|error| SettingError::InvalidCertificate {
+                key: "client_ca_file",
+                reason: error.to_string(),
+            })?;
         }
         let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
         let builder = match self.client_auth_type {
             ClientAuth::VerifyClientCertIfGiven => builder.allow_unauthenticated(),
             _ => builder,
         };
-        builder.build().map(Some).map_err(|error| format!("cannot verify clients by client_ca_file: {error}"))
+        builder.build().map(Some).map_err(SettingError::ClientVerifier)
     }
 }
 
-fn certificates(key: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+fn certificates(key: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, SettingError> {
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
     match all {
         Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err(format!("{key} has no certificate in PEM")),
-        Err(error) => Err(format!("{key} has an invalid certificate: {error}")),
+        Ok(_) => Err(SettingError::NoCertificate(key)),
+        Err(error) => Err(SettingError::InvalidCertificate { key, reason: error.to_string() }),
     }
 }
 
 impl Tls {
     /// Whether every client needs a certificate.
-    pub(super) fn requires_client_certificate(&self) -> bool {
+    pub(crate) fn requires_client_certificate(&self) -> bool {
         self.client_auth == ClientAuth::RequireAndVerifyClientCert
     }
 
     /// Expiry of the server certificate, in Unix seconds.
-    pub(super) fn expires(&self) -> i64 {
+    pub(crate) fn expires(&self) -> i64 {
         self.expires
     }
 
     /// Performs the handshake, and also returns the names in the client's certificate. Fails if the client
     /// does not speak TLS or has no acceptable certificate.
-    pub(super) async fn accept(
+    pub(crate) async fn accept(
         &self,
         stream: TcpStream,
     ) -> std::io::Result<(TlsStream<TcpStream>, Vec<String>)> {

@@ -28,7 +28,7 @@ type QueuedEntry = (AuditEntry, Option<oneshot::Sender<()>>);
 
 /// Handle to the audit log. Clones share the same log.
 #[derive(Clone)]
-pub(crate) struct AuditLog {
+pub struct AuditLog {
     node: String,
     entries: mpsc::Sender<QueuedEntry>,
     lost: Counter,
@@ -37,7 +37,7 @@ pub(crate) struct AuditLog {
 impl AuditLog {
     /// Starts writing to a directory. Write errors are logged and the entries are lost, because the audit log
     /// must not stop the database.
-    pub(crate) fn start(directory: PathBuf, node: &str, registry: &mut Registry) -> Self {
+    pub fn start(directory: PathBuf, node: &str, registry: &mut Registry) -> Self {
         let (entries, queue) = mpsc::channel(QUEUE_MAX);
         let audit = Self { node: node.to_owned(), entries, lost: Counter::default() };
         let help = "Entries of the audit log that could not be written";

@@ -7,29 +7,26 @@ use axum::http::header::{AUTHORIZATION, HeaderName, ORIGIN, REFERER};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri};
 use parking_lot::Mutex;
-use saturn_cluster::clock;
+use saturn_cluster::{NodeState, clock};
 use saturn_proto::audit::AuditEntry;
-use saturn_cluster::node_state::NodeState;
 
 use super::audit::AuditLog;
 use super::basic_auth::name_and_password;
 use super::caller::{Authentication, Caller, default_grant};
 use super::failure_limiter::FailureLimiter;
 use super::jwt::TokenError;
-use crate::listener::{certificate_names, client_address};
 use super::roles::Principal;
 use super::session::SessionUser;
 use super::signed_token;
 use super::web_config::{ActiveWebConfig, WebConfig};
+use crate::client::{certificate_names, client_address};
 use crate::error::ApiError;
-
-
 
 /// Headers that proxies add.
 const PROXY_HEADERS: [&str; 3] = ["forwarded", "via", "x-forwarded-for"];
 
 /// Checks the credentials of requests.
-pub(crate) struct Authenticator {
+pub struct Authenticator {
     pub(crate) state: NodeState,
     /// Whether the cluster has a secret. Without one, only this host can reach the node.
     pub(crate) has_secret: bool,
@@ -47,7 +44,7 @@ pub(crate) struct Authenticator {
 }
 
 /// A caller, and the tenant that the user name of basic authentication names.
-pub(super) type Identity = (Caller, Option<String>);
+pub(crate) type Identity = (Caller, Option<String>);
 
 /// The credential in an `Authorization` header.
 enum Credential {
@@ -69,7 +66,13 @@ impl Credential {
 }
 
 impl Authenticator {
-    pub(crate) fn new(
+    /// When the TLS certificate of the HTTP listener expires, in Unix seconds.
+    pub fn certificate_expires(&self) -> Option<i64> {
+        self.web.expires()
+    }
+
+    /// Creates an authenticator. With `allows_anonymous`, clients on other hosts need no credentials.
+    pub fn new(
         state: NodeState,
         has_secret: bool,
         allows_anonymous: bool,
@@ -93,18 +96,18 @@ impl Authenticator {
     }
 
     /// Keys that sign cookies.
-    pub(super) fn cookie_keys(&self) -> Result<signed_token::SigningKeys, ApiError> {
+    pub(crate) fn cookie_keys(&self) -> Result<signed_token::SigningKeys, ApiError> {
         // The default secret is public, and so are the keys derived from it.
         Ok(if self.has_secret { self.state.cluster()?.cookie_keys() } else { vec![self.local_cookie_key] })
     }
 
     /// When each API key was last used here (Unix milliseconds).
-    pub(crate) fn key_uses(&self) -> BTreeMap<String, i64> {
+    pub fn key_uses(&self) -> BTreeMap<String, i64> {
         self.key_uses.lock().clone()
     }
 
     /// Identifies the caller of a request.
-    pub(super) async fn authenticate(&self, parts: &Parts) -> Result<Identity, ApiError> {
+    pub(crate) async fn authenticate(&self, parts: &Parts) -> Result<Identity, ApiError> {
         let web = self.web.current();
         let is_open = web.is_open(self.allows_anonymous);
         let foreign = key_of_other_clients(parts).map(|key| format!("Bearer {key}"));
@@ -149,7 +152,7 @@ impl Authenticator {
 
     /// Records a denied request of an authenticated caller in the audit log. The entries are rate-limited, so
     /// that they cannot fill the disk.
-    pub(super) fn record_denial(&self, caller: &Caller, parts: &Parts, error: &ApiError) {
+    pub(crate) fn record_denial(&self, caller: &Caller, parts: &Parts, error: &ApiError) {
         let ((status, with), who, from) =
             (error.clone().into_plain(), caller.name.clone(), client_address(parts));
         let what = format!("{} {}", parts.method, parts.uri.path());

@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 
+use crate::config_error::SettingError;
+
 /// Maximum number of concurrent password checks, so that guessing cannot use all cores.
 const CHECKS_MAX: usize = 2;
 /// Size of the cache. Each user needs one entry; negative results are evicted first.
@@ -18,7 +20,7 @@ const CACHE_ENTRIES_MAX: usize = 10_000;
 
 /// The users of the web configuration.
 #[derive(Clone)]
-pub(super) struct Users(Arc<Inner>);
+pub(crate) struct Users(Arc<Inner>);
 
 struct Inner {
     /// The bcrypt hash of each user's password.
@@ -30,15 +32,13 @@ struct Inner {
 
 impl Users {
     /// Returns `None` if there are no users.
-    pub(super) fn new(hashes: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
+    pub(crate) fn new(hashes: &BTreeMap<String, String>) -> Result<Option<Self>, SettingError> {
         for (name, hash) in hashes {
             if name.contains(':') {
-                return Err(format!("invalid user name {name:?}: expected one without a colon"));
+                return Err(SettingError::InvalidUserName(name.clone()));
             }
             if hash.parse::<bcrypt::HashParts>().is_err() {
-                return Err(format!(
-                    "the password of user {name:?} is no bcrypt hash: make one with `htpasswd -nBC 10 {name}`"
-                ));
+                return Err(SettingError::InvalidPasswordHash(name.clone()));
             }
         }
         let inner = Inner {
@@ -50,13 +50,13 @@ impl Users {
     }
 
     /// The cached result for an `Authorization` header.
-    pub(super) fn cached(&self, header: &[u8]) -> Option<bool> {
+    pub(crate) fn cached(&self, header: &[u8]) -> Option<bool> {
         let digest: [u8; 32] = Sha256::digest(header).into();
         self.0.checked.lock().get(&digest).copied()
     }
 
     /// Whether an `Authorization` header has the name and the password of a user.
-    pub(super) async fn verify(&self, header: &[u8]) -> bool {
+    pub(crate) async fn verify(&self, header: &[u8]) -> bool {
         if let Some(is_valid) = self.cached(header) {
             return is_valid;
         }
@@ -98,10 +98,10 @@ impl Inner {
 /// An `Authorization` header with the scheme `Basic` that cannot be decoded.
 #[derive(Debug, thiserror::Error)]
 #[error("the Authorization header is not valid basic authentication")]
-pub(super) struct MalformedBasicAuth;
+pub(crate) struct MalformedBasicAuth;
 
 /// Decodes the user name and password of an `Authorization` header. Returns `None` for other schemes.
-pub(super) fn name_and_password(header: &[u8]) -> Result<Option<(String, String)>, MalformedBasicAuth> {
+pub(crate) fn name_and_password(header: &[u8]) -> Result<Option<(String, String)>, MalformedBasicAuth> {
     let Some((scheme, encoded)) = std::str::from_utf8(header).ok().and_then(|text| text.split_once(' '))
     else {
         return Ok(None);
@@ -155,7 +155,7 @@ mod tests {
     fn a_password_must_be_hashed() {
         let users =
             |name: &str, hash: &str| Users::new(&BTreeMap::from([(name.to_owned(), hash.to_owned())]));
-        assert!(users("ann", "secret").is_err_and(|text| text.contains("htpasswd")));
+        assert!(users("ann", "secret").is_err_and(|error| error.to_string().contains("htpasswd")));
         assert!(users("a:b", &bcrypt::hash("x", 4).expect("hashes")).is_err());
     }
 }

@@ -7,25 +7,23 @@ use axum::http::request::Parts;
 use saturn_model::TenantId;
 use saturn_ring::{AccessScope, ApiKey, CRITICAL, Grant};
 
-use super::Permission;
+use crate::auth::permission::Permission;
 use crate::error::ApiError;
-
-
 
 /// The identity and grants of the client that sent a request.
 #[derive(Clone, Debug)]
-pub(crate) struct Caller {
+pub struct Caller {
     /// The name in the audit log.
-    pub(crate) name: String,
+    pub name: String,
     grants: Vec<Grant>,
-    pub(super) authentication: Authentication,
+    pub(crate) authentication: Authentication,
     /// The id of the API key, and its settings.
     key: Option<(String, BTreeMap<String, u64>)>,
 }
 
 /// How the caller authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Authentication {
+pub(crate) enum Authentication {
     /// No credentials.
     None,
     /// A credential that can be revoked.
@@ -36,7 +34,7 @@ pub(super) enum Authentication {
 
 impl Caller {
     /// An unauthenticated caller, where anonymous access is allowed.
-    pub(super) fn anonymous(grant: Grant) -> Self {
+    pub(crate) fn anonymous(grant: Grant) -> Self {
         Self {
             name: "anonymous".into(),
             grants: vec![grant],
@@ -46,18 +44,18 @@ impl Caller {
     }
 
     /// A caller with a credential. `name` appears in the audit log.
-    pub(super) fn authenticated(name: String, grants: Vec<Grant>) -> Self {
+    pub(crate) fn authenticated(name: String, grants: Vec<Grant>) -> Self {
         Self { name, grants, authentication: Authentication::Credential, key: None }
     }
 
     /// A caller with an API key.
-    pub(super) fn with_api_key(id: String, key: ApiKey) -> Self {
+    pub(crate) fn with_api_key(id: String, key: ApiKey) -> Self {
         let caller = Self::authenticated(format!("key {id}"), vec![key.grant]);
         Self { key: Some((id, key.settings)), ..caller }
     }
 
     /// A caller with the cluster secret.
-    pub(super) fn operator() -> Self {
+    pub(crate) fn operator() -> Self {
         Self {
             name: "operator".into(),
             grants: vec![Grant::everything()],
@@ -72,7 +70,7 @@ impl Caller {
     }
 
     /// Whether the caller's requests have priority under overload.
-    pub(crate) fn is_critical(&self) -> bool {
+    pub fn is_critical(&self) -> bool {
         self.key().is_some_and(|(_, settings)| settings.get(CRITICAL).is_some_and(|value| *value != 0))
     }
 
@@ -90,13 +88,13 @@ impl Caller {
     }
 
     /// The caller's scopes, each with its tenants. `None` means all tenants.
-    pub(super) fn scopes(&self) -> BTreeMap<&'static str, Option<BTreeSet<TenantId>>> {
+    pub(crate) fn scopes(&self) -> BTreeMap<&'static str, Option<BTreeSet<TenantId>>> {
         let of = |scope: AccessScope| Some((scope.name(), self.grant_for(scope)?.tenants));
         AccessScope::ALL.into_iter().filter_map(of).collect()
     }
 
     /// Checks a permission. Returns the grant that gives it, which names the allowed tenants.
-    pub(crate) fn check(&self, permission: Permission) -> Result<Grant, ApiError> {
+    pub fn check(&self, permission: Permission) -> Result<Grant, ApiError> {
         let Some(scope) = permission.scope() else { return Ok(Grant::everything()) };
         let is_for_all = !matches!(permission, Permission::Tenant(_));
         let grant = self.grant_for(scope).filter(|grant| !is_for_all || grant.covers_all());
@@ -122,7 +120,7 @@ impl Caller {
 }
 
 /// All scopes, except `admin` if the cluster has a secret.
-pub(super) fn default_grant(has_secret: bool) -> Grant {
+pub(crate) fn default_grant(has_secret: bool) -> Grant {
     let mut grant = Grant::everything();
     if has_secret {
         grant.scopes.remove(&AccessScope::Admin);

@@ -17,7 +17,7 @@ const TRACKED_MAX: usize = 100_000;
 
 /// Recent failed attempts, by address and by name.
 #[derive(Default)]
-pub(super) struct FailureLimiter {
+pub(crate) struct FailureLimiter {
     recent: Mutex<HashMap<String, FailedAttempts>>,
     hasher: RandomState,
 }
@@ -29,7 +29,7 @@ struct FailedAttempts {
 
 impl FailureLimiter {
     /// Counts a wrong credential. Returns whether it is new in the current window.
-    pub(super) fn count(&self, subjects: [&str; 2], credential: &[u8]) -> bool {
+    pub(crate) fn count(&self, subjects: [&str; 2], credential: &[u8]) -> bool {
         let hash = self.hasher.hash_one(credential);
         let mut recent = self.recent.lock();
         if recent.len() >= TRACKED_MAX {
@@ -47,7 +47,7 @@ impl FailureLimiter {
     }
 
     /// Whether the address or the name has too many failed attempts.
-    pub(super) fn is_exceeded(&self, subjects: [&str; 2]) -> bool {
+    pub(crate) fn is_exceeded(&self, subjects: [&str; 2]) -> bool {
         let recent = self.recent.lock();
         let is_over = |one: &str| {
             let attempts = recent.get(one).filter(|attempts| attempts.since.elapsed() < WINDOW);

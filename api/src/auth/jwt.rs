@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use super::roles::Principal;
+use crate::config_error::SettingError;
 
 /// How often published keys are fetched. An issuer must publish a new key this long before it uses it.
 const FETCH_INTERVAL: Duration = Duration::from_secs(60);
@@ -29,30 +30,30 @@ const LEEWAY_SECONDS: u64 = 30;
 /// An entry of the section `token_issuers`.
 #[derive(Clone, Debug, Deserialize, PartialEq)]
 #[serde(deny_unknown_fields)]
-pub(super) struct IssuerSettings {
-    pub(super) issuer: String,
-    pub(super) audience: String,
+pub(crate) struct IssuerSettings {
+    pub(crate) issuer: String,
+    pub(crate) audience: String,
     /// A public key in PEM, or a JSON Web Key Set. If it is not set, the keys are fetched from the issuer.
     #[serde(default)]
-    pub(super) keys_file: Option<PathBuf>,
+    pub(crate) keys_file: Option<PathBuf>,
     #[serde(default)]
-    pub(super) keys_url: Option<String>,
+    pub(crate) keys_url: Option<String>,
     #[serde(default = "default_claim")]
-    pub(super) groups_claim: String,
+    pub(crate) groups_claim: String,
 }
 
-pub(super) fn default_claim() -> String {
+pub(crate) fn default_claim() -> String {
     "groups".to_owned()
 }
 
 /// The issuer's OpenID configuration.
 #[derive(Clone, Debug, Deserialize)]
-pub(super) struct Endpoints {
+pub(crate) struct Endpoints {
     issuer: String,
     jwks_uri: String,
-    pub(super) authorization_endpoint: String,
-    pub(super) token_endpoint: String,
-    pub(super) userinfo_endpoint: Option<String>,
+    pub(crate) authorization_endpoint: String,
+    pub(crate) token_endpoint: String,
+    pub(crate) userinfo_endpoint: Option<String>,
 }
 
 /// A public key and the only algorithm that it may be used with.
@@ -74,31 +75,31 @@ struct IssuerState {
 }
 
 /// The subject of a token.
-pub(super) struct TokenSubject {
+pub(crate) struct TokenSubject {
     /// The name in the audit log.
-    pub(super) name: String,
-    pub(super) names: Vec<Principal>,
+    pub(crate) name: String,
+    pub(crate) names: Vec<Principal>,
     /// Expiry of the token, in Unix seconds.
     expires: u64,
 }
 
 /// An issuer whose tokens are accepted.
-pub(super) struct Issuer {
+pub(crate) struct Issuer {
     settings: IssuerSettings,
     state: Mutex<IssuerState>,
 }
 
 /// The claims of a valid token.
 #[derive(Debug, Deserialize)]
-pub(super) struct Claims {
-    pub(super) sub: String,
+pub(crate) struct Claims {
+    pub(crate) sub: String,
     #[serde(flatten)]
-    pub(super) others: Map<String, Value>,
+    pub(crate) others: Map<String, Value>,
 }
 
 impl Claims {
     /// The values of a claim that is a string or a list of strings.
-    pub(super) fn strings(&self, claim: &str) -> Vec<String> {
+    pub(crate) fn strings(&self, claim: &str) -> Vec<String> {
         match self.others.get(claim) {
             Some(Value::String(one)) => vec![one.clone()],
             Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
@@ -109,7 +110,7 @@ impl Claims {
 
 /// The reason why a token is not accepted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum TokenError {
+pub(crate) enum TokenError {
     /// The token has another issuer or audience, has expired, or has an invalid signature.
     #[error("the token is not valid")]
     Invalid,
@@ -118,25 +119,58 @@ pub(super) enum TokenError {
     KeysUnknown(String),
 }
 
+/// A failed exchange with a token issuer or sign-in provider.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProviderError {
+    #[error("{0:#}")]
+    Request(anyhow::Error),
+    #[error("{0} answers with more than {RESPONSE_BYTES_MAX} bytes")]
+    TooLarge(Url),
+    #[error("{url} answers with something else: {reason}")]
+    InvalidResponse { url: Url, reason: serde_json::Error },
+    #[error("it calls itself {0}: write its name in the same way")]
+    WrongIssuer(String),
+    #[error("it publishes no key for RS256, ES256 or EdDSA")]
+    NoKeys,
+    #[error(transparent)]
+    InsecureUrl(#[from] SettingError),
+    #[error(transparent)]
+    InvalidUrl(#[from] oauth2::url::ParseError),
+    #[error("the sign-in provider does not answer yet: the log of this node says why")]
+    NotDiscovered,
+    #[error("the provider gave no token: {0:#}")]
+    NoToken(anyhow::Error),
+    #[error(transparent)]
+    InvalidToken(#[from] TokenError),
+    #[error("the provider's token is for another sign-in")]
+    WrongNonce,
+}
+
+impl From<reqwest::Error> for ProviderError {
+    fn from(error: reqwest::Error) -> Self {
+        Self::Request(error.into())
+    }
+}
+
 impl Issuer {
     /// Creates an issuer. `keys` is the content of its `keys_file`.
-    pub(super) fn new(settings: IssuerSettings, keys: Option<&[u8]>) -> Result<Self, String> {
+    pub(crate) fn new(settings: IssuerSettings, keys: Option<&[u8]>) -> Result<Self, SettingError> {
         let url = settings.keys_url.as_ref().unwrap_or(&settings.issuer);
         if settings.keys_file.is_none() {
             check_url(url)?;
         } else if settings.keys_url.is_some() {
-            return Err(format!("the issuer {} has keys_file and keys_url: remove one", settings.issuer));
+            return Err(SettingError::TwoKeySources(settings.issuer));
         }
         let keys = keys.map(|keys| parse_keys(keys).map(Arc::from)).transpose()?;
         Ok(Self { settings, state: Mutex::new(IssuerState { keys, ..IssuerState::default() }) })
     }
 
-    pub(super) fn endpoints(&self) -> Option<Endpoints> {
+    pub(crate) fn endpoints(&self) -> Option<Endpoints> {
         self.state.lock().endpoints.clone()
     }
 
     /// Returns the claims of a token if this issuer signed it for the configured audience.
-    pub(super) fn verify(&self, token: &str) -> Result<Claims, TokenError> {
+    pub(crate) fn verify(&self, token: &str) -> Result<Claims, TokenError> {
         let id = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Invalid)?.kid;
         let keys = self.state.lock().keys.clone();
         let keys = keys.ok_or_else(|| TokenError::KeysUnknown(self.settings.issuer.clone()))?;
@@ -156,7 +190,7 @@ impl Issuer {
 
     /// Returns the subject of a valid token. The result is cached, because checking a signature takes more
     /// CPU time than a small write.
-    pub(super) fn subject(&self, token: &str) -> Result<Arc<TokenSubject>, TokenError> {
+    pub(crate) fn subject(&self, token: &str) -> Result<Arc<TokenSubject>, TokenError> {
         let now = jsonwebtoken::get_current_timestamp();
         let cached = self.state.lock().subjects.get(token).cloned();
         if let Some(subject) = cached.filter(|subject| now < subject.expires) {
@@ -176,7 +210,7 @@ impl Issuer {
     }
 
     /// Fetches the keys if they are due.
-    pub(super) async fn refresh(&self) {
+    pub(crate) async fn refresh(&self) {
         let is_due = {
             let state = self.state.lock();
             state.fetched.is_none_or(|fetched| fetched.elapsed() >= FETCH_INTERVAL)
@@ -192,6 +226,7 @@ impl Issuer {
                 *state = IssuerState { keys, endpoints, fetched, ..IssuerState::default() };
             }
             Err(error) => {
+                let error = error.to_string();
                 if error != state.last_error {
                     let issuer = &self.settings.issuer;
                     tracing::error!(issuer, error, "cannot fetch the keys of a token issuer; trying again");
@@ -201,7 +236,7 @@ impl Issuer {
         }
     }
 
-    async fn fetch(&self) -> Result<(Vec<TokenKey>, Option<Endpoints>), String> {
+    async fn fetch(&self) -> Result<(Vec<TokenKey>, Option<Endpoints>), ProviderError> {
         let client = client()?;
         let (url, endpoints) = match &self.settings.keys_url {
             Some(url) => (url.clone(), None),
@@ -210,10 +245,7 @@ impl Issuer {
                 let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
                 let endpoints: Endpoints = fetch(client.get(url)).await?;
                 if endpoints.issuer != *issuer {
-                    return Err(format!(
-                        "it calls itself {}: write its name in the same way",
-                        endpoints.issuer
-                    ));
+                    return Err(ProviderError::WrongIssuer(endpoints.issuer));
                 }
                 for url in [&endpoints.jwks_uri, &endpoints.authorization_endpoint, &endpoints.token_endpoint]
                 {
@@ -223,56 +255,47 @@ impl Issuer {
             }
         };
         let keys = supported_keys(&fetch(client.get(url)).await?);
-        if keys.is_empty() {
-            Err("it publishes no key for RS256, ES256 or EdDSA".to_owned())
-        } else {
-            Ok((keys, endpoints))
-        }
+        if keys.is_empty() { Err(ProviderError::NoKeys) } else { Ok((keys, endpoints)) }
     }
 }
 
 /// An HTTP client that does not follow redirects.
-pub(super) fn client() -> Result<Client, String> {
+pub(crate) fn client() -> Result<Client, ProviderError> {
     let builder = Client::builder().redirect(redirect::Policy::none()).timeout(FETCH_TIMEOUT);
-    builder.build().map_err(|error| error.to_string())
+    Ok(builder.build()?)
 }
 
-pub(super) async fn fetch<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Result<T, String> {
-    let explain = |error: reqwest::Error| format!("{:#}", anyhow::Error::from(error));
-    let mut response = request.send().await.and_then(reqwest::Response::error_for_status).map_err(explain)?;
+pub(crate) async fn fetch<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Result<T, ProviderError> {
+    let mut response = request.send().await.and_then(reqwest::Response::error_for_status)?;
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(explain)? {
+    while let Some(chunk) = response.chunk().await? {
         if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
-            return Err(format!("{} answers with more than {RESPONSE_BYTES_MAX} bytes", response.url()));
+            return Err(ProviderError::TooLarge(response.url().clone()));
         }
         body.extend_from_slice(&chunk);
     }
     serde_json::from_slice(&body)
-        .map_err(|error| format!("{} answers with something else: {error}", response.url()))
+        .map_err(|reason| ProviderError::InvalidResponse { url: response.url().clone(), reason })
 }
 
 /// Requires HTTPS, except on loopback, so that responses cannot be forged in transit.
-pub(super) fn check_url(text: &str) -> Result<(), String> {
-    let url = Url::parse(text).map_err(|error| format!("invalid URL {text:?}: {error}"))?;
+pub(crate) fn check_url(text: &str) -> Result<(), SettingError> {
+    let invalid = |reason: String| SettingError::InvalidUrl { url: text.to_owned(), reason };
+    let url = Url::parse(text).map_err(|error| invalid(error.to_string()))?;
     let is_local = matches!(url.host_str(), Some("localhost" | "127.0.0.1" | "[::1]"));
     match url.scheme() {
         "https" => Ok(()),
         "http" if is_local => Ok(()),
-        _ => Err(format!("invalid URL {text:?}: expected https://")),
+        _ => Err(invalid("expected https://".to_owned())),
     }
 }
 
 /// Parses a key file: a JSON Web Key Set, or one key in PEM.
-fn parse_keys(file: &[u8]) -> Result<Vec<TokenKey>, String> {
+fn parse_keys(file: &[u8]) -> Result<Vec<TokenKey>, SettingError> {
     if file.trim_ascii_start().starts_with(b"{") {
-        let set: JwkSet =
-            serde_json::from_slice(file).map_err(|error| format!("keys_file is no key set: {error}"))?;
+        let set: JwkSet = serde_json::from_slice(file).map_err(SettingError::InvalidKeySet)?;
         let keys = supported_keys(&set);
-        return if keys.is_empty() {
-            Err("keys_file has no key for RS256, ES256 or EdDSA".to_owned())
-        } else {
-            Ok(keys)
-        };
+        return if keys.is_empty() { Err(SettingError::NoSupportedKey) } else { Ok(keys) };
     }
     // The PEM parser accepts every curve.
     let is_p256 =
@@ -283,7 +306,7 @@ fn parse_keys(file: &[u8]) -> Result<Vec<TokenKey>, String> {
         (Algorithm::EdDSA, DecodingKey::from_ed_pem(file).ok()),
     ];
     let key = kinds.into_iter().find_map(|(algorithm, key)| Some((algorithm, key?)));
-    let (algorithm, key) = key.ok_or("keys_file has no public key in PEM (RSA, P-256 or Ed25519)")?;
+    let (algorithm, key) = key.ok_or(SettingError::NoPublicKey)?;
     Ok(vec![TokenKey { id: None, algorithm, key }])
 }
 
@@ -413,7 +436,7 @@ mod tests {
     #[test]
     fn keys_are_fetched_only_over_https_or_loopback() {
         for good in ["https://login.example.com", "http://localhost:8080/x", "http://127.0.0.1"] {
-            assert_eq!(check_url(good), Ok(()));
+            assert!(check_url(good).is_ok(), "{good}");
         }
         for bad in [
             "http://login.example.com",

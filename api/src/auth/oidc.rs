@@ -15,15 +15,17 @@ use serde::{Deserialize, Serialize};
 
 use super::jwt::{self, Claims, Endpoints, Issuer, IssuerSettings, check_url};
 use super::session::SessionUser;
+use crate::auth::jwt::ProviderError;
+use crate::config_error::SettingError;
 
 /// The section `sign_in` of the web configuration.
 #[derive(Clone, Debug, Deserialize, PartialEq)]
 #[serde(deny_unknown_fields)]
-pub(super) struct SignInSettings {
+pub(crate) struct SignInSettings {
     issuer: String,
     client_id: String,
     #[serde(default)]
-    pub(super) client_secret_file: Option<PathBuf>,
+    pub(crate) client_secret_file: Option<PathBuf>,
     /// The external URL of Saturn.
     url: String,
     /// The scopes to request besides `openid`.
@@ -39,16 +41,16 @@ fn default_scopes() -> Vec<String> {
 }
 
 /// The OpenID Connect provider of the web configuration.
-pub(super) struct OidcProvider {
+pub(crate) struct OidcProvider {
     settings: SignInSettings,
     secret: Option<String>,
-    pub(super) issuer: Issuer,
+    pub(crate) issuer: Issuer,
 }
 
 /// The values of a sign-in that must match when the browser returns from the provider.
 #[derive(Serialize, Deserialize)]
-pub(super) struct SignInAttempt {
-    pub(super) state: String,
+pub(crate) struct SignInAttempt {
+    pub(crate) state: String,
     nonce: String,
     verifier: String,
 }
@@ -76,7 +78,7 @@ type Client = oauth2::Client<
 
 impl OidcProvider {
     /// Creates a provider. `secret` is the content of `client_secret_file`.
-    pub(super) fn new(settings: SignInSettings, secret: Option<&[u8]>) -> Result<Self, String> {
+    pub(crate) fn new(settings: SignInSettings, secret: Option<&[u8]>) -> Result<Self, SettingError> {
         check_url(&settings.url)?;
         let secret = secret.map(|secret| String::from_utf8_lossy(secret).trim().to_owned());
         let issuer = IssuerSettings {
@@ -90,14 +92,12 @@ impl OidcProvider {
     }
 
     /// Whether browsers connect with TLS.
-    pub(super) fn is_secure(&self) -> bool {
+    pub(crate) fn is_secure(&self) -> bool {
         self.settings.url.starts_with("https:")
     }
 
-    fn endpoints(&self) -> Result<Endpoints, String> {
-        self.issuer.endpoints().ok_or_else(|| {
-            "the sign-in provider does not answer yet: the log of this node says why".to_owned()
-        })
+    fn endpoints(&self) -> Result<Endpoints, ProviderError> {
+        self.issuer.endpoints().ok_or(ProviderError::NotDiscovered)
     }
 
     fn client(&self, endpoints: &Endpoints) -> Result<Client, ParseError> {
@@ -113,8 +113,8 @@ impl OidcProvider {
     }
 
     /// Starts a sign-in. Returns the provider's URL for the browser.
-    pub(super) fn begin(&self) -> Result<(Url, SignInAttempt), String> {
-        let client = self.client(&self.endpoints()?).map_err(|error| error.to_string())?;
+    pub(crate) fn begin(&self) -> Result<(Url, SignInAttempt), ProviderError> {
+        let client = self.client(&self.endpoints()?)?;
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let nonce = CsrfToken::new_random().into_secret();
         let scopes = std::iter::once("openid".to_owned()).chain(self.settings.scopes.iter().cloned());
@@ -128,20 +128,22 @@ impl OidcProvider {
     }
 
     /// Completes a sign-in with the authorization code from the callback.
-    pub(super) async fn finish(&self, attempt: SignInAttempt, code: String) -> Result<SessionUser, String> {
+    pub(crate) async fn finish(
+        &self,
+        attempt: SignInAttempt,
+        code: String,
+    ) -> Result<SessionUser, ProviderError> {
         let endpoints = self.endpoints()?;
         let http = jwt::client()?;
         let send = |request: HttpRequest| send(http.clone(), request);
-        let client = self.client(&endpoints).map_err(|error| error.to_string())?;
+        let client = self.client(&endpoints)?;
         let request = client.exchange_code(AuthorizationCode::new(code));
         let request = request.set_pkce_verifier(PkceCodeVerifier::new(attempt.verifier));
         let response = request.request_async(&send).await;
-        let response = response
-            .map_err(|error| format!("the provider gave no token: {:#}", anyhow::Error::from(error)))?;
-        let mut claims =
-            self.issuer.verify(&response.extra_fields().id_token).map_err(|error| error.to_string())?;
+        let response = response.map_err(|error| ProviderError::NoToken(error.into()))?;
+        let mut claims = self.issuer.verify(&response.extra_fields().id_token)?;
         if claims.strings("nonce") != [attempt.nonce] {
-            return Err("the provider's token is for another sign-in".to_owned());
+            return Err(ProviderError::WrongNonce);
         }
         let groups = &self.settings.groups_claim;
         // Some providers leave the groups out of the token.
@@ -160,10 +162,10 @@ impl OidcProvider {
 }
 
 async fn send(client: reqwest::Client, request: HttpRequest) -> Result<HttpResponse, reqwest::Error> {
-    let answer = client.execute(request.try_into()?).await?;
+    let received = client.execute(request.try_into()?).await?;
     let mut response = HttpResponse::default();
-    *response.status_mut() = answer.status();
-    *response.headers_mut() = answer.headers().clone();
-    *response.body_mut() = answer.bytes().await?.into();
+    *response.status_mut() = received.status();
+    *response.headers_mut() = received.headers().clone();
+    *response.body_mut() = received.bytes().await?.into();
     Ok(response)
 }

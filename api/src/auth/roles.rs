@@ -6,10 +6,12 @@ use saturn_model::TenantId;
 use saturn_ring::{AccessScope, Grant};
 use serde::Deserialize;
 
+use crate::config_error::SettingError;
+
 /// An entry of the section `roles`.
 #[derive(Debug, Deserialize, PartialEq)]
 #[serde(deny_unknown_fields)]
-pub(super) struct RoleSettings {
+pub(crate) struct RoleSettings {
     role: Role,
     #[serde(default)]
     tenants: Vec<String>,
@@ -48,7 +50,7 @@ impl Role {
 
 /// An authenticated name. Equal strings of different kinds are different principals.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Principal {
+pub(crate) enum Principal {
     /// A user of the section `basic_auth_users`.
     User(String),
     /// The subject of a token.
@@ -60,13 +62,14 @@ pub(super) enum Principal {
 
 /// The grants of each principal.
 #[derive(Default)]
-pub(super) struct Roles(HashMap<Principal, Vec<Grant>>);
+pub(crate) struct Roles(HashMap<Principal, Vec<Grant>>);
 
 impl Roles {
-    pub(super) fn new(settings: &[RoleSettings]) -> Result<Self, String> {
+    pub(crate) fn new(settings: &[RoleSettings]) -> Result<Self, SettingError> {
         let mut roles: HashMap<Principal, Vec<Grant>> = HashMap::new();
         for (number, one) in settings.iter().enumerate() {
-            let problem = |text: &str| format!("entry {} of roles {text}", number + 1);
+            let problem =
+                |text: &str| SettingError::InvalidRole { entry: number + 1, problem: text.to_owned() };
             let tenants: Result<BTreeSet<TenantId>, _> =
                 one.tenants.iter().map(|name| TenantId::new(name)).collect();
             let tenants = tenants.map_err(|error| problem(&format!("has an {error}")))?;
@@ -89,12 +92,12 @@ impl Roles {
         Ok(Self(roles))
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// The grants of a caller with all these principals.
-    pub(super) fn grants(&self, names: impl IntoIterator<Item = Principal>) -> Vec<Grant> {
+    pub(crate) fn grants(&self, names: impl IntoIterator<Item = Principal>) -> Vec<Grant> {
         names.into_iter().filter_map(|name| self.0.get(&name)).flatten().cloned().collect()
     }
 }
@@ -105,7 +108,7 @@ mod tests {
 
     fn roles(text: &str) -> Result<Roles, String> {
         let settings: Vec<RoleSettings> = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
-        Roles::new(&settings)
+        Roles::new(&settings).map_err(|error| error.to_string())
     }
 
     #[test]

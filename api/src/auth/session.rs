@@ -8,47 +8,48 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::roles::Principal;
-use super::signed_token::{SigningKeys, sign, verify};
+use super::signed_token::SigningKeys;
+use crate::auth::signed_token::{sign_token, verify_token};
 
 /// The session cookie. Users keep their groups until it expires and they sign in again.
-pub(super) const SESSION: Cookie = Cookie { name: "saturn_session", lifetime: Duration::from_secs(8 * 3600) };
+pub(crate) const SESSION: Cookie = Cookie { name: "saturn_session", lifetime: Duration::from_secs(8 * 3600) };
 /// The cookie of a sign-in in progress. It lasts long enough to type a password.
-pub(super) const ATTEMPT: Cookie = Cookie { name: "saturn_sign_in", lifetime: Duration::from_secs(600) };
+pub(crate) const ATTEMPT: Cookie = Cookie { name: "saturn_sign_in", lifetime: Duration::from_secs(600) };
 
 /// The name and lifetime of a cookie.
-pub(super) struct Cookie {
+pub(crate) struct Cookie {
     name: &'static str,
     lifetime: Duration,
 }
 
 /// A signed-in user.
 #[derive(Serialize, Deserialize)]
-pub(super) struct SessionUser {
-    pub(super) sub: String,
+pub(crate) struct SessionUser {
+    pub(crate) sub: String,
     /// The display name.
-    pub(super) name: String,
-    pub(super) groups: Vec<String>,
+    pub(crate) name: String,
+    pub(crate) groups: Vec<String>,
 }
 
 impl SessionUser {
     /// Returns the user of the request's session cookie.
-    pub(super) fn from_cookie(headers: &HeaderMap, keys: &SigningKeys) -> Option<Self> {
+    pub(crate) fn from_cookie(headers: &HeaderMap, keys: &SigningKeys) -> Option<Self> {
         SESSION.read(headers, keys)
     }
 
-    pub(super) fn principals(&self) -> impl Iterator<Item = Principal> {
+    pub(crate) fn principals(&self) -> impl Iterator<Item = Principal> {
         self.groups.iter().cloned().map(Principal::Group).chain([Principal::Subject(self.sub.clone())])
     }
 }
 
 impl Cookie {
     /// The `Set-Cookie` value that stores `content`.
-    pub(super) fn set<T: Serialize>(&self, content: T, keys: &SigningKeys, is_secure: bool) -> HeaderValue {
-        self.header(&sign(self.name, content, self.lifetime, keys), self.lifetime, is_secure)
+    pub(crate) fn set<T: Serialize>(&self, content: T, keys: &SigningKeys, is_secure: bool) -> HeaderValue {
+        self.header(&sign_token(self.name, content, self.lifetime, keys), self.lifetime, is_secure)
     }
 
     /// The `Set-Cookie` value that removes the cookie.
-    pub(super) fn clear(&self, is_secure: bool) -> HeaderValue {
+    pub(crate) fn clear(&self, is_secure: bool) -> HeaderValue {
         self.header("", Duration::ZERO, is_secure)
     }
 
@@ -60,12 +61,12 @@ impl Cookie {
     }
 
     /// Returns the content of the cookie if its signature is valid and it has not expired.
-    pub(super) fn read<T: DeserializeOwned>(&self, headers: &HeaderMap, keys: &SigningKeys) -> Option<T> {
+    pub(crate) fn read<T: DeserializeOwned>(&self, headers: &HeaderMap, keys: &SigningKeys) -> Option<T> {
         let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
         let mut pairs =
             cookies.flat_map(|text| text.split(';')).filter_map(|pair| pair.trim().split_once('='));
         let (_, token) = pairs.find(|(name, _)| *name == self.name)?;
-        verify(self.name, token, keys)
+        verify_token(self.name, token, keys)
     }
 }
 

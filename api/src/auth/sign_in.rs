@@ -5,23 +5,22 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{Query, Request, State};
 use axum::http::header::{ACCEPT, CACHE_CONTROL, SET_COOKIE};
+use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::get;
 use saturn_proto::audit::AuditEntry;
 use serde::Deserialize;
 
-use super::Permission;
 use super::authenticator::Authenticator;
 use super::caller::Caller;
-use crate::listener::client_address;
 use super::oidc::{OidcProvider, SignInAttempt};
 use super::session::{ATTEMPT, SESSION, SessionUser};
 use super::web_config::ActiveWebConfig;
+use crate::auth::permission::Permission;
+use crate::client::client_address;
 use crate::error::ApiError;
 use crate::response::{Warnings, success_of};
-
-
 
 /// The routes of the sign-in flow, and `/-/whoami`.
 pub(crate) fn routes(authenticator: Arc<Authenticator>) -> Router {
@@ -34,12 +33,12 @@ pub(crate) fn routes(authenticator: Arc<Authenticator>) -> Router {
 }
 
 /// The redirect to the sign-in for a browser that requests a page, if sign-in is configured.
-pub(super) fn redirect(authenticator: &Authenticator, request: &Request) -> Option<Redirect> {
-    let accepts = request.headers().get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
-    let is_page = request.method() == Method::GET && accepts.contains("text/html");
+pub(crate) fn redirect(authenticator: &Authenticator, request: &Parts) -> Option<Redirect> {
+    let accepts = request.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
+    let is_page = request.method == Method::GET && accepts.contains("text/html");
     let is_possible = is_page && authenticator.web.current().provider.is_some();
     is_possible.then(|| {
-        let to = request.uri().path_and_query().map_or("/", |path| path.as_str());
+        let to = request.uri.path_and_query().map_or("/", |path| path.as_str());
         let to: String = form_urlencoded::byte_serialize(to.as_bytes()).collect();
         Redirect::to(&format!("/-/sign-in?to={to}"))
     })
@@ -70,7 +69,7 @@ async fn begin(
 ) -> Result<Response, ApiError> {
     let web = authenticator.web.current();
     let provider = configured(&web)?;
-    let (url, attempt) = provider.begin().map_err(ApiError::unavailable)?;
+    let (url, attempt) = provider.begin().map_err(|error| ApiError::unavailable(error.to_string()))?;
     let to = params.to.filter(|to| is_local_link(to)).unwrap_or_else(|| "/".to_owned());
     let cookie = ATTEMPT.set((attempt, to), &authenticator.cookie_keys()?, provider.is_secure());
     Ok(([(SET_COOKIE, cookie)], Redirect::to(url.as_str())).into_response())
@@ -106,7 +105,7 @@ async fn finish(
             "this browser did not begin this sign-in, or took longer than 10 minutes".to_owned(),
         ));
     };
-    let user = provider.finish(attempt, code).await.map_err(denied)?;
+    let user = provider.finish(attempt, code).await.map_err(|error| denied(error.to_string()))?;
     let has_role = !web.roles.grants(user.principals()).is_empty();
     authenticator.audit.record_in_background(AuditEntry {
         who: format!("person {}", user.name),
@@ -146,7 +145,7 @@ async fn whoami(
         Err(error) if error.is_unauthorized() => None,
         Err(error) => return Err(error),
     };
-    let answer = serde_json::json!({
+    let identity = serde_json::json!({
         "name": caller.as_ref().map(|caller| &caller.name),
         // The tenants of each scope; null means all tenants.
         "scopes": caller.as_ref().map(Caller::scopes).unwrap_or_default(),
@@ -155,7 +154,7 @@ async fn whoami(
         "canSignIn": authenticator.web.current().provider.is_some(),
         "version": env!("CARGO_PKG_VERSION"),
     });
-    let mut response = success_of(&answer, &Warnings::default());
+    let mut response = success_of(&identity, &Warnings::default());
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
 }

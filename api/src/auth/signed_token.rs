@@ -18,12 +18,7 @@ struct SignedClaims<T> {
 }
 
 /// Signs a value for one purpose and a limited time. The token is not encrypted.
-pub(crate) fn sign<T: Serialize>(
-    purpose: &str,
-    content: T,
-    lifetime: Duration,
-    keys: &SigningKeys,
-) -> String {
+pub fn sign_token<T: Serialize>(purpose: &str, content: T, lifetime: Duration, keys: &SigningKeys) -> String {
     let claims =
         SignedClaims { iss: purpose.to_owned(), exp: get_current_timestamp() + lifetime.as_secs(), content };
     let key = keys.first().and_then(|key| EncodingKey::from_secret(key).ok()).expect("there is a long one");
@@ -31,7 +26,7 @@ pub(crate) fn sign<T: Serialize>(
 }
 
 /// Returns the value of a token if the cluster signed it for this purpose and it has not expired.
-pub(crate) fn verify<T: DeserializeOwned>(purpose: &str, token: &str, keys: &SigningKeys) -> Option<T> {
+pub fn verify_token<T: DeserializeOwned>(purpose: &str, token: &str, keys: &SigningKeys) -> Option<T> {
     let mut rules = Validation::new(Algorithm::HS256);
     rules.set_issuer(&[purpose]);
     rules.set_required_spec_claims(&["exp", "iss"]);

@@ -10,16 +10,13 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
+use saturn_cluster::NodeState;
 use saturn_formats::decoders::isolation::TENANT_HEADERS;
 use saturn_model::TenantId;
-use saturn_query_frontend::QueryContext;
 use saturn_ring::Grant;
-use saturn_cluster::node_state::NodeState;
 
 use super::caller::Caller;
 use crate::error::ApiError;
-
-
 
 /// Tenant headers of VictoriaMetrics. Its tenants are pairs of numbers, which do not map to names.
 const NUMBERED_TENANT_HEADERS: [&str; 2] = ["AccountID", "ProjectID"];
@@ -27,10 +24,10 @@ const NUMBERED_TENANT_HEADERS: [&str; 2] = ["AccountID", "ProjectID"];
 const SEPARATOR: char = '|';
 
 /// The tenant of a request, with its settings.
-pub(crate) struct Tenant(pub(crate) Arc<saturn_replication::Tenant>);
+pub struct Tenant(pub Arc<saturn_replication::Tenant>);
 
 /// The distinct tenants of a query. There is at least one.
-pub(crate) struct Tenants {
+pub struct Tenants {
     all: Vec<Arc<saturn_replication::Tenant>>,
     is_critical: bool,
     caller: String,
@@ -38,7 +35,7 @@ pub(crate) struct Tenants {
 
 impl Tenants {
     /// The tenants of a query that another node forwarded.
-    pub(crate) fn forwarded(
+    pub fn forwarded(
         all: Vec<Arc<saturn_replication::Tenant>>,
         caller_name: String,
         is_critical: bool,
@@ -46,44 +43,40 @@ impl Tenants {
         Self { all, is_critical, caller: caller_name }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &saturn_replication::Tenant> {
+    /// Iterates over the tenants.
+    pub fn iter(&self) -> impl Iterator<Item = &saturn_replication::Tenant> {
         self.all.iter().map(|tenant| &**tenant)
     }
 
-    /// The tenants, their strictest limits and the caller.
-    pub(crate) fn query_context(&self) -> QueryContext {
-        let limits = self.all.iter().map(|tenant| tenant.limits.clone());
-        QueryContext {
-            tenants: self.all.iter().map(|tenant| tenant.id.clone()).collect(),
-            limits: limits.reduce(|all, limits| all.strictest(&limits)).unwrap_or_default(),
-            is_critical: self.is_critical,
-            caller: self.caller.clone(),
-        }
+    /// The name of the caller.
+    pub fn caller(&self) -> &str {
+        &self.caller
     }
 
-    pub(crate) fn is_federated(&self) -> bool {
+    /// Whether the caller's requests have priority under overload.
+    pub fn is_critical(&self) -> bool {
+        self.is_critical
+    }
+
+    /// Whether the request names several tenants.
+    pub fn is_federated(&self) -> bool {
         self.all.len() > 1
     }
 
-    pub(crate) fn get(&self, id: &TenantId) -> &saturn_replication::Tenant {
+    /// The tenant with `id`, which must be one of these tenants.
+    pub fn get(&self, id: &TenantId) -> &saturn_replication::Tenant {
         self.all.iter().find(|tenant| tenant.id == *id).expect("it is one of them")
     }
 }
 
 /// The result of tenant resolution, stored in the request's extensions.
 #[derive(Clone)]
-pub(super) struct ResolvedTenants(Result<Vec<Arc<saturn_replication::Tenant>>, ApiError>);
+pub(crate) struct ResolvedTenants(Result<Vec<Arc<saturn_replication::Tenant>>, ApiError>);
 
 impl ResolvedTenants {
-    pub(super) fn names(&self) -> String {
+    pub(crate) fn names(&self) -> String {
         self.0.iter().flatten().map(|tenant| tenant.id.as_str()).collect::<Vec<_>>().join("|")
     }
-}
-
-/// The query context of a request for one tenant.
-pub(crate) fn query_context(tenant: &saturn_replication::Tenant) -> QueryContext {
-    let (tenants, limits) = (vec![tenant.id.clone()], tenant.limits.clone());
-    QueryContext { tenants, limits, is_critical: false, caller: String::new() }
 }
 
 impl<S: Sync> FromRequestParts<S> for Tenants {
@@ -114,7 +107,7 @@ impl<S: Sync> FromRequestParts<S> for Tenant {
 
 /// Returns the tenant names of a request, after checking that the grant covers them. An empty set means the
 /// default tenant.
-pub(super) async fn requested_names(
+pub(crate) async fn requested_names(
     parts: &mut Parts,
     grant: &Grant,
     from_user: Option<String>,
@@ -155,7 +148,7 @@ pub(super) async fn requested_names(
 }
 
 /// Looks up the current settings of the tenants, and rejects suspended ones.
-pub(super) fn resolve(names: &BTreeSet<TenantId>, state: &NodeState, is_operator: bool) -> ResolvedTenants {
+pub(crate) fn resolve(names: &BTreeSet<TenantId>, state: &NodeState, is_operator: bool) -> ResolvedTenants {
     let find = || {
         let coordinator = &state.serving()?.coordinator;
         if names.is_empty() {

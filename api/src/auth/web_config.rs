@@ -22,9 +22,8 @@ use super::basic_auth::Users;
 use super::jwt::{Issuer, IssuerSettings};
 use super::oidc::{OidcProvider, SignInSettings};
 use super::roles::{RoleSettings, Roles};
-use crate::tls::{ConfigFileError, Tls, TlsFiles, TlsSettings};
-
-
+use crate::config_error::{ConfigFileError, SettingError};
+use crate::tls::{Tls, TlsFiles, TlsSettings};
 
 /// How often the files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
@@ -68,16 +67,16 @@ pub(crate) struct ActiveWebConfig {
     /// The files that it was loaded from.
     files: Files,
     /// `None` means plain HTTP.
-    pub(super) tls: Option<Tls>,
+    pub(crate) tls: Option<Tls>,
     /// The users of basic authentication, if there are any.
-    pub(super) users: Option<Users>,
+    pub(crate) users: Option<Users>,
     /// Without roles, users and certificates may access all tenants.
-    pub(super) roles: Roles,
-    pub(super) issuers: Vec<Issuer>,
+    pub(crate) roles: Roles,
+    pub(crate) issuers: Vec<Issuer>,
     /// The OpenID Connect provider, if sign-in is configured.
-    pub(super) provider: Option<OidcProvider>,
+    pub(crate) provider: Option<OidcProvider>,
     /// Headers that are added to every response.
-    pub(super) headers: HeaderMap,
+    pub(crate) headers: HeaderMap,
 }
 
 impl ActiveWebConfig {
@@ -97,7 +96,7 @@ impl ActiveWebConfig {
     }
 
     /// Whether a client that can connect needs no further credentials.
-    pub(super) fn is_open(&self, allows_anonymous: bool) -> bool {
+    pub(crate) fn is_open(&self, allows_anonymous: bool) -> bool {
         !self.has_principals() && (allows_anonymous || self.requires_client_certificate())
     }
 
@@ -110,7 +109,7 @@ impl ActiveWebConfig {
 
 /// Handle to the current web configuration. Clones share the same state.
 #[derive(Clone, Default)]
-pub(crate) struct WebConfig {
+pub struct WebConfig {
     path: Option<PathBuf>,
     active: Arc<RwLock<Arc<ActiveWebConfig>>>,
 }
@@ -133,18 +132,18 @@ impl fmt::Debug for WebConfig {
 
 impl WebConfig {
     /// Reads the file.
-    pub(crate) fn read(path: PathBuf) -> Result<Self, ConfigFileError> {
+    pub fn read(path: PathBuf) -> Result<Self, ConfigFileError> {
         let web = Files::read(&path)?.load(&path)?;
         Ok(Self { path: Some(path), active: Arc::new(RwLock::new(Arc::new(web))) })
     }
 
     /// The configuration that is in effect.
-    pub(super) fn current(&self) -> Arc<ActiveWebConfig> {
+    pub(crate) fn current(&self) -> Arc<ActiveWebConfig> {
         Arc::clone(&self.active.read())
     }
 
     /// Whether the configuration rejects unauthenticated clients.
-    pub(crate) fn requires_authentication(&self) -> bool {
+    pub fn requires_authentication(&self) -> bool {
         self.current().requires_authentication()
     }
 
@@ -155,7 +154,7 @@ impl WebConfig {
 
     /// Reloads the files and the issuers' keys when they change. Never returns. Removed passwords are
     /// rejected after the reload.
-    pub(crate) async fn watch(self, registry: Arc<Mutex<Registry>>, audit: AuditLog) {
+    pub async fn watch(self, registry: Arc<Mutex<Registry>>, audit: AuditLog) {
         let Some(path) = self.path.clone() else { return std::future::pending().await };
         let keys = async {
             loop {
@@ -252,7 +251,7 @@ impl Files {
     }
 
     fn load(self, path: &Path) -> Result<ActiveWebConfig, ConfigFileError> {
-        let problem = |text: String| ConfigFileError::new(path, text);
+        let problem = |error: SettingError| ConfigFileError::new(path, error);
         let Settings { tls_server_config, http_server_config, basic_auth_users, .. } = &self.settings;
         let tls = match (tls_server_config, &self.certificates) {
             (Some(settings), Some(material)) => {
@@ -264,10 +263,11 @@ impl Files {
         for (name, value) in &http_server_config.headers {
             if !HEADERS.contains(&name.as_str()) {
                 let text = format!("invalid header {name:?}: expected one of {}", HEADERS.join(", "));
-                return Err(problem(text));
+                return Err(ConfigFileError::new(path, text));
             }
-            let value = HeaderValue::from_str(value)
-                .map_err(|_| problem(format!("the value of header {name} is not plain text")))?;
+            let value = HeaderValue::from_str(value).map_err(|_| {
+                ConfigFileError::new(path, format!("the value of header {name} is not plain text"))
+            })?;
             headers.insert(name.parse::<HeaderName>().expect("one of the above"), value);
         }
         let users = Users::new(basic_auth_users).map_err(problem)?;
@@ -280,7 +280,7 @@ impl Files {
         let (issuers, provider) = (issuers.map_err(problem)?, provider.transpose().map_err(problem)?);
         if roles.is_empty() && (provider.is_some() || !issuers.is_empty()) {
             let text = "roles is missing: without it, token_issuers and sign_in let nobody do anything";
-            return Err(problem(text.to_owned()));
+            return Err(ConfigFileError::new(path, text));
         }
         Ok(ActiveWebConfig { files: self, tls, users, roles, issuers, provider, headers })
     }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use saturn_ring::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::{Resource, Subject};
+use crate::limits::token_bucket::{Resource, Subject};
 
 /// Time between two reports.
 pub(crate) const REPORT_INTERVAL: Duration = Duration::from_secs(3);

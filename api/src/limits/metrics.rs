@@ -13,7 +13,7 @@ use prometheus_client::registry::Registry;
 use saturn_model::TenantId;
 use saturn_proto::report::RejectedCount;
 
-use super::Resource;
+use crate::limits::token_bucket::Resource;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TenantLabel {
@@ -28,17 +28,20 @@ struct LimitLabels {
 
 /// A tenant's usage since it was last recorded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TenantUsage {
-    pub(crate) samples: u64,
-    pub(crate) queries: u64,
-    pub(crate) read_samples: u64,
+pub struct TenantUsage {
+    /// Written samples.
+    pub samples: u64,
+    /// Queries.
+    pub queries: u64,
+    /// Samples that queries have read.
+    pub read_samples: u64,
     /// Rejections, by limit name.
-    pub(crate) rejected: BTreeMap<String, RejectedCount>,
+    pub rejected: BTreeMap<String, RejectedCount>,
 }
 
 /// The counters of all tenants. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct TenantMetrics(Arc<Mutex<HashMap<TenantId, Counts>>>);
+pub(crate) struct TenantMetrics(Arc<Mutex<HashMap<TenantId, Counts>>>);
 
 /// The counters of one tenant on this node.
 #[derive(Debug, Default)]
@@ -54,7 +57,7 @@ struct Counts {
 }
 
 impl TenantMetrics {
-    pub(super) fn new(registry: &mut Registry) -> Self {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
         let metrics = Self::default();
         registry.register_collector(Box::new(metrics.clone()));
         metrics
@@ -69,7 +72,7 @@ impl TenantMetrics {
     }
 
     /// Counts accepted samples or queries.
-    pub(super) fn count(&self, tenant: &TenantId, resource: Resource, amount: u64) {
+    pub(crate) fn count(&self, tenant: &TenantId, resource: Resource, amount: u64) {
         self.change(tenant, |counts| match resource {
             Resource::Samples => {
                 counts.samples += amount;
@@ -83,7 +86,7 @@ impl TenantMetrics {
     }
 
     /// Counts the samples that a query has read.
-    pub(super) fn count_read(&self, tenant: &TenantId, samples: u64) {
+    pub(crate) fn count_read(&self, tenant: &TenantId, samples: u64) {
         self.change(tenant, |counts| {
             counts.read_samples += samples;
             counts.recent.read_samples += samples;
@@ -91,7 +94,7 @@ impl TenantMetrics {
     }
 
     /// Returns the usage since the last call.
-    pub(super) fn take_usage(&self) -> Vec<(TenantId, TenantUsage)> {
+    pub(crate) fn take_usage(&self) -> Vec<(TenantId, TenantUsage)> {
         let mut tenants = self.0.lock();
         let usage = tenants.iter_mut().map(|(tenant, counts)| (tenant, std::mem::take(&mut counts.recent)));
         let usage = usage.filter(|(_, usage)| *usage != TenantUsage::default());
@@ -99,7 +102,7 @@ impl TenantMetrics {
     }
 
     /// Counts a rejected request.
-    pub(super) fn count_rejected_request(&self, tenant: &TenantId, limit: &str) {
+    pub(crate) fn count_rejected_request(&self, tenant: &TenantId, limit: &str) {
         self.change(tenant, |counts| {
             *counts.rejected_requests.entry(limit.to_owned()).or_default() += 1;
             counts.recent.rejected.entry(limit.to_owned()).or_default().requests += 1;
@@ -107,7 +110,7 @@ impl TenantMetrics {
     }
 
     /// Counts rejected samples of new series.
-    pub(super) fn count_rejected_samples(&self, tenant: &TenantId, limit: &str, samples: u64) {
+    pub(crate) fn count_rejected_samples(&self, tenant: &TenantId, limit: &str, samples: u64) {
         self.change(tenant, |counts| {
             *counts.rejected_samples.entry(limit.to_owned()).or_default() += samples;
             counts.recent.rejected.entry(limit.to_owned()).or_default().samples += samples;
@@ -115,7 +118,7 @@ impl TenantMetrics {
     }
 
     /// Removes the counters of inactive tenants.
-    pub(super) fn retain(&self, is_active: impl Fn(&TenantId) -> bool) {
+    pub(crate) fn retain(&self, is_active: impl Fn(&TenantId) -> bool) {
         self.0.lock().retain(|tenant, _| is_active(tenant));
     }
 

@@ -20,21 +20,23 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A rate-limited resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) enum Resource {
+pub enum Resource {
+    /// Written samples.
     Samples,
+    /// Queries and other read requests.
     Queries,
 }
 
 impl Resource {
     /// The name of the setting that limits the resource.
-    pub(super) fn limit(self) -> &'static str {
+    pub(crate) fn limit(self) -> &'static str {
         match self {
             Self::Samples => "write_rate_max",
             Self::Queries => "query_rate_max",
         }
     }
 
-    pub(super) fn unit(self) -> &'static str {
+    pub(crate) fn unit(self) -> &'static str {
         match self {
             Self::Samples => "samples",
             Self::Queries => "queries",
@@ -73,13 +75,13 @@ impl fmt::Display for Subject {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Rate {
     /// Units per second.
-    pub(super) per_second: f64,
+    pub(crate) per_second: f64,
     /// The capacity of the bucket.
     burst: f64,
 }
 
 impl Rate {
-    pub(super) fn of_tenant(limits: &Limits, resource: Resource) -> Self {
+    pub(crate) fn of_tenant(limits: &Limits, resource: Resource) -> Self {
         let (rate, burst) = match resource {
             Resource::Samples => (limits.write_rate_max, limits.write_burst_max),
             Resource::Queries => {
@@ -90,7 +92,7 @@ impl Rate {
     }
 
     /// The limit of an API key, or `None` if it has none of its own.
-    pub(super) fn of_key(settings: &BTreeMap<String, u64>, resource: Resource) -> Option<Self> {
+    pub(crate) fn of_key(settings: &BTreeMap<String, u64>, resource: Resource) -> Option<Self> {
         let rate = *settings.get(resource.limit())?;
         let burst = match resource {
             Resource::Samples => settings.get("write_burst_max").copied().unwrap_or(rate.saturating_mul(60)),
@@ -102,7 +104,7 @@ impl Rate {
 
 /// A token bucket whose balance may become negative.
 #[derive(Debug)]
-pub(super) struct TokenBucket {
+pub(crate) struct TokenBucket {
     /// The available tokens.
     balance: f64,
     rate: Rate,
@@ -120,7 +122,7 @@ pub(super) struct TokenBucket {
 }
 
 impl TokenBucket {
-    pub(super) fn new(limit: Rate, now: Instant) -> Self {
+    pub(crate) fn new(limit: Rate, now: Instant) -> Self {
         let (share, demand, typical) = (1.0, 0.0, 1.0);
         Self {
             balance: limit.burst,
@@ -135,7 +137,7 @@ impl TokenBucket {
     }
 
     /// Admits a request, or returns the number of seconds to wait.
-    pub(super) fn admit(&mut self, limit: Rate, now: Instant) -> Result<(), f64> {
+    pub(crate) fn admit(&mut self, limit: Rate, now: Instant) -> Result<(), f64> {
         self.rate = limit;
         let rate = limit.per_second * self.share;
         let refill = rate * now.duration_since(self.refilled).as_secs_f64();
@@ -148,18 +150,18 @@ impl TokenBucket {
         Err((-self.balance / rate).ceil() + 1.0)
     }
 
-    pub(super) fn charge(&mut self, amount: f64) {
+    pub(crate) fn charge(&mut self, amount: f64) {
         self.balance -= amount;
         self.demand += amount;
         self.typical += (amount - self.typical) / 10.0;
     }
 
-    pub(super) fn is_idle(&self, now: Instant) -> bool {
+    pub(crate) fn is_idle(&self, now: Instant) -> bool {
         now.duration_since(self.used) > IDLE_TIMEOUT
     }
 
     /// The demand per second since the last call, if it is significant.
-    pub(super) fn take_demand(&mut self, now: Instant) -> Option<f64> {
+    pub(crate) fn take_demand(&mut self, now: Instant) -> Option<f64> {
         let seconds = now.duration_since(self.reported).as_secs_f64().max(0.001);
         let per_second = std::mem::take(&mut self.demand) / seconds;
         self.reported = now;
@@ -171,7 +173,7 @@ impl TokenBucket {
     }
 
     /// Sets the share from the demand per second on this node and on all nodes.
-    pub(super) fn set_share(&mut self, here: f64, total: f64) {
+    pub(crate) fn set_share(&mut self, here: f64, total: f64) {
         let is_near = total > self.rate.per_second * NEAR_LIMIT;
         self.share = if is_near { (here / total).clamp(SHARE_MIN, 1.0) } else { 1.0 };
     }

@@ -1,0 +1,156 @@
+//! The request pipeline: the `tower` layers that every request passes before its handler, in their order.
+//!
+//! Two limits apply inside the handlers instead. Writes call the [`Limiter`] and their admission queue
+//! themselves, because each protocol has its own error format, and Kafka and socket sources share that path.
+//! The query frontend applies the query timeout, because it also covers rule evaluations.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::Uri;
+use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::response::Response;
+use tower::ServiceBuilder;
+
+use crate::auth::authenticator::Authenticator;
+use crate::auth::caller::Caller;
+use crate::auth::layers::{self, Guard};
+use crate::auth::permission::Permission;
+use crate::auth::sign_in;
+use crate::auth::tenant::Tenants;
+use crate::error::ApiError;
+use crate::filters::Filtering;
+use crate::limits::token_bucket::Resource;
+use crate::limits::{Charge, Limiter};
+use crate::sampling::{self, Sampling};
+
+/// The prefixes below which every route of the API also exists.
+const PREFIXES: [&str; 3] = ["/prometheus", "/api/prom", "/t/{tenant}"];
+
+/// Whether the admin endpoints are enabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AdminApi {
+    /// The endpoints work.
+    Enabled,
+    /// The endpoints return Prometheus's error for a disabled admin API.
+    Disabled,
+}
+
+/// Routes that need the same permission and the same layers.
+pub struct RouteGroup {
+    /// The permission that callers need.
+    pub permission: Permission,
+    /// The routes, without any layer of the pipeline.
+    pub routes: Router,
+    filtering: Filtering,
+    is_root_only: bool,
+    needs_admin_api: bool,
+    is_rate_limited: bool,
+}
+
+impl RouteGroup {
+    /// Creates a group that exists at the root and below each prefix.
+    pub fn new(permission: Permission, filtering: Filtering, routes: Router) -> Self {
+        Self {
+            permission,
+            routes,
+            filtering,
+            is_root_only: false,
+            needs_admin_api: false,
+            is_rate_limited: false,
+        }
+    }
+
+    /// Serves the routes only at the root.
+    #[must_use]
+    pub fn root_only(self) -> Self {
+        Self { is_root_only: true, ..self }
+    }
+
+    /// Serves the routes only if the admin API is enabled.
+    #[must_use]
+    pub fn admin_api(self) -> Self {
+        Self { needs_admin_api: true, ..self }
+    }
+
+    /// Charges each request to the query rate limits of its tenants and its API key.
+    #[must_use]
+    pub fn rate_limited(self) -> Self {
+        Self { is_rate_limited: true, ..self }
+    }
+}
+
+/// Builds routers from groups of routes.
+pub struct Pipeline {
+    /// Identifies callers.
+    pub authenticator: Arc<Authenticator>,
+    /// Holds the rate limits.
+    pub limiter: Arc<Limiter>,
+    /// Whether the admin endpoints are enabled.
+    pub admin_api: AdminApi,
+}
+
+impl Pipeline {
+    /// The endpoints of the pipeline itself, for signing in and out.
+    pub fn routes(&self) -> Vec<RouteGroup> {
+        let routes = sign_in::routes(Arc::clone(&self.authenticator));
+        vec![RouteGroup::new(Permission::Public, Filtering::Applied, routes).root_only()]
+    }
+
+    /// Builds the router of the HTTP listener. One in `traced_one_in` requests is traced without asking for it.
+    pub fn router(&self, groups: Vec<RouteGroup>, traced_one_in: u64) -> Router {
+        let (mut root, mut api) = (Router::new(), Router::new());
+        for group in groups {
+            if group.is_root_only {
+                root = root.merge(self.with_layers(group));
+            } else {
+                api = api.merge(self.with_layers(group));
+            }
+        }
+        let router = PREFIXES.iter().fold(root, |router, prefix| router.nest(prefix, api.clone())).merge(api);
+        let sampling = Arc::new(Sampling::new(traced_one_in));
+        router.fallback(not_found).layer(from_fn_with_state(sampling, sampling::trace))
+    }
+
+    /// Wraps the routes of a group in its layers. The first layer sees a request first.
+    pub fn with_layers(&self, group: RouteGroup) -> Router {
+        let guard = Guard { authenticator: Arc::clone(&self.authenticator), permission: group.permission };
+        let is_protected = group.permission != Permission::Public;
+        let is_audited = group.permission.is_administration();
+        let is_disabled = group.needs_admin_api && self.admin_api == AdminApi::Disabled;
+        let limiter = Arc::clone(&self.limiter);
+        let layers = ServiceBuilder::new()
+            .option_layer(is_protected.then(|| from_fn_with_state(guard.clone(), layers::authenticate)))
+            .option_layer(is_protected.then(|| from_fn_with_state(guard.clone(), layers::resolve_tenants)))
+            .option_layer(is_audited.then(|| from_fn_with_state(guard.clone(), layers::audit)))
+            .layer(from_fn_with_state(group.filtering, Filtering::enforce))
+            .option_layer(is_disabled.then(|| from_fn(admin_api_disabled)))
+            .option_layer(group.is_rate_limited.then(|| from_fn_with_state(limiter, limit_queries)));
+        group.routes.layer(layers)
+    }
+}
+
+/// Rejects a query if one of its tenants or its API key is over the rate limit.
+async fn limit_queries(
+    State(limiter): State<Arc<Limiter>>,
+    tenants: Tenants,
+    caller: Caller,
+    request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    for tenant in tenants.iter() {
+        let charge = Charge::new(tenant, &caller, Resource::Queries);
+        limiter.admit(&charge)?;
+        limiter.charge(&charge, 1);
+    }
+    Ok(next.run(request).await)
+}
+
+async fn admin_api_disabled(_: Request, _: Next) -> ApiError {
+    ApiError::admin_disabled()
+}
+
+async fn not_found(uri: Uri) -> ApiError {
+    ApiError::not_found(format!("there is no endpoint at {}", uri.path()))
+}
