@@ -4,12 +4,10 @@
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
+use saturn_api::{FairQueue, Permit, QueueFull, QueueLimits, Requester, Tenants};
 use saturn_model::{Limits, MemoryPool, TenantId};
-use saturn_api::{FairQueue, Permit, QueueFull, Requester};
 
-use crate::QueryError;
-
-
+use crate::error::QueryError;
 
 /// How often a query that waits for memory checks whether enough is free.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -25,6 +23,25 @@ pub struct QueryContext {
     pub is_critical: bool,
     /// The caller's name, for the query log.
     pub caller: String,
+}
+
+impl QueryContext {
+    /// The context of an HTTP request. With several tenants, the strictest of their limits apply.
+    pub fn of_request(tenants: &Tenants) -> Self {
+        let limits = tenants.iter().map(|tenant| tenant.limits.clone());
+        Self {
+            tenants: tenants.iter().map(|tenant| tenant.id.clone()).collect(),
+            limits: limits.reduce(|all, limits| all.strictest(&limits)).unwrap_or_default(),
+            is_critical: tenants.is_critical(),
+            caller: tenants.caller().to_owned(),
+        }
+    }
+
+    /// The context of an anonymous request for one tenant.
+    pub fn of_tenant(tenant: &saturn_replication::Tenant) -> Self {
+        let (tenants, limits) = (vec![tenant.id.clone()], tenant.limits.clone());
+        Self { tenants, limits, is_critical: false, caller: String::new() }
+    }
 }
 
 /// The queues of read requests.
@@ -43,9 +60,9 @@ pub struct QueryPermit {
 
 impl Admission {
     /// Creates the queues. The gauge `running` counts admitted requests.
-    pub(crate) fn new((running_max, queue_max): (usize, usize), running: Gauge, memory: MemoryPool) -> Self {
-        let heavy = FairQueue::new((1, queue_max), Gauge::default());
-        Self { queue: FairQueue::new((running_max, queue_max), running), heavy, memory }
+    pub(crate) fn new(limits: QueueLimits, running: Gauge, memory: MemoryPool) -> Self {
+        let heavy = FairQueue::new(QueueLimits { running_max: 1, ..limits }, Gauge::default());
+        Self { queue: FairQueue::new(limits, running), heavy, memory }
     }
 
     /// Waits until the request may run.
@@ -80,7 +97,11 @@ mod tests {
     use super::*;
 
     fn admission(running: usize, queue: usize, memory: &MemoryPool) -> Admission {
-        Admission::new((running, queue), Gauge::default(), memory.clone())
+        Admission::new(
+            QueueLimits { running_max: running, queue_max: queue },
+            Gauge::default(),
+            memory.clone(),
+        )
     }
 
     fn context(tenant: &str) -> QueryContext {

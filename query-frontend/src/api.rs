@@ -1,35 +1,62 @@
-//! Prometheus's API: a query in, JSON out.
-//!
-//! `query.rs` is the beginning of a query's way; [`crate::read_path`] fetches its series, and
-//! `results.rs` writes what comes of it.
+//! The handlers of Prometheus's query API, and the state that they share.
 
 mod ast;
-mod exemplars;
-mod federate;
-mod lists;
-mod query;
-mod remote_read;
+pub(crate) mod exemplars;
+pub(crate) mod federate;
+pub(crate) mod lists;
+pub(crate) mod query;
+pub(crate) mod remote_read;
 mod results;
-pub(crate) mod routes;
-pub(crate) mod routing;
 mod trace;
 pub(crate) mod unsupported;
 
 use std::sync::Arc;
 
-use saturn_cluster::Clock;
-use saturn_model::MemoryPool;
+use prometheus_client::registry::Registry;
 use saturn_api::Limiter;
-use saturn_cluster::node_state::NodeState;
+use saturn_cluster::{Clock, NodeContext, NodeState};
+use saturn_model::{MemoryPool, TenantId};
 
+use crate::fanout::QuorumSource;
+use crate::frontend::{Frontend, FrontendConfig};
+use crate::queried_metrics::QueriedMetrics;
 
+/// The query frontend over the replicas of the cluster.
+pub type QueryFrontend = Frontend<QuorumSource>;
 
-/// The state of the query API's handlers.
+/// The read path of a node. Clones share the same state.
 #[derive(Clone)]
-pub(crate) struct QueryApi {
+pub struct QueryApi {
     pub(crate) state: NodeState,
     pub(crate) clock: Arc<Clock>,
     /// The memory budget of all requests.
     pub(crate) memory: MemoryPool,
-    pub(crate) limits: Arc<Limiter>,
+    pub(crate) limiter: Arc<Limiter>,
+    pub(crate) frontend: Arc<QueryFrontend>,
+}
+
+impl QueryApi {
+    /// Creates the read path. Queries fail as unavailable until the node has joined its cluster.
+    pub fn new(
+        node: NodeContext,
+        config: FrontendConfig,
+        limiter: Arc<Limiter>,
+        registry: &mut Registry,
+    ) -> Self {
+        let NodeContext { state, clock, memory } = node;
+        let source =
+            Arc::new(QuorumSource { state: state.clone(), queried_metrics: QueriedMetrics::default() });
+        let frontend = Arc::new(Frontend::new(source, config, &memory, registry));
+        Self { state, clock, memory, limiter, frontend }
+    }
+
+    /// The frontend, for the queries of rules and other services.
+    pub fn frontend(&self) -> &Arc<QueryFrontend> {
+        &self.frontend
+    }
+
+    /// Returns the metrics that queries have read and that have not been recorded as used yet.
+    pub fn take_queried_metrics(&self) -> Vec<(TenantId, String)> {
+        self.frontend.source.queried_metrics.take()
+    }
 }

@@ -1,5 +1,6 @@
 //! Query errors.
 
+use saturn_api::ApiError;
 use saturn_model::OutOfMemory;
 
 /// The reason why a query failed.
@@ -42,4 +43,19 @@ pub enum QueryError {
     /// A bug in Saturn.
     #[error("{0}")]
     Internal(String),
+}
+
+impl From<QueryError> for ApiError {
+    fn from(error: QueryError) -> Self {
+        let message = error.to_string();
+        match error {
+            QueryError::Invalid { .. } | QueryError::InvalidRange(_) => Self::bad_data(message),
+            QueryError::Execution(_) => Self::execution(message),
+            QueryError::Timeout { .. } => Self::timeout(message),
+            QueryError::Overloaded { .. } | QueryError::OutOfMemory(_) | QueryError::Unavailable(_) => {
+                Self::unavailable(message)
+            }
+            QueryError::Internal(_) => Self::internal(message),
+        }
+    }
 }

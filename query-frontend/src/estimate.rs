@@ -7,10 +7,9 @@ use saturn_model::{Matcher, SelectionEstimate, TimestampMs};
 use saturn_promql::ast::Expr;
 use saturn_promql::{DataRequest, EvalParams, data_requests};
 
-use crate::QueryError;
+use crate::error::QueryError;
 use crate::fetch::selections;
 use crate::frontend::{Frontend, QueryRequest, SeriesSource, params, parse};
-
 
 /// Queries are not estimated while at most one part in this many of the memory is in use.
 const UNCHECKED_MEMORY_DIVISOR: usize = 4;
@@ -47,7 +46,7 @@ impl<S: SeriesSource> Frontend<S> {
     pub async fn explain(&self, request: &QueryRequest) -> Result<QueryPlan, QueryError> {
         let (params, expr) = (params(request)?, parse(request)?);
         let _permit = self.admit(&request.context).await?;
-        let reads = self.plan(request, (&expr, &params)).await.ok_or_else(|| {
+        let reads = self.plan(request, &expr, &params).await.ok_or_else(|| {
             QueryError::Unavailable(
                 "this node has none of the tenant's shards, or cannot read them: ask another one".into(),
             )
@@ -62,13 +61,14 @@ impl<S: SeriesSource> Frontend<S> {
     pub(crate) async fn exceeds_free_memory(
         &self,
         request: &QueryRequest,
-        query: (&Expr, &EvalParams),
+        expr: &Expr,
+        params: &EvalParams,
     ) -> bool {
         let (taken, max) = (self.memory.reserved(), self.memory.bytes_max());
         if taken <= max / UNCHECKED_MEMORY_DIVISOR {
             return false;
         }
-        let reads = self.plan(request, query).await.unwrap_or_default();
+        let reads = self.plan(request, expr, params).await.unwrap_or_default();
         let bytes: u64 = reads.iter().map(|read| read.bytes).sum();
         usize::try_from(bytes).unwrap_or(usize::MAX) > max.saturating_sub(taken)
     }
@@ -76,7 +76,8 @@ impl<S: SeriesSource> Frontend<S> {
     async fn plan(
         &self,
         request: &QueryRequest,
-        (expr, params): (&Expr, &EvalParams),
+        expr: &Expr,
+        params: &EvalParams,
     ) -> Option<Vec<PlannedRead>> {
         let mut reads = Vec::new();
         for data in data_requests(expr, params) {
@@ -111,8 +112,9 @@ mod tests {
     use saturn_promql::{PartialAggregate, SelectorAggregate};
 
     use super::*;
-    use crate::{CacheMode, FetchError, FetchedSeries, FrontendConfig, QueryContext, QueryTime, ReadResolution, ReadScope};
-use saturn_api::LabelFilters;
+    use crate::frontend::{FetchError, FetchedSeries, ReadScope};
+    use crate::{CacheMode, FrontendConfig, QueryContext, QueryTime, ReadResolution};
+    use saturn_api::LabelFilters;
 
     /// An empty source that estimates the given number of samples and counts its reads.
     struct Source(u64, AtomicUsize);

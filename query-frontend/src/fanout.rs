@@ -12,25 +12,27 @@
 //! that writes use now, so that no other node has them. The time of the change would not be enough, because
 //! late samples go to the new shard. If a check fails, the series are read and merged instead.
 
-pub(crate) mod pushdown;
-
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use saturn_cluster::{Cluster, Coordinator, Replica};
-use saturn_model::{Fingerprint, OverBudget, Selection, SelectionEstimate, SeriesColumns, ShardId, TenantId, TimestampMs, UnreadRange};
+use saturn_cluster::{Cluster, NodeState, NotReady, Replica};
+use saturn_model::{
+    Fingerprint, OverBudget, Selection, SelectionEstimate, SeriesColumns, ShardId, TenantId, TimestampMs,
+    UnreadRange,
+};
 use saturn_promql::{PartialAggregate, SelectorAggregate, SeriesAggregator};
-use saturn_replication::{Completeness, DifferingSeries, Freshness, PeerDigests, ReadError, ReadPosition, SelectRequest, ShardAssignment};
+use saturn_replication::{
+    Completeness, DifferingSeries, Freshness, PeerDigests, ReadError, ReadPosition, SelectRequest,
+    ShardAssignment,
+};
 use saturn_ring::ShuffleShard;
 use tracing::Instrument as _;
 
-use crate::{FetchError, FetchedSeries, ReadScope, SeriesSource};
+use crate::frontend::{FetchError, FetchedSeries, ReadScope, SeriesSource};
+use crate::pushdown::{self, PushdownRequest};
 use crate::queried_metrics::QueriedMetrics;
-use crate::pushdown::PushdownRequest;
-
-
 
 /// Maximum number of shards that a warning names per reason.
 const SHARDS_NAMED_MAX: usize = 8;
@@ -38,12 +40,16 @@ const SHARDS_NAMED_MAX: usize = 8;
 /// Maximum number of series that may differ between replicas in a pushed-down aggregation.
 const DIVERGENT_MAX: usize = 10_000;
 
-/// Reads series from a quorum of replicas.
-pub(crate) struct QuorumSource {
-    pub(crate) coordinator: Coordinator,
-    pub(crate) replica: Replica,
-    pub(crate) cluster: Cluster,
-    pub(crate) queried_metrics: Arc<QueriedMetrics>,
+/// Reads series from a quorum of replicas. It is unavailable until the node has joined its cluster.
+pub struct QuorumSource {
+    pub(crate) state: NodeState,
+    pub(crate) queried_metrics: QueriedMetrics,
+}
+
+impl From<NotReady> for FetchError {
+    fn from(error: NotReady) -> Self {
+        Self::Unavailable(error.to_string())
+    }
 }
 
 /// Stops a thread when its result is no longer needed.
@@ -63,7 +69,8 @@ impl SeriesSource for QuorumSource {
         tenants: &[TenantId],
         earlier: Option<&ReadPosition>,
     ) -> (ReadPosition, Option<TimestampMs>) {
-        self.coordinator.begin_read(tenants, earlier).await
+        let Ok(serving) = self.state.serving() else { return (ReadPosition::default(), None) };
+        serving.coordinator.begin_read(tenants, earlier).await
     }
 
     fn is_comparable(position: &ReadPosition) -> bool {
@@ -76,7 +83,8 @@ impl SeriesSource for QuorumSource {
         series_max: usize,
         ReadScope { budget, position, age_max }: ReadScope<'_, ReadPosition>,
     ) -> Result<FetchedSeries, FetchError> {
-        let response = self
+        let serving = self.state.serving()?;
+        let response = serving
             .coordinator
             .select(&selection, series_max, budget, Freshness { position, age_max })
             .await
@@ -88,7 +96,7 @@ impl SeriesSource for QuorumSource {
                 ReadError::OverBudget(OverBudget::Memory(error)) => error.into(),
                 other => FetchError::Unavailable(other.to_string()),
             })?;
-        let shards = self.coordinator.tenant(&selection.tenant).read_shards.len();
+        let shards = serving.coordinator.tenant(&selection.tenant).read_shards.len();
         if no_shard_responded(&response.completeness, shards) {
             return Err(FetchError::Unavailable(describe_missing(&response.completeness).join("; ")));
         }
@@ -96,13 +104,14 @@ impl SeriesSource for QuorumSource {
         self.queried_metrics.observe(&selection.tenant, metrics);
         let mut missing = describe_missing(&response.completeness);
         missing.extend(describe_unread(&response.value));
-        missing.extend(describe_restore(&self.cluster, &selection));
+        missing.extend(describe_restore(&serving.cluster, &selection));
         Ok(FetchedSeries { series: response.value, missing })
     }
 
     async fn estimate(&self, selection: Selection) -> Option<SelectionEstimate> {
-        let shards = self.coordinator.tenant(&selection.tenant).read_shards.ids();
-        self.replica.estimate(selection, shards.into_iter().collect()).await
+        let serving = self.state.serving().ok()?;
+        let shards = serving.coordinator.tenant(&selection.tenant).read_shards.ids();
+        serving.replica.estimate(selection, shards.into_iter().collect()).await
     }
 
     async fn aggregate(
@@ -112,15 +121,16 @@ impl SeriesSource for QuorumSource {
         series_max: usize,
         scope: ReadScope<'_, ReadPosition>,
     ) -> Result<Option<PartialAggregate>, FetchError> {
+        let serving = self.state.serving()?;
         // Only a plain read can carry the warning about a restore.
-        let readers = self
+        let readers = serving
             .coordinator
             .assign_shards(&selection.tenant)
-            .filter(|_| describe_restore(&self.cluster, &selection).is_none());
+            .filter(|_| describe_restore(&serving.cluster, &selection).is_none());
         let Some(ShardAssignment { members_version: members, shards }) = readers else {
             return Ok(None);
         };
-        let written = self.coordinator.tenant(&selection.tenant).write_shards.len();
+        let written = serving.coordinator.tenant(&selection.tenant).write_shards.len();
         let written_shards =
             (shards.len() > 1).then(|| u16::try_from(written).expect("shard ids are 16 bits"));
         let parts = shards.into_iter().map(async |(node, shards)| {
@@ -136,10 +146,10 @@ impl SeriesSource for QuorumSource {
                 age_max,
                 written_shards,
             };
-            if node == *self.cluster.id() {
+            if node == *serving.cluster.id() {
                 self.aggregate_locally(&pushdown, scope).await
             } else {
-                Ok(pushdown::call(&self.cluster, &node, &pushdown, scope.position).await)
+                Ok(pushdown::call(&serving.cluster, &node, &pushdown, scope.position).await)
             }
         });
         // The results are in node order, so that floating-point sums are reproducible.
@@ -160,9 +170,10 @@ impl QuorumSource {
         pushdown: &PushdownRequest,
         ReadScope { budget, position, age_max }: ReadScope<'_, ReadPosition>,
     ) -> Result<Option<PartialAggregate>, FetchError> {
+        let serving = self.state.serving()?;
         let PushdownRequest { selection, aggregate, shards, series_max, members, .. } = pushdown;
         let (series_max, freshness) = (*series_max, Freshness { position, age_max });
-        let others = self.coordinator.peer_digests(selection, series_max, shards.clone(), freshness).await;
+        let others = serving.coordinator.peer_digests(selection, series_max, shards.clone(), freshness).await;
         let Ok(Some(shards)) = others else { return Ok(None) };
         let stopped = Arc::new(AtomicBool::new(false));
         let _stop = StopOnDrop(Arc::clone(&stopped));
@@ -171,18 +182,18 @@ impl QuorumSource {
             SelectRequest { selection, shards: Vec::new(), members_version: members, series_max, only: None };
         let request = Arc::new(request);
         // Rules are not interactive, so they use one thread.
-        let threads = if age_max.is_zero() { self.replica.threads(&pushdown.selection) } else { 1 };
+        let threads = if age_max.is_zero() { serving.replica.threads(&pushdown.selection) } else { 1 };
         let parts = threads.min(shards.len().max(1));
         let mut shares: Vec<Vec<PeerDigests>> = (0..parts).map(|_| Vec::new()).collect();
         shards.into_iter().enumerate().for_each(|(at, shard)| shares[at % parts].push(shard));
-        let tenant = self.coordinator.tenant(&pushdown.selection.tenant);
+        let tenant = serving.coordinator.tenant(&pushdown.selection.tenant);
         let written = pushdown
             .written_shards
             .map(|size| ShuffleShard::for_tenant(&tenant.id, size, tenant.read_shards.cluster_shards()));
         let tasks = shares.into_iter().map(|shards| {
             let fold = LocalAggregation::new(aggregate.clone(), written.clone());
             let (replica, request, stopped) =
-                (self.replica.clone(), Arc::clone(&request), Arc::clone(&stopped));
+                (serving.replica.clone(), Arc::clone(&request), Arc::clone(&stopped));
             tokio::task::spawn_blocking(move || fold.read(&replica, &request, shards, &stopped))
         });
         let tasks = futures::future::try_join_all(tasks);
@@ -194,7 +205,7 @@ impl QuorumSource {
         if !whole.differing.is_empty() {
             let own = (std::mem::take(&mut whole.divergent), std::mem::take(&mut whole.differing));
             let settled =
-                self.coordinator.merge_differing(&pushdown.selection, series_max, own, budget).await;
+                serving.coordinator.merge_differing(&pushdown.selection, series_max, own, budget).await;
             let Ok(Some(series)) = settled else { return Ok(None) };
             if series
                 .iter()

@@ -8,10 +8,11 @@ use saturn_promql::ast::Expr;
 use saturn_promql::{DataRequest, EvalParams, PartialAggregate, SelectorRequest, data_requests};
 use tracing::{Instrument as _, info_span};
 
+use crate::error::QueryError;
 use crate::frontend::{
     FetchError, FetchedSeries, Frontend, Prefetched, QueryRequest, ReadScope, SeriesSource, too_many_samples,
 };
-use crate::{QueryError, tenants};
+use crate::tenants;
 
 /// The result of one data request.
 enum FetchedData {
@@ -41,7 +42,8 @@ impl<S: SeriesSource> Frontend<S> {
     pub(crate) async fn fetch(
         &self,
         query: &QueryRequest,
-        (expr, params): (&Expr, &EvalParams),
+        expr: &Expr,
+        params: &EvalParams,
         position: Option<&S::Position>,
     ) -> Result<(Prefetched, Vec<String>), QueryError> {
         let requests = data_requests(expr, params);

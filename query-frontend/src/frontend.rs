@@ -12,11 +12,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use prometheus_client::registry::Registry;
-use saturn_model::{GapAggregate, Limit as _, Limits, MemoryPool, MemoryReservation, OutOfMemory, QueryWindows, Resolutions, SampleBudget, Selection, SelectionEstimate, SeriesColumns, TenantId, TimestampMs};
+use saturn_api::{LabelFilters, QueueLimits};
+use saturn_model::{
+    GapAggregate, Limit as _, Limits, MemoryPool, MemoryReservation, OutOfMemory, QueryWindows, Resolutions,
+    SampleBudget, Selection, SelectionEstimate, SeriesColumns, TenantId, TimestampMs,
+};
 use saturn_promql::ast::{Expr, ExprKind};
-use saturn_promql::{Annotations, EvalError, EvalParams, ParseLimits, PartialAggregate, QueryResult, Queryable, RenderedAnnotations, SampleStats, SelectorAggregate, SelectorHints, SelectorRequest, SourceError, Value, evaluate_on, is_range_independent, parse_with_limits};
+use saturn_promql::{
+    Annotations, EvalError, EvalParams, ParseLimits, PartialAggregate, QueryResult, Queryable,
+    RenderedAnnotations, SampleStats, SelectorAggregate, SelectorHints, SelectorRequest, SourceError, Value,
+    evaluate_on, is_range_independent, parse_with_limits,
+};
 use tracing::{Instrument as _, info_span};
-use saturn_api::LabelFilters;
 
 use crate::admission::{Admission, QueryContext, QueryPermit};
 use crate::error::QueryError;
@@ -24,9 +31,6 @@ use crate::executor::ParallelExecutor;
 use crate::metrics::{Metrics, Outcome};
 use crate::query_log::{QueryLog, QueryLogEntry};
 use crate::results_cache::{self, CacheKey, ResultsCache, StepResults};
-
-
-
 
 /// Maximum number of steps of a range query, as in Prometheus.
 const STEPS_MAX: i128 = 11_000;
@@ -376,11 +380,11 @@ impl<S: SeriesSource> Frontend<S> {
     /// Creates a frontend. Queries leave a part of `memory` to other requests.
     pub fn new(source: Arc<S>, config: FrontendConfig, memory: &MemoryPool, registry: &mut Registry) -> Self {
         let (memory, metrics) = (memory.low_priority(), Metrics::new(registry));
-        let bounds = (config.concurrency_max, config.queue_max);
+        let limits = QueueLimits { running_max: config.concurrency_max, queue_max: config.queue_max };
         Self {
             source,
             results_cache: ResultsCache::new(config.results_cache_bytes_max),
-            admission: Admission::new(bounds, metrics.running.clone(), memory.clone()),
+            admission: Admission::new(limits, metrics.running.clone(), memory.clone()),
             executor: Arc::new(ParallelExecutor::new(config.evaluation_threads_max, memory.clone())),
             memory,
             metrics,
@@ -459,7 +463,7 @@ impl<S: SeriesSource> Frontend<S> {
         };
         let permit = self.admission.admit(&request.context).instrument(info_span!("wait for a place"));
         let permit = tokio::time::timeout_at(query.deadline, permit).await.map_err(timed_out)??;
-        if self.exceeds_free_memory(&request, (&query.expr, &query.params)).await {
+        if self.exceeds_free_memory(&request, &query.expr, &query.params).await {
             drop(permit);
         } else {
             match self.run(&query, permit).await {
@@ -561,7 +565,7 @@ impl<S: SeriesSource> Frontend<S> {
     ) -> Result<Evaluation, QueryError> {
         let ParsedQuery { request, deadline, .. } = *query;
         let (source, missing) = loop {
-            let fetching = self.fetch(request, (&query.expr, &params), position);
+            let fetching = self.fetch(request, &query.expr, &params, position);
             let fetched = tokio::time::timeout_at(deadline, fetching).await;
             let (source, missing) =
                 fetched.map_err(|_| QueryError::Timeout { stage: "reading the series" })??;

@@ -1,29 +1,32 @@
-//! A query's life, from text to answer.
+//! The read path: the Prometheus query API, the results cache, and the fan-out to the replicas.
 //!
-//! [`Frontend::query`] does everything: parse, admit, plan, fetch, evaluate, answer. The crate does not know the
-//! network or the storage: data comes through [`SeriesSource`], which the node implements with quorum reads.
-//! Every answer says whether it is complete ([`QueryResponse::missing`]).
+//! - `routes.rs` and `api/`: the HTTP endpoints. `routing.rs` forwards a range query to the node that caches it.
+//! - `frontend.rs`: [`Frontend::query`] admits, plans, fetches and evaluates a query, with `admission.rs`,
+//!   `results_cache.rs`, `estimate.rs`, `fetch.rs` and `executor.rs`.
+//! - `fanout.rs`: reads series from a quorum of replicas, as the frontend's [`SeriesSource`]. `pushdown.rs`
+//!   aggregates on the nodes that store the samples.
+//!
+//! Every result says whether it is complete ([`QueryResponse::missing`]).
 
 mod admission;
+mod api;
 mod error;
 mod estimate;
 mod executor;
-mod fair_queue;
+mod fanout;
 mod fetch;
-mod filters;
 mod frontend;
 mod metrics;
+mod pushdown;
+mod queried_metrics;
 mod query_log;
 mod results_cache;
-pub mod tenants;
+mod routes;
+mod routing;
+mod tenants;
 
-pub use admission::{QueryContext, QueryPermit};
+pub use admission::QueryContext;
+pub use api::{QueryApi, QueryFrontend};
 pub use error::QueryError;
-pub use estimate::{PlannedRead, QueryPlan};
-pub use saturn_api::{FairQueue, Permit, QueueFull, Requester};
-pub use saturn_api::LabelFilters;
-pub use frontend::{
-    CacheMode, FetchError, FetchedSeries, Frontend, FrontendConfig, QueryRequest, QueryResponse, QueryTime,
-    QueryTimings, ReadResolution, ReadScope, SeriesSource,
-};
-pub use query_log::{QueryLogEntry, QueryOutcome};
+pub use frontend::{CacheMode, FrontendConfig, QueryRequest, QueryResponse, QueryTime, ReadResolution};
+pub use query_log::QueryLogEntry;

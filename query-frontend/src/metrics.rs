@@ -81,9 +81,9 @@ impl Metrics {
             "Selectors aggregated inside the storage, without fetching their samples",
             metrics.aggregated_selectors.clone(),
         );
-        let help = "Steps of range queries that earlier answers may have";
+        let help = "Steps of range queries that were looked up in the results cache";
         registry.register("steps", help, metrics.steps.clone());
-        let help = "Steps of range queries that were taken from earlier answers";
+        let help = "Steps of range queries that were results cache hits";
         registry.register("known_steps", help, metrics.cached_steps.clone());
         metrics
     }

@@ -12,12 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use saturn_api::LabelFilters;
 use saturn_model::{BoundedCache, SeriesColumns, TenantId, TimestampMs};
 use saturn_promql::Annotations;
 use tokio::sync::Semaphore;
-use saturn_api::LabelFilters;
-
-
 
 /// Cached results of range queries. `M` is the source's read position.
 pub(crate) struct ResultsCache<M> {

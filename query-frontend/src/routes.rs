@@ -1,22 +1,47 @@
 //! The routes of the Prometheus-compatible query API.
 
-use std::sync::Arc;
-
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request, State};
-use axum::middleware::{self, Next};
-use axum::response::Response;
+use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post};
-use saturn_api::{ApiError, form_routes, Caller, Tenants, Charge, Limiter, Resource};
+use saturn_api::{Filtering, Permission, RouteGroup, form_routes};
+use saturn_ring::AccessScope;
 
-use crate::api::lists::{cardinality, metadata, search};
-use crate::api::{QueryApi, exemplars, federate, query, remote_read};
 use super::routing;
+use crate::api::lists::{cardinality, metadata, search};
+use crate::api::{QueryApi, exemplars, federate, query, remote_read, unsupported};
 
+impl QueryApi {
+    /// The routes of the query API.
+    pub fn routes(&self) -> Vec<RouteGroup> {
+        let read = Permission::Tenant(AccessScope::Read);
+        let syntax = Router::new()
+            .route("/api/v1/format_query", get(query::format).post(query::format))
+            .route("/api/v1/parse_query", get(query::parse).post(query::parse));
+        // This report covers a whole tenant, such as its rejected series, which label filters cannot restrict.
+        let report = Router::new().route("/api/v1/cardinality/metrics", get(cardinality::metrics));
+        vec![
+            RouteGroup::new(read, Filtering::Applied, read_routes().with_state(self.clone())).rate_limited(),
+            RouteGroup::new(read, Filtering::Applied, form_routes(syntax)),
+            RouteGroup::new(read, Filtering::Rejected, form_routes(report).with_state(self.clone()))
+                .rate_limited(),
+            RouteGroup::new(read, Filtering::Applied, unsupported::routes()),
+            RouteGroup::new(
+                Permission::Cluster(AccessScope::Read),
+                Filtering::Rejected,
+                unsupported::storage_routes(),
+            ),
+            RouteGroup::new(
+                Permission::Cluster(AccessScope::Admin),
+                Filtering::Rejected,
+                unsupported::snapshot_routes(),
+            )
+            .admin_api(),
+        ]
+    }
+}
 
-
-/// The endpoints that apply label filters.
-pub(crate) fn routes(api: QueryApi) -> Router {
+/// The endpoints that read series and apply label filters.
+fn read_routes() -> Router<QueryApi> {
     let reading = Router::new()
         .route("/api/v1/query", get(query::instant).post(query::instant))
         .route("/api/v1/query_range", get(routing::range).post(routing::range))
@@ -41,34 +66,5 @@ pub(crate) fn routes(api: QueryApi) -> Router {
         .route("/federate", get(federate::federate));
     // Remote read reads its body itself, and has its own compression.
     let remote_read = post(remote_read::read).layer(DefaultBodyLimit::disable());
-    let counted = middleware::from_fn_with_state(Arc::clone(&api.limits), count);
-    let reading = form_routes(reading).route("/api/v1/read", remote_read).layer(counted);
-    let texts = Router::new()
-        .route("/api/v1/format_query", get(query::format).post(query::format))
-        .route("/api/v1/parse_query", get(query::parse).post(query::parse));
-    reading.merge(form_routes(texts)).with_state(api)
-}
-
-/// Reports on a whole tenant, such as its rejected series, which label filters cannot restrict.
-pub(crate) fn reports(api: QueryApi) -> Router {
-    let routes = Router::new()
-        .route("/api/v1/cardinality/metrics", get(cardinality::metrics))
-        .route("/api/v1/cardinality/unused", get(cardinality::unused));
-    form_routes(routes).layer(middleware::from_fn_with_state(Arc::clone(&api.limits), count)).with_state(api)
-}
-
-/// Lets a request through that reads, unless its tenants or its key have sent too many.
-async fn count(
-    State(quotas): State<Arc<Limiter>>,
-    tenants: Tenants,
-    caller: Caller,
-    request: Request,
-    next: Next,
-) -> Result<Response, ApiError> {
-    for tenant in tenants.iter() {
-        let bill = Charge::new(tenant, &caller, Resource::Queries);
-        quotas.admit(&bill)?;
-        quotas.charge(&bill, 1);
-    }
-    Ok(next.run(request).await)
+    form_routes(reading).route("/api/v1/read", remote_read)
 }

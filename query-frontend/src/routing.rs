@@ -1,31 +1,33 @@
 //! Query routing: identical range queries are forwarded to the same node, whichever node receives them. They
 //! share that node's results cache, so the cluster computes each step of a dashboard only once.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CACHE_CONTROL;
 use axum::response::{IntoResponse as _, Response};
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _};
-use saturn_cluster::{PeerQuery, PeerResponse};
+use saturn_api::{ApiError, Params, Tenants, forwarded};
+use saturn_cluster::{PeerQueryHandler, PeerResponse};
 use saturn_formats::decoders::isolation::is_filter;
 use saturn_model::TenantId;
 use saturn_proto::peer;
 use saturn_replication::ReadPosition;
-use tokio::sync::mpsc;
 use tracing::{Instrument as _, info_span};
-use saturn_api::{ApiError, Params, forwarded, Tenants};
 
-use crate::ReadScope;
+use crate::admission::QueryContext;
 use crate::api::{QueryApi, query};
+use crate::frontend::ReadScope;
 use crate::pushdown::{self, PushdownRequest};
-
 
 /// Parameters that ask for the cost of a query. Such queries bypass the cache, and are not forwarded.
 const COST_PARAMETERS: [&str; 3] = ["trace", "stats", "nocache"];
 
 /// `/api/v1/query_range`
-pub(super) async fn range(
+pub(crate) async fn range(
     State(api): State<QueryApi>,
     tenants: Tenants,
     params: Params,
@@ -51,7 +53,7 @@ async fn forward(api: &QueryApi, tenants: &Tenants, params: &Params) -> Option<R
     if target == *serving.cluster.id() {
         return None;
     }
-    let context = tenants.query_context();
+    let context = QueryContext::of_request(tenants);
     let parameter = |(name, value): (&str, &str)| peer::Parameter { name: name.into(), value: value.into() };
     let query = peer::QueryRequest {
         cluster: Default::default(),
@@ -69,22 +71,9 @@ async fn forward(api: &QueryApi, tenants: &Tenants, params: &Params) -> Option<R
     Some(forwarded(StatusCode::from_u16(status).ok()?, Body::from_stream(body)))
 }
 
-/// Serves the queries of other nodes. Never returns.
-pub(crate) async fn serve_peers(api: QueryApi, mut requests: mpsc::Receiver<PeerQuery>) {
-    while let Some(PeerQuery { query, span, response: mut reply }) = requests.recv().await {
-        let api = api.clone();
-        let serving_peer = async move {
-            tokio::select! {
-                found = serve_peer(&api, query) => {
-                    if let Some(found) = found {
-                        // The caller may be gone.
-                        let _ = reply.send(found);
-                    }
-                }
-                () = reply.closed() => {}
-            }
-        };
-        tokio::spawn(serving_peer.instrument(span));
+impl PeerQueryHandler for QueryApi {
+    fn handle(self: Arc<Self>, query: peer::QueryRequest) -> BoxFuture<'static, Option<PeerResponse>> {
+        Box::pin(async move { serve_peer(&self, query).await })
     }
 }
 
@@ -94,9 +83,9 @@ async fn serve_pushdown(api: &QueryApi, pushdown: &[u8]) -> Option<PeerResponse>
     pushdown.selection.windows = pushdown.windows;
     let serving = api.state.serving().ok()?;
     let limits = &serving.coordinator.tenant(&pushdown.selection.tenant).limits;
-    let (budget, position) = (serving.frontend.budget(limits), ReadPosition::default());
+    let (budget, position) = (api.frontend.budget(limits), ReadPosition::default());
     let scope = ReadScope { budget: &budget, position: Some(&position), age_max: pushdown.age_max };
-    let groups = serving.source.aggregate_locally(&pushdown, scope).await.ok()??;
+    let groups = api.frontend.source.aggregate_locally(&pushdown, scope).await.ok()??;
     pushdown::respond(&pushdown, &position, &groups)
 }
 

@@ -4,13 +4,13 @@
 use saturn_model::{Labels, Matcher, TenantId};
 
 /// The label that names the tenant of a series.
-pub const TENANT_LABEL: &str = "__tenant_id__";
+pub(crate) const TENANT_LABEL: &str = "__tenant_id__";
 /// The name of that label in results if a tenant's own series already have it.
-pub const OWN_TENANT_LABEL: &str = "original___tenant_id__";
+pub(crate) const OWN_TENANT_LABEL: &str = "original___tenant_id__";
 
 /// Returns the tenants that the matchers on [`TENANT_LABEL`] select, and the remaining matchers. With a
 /// single tenant, the label has no special meaning.
-pub fn select_tenants<'a>(
+pub(crate) fn select_tenants<'a>(
     tenants: &'a [TenantId],
     matchers: &[Matcher],
 ) -> (Vec<&'a TenantId>, Vec<Matcher>) {
@@ -30,7 +30,7 @@ pub fn select_tenants<'a>(
 }
 
 /// Adds the tenant label to the labels of a series.
-pub fn with_tenant_label(labels: &Labels, tenant: &TenantId) -> Labels {
+pub(crate) fn with_tenant_label(labels: &Labels, tenant: &TenantId) -> Labels {
     let mut marked = labels.to_builder();
     if let Some(own) = labels.get(TENANT_LABEL) {
         marked.set(OWN_TENANT_LABEL, own);

@@ -4,17 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse as _, Response};
+use saturn_api::{ApiError, Params, Tenant, Warnings, success};
+use saturn_cluster::Serving;
 use saturn_model::{Exemplar, Labels, Selection, TimestampMs};
 use saturn_promql::{ParseLimits, parse_with_limits};
-use saturn_api::{ApiError, Params, Warnings, success, Tenant, query_context};
-use saturn_cluster::node_state::Serving;
 
 use super::QueryApi;
 use super::query::missing;
 use super::results::{write_exemplar, write_labels};
-
-
+use crate::admission::QueryContext;
 
 /// `GET` and `POST /api/v1/query_exemplars`
 pub(crate) async fn query(
@@ -36,8 +35,9 @@ pub(crate) async fn query(
     if selectors.is_empty() {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
-    let (_permit, budget) = (frontend.admit(&query_context(&tenant)).await?, frontend.budget(&tenant.limits));
+    let Serving { coordinator, .. } = &*api.state.serving()?;
+    let (_permit, budget) =
+        (api.frontend.admit(&QueryContext::of_tenant(&tenant)).await?, api.frontend.budget(&tenant.limits));
     let mut found: BTreeMap<Labels, BTreeSet<Exemplar>> = BTreeMap::new();
     let mut incomplete = BTreeSet::new();
     let selectors: Vec<_> = selectors.into_iter().flat_map(|selector| filters.apply(selector)).collect();

@@ -4,16 +4,15 @@ use std::collections::BTreeMap;
 
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse as _, Response};
+use saturn_api::{ApiError, Params, Tenant};
+use saturn_cluster::Serving;
 use saturn_model::{Labels, METRIC_NAME, Selection, TimestampMs, is_stale_nan};
 use saturn_replication::Freshness;
-use saturn_api::{ApiError, Params, Tenant, query_context};
-use saturn_cluster::node_state::Serving;
 
 use super::QueryApi;
+use crate::admission::QueryContext;
 use crate::fanout::describe_missing;
-
-
 
 /// Maximum age of the newest sample: Prometheus's default lookback.
 const LOOKBACK_MS: i64 = 300_000;
@@ -24,8 +23,9 @@ pub(crate) async fn federate(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
-    let (_permit, budget) = (frontend.admit(&query_context(&tenant)).await?, frontend.budget(&tenant.limits));
+    let Serving { coordinator, .. } = &*api.state.serving()?;
+    let (_permit, budget) =
+        (api.frontend.admit(&QueryContext::of_tenant(&tenant)).await?, api.frontend.budget(&tenant.limits));
     let now = api.clock.now_ms();
     // Sorted by name first, because an exposition keeps the series of a metric together.
     let mut newest: BTreeMap<(String, Labels), (i64, f64)> = BTreeMap::new();

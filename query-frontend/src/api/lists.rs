@@ -1,6 +1,6 @@
 //! Listing endpoints: name search, metric metadata and cardinality.
 
-pub(super) mod cardinality;
-pub(super) mod metadata;
-pub(super) mod names;
-pub(super) mod search;
+pub(crate) mod cardinality;
+pub(crate) mod metadata;
+pub(crate) mod names;
+pub(crate) mod search;

@@ -6,23 +6,22 @@ use std::time::Duration;
 
 use axum::extract::{RawPathParams, State};
 use axum::response::Response;
-use saturn_cluster::Cluster;
+use saturn_api::{ApiError, ListFrame, Params, Tenants, Warnings, success_of, success_streamed};
+use saturn_cluster::{Cluster, Serving};
 use saturn_model::{Labels, LimitedList, SampleBudget, Selection, TenantId, TimestampMs};
 use saturn_promql::{SampleStats, Value};
 use saturn_proto::report::{QueryPlanReport, ReadReport};
 use saturn_replication::{Completeness, ListBounds, ReadError, ReadResult};
 use tracing::{Instrument as _, Span};
-use saturn_api::{ApiError, Params, Warnings, success_of, success_streamed, Tenants};
-use saturn_cluster::node_state::Serving;
 
-use crate::tenants::{self, OWN_TENANT_LABEL, TENANT_LABEL};
-use crate::{CacheMode, PlannedRead, QueryRequest, QueryResponse, QueryTime, QueryTimings, ReadResolution};
 use super::QueryApi;
 use super::results::{query_response, write_labels, write_string};
 use super::trace::Trace;
+use crate::admission::QueryContext;
+use crate::estimate::PlannedRead;
 use crate::fanout::{describe_missing, describe_restore, no_shard_responded};
-
-
+use crate::frontend::{CacheMode, QueryRequest, QueryResponse, QueryTime, QueryTimings, ReadResolution};
+use crate::tenants::{self, OWN_TENANT_LABEL, TENANT_LABEL};
 
 const TRUNCATED: &str = "results truncated due to limit";
 
@@ -36,12 +35,12 @@ pub(crate) async fn instant(
         Some(time) => (time, None),
         None => (TimestampMs(api.clock.now_ms()), api.clock.warning()),
     };
-    run(&api, &tenants, &params, (QueryTime::Instant(time), clock_warning)).await
+    run(&api, &tenants, &params, QueryTime::Instant(time), clock_warning).await
 }
 
 /// `/api/v1/query_range`, computed by this node.
-pub(super) async fn range(api: &QueryApi, tenants: &Tenants, params: &Params) -> Result<Response, ApiError> {
-    run(api, tenants, params, (range_of(params)?, None)).await
+pub(crate) async fn range(api: &QueryApi, tenants: &Tenants, params: &Params) -> Result<Response, ApiError> {
+    run(api, tenants, params, range_of(params)?, None).await
 }
 
 fn range_of(params: &Params) -> Result<QueryTime, ApiError> {
@@ -54,7 +53,7 @@ fn range_of(params: &Params) -> Result<QueryTime, ApiError> {
 
 fn request(tenants: &Tenants, params: &Params, time: QueryTime) -> Result<QueryRequest, ApiError> {
     Ok(QueryRequest {
-        context: tenants.query_context(),
+        context: QueryContext::of_request(tenants),
         text: params.get("query").unwrap_or_default().to_owned(),
         time,
         timeout: params.timeout()?,
@@ -81,16 +80,17 @@ async fn run(
     api: &QueryApi,
     tenants: &Tenants,
     params: &Params,
-    (time, clock_warning): (QueryTime, Option<String>),
+    time: QueryTime,
+    clock_warning: Option<String>,
 ) -> Result<Response, ApiError> {
     let limit = params.limit()?;
     let request = request(tenants, params, time)?;
     let (serving, traced) = (api.state.serving()?, Trace::if_wanted(params)?);
     let span = traced.as_ref().map_or_else(Span::current, |trace| trace.span.clone());
     let QueryResponse { mut value, mut warnings, infos, missing, timings, samples, memory } =
-        serving.frontend.query(request).instrument(span).await?;
+        api.frontend.query(request).instrument(span).await?;
     if let Some(tenant) = tenants.iter().next() {
-        api.limits.count_read(&tenant.id, samples.read());
+        api.limiter.count_read(&tenant.id, samples.read());
     }
     check_partial_response(params, &missing)?;
     warnings.extend(clock_warning);
@@ -155,7 +155,8 @@ pub(crate) async fn explain(
         None => QueryTime::Instant(params.time("time")?.unwrap_or(TimestampMs(api.clock.now_ms()))),
     };
     let request = request(&tenants, &params, time)?;
-    let plan = api.state.serving()?.frontend.explain(&request).await?;
+    api.state.serving()?;
+    let plan = api.frontend.explain(&request).await?;
     let text = |time: TimestampMs| {
         let time = jiff::Timestamp::from_millisecond(time.0).unwrap_or_default();
         time.to_string()
@@ -190,13 +191,13 @@ fn parsed_query(params: &Params) -> Result<saturn_promql::ast::Expr, ApiError> {
 }
 
 /// The behaviour of a label endpoint when no `match[]` is given.
-pub(super) enum WithoutMatch {
+pub(crate) enum WithoutMatch {
     MatchAll,
     Reject,
 }
 
 /// The selections of a label endpoint: one per `match[]` and tenant.
-pub(super) fn selections(
+pub(crate) fn selections(
     tenants: &Tenants,
     params: &Params,
     without_match: WithoutMatch,
@@ -282,13 +283,13 @@ impl<'a, T: Ord + Send + 'static> Listing<'a, T> {
         }
         let extras =
             Warnings { warnings, missing: self.missing.into_iter().collect(), ..Warnings::default() };
-        success_streamed(items, write, ("", String::new()), &extras, self.budget)
+        success_streamed(items, write, ListFrame::default(), &extras, self.budget)
     }
 }
 
 /// The warnings about what a response does not cover. Returns an error if no shard responded, or if the
 /// client accepts only complete results.
-pub(super) fn missing(
+pub(crate) fn missing(
     params: &Params,
     completeness: &Completeness,
     shards: usize,
@@ -316,10 +317,10 @@ pub(crate) async fn series(
     params: Params,
 ) -> Result<Response, ApiError> {
     let (selections, context) =
-        (selections(&tenants, &params, WithoutMatch::Reject)?, tenants.query_context());
-    let Serving { cluster, coordinator, frontend, .. } = &*api.state.serving()?;
-    let _permit = frontend.admit(&context).await?;
-    let mut listing = Listing::new(&params, frontend.budget(&context.limits))?;
+        (selections(&tenants, &params, WithoutMatch::Reject)?, QueryContext::of_request(&tenants));
+    let Serving { cluster, coordinator, .. } = &*api.state.serving()?;
+    let _permit = api.frontend.admit(&context).await?;
+    let mut listing = Listing::new(&params, api.frontend.budget(&context.limits))?;
     listing.warn_of_restore(cluster, &selections)?;
     for selection in &selections {
         let response = coordinator.series(selection, listing.bounds()).await;
@@ -342,10 +343,10 @@ pub(crate) async fn labels(
     params: Params,
 ) -> Result<Response, ApiError> {
     let (selections, context) =
-        (selections(&tenants, &params, WithoutMatch::MatchAll)?, tenants.query_context());
-    let Serving { cluster, coordinator, frontend, .. } = &*api.state.serving()?;
-    let _permit = frontend.admit(&context).await?;
-    let mut listing = Listing::new(&params, frontend.budget(&context.limits))?;
+        (selections(&tenants, &params, WithoutMatch::MatchAll)?, QueryContext::of_request(&tenants));
+    let Serving { cluster, coordinator, .. } = &*api.state.serving()?;
+    let _permit = api.frontend.admit(&context).await?;
+    let mut listing = Listing::new(&params, api.frontend.budget(&context.limits))?;
     listing.warn_of_restore(cluster, &selections)?;
     for selection in &selections {
         let response = coordinator.label_names(selection, listing.bounds()).await;
@@ -374,10 +375,10 @@ pub(crate) async fn label_values(
         return Err(ApiError::bad_data(format!("invalid label name: {name:?}")));
     }
     let (selections, context) =
-        (selections(&tenants, &params, WithoutMatch::MatchAll)?, tenants.query_context());
-    let Serving { cluster, coordinator, frontend, .. } = &*api.state.serving()?;
-    let _permit = frontend.admit(&context).await?;
-    let mut listing = Listing::new(&params, frontend.budget(&context.limits))?;
+        (selections(&tenants, &params, WithoutMatch::MatchAll)?, QueryContext::of_request(&tenants));
+    let Serving { cluster, coordinator, .. } = &*api.state.serving()?;
+    let _permit = api.frontend.admit(&context).await?;
+    let mut listing = Listing::new(&params, api.frontend.budget(&context.limits))?;
     listing.warn_of_restore(cluster, &selections)?;
     if tenants.is_federated() && name == TENANT_LABEL {
         listing.items.extend(selections.iter().map(|selection| selection.tenant.to_string()));

@@ -6,21 +6,23 @@ use axum::body::Body;
 use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse as _, Response};
 use prost::Message as _;
+use saturn_api::{ApiError, Params, Tenant, read_body};
+use saturn_cluster::Serving;
 use saturn_formats::prometheus::histogram::PbHistogram;
 use saturn_formats::prometheus::histogram_chunks::histogram_chunks;
-use saturn_formats::prometheus::remote_read::{Chunk, ChunkedReadResponse, ChunkedSeries, PbSample, Query, QueryResult, ReadRequest, ReadResponse, TimeSeries, frame, labels_to_messages, xor_chunks};
+use saturn_formats::prometheus::remote_read::{
+    Chunk, ChunkedReadResponse, ChunkedSeries, PbSample, Query, QueryResult, ReadRequest, ReadResponse,
+    TimeSeries, frame, labels_to_messages, xor_chunks,
+};
 use saturn_formats::snappy;
 use saturn_model::{Matcher, OverBudget, QueryWindows, SampleBudget, Selection, SeriesColumns, TimestampMs};
 use saturn_replication::{Freshness, ReadError};
-use saturn_api::{ApiError, Params, read_body, Tenant, query_context};
-use saturn_cluster::node_state::Serving;
 
 use super::QueryApi;
+use crate::admission::QueryContext;
 use crate::fanout::{describe_missing, describe_restore, describe_unread};
-
-
 
 /// Maximum size of a request, compressed or not. It holds only matchers and times.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -38,7 +40,6 @@ pub(crate) async fn read(
     body: Body,
 ) -> Result<Response, ApiError> {
     let serving = api.state.serving()?;
-    let frontend = &serving.frontend;
     let (body, _held) = read_body(body, REQUEST_BYTES_MAX, &api.memory).await?;
     let decoded = snappy::decompress(&body, REQUEST_BYTES_MAX);
     let decoded = decoded.map_err(|e| ApiError::bad_data(e.to_string()))?;
@@ -55,7 +56,8 @@ pub(crate) async fn read(
         form_urlencoded::parse(parameters.unwrap_or_default().as_bytes()).into_owned().collect();
     let (filters, allows_partial) = (params.filters()?, params.get("partial_response") == Some("true"));
     let mut results = Vec::with_capacity(request.queries.len());
-    let (_permit, budget) = (frontend.admit(&query_context(&tenant)).await?, frontend.budget(&tenant.limits));
+    let (_permit, budget) =
+        (api.frontend.admit(&QueryContext::of_tenant(&tenant)).await?, api.frontend.budget(&tenant.limits));
     for query in &request.queries {
         let matchers = query.matchers.iter().map(|m| m.to_matcher()).collect::<Result<Vec<_>, _>>();
         let matchers = matchers.map_err(|e| ApiError::bad_data(e.to_string()))?;

@@ -1,10 +1,9 @@
 //! Encodes series, samples and exemplars as Prometheus's JSON.
 
 use axum::response::Response;
+use saturn_api::{ListFrame, Warnings, success, success_streamed, to_json};
 use saturn_model::{Exemplar, Histogram, Labels, MemoryReservation, SeriesColumns};
 use saturn_promql::{SampleValue, Value, VectorSample, format_value, histogram_buckets, push_value};
-use saturn_api::{Warnings, success, success_streamed, to_json};
-
 
 /// The response for a query result: `{"resultType":...,"result":...,"stats":...}`. `memory` accounts for the
 /// result.
@@ -31,11 +30,11 @@ pub(crate) fn query_response(
             success(&(data + &end), extras)
         }
         Value::Vector(samples) => {
-            let around = (r#"{"resultType":"vector","result":"#, end);
+            let around = ListFrame { before: r#"{"resultType":"vector","result":"#, after: end };
             success_streamed(samples, write_sample, around, extras, memory)
         }
         Value::Matrix(series) => {
-            let around = (r#"{"resultType":"matrix","result":"#, end);
+            let around = ListFrame { before: r#"{"resultType":"matrix","result":"#, after: end };
             success_streamed(series, write_series, around, extras, memory)
         }
     }

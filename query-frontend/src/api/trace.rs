@@ -4,22 +4,20 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use saturn_api::{ApiError, Params};
 use saturn_cluster::{Cluster, spans};
 use saturn_proto::peer;
 use serde_json::{Value, json};
 use tracing::Span;
-use saturn_api::{ApiError, Params};
-
-
 
 /// The trace of a query that asked for one.
-pub(super) struct Trace {
-    pub(super) span: Span,
+pub(crate) struct Trace {
+    pub(crate) span: Span,
     begun: Instant,
 }
 
 impl Trace {
-    pub(super) fn if_wanted(params: &Params) -> Result<Option<Self>, ApiError> {
+    pub(crate) fn if_wanted(params: &Params) -> Result<Option<Self>, ApiError> {
         match params.get("trace") {
             None | Some("" | "0" | "false") => Ok(None),
             Some("1" | "true") => Ok(Some(Self { span: spans::begin("query"), begun: Instant::now() })),
@@ -28,21 +26,21 @@ impl Trace {
     }
 
     /// Builds the tree of the spans that have ended.
-    pub(super) async fn tree(self, cluster: &Cluster) -> Value {
+    pub(crate) async fn tree(self, cluster: &Cluster) -> Value {
         let took = self.begun.elapsed();
         let (trace, id) = spans::ids(&self.span);
-        tree(&format!("{}: query", cluster.id()), (id, took), cluster.spans(trace).await)
+        tree(&format!("{}: query", cluster.id()), id, took, cluster.spans(trace).await)
     }
 }
 
-fn tree(text: &str, (id, took): (u64, Duration), mut spans: Vec<peer::Span>) -> Value {
+fn tree(text: &str, root: u64, took: Duration, mut spans: Vec<peer::Span>) -> Value {
     spans.sort_by_key(|span| span.start_us);
     let mut by_parent: HashMap<u64, Vec<&peer::Span>> = HashMap::new();
     for span in &spans {
         by_parent.entry(span.parent).or_default().push(span);
     }
     // Children are removed from the map, so that a span cannot be its own descendant.
-    node_json(text, took.as_secs_f64() * 1000.0, by_parent.remove(&id), &mut by_parent)
+    node_json(text, took.as_secs_f64() * 1000.0, by_parent.remove(&root), &mut by_parent)
 }
 
 fn node_json(
@@ -80,7 +78,7 @@ mod tests {
             duration_us: 1500,
         };
         let spans = vec![span(4, 2, 9), span(3, 1, 8), span(2, 1, 5), span(9, 9, 0), span(8, 7, 0)];
-        let whole = tree("a: query", (1, Duration::from_millis(20)), spans);
+        let whole = tree("a: query", 1, Duration::from_millis(20), spans);
         let leaf = |text: &str| json!({"duration_msec": 1.5, "message": text});
         let expected = json!({"duration_msec": 20.0, "message": "a: query", "children": [
             {"duration_msec": 1.5, "message": "n2", "children": [leaf("n4")]}, leaf("n3")]});

@@ -4,9 +4,8 @@
 use axum::Router;
 use axum::response::Response;
 use axum::routing::{MethodRouter, get, put};
-use serde_json::{Value, json};
 use saturn_api::{ApiError, Params, Warnings, success_of};
-
+use serde_json::{Value, json};
 
 fn always(data: fn() -> Value) -> MethodRouter {
     get(async move || success_of(&data(), &Warnings::default()))

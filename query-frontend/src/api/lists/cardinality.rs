@@ -10,18 +10,18 @@
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Response};
-use saturn_cluster::clock;
-use saturn_model::{Cardinality, CardinalityFilter, LabelCardinality, METRIC_NAME, MatchOp, Matcher, top_counts};
-use saturn_proto::report::{CardinalityReport, LabelReport, MetricReport, RejectedSeriesReport, UnusedReport};
+use saturn_api::{ApiError, Params, Tenant, Warnings, success_of};
+use saturn_cluster::Serving;
+use saturn_model::{
+    Cardinality, CardinalityFilter, LabelCardinality, METRIC_NAME, MatchOp, Matcher, top_counts,
+};
+use saturn_proto::report::{CardinalityReport, LabelReport, MetricReport, RejectedSeriesReport};
 use serde::Serialize;
 use serde_json::json;
-use saturn_api::{ApiError, Params, Warnings, success_of, Tenant, query_context};
-use saturn_node::usage::read_metrics;
-use saturn_cluster::node_state::Serving;
 
+use crate::admission::QueryContext;
 use crate::api::QueryApi;
 use crate::api::query::missing;
-
 
 /// The default and the maximum of `limit`, as in Prometheus.
 const ENTRIES_DEFAULT: usize = 10;
@@ -29,9 +29,6 @@ const ENTRIES_MAX: usize = 10_000;
 /// The default and the maximum of `limit` for the endpoints of Mimir.
 const MIMIR_LIMIT: usize = 20;
 const MIMIR_LIMIT_MAX: usize = 500;
-/// The default of `last`: how long a metric must be unread to count as unused.
-const UNUSED_MS: i64 = 30 * 24 * HOUR_MS;
-const HOUR_MS: i64 = 3_600_000;
 /// Maximum number of labels per request.
 const LABELS_MAX: usize = 100;
 /// Number of labels that are shown for each metric.
@@ -82,8 +79,8 @@ pub(crate) async fn tsdb(
             return Err(ApiError::bad_data(format!("limit must be a number from 1 to {ENTRIES_MAX}")));
         }
     };
-    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
-    let _permit = frontend.admit(&query_context(&tenant)).await?;
+    let Serving { coordinator, .. } = &*api.state.serving()?;
+    let _permit = api.frontend.admit(&QueryContext::of_tenant(&tenant)).await?;
     let counted = CardinalityFilter { matchers: filtered(&params, &[])?, ..CardinalityFilter::default() };
     let response = coordinator.cardinality(&tenant.id, &counted, limit.max(NODE_ENTRIES_MIN)).await?;
     let missing = missing(&params, &response.completeness, tenant.read_shards.len())?;
@@ -173,26 +170,21 @@ pub(crate) async fn metrics(
     Ok(success_of(&report, &Warnings::default()))
 }
 
-/// `GET /api/v1/cardinality/unused`: the active metrics that no query and no rule has read within `last`.
-pub(crate) async fn unused(
-    State(api): State<QueryApi>,
-    Tenant(tenant): Tenant,
-    params: Params,
-) -> Result<Response, ApiError> {
-    let last_ms = params.duration_ms("last")?.unwrap_or(UNUSED_MS);
-    if last_ms < HOUR_MS {
-        return Err(ApiError::parameter("last", "expected at least 1h"));
+impl QueryApi {
+    /// Counts the active series of a tenant by metric name.
+    ///
+    /// # Errors
+    ///
+    /// If a shard does not respond.
+    pub async fn count_by_metric(
+        &self,
+        tenant: &saturn_replication::Tenant,
+        params: &Params,
+    ) -> Result<Cardinality, ApiError> {
+        let filter =
+            CardinalityFilter { labels: vec![METRIC_NAME.to_owned()], ..CardinalityFilter::default() };
+        count(self, tenant, params, &filter, ENTRIES_MAX).await
     }
-    let counted = CardinalityFilter { labels: vec![METRIC_NAME.to_owned()], ..CardinalityFilter::default() };
-    let counts = count(&api, &tenant, &params, &counted, ENTRIES_MAX).await?;
-    let (read, since) = read_metrics(&*api.state.serving()?, &tenant.id, last_ms).await?;
-    let unread = counts.series_by_metric.into_iter().filter(|(metric, _)| !read.contains(metric));
-    let report = UnusedReport {
-        series: counts.series,
-        metrics: unread.map(|(name, count)| LabelReport { name, count }).collect(),
-        since: since.map(clock::rfc3339),
-    };
-    Ok(success_of(&report, &Warnings::default()))
 }
 
 /// The labels with the most values, without the name of the metric.
@@ -213,8 +205,8 @@ async fn count(
     counted: &CardinalityFilter,
     top: usize,
 ) -> Result<Cardinality, ApiError> {
-    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
-    let _permit = frontend.admit(&query_context(tenant)).await?;
+    let Serving { coordinator, .. } = &*api.state.serving()?;
+    let _permit = api.frontend.admit(&QueryContext::of_tenant(tenant)).await?;
     let response = coordinator.cardinality(&tenant.id, counted, top).await?;
     match missing(params, &response.completeness, tenant.read_shards.len())?.first() {
         None => Ok(response.value),

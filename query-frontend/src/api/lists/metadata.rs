@@ -4,16 +4,15 @@ use std::collections::{BTreeMap, HashSet};
 
 use axum::extract::State;
 use axum::response::Response;
+use saturn_api::{ApiError, Params, Tenant, Warnings, success_of};
+use saturn_cluster::Serving;
 use saturn_model::{METRIC_NAME, MetricMetadata, Selection, TimestampMs};
 use saturn_replication::ListBounds;
 use serde::Serialize;
-use saturn_api::{ApiError, Params, Warnings, success_of, Tenant, query_context};
-use saturn_cluster::node_state::Serving;
 
+use crate::admission::QueryContext;
 use crate::api::QueryApi;
 use crate::api::query::missing;
-
-
 
 /// The suffixes that the series of a metric family can have.
 const SUFFIXES: [&str; 8] = ["", "_total", "_bucket", "_sum", "_count", "_gsum", "_gcount", "_info"];
@@ -34,8 +33,9 @@ pub(crate) async fn metadata(
 ) -> Result<Response, ApiError> {
     let limit = number(&params, "limit")?;
     let per_metric = number(&params, "limit_per_metric")?.filter(|limit| *limit > 0);
-    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
-    let (_permit, budget) = (frontend.admit(&query_context(&tenant)).await?, frontend.budget(&tenant.limits));
+    let Serving { coordinator, .. } = &*api.state.serving()?;
+    let (_permit, budget) =
+        (api.frontend.admit(&QueryContext::of_tenant(&tenant)).await?, api.frontend.budget(&tenant.limits));
     let limit = limit.unwrap_or(usize::MAX);
     let filters = params.filters()?;
     // With label filters, the limit applies to the visible metrics.

@@ -7,16 +7,15 @@ use std::collections::{BTreeSet, HashMap};
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
+use saturn_api::{ApiError, Params, Tenants};
+use saturn_cluster::Serving;
 use saturn_model::{METRIC_NAME, MatchOp, Matcher, TimestampMs};
 use saturn_replication::{ListBounds, ReadResult};
 use serde_json::{Map, Value, json};
-use saturn_api::{ApiError, Params, Tenants};
-use saturn_cluster::node_state::Serving;
 
+use crate::admission::QueryContext;
 use crate::api::QueryApi;
 use crate::api::query::{WithoutMatch, missing, selections};
-
-
 
 /// The default number of results, and of results per line.
 const RESULTS: usize = 100;
@@ -219,10 +218,10 @@ async fn search(
         (Search::new(params)?, order(params)?, flag(params, "include_score", false)?);
     let limit = number(params, "limit")?.unwrap_or(RESULTS).max(1);
     let mut selections = selections(tenants, params, WithoutMatch::MatchAll)?;
-    let (context, now) = (tenants.query_context(), api.clock.now_ms());
-    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
-    let _permit = frontend.admit(&context).await?;
-    let budget = frontend.budget(&context.limits);
+    let (context, now) = (QueryContext::of_request(tenants), api.clock.now_ms());
+    let Serving { coordinator, .. } = &*api.state.serving()?;
+    let _permit = api.frontend.admit(&context).await?;
+    let budget = api.frontend.budget(&context.limits);
     let (mut texts, mut warnings) = (BTreeSet::new(), BTreeSet::new());
     for selection in &mut selections {
         if params.get("start").is_none() {
@@ -266,8 +265,8 @@ async fn metadata(
     api: &QueryApi,
     tenants: &Tenants,
 ) -> Result<HashMap<String, Map<String, Value>>, ApiError> {
-    let Serving { coordinator, frontend, .. } = &*api.state.serving()?;
-    let budget = frontend.budget(&tenants.query_context().limits);
+    let Serving { coordinator, .. } = &*api.state.serving()?;
+    let budget = api.frontend.budget(&QueryContext::of_request(tenants).limits);
     let mut by_metric = HashMap::new();
     for tenant in tenants.iter() {
         let bounds = ListBounds { limit: usize::MAX, budget: &budget };
