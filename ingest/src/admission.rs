@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use saturn_api::{FairQueue, Permit, QueueFull, Requester};
-
+use saturn_api::{FairQueue, Permit, QueueFull, QueueLimits, Requester};
 
 /// Maximum time that a write waits in the queue under sustained load.
 const WAIT_MAX: Duration = Duration::from_millis(100);
@@ -40,7 +39,7 @@ impl WriteAdmission {
         let help = "Write requests that may wait for a core; others are refused";
         registry.register("writes_waiting_max", help, queue_max.clone());
         Self {
-            queue: FairQueue::new((cores, cores * QUEUE_MAX), running),
+            queue: FairQueue::new(QueueLimits { running_max: cores, queue_max: cores * QUEUE_MAX }, running),
             cores,
             queue_max,
             idle_periods: u32::MAX.into(),

@@ -1,20 +1,15 @@
 //! Internal writes: samples that the node produces itself, such as rule results, usage and canary samples.
 
-pub(crate) mod canary;
-pub(crate) mod usage;
-
 use std::sync::Arc;
 
+use saturn_cluster::{Clock, NodeState, NotReady};
 use saturn_formats::prometheus::remote_write::SeriesContents;
 use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs, WireError};
 use saturn_promql::{SampleValue, VectorSample};
-use saturn_replication::LabelSource;
-use saturn_cluster::node_state::Serving;
+use saturn_replication::{LabelSource, WriteError};
 
-use super::Ingest;
 use super::batch_builder::{BatchBuilder, DecodedSeries};
-
-
+use crate::batch_builder::SeriesCache;
 
 /// Approximate size of a sample in a client's request.
 const SAMPLE_BYTES: usize = 200;
@@ -62,34 +57,56 @@ impl LabelSource for SampleLabels {
     }
 }
 
-/// Stores samples, each of a different series. Valid samples are stored even if others are rejected.
-///
-/// # Errors
-///
-/// If a sample was rejected, or a shard has no quorum.
-pub(crate) async fn write(
-    ingest: &Ingest,
-    serving: &Serving,
-    tenant: &TenantId,
-    samples: &[VectorSample],
-) -> Result<(), String> {
-    let _in_flight = serving.cluster.client_write();
-    let (batches, labels) = {
-        // The order matters: the cache must not be newer than the limits that validate new series.
-        let cache = ingest.series_cache.fingerprints(&serving.coordinator.tenants());
-        let tenant = serving.coordinator.tenant(tenant);
-        let latest_ms = ingest.clock.latest_ms();
-        let cache = cache.for_tenant(&tenant.id);
-        let mut builder = BatchBuilder::new(&tenant, &cache, latest_ms, samples.len() * SAMPLE_BYTES);
-        let mut labels = Vec::with_capacity(samples.len());
-        for sample in samples {
-            if builder.add(sample).map_err(|error| error.to_string())? {
-                labels.push(sample.labels.clone());
+/// The reason why an internal write failed.
+#[derive(Debug, thiserror::Error)]
+pub enum AppendError {
+    /// This node has not joined its cluster yet.
+    #[error(transparent)]
+    NotReady(#[from] NotReady),
+    /// The labels exceed the size limit of a request.
+    #[error(transparent)]
+    TooLarge(#[from] WireError),
+    /// A shard has no quorum.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    /// Some samples were invalid, or over a limit. The others were stored.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+/// Writes samples without rate limits, relabeling or admission control. Clones share the same cache.
+#[derive(Clone)]
+pub struct Appender {
+    pub(crate) state: NodeState,
+    pub(crate) clock: Arc<Clock>,
+    pub(crate) series_cache: Arc<SeriesCache>,
+}
+
+impl Appender {
+    /// Stores samples, each of a different series. Valid samples are stored even if others are rejected.
+    ///
+    /// # Errors
+    ///
+    /// If a sample was rejected, or a shard has no quorum.
+    pub async fn append(&self, tenant: &TenantId, samples: &[VectorSample]) -> Result<(), AppendError> {
+        let serving = self.state.serving()?;
+        let _in_flight = serving.cluster.client_write();
+        let (batches, labels) = {
+            // The order matters: the cache must not be newer than the limits that validate new series.
+            let cache = self.series_cache.fingerprints(&serving.coordinator.tenants());
+            let tenant = serving.coordinator.tenant(tenant);
+            let latest_ms = self.clock.latest_ms();
+            let cache = cache.for_tenant(&tenant.id);
+            let mut builder = BatchBuilder::new(&tenant, &cache, latest_ms, samples.len() * SAMPLE_BYTES);
+            let mut labels = Vec::with_capacity(samples.len());
+            for sample in samples {
+                if builder.add(sample)? {
+                    labels.push(sample.labels.clone());
+                }
             }
-        }
-        (builder.finish(), SampleLabels(labels))
-    };
-    let written = batches.write(&serving.coordinator, Arc::new(labels)).await;
-    let rejects = written.map_err(|error| error.to_string())?.0.rejects;
-    if rejects.series == 0 { Ok(()) } else { Err(rejects.describe()) }
+            (builder.finish(), SampleLabels(labels))
+        };
+        let rejects = batches.write(&serving.coordinator, Arc::new(labels)).await?.0.rejects;
+        if rejects.series == 0 { Ok(()) } else { Err(AppendError::Rejected(rejects.describe())) }
+    }
 }

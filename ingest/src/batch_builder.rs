@@ -108,6 +108,25 @@ pub(crate) struct Rejections {
     named: usize,
 }
 
+/// The reason why the labels of a series are invalid.
+#[derive(Debug, thiserror::Error)]
+enum LabelError<'a> {
+    #[error("{count} labels are over the limit of {max} (tenant setting labels_per_series_max)")]
+    TooMany { count: usize, max: usize },
+    #[error("label with an empty name (value {value:?})")]
+    EmptyName { value: &'a str },
+    #[error("duplicate label name {name:?}")]
+    Duplicate { name: &'a str },
+    #[error("label name of {bytes} bytes is over the limit of {max} (tenant setting label_name_bytes_max)")]
+    NameTooLong { bytes: usize, max: usize },
+    #[error(
+        "value of label {name:?} of {bytes} bytes is over the limit of {max} (tenant setting label_value_bytes_max)"
+    )]
+    ValueTooLong { name: &'a str, bytes: usize, max: usize },
+    #[error("no metric name (label \"__name__\")")]
+    NoMetricName,
+}
+
 /// Cache of the fingerprints of recently written series.
 #[derive(Debug)]
 pub(crate) struct SeriesCache {
@@ -280,7 +299,7 @@ impl<'a> BatchBuilder<'a> {
         if let Err(reason) = self.check_labels(&labels) {
             let mut samples = 0;
             let contents = series.walk_samples(|_| samples += 1)?;
-            self.reject(&labels, samples + contents.histograms, &reason);
+            self.reject(&labels, samples + contents.histograms, &reason.to_string());
             return Ok(false);
         }
         let fingerprint = self.fingerprint_of(&labels)?;
@@ -392,40 +411,31 @@ impl<'a> BatchBuilder<'a> {
         })
     }
 
-    fn check_labels(&self, labels: &[(&str, &str)]) -> Result<(), String> {
+    fn check_labels<'l>(&self, labels: &[(&'l str, &'l str)]) -> Result<(), LabelError<'l>> {
         let limits = self.limits;
         if labels.len() > limits.labels_per_series_max {
-            let (count, max) = (labels.len(), limits.labels_per_series_max);
-            return Err(format!(
-                "{count} labels are over the limit of {max} (tenant setting labels_per_series_max)"
-            ));
+            return Err(LabelError::TooMany { count: labels.len(), max: limits.labels_per_series_max });
         }
-        for (i, (name, value)) in labels.iter().enumerate() {
+        for (i, &(name, value)) in labels.iter().enumerate() {
             if name.is_empty() {
-                return Err(format!("label with an empty name (value {value:?})"));
+                return Err(LabelError::EmptyName { value });
             }
-            if i > 0 && labels[i - 1].0 == *name {
-                return Err(format!("duplicate label name {name:?}"));
+            if i > 0 && labels[i - 1].0 == name {
+                return Err(LabelError::Duplicate { name });
             }
             if name.len() > limits.label_name_bytes_max {
-                let max = limits.label_name_bytes_max;
-                return Err(format!(
-                    "label name of {} bytes is over the limit of {max} (tenant setting \
-                     label_name_bytes_max)",
-                    name.len()
-                ));
+                return Err(LabelError::NameTooLong { bytes: name.len(), max: limits.label_name_bytes_max });
             }
             if value.len() > limits.label_value_bytes_max {
-                let max = limits.label_value_bytes_max;
-                return Err(format!(
-                    "value of label {name:?} of {} bytes is over the limit of {max} (tenant setting \
-                     label_value_bytes_max)",
-                    value.len()
-                ));
+                return Err(LabelError::ValueTooLong {
+                    name,
+                    bytes: value.len(),
+                    max: limits.label_value_bytes_max,
+                });
             }
         }
         if !labels.iter().any(|(name, value)| *name == METRIC_NAME && !value.is_empty()) {
-            return Err("no metric name (label \"__name__\")".into());
+            return Err(LabelError::NoMetricName);
         }
         Ok(())
     }

@@ -24,7 +24,7 @@ const PERIOD: Duration = Duration::from_secs(300);
 
 /// A histogram of requests by the age of their oldest sample, in whole seconds. The last bucket includes all
 /// older ones.
-pub(crate) type DelayHistogram = [u32; WAIT_SECONDS_MAX];
+pub type DelayHistogram = [u32; WAIT_SECONDS_MAX];
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TenantLabel {
@@ -32,7 +32,7 @@ struct TenantLabel {
 }
 
 /// The ingestion delays that this node has observed.
-pub(crate) struct IngestDelays {
+pub struct IngestDelays {
     /// The start of the current period, and the histograms of the current and the previous period.
     counted: Mutex<(Instant, [HashMap<TenantId, DelayHistogram>; 2])>,
     late: Family<TenantLabel, Counter>,
@@ -47,7 +47,7 @@ impl IngestDelays {
     }
 
     /// Records the delay of a write request.
-    pub(super) fn observe(&self, tenant: &TenantId, batches: &Batches, now_ms: i64) {
+    pub(crate) fn observe(&self, tenant: &TenantId, batches: &Batches, now_ms: i64) {
         let Some(oldest) = batches.oldest() else { return };
         let age_ms = now_ms.saturating_sub(oldest.0);
         if age_ms > BACKFILL_AGE_MS {
@@ -73,12 +73,12 @@ impl IngestDelays {
     }
 
     /// The histograms of those tenants that have recent writes.
-    pub(crate) fn histograms(&self, tenants: &[TenantId]) -> HashMap<TenantId, DelayHistogram> {
+    pub fn histograms(&self, tenants: &[TenantId]) -> HashMap<TenantId, DelayHistogram> {
         let counted = self.counted.lock();
         let mut found = HashMap::new();
         for times in &counted.1 {
             for (tenant, counts) in tenants.iter().filter_map(|tenant| times.get_key_value(tenant)) {
-                add(found.entry(tenant.clone()).or_default(), counts);
+                add_delays(found.entry(tenant.clone()).or_default(), counts);
             }
         }
         found
@@ -86,14 +86,14 @@ impl IngestDelays {
 }
 
 /// Adds one histogram to another.
-pub(crate) fn add(counts: &mut DelayHistogram, more: &DelayHistogram) {
+pub fn add_delays(counts: &mut DelayHistogram, more: &DelayHistogram) {
     for (count, more) in counts.iter_mut().zip(more) {
         *count = count.saturating_add(*more);
     }
 }
 
 /// The wait that covers 99% of the requests.
-pub(crate) fn wait_ms(counts: &DelayHistogram) -> i64 {
+pub fn rule_wait_ms(counts: &DelayHistogram) -> i64 {
     let all: u64 = counts.iter().map(|count| u64::from(*count)).sum();
     if all == 0 {
         return DEFAULT_WAIT_MS;
@@ -107,7 +107,7 @@ pub(crate) fn wait_ms(counts: &DelayHistogram) -> i64 {
 }
 
 /// The percentage of requests that arrive too late for rules.
-pub(crate) fn late_percent(counts: &DelayHistogram) -> f64 {
+pub fn late_percent(counts: &DelayHistogram) -> f64 {
     let all: u64 = counts.iter().map(|count| u64::from(*count)).sum();
     f64::from(counts[WAIT_SECONDS_MAX - 1]) * 100.0 / all.max(1) as f64
 }
@@ -119,14 +119,14 @@ mod tests {
     #[test]
     fn the_wait_covers_nearly_all_requests() {
         let mut counts = DelayHistogram::default();
-        assert_eq!(wait_ms(&counts), DEFAULT_WAIT_MS);
+        assert_eq!(rule_wait_ms(&counts), DEFAULT_WAIT_MS);
         (counts[0], counts[4]) = (99, 1);
-        assert_eq!(wait_ms(&counts), 1000);
+        assert_eq!(rule_wait_ms(&counts), 1000);
         counts[4] = 2;
-        assert_eq!(wait_ms(&counts), 5000);
+        assert_eq!(rule_wait_ms(&counts), 5000);
         assert_eq!(late_percent(&counts), 0.0);
-        add(&mut counts, &[100; WAIT_SECONDS_MAX]);
-        assert_eq!(wait_ms(&counts), 30_000);
+        add_delays(&mut counts, &[100; WAIT_SECONDS_MAX]);
+        assert_eq!(rule_wait_ms(&counts), 30_000);
         assert!((late_percent(&counts) - 3.22).abs() < 0.01, "{}", late_percent(&counts));
     }
 }

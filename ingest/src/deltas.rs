@@ -12,19 +12,18 @@ use std::time::{Duration, Instant};
 use futures::{StreamExt as _, TryStreamExt as _};
 use saturn_cluster::Leadership;
 use saturn_formats::decoders::{Point, PointValue, Temporality};
-use saturn_model::{Exemplar, Fingerprint, Histogram, Labels, Limits, MatchOp, Matcher, Selection, TimestampMs, append_label_pair, decode_label_pairs};
+use saturn_model::{
+    Exemplar, Fingerprint, Histogram, Labels, Limits, MatchOp, Matcher, SampleBudget, Selection, TimestampMs,
+    append_label_pair, decode_label_pairs,
+};
 use saturn_replication::{Completeness, Freshness};
-use serde::{Deserialize, Serialize};
 
-use crate::leader_state::{TargetTotals, Totals};
-use crate::leader_state::total::{self, DeltaOutcome, Total};
-use crate::rpc::{LeaderRequest, call_leader};
 use crate::batch_builder::{WriteSummary, allowed_times};
-use crate::writer::{IngestError, TenantWriter};
-
-
-
-pub(crate) use crate::leader_state::total::DeltaSource;
+use crate::error::IngestError;
+use crate::leader_state::total::{self, DeltaOutcome, DeltaSource, Total};
+use crate::leader_state::{TargetTotals, Totals};
+use crate::rpc::{AddDeltas, AddDeltasResponse, Delta, LeaderRequest, call_leader};
+use crate::writer::TenantWriter;
 
 /// Series with the same values of these labels have the same leader, so most requests need only one.
 const TARGET_LABELS: [&str; 3] = ["host", "instance", "job"];
@@ -37,34 +36,6 @@ const TOTALS_PER_READ: usize = 250;
 /// A read filters by a label only if the pattern of its values is at most this long.
 const PATTERN_BYTES_MAX: usize = 32 << 10;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A request to add the deltas of one target.
-#[derive(Serialize, Deserialize)]
-pub(super) struct AddDeltas {
-    target: String,
-    #[serde(rename = "sender")]
-    source: DeltaSource,
-    deltas: Vec<Delta>,
-}
-
-/// The wire form of a delta.
-#[derive(Serialize, Deserialize)]
-struct Delta {
-    labels: String,
-    times_ms: (i64, i64),
-    layout: u32,
-    float: f64,
-    /// Empty for a float.
-    histogram: Vec<u8>,
-    exemplars: Vec<(i64, f64, String)>,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct AddDeltasResponse {
-    written: WriteSummary,
-    /// The indexes of the deltas that are [`DeltaOutcome::Late`], each with the timestamp of its total.
-    late: Vec<(usize, i64)>,
-}
 
 impl Delta {
     fn of((labels, point): &(&str, Point)) -> Self {
@@ -178,7 +149,7 @@ async fn add_of_target(
 }
 
 impl Totals {
-    pub(super) async fn add(
+    pub(crate) async fn add(
         &self,
         writer: &TenantWriter,
         lead: Leadership,
@@ -263,7 +234,11 @@ impl TargetTotals {
         };
         // The tenant's limits apply only to its queries.
         let limits = Limits::default();
-        let budget = writer.serving.frontend.budget(&limits);
+        let budget = Arc::new(SampleBudget::new(
+            limits.query_samples_max,
+            limits.query_memory_max,
+            &writer.ingest.memory.low_priority(),
+        ));
         let found = writer
             .serving
             .coordinator

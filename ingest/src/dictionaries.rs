@@ -17,7 +17,7 @@ impl DictionaryCache {
 }
 
 /// The view of one tenant, which cannot use the dictionaries of another.
-pub(super) struct TenantDictionaries<'a>(pub(super) &'a DictionaryCache, pub(super) &'a TenantId);
+pub(crate) struct TenantDictionaries<'a>(pub(super) &'a DictionaryCache, pub(super) &'a TenantId);
 
 impl DictionaryStore for TenantDictionaries<'_> {
     fn get(&self, id: u128) -> Option<Arc<Dictionary>> {

@@ -12,27 +12,17 @@ use std::time::Instant;
 use saturn_cluster::{Leadership, StoreEntry};
 use saturn_formats::decoders::{HaPairs, Points};
 use saturn_model::{Fingerprint, decode_label_pairs};
-use serde::{Deserialize, Serialize};
 
+use crate::error::IngestError;
 use crate::leader_state::Elections;
 use crate::leader_state::election::Election;
-use crate::rpc::{LeaderRequest, call_leader};
-use crate::writer::{IngestError, TenantWriter};
-
-
+use crate::rpc::{LeaderRequest, ReplicaReport, call_leader};
+use crate::writer::TenantWriter;
 
 /// Maximum number of pairs per tenant and shard, and of replicas in one request.
 const PAIRS_MAX: usize = 1000;
 /// Maximum length of a replica name.
 const NAME_BYTES_MAX: usize = 256;
-
-/// The newest sample of a replica, as reported to the leader.
-#[derive(Serialize, Deserialize)]
-pub(super) struct ReplicaReport {
-    cluster: String,
-    replica: String,
-    newest_ms: i64,
-}
 
 fn timeout_ms(settings: &HaPairs) -> i64 {
     i64::try_from(settings.failover_timeout.as_millis()).expect("it is an hour at most")
@@ -115,7 +105,7 @@ pub(crate) async fn elect<'a>(
 
 impl Elections {
     /// Handles a report as the leader. Returns `None` if the tenant has too many pairs.
-    pub(super) async fn handle_report(
+    pub(crate) async fn handle_report(
         &self,
         writer: &TenantWriter,
         lead: Leadership,

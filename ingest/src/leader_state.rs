@@ -1,5 +1,8 @@
 //! The delta totals and HA elections that this node holds in memory. All of them can be loaded again.
 
+pub(crate) mod election;
+pub(crate) mod total;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,13 +10,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use saturn_cluster::Leadership;
 use saturn_formats::decoders::Points;
-use saturn_model::{Fingerprint, Labels, TenantId};
-use saturn_node::fleet::inventory::Inventory;
+use saturn_model::{Fingerprint, Labels};
 
 use crate::leader_state::election::Election;
 use crate::leader_state::total::Total;
-
-
 
 /// Entries that are unused for this long are evicted.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -21,17 +21,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The state that this node holds as a leader, and the elections that other leaders have reported.
 #[derive(Default)]
 pub(crate) struct LeaderCache {
-    pub(super) totals: Totals,
-    pub(super) elections: Elections,
-    pub(super) fleets: Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<Option<LoadedFleet>>>>>,
-}
-
-/// The loaded inventory of a tenant.
-pub(super) struct LoadedFleet {
-    pub(super) lead: Leadership,
-    pub(super) inventory: Inventory,
-    /// When the agents' series were last written.
-    pub(super) written_at: Option<Instant>,
+    pub(crate) totals: Totals,
+    pub(crate) elections: Elections,
 }
 
 impl LeaderCache {
@@ -47,17 +38,17 @@ impl LeaderCache {
 
 /// The totals of the targets that this node leads.
 #[derive(Default)]
-pub(super) struct Totals(pub(super) Mutex<HashMap<Fingerprint, Arc<tokio::sync::Mutex<TargetTotals>>>>);
+pub(crate) struct Totals(pub(super) Mutex<HashMap<Fingerprint, Arc<tokio::sync::Mutex<TargetTotals>>>>);
 
 /// The totals of one target.
 #[derive(Default)]
-pub(super) struct TargetTotals {
+pub(crate) struct TargetTotals {
     /// The leadership term in which the totals were read. Other leaders may add to them between terms.
-    pub(super) lead: Option<Leadership>,
+    pub(crate) lead: Option<Leadership>,
     /// The totals, each with the time of its last use.
-    pub(super) totals: HashMap<Labels, (Total, Instant)>,
+    pub(crate) totals: HashMap<Labels, (Total, Instant)>,
     /// Totals whose write failed. Some replicas may have them, so they are written before anything else is added.
-    pub(super) unwritten: Option<Arc<Points>>,
+    pub(crate) unwritten: Option<Arc<Points>>,
 }
 
 impl Totals {
@@ -76,10 +67,10 @@ type LedElection = Arc<tokio::sync::Mutex<Option<(Election, Leadership, Instant)
 
 /// The elections, by tenant and cluster label.
 #[derive(Default)]
-pub(super) struct Elections {
+pub(crate) struct Elections {
     /// The latest responses of their leaders.
-    pub(super) cached: Mutex<HashMap<Fingerprint, Election>>,
-    pub(super) led: Mutex<HashMap<Fingerprint, LedElection>>,
+    pub(crate) cached: Mutex<HashMap<Fingerprint, Election>>,
+    pub(crate) led: Mutex<HashMap<Fingerprint, LedElection>>,
 }
 
 impl Elections {

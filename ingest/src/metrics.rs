@@ -12,8 +12,6 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::batch_builder::WriteSummary;
 
-
-
 /// The outcome of a write request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum WriteOutcome {
@@ -55,12 +53,12 @@ pub(crate) struct WriteMetrics {
     rejected_samples: Counter,
     dropped_samples: Counter,
     /// Strings, events and missing values.
-    pub(super) ignored_values: Counter,
-    pub(super) ha_failovers: Counter,
-    pub(super) lost_datagrams: Counter,
-    pub(super) kafka_failures: Counter,
+    pub(crate) ignored_values: Counter,
+    pub(crate) ha_failovers: Counter,
+    pub(crate) lost_datagrams: Counter,
+    pub(crate) kafka_failures: Counter,
     /// By topic and partition.
-    pub(super) kafka_lag: Family<[(&'static str, String); 2], Gauge>,
+    pub(crate) kafka_lag: Family<[(&'static str, String); 2], Gauge>,
     written_exemplars: Counter,
     written_metadata: Counter,
     rejected_auxiliary: Counter,

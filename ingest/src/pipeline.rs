@@ -8,17 +8,17 @@ use saturn_formats::prometheus::relabel::{LabelMap, relabel};
 use saturn_model::{append_label_pair, decode_label_pairs};
 
 use super::batch_builder::{WriteSummary, allowed_times};
-use crate::deltas::{self, DeltaSource};
+use super::writer::TenantWriter;
+use crate::deltas;
+use crate::error::IngestError;
 use crate::ha_tracker::{self, RequestElections};
-use super::writer::{IngestError, TenantWriter};
-
-
+use crate::leader_state::total::DeltaSource;
 
 /// The labels that start with `__` and are kept after relabeling.
 const KEPT_LABELS: [&str; 3] = ["__name__", "__type__", "__unit__"];
 
 /// Stores points. After an error, the call may be repeated with the same points.
-pub(super) async fn write(
+pub(crate) async fn write(
     writer: &TenantWriter,
     sent: &Arc<Points>,
     source: DeltaSource,

@@ -11,17 +11,42 @@ mod text;
 
 use axum::Router;
 use axum::routing::{MethodRouter, get, post};
+use saturn_api::{Filtering, Permission, RouteGroup};
 use saturn_formats::collection::COMPACT_PATH;
 use saturn_formats::decoders::GRPC_EXPORT_PATH;
+use saturn_ring::AccessScope;
 
-use super::Ingest;
+use crate::state::Ingest;
 
 /// Serves one handler at the paths of several other systems, so that their clients need only a new host name.
 fn at<S: Clone + Send + Sync + 'static>(paths: &[&str], handler: &MethodRouter<S>) -> Router<S> {
     paths.iter().fold(Router::new(), |router, path| router.route(path, handler.clone()))
 }
 
-pub(crate) fn routes(ingest: Ingest) -> Router {
+impl Ingest {
+    /// The routes of all write protocols.
+    pub fn routes(&self) -> Vec<RouteGroup> {
+        vec![
+            self.write_group(write_routes()),
+            RouteGroup::new(Permission::Public, Filtering::Applied, influx_probe_routes()),
+        ]
+    }
+
+    /// The routes of the additional OTLP listeners.
+    pub fn otlp_routes(&self) -> RouteGroup {
+        self.write_group(otlp_routes())
+    }
+
+    fn write_group(&self, routes: Router<Self>) -> RouteGroup {
+        RouteGroup::new(
+            Permission::Tenant(AccessScope::Write),
+            Filtering::Applied,
+            routes.with_state(self.clone()),
+        )
+    }
+}
+
+fn write_routes() -> Router<Ingest> {
     let pushgateway = post(text::push).put(text::push).delete(text::delete);
     otlp_routes()
         .merge(at(&["/api/v1/write", "/api/v1/push", COMPACT_PATH], &post(remote_write::write)))
@@ -36,10 +61,9 @@ pub(crate) fn routes(ingest: Ingest) -> Router {
         .route("/collectd", post(collectd::write))
         .merge(at(&["/datadog/api/v1/series", "/datadog/api/v2/series"], &post(datadog::series)))
         .route("/datadog/{*other}", get(datadog::other).post(datadog::other))
-        .with_state(ingest)
 }
 
-pub(crate) fn otlp_routes() -> Router<Ingest> {
+fn otlp_routes() -> Router<Ingest> {
     at(
         &["/v1/metrics", "/otlp/v1/metrics", "/api/v1/otlp/v1/metrics", "/opentelemetry/v1/metrics"],
         &post(otlp::http),
@@ -48,7 +72,7 @@ pub(crate) fn otlp_routes() -> Router<Ingest> {
 }
 
 /// The endpoints that InfluxDB clients call before they write. They need no credentials.
-pub(crate) fn influx_probe_routes() -> Router {
+fn influx_probe_routes() -> Router {
     at(&["/ping", "/influx/ping"], &get(influx::ping))
         .merge(at(&["/health", "/influx/health"], &get(influx::health)))
         // `GET /query` is a page of the web UI.

@@ -13,35 +13,41 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use saturn_api::{BodyError, Caller, Charge, Permit, Requester, Resource, Tenant, read_body};
 use saturn_formats::collection::decode_compact;
 use saturn_formats::decoders::isolation::ExtraLabels;
 use saturn_formats::decoders::{ContentEncoding, IngestFormat};
 use saturn_formats::fleet::QUEUE_HEADER;
 use saturn_model::MemoryReservation;
-use saturn_api::{Permit, Requester, Caller, BodyError, read_body, Tenant, Charge, Resource};
 use tokio::sync::oneshot;
 
 use super::batch_builder::WriteSummary;
 use super::dictionaries::TenantDictionaries;
-use crate::deltas::DeltaSource;
 use super::metrics::WriteOutcome;
-use super::writer::{IngestError, TenantWriter};
+use super::pipeline;
+use super::writer::TenantWriter;
 use super::zero_copy::{self, RemoteWriteVersion};
-use super::{Ingest, pipeline};
-
-
+use crate::error::IngestError;
+use crate::leader_state::total::DeltaSource;
+use crate::state::Ingest;
 
 /// Extracts the message and its compression from a body.
-pub(super) type Framing = fn(Bytes, ContentEncoding) -> Result<(Bytes, ContentEncoding), IngestError>;
+pub(crate) type Framing = fn(Payload) -> Result<Payload, IngestError>;
+
+/// A message and its compression.
+pub(crate) struct Payload {
+    pub(crate) body: Bytes,
+    pub(crate) encoding: ContentEncoding,
+}
 
 /// Extractor for a write request whose body has not been read yet.
-pub(super) struct PushRequest {
-    pub(super) ingest: Ingest,
-    pub(super) parts: Parts,
+pub(crate) struct PushRequest {
+    pub(crate) ingest: Ingest,
+    pub(crate) parts: Parts,
     body: Body,
     /// The name of the body's compression.
-    pub(super) encoding: String,
-    pub(super) framing: Framing,
+    pub(crate) encoding: String,
+    pub(crate) framing: Framing,
 }
 
 impl FromRequest<Ingest> for PushRequest {
@@ -49,13 +55,7 @@ impl FromRequest<Ingest> for PushRequest {
 
     async fn from_request(request: Request, ingest: &Ingest) -> Result<Self, Infallible> {
         let (parts, body) = request.into_parts();
-        let mut push = Self {
-            ingest: ingest.clone(),
-            parts,
-            body,
-            encoding: String::new(),
-            framing: |body, encoding| Ok((body, encoding)),
-        };
+        let mut push = Self { ingest: ingest.clone(), parts, body, encoding: String::new(), framing: Ok };
         push.encoding = push.header("content-encoding");
         Ok(push)
     }
@@ -63,25 +63,25 @@ impl FromRequest<Ingest> for PushRequest {
 
 impl PushRequest {
     /// A header value in lower case, or an empty string.
-    pub(super) fn header(&self, name: &str) -> String {
+    pub(crate) fn header(&self, name: &str) -> String {
         String::from_utf8_lossy(self.parts.headers.get(name).map_or(b"", HeaderValue::as_bytes))
             .to_ascii_lowercase()
     }
 
     /// The content type without its parameters.
-    pub(super) fn media_type(&self) -> String {
+    pub(crate) fn media_type(&self) -> String {
         self.header("content-type").split(';').next().unwrap_or_default().trim().to_owned()
     }
 
     /// The values of a URL parameter.
-    pub(super) fn parameters(&self, wanted: &str) -> Vec<String> {
+    pub(crate) fn parameters(&self, wanted: &str) -> Vec<String> {
         let pairs = form_urlencoded::parse(self.parts.uri.query().unwrap_or_default().as_bytes());
         pairs.filter(|(name, _)| name == wanted).map(|(_, value)| value.into_owned()).collect()
     }
 
     /// Returns when all valid samples are durable on a quorum. `format` is the result of the protocol's
     /// header checks.
-    pub(super) async fn store(
+    pub(crate) async fn store(
         self,
         format: Result<IngestFormat, IngestError>,
     ) -> Result<WriteSummary, IngestError> {
@@ -125,7 +125,7 @@ impl PushRequest {
         }
         let (body, memory) =
             read_body(body, tenant.limits.write_body_bytes_max, &ingest.memory).await.map_err(body_error)?;
-        let (message, permit) = (framing(body, encoding)?, ingest.admission.acquire(requester));
+        let (message, permit) = (framing(Payload { body, encoding })?, ingest.admission.acquire(requester));
         let (_caller, caller_is_gone) = oneshot::channel::<()>();
         // The worker acquires the permit, so that the permit is not idle until an HTTP thread is scheduled.
         let storing = async move {
@@ -149,7 +149,7 @@ impl PushRequest {
 }
 
 /// Holds the admission permit until the work first waits.
-pub(super) async fn with_permit<T>(permit: Permit, work: impl Future<Output = T>) -> T {
+pub(crate) async fn with_permit<T>(permit: Permit, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     let begun = futures::poll!(&mut work);
     drop(permit);
@@ -163,7 +163,7 @@ async fn decode_and_write(
     writer: &TenantWriter,
     format: IngestFormat,
     extra: &ExtraLabels,
-    (body, encoding): (Bytes, ContentEncoding),
+    Payload { body, encoding }: Payload,
     memory: MemoryReservation,
 ) -> Result<WriteSummary, IngestError> {
     let bytes_max = writer.tenant.limits.write_decoded_bytes_max;
@@ -214,14 +214,14 @@ fn body_error(error: BodyError) -> IngestError {
 
 impl IngestError {
     /// The error response, with a body in the protocol's own format.
-    pub(super) fn response(&self, body: impl IntoResponse) -> Response {
+    pub(crate) fn response(&self, body: impl IntoResponse) -> Response {
         (self.status, self.wait_seconds.map(|seconds| [(RETRY_AFTER, seconds)]), body).into_response()
     }
 }
 
 /// The response of protocols with plain-text errors. A partly rejected request gets a 400, although the rest
 /// is stored.
-pub(super) fn plain_response(result: Result<WriteSummary, IngestError>, success: StatusCode) -> Response {
+pub(crate) fn plain_response(result: Result<WriteSummary, IngestError>, success: StatusCode) -> Response {
     match result {
         Ok(written) if written.rejects.series == 0 => success.into_response(),
         Ok(written) => (StatusCode::BAD_REQUEST, written.rejects.describe()).into_response(),

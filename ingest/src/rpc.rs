@@ -1,45 +1,70 @@
-//! Ingestion state that one node must hold for the whole cluster, because clients write to any node: the
-//! running totals of deltas, and the elected replica of each HA pair.
+//! Requests to shard leaders, for the ingestion state that one node must hold for the whole cluster: the running
+//! totals of deltas, and the elected replica of each HA pair.
 //!
-//! That node is the leader of a shard's Raft group, so a majority confirms at most one.
+//! Clients write to any node, and a majority confirms at most one leader of a shard.
 
-pub(super) mod cache;
-pub(super) mod deltas;
-mod election;
-pub(super) mod fleet;
-pub(super) mod ha_tracker;
-pub(super) mod inventory;
-pub(super) mod rollout;
-mod total;
-
-use bytes::Bytes;
-use saturn_model::{Fingerprint, ShardId, TenantId};
+use saturn_model::Fingerprint;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::leader_state::LeaderCache;
-use super::Ingest;
-use super::writer::{IngestError, TenantWriter};
+use crate::batch_builder::WriteSummary;
+use crate::error::IngestError;
+use crate::leader_state::total::DeltaSource;
+use crate::writer::TenantWriter;
 
+/// The prefix of these requests. It is followed by the tenant and a [`LeaderRequest`], encoded with postcard.
+pub const REQUEST_PREFIX: &[u8] = b"ingest 1\n";
 
-/// The prefix of these requests. They are encoded with postcard; all other service requests are JSON.
-pub(crate) const PREFIX: &[u8] = b"ingest 1\n";
-
+/// A request to a shard leader. Variants are encoded by their index, and index 2 is taken by the fleet service.
 #[derive(Serialize, Deserialize)]
-enum LeaderRequest {
-    Add(deltas::AddDeltas),
-    Elect(ha_tracker::ReplicaReport),
-    /// JSON, like its answer: heartbeats get new fields.
-    Fleet(String),
+pub(crate) enum LeaderRequest {
+    Add(AddDeltas),
+    Elect(ReplicaReport),
+}
+
+/// A request to add the deltas of one target.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct AddDeltas {
+    pub(crate) target: String,
+    #[serde(rename = "sender")]
+    pub(crate) source: DeltaSource,
+    pub(crate) deltas: Vec<Delta>,
+}
+
+/// The wire form of a delta.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Delta {
+    pub(crate) labels: String,
+    pub(crate) times_ms: (i64, i64),
+    pub(crate) layout: u32,
+    pub(crate) float: f64,
+    /// Empty for a float.
+    pub(crate) histogram: Vec<u8>,
+    pub(crate) exemplars: Vec<(i64, f64, String)>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct AddDeltasResponse {
+    pub(crate) written: WriteSummary,
+    /// The indexes of the deltas that are [`DeltaOutcome::Late`], each with the timestamp of its total.
+    pub(crate) late: Vec<(usize, i64)>,
+}
+
+/// The newest sample of a replica, as reported to the leader.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReplicaReport {
+    pub(crate) cluster: String,
+    pub(crate) replica: String,
+    pub(crate) newest_ms: i64,
 }
 
 /// Sends a request to the leader of the shard of `key`. A request may be delivered twice.
-async fn call_leader<A: DeserializeOwned>(
+pub(crate) async fn call_leader<A: DeserializeOwned>(
     writer: &TenantWriter,
     key: Fingerprint,
     request: &LeaderRequest,
 ) -> Result<A, IngestError> {
-    let request = postcard::to_extend(&(&writer.tenant.id, request), PREFIX.to_vec())
+    let request = postcard::to_extend(&(&writer.tenant.id, request), REQUEST_PREFIX.to_vec())
         .map_err(IngestError::unavailable)?;
     let response = writer
         .serving
@@ -49,36 +74,27 @@ async fn call_leader<A: DeserializeOwned>(
     postcard::from_bytes(&response.map_err(IngestError::unavailable)?).map_err(IngestError::unavailable)
 }
 
-/// Handles a request as the leader of a shard.
-pub(crate) async fn handle(
-    ingest: &Ingest,
-    shard: Option<ShardId>,
-    question: &[u8],
-) -> Result<Bytes, String> {
-    let (tenant, question): (TenantId, LeaderRequest) =
-        postcard::from_bytes(question).map_err(|error| error.to_string())?;
-    let writer = TenantWriter::new(ingest, &tenant).map_err(|refused| refused.message)?;
-    let lead = writer.serving.cluster.leaderships().into_iter().find(|lead| Some(lead.shard) == shard);
-    let lead = lead.ok_or("another node leads the shard now")?;
-    let handling = async move {
-        let LeaderCache { totals, elections, .. } = &*writer.ingest.leaders;
-        let response = match question {
-            LeaderRequest::Add(addition) => {
-                postcard::to_allocvec(&totals.add(&writer, lead, addition).await?)
-            }
-            LeaderRequest::Fleet(request) => {
-                postcard::to_allocvec(&fleet::answer(&writer, lead, &request).await?)
-            }
-            LeaderRequest::Elect(report) => {
-                postcard::to_allocvec(&elections.handle_report(&writer, lead, report).await?)
-            }
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_keep_their_released_encoding() {
+        let delta = Delta {
+            labels: "l".into(),
+            times_ms: (1, 2),
+            layout: 3,
+            float: 0.0,
+            histogram: Vec::new(),
+            exemplars: Vec::new(),
         };
-        response.map(Bytes::from).map_err(IngestError::unavailable)
-    };
-    ingest
-        .workers
-        .spawn(handling)
-        .await
-        .map_err(|error| error.to_string())?
-        .map_err(|refused| refused.message)
+        let add = AddDeltas { target: "t".into(), source: DeltaSource::Listener(7), deltas: vec![delta] };
+        let report = ReplicaReport { cluster: "c".into(), replica: "r".into(), newest_ms: 5 };
+        let encode = |request| postcard::to_allocvec(&request).expect("encodes");
+        assert_eq!(
+            encode(LeaderRequest::Add(add)),
+            b"\0\x01t\x01\x07\x01\x01l\x02\x04\x03\0\0\0\0\0\0\0\0\0\0"
+        );
+        assert_eq!(encode(LeaderRequest::Elect(report)), b"\x01\x01c\x01r\x0a");
+    }
 }

@@ -17,27 +17,39 @@ pub(crate) struct SettingsCache(Mutex<(Arc<TenantConfigs>, ByText)>);
 
 type ByText = HashMap<String, Arc<IngestSettings>>;
 
-pub(crate) fn parse(text: &str) -> Result<IngestSettings, String> {
+/// The reason why a tenant's ingest settings are invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum SettingsError {
+    /// The YAML has this many bytes, which is too many.
+    #[error("ingest settings of {0} bytes are over the limit of {TEXT_BYTES_MAX}")]
+    TooLarge(usize),
+    /// The YAML has a syntax error, an unknown key or an invalid value.
+    #[error("invalid ingest settings: {0}")]
+    Invalid(String),
+}
+
+/// Parses the ingest settings of a tenant.
+///
+/// # Errors
+///
+/// If they are invalid or too large.
+pub fn parse_settings(text: &str) -> Result<IngestSettings, SettingsError> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(format!(
-            "ingest settings of {} bytes are over the limit of {TEXT_BYTES_MAX}",
-            text.len()
-        ));
+        return Err(SettingsError::TooLarge(text.len()));
     }
     if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
         return Ok(IngestSettings::default());
     }
-    serde_saphyr::from_str(text)
-        .map_err(|error| format!("invalid ingest settings: {}", error.without_snippet()))
+    serde_saphyr::from_str(text).map_err(|error| SettingsError::Invalid(error.without_snippet().to_string()))
 }
 
 impl SettingsCache {
     /// The settings of a tenant. Fails only if a newer version of Saturn stored them.
-    pub(super) fn get(
+    pub(crate) fn get(
         &self,
         tenants: &Arc<TenantConfigs>,
         tenant: &TenantId,
-    ) -> Result<Arc<IngestSettings>, String> {
+    ) -> Result<Arc<IngestSettings>, SettingsError> {
         let (mut cache, text) = (self.0.lock(), tenants.ingest(Some(tenant)));
         if !Arc::ptr_eq(&cache.0, tenants) {
             *cache = (Arc::clone(tenants), HashMap::new());
@@ -45,7 +57,7 @@ impl SettingsCache {
         if let Some(settings) = cache.1.get(text) {
             return Ok(Arc::clone(settings));
         }
-        let settings = Arc::new(parse(text)?);
+        let settings = Arc::new(parse_settings(text)?);
         cache.1.insert(text.to_owned(), Arc::clone(&settings));
         Ok(settings)
     }

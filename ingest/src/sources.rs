@@ -3,6 +3,7 @@
 //! There is no client that could be told to retry. A source therefore retries by itself, and meanwhile reads
 //! only as much as it can buffer.
 
+pub(crate) mod config;
 mod kafka;
 mod listener;
 mod sockets;
@@ -14,22 +15,22 @@ use anyhow::Context as _;
 use axum::Router;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
+use saturn_api::{Charge, HttpListener, Requester, Resource};
 use saturn_cluster::tasks::{self, until_true};
 use saturn_formats::decoders::Points;
 use saturn_model::{MemoryPool, TenantId};
-use saturn_api::{Requester, HttpListener, Charge, Resource};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::batch_builder::WriteSummary;
-use crate::deltas::DeltaSource;
+use super::pipeline;
 use super::push::with_permit;
-use super::writer::{IngestError, TenantWriter};
-use super::{Ingest, pipeline};
+use super::writer::TenantWriter;
+use crate::error::IngestError;
+use crate::leader_state::total::DeltaSource;
 use crate::sources::config::SourcesConfig;
-
-
+use crate::state::Ingest;
 
 /// A source writes its buffer when it reaches this size.
 const FLUSH_BYTES: usize = 4 << 20;
@@ -39,17 +40,18 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// All sources of a node.
-pub(crate) struct Sources {
+pub struct Sources {
     stopping: watch::Sender<bool>,
     running: Vec<JoinHandle<()>>,
 }
 
 impl Sources {
     /// Starts the sources. OTLP addresses serve the routes `otlp` within the limits of the HTTP listener.
-    pub(crate) async fn start(
+    pub async fn start(
         config: &SourcesConfig,
         ingest: &Ingest,
-        (http, otlp): (&HttpListener, Router),
+        http: &HttpListener,
+        otlp: Router,
     ) -> anyhow::Result<Self> {
         let (stopping, stop) = watch::channel(false);
         let in_use = |address: &dyn std::fmt::Display| format!("cannot listen on {address} (--sources.file)");
@@ -86,7 +88,7 @@ impl Sources {
     }
 
     /// Stops the sources, and waits until they have stored their buffers. They need the cluster until then.
-    pub(crate) async fn stop(self) {
+    pub async fn stop(self) {
         self.stopping.send_replace(true);
         futures::future::join_all(self.running).await;
     }

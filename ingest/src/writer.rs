@@ -1,97 +1,37 @@
-//! Writes the samples of one tenant, and defines the errors that clients receive.
-//!
-//! Clients decide by the status whether to retry. All of them retry a 503, so every temporary error has that
-//! status.
+//! Writes the samples of one tenant, and charges them to its rate limits.
 
-use std::fmt::Display;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
+use saturn_api::{ApiError, Charge};
+use saturn_cluster::Serving;
 use saturn_formats::decoders::{DecodeError, IngestSettings, Point, PointValue, Points, Temporality};
 use saturn_formats::prometheus::remote_write::SeriesContents;
-use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs, WireError, decode_label_pairs};
-use saturn_api::{QueueFull, ApiError, jittered_retry_after, Charge};
+use saturn_model::{
+    Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs, WireError,
+    decode_label_pairs,
+};
 use saturn_replication::{LabelSource, Tenant};
-use saturn_cluster::node_state::Serving;
 
-use super::Ingest;
 use super::batch_builder::{BatchBuilder, Batches, DecodedSeries, WriteSummary};
 use super::metrics::WriteOutcome;
-
-
+use crate::error::IngestError;
+use crate::state::Ingest;
 
 /// A counter gets a zero sample at its start time while it is younger than this. Writing it again changes
 /// nothing.
 const JUST_STARTED_MS: i64 = 5 * 60_000;
 
-/// The reason why a whole write request failed.
-#[derive(Debug)]
-pub(super) struct IngestError {
-    pub(super) status: StatusCode,
-    pub(super) message: String,
-    /// The `Retry-After` value. `None` if the request must not be retried.
-    pub(super) wait_seconds: Option<u64>,
-    pub(super) outcome: WriteOutcome,
-}
-
-impl IngestError {
-    pub(super) fn new(status: StatusCode, text: impl Display) -> Self {
-        if status.is_server_error() {
-            return Self::unavailable(text);
-        }
-        Self { status, message: text.to_string(), wait_seconds: None, outcome: WriteOutcome::Invalid }
-    }
-
-    pub(super) fn invalid(text: impl Display) -> Self {
-        Self::new(StatusCode::BAD_REQUEST, text)
-    }
-
-    pub(super) fn unsupported(text: impl Display) -> Self {
-        Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
-    }
-
-    pub(super) fn unavailable(text: impl Display) -> Self {
-        let (status, outcome) = (StatusCode::SERVICE_UNAVAILABLE, WriteOutcome::Unavailable);
-        Self { status, message: text.to_string(), wait_seconds: Some(jittered_retry_after()), outcome }
-    }
-}
-
-impl From<ApiError> for IngestError {
-    fn from(error: ApiError) -> Self {
-        let (status, text) = error.into_plain();
-        Self::new(status, text)
-    }
-}
-
-impl From<QueueFull> for IngestError {
-    fn from(full: QueueFull) -> Self {
-        Self::unavailable(format!("this node has too much to do: {full}; try again later"))
-    }
-}
-
-impl From<DecodeError> for IngestError {
-    fn from(error: DecodeError) -> Self {
-        match error {
-            DecodeError::Wire(WireError::TooLarge { .. }) => Self::new(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                format!("{error} (tenant setting write_decoded_bytes_max)"),
-            ),
-            DecodeError::Wire(_) => Self::invalid(error),
-            DecodeError::OutOfMemory(_) => Self::unavailable(error),
-        }
-    }
-}
-
 /// Writes samples for one tenant on a serving node.
-pub(super) struct TenantWriter {
-    pub(super) ingest: Ingest,
-    pub(super) serving: Arc<Serving>,
-    pub(super) tenant: Arc<Tenant>,
-    pub(super) settings: Arc<IngestSettings>,
+pub(crate) struct TenantWriter {
+    pub(crate) ingest: Ingest,
+    pub(crate) serving: Arc<Serving>,
+    pub(crate) tenant: Arc<Tenant>,
+    pub(crate) settings: Arc<IngestSettings>,
 }
 
 impl TenantWriter {
-    pub(super) fn new(ingest: &Ingest, tenant: &TenantId) -> Result<Self, IngestError> {
+    pub(crate) fn new(ingest: &Ingest, tenant: &TenantId) -> Result<Self, IngestError> {
         let serving = ingest.state.serving().map_err(ApiError::from)?;
         let settings =
             ingest.settings.get(&serving.coordinator.tenants(), tenant).map_err(IngestError::unavailable)?;
@@ -99,7 +39,7 @@ impl TenantWriter {
     }
 
     /// Rejects a tenant or API key that is over its rate or storage limit.
-    pub(super) fn admit(&self, charge: &Charge) -> Result<(), IngestError> {
+    pub(crate) fn admit(&self, charge: &Charge) -> Result<(), IngestError> {
         let limits = &self.ingest.limits;
         limits.admit(charge).and_then(|()| limits.check_stored(&self.tenant)).map_err(|error| {
             let (status, text) = if self.tenant.delays_writes {
@@ -121,13 +61,13 @@ impl TenantWriter {
 
     /// Charges a stored request to the rate limits. Failed requests are free, because the client must repeat
     /// them.
-    pub(super) fn charge(&self, charge: &Charge, written: &WriteSummary) {
+    pub(crate) fn charge(&self, charge: &Charge, written: &WriteSummary) {
         self.ingest.limits.charge(charge, written.samples);
         self.ingest.metrics.count_samples(written);
     }
 
     /// An empty buffer for points, charged to the node's memory budget.
-    pub(super) fn buffer(&self, bytes_max: usize) -> Points {
+    pub(crate) fn buffer(&self, bytes_max: usize) -> Points {
         Points::new(
             Arc::clone(&self.settings),
             self.ingest.clock.now_ms(),
@@ -137,7 +77,7 @@ impl TenantWriter {
 
     /// Writes the series that `fill` adds to the builder to the quorum of each shard. `bytes` is their
     /// approximate size.
-    pub(super) async fn write<L: LabelSource>(
+    pub(crate) async fn write<L: LabelSource>(
         &self,
         bytes: usize,
         fill: impl FnOnce(BatchBuilder<'_>) -> Result<(Batches, L), WireError>,
@@ -164,7 +104,7 @@ impl TenantWriter {
     }
 
     /// Writes the selected points unchanged, and all metadata.
-    pub(super) async fn write_points(
+    pub(crate) async fn write_points(
         &self,
         points: &Arc<Points>,
         is_wanted: impl Fn(&Point) -> bool,

@@ -6,16 +6,16 @@ use std::collections::HashSet;
 use saturn_formats::decoders::{IngestFormat, IngestSettings};
 use saturn_formats::prometheus::remote_write::{SeriesContents, TimeSeries, walk_metadata, walk_request};
 use saturn_formats::prometheus::remote_write2::{Symbols, TimeSeries2, walk_request2};
-use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, MemoryReservation, Sample, TimestampMs, WireError};
+use saturn_model::{
+    Exemplar, Histogram, InvalidHistogram, Labels, MemoryReservation, Sample, TimestampMs, WireError,
+};
 use saturn_replication::LabelSource;
 
 use super::batch_builder::{BatchBuilder, Batches, DecodedSeries};
 
-
-
 /// The remote-write version of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RemoteWriteVersion {
+pub(crate) enum RemoteWriteVersion {
     /// Remote-write 1.0.
     V1,
     /// Remote-write 2.0.
@@ -25,7 +25,7 @@ pub(super) enum RemoteWriteVersion {
 impl RemoteWriteVersion {
     /// The version of a request, or `None` if it is another format or the tenant's settings would change its
     /// series.
-    pub(super) fn of(format: &IngestFormat, settings: &IngestSettings, request: &[u8]) -> Option<Self> {
+    pub(crate) fn of(format: &IngestFormat, settings: &IngestSettings, request: &[u8]) -> Option<Self> {
         let version = match format {
             IngestFormat::RemoteWrite => Self::V1,
             IngestFormat::RemoteWrite2 if !settings.created_timestamp_zero_ingestion => Self::V2,
@@ -39,7 +39,7 @@ impl RemoteWriteVersion {
 }
 
 /// Finds the labels of a series in the request's bytes when a replica asks for them.
-pub(super) struct RequestLabels {
+pub(crate) struct RequestLabels {
     request: Vec<u8>,
     /// The symbol table of a remote-write 2.0 request.
     symbols: Option<Symbols>,
@@ -69,7 +69,7 @@ impl LabelSource for RequestLabels {
 
 /// Adds every series of the request to the builder. `memory` accounts for the request for as long as a
 /// replica may ask for labels.
-pub(super) fn decode(
+pub(crate) fn decode(
     version: RemoteWriteVersion,
     request: Vec<u8>,
     mut builder: BatchBuilder<'_>,

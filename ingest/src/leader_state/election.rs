@@ -9,16 +9,16 @@ const REPORTS_PER_TIMEOUT: i64 = 10;
 
 /// The terms of an HA pair's replicas.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Election {
+pub(crate) struct Election {
     /// The start of each term and its elected replica, in ascending order.
-    pub(super) terms: Vec<(i64, String)>,
+    pub(crate) terms: Vec<(i64, String)>,
     /// The newest sample of the last term that the leader knows of.
-    pub(super) newest_ms: i64,
+    pub(crate) newest_ms: i64,
 }
 
 impl Election {
     /// Whether `replica` is elected at this time.
-    pub(super) fn is_elected(&self, replica: &str, time_ms: i64) -> bool {
+    pub(crate) fn is_elected(&self, replica: &str, time_ms: i64) -> bool {
         self.terms
             .iter()
             .rfind(|(from_ms, _)| *from_ms <= time_ms)
@@ -28,13 +28,13 @@ impl Election {
 
     /// Whether the leader must be told of a replica's newest sample. If not, no later decision of the leader
     /// affects that sample.
-    pub(super) fn needs_report(&self, replica: &str, newest_ms: i64, timeout_ms: i64) -> bool {
+    pub(crate) fn needs_report(&self, replica: &str, newest_ms: i64, timeout_ms: i64) -> bool {
         let is_elected = self.is_elected(replica, i64::MAX);
         newest_ms > self.newest_ms + if is_elected { timeout_ms / REPORTS_PER_TIMEOUT } else { timeout_ms }
     }
 
     /// Records a replica's newest sample, and fails over if the elected replica is behind by the timeout.
-    pub(super) fn observe(&mut self, replica: &str, newest_ms: i64, timeout_ms: i64) {
+    pub(crate) fn observe(&mut self, replica: &str, newest_ms: i64, timeout_ms: i64) {
         if self.is_elected(replica, i64::MAX) {
             self.newest_ms = self.newest_ms.max(newest_ms);
         } else if self.terms.is_empty() || self.needs_report(replica, newest_ms, timeout_ms) {

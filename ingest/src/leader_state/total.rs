@@ -23,7 +23,7 @@ pub(crate) enum DeltaSource {
 
 /// The outcome of adding a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DeltaOutcome {
+pub(crate) enum DeltaOutcome {
     Added,
     /// The total already includes it.
     Repeated,
@@ -34,9 +34,9 @@ pub(super) enum DeltaOutcome {
 
 /// The cumulative value of a series, and its recent deltas.
 #[derive(Debug, Default)]
-pub(super) struct Total {
+pub(crate) struct Total {
     /// The last sample. It has no value before the first delta.
-    pub(super) last: Point,
+    pub(crate) last: Point,
     /// Unknown for a total that was read back from storage.
     layout: Option<u32>,
     /// The timestamps of all deltas after `forgotten_ms`, with their sources if those are known.
@@ -46,7 +46,7 @@ pub(super) struct Total {
 
 impl Total {
     /// Continues from stored samples. Each sample stands for a delta with its timestamp.
-    pub(super) fn of_samples(series: &SeriesColumns) -> Self {
+    pub(crate) fn of_samples(series: &SeriesColumns) -> Self {
         let floats = series.timestamps.iter().zip(series.values.iter().copied().map(PointValue::Float));
         let histograms = series
             .histograms
@@ -61,7 +61,7 @@ impl Total {
         total
     }
 
-    pub(super) fn add(&mut self, delta: &Point, source: DeltaSource) -> DeltaOutcome {
+    pub(crate) fn add(&mut self, delta: &Point, source: DeltaSource) -> DeltaOutcome {
         let (Some(value), Temporality::Delta(layout)) = (&delta.value, delta.temporality) else {
             return DeltaOutcome::Rejected("it is not a delta");
         };
@@ -104,7 +104,7 @@ impl Total {
 }
 
 /// Adds two values. Returns `None` if their types or buckets are incompatible.
-pub(super) fn sum(a: &PointValue, b: &PointValue) -> Option<PointValue> {
+pub(crate) fn sum(a: &PointValue, b: &PointValue) -> Option<PointValue> {
     match (a, b) {
         (PointValue::Float(a), PointValue::Float(b)) => Some(PointValue::Float(a + b)),
         (PointValue::Histogram(a), PointValue::Histogram(b)) if a.custom_values == b.custom_values => {

@@ -4,11 +4,10 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use saturn_formats::decoders::IngestFormat;
 
+use crate::error::IngestError;
 use crate::push::{PushRequest, plain_response};
-use crate::writer::IngestError;
 
-
-pub(super) async fn write(push: PushRequest) -> Response {
+pub(crate) async fn write(push: PushRequest) -> Response {
     let format = match push.media_type().as_str() {
         "text/plain" => Err(IngestError::unsupported(
             "PUTVAL commands are not supported: give write_http the option Format \"JSON\"",

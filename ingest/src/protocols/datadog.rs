@@ -8,8 +8,7 @@ use serde_json::json;
 
 use crate::push::PushRequest;
 
-
-pub(super) async fn series(push: PushRequest) -> Response {
+pub(crate) async fn series(push: PushRequest) -> Response {
     let format = if push.media_type() == "application/x-protobuf" {
         IngestFormat::DatadogProtobuf
     } else {
@@ -26,7 +25,7 @@ pub(super) async fn series(push: PushRequest) -> Response {
     }
 }
 
-pub(super) async fn other(uri: Uri) -> impl IntoResponse {
+pub(crate) async fn other(uri: Uri) -> impl IntoResponse {
     let (status, body) = match uri.path().trim_end_matches('/').rsplit('/').next() {
         Some("validate") => (StatusCode::OK, json!({"valid": true})),
         Some("check_run" | "metadata" | "intake") => (StatusCode::ACCEPTED, json!({"status": "ok"})),

@@ -3,25 +3,24 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use saturn_api::Params;
 use saturn_formats::decoders::IngestFormat;
 use serde_json::json;
-use saturn_api::Params;
 
+use crate::error::IngestError;
 use crate::push::PushRequest;
-use crate::writer::IngestError;
-
 
 /// Telegraf and other clients require this header.
 const VERSION: [(&str, &str); 1] = [("x-influxdb-version", "1.8.0")];
 
-pub(super) async fn write_v1(push: PushRequest) -> Result<impl IntoResponse, Response> {
+pub(crate) async fn write_v1(push: PushRequest) -> Result<impl IntoResponse, Response> {
     write(push).await.map_err(|error| {
         let printable = format!("{:.500}", error.message.replace(|next: char| !next.is_ascii_graphic(), " "));
         error.response(([("x-influxdb-error", printable)], Json(json!({"error": error.message}))))
     })
 }
 
-pub(super) async fn write_v2(push: PushRequest) -> Result<impl IntoResponse, Response> {
+pub(crate) async fn write_v2(push: PushRequest) -> Result<impl IntoResponse, Response> {
     write(push).await.map_err(|error| {
         let code = match error.status {
             StatusCode::SERVICE_UNAVAILABLE => "unavailable",
@@ -64,18 +63,18 @@ async fn write(push: PushRequest) -> Result<impl IntoResponse, IngestError> {
     Ok(ping().await)
 }
 
-pub(super) async fn ping() -> impl IntoResponse {
+pub(crate) async fn ping() -> impl IntoResponse {
     (StatusCode::NO_CONTENT, VERSION)
 }
 
-pub(super) async fn health() -> impl IntoResponse {
+pub(crate) async fn health() -> impl IntoResponse {
     Json(
         json!({"name": "influxdb", "status": "pass", "message": "ready for queries and writes", "checks": []}),
     )
 }
 
 /// Accepts `CREATE DATABASE` and `SHOW DATABASES`. Saturn has no databases, so every one counts as created.
-pub(super) async fn query(params: Params) -> impl IntoResponse {
+pub(crate) async fn query(params: Params) -> impl IntoResponse {
     let statement = params.get("q").unwrap_or_default().trim().to_ascii_uppercase();
     let result = if statement.starts_with("CREATE DATABASE") {
         json!({"statement_id": 0})

@@ -9,8 +9,7 @@ use serde_json::json;
 use crate::batch_builder::WriteSummary;
 use crate::push::PushRequest;
 
-
-pub(super) async fn write(push: PushRequest) -> Response {
+pub(crate) async fn write(push: PushRequest) -> Response {
     match push.store(Ok(IngestFormat::Json)).await {
         Ok(WriteSummary { samples, dropped, rejects, .. }) => {
             let (received, rejected) = (samples + dropped + rejects.samples, rejects.samples);

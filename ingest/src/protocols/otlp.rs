@@ -20,10 +20,8 @@ use saturn_formats::decoders::{ExportResponse, IngestFormat, unframe};
 use serde_json::json;
 
 use crate::batch_builder::WriteSummary;
-use crate::push::PushRequest;
-use crate::writer::IngestError;
-
-
+use crate::error::IngestError;
+use crate::push::{Payload, PushRequest};
 
 const PROTOBUF: &str = "application/x-protobuf";
 
@@ -79,7 +77,7 @@ impl Status {
     }
 }
 
-pub(super) async fn http(push: PushRequest) -> Response {
+pub(crate) async fn http(push: PushRequest) -> Response {
     let format = match push.media_type().as_str() {
         PROTOBUF => Ok(IngestFormat::Otlp),
         "application/json" => Ok(IngestFormat::OtlpJson),
@@ -100,7 +98,7 @@ pub(super) async fn http(push: PushRequest) -> Response {
     }
 }
 
-pub(super) async fn grpc(mut push: PushRequest) -> Response {
+pub(crate) async fn grpc(mut push: PushRequest) -> Response {
     if !push.media_type().starts_with("application/grpc") {
         return (
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
@@ -109,7 +107,10 @@ pub(super) async fn grpc(mut push: PushRequest) -> Response {
             .into_response();
     }
     push.encoding = push.header("grpc-encoding");
-    push.framing = |body, encoding| unframe(&body, encoding).map_err(IngestError::invalid);
+    push.framing = |Payload { body, encoding }| {
+        let (body, encoding) = unframe(&body, encoding).map_err(IngestError::invalid)?;
+        Ok(Payload { body, encoding })
+    };
     let content_type = [(CONTENT_TYPE, "application/grpc")];
     match push.store(Ok(IngestFormat::Otlp)).await {
         Ok(written) => {

@@ -7,11 +7,10 @@ use saturn_formats::decoders::IngestFormat;
 use saturn_formats::fleet::REPLAY_RATE_HEADER;
 use saturn_formats::prometheus::remote_write2::{DROPPED_HEADER, WRITTEN_HEADERS};
 
+use crate::error::IngestError;
 use crate::push::{PushRequest, plain_response};
-use crate::writer::IngestError;
 
-
-pub(super) async fn write(mut push: PushRequest) -> Response {
+pub(crate) async fn write(mut push: PushRequest) -> Response {
     if push.encoding.is_empty() {
         push.encoding = "snappy".to_owned();
     }

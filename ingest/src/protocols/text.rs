@@ -7,9 +7,8 @@ use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use percent_encoding::percent_decode_str;
 use saturn_formats::decoders::{ExpositionFormat, IngestFormat};
 
+use crate::error::IngestError;
 use crate::push::{PushRequest, plain_response};
-use crate::writer::IngestError;
-
 
 fn syntax(push: &PushRequest) -> ExpositionFormat {
     match push.media_type().as_str() {
@@ -19,12 +18,12 @@ fn syntax(push: &PushRequest) -> ExpositionFormat {
     }
 }
 
-pub(super) async fn import(push: PushRequest) -> Response {
+pub(crate) async fn import(push: PushRequest) -> Response {
     let format = Ok(IngestFormat::Text(syntax(&push)));
     plain_response(push.store(format).await, StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn push(push: PushRequest) -> Response {
+pub(crate) async fn push(push: PushRequest) -> Response {
     let group = push.parts.uri.path().split_once("/metrics/").and_then(|(_, path)| group(path));
     let wrong =
         "invalid path: expected /metrics/job/JOB, then pairs /LABEL/VALUE whose labels do not begin with __";
@@ -35,7 +34,7 @@ pub(super) async fn push(push: PushRequest) -> Response {
 }
 
 /// Accepts a Pushgateway deletion without effect: Saturn holds no group state, and keeps the history.
-pub(super) async fn delete() -> StatusCode {
+pub(crate) async fn delete() -> StatusCode {
     StatusCode::ACCEPTED
 }
 

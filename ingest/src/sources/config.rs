@@ -7,15 +7,11 @@ use std::time::Duration;
 use saturn_formats::decoders::duration;
 use saturn_model::TenantId;
 use serde::Deserialize;
-use saturn_node::config::settings::SOURCES_FILE;
-use saturn_node::config::{ConfigError, RawSettings};
-
-
 
 /// The sources of samples besides the HTTP listener.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct SourcesConfig {
+pub struct SourcesConfig {
     /// Additional addresses that serve only OTLP, over gRPC and HTTP.
     pub(crate) otlp: Vec<SocketAddr>,
     pub(crate) listeners: Vec<ListenerConfig>,
@@ -102,17 +98,4 @@ pub(crate) enum SaslMechanism {
 
 fn seconds<const N: u64>() -> Duration {
     Duration::from_secs(N)
-}
-
-impl SourcesConfig {
-    pub(super) fn read(raw: &RawSettings) -> Result<Self, ConfigError> {
-        let Some(path) = raw.explicit(SOURCES_FILE).map(|value| value.path()).transpose()? else {
-            return Ok(Self::default());
-        };
-        let invalid = |reason: String| {
-            ConfigError::Conflict(format!("cannot use {} (--{SOURCES_FILE}): {reason}", path.display()))
-        };
-        let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
-        serde_saphyr::from_str(&text).map_err(|error| invalid(error.without_snippet().to_string()))
-    }
 }

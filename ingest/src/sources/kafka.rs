@@ -17,10 +17,8 @@ use saturn_formats::decoders::{ContentEncoding, ExpositionFormat, IngestFormat, 
 use saturn_model::{MemoryPool, TenantId};
 
 use super::{FLUSH_BYTES, RETRY_INTERVAL, Source, reject};
+use crate::leader_state::total::DeltaSource;
 use crate::sources::config::{KafkaSasl, KafkaTls, RecordFormat, SaslMechanism, TopicConfig};
-use crate::deltas::DeltaSource;
-
-
 
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for leaving the consumer group.
@@ -32,7 +30,7 @@ const FETCH_BYTES_MAX: i32 = 8 << 20;
 const RECORD_BYTES_MAX: usize = 32 << 20;
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
-pub(super) async fn run(source: Source, config: TopicConfig) {
+pub(crate) async fn run(source: Source, config: TopicConfig) {
     let mut topic = Topic { source: &source, config: &config, consumer: None, reported: Vec::new() };
     let reading = async {
         // A node that cannot store samples must not take partitions from nodes that can.

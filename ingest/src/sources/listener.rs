@@ -11,10 +11,8 @@ use saturn_formats::decoders::{IngestFormat, Points, Statsd, StatsdDialect};
 
 use super::sockets::{Chunk, Lines};
 use super::{FLUSH_BYTES, Source, reject};
+use crate::leader_state::total::DeltaSource;
 use crate::sources::config::{LineProtocol, ListenerConfig};
-use crate::deltas::DeltaSource;
-
-
 
 /// Memory of all series of a StatsD listener.
 const STATSD_BYTES_MAX: usize = 128 << 20;
@@ -41,7 +39,7 @@ impl Decoder {
     }
 }
 
-pub(super) async fn run(source: Source, config: ListenerConfig, mut lines: Lines) {
+pub(crate) async fn run(source: Source, config: ListenerConfig, mut lines: Lines) {
     let (mut decoder, interval) = match config.protocol {
         LineProtocol::Statsd => {
             (Decoder::Statsd(Statsd::new(StatsdDialect::Statsd, STATSD_BYTES_MAX)), config.interval)

@@ -14,8 +14,6 @@ use tokio::task::JoinSet;
 
 use crate::metrics::WriteMetrics;
 
-
-
 /// Maximum size of a line or datagram.
 const LINE_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of chunks that wait to be decoded.
@@ -30,15 +28,15 @@ const DROP_COUNT_INTERVAL: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Whole lines, or the reason why one was skipped.
-pub(super) type Chunk = Result<Vec<u8>, &'static str>;
+pub(crate) type Chunk = Result<Vec<u8>, &'static str>;
 
 /// The lines that arrive at one address. Dropping this closes its sockets.
-pub(super) struct Lines {
-    pub(super) chunks: mpsc::Receiver<Chunk>,
+pub(crate) struct Lines {
+    pub(crate) chunks: mpsc::Receiver<Chunk>,
     _reading: TaskGuard,
 }
 
-pub(super) async fn open(address: &str, metrics: &Arc<WriteMetrics>) -> io::Result<Lines> {
+pub(crate) async fn open(address: &str, metrics: &Arc<WriteMetrics>) -> io::Result<Lines> {
     let (queue, chunks) = mpsc::channel(QUEUE_MAX);
     if address.starts_with('/') {
         if std::fs::metadata(address).is_ok_and(|left| left.file_type().is_socket()) {

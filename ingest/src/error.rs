@@ -1,0 +1,71 @@
+//! The errors that clients of the write path receive.
+//!
+//! Clients decide by the status whether to retry. All of them retry a 503, so every temporary error has that
+//! status.
+
+use std::fmt::Display;
+
+use axum::http::StatusCode;
+use saturn_api::{ApiError, QueueFull, jittered_retry_after};
+use saturn_formats::decoders::DecodeError;
+use saturn_model::WireError;
+
+use super::metrics::WriteOutcome;
+
+/// The reason why a whole write request failed.
+#[derive(Debug)]
+pub(crate) struct IngestError {
+    pub(crate) status: StatusCode,
+    pub(crate) message: String,
+    /// The `Retry-After` value. `None` if the request must not be retried.
+    pub(crate) wait_seconds: Option<u64>,
+    pub(crate) outcome: WriteOutcome,
+}
+
+impl IngestError {
+    pub(crate) fn new(status: StatusCode, text: impl Display) -> Self {
+        if status.is_server_error() {
+            return Self::unavailable(text);
+        }
+        Self { status, message: text.to_string(), wait_seconds: None, outcome: WriteOutcome::Invalid }
+    }
+
+    pub(crate) fn invalid(text: impl Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, text)
+    }
+
+    pub(crate) fn unsupported(text: impl Display) -> Self {
+        Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
+    }
+
+    pub(crate) fn unavailable(text: impl Display) -> Self {
+        let (status, outcome) = (StatusCode::SERVICE_UNAVAILABLE, WriteOutcome::Unavailable);
+        Self { status, message: text.to_string(), wait_seconds: Some(jittered_retry_after()), outcome }
+    }
+}
+
+impl From<ApiError> for IngestError {
+    fn from(error: ApiError) -> Self {
+        let (status, text) = error.into_plain();
+        Self::new(status, text)
+    }
+}
+
+impl From<QueueFull> for IngestError {
+    fn from(full: QueueFull) -> Self {
+        Self::unavailable(format!("this node has too much to do: {full}; try again later"))
+    }
+}
+
+impl From<DecodeError> for IngestError {
+    fn from(error: DecodeError) -> Self {
+        match error {
+            DecodeError::Wire(WireError::TooLarge { .. }) => Self::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                format!("{error} (tenant setting write_decoded_bytes_max)"),
+            ),
+            DecodeError::Wire(_) => Self::invalid(error),
+            DecodeError::OutOfMemory(_) => Self::unavailable(error),
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The state that all writes of a node share.
+
+use std::sync::Arc;
+
+use prometheus_client::registry::Registry;
+use saturn_api::Limiter;
+use saturn_cluster::{Clock, NodeContext, NodeState};
+use saturn_model::MemoryPool;
+use tokio::runtime::Handle;
+
+use crate::admission::WriteAdmission;
+use crate::appender::Appender;
+use crate::batch_builder::SeriesCache;
+use crate::delays::IngestDelays;
+use crate::dictionaries::DictionaryCache;
+use crate::leader_state::LeaderCache;
+use crate::metrics::WriteMetrics;
+use crate::settings::SettingsCache;
+
+/// The settings of the write path.
+#[derive(Clone, Debug)]
+pub struct IngestConfig {
+    /// Number of series whose fingerprints are cached.
+    pub fingerprints_max: usize,
+    /// The runtime that decodes and stores requests. Its threads have a lower priority than those that serve
+    /// clients.
+    pub workers: Handle,
+}
+
+/// The write path of a node. Clones share the same state.
+#[derive(Clone)]
+pub struct Ingest {
+    pub(crate) state: NodeState,
+    pub(crate) clock: Arc<Clock>,
+    /// The memory budget of all requests.
+    pub(crate) memory: MemoryPool,
+    pub(crate) series_cache: Arc<SeriesCache>,
+    pub(crate) metrics: Arc<WriteMetrics>,
+    pub(crate) delays: Arc<IngestDelays>,
+    pub(crate) limits: Arc<Limiter>,
+    pub(crate) admission: Arc<WriteAdmission>,
+    pub(crate) settings: Arc<SettingsCache>,
+    pub(crate) dictionaries: Arc<DictionaryCache>,
+    pub(crate) leaders: Arc<LeaderCache>,
+    pub(crate) workers: Handle,
+}
+
+impl Ingest {
+    /// Creates the write path. Writes fail as unavailable until the node has joined its cluster.
+    pub fn new(
+        node: NodeContext,
+        config: IngestConfig,
+        limits: Arc<Limiter>,
+        registry: &mut Registry,
+    ) -> Self {
+        let NodeContext { state, clock, memory } = node;
+        Self {
+            series_cache: Arc::new(SeriesCache::new(config.fingerprints_max)),
+            metrics: Arc::new(WriteMetrics::new(registry)),
+            delays: Arc::new(IngestDelays::new(registry)),
+            admission: Arc::new(WriteAdmission::new(registry)),
+            settings: Arc::default(),
+            dictionaries: Arc::new(DictionaryCache::new(memory.bytes_max() / 4)),
+            leaders: Arc::default(),
+            workers: config.workers,
+            state,
+            clock,
+            memory,
+            limits,
+        }
+    }
+
+    /// Runs the background tasks of the write path. Never returns.
+    pub async fn run(self) {
+        tokio::join!(self.admission.adapt(), self.series_cache.evict_idle(), self.leaders.evict_idle());
+    }
+
+    /// Returns a writer for samples that the node produces itself.
+    pub fn appender(&self) -> Appender {
+        Appender {
+            state: self.state.clone(),
+            clock: Arc::clone(&self.clock),
+            series_cache: Arc::clone(&self.series_cache),
+        }
+    }
+
+    /// Returns the observed delays of writes, which tell rules how long to wait for samples.
+    pub fn delays(&self) -> Arc<IngestDelays> {
+        Arc::clone(&self.delays)
+    }
+}
