@@ -3,33 +3,37 @@
 
 use std::time::Duration;
 
+use saturn_api::{ApiError, sign_token, verify_token};
+use saturn_cluster::NodeState;
 use saturn_model::TenantId;
 use saturn_ruler::alertmanager::state::{Delivery, GroupNotification};
 use serde::{Deserialize, Serialize};
-use saturn_api::{ApiError, sign, verify};
-
-use super::Alerting;
-
-
 
 /// The path of the acknowledgement page.
-pub(super) const PATH: &str = "/-/acknowledge";
+pub(crate) const PATH: &str = "/-/acknowledge";
 /// How long a link is valid. A repeated notification carries a new link.
 const LIFETIME: Duration = Duration::from_secs(7 * 86_400);
 const PURPOSE: &str = "acknowledge";
 
 /// The alert group that a link acknowledges.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct LinkTarget {
-    pub(super) tenant: TenantId,
+pub(crate) struct LinkTarget {
+    pub(crate) tenant: TenantId,
     /// The id of the alert group.
-    pub(super) group: String,
+    pub(crate) group: String,
 }
 
-impl Alerting {
+/// Signs and verifies acknowledgement links.
+pub(crate) struct AckLinks {
+    pub(crate) state: NodeState,
+    /// The external URL of the cluster.
+    pub(crate) external_url: String,
+}
+
+impl AckLinks {
     /// The link for a notification. Empty if all its alerts are resolved, or if several groups share the
     /// message.
-    pub(super) fn ack_link(&self, tenant: &TenantId, delivery: &Delivery) -> String {
+    pub(crate) fn create(&self, tenant: &TenantId, delivery: &Delivery) -> String {
         let [GroupNotification { group, alerts, .. }] = &delivery.notifications[..] else {
             return String::new();
         };
@@ -38,13 +42,13 @@ impl Alerting {
             return String::new();
         }
         let target = LinkTarget { tenant: tenant.clone(), group: group.clone() };
-        let token = sign(PURPOSE, target, LIFETIME, &cluster.cookie_keys());
-        format!("{}{PATH}?link={token}", self.config.external_url)
+        let token = sign_token(PURPOSE, target, LIFETIME, &cluster.cookie_keys());
+        format!("{}{PATH}?link={token}", self.external_url)
     }
 
     /// Verifies a link and returns its target.
-    pub(super) fn verify_ack_link(&self, link: &str) -> Result<LinkTarget, ApiError> {
-        let target = verify(PURPOSE, link, &self.state.cluster()?.cookie_keys());
+    pub(crate) fn target(&self, link: &str) -> Result<LinkTarget, ApiError> {
+        let target = verify_token(PURPOSE, link, &self.state.cluster()?.cookie_keys());
         target.ok_or_else(|| {
             ApiError::forbidden(
                 "this link is not complete, or older than 7 days: use the newest message about the alert",

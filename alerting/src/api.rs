@@ -5,7 +5,6 @@
 
 mod acknowledge;
 mod alertmanager;
-mod dashboards;
 mod explain;
 mod history;
 mod rules;
@@ -18,63 +17,76 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{delete, get, post};
-use saturn_api::{form_routes, Params};
+use saturn_api::{Filtering, Params, Permission, RouteGroup, form_routes};
+use saturn_cluster::Rejection;
+use saturn_ring::AccessScope;
 
-use super::rpc::{ReadConsistency, Reply};
-use super::{Alerting, ack_link};
-
-
+use super::ack_link;
+use crate::service::Alerting;
+use crate::tenant_store::replica::ReadConsistency;
 
 /// Maximum body size of a request that posts alerts.
 const ALERTS_BYTES_MAX: usize = 16 << 20;
 /// Path prefixes of `/api/v2`: none for Prometheus and amtool, the others for Grafana.
 const ALERTMANAGER_PREFIXES: [&str; 3] = ["", "/alertmanager", "/am/alertmanager"];
 
+impl Alerting {
+    /// The routes of the rules and Alertmanager APIs.
+    pub fn routes(self: &Arc<Self>) -> Vec<RouteGroup> {
+        let group = |permission, routes: Router<Arc<Self>>| {
+            RouteGroup::new(permission, Filtering::Rejected, routes.with_state(Arc::clone(self)))
+        };
+        vec![
+            group(Permission::Public, link_routes()).root_only(),
+            group(Permission::Tenant(AccessScope::Read), read_routes()),
+            group(Permission::Tenant(AccessScope::Write), write_routes()),
+            group(Permission::Tenant(AccessScope::Rules), management_routes()),
+        ]
+    }
+}
+
 /// The routes that list rules, alerts and silences.
-pub(crate) fn read_routes(alerting: Arc<Alerting>) -> Router {
+fn read_routes() -> Router<Arc<Alerting>> {
     let mut routes = Router::new()
         .route("/api/v1/rules", get(rules::rules))
         .route("/api/v1/alerts", get(rules::alerts))
         .route("/api/v1/alerts/history", get(history::history))
         .route("/api/v1/alerts/why", get(explain::explain_alert))
         .route("/api/v1/alerts/route", get(history::route))
-        .route("/api/v1/marks", get(history::annotations))
-        .route("/api/v1/dashboards", get(dashboards::list))
-        .route("/api/v1/dashboards/{uid}", get(dashboards::show))
-        .route("/api/v1/dashboards/{uid}/versions", get(dashboards::versions));
+        .route("/api/v1/annotations", get(history::annotations))
+        .route("/api/v1/marks", get(history::annotations));
     for prefix in ALERTMANAGER_PREFIXES {
         for path in ["status", "receivers", "alerts", "alerts/groups", "silences", "silence/{id}"] {
             routes = routes.route(&format!("{prefix}/api/v2/{path}"), get(alertmanager::read));
         }
     }
-    form_routes(routes).with_state(alerting)
+    form_routes(routes)
 }
 
 /// The routes of acknowledgement links in notifications.
-pub(crate) fn link_routes(alerting: Arc<Alerting>) -> Router {
+fn link_routes() -> Router<Arc<Alerting>> {
     let path = get(acknowledge::show).post(acknowledge::submit);
-    form_routes(Router::new().route(ack_link::PATH, path)).with_state(alerting)
+    form_routes(Router::new().route(ack_link::PATH, path))
 }
 
 /// The routes that receive alerts.
-pub(crate) fn write_routes(alerting: Arc<Alerting>) -> Router {
+fn write_routes() -> Router<Arc<Alerting>> {
     let routes = ALERTMANAGER_PREFIXES.iter().fold(Router::new(), |routes, prefix| {
         routes.route(&format!("{prefix}/api/v2/alerts"), post(alertmanager::post_alerts))
     });
-    routes.layer(DefaultBodyLimit::max(ALERTS_BYTES_MAX)).with_state(alerting)
+    routes.layer(DefaultBodyLimit::max(ALERTS_BYTES_MAX))
 }
 
 /// The routes that change rules, silences and the Alertmanager configuration, or return their YAML.
-pub(crate) fn management_routes(alerting: Arc<Alerting>) -> Router {
+fn management_routes() -> Router<Arc<Alerting>> {
     let mut routes = Router::new()
         .route("/config/v1/rules", get(rules::all_as_mimir))
         .route("/rules", get(rules::all_as_cortex))
         .route("/am/api/v1/alerts", alertmanager::configuration())
         .route("/api/v1/alerts/acknowledge", post(history::acknowledge))
         .route("/api/v1/alerting/versions", get(history::versions))
-        .route("/api/v1/marks", post(history::annotate))
-        .route("/api/v1/dashboards", post(dashboards::set))
-        .route("/api/v1/dashboards/{uid}", delete(dashboards::delete));
+        .route("/api/v1/annotations", post(history::annotate))
+        .route("/api/v1/marks", post(history::annotate));
     for prefix in ["/config/v1/rules", "/rules", "/api/v1/rules"] {
         routes = routes
             .route(&format!("{prefix}/{{namespace}}"), rules::namespace())
@@ -85,7 +97,7 @@ pub(crate) fn management_routes(alerting: Arc<Alerting>) -> Router {
             .route(&format!("{prefix}/api/v2/silences"), post(alertmanager::post_silence))
             .route(&format!("{prefix}/api/v2/silence/{{id}}"), delete(alertmanager::delete_silence));
     }
-    form_routes(routes).with_state(alerting)
+    form_routes(routes)
 }
 
 /// The consistency of a YAML response. YAML cannot carry a warning, so a replica responds only if the client
@@ -109,8 +121,10 @@ fn yaml(text: String) -> Response {
     response
 }
 
-/// Converts an error reply of the tenant store to a plain-text response.
-fn error_response(reply: &Reply) -> Response {
-    let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    plain(status, reply.body.as_str().unwrap_or_default())
+/// Converts a rejection of the tenant store to a plain-text response.
+fn error_response(rejection: Rejection) -> Response {
+    plain(
+        StatusCode::from_u16(rejection.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
+        &rejection.message,
+    )
 }

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use saturn_cluster::tasks;
-use saturn_cluster::{Cluster, Intervals};
+use saturn_cluster::{Cluster, Intervals, NodeState, NotReady, encode_json, tasks};
 use saturn_model::ShardId;
 use saturn_ring::NodeId;
 
-use super::Alerting;
 use super::leader::ShardLeader;
 use super::rpc::AlertingRequest;
+use crate::leader::LedShards;
+use crate::metrics::AlertingMetrics;
 
 /// The share of its evaluation capacity above which a node hands shards over.
 const BUSY_MAX: f64 = 0.7;
@@ -26,20 +26,40 @@ const ELECTION_DELAY: Duration = Duration::from_millis(2500);
 const HANDOVER_GRACE: Duration = Duration::from_secs(10);
 
 /// The rule load of this node, and its recent handovers.
-#[derive(Debug, Default)]
-pub(super) struct Balancer {
+pub(crate) struct Balancer {
+    state: NodeState,
+    led_shards: Arc<LedShards>,
+    metrics: Arc<AlertingMetrics>,
+    /// The number of groups that may be evaluated concurrently.
+    concurrency: usize,
     /// The share of the evaluation capacity that was used in the last interval.
     busy: Mutex<f64>,
     handed_over: Mutex<HashMap<ShardId, Instant>>,
 }
 
 impl Balancer {
-    pub(super) fn busy(&self) -> f64 {
+    pub(crate) fn new(
+        state: NodeState,
+        led_shards: Arc<LedShards>,
+        metrics: Arc<AlertingMetrics>,
+        concurrency: usize,
+    ) -> Self {
+        Self {
+            state,
+            led_shards,
+            metrics,
+            concurrency,
+            busy: Mutex::default(),
+            handed_over: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn busy(&self) -> f64 {
         *self.busy.lock()
     }
 
     /// Whether this node recently handed the shard over.
-    pub(super) fn is_handed_over(&self, shard: ShardId) -> bool {
+    pub(crate) fn is_handed_over(&self, shard: ShardId) -> bool {
         self.handed_over.lock().get(&shard).is_some_and(|since| since.elapsed() < HANDOVER_GRACE)
     }
 }
@@ -53,13 +73,13 @@ struct ShardLoad {
     others: Vec<NodeId>,
 }
 
-impl Alerting {
+impl Balancer {
     /// Measures the load and hands shards over. Never returns.
-    pub(super) async fn balance(&self) {
+    pub(crate) async fn run(&self) {
         loop {
             let began = Instant::now();
             tokio::time::sleep(Intervals::get().rule_balancing).await;
-            let time = began.elapsed().as_secs_f64() * self.config.concurrency as f64;
+            let time = began.elapsed().as_secs_f64() * self.concurrency as f64;
             let worked: Vec<(Arc<ShardLeader>, f64)> = self
                 .led_shards
                 .all()
@@ -67,7 +87,7 @@ impl Alerting {
                 .map(|leader| (Arc::clone(&leader), leader.take_busy_seconds() / time))
                 .collect();
             let busy = worked.iter().map(|(_, share)| share).sum();
-            *self.balancer.busy.lock() = busy;
+            *self.busy.lock() = busy;
             self.metrics.set_busy(busy);
             if busy > BUSY_MAX
                 && let Ok(serving) = self.state.serving()
@@ -78,11 +98,8 @@ impl Alerting {
     }
 
     async fn hand_over(&self, cluster: &Cluster, busy: f64, worked: Vec<(Arc<ShardLeader>, f64)>) {
-        let Ok(responses) = cluster.call_members(AlertingRequest::Busy.json()).await else { return };
-        let loads = responses.into_iter().filter_map(|(node, response)| {
-            let load: f64 = serde_json::from_slice(&response.ok()?).ok()?;
-            Some((node, load))
-        });
+        let Ok(responses) = cluster.call_members_json::<f64>(&AlertingRequest::Busy).await else { return };
+        let loads = responses.into_iter().filter_map(|(node, load)| Some((node, load.ok()?)));
         let leaders: BTreeMap<ShardId, Arc<ShardLeader>> =
             worked.iter().map(|(leader, _)| (leader.shard(), Arc::clone(leader))).collect();
         // Notifications in flight are sent twice when a tenant store moves.
@@ -96,18 +113,19 @@ impl Alerting {
                 takes over those in a shard", busy * 100.0);
             // This can take long if many rules are waiting to be evaluated.
             leaders[&shard].stop_gracefully().await;
-            self.balancer.handed_over.lock().insert(shard, Instant::now());
+            self.handed_over.lock().insert(shard, Instant::now());
             self.led_shards.unload(shard);
-            if let Err(error) = cluster.call_member(node, AlertingRequest::Lead(shard.0).json()).await {
+            if let Err(error) = cluster.call_member(node, encode_json(&AlertingRequest::Lead(shard.0))).await
+            {
                 tracing::info!(%shard, %error, "cannot pass on the rules in a shard");
-                self.balancer.handed_over.lock().remove(&shard);
+                self.handed_over.lock().remove(&shard);
             }
         }
     }
 
     /// Takes over a shard that another node hands over.
-    pub(super) fn lead(&self, shard: ShardId) -> Result<(), String> {
-        let cluster = self.state.cluster().map_err(|error| error.to_string())?;
+    pub(crate) fn lead(&self, shard: ShardId) -> Result<(), NotReady> {
+        let cluster = self.state.cluster()?;
         tasks::spawn("take-over of a shard's Raft group", async move {
             tokio::time::sleep(ELECTION_DELAY).await;
             cluster.campaign(shard).await;

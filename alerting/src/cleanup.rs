@@ -7,19 +7,16 @@ use std::time::Duration;
 use saturn_model::{Labels, METRIC_NAME};
 use saturn_promql::{Value, VectorSample};
 use saturn_ruler::rules::{AlertState, GroupState, RuleQueryResult, alerts_to_send};
-use saturn_ingest::appender as internal;
-use saturn_cluster::node_state::Serving;
 
 use super::evaluator::Evaluator;
-use crate::querier::query;
-
-
+use crate::error::AlertingError;
+use crate::querier::RuleQuery;
 
 /// Ends the alerts and series of an old group version that `next` does not continue.
 ///
 /// This is not repeated after a node failure. The alerts then resolve after an hour, and the series end after
 /// the query lookback.
-pub(super) async fn clean_up(old: Arc<Evaluator>, next: Option<GroupState>) {
+pub(crate) async fn clean_up(old: Arc<Evaluator>, next: Option<GroupState>) {
     resolve(&old, next.as_ref()).await;
     // A group that continues writes its stale markers in its next evaluation.
     if next.is_none() {
@@ -27,13 +24,13 @@ pub(super) async fn clean_up(old: Arc<Evaluator>, next: Option<GroupState>) {
         let interval_ms = old.schedule.interval_ms.unsigned_abs();
         tokio::time::sleep(Duration::from_millis(2 * interval_ms)).await;
         if let Err(error) = mark_series_stale(&old).await {
-            tracing::info!(group = old.group.name, error, "cannot end the series of deleted rules");
+            tracing::info!(group = old.group.name, %error, "cannot end the series of deleted rules");
         }
     }
 }
 
 async fn resolve(old: &Evaluator, next: Option<&GroupState>) {
-    let now = old.store.alerting.now();
+    let now = old.context.now();
     let continued: BTreeSet<&Labels> =
         next.iter().flat_map(|next| &next.rules).flat_map(|rule| rule.alerts.keys()).collect();
     let mut state = (*old.state()).clone();
@@ -49,39 +46,39 @@ async fn resolve(old: &Evaluator, next: Option<&GroupState>) {
         && let Err(error) = old.send(&alerts).await
     {
         tracing::warn!(
-            group = old.group.name,
-            error,
+            group = old.group.name, %error,
             "cannot pass on that the alerts of removed rules are over"
         );
     }
 }
 
-async fn mark_series_stale(old: &Evaluator) -> Result<(), String> {
-    let alerting = &old.store.alerting;
-    let serving = alerting.state.serving().map_err(|error| error.to_string())?;
-    let mut markers = old.state().stale_markers(alerting.now());
-    let others = written_by_others(old, &serving, &markers).await?;
+async fn mark_series_stale(old: &Evaluator) -> Result<(), AlertingError> {
+    let mut markers = old.state().stale_markers(old.context.now());
+    let others = written_by_others(old, &markers).await?;
     markers.retain(|marker| !others.contains(&marker.labels));
-    internal::write(&alerting.ingest, &serving, old.tenant(), &markers).await
+    Ok(old.context.appender.append(old.tenant(), &markers).await?)
 }
 
 /// The series with these metric names that were written since the group ended.
 async fn written_by_others(
     old: &Evaluator,
-    serving: &Serving,
+
     markers: &[VectorSample],
-) -> Result<BTreeSet<Labels>, String> {
+) -> Result<BTreeSet<Labels>, AlertingError> {
     let names: BTreeSet<&str> = markers.iter().filter_map(|marker| marker.labels.get(METRIC_NAME)).collect();
     let mut found = BTreeSet::new();
     for name in names {
-        let (text, time) = (format!("{{__name__={name:?}}}"), old.store.alerting.now());
+        let (text, time) = (format!("{{__name__={name:?}}}"), old.context.now());
         let lookback_ms = Some(old.schedule.interval_ms * 3 / 2);
-        match query(serving, old.tenant(), &text, time, lookback_ms).await {
+        let query = RuleQuery { lookback_ms, ..RuleQuery::instant(&text, time) };
+        match old.context.querier.query(old.tenant(), query).await {
             RuleQueryResult::Complete(Value::Vector(samples)) => {
                 found.extend(samples.into_iter().map(|sample| sample.labels))
             }
             RuleQueryResult::Complete(_) => {}
-            RuleQueryResult::Incomplete(reason) | RuleQueryResult::Failed(reason) => return Err(reason),
+            RuleQueryResult::Incomplete(reason) | RuleQueryResult::Failed(reason) => {
+                return Err(AlertingError::Query(reason));
+            }
         }
     }
     Ok(found)

@@ -1,33 +1,36 @@
 //! Evaluates a rule group at each of its scheduled times. State changes are committed before alerts are sent.
 
 mod catch_up;
+pub(crate) mod context;
 mod restore;
 mod rule_health;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
+use saturn_cluster::store::ShardStore;
 use saturn_cluster::{StoreEntry, failpoints};
 use saturn_model::{TenantId, TimestampMs};
 use saturn_promql::{VectorSample, format_value};
-use saturn_query_frontend::QueryTime;
-use saturn_ruler::rules::{AlertChange, AlertState, CATCH_UP_MS_MAX, EvaluationStep, EvaluationTiming, GroupChanges, GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, Schedule, SendOptions, alerts_to_send};
-use saturn_cluster::services::shard_store::ShardStore;
-use saturn_ingest::appender as internal;
-use saturn_cluster::node_state::Serving;
+use saturn_ruler::rules::{
+    AlertChange, AlertState, CATCH_UP_MS_MAX, EvaluationStep, EvaluationTiming, GroupChanges,
+    GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, Schedule, SendOptions, alerts_to_send,
+};
 
-use crate::querier::query_at;
 use super::rpc::GroupReport;
 use super::stored::{Event, EventKind, StoredGroup, event_entry};
-use super::{INTERVAL_MS, RETRY_INTERVAL};
+use crate::config::{INTERVAL_MS, RETRY_INTERVAL};
+use crate::error::AlertingError;
+use crate::evaluator::context::EvaluationContext;
+use crate::metrics::RuleCounts;
+use crate::querier::RuleQuery;
 use catch_up::PrefetchedResults;
 use rule_health::UnhealthyRules;
-
-
 
 /// An evaluation without state changes is committed only this often. A new leader repeats the later ones,
 /// with the same results.
@@ -39,16 +42,33 @@ const BUILT_IN_RESEND_MS: i64 = 900_000;
 const EXTERNAL_RESEND_MS: i64 = 60_000;
 
 /// The evaluation loop and state of one rule group.
-pub(super) struct Evaluator {
-    pub(super) store: Arc<ShardStore>,
-    pub(super) stored: StoredGroup,
-    pub(super) group: RuleGroup,
-    pub(super) schedule: Schedule,
+pub(crate) struct Evaluator {
+    pub(crate) context: Arc<EvaluationContext>,
+    store: Arc<ShardStore>,
+    busy: Arc<BusyTime>,
+    pub(crate) stored: StoredGroup,
+    pub(crate) group: RuleGroup,
+    pub(crate) schedule: Schedule,
     /// The queries that do not read the group's own output.
     independent_queries: BTreeSet<String>,
     /// Held during an evaluation.
-    pub(super) evaluating: tokio::sync::Mutex<()>,
+    pub(crate) evaluating: tokio::sync::Mutex<()>,
     progress: Mutex<Progress>,
+}
+
+/// The time that the groups of one shard have spent in evaluations, in microseconds.
+#[derive(Default)]
+pub(crate) struct BusyTime(AtomicU64);
+
+impl BusyTime {
+    fn add(&self, time: Duration) {
+        self.0.fetch_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    /// Returns the seconds since the last call.
+    pub(crate) fn take_seconds(&self) -> f64 {
+        self.0.swap(0, Ordering::Relaxed) as f64 / 1e6
+    }
 }
 
 /// The state of a group after its last evaluation.
@@ -68,8 +88,10 @@ const COMPLETE_WITHIN_MS: i64 = 5_000;
 const AGE_MAX: Duration = Duration::from_secs(1);
 
 impl Evaluator {
-    pub(super) fn new(
+    pub(crate) fn new(
+        context: Arc<EvaluationContext>,
         store: Arc<ShardStore>,
+        busy: Arc<BusyTime>,
         stored: StoredGroup,
         group: RuleGroup,
         state: GroupState,
@@ -84,24 +106,24 @@ impl Evaluator {
         };
         let (evaluating, progress) = (tokio::sync::Mutex::default(), Mutex::new(progress));
         let independent_queries = group.prefetchable_queries().into_iter().map(str::to_owned).collect();
-        Self { store, stored, group, schedule, independent_queries, evaluating, progress }
+        Self { context, store, busy, stored, group, schedule, independent_queries, evaluating, progress }
     }
 
-    pub(super) fn state(&self) -> Arc<GroupState> {
+    pub(crate) fn state(&self) -> Arc<GroupState> {
         Arc::clone(&self.progress.lock().state)
     }
 
-    pub(super) fn tenant(&self) -> &TenantId {
+    pub(crate) fn tenant(&self) -> &TenantId {
         &self.stored.name.tenant
     }
 
     /// How long the next evaluation is overdue, in milliseconds.
-    pub(super) fn lag_ms(&self, now: TimestampMs) -> i64 {
+    pub(crate) fn lag_ms(&self, now: TimestampMs) -> i64 {
         let last = self.progress.lock().state.last_evaluation;
         last.map_or(0, |last| (now.0 - self.schedule.next_after(last).0).max(0))
     }
 
-    pub(super) fn report(&self) -> GroupReport {
+    pub(crate) fn report(&self) -> GroupReport {
         let progress = self.progress.lock();
         GroupReport {
             name: self.stored.name.clone(),
@@ -115,28 +137,28 @@ impl Evaluator {
     /// before the first evaluation, so this is when the group was saved. An older group without state was
     /// restored from an archive, and starts now.
     fn first_due(&self) -> TimestampMs {
-        let (saved, now) = (self.stored.document.at, self.store.alerting.now());
+        let (saved, now) = (self.stored.document.at, self.context.now());
         if (0..CATCH_UP_MS_MAX).contains(&(now.0 - saved.0)) { saved } else { now }
     }
 
     /// Runs all evaluations in order, including missed ones. Never returns.
-    pub(super) async fn run(self: Arc<Self>) {
-        let alerting = &self.store.alerting;
+    pub(crate) async fn run(self: Arc<Self>) {
+        let context = &self.context;
         let mut last =
             self.state().last_evaluation.unwrap_or_else(|| self.schedule.at_or_before(self.first_due()));
         // The previous leader may have failed after it committed an evaluation and before it sent the alerts.
         let mut is_sent = false;
         loop {
             // A group with a query offset need not wait for the newest samples.
-            let wait_ms = alerting.wait_ms(self.tenant()) - self.group.query_offset_ms.unwrap_or(0);
+            let wait_ms = context.wait_ms(self.tenant()) - self.group.query_offset_ms.unwrap_or(0);
             let wait_ms = wait_ms.max(0);
-            let missed = self.schedule.missed(last, TimestampMs(alerting.now().0 - wait_ms));
+            let missed = self.schedule.missed(last, TimestampMs(context.now().0 - wait_ms));
             if let Some((from, to)) = missed.gap {
                 let (tenant, group) = (self.tenant(), &self.group.name);
                 tracing::warn!(%tenant, group, %from, %to, "rules were not evaluated for too long: these slots are lost");
             }
             let times = missed.times.len();
-            alerting.metrics.record_catch_up(self.tenant(), times.saturating_sub(1));
+            context.metrics.record_catch_up(self.tenant(), times.saturating_sub(1));
             let mut prefetched = PrefetchedResults::default();
             for (index, at) in missed.times.iter().copied().enumerate() {
                 let _evaluating = self.evaluating.lock().await;
@@ -145,8 +167,7 @@ impl Evaluator {
                     Ok(Ok(())) => {}
                     Ok(Err(error)) => {
                         tracing::debug!(
-                            group = self.group.name,
-                            error,
+                            group = self.group.name, %error,
                             "cannot evaluate a group of rules yet"
                         );
                         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -167,10 +188,10 @@ impl Evaluator {
                     && times > 0
                 {
                     let (tenant, group) = (self.tenant(), &self.group.name);
-                    tracing::warn!(%tenant, group, error, "cannot pass alerts on yet; trying again every second");
+                    tracing::warn!(%tenant, group, %error, "cannot pass alerts on yet; trying again every second");
                 }
             }
-            let next = self.schedule.next_after(last).0 + wait_ms - alerting.now().0;
+            let next = self.schedule.next_after(last).0 + wait_ms - context.now().0;
             let next = Duration::from_millis(next.try_into().unwrap_or(0));
             tokio::time::sleep(if is_sent { next } else { next.min(RETRY_INTERVAL) }).await;
         }
@@ -182,21 +203,20 @@ impl Evaluator {
         times: &[TimestampMs],
         index: usize,
         prefetched: &mut PrefetchedResults,
-    ) -> Result<(), String> {
+    ) -> Result<(), AlertingError> {
         let at = times[index];
-        let alerting = &self.store.alerting;
-        let _permit = alerting.evaluations.acquire().await.map_err(|error| error.to_string())?;
+        let context = &self.context;
+        let _permit = context.permits.acquire().await.expect("the semaphore is never closed");
         let began = Instant::now();
         // Two leaders would write two values for one timestamp.
-        self.store.confirm().await.map_err(|refusal| refusal.to_string())?;
-        let serving = alerting.state.serving().map_err(|error| error.to_string())?;
+        self.store.confirm().await?;
         if index.is_multiple_of(catch_up::EVALUATIONS_MAX) {
             let next = &times[index..times.len().min(index + catch_up::EVALUATIONS_MAX)];
-            *prefetched = PrefetchedResults::fetch(&serving, self.tenant(), &self.group, next).await;
+            *prefetched = PrefetchedResults::fetch(&context.querier, self.tenant(), &self.group, next).await;
         }
         let before = self.state();
-        let mut evaluation = GroupEvaluation::new(&self.group, &before, at, 0, alerting.external());
-        let mut timings = vec![EvaluationTiming { at: alerting.now(), seconds: 0.0 }; self.group.rules.len()];
+        let mut evaluation = GroupEvaluation::new(&self.group, &before, at, 0, context.server());
+        let mut timings = vec![EvaluationTiming { at: context.now(), seconds: 0.0 }; self.group.rules.len()];
         let mut unwritten = Vec::new();
         loop {
             let (rule, began) = (evaluation.rule(), Instant::now());
@@ -207,7 +227,7 @@ impl Evaluator {
                 EvaluationStep::Done => true,
             };
             if needs_output && !unwritten.is_empty() {
-                self.write(&serving, std::mem::take(&mut unwritten), &mut evaluation).await;
+                self.write(std::mem::take(&mut unwritten), &mut evaluation).await;
             }
             match evaluation.next() {
                 EvaluationStep::Query { text, time } => {
@@ -215,8 +235,10 @@ impl Evaluator {
                         Some(result) => result,
                         None => {
                             let age_max = if reads_own_output(text) { Duration::ZERO } else { AGE_MAX };
-                            let time = QueryTime::Instant(time);
-                            query_at(&serving, self.tenant(), text, time, (None, age_max)).await
+                            context
+                                .querier
+                                .query(self.tenant(), RuleQuery { age_max, ..RuleQuery::instant(text, time) })
+                                .await
                         }
                     };
                     evaluation.complete_query(result);
@@ -233,48 +255,51 @@ impl Evaluator {
         }
         let (mut after, mut changes) = evaluation.finish();
         let is_new = is_incomplete(&after) && !is_incomplete(&before);
-        if is_new && alerting.now().0 - at.0 < alerting.wait_ms(self.tenant()) + COMPLETE_WITHIN_MS {
-            return Err("answers are incomplete".into());
+        if is_new && context.now().0 - at.0 < context.wait_ms(self.tenant()) + COMPLETE_WITHIN_MS {
+            return Err(AlertingError::IncompleteResults);
         }
         if before.last_evaluation.is_none() {
-            restore::from_series(&serving, self.tenant(), &self.group, &mut after, &mut changes).await;
+            restore::from_series(&context.querier, self.tenant(), &self.group, &mut after, &mut changes)
+                .await;
         }
         let stored = self.commit(at, &changes).await?;
-        self.store.has_worked(began.elapsed());
+        self.busy.add(began.elapsed());
         let failed = after.rules.iter().filter(|rule| matches!(rule.health, RuleHealth::Failed(_))).count();
         let incomplete =
             after.rules.iter().filter(|rule| matches!(rule.health, RuleHealth::Incomplete { .. })).count();
         let took = timings.iter().map(|timing| timing.seconds).sum();
-        alerting.metrics.record_evaluation(self.tenant(), (after.rules.len(), failed, incomplete), took);
+        context.metrics.record_evaluation(
+            self.tenant(),
+            RuleCounts { all: after.rules.len(), failed, incomplete },
+            took,
+        );
         let mut progress = self.progress.lock();
         (progress.state, progress.timings, progress.stored) = (Arc::new(after), timings, stored);
         Ok(())
     }
 
     /// Writes the output of several rules in one request.
-    async fn write(
-        &self,
-        serving: &Serving,
-        samples: Vec<(usize, Vec<VectorSample>)>,
-        evaluation: &mut GroupEvaluation<'_>,
-    ) {
-        let write = async |samples: &[VectorSample]| {
-            internal::write(&self.store.alerting.ingest, serving, self.tenant(), samples).await
-        };
+    async fn write(&self, samples: Vec<(usize, Vec<VectorSample>)>, evaluation: &mut GroupEvaluation<'_>) {
+        let write =
+            async |samples: &[VectorSample]| self.context.appender.append(self.tenant(), samples).await;
         let all: Vec<VectorSample> = samples.iter().flat_map(|(_, samples)| samples).cloned().collect();
         if write(&all).await.is_ok() {
             return;
         }
         // Retry rule by rule, to find out whose samples were rejected.
         for (rule, samples) in samples {
-            if let Err(reason) = write(&samples).await {
-                evaluation.fail_write(rule, reason);
+            if let Err(error) = write(&samples).await {
+                evaluation.fail_write(rule, error.to_string());
             }
         }
     }
 
     /// Commits state changes and their history events. Returns the time of the last committed evaluation.
-    async fn commit(&self, at: TimestampMs, changes: &GroupChanges) -> Result<Option<TimestampMs>, String> {
+    async fn commit(
+        &self,
+        at: TimestampMs,
+        changes: &GroupChanges,
+    ) -> Result<Option<TimestampMs>, AlertingError> {
         let stored = self.progress.lock().stored;
         let is_due = stored.is_none_or(|stored| at.0 - stored.0 >= CHECKPOINT_INTERVAL_MS);
         if changes.is_empty() && !is_due {
@@ -301,7 +326,7 @@ impl Evaluator {
     }
 
     /// Sends the alerts that are due after an evaluation.
-    async fn send_due_alerts(&self, at: TimestampMs) -> Result<(), String> {
+    async fn send_due_alerts(&self, at: TimestampMs) -> Result<(), AlertingError> {
         let (state, mut unhealthy) = {
             let progress = self.progress.lock();
             (Arc::clone(&progress.state), progress.unhealthy.clone())
@@ -317,18 +342,18 @@ impl Evaluator {
         Ok(())
     }
 
-    pub(super) fn send_options(&self) -> SendOptions<'_> {
-        let alerting = &self.store.alerting;
-        let is_built_in = alerting.config.alertmanagers.is_empty();
+    pub(crate) fn send_options(&self) -> SendOptions<'_> {
+        let context = &self.context;
+        let is_built_in = context.notifier.is_built_in();
         SendOptions {
             resend_delay_ms: if is_built_in { BUILT_IN_RESEND_MS } else { EXTERNAL_RESEND_MS },
             interval_ms: self.schedule.interval_ms,
-            server: alerting.external(),
+            server: context.server(),
         }
     }
 
-    pub(super) async fn send(&self, alerts: &[OutgoingAlert]) -> Result<(), String> {
-        self.store.alerting.send_alerts(self.tenant(), alerts).await
+    pub(crate) async fn send(&self, alerts: &[OutgoingAlert]) -> Result<(), AlertingError> {
+        self.context.notifier.send(self.tenant(), alerts).await
     }
 }
 

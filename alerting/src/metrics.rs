@@ -25,7 +25,7 @@ struct DeliveryLabels {
 }
 
 /// The counters, gauges and histograms of the alerting service.
-pub(super) struct AlertingMetrics {
+pub(crate) struct AlertingMetrics {
     evaluations: Family<TenantLabel, Counter>,
     failures: Family<TenantLabel, Counter>,
     incomplete: Family<TenantLabel, Counter>,
@@ -37,12 +37,19 @@ pub(super) struct AlertingMetrics {
     busy: Gauge<f64, AtomicU64>,
 }
 
+/// The number of rules in one evaluation of a group, by outcome.
+pub(crate) struct RuleCounts {
+    pub(crate) all: usize,
+    pub(crate) failed: usize,
+    pub(crate) incomplete: usize,
+}
+
 fn tenant_label(tenant: &TenantId) -> TenantLabel {
     TenantLabel { tenant: tenant.to_string() }
 }
 
 impl AlertingMetrics {
-    pub(super) fn new(registry: &mut Registry) -> Self {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
         let metrics = Self {
             evaluations: Family::default(),
             failures: Family::default(),
@@ -65,12 +72,12 @@ impl AlertingMetrics {
         );
         register(
             "saturn_rule_slots_incomplete",
-            "Evaluations of rules that changed nothing, because a part of the data gave no answer",
+            "Rule evaluations whose result was discarded because some shards did not respond",
             &metrics.incomplete,
         );
         register(
             "saturn_rule_catch_up_slots",
-            "Evaluations of groups that were done later, after an interruption",
+            "Missed rule group evaluations that were caught up after an interruption",
             &metrics.caught_up,
         );
         let help = "Duration of the evaluations of groups of rules";
@@ -89,8 +96,8 @@ impl AlertingMetrics {
     }
 
     /// Records an evaluation of a group.
-    pub(super) fn record_evaluation(&self, tenant: &TenantId, rules: (usize, usize, usize), seconds: f64) {
-        let (all, failed, incomplete) = rules;
+    pub(crate) fn record_evaluation(&self, tenant: &TenantId, rules: RuleCounts, seconds: f64) {
+        let RuleCounts { all, failed, incomplete } = rules;
         for (family, count) in [
             (&self.evaluations, all),
             (&self.failures, failed),
@@ -103,24 +110,24 @@ impl AlertingMetrics {
     }
 
     /// Sets how far each tenant's rules lag behind on this node.
-    pub(super) fn set_lags(&self, lags_ms: &BTreeMap<TenantId, i64>) {
+    pub(crate) fn set_lags(&self, lags_ms: &BTreeMap<TenantId, i64>) {
         self.lag_seconds.clear();
         for (tenant, lag_ms) in lags_ms {
             self.lag_seconds.get_or_create(&tenant_label(tenant)).set(*lag_ms as f64 / 1000.0);
         }
     }
 
-    pub(super) fn set_busy(&self, share: f64) {
+    pub(crate) fn set_busy(&self, share: f64) {
         self.busy.set(share);
     }
 
-    pub(super) fn record_catch_up(&self, tenant: &TenantId, evaluations: usize) {
+    pub(crate) fn record_catch_up(&self, tenant: &TenantId, evaluations: usize) {
         if evaluations > 0 {
             self.caught_up.get_or_create(&tenant_label(tenant)).inc_by(evaluations as u64);
         }
     }
 
-    pub(super) fn record_notification(
+    pub(crate) fn record_notification(
         &self,
         kind: &str,
         verdict: &ResponseVerdict,

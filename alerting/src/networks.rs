@@ -37,7 +37,26 @@ const PRIVATE: [&str; 24] = [
 
 /// The private networks to which notifications may be sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct AllowedNetworks(pub(crate) Vec<IpNet>);
+pub struct AllowedNetworks(pub Vec<IpNet>);
+
+/// The reason why a notification cannot be sent to an address.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AddressError {
+    #[error("invalid address of a receiver: {0}")]
+    InvalidUrl(String),
+    #[error("cannot resolve {host}: {reason}")]
+    Lookup { host: String, reason: std::io::Error },
+    #[error("{0} has no address")]
+    NoAddress(String),
+    #[error(
+        "{host} is {address}, a private address: --alerting.private-networks lists those to which notifications may go"
+    )]
+    PrivateHost { host: String, address: IpAddr },
+    #[error(
+        "{0} is a private address: --alerting.private-networks lists those to which notifications may go"
+    )]
+    Private(IpAddr),
+}
 
 impl AllowedNetworks {
     /// Whether a notification may be sent to an address.
@@ -49,32 +68,29 @@ impl AllowedNetworks {
     }
 
     /// Resolves a host and returns its allowed addresses.
-    pub(crate) async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
+    pub(crate) async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, AddressError> {
         let host = host.trim_matches(['[', ']']);
         let found = tokio::net::lookup_host((host, port)).await;
         let found: Vec<SocketAddr> =
-            found.map_err(|error| format!("cannot resolve {host}: {error}"))?.collect();
+            found.map_err(|reason| AddressError::Lookup { host: host.to_owned(), reason })?.collect();
         let allowed: Vec<SocketAddr> =
             found.iter().copied().filter(|address| self.allows(address.ip())).collect();
         match found.first() {
-            Some(address) if allowed.is_empty() => Err(format!(
-                "{host} is {}, a private address: --alerting.private-networks lists those to which notifications may go",
-                address.ip()
-            )),
+            Some(address) if allowed.is_empty() => {
+                Err(AddressError::PrivateHost { host: host.to_owned(), address: address.ip() })
+            }
             Some(_) => Ok(allowed),
-            None => Err(format!("{host} has no address")),
+            None => Err(AddressError::NoAddress(host.to_owned())),
         }
     }
 
     /// Rejects a URL with a private IP address. Host names are checked when they are resolved for a
     /// connection.
-    pub(crate) fn check(&self, url: &str) -> Result<(), String> {
-        let url = Url::parse(url).map_err(|error| format!("invalid address of a receiver: {error}"))?;
+    pub(crate) fn check(&self, url: &str) -> Result<(), AddressError> {
+        let url = Url::parse(url).map_err(|error| AddressError::InvalidUrl(error.to_string()))?;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         match host.parse::<IpAddr>() {
-            Ok(address) if !self.allows(address) => Err(format!(
-                "{address} is a private address: --alerting.private-networks lists those to which notifications may go"
-            )),
+            Ok(address) if !self.allows(address) => Err(AddressError::Private(address)),
             _ => Ok(()),
         }
     }
@@ -117,7 +133,8 @@ mod tests {
 
     #[tokio::test]
     async fn names_are_checked_by_their_addresses() {
-        let error = AllowedNetworks::default().resolve("localhost", 80).await.expect_err("private");
+        let error =
+            AllowedNetworks::default().resolve("localhost", 80).await.expect_err("private").to_string();
         assert!(error.contains("a private address: --alerting.private-networks"), "{error}");
         let all =
             AllowedNetworks(vec!["127.0.0.0/8".parse().expect("valid"), "::1/128".parse().expect("valid")]);

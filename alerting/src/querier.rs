@@ -1,57 +1,79 @@
 //! Runs the queries of rules.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use saturn_api::LabelFilters;
+use saturn_cluster::NodeState;
 use saturn_model::{TenantId, TimestampMs};
-use saturn_query_frontend::{CacheMode, QueryContext, QueryError, QueryRequest, QueryResponse, QueryTime, ReadResolution};
-use saturn_api::{LabelFilters, query_context};
+use saturn_query_frontend::{
+    CacheMode, QueryContext, QueryError, QueryFrontend, QueryRequest, QueryResponse, QueryTime,
+    ReadResolution,
+};
 use saturn_ruler::rules::RuleQueryResult;
-use saturn_cluster::node_state::Serving;
 
-
-
-/// Runs an instant query of a rule.
-pub(super) async fn query(
-    serving: &Serving,
-    tenant: &TenantId,
-    text: &str,
-    time: TimestampMs,
-    lookback_ms: Option<i64>,
-) -> RuleQueryResult {
-    query_at(serving, tenant, text, QueryTime::Instant(time), (lookback_ms, Duration::ZERO)).await
+/// A query of a rule.
+pub(crate) struct RuleQuery<'a> {
+    pub(crate) text: &'a str,
+    pub(crate) time: QueryTime,
+    /// `None` for the default lookback.
+    pub(crate) lookback_ms: Option<i64>,
+    /// The result may lack samples that were written within this time.
+    pub(crate) age_max: Duration,
 }
 
-/// Runs an instant or range query of a rule. The result may lack samples written within `age_max`.
-pub(super) async fn query_at(
-    serving: &Serving,
-    tenant: &TenantId,
-    text: &str,
-    time: QueryTime,
-    (lookback_ms, age_max): (Option<i64>, Duration),
-) -> RuleQueryResult {
-    let tenant = serving.coordinator.tenant(tenant);
-    if tenant.is_suspended {
-        return RuleQueryResult::Failed(format!("tenant {} is suspended", tenant.id));
+impl<'a> RuleQuery<'a> {
+    /// A query that sees all acknowledged samples, with the default lookback.
+    pub(crate) fn new(text: &'a str, time: QueryTime) -> Self {
+        Self { text, time, lookback_ms: None, age_max: Duration::ZERO }
     }
-    let request = QueryRequest {
-        // Rules go ahead of dashboards in the query queue, because a missed alert is worse than a slow graph.
-        context: QueryContext { is_critical: true, caller: "rules".into(), ..query_context(&tenant) },
-        text: text.to_owned(),
-        time,
-        timeout: None,
-        lookback_ms,
-        cache: CacheMode::Use,
-        age_max,
-        resolution: ReadResolution::Auto,
-        filters: LabelFilters::default(),
-    };
-    match serving.frontend.query(request).await {
-        Ok(QueryResponse { value, missing, .. }) if missing.is_empty() => RuleQueryResult::Complete(value),
-        Ok(QueryResponse { missing, .. }) => RuleQueryResult::Incomplete(missing.join("; ")),
-        Err(
-            error @ (QueryError::Invalid { .. } | QueryError::InvalidRange(_) | QueryError::Execution(_)),
-        ) => RuleQueryResult::Failed(error.to_string()),
-        // These errors say nothing about the data.
-        Err(error) => RuleQueryResult::Incomplete(error.to_string()),
+
+    pub(crate) fn instant(text: &'a str, time: TimestampMs) -> Self {
+        Self::new(text, QueryTime::Instant(time))
+    }
+}
+
+/// Runs rule queries through the query frontend.
+pub(crate) struct Querier {
+    pub(crate) state: NodeState,
+    pub(crate) frontend: Arc<QueryFrontend>,
+}
+
+impl Querier {
+    pub(crate) async fn query(&self, tenant: &TenantId, query: RuleQuery<'_>) -> RuleQueryResult {
+        let tenant = match self.state.serving() {
+            Ok(serving) => serving.coordinator.tenant(tenant),
+            Err(error) => return RuleQueryResult::Incomplete(error.to_string()),
+        };
+        if tenant.is_suspended {
+            return RuleQueryResult::Failed(format!("tenant {} is suspended", tenant.id));
+        }
+        let request = QueryRequest {
+            // Rules go ahead of dashboards in the query queue, because a missed alert is worse than a slow graph.
+            context: QueryContext {
+                is_critical: true,
+                caller: "rules".into(),
+                ..QueryContext::of_tenant(&tenant)
+            },
+            text: query.text.to_owned(),
+            time: query.time,
+            timeout: None,
+            lookback_ms: query.lookback_ms,
+            cache: CacheMode::Use,
+            age_max: query.age_max,
+            resolution: ReadResolution::Auto,
+            filters: LabelFilters::default(),
+        };
+        match self.frontend.query(request).await {
+            Ok(QueryResponse { value, missing, .. }) if missing.is_empty() => {
+                RuleQueryResult::Complete(value)
+            }
+            Ok(QueryResponse { missing, .. }) => RuleQueryResult::Incomplete(missing.join("; ")),
+            Err(
+                error @ (QueryError::Invalid { .. } | QueryError::InvalidRange(_) | QueryError::Execution(_)),
+            ) => RuleQueryResult::Failed(error.to_string()),
+            // These errors say nothing about the data.
+            Err(error) => RuleQueryResult::Incomplete(error.to_string()),
+        }
     }
 }

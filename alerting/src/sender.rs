@@ -13,13 +13,15 @@ use reqwest::{Certificate, Client, ClientBuilder, Identity, Method, Proxy, redir
 use saturn_model::TenantId;
 use saturn_ruler::alertmanager::config::{Channel, Email, HttpClientConfig, Integration, OAuth2, TlsConfig};
 use saturn_ruler::alertmanager::notifier::DeliveryOutcome;
-use saturn_ruler::alertmanager::payloads::{HttpRequest, Mail, NotificationPayload, ReceiverResponse, RenderContext, ResponseVerdict, classify_response, render};
+use saturn_ruler::alertmanager::payloads::{
+    HttpRequest, Mail, NotificationPayload, ReceiverResponse, RenderContext, ResponseVerdict,
+    classify_response, render,
+};
 use saturn_ruler::alertmanager::state::Delivery;
 use saturn_ruler::rules::{ALERTS_PER_REQUEST_MAX, OutgoingAlert};
 
+use crate::error::AlertingError;
 use crate::networks::AllowedNetworks;
-
-
 
 /// Timeout of a receiver that does not configure one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,7 +33,7 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const SMTPS_PORT: u16 = 465;
 
 /// The HTTP and SMTP clients that deliver notifications.
-pub(super) struct NotificationSender {
+pub(crate) struct NotificationSender {
     networks: AllowedNetworks,
     /// Client for receivers without TLS or proxy settings.
     client: Client,
@@ -68,7 +70,7 @@ impl From<SendError> for ResponseVerdict {
 }
 
 impl NotificationSender {
-    pub(super) fn new(networks: AllowedNetworks) -> anyhow::Result<Self> {
+    pub(crate) fn new(networks: AllowedNetworks) -> anyhow::Result<Self> {
         let client = builder(&networks).build().context("cannot make an HTTP client for notifications")?;
         let unrestricted_client =
             Client::builder().timeout(DEFAULT_TIMEOUT).build().context("cannot make an HTTP client")?;
@@ -76,7 +78,7 @@ impl NotificationSender {
     }
 
     /// Sends a notification and returns the outcome.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
         integration: &Integration,
         delivery: &Delivery,
@@ -144,7 +146,7 @@ impl NotificationSender {
         if http.tls == TlsConfig::default() && http.proxy_url.is_empty() {
             return Ok(self.client.clone());
         }
-        let mut builder = with_tls(builder(&self.networks), &http.tls).map_err(SendError::permanent)?;
+        let mut builder = with_tls(builder(&self.networks), &http.tls)?;
         if !http.proxy_url.is_empty() {
             self.networks.check(http.proxy_url.reveal()).map_err(SendError::permanent)?;
             let proxy = Proxy::all(http.proxy_url.reveal())
@@ -178,7 +180,7 @@ impl NotificationSender {
             .parse()
             .map_err(|_| SendError::permanent(format!("{port:?} is no port of a mail server")))?;
         let server = self.networks.resolve(host, port).await.map_err(SendError::permanent)?[0];
-        let tls = mail_tls(email, host, port).map_err(SendError::permanent)?;
+        let tls = mail_tls(email, host, port)?;
         let mut transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(server.ip().to_string())
             .port(port)
             .tls(tls)
@@ -207,13 +209,13 @@ impl NotificationSender {
     }
 
     /// Sends alerts to external Alertmanagers. Succeeds if at least one accepts them.
-    pub(super) async fn forward(
+    pub(crate) async fn forward(
         &self,
         alertmanagers: &[String],
         tenant: &TenantId,
         alerts: &[OutgoingAlert],
-    ) -> Result<(), String> {
-        let mut last = Err("there is no Alertmanager".to_owned());
+    ) -> Result<(), AlertingError> {
+        let mut last = Err(AlertingError::NoAlertmanager);
         for url in alertmanagers {
             let mut outcome = Ok(());
             for part in alerts.chunks(ALERTS_PER_REQUEST_MAX) {
@@ -223,8 +225,13 @@ impl NotificationSender {
                     .header("X-Scope-OrgID", tenant.as_str());
                 outcome = match call.json(part).send().await {
                     Ok(response) if response.status().is_success() => outcome,
-                    Ok(response) => Err(format!("{url} answers {}", response.status())),
-                    Err(error) => Err(format!("{url}: {}", chain(&error.without_url()))),
+                    Ok(response) => {
+                        Err(AlertingError::AlertmanagerStatus { url: url.clone(), status: response.status() })
+                    }
+                    Err(error) => Err(AlertingError::AlertmanagerUnreachable {
+                        url: url.clone(),
+                        reason: chain(&error.without_url()),
+                    }),
                 };
             }
             if last.is_err() {
@@ -244,33 +251,35 @@ fn builder(networks: &AllowedNetworks) -> ClientBuilder {
         .dns_resolver(networks.clone())
 }
 
-fn with_tls(mut builder: ClientBuilder, tls: &TlsConfig) -> Result<ClientBuilder, String> {
+fn with_tls(mut builder: ClientBuilder, tls: &TlsConfig) -> Result<ClientBuilder, SendError> {
     if !tls.server_name.is_empty() {
-        return Err(
-            "tls_config.server_name is not supported: use an address with the certificate's name".into()
-        );
+        return Err(SendError::permanent(
+            "tls_config.server_name is not supported: use an address with the certificate's name",
+        ));
     }
     if !tls.ca.is_empty() {
-        let roots = Certificate::from_pem_bundle(tls.ca.as_bytes()).map_err(|error| error.to_string())?;
+        let roots = Certificate::from_pem_bundle(tls.ca.as_bytes()).map_err(SendError::permanent)?;
         builder = builder.tls_certs_only(roots);
     }
     if !tls.cert.is_empty() {
         let identity = Identity::from_pem(format!("{}\n{}", tls.cert, tls.key.reveal()).as_bytes());
-        builder = builder.identity(identity.map_err(|_| "tls_config has no valid certificate and key")?);
+        builder = builder.identity(
+            identity.map_err(|_| SendError::permanent("tls_config has no valid certificate and key"))?,
+        );
     }
     Ok(builder.tls_danger_accept_invalid_certs(tls.insecure_skip_verify))
 }
 
-fn mail_tls(email: &Email, host: &str, port: u16) -> Result<MailTls, String> {
+fn mail_tls(email: &Email, host: &str, port: u16) -> Result<MailTls, SendError> {
     let tls = email.tls.clone().unwrap_or_default();
     let name = if tls.server_name.is_empty() { host } else { &tls.server_name };
     let mut parameters =
         TlsParameters::builder(name.to_owned()).dangerous_accept_invalid_certs(tls.insecure_skip_verify);
     if !tls.ca.is_empty() {
-        let root = MailCertificate::from_pem(tls.ca.as_bytes()).map_err(|error| error.to_string())?;
+        let root = MailCertificate::from_pem(tls.ca.as_bytes()).map_err(SendError::permanent)?;
         parameters = parameters.add_root_certificate(root);
     }
-    let parameters = parameters.build().map_err(|error| error.to_string())?;
+    let parameters = parameters.build().map_err(SendError::permanent)?;
     Ok(match (email.force_implicit_tls, email.require_tls) {
         (Some(true), _) => MailTls::Wrapper(parameters),
         (None, _) if port == SMTPS_PORT => MailTls::Wrapper(parameters),

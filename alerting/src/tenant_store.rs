@@ -4,16 +4,19 @@
 //! Every change is committed before it takes effect: a rule before it is assigned to its evaluator, a
 //! notification before it is sent, and a request before the client gets the response.
 
-mod dashboards;
-mod replica;
+pub(crate) mod context;
+pub(crate) mod replica;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::{FutureExt as _, StreamExt as _};
-use saturn_cluster::{StoreEntry, failpoints, tasks};
+use saturn_cluster::documents::{Document, Documents, RequestError, encode_reply};
+use saturn_cluster::store::{ShardStore, StoreError, key, parts, put, read, remove};
+use saturn_cluster::{encode_json, failpoints, tasks};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ruler::alertmanager::api::{self, ServerInfo, WriteResponse};
 use saturn_ruler::alertmanager::check::timeline;
@@ -22,32 +25,34 @@ use saturn_ruler::alertmanager::matchers::LabelSet;
 use saturn_ruler::alertmanager::notifier::{DeliveryOutcome, Notifier, NotifierSettings};
 use saturn_ruler::alertmanager::payloads::{RenderContext, ResponseVerdict};
 use saturn_ruler::alertmanager::routing::RouteTree;
-use saturn_ruler::alertmanager::state::{Acknowledgement, AcknowledgementSubject, Delivery, NotificationReason, NotifierKey, NotifierRecord, NotifierState, StateChange};
+use saturn_ruler::alertmanager::state::{
+    Acknowledgement, AcknowledgementSubject, Delivery, NotificationReason, NotifierKey, NotifierRecord,
+    NotifierState, StateChange,
+};
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 use saturn_ruler::rules::{RuleFileError, parse_group};
 use serde_json::Value;
-use tokio::sync::{Mutex, MutexGuard, Notify};
-use saturn_cluster::services::shard_store::ShardStore;
+use tokio::sync::{Mutex, Notify};
 
-use super::rpc::{AcknowledgeRequest, AlertSelection, Reply, TenantRequest};
-use super::stored::{Document, Event, EventKind, GroupName, StoredGroup, event_entry, key, parts, put, read, remove};
-use super::{Alerting, RETRY_INTERVAL};
-
-
+use super::rpc::{AcknowledgeRequest, AlertSelection, TenantRequest};
+use super::stored::{Event, EventKind, GroupName, StoredGroup, event_entry};
+use crate::config::RETRY_INTERVAL;
+use crate::rpc::{AlertmanagerReply, RoutePreview};
+use crate::stored::CONFIGURATION_PATH;
+use crate::tenant_store::context::NotificationContext;
 
 /// Maximum size of a rule group.
 const GROUP_BYTES_MAX: usize = 256 << 10;
 /// Maximum number of rule groups per tenant.
 const GROUPS_MAX: usize = 10_000;
-/// Number of old versions that are kept of a document.
-const VERSIONS_KEPT_MAX: usize = 20;
 /// Maximum size of the name and comment of an acknowledgement. Anyone with a link can write them.
 const ACKNOWLEDGEMENT_BYTES_MAX: usize = 1000;
 /// Number of shards to which rules are assigned concurrently.
 const ASSIGN_CONCURRENCY: usize = 16;
 
 /// The rules and the Alertmanager of one tenant.
-pub(super) struct TenantStore {
+pub(crate) struct TenantStore {
+    context: Arc<NotificationContext>,
     store: Arc<ShardStore>,
     tenant: TenantId,
     state: Mutex<TenantState>,
@@ -81,11 +86,13 @@ fn rules_path(namespace: &str, group: &str) -> String {
     key(["rules", namespace, group])
 }
 
-const CONFIGURATION_PATH: &str = "alertmanager";
-
 impl TenantStore {
     /// Loads the tenant's entries from the shard.
-    pub(super) fn open(store: Arc<ShardStore>, tenant: TenantId) -> Result<Self, String> {
+    pub(crate) fn open(
+        context: Arc<NotificationContext>,
+        store: Arc<ShardStore>,
+        tenant: TenantId,
+    ) -> Result<Self, StoreError> {
         let entries = store.scan(&key(["desk", tenant.as_str(), ""]))?;
         let (mut rules, mut configuration, mut records) = (BTreeMap::new(), None, Vec::new());
         for (key, value) in entries {
@@ -99,13 +106,14 @@ impl TenantStore {
                 _ => {}
             }
         }
-        let active = active_config(&store.alerting, &tenant, configuration.as_ref());
+        let active = active_config(&context, &tenant, configuration.as_ref());
         let config = Arc::new(active.config.clone());
         let notifier =
             Notifier::new(config, NotifierSettings::default(), NotifierState::from_records(records));
         let unassigned = rules.keys().cloned().collect();
         let state = TenantState { rules, configuration, active_config: active, notifier, unassigned };
         Ok(Self {
+            context,
             store,
             tenant,
             state: Mutex::new(state),
@@ -114,12 +122,12 @@ impl TenantStore {
         })
     }
 
-    fn alerting(&self) -> &Arc<Alerting> {
-        &self.store.alerting
+    fn documents(&self) -> Documents<'_> {
+        Documents { store: &self.store, tenant: &self.tenant }
     }
 
     /// Whether the tenant has nothing stored here.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.state.try_lock().is_ok_and(|state| {
             state.rules.is_empty()
                 && state.configuration.is_none()
@@ -128,94 +136,97 @@ impl TenantStore {
     }
 
     /// Sends notifications and assigns rules to their evaluators.
-    pub(super) async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         tokio::join!(self.notify(), self.assign_rules());
     }
 
-    /// Handles a request. After an error it is unknown whether the request took effect.
-    pub(super) async fn handle(&self, request: TenantRequest) -> Result<Reply, String> {
-        let mut state = self.state.lock().await;
-        let now = self.alerting().now();
+    /// Handles a request, and returns the encoded response. After an error it is unknown whether the request
+    /// took effect.
+    pub(crate) async fn handle(&self, request: TenantRequest) -> Result<Bytes, StoreError> {
+        let state = &mut *self.state.lock().await;
+        let now = self.context.now();
         match request {
             TenantRequest::Rules => {
                 let live = state.rules.iter().filter(|(_, document)| document.text.is_some());
-                Ok(Reply::ok(
-                    &live.map(|(group_key, document)| self.stored(group_key, document)).collect::<Vec<_>>(),
-                ))
+                let groups = live.map(|(group_key, document)| self.stored(group_key, document));
+                encode_reply(Ok(groups.collect::<Vec<_>>()))
             }
             TenantRequest::SetRules { namespace, text, by } => {
-                self.set_rules(state, namespace, text, by).await
+                encode_reply(self.set_rules(state, namespace, text, by).await)
             }
             TenantRequest::DeleteRules { namespace, group, by } => {
-                let is_selected = |group_key: &(String, String)| {
-                    group_key.0 == namespace && group.as_ref().is_none_or(|group| *group == group_key.1)
-                };
-                let live = state
-                    .rules
-                    .iter()
-                    .filter(|(group_key, document)| is_selected(group_key) && document.text.is_some());
-                let group_keys: Vec<_> = live.map(|(group_key, _)| group_key.clone()).collect();
-                let count = group_keys.len();
-                for group_key in group_keys {
-                    let document =
-                        Document { version: state.next_version(), at: now, by: by.clone(), text: None };
-                    self.store_rules(&mut state, group_key, document).await?;
-                }
-                Ok(Reply::ok(&count))
+                encode_reply(Ok(self.delete_rules(state, &namespace, group.as_deref(), &by).await?))
             }
             TenantRequest::Configuration => {
-                Ok(Reply::ok(&state.configuration.as_ref().filter(|document| document.text.is_some())))
+                encode_reply(Ok(state.configuration.as_ref().filter(|document| document.text.is_some())))
             }
-            TenantRequest::SetConfiguration { text, by } => self.configure(state, text, by).await,
+            TenantRequest::SetConfiguration { text, by } => {
+                encode_reply(self.configure(state, text, by).await)
+            }
             TenantRequest::Versions(group_key) => {
-                let (current, group_key) = match group_key {
+                let (current, path) = match group_key {
                     Some(group_key) => (state.rules.get(&group_key), rules_path(&group_key.0, &group_key.1)),
                     None => (state.configuration.as_ref(), CONFIGURATION_PATH.to_owned()),
                 };
-                let mut versions: Vec<Document> = current.cloned().into_iter().collect();
-                for (key, value) in self.past(&group_key)?.into_iter().rev() {
-                    versions.push(read(&key, &value)?);
-                }
-                Ok(Reply::ok(&versions))
+                let versions = current.cloned().into_iter().chain(self.documents().history(&path)?);
+                encode_reply(Ok(versions.collect::<Vec<_>>()))
             }
             TenantRequest::Alertmanager { path, parameters } => {
-                Ok(into_reply(self.read_alertmanager(&state.notifier, &path, &parameters, now)))
+                Ok(encode_api_response(self.read_alertmanager(&state.notifier, &path, &parameters, now)))
             }
             TenantRequest::Alerts(body) => {
                 let written = api::post_alerts(&state.notifier, &body, now);
-                let reply = self.write(&mut state, written, Vec::new()).await;
+                let reply = self.write(state, written, Vec::new()).await;
                 failpoints::hit("alerts: taken in");
                 reply
             }
             TenantRequest::SetSilence { body, new_id } => {
                 let written = api::post_silence(&state.notifier, &body, now, &new_id);
                 let events = written.changes.iter().filter_map(|change| silence_event(change, now)).collect();
-                self.write(&mut state, written, events).await
+                self.write(state, written, events).await
             }
             TenantRequest::EndSilence { id, by } => {
                 let written = api::delete_silence(&state.notifier, &id, now);
-                let event = |change| {
-                    silence_event(change, now).map(|event| Event {
-                        kind: EventKind::SilenceEnded,
-                        by: by.clone(),
-                        ..event
-                    })
-                };
-                let events = written.changes.iter().filter_map(event).collect();
-                self.write(&mut state, written, events).await
+                let events = written.changes.iter().filter_map(|change| silence_event(change, now));
+                let events = events
+                    .map(|event| Event { kind: EventKind::SilenceEnded, by: by.clone(), ..event })
+                    .collect();
+                self.write(state, written, events).await
             }
             TenantRequest::Group(id) => {
                 let alerts = state.notifier.state().alerts_of(&id).into_iter();
                 let firing = alerts.filter(|alert| !alert.is_resolved(now));
-                Ok(Reply::ok(&firing.map(|alert| (&alert.labels, &alert.annotations)).collect::<Vec<_>>()))
+                encode_reply(Ok(firing.map(|alert| (&alert.labels, &alert.annotations)).collect::<Vec<_>>()))
             }
             TenantRequest::Acknowledge(acknowledgement) => {
-                self.acknowledge(state, acknowledgement, now).await
+                encode_reply(self.acknowledge(state, acknowledgement, now).await)
             }
-            TenantRequest::Route(labels) => Ok(route(&state.active_config.config, labels, now)),
-            TenantRequest::Annotate(event) => self.annotate(&event).await,
-            TenantRequest::Dashboards(request) => self.ask_dashboards(request, now).await,
+            TenantRequest::Route(labels) => encode_reply(Ok(route(&state.active_config.config, labels, now))),
+            TenantRequest::Annotate(event) => {
+                self.store.commit(vec![event_entry(&self.tenant, &event)]).await?;
+                encode_reply(Ok(()))
+            }
         }
+    }
+
+    /// Deletes one group or all groups of a namespace, and returns their number.
+    async fn delete_rules(
+        &self,
+        state: &mut TenantState,
+        namespace: &str,
+        group: Option<&str>,
+        by: &str,
+    ) -> Result<usize, StoreError> {
+        let is_selected =
+            |key: &(String, String)| key.0 == namespace && group.is_none_or(|group| group == key.1);
+        let live = state.rules.iter().filter(|(key, document)| is_selected(key) && document.text.is_some());
+        let group_keys: Vec<_> = live.map(|(key, _)| key.clone()).collect();
+        let (count, at) = (group_keys.len(), self.context.now());
+        for group_key in group_keys {
+            let document = Document { version: state.next_version(), at, by: by.to_owned(), text: None };
+            self.store_rules(state, group_key, document).await?;
+        }
+        Ok(count)
     }
 
     fn stored(&self, (namespace, group): &(String, String), document: &Document) -> StoredGroup {
@@ -246,46 +257,44 @@ impl TenantStore {
 
     async fn set_rules(
         &self,
-        mut state: MutexGuard<'_, TenantState>,
+        state: &mut TenantState,
         namespace: String,
         text: String,
         by: String,
-    ) -> Result<Reply, String> {
+    ) -> Result<(), RequestError> {
         let group = match parse_group(&text) {
             Ok(group) => group,
             Err(errors) => {
                 let texts: Vec<String> = errors.iter().map(RuleFileError::to_string).collect();
-                return Ok(Reply::error(400, texts.join(", ")));
+                return Err(RequestError::rejected(400, texts.join(", ")));
             }
         };
         if let Some(other) = group.source_tenants.iter().find(|tenant| **tenant != *self.tenant.as_str()) {
             let text =
                 format!("source_tenants names {other:?}: rules can only read the data of their own tenant");
-            return Ok(Reply::error(400, text));
+            return Err(RequestError::rejected(400, text));
         }
         if text.len() > GROUP_BYTES_MAX {
             let text =
                 format!("the group has {} bytes, over the limit of {GROUP_BYTES_MAX}: divide it", text.len());
-            return Ok(Reply::error(400, text));
+            return Err(RequestError::rejected(400, text));
         }
         let group_key = (namespace, group.name);
         let old = state.rules.get(&group_key).and_then(|document| document.text.as_ref());
         let live = state.rules.values().filter(|document| document.text.is_some()).count();
         if old.is_none() && live >= GROUPS_MAX {
-            return Ok(Reply::error(
+            return Err(RequestError::rejected(
                 400,
                 format!("the tenant has {live} groups of rules, which is the limit"),
             ));
         }
-        if let Some(reason) = self.store.is_full()? {
-            return Ok(Reply::error(400, reason));
-        }
+        self.documents().check_space()?;
         // A client may repeat a request whose response was lost.
         if old != Some(&text) {
-            let (version, at) = (state.next_version(), self.alerting().now());
-            self.store_rules(&mut state, group_key, Document { version, at, by, text: Some(text) }).await?;
+            let (version, at) = (state.next_version(), self.context.now());
+            self.store_rules(state, group_key, Document { version, at, by, text: Some(text) }).await?;
         }
-        Ok(Reply::ok(&()))
+        Ok(())
     }
 
     async fn store_rules(
@@ -293,86 +302,58 @@ impl TenantStore {
         state: &mut TenantState,
         group_key: (String, String),
         document: Document,
-    ) -> Result<(), String> {
-        let row = self.stored(&group_key, &document);
-        let old = state.rules.get(&group_key);
-        let mut entries = self.versions(&rules_path(&group_key.0, &group_key.1), old)?;
-        entries.push(put(format!("desk/{}/{}", self.tenant, rules_path(&group_key.0, &group_key.1)), &row));
-        self.store.commit(entries).await?;
+    ) -> Result<(), StoreError> {
+        let (path, stored) = (rules_path(&group_key.0, &group_key.1), self.stored(&group_key, &document));
+        self.documents().replace(&path, &stored, state.rules.get(&group_key)).await?;
         state.rules.insert(group_key.clone(), document);
         state.unassigned.insert(group_key);
         self.rules_changed.notify_one();
         Ok(())
     }
 
-    /// The old versions of a document, oldest first.
-    fn past(&self, group_key: &str) -> Result<Vec<(String, Vec<u8>)>, String> {
-        self.store.scan(&format!("past/{}/{group_key}/", self.tenant))
-    }
-
-    /// The entries that store an old version and remove the versions beyond the limit.
-    fn versions(&self, group_key: &str, old: Option<&Document>) -> Result<Vec<StoreEntry>, String> {
-        let Some(old) = old else { return Ok(Vec::new()) };
-        let past = self.past(group_key)?;
-        let gone = (past.len() + 1).saturating_sub(VERSIONS_KEPT_MAX);
-        let mut entries: Vec<StoreEntry> = past.into_iter().take(gone).map(|(key, _)| remove(key)).collect();
-        entries.push(put(format!("past/{}/{group_key}/{:010}", self.tenant, old.version), old));
-        Ok(entries)
-    }
-
     async fn configure(
         &self,
-        mut state: MutexGuard<'_, TenantState>,
+        state: &mut TenantState,
         text: Option<String>,
         by: String,
-    ) -> Result<Reply, String> {
-        let now = self.alerting().now();
+    ) -> Result<(), RequestError> {
+        let now = self.context.now();
         if let Some(text) = &text
             && let Err(error) = TenantAlertmanagerConfig::parse(text, now)
         {
-            return Ok(Reply::error(400, error.to_string()));
+            return Err(RequestError::rejected(400, error.to_string()));
         }
-        if let (Some(_), Some(reason)) = (&text, self.store.is_full()?) {
-            return Ok(Reply::error(400, reason));
+        if text.is_some() {
+            self.documents().check_space()?;
         }
         let old = state.configuration.as_ref();
         if old.and_then(|document| document.text.as_ref()) == text.as_ref() {
-            return Ok(Reply::ok(&()));
+            return Ok(());
         }
         let document = Document { version: state.next_version(), at: now, by, text };
-        let mut entries = self.versions(CONFIGURATION_PATH, old)?;
-        entries.push(put(format!("desk/{}/{CONFIGURATION_PATH}", self.tenant), &document));
-        let active = active_config(self.alerting(), &self.tenant, Some(&document));
-        self.store.commit(entries).await?;
+        let active = active_config(&self.context, &self.tenant, Some(&document));
+        self.documents().replace(CONFIGURATION_PATH, &document, old).await?;
         state.notifier.configure(Arc::new(active.config.clone()), NotifierSettings::default());
         (state.configuration, state.active_config) = (Some(document), active);
         let changes = state.notifier.regroup(now);
-        self.change(&mut state, changes, Vec::new()).await?;
-        Ok(Reply::ok(&()))
-    }
-
-    async fn annotate(&self, event: &Event) -> Result<Reply, String> {
-        self.store.commit(vec![event_entry(&self.tenant, event)]).await?;
-        Ok(Reply::ok(&()))
+        self.change(state, changes, Vec::new()).await?;
+        Ok(())
     }
 
     async fn acknowledge(
         &self,
-        mut state: MutexGuard<'_, TenantState>,
+        state: &mut TenantState,
         acknowledgement: AcknowledgeRequest,
         now: TimestampMs,
-    ) -> Result<Reply, String> {
+    ) -> Result<usize, RequestError> {
         let bytes = acknowledgement.by.len() + acknowledgement.comment.len();
         if bytes > ACKNOWLEDGEMENT_BYTES_MAX {
             let text = format!(
                 "name and comment have {bytes} bytes, over the limit of {ACKNOWLEDGEMENT_BYTES_MAX}: shorten them"
             );
-            return Ok(Reply::error(400, text));
+            return Err(RequestError::rejected(400, text));
         }
-        let target = match acknowledged_subjects(state.notifier.state(), &acknowledgement.alerts) {
-            Ok(target) => target,
-            Err(error) => return Ok(Reply::error(400, error)),
-        };
+        let target = acknowledged_subjects(state.notifier.state(), &acknowledgement.alerts)?;
         let AcknowledgeRequest { by, comment, until, .. } = acknowledgement;
         let (mut changes, mut events) = (Vec::new(), Vec::new());
         for (subject, labels) in target {
@@ -396,10 +377,10 @@ impl TenantStore {
                 AlertSelection::Selected(selector) => format!("no alert fires that {selector} selects"),
                 AlertSelection::Group(_) => "these alerts are over".to_owned(),
             };
-            return Ok(Reply::error(404, text));
+            return Err(RequestError::rejected(404, text));
         }
-        self.change(&mut state, changes, events).await?;
-        Ok(Reply::ok(&count))
+        self.change(state, changes, events).await?;
+        Ok(count)
     }
 
     async fn write(
@@ -407,10 +388,10 @@ impl TenantStore {
         state: &mut TenantState,
         written: WriteResponse,
         events: Vec<Event>,
-    ) -> Result<Reply, String> {
-        let WriteResponse { response: reply, changes } = written;
+    ) -> Result<Bytes, StoreError> {
+        let WriteResponse { response, changes } = written;
         self.change(state, changes, events).await?;
-        Ok(into_reply(reply))
+        Ok(encode_api_response(response))
     }
 
     /// Commits changes of the notifier, and then applies them.
@@ -419,17 +400,17 @@ impl TenantStore {
         state: &mut TenantState,
         changes: Vec<StateChange>,
         events: Vec<Event>,
-    ) -> Result<(), String> {
+    ) -> Result<(), StoreError> {
         if changes.is_empty() && events.is_empty() {
             return Ok(());
         }
-        let row_key = |key: &NotifierKey| {
+        let entry_key = |key: &NotifierKey| {
             let name = serde_json::to_string(key).expect("plain data can be written");
             self::key(["desk", self.tenant.as_str(), "notifier", &name])
         };
         let entries = changes.iter().map(|change| match change {
-            StateChange::Put(record) => put(row_key(&record.key()), record),
-            StateChange::Delete(key) => remove(row_key(key)),
+            StateChange::Put(record) => put(entry_key(&record.key()), record),
+            StateChange::Delete(key) => remove(entry_key(key)),
         });
         let events = events.iter().map(|event| event_entry(&self.tenant, event));
         self.store.commit(entries.chain(events).collect()).await?;
@@ -443,14 +424,14 @@ impl TenantStore {
         {
             // This node's settings may differ from those of the previous leader.
             let mut state = self.state.lock().await;
-            let changes = state.notifier.regroup(self.alerting().now());
+            let changes = state.notifier.regroup(self.context.now());
             if self.change(&mut state, changes, Vec::new()).await.is_err() {
                 return;
             }
         }
         loop {
             let next = self.state.lock().await.notifier.next_wake();
-            let pause = next.map(|time| u64::try_from(time.0 - self.alerting().now().0).unwrap_or(0));
+            let pause = next.map(|time| u64::try_from(time.0 - self.context.now().0).unwrap_or(0));
             let sleep = async {
                 match pause {
                     Some(ms) => tokio::time::sleep(Duration::from_millis(ms)).await,
@@ -462,15 +443,15 @@ impl TenantStore {
                 () = self.notifier_changed.notified() => {}
             }
             if let Err(error) = self.flush().await {
-                tracing::debug!(tenant = %self.tenant, error, "this node does not notify for a tenant any more");
+                tracing::debug!(tenant = %self.tenant, %error, "this node does not notify for a tenant any more");
                 return;
             }
         }
     }
 
-    async fn flush(self: &Arc<Self>) -> Result<(), String> {
+    async fn flush(self: &Arc<Self>) -> Result<(), StoreError> {
         let mut state = self.state.lock().await;
-        let now = self.alerting().now();
+        let now = self.context.now();
         let changes = state.notifier.tick(now);
         self.change(&mut state, changes, Vec::new()).await?;
         for delivery in state.notifier.take_deliveries(now) {
@@ -482,14 +463,14 @@ impl TenantStore {
     }
 
     async fn deliver(&self, active: &TenantAlertmanagerConfig, delivery: &Delivery) {
-        let alerting = self.alerting();
-        let external_url = alerting.config.external_url.as_str();
-        let acknowledge_url = alerting.ack_link(&self.tenant, delivery);
+        let NotificationContext { links, sender, metrics, .. } = &*self.context;
+        let external_url = links.external_url.as_str();
+        let acknowledge_url = links.create(&self.tenant, delivery);
         let context = RenderContext {
             templates: &active.templates,
             external_url,
             acknowledge_url: &acknowledge_url,
-            now: alerting.now(),
+            now: self.context.now(),
         };
         let target = &delivery.target;
         let receiver = active.config.receiver(&target.receiver);
@@ -502,7 +483,7 @@ impl TenantStore {
         });
         let verdict = match integration {
             Some(integration) => {
-                let sending = AssertUnwindSafe(alerting.sender.send(integration, delivery, context));
+                let sending = AssertUnwindSafe(sender.send(integration, delivery, context));
                 sending.catch_unwind().await.unwrap_or_else(|_| ResponseVerdict {
                     outcome: DeliveryOutcome::Failed,
                     error: Some("a defect of Saturn; the log has more".into()),
@@ -514,8 +495,8 @@ impl TenantStore {
             },
         };
         failpoints::hit("notification: sent");
-        let now = alerting.now();
-        alerting.metrics.record_notification(&target.kind, &verdict, || latency_ms(delivery, now));
+        let now = self.context.now();
+        metrics.record_notification(&target.kind, &verdict, || latency_ms(delivery, now));
         if let Some(error) = &verdict.error {
             let (tenant, receiver) = (&self.tenant, &target.receiver);
             tracing::warn!(%tenant, receiver, kind = target.kind, error, "a notification did not arrive");
@@ -526,7 +507,7 @@ impl TenantStore {
             self.change(&mut state, changes, vec![delivery_event(delivery, &verdict, now)]).await
         {
             tracing::info!(
-                tenant = %self.tenant, error,
+                tenant = %self.tenant, %error,
                 "the result of a notification could not be stored: the next owner may send it again, with the same key"
             );
         }
@@ -539,7 +520,8 @@ impl TenantStore {
             let mut shards: BTreeMap<ShardId, Vec<StoredGroup>> = BTreeMap::new();
             {
                 let state = self.state.lock().await;
-                let count = self.alerting().shards(&self.tenant);
+                let count =
+                    self.context.client.state.serving().map(|serving| serving.shard_count(&self.tenant));
                 for group_key in &state.unassigned {
                     let stored = self.stored(group_key, &state.rules[group_key]);
                     if let Ok(count) = count {
@@ -552,12 +534,11 @@ impl TenantStore {
                     continue;
                 }
             }
-            let assigned = futures::stream::iter(shards.into_values()).map(|groups| async {
-                match self.alerting().assign(groups.clone()).await {
+            let assigned = futures::stream::iter(shards).map(|(shard, groups)| async move {
+                match self.context.client.assign(shard, groups.clone()).await {
                     Ok(()) => groups,
                     Err(error) => {
-                        let (_, error) = error.into_plain();
-                        tracing::info!(tenant = %self.tenant, error, "cannot hand out new rules yet; trying again");
+                        tracing::info!(tenant = %self.tenant, %error, "cannot hand out new rules yet; trying again");
                         Vec::new()
                     }
                 }
@@ -584,11 +565,10 @@ impl TenantStore {
 fn acknowledged_subjects(
     state: &NotifierState,
     target: &AlertSelection,
-) -> Result<Vec<(AcknowledgementSubject, LabelSet)>, String> {
+) -> Result<Vec<(AcknowledgementSubject, LabelSet)>, RequestError> {
     let matchers = match target {
-        AlertSelection::Selected(selector) => {
-            saturn_promql::parse_selector(selector).map_err(|error| error.to_string())?
-        }
+        AlertSelection::Selected(selector) => saturn_promql::parse_selector(selector)
+            .map_err(|error| RequestError::rejected(400, error.to_string()))?,
         AlertSelection::Group(_) => Vec::new(),
     };
     let subjects = state.records().filter_map(|record| match (record, record.key(), target) {
@@ -607,34 +587,34 @@ fn acknowledged_subjects(
 
 /// Parses the tenant's configuration, or returns the fallback if there is none.
 fn active_config(
-    alerting: &Alerting,
+    context: &NotificationContext,
     tenant: &TenantId,
     document: Option<&Document>,
 ) -> Arc<TenantAlertmanagerConfig> {
     let Some(text) = document.and_then(|document| document.text.as_ref()) else {
-        return Arc::clone(&alerting.fallback);
+        return Arc::clone(&context.fallback);
     };
-    match TenantAlertmanagerConfig::parse(text, alerting.now()) {
+    match TenantAlertmanagerConfig::parse(text, context.now()) {
         Ok(config) => Arc::new(config),
         Err(error) => {
             // The version of Saturn that stored it accepted it.
             tracing::error!(%tenant, %error, "cannot read the stored Alertmanager configuration: using the default");
-            Arc::clone(&alerting.fallback)
+            Arc::clone(&context.fallback)
         }
     }
 }
 
 /// The receivers of an alert with these labels, and when they are notified.
-fn route(config: &AlertmanagerConfig, labels: BTreeMap<String, String>, now: TimestampMs) -> Reply {
+fn route(config: &AlertmanagerConfig, labels: BTreeMap<String, String>, now: TimestampMs) -> RoutePreview {
     let (config, labels) = (Arc::new(config.clone()), labels.into_iter().collect());
     let tree = RouteTree::new(&config);
-    let receivers: Vec<_> = tree.matching(&labels).into_iter().map(|route| &route.receiver).collect();
-    let timeline: Vec<String> = timeline(&config, &labels, now).iter().map(ToString::to_string).collect();
-    Reply::ok(&serde_json::json!({"receivers": receivers, "timeline": timeline}))
+    let receivers = tree.matching(&labels).into_iter().map(|route| route.receiver.clone()).collect();
+    let timeline = timeline(&config, &labels, now).iter().map(ToString::to_string).collect();
+    RoutePreview { receivers, timeline }
 }
 
-fn into_reply(reply: api::ApiResponse) -> Reply {
-    Reply { status: reply.status, body: reply.body.unwrap_or(Value::Null) }
+fn encode_api_response(response: api::ApiResponse) -> Bytes {
+    encode_json(&AlertmanagerReply { status: response.status, body: response.body.unwrap_or(Value::Null) })
 }
 
 /// The history event for a change of a silence.
@@ -649,7 +629,7 @@ fn silence_event(change: &StateChange, now: TimestampMs) -> Option<Event> {
 /// The history event for a notification attempt.
 fn delivery_event(delivery: &Delivery, verdict: &ResponseVerdict, now: TimestampMs) -> Event {
     let is_delivered = matches!(verdict.outcome, DeliveryOutcome::Delivered { .. });
-    let what = if is_delivered { EventKind::Notified } else { EventKind::NotificationFailed };
+    let kind = if is_delivered { EventKind::Notified } else { EventKind::NotificationFailed };
     let alerts = || delivery.notifications.iter().flat_map(|report| &report.alerts);
     let resolved = alerts().filter(|alert| alert.resolved_at.is_some()).count();
     let reason = delivery.notifications.first().map_or("", |report| report.reason.as_str());
@@ -666,7 +646,7 @@ fn delivery_event(delivery: &Delivery, verdict: &ResponseVerdict, now: Timestamp
     for alert in alerts() {
         labels.retain(|name, value| alert.labels.get(name) == Some(value));
     }
-    Event { at: now, kind: what, labels, by: String::new(), detail }
+    Event { at: now, kind, labels, by: String::new(), detail }
 }
 
 /// The time since the latest of the newly notified alerts started firing.

@@ -5,16 +5,14 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, REFERRER_POLICY};
 use axum::response::{Html, IntoResponse as _, Response};
+use saturn_api::{ApiError, Params};
 use saturn_cluster::clock;
 use saturn_ruler::template::{NotificationTemplates, TemplateAlert, TemplateData};
-use saturn_api::{ApiError, Params};
 
 use super::error_response;
 use super::history::acknowledgement_end;
-use crate::Alerting;
 use crate::rpc::{AcknowledgeRequest, AlertSelection, TenantRequest};
-
-
+use crate::service::Alerting;
 
 const PAGE: &str = include_str!("acknowledge.html");
 /// Content security policy: no scripts, and no embedding in other sites.
@@ -26,15 +24,14 @@ fn link(params: &Params) -> Result<&str, ApiError> {
 }
 
 /// `GET /-/acknowledge`: the alerts of the link, and a form.
-pub(super) async fn show(
+pub(crate) async fn show(
     State(alerting): State<Arc<Alerting>>,
     params: Params,
 ) -> Result<Response, ApiError> {
     let link = link(&params)?;
-    let target = alerting.verify_ack_link(link)?;
-    let reply = alerting.call_tenant_store(&target.tenant, TenantRequest::Group(target.group)).await?;
-    let alerts: Vec<(_, _)> =
-        serde_json::from_value(reply.body).map_err(|error| ApiError::internal(error.to_string()))?;
+    let target = alerting.notification.links.target(link)?;
+    let request = TenantRequest::Group(target.group);
+    let alerts: Vec<(_, _)> = alerting.client.call_tenant_store(&target.tenant, request).await??;
     let alert = |(labels, annotations)| TemplateAlert { labels, annotations, ..TemplateAlert::default() };
     let data = TemplateData {
         alerts: alerts.into_iter().map(alert).collect(),
@@ -50,11 +47,11 @@ pub(super) async fn show(
 }
 
 /// `POST /-/acknowledge`: acknowledges the alerts.
-pub(super) async fn submit(
+pub(crate) async fn submit(
     State(alerting): State<Arc<Alerting>>,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let target = alerting.verify_ack_link(link(&params)?)?;
+    let target = alerting.notification.links.target(link(&params)?)?;
     let by = params.get("by").ok_or_else(|| ApiError::parameter("by", "your name is missing"))?;
     let until = acknowledgement_end(&alerting, &params)?;
     let acknowledgement = AcknowledgeRequest {
@@ -63,10 +60,9 @@ pub(super) async fn submit(
         comment: params.get("comment").unwrap_or_default().to_owned(),
         until,
     };
-    let reply =
-        alerting.call_tenant_store(&target.tenant, TenantRequest::Acknowledge(acknowledgement)).await?;
-    if reply.status != 200 {
-        return Ok(error_response(&reply));
+    let request = TenantRequest::Acknowledge(acknowledgement);
+    if let Err(rejection) = alerting.client.call_tenant_store::<usize>(&target.tenant, request).await? {
+        return Ok(error_response(rejection));
     }
     let until = clock::rfc3339(until.0);
     let text = format!(

@@ -7,20 +7,19 @@ use axum::http::header::CACHE_CONTROL;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get};
+use saturn_api::{ApiError, Caller, Params, Tenant};
+use saturn_cluster::documents::Document;
 use serde::Deserialize;
 use serde_json::Value;
 use uuid::Uuid;
-use saturn_api::{ApiError, Params, Caller, Tenant};
 
 use super::{error_response, plain, yaml, yaml_consistency};
-use crate::Alerting;
-use crate::rpc::{Reply, TenantRequest};
-use crate::stored::Document;
-
-
+use crate::rpc::{AlertmanagerReply, TenantRequest};
+use crate::service::Alerting;
+use crate::tenant_store::replica::read_tenant_store;
 
 /// Converts a reply of the tenant store to Alertmanager's response.
-fn respond(reply: Reply) -> Response {
+fn respond(reply: AlertmanagerReply) -> Response {
     let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let no_store = [(CACHE_CONTROL, "no-store")];
     match reply.body {
@@ -30,10 +29,10 @@ fn respond(reply: Reply) -> Response {
 }
 
 /// Parses a JSON body. The handler rejects `null` with its own error message.
-fn json(body: &str) -> Result<Value, Reply> {
+fn json(body: &str) -> Result<Value, AlertmanagerReply> {
     serde_json::from_str(body).map_err(|error| {
         let message = format!("parsing body from \"\" failed, because {error}");
-        Reply { status: 400, body: serde_json::json!({"code": 400, "message": message}) }
+        AlertmanagerReply { status: 400, body: serde_json::json!({"code": 400, "message": message}) }
     })
 }
 
@@ -44,31 +43,32 @@ pub(super) async fn read(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let page = uri.path().split_once("/api/v2/").map_or("", |(_, page)| page).to_owned();
+    let path = uri.path().split_once("/api/v2/").map_or("", |(_, page)| page).to_owned();
     let parameters = params.pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     Ok(respond(
         alerting
-            .call_tenant_store(&tenant.id, TenantRequest::Alertmanager { path: page, parameters })
+            .client
+            .call_alertmanager(&tenant.id, TenantRequest::Alertmanager { path, parameters })
             .await?,
     ))
 }
 
 /// `POST /api/v2/alerts`
-pub(super) async fn post_alerts(
+pub(crate) async fn post_alerts(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     body: String,
 ) -> Result<Response, ApiError> {
     match json(&body) {
         Ok(alerts) => {
-            Ok(respond(alerting.call_tenant_store(&tenant.id, TenantRequest::Alerts(alerts)).await?))
+            Ok(respond(alerting.client.call_alertmanager(&tenant.id, TenantRequest::Alerts(alerts)).await?))
         }
         Err(reply) => Ok(respond(reply)),
     }
 }
 
 /// `POST /api/v2/silences`
-pub(super) async fn post_silence(
+pub(crate) async fn post_silence(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     body: String,
@@ -76,7 +76,7 @@ pub(super) async fn post_silence(
     let new_id = Uuid::new_v4().to_string();
     match json(&body) {
         Ok(body) => Ok(respond(
-            alerting.call_tenant_store(&tenant.id, TenantRequest::SetSilence { body, new_id }).await?,
+            alerting.client.call_alertmanager(&tenant.id, TenantRequest::SetSilence { body, new_id }).await?,
         )),
         Err(reply) => Ok(respond(reply)),
     }
@@ -84,23 +84,23 @@ pub(super) async fn post_silence(
 
 /// The silence id in a path, which may also contain the tenant.
 #[derive(Deserialize)]
-pub(super) struct SilencePath {
+pub(crate) struct SilencePath {
     id: String,
 }
 
 /// `DELETE /api/v2/silence/{id}`
-pub(super) async fn delete_silence(
+pub(crate) async fn delete_silence(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     Path(SilencePath { id }): Path<SilencePath>,
     caller: Caller,
 ) -> Result<Response, ApiError> {
     let request = TenantRequest::EndSilence { id, by: caller.name };
-    Ok(respond(alerting.call_tenant_store(&tenant.id, request).await?))
+    Ok(respond(alerting.client.call_alertmanager(&tenant.id, request).await?))
 }
 
 /// The routes that get, set and delete the Alertmanager configuration.
-pub(super) fn configuration() -> MethodRouter<Arc<Alerting>> {
+pub(crate) fn configuration() -> MethodRouter<Arc<Alerting>> {
     get(show).post(set).delete(remove)
 }
 
@@ -109,11 +109,9 @@ async fn show(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let (reply, _) = alerting
-        .read_tenant_store(&tenant.id, TenantRequest::Configuration, yaml_consistency(&params))
-        .await?;
+    let (request, consistency) = (TenantRequest::Configuration, yaml_consistency(&params));
     let document: Option<Document> =
-        serde_json::from_value(reply.body).map_err(|error| ApiError::internal(error.to_string()))?;
+        read_tenant_store(&alerting.notification, &tenant.id, request, consistency).await?;
     let text = document.and_then(|document| document.text);
     let missing = || plain(StatusCode::NOT_FOUND, "alertmanager storage object not found");
     Ok(text.map_or_else(missing, yaml))
@@ -126,8 +124,8 @@ async fn set(
     text: String,
 ) -> Result<Response, ApiError> {
     let request = TenantRequest::SetConfiguration { text: Some(text), by: caller.name };
-    let reply = alerting.call_tenant_store(&tenant.id, request).await?;
-    Ok(if reply.status == 200 { StatusCode::CREATED.into_response() } else { error_response(&reply) })
+    let outcome = alerting.client.call_tenant_store(&tenant.id, request).await?;
+    Ok(outcome.map_or_else(error_response, |()| StatusCode::CREATED.into_response()))
 }
 
 async fn remove(
@@ -135,8 +133,7 @@ async fn remove(
     Tenant(tenant): Tenant,
     caller: Caller,
 ) -> Result<Response, ApiError> {
-    alerting
-        .call_tenant_store(&tenant.id, TenantRequest::SetConfiguration { text: None, by: caller.name })
-        .await?;
+    let request = TenantRequest::SetConfiguration { text: None, by: caller.name };
+    alerting.client.call_tenant_store::<()>(&tenant.id, request).await??;
     Ok(StatusCode::OK.into_response())
 }

@@ -4,18 +4,20 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::response::Response;
+use saturn_api::{ApiError, Params, Tenant, Warnings, success_of};
 use saturn_model::{TenantId, TimestampMs};
 use saturn_promql::Value;
-use saturn_ruler::rules::{AlertCondition, EvaluationStep, Explanation, GroupEvaluation, GroupState, RuleGroup, RuleKind, RuleQueryResult, Schedule};
+use saturn_ruler::rules::{
+    AlertCondition, EvaluationStep, Explanation, GroupEvaluation, GroupState, RuleGroup, RuleKind,
+    RuleQueryResult, Schedule,
+};
 use serde_json::json;
-use saturn_api::{ApiError, Params, Warnings, success_of, Tenant};
-use saturn_cluster::node_state::Serving;
 
-use crate::querier::query;
-use crate::rpc::ReadConsistency;
-use crate::{Alerting, INTERVAL_MS};
-
-
+use crate::config::INTERVAL_MS;
+use crate::evaluator::context::EvaluationContext;
+use crate::querier::RuleQuery;
+use crate::service::Alerting;
+use crate::tenant_store::replica::ReadConsistency;
 
 /// Default time range.
 const DEFAULT_RANGE_MS: i64 = 3_600_000;
@@ -23,7 +25,7 @@ const DEFAULT_RANGE_MS: i64 = 3_600_000;
 const EVALUATIONS_MAX: i64 = 2_000;
 
 /// `GET /api/v1/alerts/why`: explains the alert `rule` in `namespace` and `group`.
-pub(super) async fn explain_alert(
+pub(crate) async fn explain_alert(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     params: Params,
@@ -54,10 +56,10 @@ pub(super) async fn explain_alert(
         );
         return Err(ApiError::bad_data(text));
     }
-    let serving = alerting.state.serving()?;
+
     let (mut state, mut at, mut explained) = (GroupState::new(&group), first, Vec::new());
     while at <= end {
-        let (next, reasons) = explain(&alerting, &serving, &tenant.id, &group, (&state, at)).await?;
+        let (next, reasons) = explain(&alerting.evaluation, &tenant.id, &group, &state, at).await?;
         if at >= start {
             explained.extend(reasons);
         }
@@ -69,19 +71,19 @@ pub(super) async fn explain_alert(
 
 /// Evaluates the group once without writing anything. Returns the new state and the reasons for it.
 async fn explain(
-    alerting: &Alerting,
-    serving: &Serving,
+    context: &EvaluationContext,
     tenant: &TenantId,
     group: &RuleGroup,
-    (before, at): (&GroupState, TimestampMs),
+    before: &GroupState,
+    at: TimestampMs,
 ) -> Result<(GroupState, Vec<Explanation>), ApiError> {
-    let mut evaluation = GroupEvaluation::new(group, before, at, 0, alerting.external());
+    let mut evaluation = GroupEvaluation::new(group, before, at, 0, context.server());
     let mut time = at;
     loop {
         let result = match evaluation.next() {
             EvaluationStep::Query { text, time: query_time } => {
                 time = query_time;
-                Some(query(serving, tenant, text, query_time, None).await)
+                Some(context.querier.query(tenant, RuleQuery::instant(text, query_time)).await)
             }
             EvaluationStep::Write(_) => None,
             EvaluationStep::Done => break,
@@ -94,7 +96,7 @@ async fn explain(
     let (after, _) = evaluation.finish();
     let rule = &group.rules[0];
     let condition = AlertCondition::of(rule);
-    let operand = match query(serving, tenant, &condition.operand, time, None).await {
+    let operand = match context.querier.query(tenant, RuleQuery::instant(&condition.operand, time)).await {
         RuleQueryResult::Complete(Value::Vector(samples)) => samples,
         RuleQueryResult::Complete(_) => Vec::new(),
         RuleQueryResult::Incomplete(reason) => return Err(ApiError::unavailable(reason)),

@@ -6,19 +6,20 @@ use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::StatusCode;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
+use saturn_api::{ApiError, Caller, Params, Tenant, Warnings, success_of};
 use saturn_cluster::clock;
+use saturn_cluster::documents::Document;
 use saturn_model::TimestampMs;
 use serde::Serialize;
 use serde_json::json;
-use saturn_api::{ApiError, Params, Warnings, success_of, Caller, Tenant};
 
 use super::error_response;
-use crate::Alerting;
-use crate::rpc::{AcknowledgeRequest, AlertSelection, AlertingRequest, EVENTS_MAX, TenantRequest};
-use crate::stored::{Document, Event, EventKind};
-
-
+use crate::rpc::{
+    AcknowledgeRequest, AlertSelection, AlertingRequest, EVENTS_MAX, EventQuery, RoutePreview, TenantRequest,
+};
+use crate::service::Alerting;
+use crate::stored::{Event, EventKind};
 
 /// Default time range of the history.
 const DEFAULT_RANGE_MS: i64 = 86_400_000;
@@ -28,7 +29,7 @@ const ANNOTATION_BYTES_MAX: usize = 4000;
 const DEFAULT_ACKNOWLEDGEMENT_MS: i64 = 86_400_000;
 
 /// `GET /api/v1/alerts/history`: events, newest first.
-pub(super) async fn history(
+pub(crate) async fn history(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
     params: Params,
@@ -37,7 +38,7 @@ pub(super) async fn history(
 }
 
 /// `GET /api/v1/annotations`: annotations, newest first.
-pub(super) async fn annotations(
+pub(crate) async fn annotations(
     State(alerting): State<Arc<Alerting>>,
     tenant: Tenant,
     params: Params,
@@ -46,7 +47,7 @@ pub(super) async fn annotations(
 }
 
 /// `POST /api/v1/annotations`: `text`, `label=NAME=VALUE`, and an optional `time`.
-pub(super) async fn annotate(
+pub(crate) async fn annotate(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     caller: Caller,
@@ -64,7 +65,7 @@ pub(super) async fn annotate(
     }
     let at = params.time("time")?.unwrap_or(alerting.now());
     let event = Event { at, kind: EventKind::Annotation, labels, by: caller.name, detail: text.to_owned() };
-    alerting.call_tenant_store(&tenant.id, TenantRequest::Annotate(event)).await?;
+    alerting.client.call_tenant_store::<()>(&tenant.id, TenantRequest::Annotate(event)).await??;
     Ok(success_of(&json!({"time": clock::rfc3339(at.0)}), &Warnings::default()))
 }
 
@@ -79,13 +80,14 @@ fn labels(params: &Params) -> Result<BTreeMap<String, String>, ApiError> {
 
 /// `GET /api/v1/alerts/route`: the receivers of an alert with the labels `label=NAME=VALUE`, and when they
 /// are notified.
-pub(super) async fn route(
+pub(crate) async fn route(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let reply = alerting.call_tenant_store(&tenant.id, TenantRequest::Route(labels(&params)?)).await?;
-    Ok(success_of(&reply.body, &Warnings::default()))
+    let request = TenantRequest::Route(labels(&params)?);
+    let preview: RoutePreview = alerting.client.call_tenant_store(&tenant.id, request).await??;
+    Ok(success_of(&preview, &Warnings::default()))
 }
 
 async fn events(
@@ -97,8 +99,9 @@ async fn events(
     let end = params.time("end")?.unwrap_or(alerting.now());
     let start = params.time("start")?.unwrap_or(TimestampMs(end.0 - DEFAULT_RANGE_MS));
     let (selectors, limit) = (params.selectors()?, params.limit()?.unwrap_or(EVENTS_MAX));
-    let request = AlertingRequest::Events { tenant: tenant.id.clone(), start, end, are_annotations };
-    let (events, missing) = alerting.call_all::<Vec<Event>>(&request).await?;
+    let request =
+        AlertingRequest::Events(EventQuery { tenant: tenant.id.clone(), start, end, are_annotations });
+    let (events, missing) = alerting.client.call_all::<Vec<Event>>(&request).await?;
     let mut events: Vec<Event> = events.into_iter().flatten().collect();
     events.sort_by_key(|event| std::cmp::Reverse(event.at));
     let is_selected = |event: &&Event| {
@@ -120,12 +123,12 @@ async fn events(
 }
 
 /// The end of an acknowledgement, from the parameter `for`.
-pub(super) fn acknowledgement_end(alerting: &Alerting, params: &Params) -> Result<TimestampMs, ApiError> {
+pub(crate) fn acknowledgement_end(alerting: &Alerting, params: &Params) -> Result<TimestampMs, ApiError> {
     Ok(TimestampMs(alerting.now().0 + params.duration_ms("for")?.unwrap_or(DEFAULT_ACKNOWLEDGEMENT_MS)))
 }
 
 /// `POST /api/v1/alerts/acknowledge`: `match`, `comment`, and the duration `for`.
-pub(super) async fn acknowledge(
+pub(crate) async fn acknowledge(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     caller: Caller,
@@ -140,11 +143,14 @@ pub(super) async fn acknowledge(
         comment: params.get("comment").unwrap_or_default().to_owned(),
         until: acknowledgement_end(&alerting, &params)?,
     };
-    let reply = alerting.call_tenant_store(&tenant.id, TenantRequest::Acknowledge(acknowledgement)).await?;
-    match reply.status {
-        200 => Ok(success_of(&json!({"alerts": reply.body}), &Warnings::default())),
-        404 => Err(ApiError::not_found(reply.body.as_str().unwrap_or_default())),
-        _ => Ok(error_response(&reply)),
+    match alerting
+        .client
+        .call_tenant_store::<usize>(&tenant.id, TenantRequest::Acknowledge(acknowledgement))
+        .await?
+    {
+        Ok(count) => Ok(success_of(&json!({"alerts": count}), &Warnings::default())),
+        Err(rejection) if rejection.status == StatusCode::NOT_FOUND => Err(rejection.into()),
+        Err(rejection) => Ok(error_response(rejection)),
     }
 }
 
@@ -160,7 +166,7 @@ struct Version {
 
 /// `GET /api/v1/alerting/versions`: the versions of the group named by `namespace` and `group`, or of the
 /// Alertmanager configuration.
-pub(super) async fn versions(
+pub(crate) async fn versions(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     params: Params,
@@ -170,12 +176,8 @@ pub(super) async fn versions(
         (None, None) => None,
         _ => return Err(ApiError::bad_data("expected both namespace and group, or neither")),
     };
-    let reply = alerting.call_tenant_store(&tenant.id, TenantRequest::Versions(group_key)).await?;
-    if reply.status != StatusCode::OK {
-        return Ok(error_response(&reply).into_response());
-    }
     let versions: Vec<Document> =
-        serde_json::from_value(reply.body).map_err(|error| ApiError::internal(error.to_string()))?;
+        alerting.client.call_tenant_store(&tenant.id, TenantRequest::Versions(group_key)).await??;
     let shown = |document: Document| Version {
         version: document.version,
         time: clock::rfc3339(document.at.0),

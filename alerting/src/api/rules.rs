@@ -7,18 +7,21 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get};
-use saturn_model::TenantId;
-use saturn_ruler::rules::{EvaluationTiming, GroupState, GroupView, RuleGroup, RulesFilter, Schedule, alerts_response, namespaces_to_yaml, parse_group, rules_response};
-use serde::Deserialize;
-use saturn_api::{ApiError, Params, Warnings, success_of, Caller, Tenant};
+use saturn_api::{ApiError, Caller, Params, Tenant, Warnings, success_of};
 use saturn_ingest::{DelayHistogram, late_percent};
+use saturn_model::TenantId;
+use saturn_ruler::rules::{
+    EvaluationTiming, GroupState, GroupView, RuleGroup, RulesFilter, Schedule, alerts_response,
+    namespaces_to_yaml, parse_group, rules_response,
+};
+use serde::Deserialize;
 
 use super::{error_response, plain, yaml, yaml_consistency};
-use crate::rpc::{AlertingRequest, GroupReport, ReadConsistency, Reply, TenantRequest};
+use crate::config::INTERVAL_MS;
+use crate::rpc::{AlertingRequest, GroupReport, TenantRequest};
+use crate::service::Alerting;
 use crate::stored::{GroupName, StoredGroup};
-use crate::{Alerting, INTERVAL_MS};
-
-
+use crate::tenant_store::replica::{ReadConsistency, read_tenant_store};
 
 /// Percentage of late write requests from which the response carries a warning.
 const LATE_PERCENT_MAX: f64 = 1.0;
@@ -46,14 +49,13 @@ impl GroupWithState {
 }
 
 impl Alerting {
-    pub(super) async fn stored_groups(
-        self: &Arc<Self>,
+    pub(crate) async fn stored_groups(
+        &self,
         tenant: &TenantId,
-        source: ReadConsistency,
+        consistency: ReadConsistency,
     ) -> Result<Vec<(StoredGroup, RuleGroup)>, ApiError> {
-        let (Reply { body, .. }, _) = self.read_tenant_store(tenant, TenantRequest::Rules, source).await?;
         let groups: Vec<StoredGroup> =
-            serde_json::from_value(body).map_err(|error| ApiError::internal(error.to_string()))?;
+            read_tenant_store(&self.notification, tenant, TenantRequest::Rules, consistency).await?;
         let parsed = |stored: StoredGroup| {
             let group = parse_group(stored.document.text.as_deref().unwrap_or_default()).ok()?;
             Some((stored, group))
@@ -63,14 +65,14 @@ impl Alerting {
 
     /// The tenant's groups with their states. A group that no node currently evaluates has an initial state.
     async fn groups_with_state(
-        self: &Arc<Self>,
+        &self,
         tenant: &TenantId,
     ) -> Result<(Vec<GroupWithState>, Warnings), ApiError> {
         let (request, only) = (AlertingRequest::States(tenant.clone()), [tenant.clone()]);
         let (groups, states, delays) = tokio::join!(
             self.stored_groups(tenant, ReadConsistency::Leader),
-            self.call_all::<Vec<GroupReport>>(&request),
-            self.delays(&only)
+            self.client.call_all::<Vec<GroupReport>>(&request),
+            self.client.delays(&only)
         );
         let (reports, mut warnings) = states?;
         let mut reports: BTreeMap<GroupName, GroupReport> =
@@ -85,7 +87,7 @@ impl Alerting {
             GroupWithState { stored, group, state, timings }
         };
         let with_state: Vec<GroupWithState> = groups?.into_iter().map(with_state).collect();
-        if with_state.iter().all(|with_state| with_state.state.last_evaluation.is_some()) {
+        if with_state.iter().all(|group| group.state.last_evaluation.is_some()) {
             // Other nodes have taken over the groups of the nodes that did not respond.
             warnings.clear();
         }
@@ -108,7 +110,7 @@ fn late_samples_warning(counts: &DelayHistogram) -> Option<String> {
 }
 
 /// `GET /api/v1/rules`
-pub(super) async fn rules(
+pub(crate) async fn rules(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     params: Params,
@@ -122,7 +124,7 @@ pub(super) async fn rules(
 }
 
 /// `GET /api/v1/alerts`
-pub(super) async fn alerts(
+pub(crate) async fn alerts(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
 ) -> Result<Response, ApiError> {
@@ -149,7 +151,7 @@ async fn listed(
 }
 
 /// `GET /config/v1/rules`
-pub(super) async fn all_as_mimir(
+pub(crate) async fn all_as_mimir(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     params: Params,
@@ -159,7 +161,7 @@ pub(super) async fn all_as_mimir(
 }
 
 /// `GET /rules`
-pub(super) async fn all_as_cortex(
+pub(crate) async fn all_as_cortex(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     params: Params,
@@ -191,7 +193,7 @@ struct GroupPath {
 }
 
 /// The routes that list and delete the groups of a namespace, and store a group.
-pub(super) fn namespace() -> MethodRouter<Arc<Alerting>> {
+pub(crate) fn namespace() -> MethodRouter<Arc<Alerting>> {
     let show = async |State(alerting): State<Arc<Alerting>>,
                       Tenant(tenant): Tenant,
                       Path(NamespacePath { namespace }): Path<NamespacePath>,
@@ -209,10 +211,12 @@ async fn set_group(
     caller: Caller,
     text: String,
 ) -> Result<Response, ApiError> {
-    let reply = alerting
-        .call_tenant_store(&tenant.id, TenantRequest::SetRules { namespace, text, by: caller.name })
-        .await?;
-    Ok(if reply.status == 200 { accepted() } else { error_response(&reply) })
+    let request = TenantRequest::SetRules { namespace, text, by: caller.name };
+    Ok(alerting
+        .client
+        .call_tenant_store(&tenant.id, request)
+        .await?
+        .map_or_else(error_response, |()| accepted()))
 }
 
 async fn delete_namespace(
@@ -222,13 +226,12 @@ async fn delete_namespace(
     caller: Caller,
 ) -> Result<Response, ApiError> {
     let request = TenantRequest::DeleteRules { namespace, group: None, by: caller.name };
-    let reply = alerting.call_tenant_store(&tenant.id, request).await?;
-    let is_there = reply.body.as_u64().is_some_and(|count| count > 0);
-    Ok(if is_there { accepted() } else { plain(StatusCode::NOT_FOUND, "group namespace does not exist") })
+    let deleted: usize = alerting.client.call_tenant_store(&tenant.id, request).await??;
+    Ok(if deleted > 0 { accepted() } else { plain(StatusCode::NOT_FOUND, "group namespace does not exist") })
 }
 
 /// The routes that get and delete one group.
-pub(super) fn group() -> MethodRouter<Arc<Alerting>> {
+pub(crate) fn group() -> MethodRouter<Arc<Alerting>> {
     get(show_group).delete(delete_group)
 }
 
@@ -252,6 +255,6 @@ async fn delete_group(
     caller: Caller,
 ) -> Result<Response, ApiError> {
     let request = TenantRequest::DeleteRules { namespace, group: Some(group), by: caller.name };
-    alerting.call_tenant_store(&tenant.id, request).await?;
+    alerting.client.call_tenant_store::<usize>(&tenant.id, request).await??;
     Ok(accepted())
 }

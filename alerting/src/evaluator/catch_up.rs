@@ -2,30 +2,26 @@
 //! which is much cheaper than one instant query per evaluation.
 
 use std::collections::{BTreeMap, HashMap};
-use std::time::Duration;
 
 use saturn_model::{TenantId, TimestampMs};
 use saturn_promql::{Value, VectorSample};
 use saturn_query_frontend::QueryTime;
 use saturn_ruler::rules::{RuleGroup, RuleQueryResult, split_by_timestamp};
-use saturn_cluster::node_state::Serving;
 
-use crate::querier::query_at;
-
-
+use crate::querier::{Querier, RuleQuery};
 
 /// Maximum number of evaluations whose results are held at once.
-pub(super) const EVALUATIONS_MAX: usize = 60;
+pub(crate) const EVALUATIONS_MAX: usize = 60;
 
 /// Query results for upcoming evaluations, by query and time.
 #[derive(Default)]
-pub(super) struct PrefetchedResults(HashMap<String, BTreeMap<TimestampMs, Vec<VectorSample>>>);
+pub(crate) struct PrefetchedResults(HashMap<String, BTreeMap<TimestampMs, Vec<VectorSample>>>);
 
 impl PrefetchedResults {
     /// Runs the queries of a group for consecutive evaluation times. Queries with an incomplete result, or
     /// that cannot be run as range queries, run at each evaluation as usual.
-    pub(super) async fn fetch(
-        serving: &Serving,
+    pub(crate) async fn fetch(
+        querier: &Querier,
         tenant: &TenantId,
         group: &RuleGroup,
         times: &[TimestampMs],
@@ -40,7 +36,7 @@ impl PrefetchedResults {
         let mut results = HashMap::new();
         for text in group.prefetchable_queries() {
             if let RuleQueryResult::Complete(Value::Matrix(series)) =
-                query_at(serving, tenant, text, time, (None, Duration::ZERO)).await
+                querier.query(tenant, RuleQuery::new(text, time)).await
             {
                 let mut found = split_by_timestamp(&series);
                 let none = times.iter().map(|at| (TimestampMs(at.0 - offset_ms), Vec::new()));
@@ -53,7 +49,7 @@ impl PrefetchedResults {
     }
 
     /// Removes and returns the result of a query at one time, if it was prefetched.
-    pub(super) fn take(&mut self, text: &str, time: TimestampMs) -> Option<RuleQueryResult> {
+    pub(crate) fn take(&mut self, text: &str, time: TimestampMs) -> Option<RuleQueryResult> {
         let samples = self.0.get_mut(text)?.remove(&time)?;
         Some(RuleQueryResult::Complete(Value::Vector(samples)))
     }

@@ -6,18 +6,15 @@ use std::collections::BTreeMap;
 use saturn_model::{Labels, METRIC_NAME, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value};
 use saturn_ruler::rules::{AlertState, GroupChanges, GroupState, RuleGroup, RuleKind, RuleQueryResult};
-use saturn_cluster::node_state::Serving;
 
-use crate::querier::query;
-
-
+use crate::querier::{Querier, RuleQuery};
 
 /// After a longer outage, alerts start again.
 const LOOKBACK_MS: i64 = 3_600_000;
 
 /// Corrects the activation times of the alerts of a group's first evaluation.
-pub(super) async fn from_series(
-    serving: &Serving,
+pub(crate) async fn from_series(
+    querier: &Querier,
     tenant: &TenantId,
     group: &RuleGroup,
     state: &mut GroupState,
@@ -31,8 +28,8 @@ pub(super) async fn from_series(
         let series = format!("ALERTS_FOR_STATE{{alertname={:?}}}", rule.name);
         // This evaluation has already written its own sample.
         let before = TimestampMs(changes.eval_time.0 - 1);
-        let began = values(serving, tenant, &series, before).await;
-        let seen = values(serving, tenant, &format!("timestamp({series})"), before).await;
+        let began = values(querier, tenant, &series, before).await;
+        let seen = values(querier, tenant, &format!("timestamp({series})"), before).await;
         for (labels, alert) in &mut state.alerts {
             let Some((began, seen)) = began.get(labels).zip(seen.get(labels)) else { continue };
             alert.restore(alerting, milliseconds(*began), milliseconds(*seen), changes.eval_time);
@@ -48,13 +45,14 @@ pub(super) async fn from_series(
 /// The values of an instant query, by labels without the metric name. Empty if the query fails; the alerts
 /// then start again.
 async fn values(
-    serving: &Serving,
+    querier: &Querier,
     tenant: &TenantId,
     text: &str,
     time: TimestampMs,
 ) -> BTreeMap<Labels, f64> {
-    let RuleQueryResult::Complete(Value::Vector(samples)) =
-        query(serving, tenant, text, time, Some(LOOKBACK_MS)).await
+    let RuleQueryResult::Complete(Value::Vector(samples)) = querier
+        .query(tenant, RuleQuery { lookback_ms: Some(LOOKBACK_MS), ..RuleQuery::instant(text, time) })
+        .await
     else {
         return BTreeMap::new();
     };

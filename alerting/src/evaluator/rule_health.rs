@@ -8,8 +8,6 @@ use saturn_ruler::rules::{GroupState, OutgoingAlert, RuleGroup, RuleHealth};
 
 use crate::stored::GroupName;
 
-
-
 /// How long a rule may be unhealthy before the alert fires.
 const FIRE_AFTER_MS: i64 = 300_000;
 /// How often the alert is resent.
@@ -23,11 +21,11 @@ struct UnhealthyRule {
 
 /// The unhealthy rules of a group, by index.
 #[derive(Clone, Debug, Default)]
-pub(super) struct UnhealthyRules(BTreeMap<usize, UnhealthyRule>);
+pub(crate) struct UnhealthyRules(BTreeMap<usize, UnhealthyRule>);
 
 impl UnhealthyRules {
     /// The alerts about unhealthy rules to send after an evaluation.
-    pub(super) fn alerts(
+    pub(crate) fn alerts(
         &mut self,
         name: &GroupName,
         group: &RuleGroup,

@@ -2,35 +2,41 @@
 
 use std::sync::Arc;
 
+use saturn_api::ApiError;
+use saturn_cluster::store::{ShardStore, StoreError};
+use saturn_cluster::{CallError, Reply};
 use saturn_model::TenantId;
-use saturn_cluster::services::shard_store::ShardStore;
-use saturn_api::{ApiError, Warnings};
+use serde::de::DeserializeOwned;
 
-use super::TenantStore;
-use crate::Alerting;
-use crate::rpc::{ReadConsistency, Reply, TenantRequest};
-use crate::stored::tenant_shard;
+use crate::rpc::TenantRequest;
+use crate::tenant_store::TenantStore;
+use crate::tenant_store::context::NotificationContext;
 
+/// The nodes that may serve a read of a tenant store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadConsistency {
+    /// Only the leader of its shard.
+    Leader,
+    /// The leader, or this node's replica if the shard has no quorum.
+    LeaderOrReplica,
+}
 
-
-impl Alerting {
-    /// Sends a read-only request to a tenant store. A warning says if a replica responded.
-    pub(crate) async fn read_tenant_store(
-        self: &Arc<Self>,
-        tenant: &TenantId,
-        request: TenantRequest,
-        consistency: ReadConsistency,
-    ) -> Result<(Reply, Warnings), ApiError> {
-        let (cluster, shard) = (self.state.cluster()?, tenant_shard(tenant, self.shards(tenant)?));
-        let Some(lead) =
-            cluster.read_only_access(shard).filter(|_| consistency == ReadConsistency::LeaderOrReplica)
-        else {
-            return Ok((self.call_tenant_store(tenant, request).await?, Warnings::default()));
-        };
-        let store = Arc::new(ShardStore::new(Arc::clone(self), cluster.clone(), lead));
-        let tenant_store = TenantStore::open(store, tenant.clone()).map_err(ApiError::unavailable)?;
-        let reply = tenant_store.handle(request).await.map_err(ApiError::unavailable)?;
-        let warning = format!("shard {shard} has no quorum: the answer may lack the last changes");
-        Ok((reply, Warnings { missing: vec![warning], ..Warnings::default() }))
-    }
+/// Sends a read-only request to a tenant store.
+pub(crate) async fn read_tenant_store<T: DeserializeOwned>(
+    context: &Arc<NotificationContext>,
+    tenant: &TenantId,
+    request: TenantRequest,
+    consistency: ReadConsistency,
+) -> Result<T, ApiError> {
+    let serving = context.client.state.serving()?;
+    let replica = ShardStore::without_quorum(&serving.cluster, serving.tenant_shard(tenant));
+    let Some((store, _)) = replica.filter(|_| consistency == ReadConsistency::LeaderOrReplica) else {
+        return Ok(context.client.call_tenant_store(tenant, request).await??);
+    };
+    let unavailable = |error: StoreError| ApiError::unavailable(error.to_string());
+    let tenant_store =
+        TenantStore::open(Arc::clone(context), Arc::new(store), tenant.clone()).map_err(unavailable)?;
+    let response = tenant_store.handle(request).await.map_err(unavailable)?;
+    let Reply(outcome) = serde_json::from_slice(&response).map_err(CallError::from)?;
+    Ok(outcome?)
 }

@@ -1,0 +1,29 @@
+//! The settings of the alerting service.
+
+use std::time::Duration;
+
+use saturn_model::Labels;
+
+use crate::networks::AllowedNetworks;
+
+/// Evaluation interval of a group that does not set one.
+pub(crate) const INTERVAL_MS: i64 = 15_000;
+/// Pause before a task retries, or checks again for work.
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The settings of rule evaluation and notifications.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AlertingConfig {
+    /// The Alertmanager configuration of tenants that have none, in the format of the configuration API.
+    pub fallback: String,
+    /// External Alertmanagers that receive all alerts instead of the built-in one.
+    pub alertmanagers: Vec<String>,
+    /// Labels that are added to all alerts.
+    pub external_labels: Labels,
+    /// The external URL of the cluster, without a trailing slash.
+    pub external_url: String,
+    /// Maximum number of rule groups that are evaluated concurrently.
+    pub concurrency: usize,
+    /// Private networks to which notifications may be sent.
+    pub networks: AllowedNetworks,
+}

@@ -1,0 +1,44 @@
+//! Errors of rule evaluation and alert delivery.
+
+use reqwest::StatusCode;
+use saturn_cluster::store::StoreError;
+use saturn_cluster::{CallError, ServiceError};
+use saturn_ingest::AppendError;
+use saturn_model::ShardId;
+use saturn_ruler::rules::RuleFileError;
+
+/// The reason why a step of the alerting service failed. Most steps are retried.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AlertingError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    #[error("this node is taking over shard {0}")]
+    Loading(ShardId),
+    #[error("a stored key has an invalid tenant name: {0:?}")]
+    InvalidTenant(String),
+    #[error("a newer version of saturn may have stored it: {0:?}")]
+    InvalidGroup(Vec<RuleFileError>),
+    #[error("query results are incomplete")]
+    IncompleteResults,
+    #[error("{0}")]
+    Query(String),
+    /// The built-in Alertmanager responded with this body.
+    #[error("{0}")]
+    AlertsRejected(serde_json::Value),
+    #[error("there is no Alertmanager")]
+    NoAlertmanager,
+    #[error("{url} answers {status}")]
+    AlertmanagerStatus { url: String, status: StatusCode },
+    #[error("{url}: {reason}")]
+    AlertmanagerUnreachable { url: String, reason: String },
+}
+
+impl From<AlertingError> for ServiceError {
+    fn from(error: AlertingError) -> Self {
+        Self::failed(error)
+    }
+}

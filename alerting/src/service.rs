@@ -1,0 +1,248 @@
+//! The alerting service of a node: its background tasks, and the requests of other nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use saturn_cluster::store::{StoreError, key, read};
+use saturn_cluster::{
+    Cluster, Leadership, NodeContext, Service, ServiceError, ServiceRequest, encode_json, tasks,
+};
+use saturn_ingest::{Appender, IngestDelays, rule_wait_ms};
+use saturn_model::{ShardId, TimestampMs};
+use saturn_query_frontend::QueryFrontend;
+use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
+use tokio::sync::Semaphore;
+
+use crate::ack_link::AckLinks;
+use crate::balancer::Balancer;
+use crate::config::{AlertingConfig, RETRY_INTERVAL};
+use crate::error::AlertingError;
+use crate::evaluator::context::EvaluationContext;
+use crate::leader::{LedShards, ShardLeader};
+use crate::metrics::AlertingMetrics;
+use crate::notifier::AlertNotifier;
+use crate::querier::Querier;
+use crate::rpc::{AlertingClient, AlertingRequest, EVENTS_MAX, EventQuery};
+use crate::sender::NotificationSender;
+use crate::stored::{self, Event, EventKind};
+use crate::tenant_store::context::NotificationContext;
+
+/// How often the node checks which shards it leads.
+const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Maximum number of shards that are loaded concurrently.
+const LOAD_CONCURRENCY: usize = 32;
+/// How often the lag of rules is measured.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often expired events are removed.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
+/// How often the ingestion delays are collected from all nodes.
+const DELAYS_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The parts of the read and write paths that rules use.
+pub struct DataPaths {
+    /// Runs the queries of rules.
+    pub frontend: Arc<QueryFrontend>,
+    /// Stores the results of rules.
+    pub appender: Appender,
+    /// Tells rules how long to wait for late samples.
+    pub delays: Arc<IngestDelays>,
+}
+
+/// The rule evaluation and Alertmanager service of a node.
+pub struct Alerting {
+    pub(crate) client: AlertingClient,
+    pub(crate) evaluation: Arc<EvaluationContext>,
+    pub(crate) notification: Arc<NotificationContext>,
+    led_shards: Arc<LedShards>,
+    balancer: Balancer,
+    delays: Arc<IngestDelays>,
+}
+
+impl Alerting {
+    /// Creates the service. It does nothing until [`Alerting::run`] is called.
+    ///
+    /// # Errors
+    ///
+    /// If the fallback configuration is invalid, or no HTTP client can be created.
+    pub fn new(
+        node: NodeContext,
+        config: AlertingConfig,
+        paths: DataPaths,
+        registry: &mut Registry,
+    ) -> anyhow::Result<Self> {
+        let NodeContext { state, clock, .. } = node;
+        let fallback = TenantAlertmanagerConfig::parse(&config.fallback, TimestampMs(clock.now_ms()))?;
+        let client = AlertingClient { state: state.clone() };
+        let sender = Arc::new(NotificationSender::new(config.networks)?);
+        let metrics = Arc::new(AlertingMetrics::new(registry));
+        let evaluation = EvaluationContext {
+            querier: Querier { state: state.clone(), frontend: paths.frontend },
+            appender: paths.appender,
+            notifier: AlertNotifier {
+                alertmanagers: config.alertmanagers,
+                sender: Arc::clone(&sender),
+                client: client.clone(),
+            },
+            clock: Arc::clone(&clock),
+            metrics: Arc::clone(&metrics),
+            external_labels: config.external_labels,
+            external_url: config.external_url.clone(),
+            permits: Semaphore::new(config.concurrency),
+            waits_ms: Mutex::default(),
+        };
+        let notification = NotificationContext {
+            client: client.clone(),
+            sender,
+            links: AckLinks { state: state.clone(), external_url: config.external_url },
+            clock,
+            metrics: Arc::clone(&metrics),
+            fallback: Arc::new(fallback),
+        };
+        let led_shards = Arc::new(LedShards::default());
+        Ok(Self {
+            client,
+            evaluation: Arc::new(evaluation),
+            notification: Arc::new(notification),
+            balancer: Balancer::new(state, Arc::clone(&led_shards), metrics, config.concurrency),
+            led_shards,
+            delays: paths.delays,
+        })
+    }
+
+    /// Runs the rules and notifications of the shards that this node leads. Never returns.
+    pub async fn run(self: Arc<Self>) {
+        tokio::join!(self.follow_leadership(), self.track_delays(), self.balancer.run());
+    }
+
+    pub(crate) fn now(&self) -> TimestampMs {
+        self.evaluation.now()
+    }
+
+    /// Loads the shards whose Raft groups this node leads, and unloads the others.
+    async fn follow_leadership(self: &Arc<Self>) {
+        let loading = Arc::new(Mutex::new(BTreeSet::new()));
+        let (mut cleaned, mut measured) = (Instant::now(), Instant::now());
+        loop {
+            tokio::time::sleep(LEADERSHIP_POLL_INTERVAL).await;
+            let Ok(serving) = self.client.state.serving() else { continue };
+            let leaderships: BTreeMap<ShardId, Leadership> = serving
+                .cluster
+                .leaderships()
+                .into_iter()
+                .map(|leadership| (leadership.shard, leadership))
+                .collect();
+            self.led_shards.retain_current(&leaderships);
+            for (shard, leadership) in leaderships {
+                let may_load =
+                    loading.lock().len() < LOAD_CONCURRENCY && !self.balancer.is_handed_over(shard);
+                if may_load && self.led_shards.get(shard).is_none() && loading.lock().insert(leadership) {
+                    let (alerting, loading) = (Arc::clone(self), Arc::clone(&loading));
+                    let cluster = serving.cluster.clone();
+                    tasks::spawn("take-over of rules and alerts", async move {
+                        alerting.load_shard(cluster, leadership).await;
+                        loading.lock().remove(&leadership);
+                    });
+                }
+            }
+            if measured.elapsed() > MEASURE_INTERVAL {
+                measured = Instant::now();
+                self.evaluation.metrics.set_lags(&self.led_shards.lags_ms(self.now()));
+                self.led_shards.all().iter().for_each(|leader| leader.unload_empty_tenant_stores());
+            }
+            if cleaned.elapsed() > CLEANUP_INTERVAL {
+                cleaned = Instant::now();
+                for leader in self.led_shards.all() {
+                    leader.remove_expired().await;
+                }
+            }
+        }
+    }
+
+    async fn load_shard(&self, cluster: Cluster, leadership: Leadership) {
+        let (evaluation, notification) = (Arc::clone(&self.evaluation), Arc::clone(&self.notification));
+        match ShardLeader::load(cluster, leadership, evaluation, notification).await {
+            Ok(leader) => self.led_shards.insert(leader),
+            Err(error) => {
+                tracing::debug!(shard = %leadership.shard, %error, "cannot take over the rules and alerts of a shard yet");
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Collects from all nodes how late samples arrive, for the tenants whose rules this node evaluates.
+    async fn track_delays(&self) {
+        loop {
+            let tenants = self.led_shards.tenants_with_rules();
+            if !tenants.is_empty() {
+                let delays = self.client.delays(&tenants).await;
+                let waits = delays.into_iter().map(|(tenant, counts)| (tenant, rule_wait_ms(&counts)));
+                *self.evaluation.waits_ms.lock() = waits.collect();
+            }
+            tokio::time::sleep(if tenants.is_empty() { RETRY_INTERVAL } else { DELAYS_INTERVAL }).await;
+        }
+    }
+
+    fn leader_for(&self, request: &ServiceRequest) -> Result<Arc<ShardLeader>, ServiceError> {
+        let shard = request.leader_shard()?;
+        Ok(self.led_shards.get(shard).ok_or(AlertingError::Loading(shard))?)
+    }
+
+    /// The matching events in the shards that this node leads, newest first.
+    fn events(&self, cluster: &Cluster, query: &EventQuery) -> Result<Vec<Event>, StoreError> {
+        let prefix = key(["event", query.tenant.as_str(), ""]);
+        let [first, last] = [query.start, query.end].map(|time| format!("{prefix}{:015}", time.0.max(0)));
+        let mut events = Vec::new();
+        for shard in self.led_shards.shards() {
+            for (key, value) in cluster.read_entries(shard, &prefix)? {
+                let key = String::from_utf8_lossy(&key);
+                let time = key.rsplit_once('/').map_or("", |(time, _)| time);
+                if first.as_str() <= time && time <= last.as_str() {
+                    events.push(read::<Event>(&key, &value)?);
+                }
+            }
+        }
+        events.retain(|event| (event.kind == EventKind::Annotation) == query.are_annotations);
+        events.sort_by_key(|event| std::cmp::Reverse(event.at));
+        events.truncate(EVENTS_MAX);
+        Ok(events)
+    }
+}
+
+impl Service for Alerting {
+    fn handle(self: Arc<Self>, call: ServiceRequest) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
+        Box::pin(async move {
+            Ok(match call.json()? {
+                AlertingRequest::TenantStore { tenant, request } => {
+                    self.leader_for(&call)?.tenant_store(&tenant)?.handle(request).await?
+                }
+                AlertingRequest::Assign(groups) => {
+                    encode_json(&self.leader_for(&call)?.assign(groups).await?)
+                }
+                AlertingRequest::States(tenant) => encode_json(&self.led_shards.reports(&tenant)),
+                AlertingRequest::Events(query) => {
+                    encode_json(&self.events(&self.client.state.cluster()?, &query)?)
+                }
+                AlertingRequest::Delays(tenants) => encode_json(&self.delays.histograms(&tenants)),
+                AlertingRequest::Busy => encode_json(&self.balancer.busy()),
+                AlertingRequest::Lead(shard) => encode_json(&self.balancer.lead(ShardId(shard))?),
+            })
+        })
+    }
+
+    fn changes_often(&self, key: &str) -> bool {
+        stored::is_event_or_state(key)
+    }
+
+    fn causes_notifications(&self, key: &str) -> bool {
+        stored::is_configuration(key)
+    }
+
+    fn entries_restored(&self, shard: ShardId) {
+        self.led_shards.unload(shard);
+    }
+}
