@@ -5,6 +5,7 @@
 //! is unusable. `docs/send/` describes how each protocol's names and types are translated.
 
 mod collectd;
+pub mod collection;
 mod datadog;
 mod encoding;
 mod graphite;
@@ -80,7 +81,7 @@ impl IngestFormat {
         match self {
             Self::RemoteWrite => remote_write::decode(body, points),
             Self::RemoteWrite2 => remote_write::decode_2(body, points),
-            Self::Compact if crate::collection::decode_compact(body, &(), points)?.is_empty() => Ok(()),
+            Self::Compact if collection::decode_compact(body, &(), points)?.is_empty() => Ok(()),
             Self::Compact => Err(saturn_model::WireError::Invalid("a row has no dictionary".into()).into()),
             Self::Otlp => otlp::decode(body, points),
             Self::OtlpJson => otlp::decode_json(body, points),

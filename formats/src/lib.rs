@@ -5,9 +5,10 @@
 //! - [`collection`]: the compact format that agents spool and send. [`fleet`]: their heartbeats.
 //! - [`snappy`]: block decompression that checks the claimed size before it allocates.
 
-pub mod collection;
 pub mod decoders;
 mod fields;
 pub mod fleet;
 pub mod prometheus;
 pub mod snappy;
+
+pub use decoders::collection;
