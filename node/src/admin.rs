@@ -13,21 +13,20 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use saturn_cluster::Clock;
+use saturn_api::{ApiError, Authenticator};
+use saturn_cluster::{Clock, NodeState};
+use saturn_query_frontend::QueryFrontend;
 use saturn_ring::{NodeId, Zone};
-use saturn_api::{ApiError, AccessControl};
-use saturn_cluster::node_state::NodeState;
 
 use crate::archiver::Archiver;
 use crate::reload::Reloader;
-
-
 
 /// The state of the admin and status handlers.
 #[derive(Clone)]
 pub(crate) struct AdminState {
     pub(crate) state: NodeState,
-    pub(crate) access: AccessControl,
+    pub(crate) authenticator: Arc<Authenticator>,
+    pub(crate) frontend: Arc<QueryFrontend>,
     pub(crate) clock: Arc<Clock>,
     pub(crate) registry: Arc<Mutex<Registry>>,
     pub(crate) disk: status::DiskProbe,

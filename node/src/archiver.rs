@@ -7,34 +7,33 @@ mod eviction;
 mod group;
 mod metrics;
 mod restore;
+mod service;
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use bytes::Bytes;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use saturn_archive::{ArchiveError, ArchiveLeaderState, ArchiveSpan, ArchiveView, OWNERS, ObjectReader, PREFIX, PendingObject, read_index};
-use saturn_cluster::tasks::TaskGuard;
-use saturn_cluster::{Clock, Intervals, Leadership};
+use saturn_archive::{
+    ArchiveError, ArchiveLeaderState, ArchiveSpan, ArchiveView, OWNERS, ObjectReader, PREFIX, PendingObject,
+    read_index,
+};
+use saturn_cluster::{Clock, Intervals, Leadership, NodeContext, NodeState, Services, Serving, encode_json};
 use saturn_model::ShardId;
 use saturn_proto::report::{ArchiveNodeReport, PendingObjectReport, RestoreReport};
 use saturn_ring::ClusterId;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
-use saturn_cluster::node_state::{NodeState, Serving};
 
 use crate::config::ArchiveConfig;
 use metrics::ArchiveMetrics;
 
-
-
-pub(crate) use eviction::Eviction;
-pub(crate) use restore::{RestoreOptions, RestorePlan};
+pub(crate) use restore::RestoreOptions;
+pub(crate) use service::{ArchiveRequest, ArchiveService};
 
 /// How often the archiver checks whether the node has started to serve.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -53,8 +52,8 @@ pub(crate) struct Archiver {
     view: Arc<ArchiveView>,
     /// The file that holds an unfinished restore.
     restore_file: PathBuf,
-    /// Hears of shards whose rows a restore has changed.
-    rows_restored: OnceLock<Box<dyn Fn(ShardId) + Send + Sync>>,
+    /// The services, which say how to treat their entries in the shard stores.
+    services: Services,
     metrics: ArchiveMetrics,
     progress: Mutex<Progress>,
     /// Wakes the archiver for an immediate round.
@@ -90,13 +89,14 @@ struct BucketOwner {
 impl Archiver {
     /// Creates an archiver with its cache in `data_dir`. Requests to the store run on `runtime`.
     pub(crate) fn new(
-        (state, clock): (NodeState, Arc<Clock>),
+        NodeContext { state, clock, .. }: NodeContext,
+        services: Services,
         config: ArchiveConfig,
         data_dir: &Path,
         runtime: Handle,
         registry: &mut Registry,
     ) -> anyhow::Result<Arc<Self>> {
-        let bucket = config.open().map_err(anyhow::Error::msg)?;
+        let bucket = config.open()?;
         let metrics = ArchiveMetrics::new(registry);
         metrics.done.set(clock.now_ms() as f64 / 1000.0);
         let reader = ObjectReader::open(bucket, data_dir.join("archive-cache"), config.cache_bytes)?;
@@ -105,7 +105,7 @@ impl Archiver {
             clock,
             view: Arc::new(ArchiveView::new(reader, runtime, config.retention)),
             restore_file: data_dir.join("restore.json"),
-            rows_restored: OnceLock::new(),
+            services,
             config,
             metrics,
             progress: Mutex::default(),
@@ -113,14 +113,13 @@ impl Archiver {
         }))
     }
 
-    /// Begins to archive. Returns what the storage engine asks, and the task, which ends with its handle. `question` puts a release
-    /// into the form in which members ask each other.
-    pub(crate) fn start(self: Arc<Self>, question: fn(Eviction) -> Bytes) -> (Arc<ArchiveView>, TaskGuard) {
-        (Arc::clone(&self.view), TaskGuard::spawn("archive", self.run(question)))
+    /// The archive as the storage engine reads it.
+    pub(crate) fn view(&self) -> Arc<ArchiveView> {
+        Arc::clone(&self.view)
     }
 
     /// Archives the shards that this node leads. Never returns.
-    async fn run(self: Arc<Self>, question: fn(Eviction) -> Bytes) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut leaders: HashMap<Leadership, ArchiveLeaderState> = HashMap::new();
         loop {
             let Ok(serving) = self.state.serving() else {
@@ -131,7 +130,7 @@ impl Archiver {
             self.refresh(&serving);
             if let Some(eviction) = self.next_eviction(&serving) {
                 // A member that misses this request keeps the day until the next eviction.
-                let _ = serving.cluster.call_members(question(eviction)).await;
+                let _ = serving.cluster.call_members(encode_json(&ArchiveRequest::Evict(eviction))).await;
             }
             self.progress.lock().rounds.0 += 1;
             let archived = self.round(&serving, &mut leaders).await;
@@ -289,7 +288,7 @@ impl Archiver {
     }
 
     /// Starts a round now. With `accepts_loss`, it replaces lost objects with the nodes' samples.
-    pub(crate) fn trigger(&self, accepts_loss: bool) {
+    fn trigger(&self, accepts_loss: bool) {
         let mut progress = self.progress.lock();
         if accepts_loss {
             (progress.accepts_loss, progress.error) = (true, None);
@@ -303,7 +302,7 @@ impl Archiver {
     }
 
     /// This node's part of the archive status.
-    pub(crate) fn node_report(&self) -> ArchiveNodeReport {
+    fn node_report(&self) -> ArchiveNodeReport {
         let mut report = ArchiveNodeReport::default();
         {
             let progress = self.progress.lock();
@@ -317,8 +316,8 @@ impl Archiver {
         let Ok(cluster) = self.state.cluster() else { return report };
         report.node = cluster.id().to_string();
         for lead in cluster.leaderships() {
-            let rows = cluster.read_entries(lead.shard, PREFIX).unwrap_or_default();
-            let objects: BTreeMap<_, _> = read_index(&rows).objects;
+            let entries = cluster.read_entries(lead.shard, PREFIX).unwrap_or_default();
+            let objects: BTreeMap<_, _> = read_index(&entries).objects;
             let spans = objects.iter().filter_map(|(key, object)| Some((ArchiveSpan::of_key(key)?, object)));
             let mut is_here = 0;
             for (span, object) in spans {

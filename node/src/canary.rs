@@ -1,6 +1,7 @@
 //! Canary: periodically writes a sample as a client would, and reads it back through another node. Failures
 //! that affect clients show up in its metrics.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -8,13 +9,10 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
-use saturn_cluster::clock;
+use saturn_cluster::{NodeState, clock};
+use saturn_ingest::Appender;
 use saturn_model::{Labels, METRIC_NAME, MatchOp, Matcher, Selection, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, VectorSample};
-use saturn_ring::NodeId;
-use saturn_ingest::{Ingest, appender as internal};
-
-
 
 /// Time between two samples.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -30,15 +28,20 @@ struct OutcomeLabel {
 /// The canary of one node.
 pub(crate) struct Canary {
     tenant: TenantId,
-    node: NodeId,
-    ingest: Ingest,
+    state: NodeState,
+    appender: Appender,
     checks: Family<OutcomeLabel, Counter>,
     visible_seconds: Histogram,
 }
 
 impl Canary {
     /// Creates a canary that writes to `tenant`.
-    pub(crate) fn new(tenant: TenantId, node: NodeId, ingest: Ingest, registry: &mut Registry) -> Self {
+    pub(crate) fn new(
+        tenant: TenantId,
+        state: NodeState,
+        appender: Appender,
+        registry: &mut Registry,
+    ) -> Self {
         let checks = Family::<OutcomeLabel, Counter>::default();
         for outcome in ["visible", "missing", "failed"] {
             drop(checks.get_or_create(&OutcomeLabel { outcome }));
@@ -48,11 +51,11 @@ impl Canary {
         registry.register("saturn_canary_checks", help, checks.clone());
         let help = "Time from the write of a sample through this node until another node answers with it";
         registry.register("saturn_canary_visible_seconds", help, visible_seconds.clone());
-        Self { tenant, node, ingest, checks, visible_seconds }
+        Self { tenant, state, appender, checks, visible_seconds }
     }
 
     /// Runs the checks. Never returns.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self: Arc<Self>) {
         for turn in 0_usize.. {
             tokio::time::sleep(INTERVAL).await;
             let begun = Instant::now();
@@ -67,7 +70,7 @@ impl Canary {
                     "missing"
                 }
                 Err(error) => {
-                    tracing::info!(error, "a test sample could not be written or looked for");
+                    tracing::info!(%error, "a test sample could not be written or looked for");
                     "failed"
                 }
             };
@@ -76,16 +79,13 @@ impl Canary {
     }
 
     /// Writes a sample and returns whether another node finds it. `None` if the check is not possible yet.
-    async fn check(&self, turn: usize) -> Result<Option<bool>, String> {
-        let Ok(serving) = self.ingest.state.serving() else { return Ok(None) };
+    async fn check(&self, turn: usize) -> anyhow::Result<Option<bool>> {
+        let Ok(serving) = self.state.serving() else { return Ok(None) };
         let timestamp = TimestampMs(clock::unix_ms());
-        let labels = [(METRIC_NAME, METRIC), ("node", self.node.as_str())];
-        let sample = VectorSample {
-            labels: Labels::from_pairs(labels).map_err(|error| error.to_string())?,
-            timestamp,
-            value: SampleValue::Float(1.0),
-        };
-        internal::write(&self.ingest, &serving, &self.tenant, &[sample]).await?;
+        let labels = [(METRIC_NAME, METRIC), ("node", serving.cluster.id().as_str())];
+        let sample =
+            VectorSample { labels: Labels::from_pairs(labels)?, timestamp, value: SampleValue::Float(1.0) };
+        self.appender.append(&self.tenant, &[sample]).await?;
         let matcher =
             |(name, value)| Matcher::new(name, MatchOp::Equal, value).expect("no pattern to be wrong");
         let selection = Selection {
@@ -95,6 +95,6 @@ impl Canary {
             end: timestamp,
             windows: None,
         };
-        serving.cluster.find_through_another(turn, &selection).await
+        serving.cluster.find_through_another(turn, &selection).await.map_err(anyhow::Error::msg)
     }
 }

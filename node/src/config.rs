@@ -10,7 +10,7 @@ mod effective;
 mod memory;
 mod prometheus_flags;
 mod settings;
-pub(crate) mod sources;
+mod sources;
 mod storage;
 mod tenants;
 mod value;
@@ -25,16 +25,16 @@ use std::time::Duration;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use saturn_alerting::AlertingConfig;
+use saturn_api::{AdminApi, WebConfig};
 use saturn_cluster::{NodeRole, NodeTls, SecretFile};
+use saturn_ingest::SourcesConfig;
 use saturn_model::TenantId;
 use saturn_ring::REPLICATION_FACTORS;
-use saturn_api::{AdminApi, WebConfig};
 
 use settings::{SETTINGS, Setting};
 use value::Value;
 
-
-pub(crate) use alerting::AlertingConfig;
 pub(crate) use archive::ArchiveConfig;
 pub(crate) use effective::EffectiveSettings;
 pub(crate) use prometheus_flags::matches;
@@ -42,7 +42,6 @@ pub(crate) use settings::RELOADABLE;
 pub(crate) use storage::StorageConfig;
 pub(crate) use tenants::TenantConfig;
 pub(crate) use value::Origin;
-
 
 /// The file in the data directory where a standalone node keeps the secret that it generated.
 const OWN_SECRET_FILE: &str = "cluster-secret";
@@ -111,7 +110,7 @@ pub(crate) struct Config {
     /// Rules and alerts.
     pub(crate) alerting: AlertingConfig,
     /// Socket listeners and Kafka topics.
-    pub(crate) sources: sources::SourcesConfig,
+    pub(crate) sources: SourcesConfig,
     /// The archive, if there is one.
     pub(crate) archive: Option<ArchiveConfig>,
     /// Least severe level that is logged: error, warn, info, debug or trace.
@@ -186,6 +185,7 @@ pub(crate) fn command() -> Command {
             _ => arg,
         };
         arg.long(setting.flag)
+            .visible_aliases(setting.alias())
             .value_name(setting.value_name())
             .action(ArgAction::Set)
             .allow_hyphen_values(matches!(setting.kind, settings::Kind::Integer))
@@ -250,7 +250,7 @@ impl Config {
             },
             canary: raw.explicit(settings::CANARY_TENANT).map(Value::tenant).transpose()?,
             alerting: alerting::read(&raw)?,
-            sources: sources::SourcesConfig::read(&raw)?,
+            sources: sources::read(&raw)?,
             archive: ArchiveConfig::read(&raw)?,
             log_level: raw.value(settings::LOG_LEVEL).choice()?.to_owned(),
             log_format,
@@ -415,9 +415,10 @@ impl RawSettings {
         for setting in SETTINGS {
             let flag = matches.get_one::<String>(setting.flag);
             let from_flag = matches.value_source(setting.flag) == Some(ValueSource::CommandLine);
-            let value = match (flag, env(&setting.env()).filter(|text| !text.is_empty())) {
+            let is_set = |name: String| Some((env(&name).filter(|text| !text.is_empty())?, name));
+            let value = match (flag, setting.env_names().find_map(is_set)) {
                 (Some(text), _) if from_flag => Some((text.clone(), Origin::Flag)),
-                (_, Some(text)) => Some((text, Origin::Environment(setting.env()))),
+                (_, Some((text, name))) => Some((text, Origin::Environment(name))),
                 _ => None,
             };
             if let Some((text, origin)) = value {
@@ -440,9 +441,16 @@ impl RawSettings {
             let text = format!("the file is larger than the limit of {} bytes", yaml::CONFIG_FILE_BYTES_MAX);
             return Err(problem(1, text));
         }
+        let mut lines = HashMap::new();
         for entry in yaml::read(&text).map_err(|found| problem(found.line, found.text))? {
-            let setting = SETTINGS.iter().find(|setting| setting.yaml_path().as_ref() == Some(&entry.path));
+            let setting = SETTINGS.iter().find(|setting| setting.yaml_paths().any(|path| path == entry.path));
             let setting = setting.expect("yaml::read returns only keys of the table");
+            if let Some(line) = lines.insert(setting.flag, entry.line) {
+                return Err(problem(
+                    entry.line,
+                    format!("{} is already set under another name in line {line}", entry.path),
+                ));
+            }
             let origin = Origin::File { path: path.to_owned(), line: entry.line };
             self.set.entry(setting.flag).or_insert(Value { setting, text: entry.value, origin });
         }

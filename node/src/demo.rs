@@ -16,8 +16,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use clap::{Arg, ArgMatches, Command, value_parser};
 use parking_lot::Mutex;
-use saturn_cluster::Intervals;
-use saturn_cluster::clock;
+use saturn_cluster::{Intervals, clock};
 
 use crate::StopSignals;
 use inbox::Messages;

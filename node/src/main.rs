@@ -1,40 +1,34 @@
-//! `saturn`: the server.
+//! `saturn`: the server. It connects the crates that implement the services.
 //!
-//! * [`routes`]: all endpoints on one page. Each request passes [`auth`] and [`limits`], and is answered in the terms of [`api`].
-//! * [`ingest`]: a sample in. [`prometheus`]: a query out, by way of [`fanout`]. [`alerting`]: rules and notifications.
-//!   [`admin`]: the endpoints of whoever runs the cluster. [`ui`]: pages for browsers.
-//! * [`archiver`]: samples to the object store, and back.
-//! * [`server`]: what a node does from start to end; [`node_state`]: how far it is; [`config`]: its settings; [`reload`]: those that
-//!   change while it runs.
-//! * [`demo`]: a whole cluster on this machine.
-//!
-//! The node's part in its cluster is the crate `saturn_cluster`.
+//! - [`server`]: the lifecycle of a node. [`services`]: creates and starts its services.
+//! - [`routes`]: collects their HTTP routes. [`rpc`]: finds the service for a request from another node.
+//! - [`config`]: the settings. [`reload`]: those that change at run time. [`process`]: logs and process metrics.
+//! - Small services: [`admin`], [`archiver`], [`canary`], [`dashboards`], [`fleet`], [`ui`] and [`usage`].
+//! - [`demo`]: a whole cluster on this machine.
 
 mod admin;
-mod alerting;
-mod api;
 mod archiver;
-mod auth;
+mod canary;
 mod config;
+mod dashboards;
 mod demo;
-mod fanout;
-mod ingest;
-mod limits;
-mod node_state;
+mod fleet;
 mod process;
-mod prometheus;
 mod reload;
 mod routes;
+mod rpc;
 mod server;
+mod services;
 mod ui;
+mod usage;
 
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
-
 use crate::config::{Config, ConfigError};
+use crate::process::signals::StopSignals;
+use crate::server::Runtimes;
 
 /// Exit code for an invalid command line or configuration, as usual in Unix tools.
 const EXIT_USAGE: u8 = 2;
@@ -75,38 +69,13 @@ fn main() -> ExitCode {
         demo::die_with_parent_if_child();
         saturn_cluster::failpoints::arm()?;
         saturn_cluster::Intervals::load()?;
-        let outcome = server::serve(
-            config,
-            (Box::new(read), log_level),
-            (control.handle().clone(), workers.handle().clone()),
-            stop,
-        )
-        .await;
+        let runtimes = Runtimes { control: control.handle().clone(), workers: workers.handle().clone() };
+        let outcome = server::serve(config, Box::new(read), log_level, runtimes, stop).await;
         // The collector may be unreachable.
         let _ = tracer.shutdown_with_timeout(SPAN_EXPORT_TIMEOUT);
         outcome
     });
     report(outcome)
-}
-
-/// SIGINT and SIGTERM.
-pub(crate) struct StopSignals([Signal; 2]);
-
-impl StopSignals {
-    /// Installs the handlers. From then on, these signals do not kill the process.
-    fn install() -> Self {
-        let install = |kind| signal(kind).expect("signal handlers can be installed at start");
-        Self([SignalKind::interrupt(), SignalKind::terminate()].map(install))
-    }
-
-    /// Waits for the next signal.
-    pub(crate) async fn next(&mut self) {
-        let [interrupt, terminate] = &mut self.0;
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
-    }
 }
 
 fn report(outcome: anyhow::Result<()>) -> ExitCode {

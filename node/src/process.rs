@@ -4,3 +4,4 @@ pub(crate) mod exposition;
 pub(crate) mod logging;
 pub(crate) mod memory;
 pub(crate) mod metrics;
+pub(crate) mod signals;

@@ -12,15 +12,13 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use saturn_api::HttpListener;
 use saturn_cluster::{MovesRate, clock};
 use saturn_proto::report::ReloadReport;
 use tokio::signal::unix::Signal;
-use saturn_api::HttpListener;
 
 use crate::config::{Config, ConfigError, EffectiveSettings, RELOADABLE};
 use crate::process::logging::LogLevel;
-
-
 
 /// A function that reads the settings again.
 pub(crate) type ReadSettings = dyn Fn() -> Result<Config, ConfigError> + Send + Sync;
@@ -44,7 +42,8 @@ impl Reloader {
     /// Creates a reloader for the settings in effect.
     pub(crate) fn new(
         current: Config,
-        (read, log_level): (Box<ReadSettings>, LogLevel),
+        read: Box<ReadSettings>,
+        log_level: LogLevel,
         listener: HttpListener,
         registry: &mut Registry,
     ) -> Self {

@@ -11,36 +11,30 @@ use anyhow::Context as _;
 use parking_lot::Mutex;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::Registry;
+use saturn_api::{AuditLog, HttpListener};
 use saturn_cluster::tasks::{TaskGuard, until_ended, until_true};
-use saturn_cluster::{Clock, Cluster, ClusterOptions, ClusterSockets, ClusterTasks, DataDir, Intervals, LocalNode, MovesRate, PeerQuery, RestartRequired, ServiceRequest, ServingHandles};
+use saturn_cluster::{
+    Clock, Cluster, ClusterOptions, ClusterSockets, ClusterTasks, DataDir, Intervals, Lifecycle, LocalNode,
+    MovesRate, NodeContext, NodeState, RestartRequired, Services, Serving, ServingHandles,
+};
+use saturn_ingest::Sources;
 use saturn_model::MemoryPool;
-use saturn_query_frontend::{Frontend, FrontendConfig as FrontendSettings, QuorumSource, QueriedMetrics, QueryApi, routing};
 use saturn_ring::{Member, NodeId, Zone};
 use saturn_storage::{Engine, EngineOpener, EngineOptions, OpenProgress, StorageClock};
 use sd_notify::NotifyState;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::{mpsc, watch};
-use saturn_alerting::{Alerting, rpc};
-use saturn_api::{AccessControl, AuditLog, Authenticator, HttpListener, Limiter};
-use saturn_ingest::{WriteAdmission, SeriesCache, IngestDelays, DictionaryCache, WriteMetrics, Sources, Ingest};
-use saturn_ingest as ingest;
-use saturn_cluster::node_state::{Lifecycle, NodeState, Serving};
+use tokio::sync::watch;
 
-use crate::StopSignals;
-use crate::admin::status::DiskProbe;
-use crate::admin::{AdminState, NodeInfo};
-use crate::archiver::Archiver;
 use crate::config::Config;
-use crate::canary::Canary;
 use crate::process::logging::LogLevel;
 use crate::process::memory::{self, MemoryMetrics};
 use crate::process::metrics::ProcessMetrics;
+use crate::process::signals::StopSignals;
 use crate::reload::{ReadSettings, Reloader};
-use crate::routes::{self, Endpoints};
-
-
+use crate::services::{Host, NodeServices};
+use crate::{routes, rpc};
 
 /// How long requests in flight may take when the node stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -52,8 +46,6 @@ const DISK_PROBE_MAX: Duration = Duration::from_secs(5);
 const STEADY_AFTER: Duration = Duration::from_secs(10);
 /// Number of consecutive writes that must succeed.
 const DISK_PROBES: u32 = 3;
-/// Questions of other nodes that may wait.
-const QUESTIONS_MAX: usize = 1024;
 /// Time between two warnings that the API needs no authentication.
 const WARN_INTERVAL: Duration = Duration::from_secs(3600);
 /// A documentation address (RFC 5737), for finding the default route.
@@ -137,34 +129,36 @@ struct Node {
     /// The memory budget of all requests.
     memory: MemoryPool,
     audit: AuditLog,
-    known: Arc<SeriesCache>,
-    answers_bytes_max: usize,
-    reads: Arc<QueriedMetrics>,
-    /// Where other nodes' questions about alerts go, and their queries.
-    questions: mpsc::Sender<ServiceRequest>,
-    peer_queries: mpsc::Sender<PeerQuery>,
-    life: watch::Sender<Lifecycle>,
+    /// The registry through which the services receive requests from other nodes.
+    services: Services,
+    lifecycle: watch::Sender<Lifecycle>,
     started: Instant,
 }
 
-/// Runs a node until a signal tells it to stop or a part of it fails. The cluster tasks run on the threads of `control`, and
-/// what takes long on those of `work`.
+/// The thread pools besides the one that serves HTTP.
+pub(crate) struct Runtimes {
+    /// Runs gossip and Raft.
+    pub(crate) control: Handle,
+    /// Runs writes and other long work.
+    pub(crate) workers: Handle,
+}
+
+/// Runs a node until a signal stops it, or one of its parts fails.
 pub(crate) async fn serve(
     config: Config,
-    reading: (Box<ReadSettings>, LogLevel),
-    (control, workers): (Handle, Handle),
+    read_settings: Box<ReadSettings>,
+    log_level: LogLevel,
+    runtimes: Runtimes,
     mut stop: StopSignals,
 ) -> anyhow::Result<()> {
     // This comes first: without a handler, SIGHUP kills the process.
     let hangup = || signal(SignalKind::hangup()).context("cannot handle SIGHUP");
-    let (hangup, reload_asked) = (hangup()?, hangup()?);
+    let (hangup, reload_signal) = (hangup()?, hangup()?);
     let listeners = Listeners::bind(&config).await?;
     let (data, me) = identify(&config, &listeners)?;
     let Listeners { http, grpc, gossip } = listeners;
     let sockets = ClusterSockets { grpc: grpc.into_std()?, gossip: gossip.into_std()? };
-    let (questions, asked) = mpsc::channel(QUESTIONS_MAX);
-    let (peer_queries, queried) = mpsc::channel(QUESTIONS_MAX);
-    let (node, opening) = Node::new(&config, me, data, (questions, peer_queries));
+    let (node, opening) = Node::new(&config, me, data, Handle::current());
     let (draining, drained) = watch::channel(false);
     let web = config.web.clone();
     let listener = HttpListener::new(
@@ -173,22 +167,17 @@ pub(crate) async fn serve(
         web.clone(),
         &mut node.registry.lock(),
     );
-    let reloader = Reloader::new(config.clone(), reading, listener.clone(), &mut node.registry.lock());
+    let reloader =
+        Reloader::new(config.clone(), read_settings, log_level, listener.clone(), &mut node.registry.lock());
     let reloader = Arc::new(reloader);
-    let endpoints = node.endpoints(&config, &reloader, &workers)?;
-    let archive = endpoints.operator.archiver.clone().map(|archive| archive.start(rpc::release));
-    let _alerting = TaskGuard::spawn("rules and alerts", Arc::clone(&endpoints.alerting).run(asked));
-    let _canary = node.canary(&config, &endpoints.ingest);
-    let _ingest = TaskGuard::spawn("writes", ingest::look_after(endpoints.ingest.clone()));
-    let _queries =
-        TaskGuard::spawn("others' queries", routing::serve_peers(endpoints.queries.clone(), queried));
-    let sources =
-        Sources::start(&config.sources, &endpoints.ingest, (&listener, routes::otlp_router(&endpoints)))
-            .await?;
-    let router = routes::router(endpoints, config.tracing.one_in);
+    let services = node.create_services(&config, &reloader, runtimes.workers)?;
+    let _tasks = services.start();
+    let otlp = services.pipeline.with_layers(services.ingest.otlp_routes());
+    let sources = Sources::start(&config.sources, &services.ingest, &listener, otlp).await?;
+    let router = services.pipeline.router(routes::groups(&services), config.tracing.one_in);
     let _reloading =
-        TaskGuard::spawn("reload of settings", Arc::clone(&reloader).reload_on_hangup(reload_asked));
-    let _open = TaskGuard::spawn("warning about strangers", warn_if_unauthenticated(config.clone()));
+        TaskGuard::spawn("reload of settings", Arc::clone(&reloader).reload_on_hangup(reload_signal));
+    let _open = TaskGuard::spawn("authentication warning", warn_if_unauthenticated(config.clone()));
     let _web =
         TaskGuard::spawn("web configuration", web.watch(Arc::clone(&node.registry), node.audit.clone()));
     let mut http = tokio::spawn(listener.serve(http, router, until_true(drained)));
@@ -198,8 +187,8 @@ pub(crate) async fn serve(
     let opened = tokio::select! {
         opened = node.open(opening, |engine| {
             // The archive must be attached before retention first runs.
-            archive.iter().for_each(|(view, _)| engine.set_archive(Arc::clone(view) as _));
-            node.start(engine, sockets, &config, reloader.moves_rate(), (&control, hangup))
+            services.archiver.iter().for_each(|archiver| engine.set_archive(archiver.view()));
+            node.start(engine, sockets, cluster_options(&config, reloader.moves_rate()), &runtimes.control, hangup)
         }) => opened,
         () = stop.next() => {
             tracing::info!("stopped before the storage was open");
@@ -238,13 +227,31 @@ pub(crate) async fn serve(
         tracing::info!("aborted the requests still in flight");
     }
     if outcome.as_ref().is_err_and(|error| error.is::<RestartRequired>()) {
-        // Closing may hang for ever on a failed disk. The new process then finds the same as after a power cut.
+        // Closing may hang forever on a failed disk. The new process then recovers as after a power cut.
         let _ = tokio::time::timeout(DRAIN_MAX, close(&engine, &cluster)).await;
         return Err(restart_process());
     }
     outcome.and(close(&engine, &cluster).await)?;
     tracing::info!("stopped");
     Ok(())
+}
+
+fn cluster_options(config: &Config, moves_rate: MovesRate) -> ClusterOptions {
+    ClusterOptions {
+        role: config.role,
+        join: config.join.clone(),
+        expected: config.expected,
+        replication_factor: config.replication_factor,
+        shards: config.shards,
+        weight: config.weight,
+        secret: config.secret.clone(),
+        tls: config.tls.clone(),
+        moves_rate,
+        tenants: Arc::clone(&config.tenants.tenants),
+        tenant_flags: config.tenants.flags.clone(),
+        parse_selector: |text| saturn_promql::parse_selector(text).map_err(|error| error.to_string()),
+        tenant_texts: config.effective.tenant_flags(),
+    }
 }
 
 fn engine_options(config: &Config, data: &DataDir, clock: &Arc<Clock>) -> EngineOptions {
@@ -317,12 +324,7 @@ async fn close(engine: &Engine, cluster: &Cluster) -> anyhow::Result<()> {
 
 impl Node {
     /// Creates a node whose storage is still closed, and the handle that opens it.
-    fn new(
-        config: &Config,
-        me: Member,
-        data: DataDir,
-        (questions, peer_queries): (mpsc::Sender<ServiceRequest>, mpsc::Sender<PeerQuery>),
-    ) -> (Self, EngineOpener) {
+    fn new(config: &Config, me: Member, data: DataDir, runtime: Handle) -> (Self, EngineOpener) {
         let mut registry = Registry::default();
         let clock = Arc::new(Clock::open(data.clock_path(), &mut registry));
         let opening = EngineOpener::new(engine_options(config, &data, &clock), &mut registry);
@@ -338,23 +340,13 @@ impl Node {
             data,
             clock,
             registry: Arc::new(Mutex::new(registry)),
-            known: Arc::new(SeriesCache::new(config.fingerprints_max())),
-            answers_bytes_max: config.results_cache_bytes_max(),
-            reads: Arc::default(),
+
             memory,
-            questions,
-            peer_queries,
-            life: watch::Sender::new(Lifecycle::Opening("starting".to_owned())),
+            services: Services::new(runtime, rpc::route),
+            lifecycle: watch::Sender::new(Lifecycle::Opening("starting".to_owned())),
             started: Instant::now(),
         };
         (node, opening)
-    }
-
-    /// Starts the canary, if it is configured.
-    fn canary(&self, config: &Config, ingest: &Ingest) -> Option<TaskGuard> {
-        let tenant = config.canary.clone()?;
-        let canary = Canary::new(tenant, self.me.id.clone(), ingest.clone(), &mut self.registry.lock());
-        Some(TaskGuard::spawn("test samples", canary.run()))
     }
 
     /// Opens the storage and reports the progress, then calls `start` with it.
@@ -378,7 +370,7 @@ impl Node {
         let progress = CancelOnDrop(opening.progress());
         let mut open = tokio::task::spawn_blocking(move || opening.open());
         let opened = loop {
-            self.life.send_replace(Lifecycle::Opening(progress.0.to_string()));
+            self.lifecycle.send_replace(Lifecycle::Opening(progress.0.to_string()));
             if let Ok(opened) = tokio::time::timeout(PROGRESS_INTERVAL, &mut open).await {
                 break opened;
             }
@@ -391,9 +383,9 @@ impl Node {
         &self,
         engine: Engine,
         sockets: ClusterSockets,
-        config: &Config,
-        moves_rate: MovesRate,
-        (control, hangup): (&Handle, Signal),
+        options: ClusterOptions,
+        control: &Handle,
+        hangup: Signal,
     ) -> anyhow::Result<(Cluster, ClusterTasks)> {
         let node = LocalNode {
             me: self.me.clone(),
@@ -403,110 +395,41 @@ impl Node {
             memory: self.memory.clone(),
             registry: Arc::clone(&self.registry),
             started: self.started,
-            service_requests: self.questions.clone(),
-            queries: self.peer_queries.clone(),
-        };
-        let options = ClusterOptions {
-            role: config.role,
-            join: config.join.clone(),
-            expected: config.expected,
-            replication_factor: config.replication_factor,
-            shards: config.shards,
-            weight: config.weight,
-            secret: config.secret.clone(),
-            tls: config.tls.clone(),
-            moves_rate,
-            tenants: Arc::clone(&config.tenants.tenants),
-            tenant_flags: config.tenants.flags.clone(),
-            parse_selector: |text| saturn_promql::parse_selector(text).map_err(|error| error.to_string()),
-            tenant_texts: config.effective.tenant_flags(),
+            services: self.services.clone(),
         };
         let (cluster, running) = Cluster::start(node, sockets, options, control, hangup)?;
-        self.life.send_replace(Lifecycle::Joining { engine, cluster: cluster.clone() });
+        self.lifecycle.send_replace(Lifecycle::Joining { engine, cluster: cluster.clone() });
         Ok((cluster, running))
     }
 
-    /// What the endpoints need.
-    fn endpoints(
+    /// Creates the services, and registers them for requests from other nodes.
+    fn create_services(
         &self,
         config: &Config,
         reloader: &Arc<Reloader>,
-        workers: &Handle,
-    ) -> anyhow::Result<Endpoints> {
-        let now = NodeState(self.life.subscribe());
-        let (has_secret, web) = (config.secret.is_some(), config.web.clone());
-        let credentials =
-            Authenticator::new(now.clone(), has_secret, config.allows_anonymous, web, self.audit.clone());
-        let access = AccessControl { admin: config.admin, authenticator: Arc::new(credentials) };
-        let metrics = Arc::new(WriteMetrics::new(&mut self.registry.lock()));
-        let delays = Arc::new(IngestDelays::new(&mut self.registry.lock()));
-        let limits = Arc::new(Limiter::new(&mut self.registry.lock()));
-        let admission = Arc::new(WriteAdmission::new(&mut self.registry.lock()));
-        let ingest = Ingest {
-            state: now.clone(),
-            clock: Arc::clone(&self.clock),
-            memory: self.memory.clone(),
-            series_cache: Arc::clone(&self.known),
-            metrics,
-            delays,
-            limits: Arc::clone(&limits),
-            admission,
-            settings: Arc::default(),
-            leaders: Arc::default(),
-            dictionaries: Arc::new(DictionaryCache::new(self.memory.bytes_max() / 4)),
-            workers: workers.clone(),
-            reads: Arc::clone(&self.reads),
-        };
-        let archiver = config.archive.clone().map(|archive| {
-            let (state, runtime) = ((now.clone(), Arc::clone(&self.clock)), workers.clone());
-            Archiver::new(state, archive, &config.data_dir, runtime, &mut self.registry.lock())
-        });
-        let archiver = archiver.transpose()?;
-        let alerting = Alerting::new(
-            now.clone(),
-            ingest.clone(),
-            (config.alerting.clone(), archiver.clone()),
-            &mut self.registry.lock(),
-        )?;
-        let (clock, memory) = (Arc::clone(&self.clock), self.memory.clone());
-        let queries = QueryApi { state: now.clone(), clock, memory, limits };
-        let about = NodeInfo {
-            node_id: self.me.id.clone(),
-            zone: self.me.zone.clone(),
-            started: jiff::Timestamp::now(),
-        };
-        let admin = AdminState {
-            state: now,
-            access: access.clone(),
-            clock: Arc::clone(&self.clock),
-            registry: Arc::clone(&self.registry),
-            disk: DiskProbe::default(),
-            info: Arc::new(about),
+        workers: Handle,
+    ) -> anyhow::Result<NodeServices> {
+        let state = NodeState(self.lifecycle.subscribe());
+        let context = NodeContext { state, clock: Arc::clone(&self.clock), memory: self.memory.clone() };
+        let host = Host {
+            me: &self.me,
+            context,
+            registry: &self.registry,
+            audit: self.audit.clone(),
             reloader: Arc::clone(reloader),
-            archiver,
+            workers,
         };
-        Ok(Endpoints { access, ingest, queries, alerting, operator: admin })
+        let services = NodeServices::new(config, host, &self.services)?;
+        services.register(&self.services);
+        Ok(services)
     }
 
     /// Serves clients once the node has joined the cluster. Never returns.
     async fn serve(&self, engine: &Engine, cluster: &Cluster) {
         let ServingHandles { coordinator, replica } = cluster.joined().await;
-        let reads = Arc::clone(&self.reads);
-        let (engine, cluster) = (engine.clone(), cluster.clone());
-        let source = QuorumSource {
-            coordinator: coordinator.clone(),
-            replica,
-            cluster: cluster.clone(),
-            queried_metrics: reads,
-        };
-        let source = Arc::new(source);
-        let settings = FrontendSettings {
-            results_cache_bytes_max: self.answers_bytes_max,
-            ..FrontendSettings::default()
-        };
-        let frontend = Frontend::new(Arc::clone(&source), settings, &self.memory, &mut self.registry.lock());
-        let serving = Arc::new(Serving { engine, cluster, coordinator, frontend, source });
-        self.life.send_replace(Lifecycle::Serving(Arc::clone(&serving)));
+        let serving =
+            Arc::new(Serving { engine: engine.clone(), cluster: cluster.clone(), coordinator, replica });
+        self.lifecycle.send_replace(Lifecycle::Serving(Arc::clone(&serving)));
         while serving.cluster.check_ready().is_err() {
             tokio::time::sleep(PROGRESS_INTERVAL).await;
         }
@@ -517,7 +440,7 @@ impl Node {
     /// Makes `/-/ready` report that this node will stop.
     fn mark_stopping(&self) {
         notify_service_manager(NotifyState::Stopping);
-        self.life.send_if_modified(|phase| {
+        self.lifecycle.send_if_modified(|phase| {
             let Lifecycle::Serving(serving) = phase else { return false };
             *phase = Lifecycle::Stopping(Arc::clone(serving));
             true
@@ -564,7 +487,7 @@ impl Node {
         }
         let error = format!("{error:#}");
         tracing::error!(error, "the disk failed; this node restarts once the disk accepts writes again");
-        self.life.send_if_modified(|phase| {
+        self.lifecycle.send_if_modified(|phase| {
             // A serving node keeps serving queries.
             let is_waiting = !matches!(phase, Lifecycle::Serving(_) | Lifecycle::Stopping(_));
             if is_waiting {
@@ -595,15 +518,16 @@ mod tests {
         let [gossip_addr, grpc_addr, http_addr] =
             [config.gossip_listen, config.grpc_listen, config.http_listen];
         let me = Member { id, generation: data.generation, zone, gossip_addr, grpc_addr, http_addr };
-        let (node, _opening) = Node::new(&config, me, data, (mpsc::channel(1).0, mpsc::channel(1).0));
+        let workers = tokio::runtime::Runtime::new().expect("threads");
+        let (node, _opening) = Node::new(&config, me, data, workers.handle().clone());
         let (_, log_level) = crate::process::logging::filtering("info").expect("a level");
         let (mut registry, again) = (Registry::default(), config.clone());
         let listener = HttpListener::new(1, node.memory.clone(), config.web.clone(), &mut registry);
-        let reading: (Box<ReadSettings>, _) = (Box::new(move || Ok(again.clone())), log_level);
-        let reloader = Arc::new(Reloader::new(config.clone(), reading, listener, &mut registry));
-        let workers = tokio::runtime::Runtime::new().expect("threads");
-        let rows = workers
-            .block_on(routes::table(node.endpoints(&config, &reloader, workers.handle()).expect("valid")));
+        let read_settings = Box::new(move || Ok(again.clone()));
+        let reloader =
+            Arc::new(Reloader::new(config.clone(), read_settings, log_level, listener, &mut registry));
+        let services = node.create_services(&config, &reloader, workers.handle().clone()).expect("valid");
+        let rows = workers.block_on(routes::table(&services));
         let routes = rows.lines().flat_map(|row| {
             let cells: Vec<&str> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
             cells[2].split(", ").map(|method| format!("{} {method}", cells[1])).collect::<Vec<_>>()

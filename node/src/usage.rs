@@ -7,22 +7,22 @@
 //! active series of a tenant are the sum over all nodes. `saturn_usage_metric_read` has a sample when a
 //! metric was queried.
 
+pub(crate) mod api;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use saturn_cluster::Intervals;
+use saturn_api::{ApiError, LabelFilters, Limiter};
 use saturn_cluster::clock::{self, rfc3339};
+use saturn_cluster::{Intervals, NodeContext, Serving};
+use saturn_ingest::Appender;
 use saturn_model::{Labels, Limits, METRIC_NAME, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value, VectorSample};
 use saturn_proto::report::UsageReport;
-use saturn_query_frontend::{CacheMode, QueryContext, QueryRequest, QueryTime, ReadResolution};
-use saturn_api::{LabelFilters, ApiError};
+use saturn_query_frontend::{CacheMode, QueryApi, QueryContext, QueryRequest, QueryTime, ReadResolution};
 use saturn_ring::{RETENTION, TenantConfigs, TenantSetting};
-use saturn_ingest::{Ingest, appender as internal};
-use saturn_cluster::node_state::Serving;
-
-
 
 /// The tenant that holds the usage series.
 pub(crate) const USAGE_TENANT: &str = "saturn-usage";
@@ -43,151 +43,6 @@ fn usage_tenant() -> TenantId {
     TenantId::new(USAGE_TENANT).expect("a valid name")
 }
 
-/// Writes the usage series every minute. Never returns.
-pub(crate) async fn record(ingest: Ingest) {
-    let tenant = usage_tenant();
-    let mut unwritten: Vec<VectorSample> = Vec::new();
-    let mut measured = (Arc::default(), Instant::now());
-    let interval_ms = i64::try_from(Intervals::get().usage.as_millis()).unwrap_or(MINUTE_MS);
-    loop {
-        let now_ms = ingest.clock.now_ms();
-        let rest = interval_ms - now_ms.rem_euclid(interval_ms);
-        tokio::time::sleep(Duration::from_millis(rest.unsigned_abs())).await;
-        let Ok(serving) = ingest.state.serving() else { continue };
-        // Samples that may be stored already are resent unchanged, so that nothing counts twice.
-        unwritten.retain(|sample| sample.timestamp.0 > now_ms - RETRY_MS);
-        unwritten.extend(samples(&ingest, &serving, TimestampMs(now_ms + rest)));
-        match internal::write(&ingest, &serving, &tenant, &unwritten).await {
-            Ok(()) => unwritten.clear(),
-            Err(error) => {
-                tracing::info!(error, "cannot write down the usage of tenants; trying again in a minute");
-            }
-        }
-        let settings = serving.coordinator.tenants();
-        if !Arc::ptr_eq(&settings, &measured.0) || measured.1.elapsed() > DISK_USAGE_INTERVAL {
-            ingest.limits.set_stored(stored_bytes(&serving, &settings).await);
-            measured = (settings, Instant::now());
-        }
-    }
-}
-
-/// Estimates the disk usage of the tenants that have a limit: the samples written within their retention,
-/// times the mean sample size on this node. Tenants whose query fails are omitted.
-async fn stored_bytes(serving: &Serving, settings: &TenantConfigs) -> HashMap<TenantId, u64> {
-    let stats = serving.engine.stats();
-    let sample_bytes =
-        if stats.disk_samples == 0 { 1.0 } else { stats.disk_bytes as f64 / stats.disk_samples as f64 };
-    let held = serving.cluster.tenant_usage().unwrap_or_default().into_iter().map(|held| held.tenant);
-    let tenants: BTreeSet<TenantId> = settings.records.keys().cloned().chain(held).collect();
-    let retention = TenantSetting::by_name(RETENTION).expect("it is in the table");
-    let mut found = HashMap::new();
-    for tenant in tenants {
-        if settings.limits(&tenant).stored_bytes_max == u64::MAX {
-            continue;
-        }
-        let retention_ms = settings.value(Some(&tenant), retention).min(RANGE_MS_MAX);
-        let text =
-            format!("sum(sum_over_time(saturn_usage_samples{{tenant=\"{tenant}\"}}[{retention_ms}ms]))");
-        // The latest usage sample may be slightly ahead of this clock.
-        let time = QueryTime::Instant(TimestampMs(clock::unix_ms() + MINUTE_MS));
-        match query(serving, text, time).await {
-            Ok(Value::Vector(samples)) => {
-                let count = samples.first().map_or(0.0, |sample| match sample.value {
-                    SampleValue::Float(count) => count,
-                    SampleValue::Histogram(_) => 0.0,
-                });
-                found.insert(tenant, (count * sample_bytes) as u64);
-            }
-            Ok(_) => {}
-            Err(error) => tracing::info!(%tenant, error, "cannot find out how much a tenant has stored"),
-        }
-    }
-    found
-}
-
-/// The metrics of a tenant that queries or rules have read in the last `last_ms`, and the start of the
-/// records in Unix milliseconds.
-pub(crate) async fn read_metrics(
-    serving: &Serving,
-    tenant: &TenantId,
-    last_ms: i64,
-) -> Result<(BTreeSet<String>, Option<i64>), ApiError> {
-    let now = QueryTime::Instant(TimestampMs(clock::unix_ms() + MINUTE_MS));
-    let of = |name: &str| format!("{name}{{tenant=\"{tenant}\"}}");
-    let read = format!("count by (metric) (last_over_time({}[{last_ms}ms]))", of(METRIC_READ));
-    let known = format!("min_over_time(min(timestamp({}))[{last_ms}ms:1h])", of("saturn_usage_series"));
-    let vector = async |text| match query(serving, text, now).await.map_err(ApiError::unavailable)? {
-        Value::Vector(samples) => Ok(samples),
-        _ => Ok::<_, ApiError>(Vec::new()),
-    };
-    let metric = |sample: &VectorSample| sample.labels.get("metric").unwrap_or_default().to_owned();
-    let metrics = vector(read).await?.iter().map(metric).collect();
-    let since = vector(known).await?.first().and_then(|sample| match sample.value {
-        SampleValue::Float(seconds) => Some((seconds * 1000.0) as i64),
-        SampleValue::Histogram(_) => None,
-    });
-    Ok((metrics, since))
-}
-
-/// Queries the usage tenant. An incomplete result is an error.
-async fn query(serving: &Serving, text: String, time: QueryTime) -> Result<Value, String> {
-    let context = QueryContext {
-        tenants: vec![usage_tenant()],
-        limits: Limits::default(),
-        is_critical: false,
-        caller: "usage".into(),
-    };
-    let request = QueryRequest {
-        context,
-        text,
-        time,
-        timeout: None,
-        lookback_ms: None,
-        cache: CacheMode::Use,
-        age_max: Duration::ZERO,
-        resolution: ReadResolution::Auto,
-        filters: LabelFilters::default(),
-    };
-    let response = serving.frontend.query(request).await.map_err(|error| error.to_string())?;
-    response.missing.into_iter().next().map_or(Ok(response.value), Err)
-}
-
-fn samples(ingest: &Ingest, serving: &Serving, time: TimestampMs) -> Vec<VectorSample> {
-    let node = serving.cluster.id().as_str();
-    let sample_of = |tenant: &TenantId, name: &str, limit: Option<&str>, value: f64| {
-        let labels = [(METRIC_NAME, name), ("node", node), ("tenant", tenant.as_str())];
-        let labels = labels.into_iter().chain(limit.map(|limit| ("limit", limit)));
-        let labels = Labels::from_pairs(labels).expect("valid names");
-        VectorSample { labels, timestamp: time, value: SampleValue::Float(value) }
-    };
-    let sample = |tenant: &TenantId, name: &str, value: f64| sample_of(tenant, name, None, value);
-    let mut samples = Vec::new();
-    for (tenant, usage) in ingest.limits.take_usage() {
-        let counts = [
-            ("saturn_usage_samples", usage.samples),
-            ("saturn_usage_queries", usage.queries),
-            ("saturn_usage_read_samples", usage.read_samples),
-        ];
-        let counts = counts.into_iter().filter(|(_, count)| *count > 0);
-        samples.extend(counts.map(|(name, count)| sample(&tenant, name, count as f64)));
-        for (limit, refused) in &usage.rejected {
-            let counts = [(REFUSED_REQUESTS, refused.requests), (REFUSED_SAMPLES, refused.samples)];
-            let counts = counts.into_iter().filter(|(_, count)| *count > 0);
-            samples.extend(counts.map(|(name, count)| sample_of(&tenant, name, Some(limit), count as f64)));
-        }
-    }
-    for (tenant, metric) in ingest.reads.take() {
-        let labels = [(METRIC_NAME, METRIC_READ), ("metric", &metric), ("tenant", tenant.as_str())];
-        let labels = Labels::from_pairs(labels).expect("sorted names");
-        samples.push(VectorSample { labels, timestamp: time, value: SampleValue::Float(1.0) });
-    }
-    for held in serving.cluster.tenant_usage().unwrap_or_default() {
-        samples.push(sample(&held.tenant, "saturn_usage_series", held.series));
-        samples.push(sample(&held.tenant, "saturn_usage_hosts", held.hosts as f64));
-    }
-    samples
-}
-
 /// A quoted regular expression that matches one tenant name, which can contain dots, stars and parentheses.
 fn pattern(tenant: &TenantId) -> String {
     let escaped = |letter: char| {
@@ -200,63 +55,232 @@ fn pattern(tenant: &TenantId) -> String {
 /// Selects a field of a report, by limit name if it has one.
 type ReportField = for<'a> fn(&'a mut UsageReport, &str) -> &'a mut u64;
 
-/// The usage in each step of a time range. `None` means all tenants.
-pub(crate) async fn usage(
-    serving: &Serving,
-    tenants: Option<&[TenantId]>,
-    (start_ms, end_ms): (i64, i64),
-    step_ms: i64,
-) -> Result<Vec<UsageReport>, ApiError> {
-    let names = tenants.map(|tenants| {
-        let names: Vec<String> = tenants.iter().map(pattern).collect();
-        format!("{{tenant=~\"{}\"}}", names.join("|"))
-    });
-    let matcher = names.unwrap_or_default();
-    let sum = |by, name| format!("sum by ({by}) (sum_over_time({name}{matcher}[{step_ms}ms]))");
-    let queries: [(String, ReportField); 7] = [
-        (sum("tenant", "saturn_usage_samples"), |usage, _| &mut usage.samples),
-        (sum("tenant", "saturn_usage_queries"), |usage, _| &mut usage.queries),
-        (sum("tenant", "saturn_usage_read_samples"), |usage, _| &mut usage.read_samples),
-        (sum("tenant, limit", REFUSED_REQUESTS), |usage, limit| {
-            &mut usage.refused.entry(limit.into()).or_default().requests
-        }),
-        (sum("tenant, limit", REFUSED_SAMPLES), |usage, limit| {
-            &mut usage.refused.entry(limit.into()).or_default().samples
-        }),
-        (
-            format!("max_over_time(sum by (tenant) (saturn_usage_series{matcher})[{step_ms}ms:1m])"),
-            |usage, _| &mut usage.series,
-        ),
-        (format!("max by (tenant) (max_over_time(saturn_usage_hosts{matcher}[{step_ms}ms]))"), |usage, _| {
-            &mut usage.hosts
-        }),
-    ];
-    let first = start_ms.div_euclid(step_ms) * step_ms + step_ms;
-    let last = (end_ms - 1).div_euclid(step_ms) * step_ms + step_ms;
-    let time = QueryTime::Range { start: TimestampMs(first), end: TimestampMs(last.max(first)), step_ms };
-    let mut found: BTreeMap<(i64, String), UsageReport> = BTreeMap::new();
-    for (text, field) in queries {
-        let Value::Matrix(series) = query(serving, text, time).await.map_err(ApiError::unavailable)? else {
-            continue;
-        };
-        for series in series {
-            let label = |name| series.labels.get(name).unwrap_or_default();
-            for (end, value) in series.timestamps.iter().zip(&series.values) {
-                let usage = found.entry((*end, label("tenant").to_owned())).or_insert_with(|| UsageReport {
-                    tenant: label("tenant").to_owned(),
-                    from: rfc3339(end - step_ms),
-                    until: rfc3339(*end),
-                    ..UsageReport::default()
-                });
-                *field(usage, label("limit")) = value.round() as u64;
+/// Records the usage that this node sees, and reports that of the cluster.
+pub(crate) struct UsageRecorder {
+    pub(crate) node: NodeContext,
+    pub(crate) limiter: Arc<Limiter>,
+    pub(crate) queries: QueryApi,
+    pub(crate) appender: Appender,
+}
+
+impl UsageRecorder {
+    /// Writes the usage series every minute. Never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let tenant = usage_tenant();
+        let mut unwritten: Vec<VectorSample> = Vec::new();
+        let mut measured = (Arc::default(), Instant::now());
+        let interval_ms = i64::try_from(Intervals::get().usage.as_millis()).unwrap_or(MINUTE_MS);
+        loop {
+            let now_ms = self.node.clock.now_ms();
+            let rest = interval_ms - now_ms.rem_euclid(interval_ms);
+            tokio::time::sleep(Duration::from_millis(rest.unsigned_abs())).await;
+            let Ok(serving) = self.node.state.serving() else { continue };
+            // Samples that may be stored already are resent unchanged, so that nothing counts twice.
+            unwritten.retain(|sample| sample.timestamp.0 > now_ms - RETRY_MS);
+            unwritten.extend(self.samples(&serving, TimestampMs(now_ms + rest)));
+            match self.appender.append(&tenant, &unwritten).await {
+                Ok(()) => unwritten.clear(),
+                Err(error) => {
+                    tracing::info!(%error, "cannot record the usage of tenants; trying again in a minute");
+                }
+            }
+            let settings = serving.coordinator.tenants();
+            if !Arc::ptr_eq(&settings, &measured.0) || measured.1.elapsed() > DISK_USAGE_INTERVAL {
+                self.limiter.set_stored(self.stored_bytes(&serving, &settings).await);
+                measured = (settings, Instant::now());
             }
         }
     }
-    let mut all: Vec<UsageReport> = found.into_values().collect();
-    for usage in &mut all {
-        usage.refused_samples = usage.refused.values().map(|refused| refused.samples).sum();
+
+    /// Estimates the disk usage of the tenants that have a limit: the samples written within their retention,
+    /// times the mean sample size on this node. Tenants whose query fails are omitted.
+    async fn stored_bytes(&self, serving: &Serving, settings: &TenantConfigs) -> HashMap<TenantId, u64> {
+        let stats = serving.engine.stats();
+        let sample_bytes =
+            if stats.disk_samples == 0 { 1.0 } else { stats.disk_bytes as f64 / stats.disk_samples as f64 };
+        let held = serving.cluster.tenant_usage().unwrap_or_default().into_iter().map(|held| held.tenant);
+        let tenants: BTreeSet<TenantId> = settings.records.keys().cloned().chain(held).collect();
+        let retention = TenantSetting::by_name(RETENTION).expect("it is in the table");
+        let mut found = HashMap::new();
+        for tenant in tenants {
+            if settings.limits(&tenant).stored_bytes_max == u64::MAX {
+                continue;
+            }
+            let retention_ms = settings.value(Some(&tenant), retention).min(RANGE_MS_MAX);
+            let text =
+                format!("sum(sum_over_time(saturn_usage_samples{{tenant=\"{tenant}\"}}[{retention_ms}ms]))");
+            // The latest usage sample may be slightly ahead of this clock.
+            let time = QueryTime::Instant(TimestampMs(clock::unix_ms() + MINUTE_MS));
+            match self.query(text, time).await {
+                Ok(Value::Vector(samples)) => {
+                    let count = samples.first().map_or(0.0, |sample| match sample.value {
+                        SampleValue::Float(count) => count,
+                        SampleValue::Histogram(_) => 0.0,
+                    });
+                    found.insert(tenant, (count * sample_bytes) as u64);
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::info!(%tenant, error = error.into_plain().1, "cannot find out how much a tenant has stored")
+                }
+            }
+        }
+        found
     }
-    Ok(all)
+
+    /// The metrics of a tenant that queries or rules have read in the last `last_ms`, and the start of the
+    /// records in Unix milliseconds.
+    async fn read_metrics(
+        &self,
+        tenant: &TenantId,
+        last_ms: i64,
+    ) -> Result<(BTreeSet<String>, Option<i64>), ApiError> {
+        let now = QueryTime::Instant(TimestampMs(clock::unix_ms() + MINUTE_MS));
+        let of = |name: &str| format!("{name}{{tenant=\"{tenant}\"}}");
+        let read = format!("count by (metric) (last_over_time({}[{last_ms}ms]))", of(METRIC_READ));
+        let known = format!("min_over_time(min(timestamp({}))[{last_ms}ms:1h])", of("saturn_usage_series"));
+        let vector = async |text| match self.query(text, now).await? {
+            Value::Vector(samples) => Ok(samples),
+            _ => Ok::<_, ApiError>(Vec::new()),
+        };
+        let metric = |sample: &VectorSample| sample.labels.get("metric").unwrap_or_default().to_owned();
+        let metrics = vector(read).await?.iter().map(metric).collect();
+        let since = vector(known).await?.first().and_then(|sample| match sample.value {
+            SampleValue::Float(seconds) => Some((seconds * 1000.0) as i64),
+            SampleValue::Histogram(_) => None,
+        });
+        Ok((metrics, since))
+    }
+
+    /// Queries the usage tenant. An incomplete result is an error.
+    async fn query(&self, text: String, time: QueryTime) -> Result<Value, ApiError> {
+        let context = QueryContext {
+            tenants: vec![usage_tenant()],
+            limits: Limits::default(),
+            is_critical: false,
+            caller: "usage".into(),
+        };
+        let request = QueryRequest {
+            context,
+            text,
+            time,
+            timeout: None,
+            lookback_ms: None,
+            cache: CacheMode::Use,
+            age_max: Duration::ZERO,
+            resolution: ReadResolution::Auto,
+            filters: LabelFilters::default(),
+        };
+        let response = self
+            .queries
+            .frontend()
+            .query(request)
+            .await
+            .map_err(|error| ApiError::unavailable(error.to_string()))?;
+        response
+            .missing
+            .into_iter()
+            .next()
+            .map_or(Ok(response.value), |warning| Err(ApiError::unavailable(warning)))
+    }
+
+    fn samples(&self, serving: &Serving, time: TimestampMs) -> Vec<VectorSample> {
+        let node = serving.cluster.id().as_str();
+        let sample_of = |tenant: &TenantId, name: &str, limit: Option<&str>, value: f64| {
+            let labels = [(METRIC_NAME, name), ("node", node), ("tenant", tenant.as_str())];
+            let labels = labels.into_iter().chain(limit.map(|limit| ("limit", limit)));
+            let labels = Labels::from_pairs(labels).expect("valid names");
+            VectorSample { labels, timestamp: time, value: SampleValue::Float(value) }
+        };
+        let sample = |tenant: &TenantId, name: &str, value: f64| sample_of(tenant, name, None, value);
+        let mut samples = Vec::new();
+        for (tenant, usage) in self.limiter.take_usage() {
+            let counts = [
+                ("saturn_usage_samples", usage.samples),
+                ("saturn_usage_queries", usage.queries),
+                ("saturn_usage_read_samples", usage.read_samples),
+            ];
+            let counts = counts.into_iter().filter(|(_, count)| *count > 0);
+            samples.extend(counts.map(|(name, count)| sample(&tenant, name, count as f64)));
+            for (limit, refused) in &usage.rejected {
+                let counts = [(REFUSED_REQUESTS, refused.requests), (REFUSED_SAMPLES, refused.samples)];
+                let counts = counts.into_iter().filter(|(_, count)| *count > 0);
+                samples
+                    .extend(counts.map(|(name, count)| sample_of(&tenant, name, Some(limit), count as f64)));
+            }
+        }
+        for (tenant, metric) in self.queries.take_queried_metrics() {
+            let labels = [(METRIC_NAME, METRIC_READ), ("metric", &metric), ("tenant", tenant.as_str())];
+            let labels = Labels::from_pairs(labels).expect("sorted names");
+            samples.push(VectorSample { labels, timestamp: time, value: SampleValue::Float(1.0) });
+        }
+        for held in serving.cluster.tenant_usage().unwrap_or_default() {
+            samples.push(sample(&held.tenant, "saturn_usage_series", held.series));
+            samples.push(sample(&held.tenant, "saturn_usage_hosts", held.hosts as f64));
+        }
+        samples
+    }
+
+    /// The usage in each step of a time range. `None` means all tenants.
+    async fn report(
+        &self,
+        tenants: Option<&[TenantId]>,
+        range_ms: Range<i64>,
+        step_ms: i64,
+    ) -> Result<Vec<UsageReport>, ApiError> {
+        let names = tenants.map(|tenants| {
+            let names: Vec<String> = tenants.iter().map(pattern).collect();
+            format!("{{tenant=~\"{}\"}}", names.join("|"))
+        });
+        let matcher = names.unwrap_or_default();
+        let sum = |by, name| format!("sum by ({by}) (sum_over_time({name}{matcher}[{step_ms}ms]))");
+        let queries: [(String, ReportField); 7] = [
+            (sum("tenant", "saturn_usage_samples"), |usage, _| &mut usage.samples),
+            (sum("tenant", "saturn_usage_queries"), |usage, _| &mut usage.queries),
+            (sum("tenant", "saturn_usage_read_samples"), |usage, _| &mut usage.read_samples),
+            (sum("tenant, limit", REFUSED_REQUESTS), |usage, limit| {
+                &mut usage.refused.entry(limit.into()).or_default().requests
+            }),
+            (sum("tenant, limit", REFUSED_SAMPLES), |usage, limit| {
+                &mut usage.refused.entry(limit.into()).or_default().samples
+            }),
+            (
+                format!("max_over_time(sum by (tenant) (saturn_usage_series{matcher})[{step_ms}ms:1m])"),
+                |usage, _| &mut usage.series,
+            ),
+            (
+                format!("max by (tenant) (max_over_time(saturn_usage_hosts{matcher}[{step_ms}ms]))"),
+                |usage, _| &mut usage.hosts,
+            ),
+        ];
+        let first = range_ms.start.div_euclid(step_ms) * step_ms + step_ms;
+        let last = (range_ms.end - 1).div_euclid(step_ms) * step_ms + step_ms;
+        let time = QueryTime::Range { start: TimestampMs(first), end: TimestampMs(last.max(first)), step_ms };
+        let mut found: BTreeMap<(i64, String), UsageReport> = BTreeMap::new();
+        for (text, field) in queries {
+            let Value::Matrix(series) = self.query(text, time).await? else {
+                continue;
+            };
+            for series in series {
+                let label = |name| series.labels.get(name).unwrap_or_default();
+                for (end, value) in series.timestamps.iter().zip(&series.values) {
+                    let usage =
+                        found.entry((*end, label("tenant").to_owned())).or_insert_with(|| UsageReport {
+                            tenant: label("tenant").to_owned(),
+                            from: rfc3339(end - step_ms),
+                            until: rfc3339(*end),
+                            ..UsageReport::default()
+                        });
+                    *field(usage, label("limit")) = value.round() as u64;
+                }
+            }
+        }
+        let mut all: Vec<UsageReport> = found.into_values().collect();
+        for usage in &mut all {
+            usage.refused_samples = usage.refused.values().map(|refused| refused.samples).sum();
+        }
+        Ok(all)
+    }
 }
 
 #[cfg(test)]

@@ -4,15 +4,11 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
-use bytes::Bytes;
-use saturn_proto::report::{ArchiveNodeReport, ArchiveReport};
-use saturn_alerting::rpc;
 use saturn_api::{ApiError, Params, Warnings, success_of};
+use saturn_proto::report::{ArchiveNodeReport, ArchiveReport};
 
 use super::AdminState;
-use crate::archiver::{Archiver, RestoreOptions};
-
-
+use crate::archiver::{ArchiveRequest, Archiver, RestoreOptions};
 
 /// Default maximum age of the raw samples that are restored.
 const DEFAULT_RAW_AGE_MS: i64 = 30 * 86_400_000;
@@ -24,28 +20,24 @@ fn archiver(admin: &AdminState) -> Result<&Archiver, ApiError> {
 
 /// `GET /api/v1/status/archive`: the contents of the archive, and the progress of each node.
 pub(crate) async fn status(State(admin): State<AdminState>) -> Result<Response, ApiError> {
-    report(&admin, rpc::about_archive(false)).await
+    report(&admin, ArchiveRequest::Report(false)).await
 }
 
 /// `POST /api/v1/admin/archive/save`: starts to bring the archive up to date, without waiting for the end.
 /// With `accept_loss`, objects that the store has lost are replaced with the nodes' samples.
 pub(crate) async fn save(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
     let accepts_loss = params.get("accept_loss") == Some("true");
-    report(&admin, if accepts_loss { rpc::accept_archive_loss() } else { rpc::about_archive(true) }).await
+    report(&admin, if accepts_loss { ArchiveRequest::AcceptLoss } else { ArchiveRequest::Report(true) }).await
 }
 
-async fn report(admin: &AdminState, request: Bytes) -> Result<Response, ApiError> {
+async fn report(admin: &AdminState, request: ArchiveRequest) -> Result<Response, ApiError> {
     let (url, is_encrypted) = archiver(admin)?.location();
     let mut nodes = Vec::new();
-    for (node, response) in admin.state.cluster()?.call_members(request).await? {
-        let response = response.map_err(|refusal| refusal.to_string());
-        let report = response.and_then(|response| {
-            serde_json::from_slice::<ArchiveNodeReport>(&response).map_err(|error| error.to_string())
-        });
+    for (node, response) in admin.state.cluster()?.call_members_json(&request).await? {
         let node = node.to_string();
-        nodes.push(report.unwrap_or_else(|error| ArchiveNodeReport {
+        nodes.push(response.unwrap_or_else(|error| ArchiveNodeReport {
             node,
-            error: Some(error),
+            error: Some(error.to_string()),
             ..Default::default()
         }));
     }
@@ -55,19 +47,18 @@ async fn report(admin: &AdminState, request: Bytes) -> Result<Response, ApiError
 /// `POST /api/v1/admin/archive/restore`: restores the latest state of the archive, or that of `time`. Of days
 /// older than `samples`, only downsampled data is restored; their raw samples are read from the archive.
 pub(crate) async fn restore(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
-    let (archiving, serving) = (archiver(&admin)?, admin.state.serving()?);
+    let (archiver, serving) = (archiver(&admin)?, admin.state.serving()?);
     let at_ms = params.time("time")?.map(|time| time.0);
     let samples = params.duration_ms("samples")?.unwrap_or(DEFAULT_RAW_AGE_MS);
     let samples = Duration::from_millis(u64::try_from(samples).unwrap_or(0));
     let [is_read_only, with_settings] =
         ["read_only", "with_settings"].map(|name| params.get(name) == Some("true"));
-    let plan = archiving
-        .plan_restore(&serving, RestoreOptions { at_ms, samples, is_read_only, with_settings })
-        .await;
+    let plan =
+        archiver.plan_restore(&serving, RestoreOptions { at_ms, samples, is_read_only, with_settings }).await;
     let plan = plan.map_err(|error| ApiError::unavailable(format!("cannot restore: {error:#}")))?;
-    for (node, response) in serving.cluster.call_members(rpc::restore(plan)).await? {
-        if let Err(refusal) = response {
-            return Err(ApiError::unavailable(format!("{node} does not restore: {refusal}")));
+    for (node, response) in serving.cluster.call_members_json::<()>(&ArchiveRequest::Restore(plan)).await? {
+        if let Err(error) = response {
+            return Err(ApiError::unavailable(format!("{node} does not restore: {error}")));
         }
     }
     Ok(success_of(&(), &Warnings::default()))

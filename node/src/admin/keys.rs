@@ -6,15 +6,13 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
+use saturn_api::{ApiError, Params, Warnings, success_of};
 use saturn_cluster::{IssuedKey, clock};
 use saturn_model::TenantId;
 use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport};
 use saturn_ring::{AccessScope, ApiKey, Grant, TenantSetting};
-use saturn_api::{ApiError, Params, Warnings, success_of};
 
 use super::{AdminState, tenants};
-
-
 
 /// Maximum length of a key's name.
 const NAME_CHARS_MAX: usize = 200;
@@ -22,7 +20,7 @@ const NAME_CHARS_MAX: usize = 200;
 /// `GET /api/v1/admin/keys`: all keys, without their secrets. `lastUsed` is the last use on this node.
 pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, ApiError> {
     let keys = admin.state.cluster()?.keys()?;
-    let used = admin.access.authenticator.key_uses();
+    let used = admin.authenticator.key_uses();
     let report = |(id, key): (&String, &ApiKey)| KeyReport {
         id: id.clone(),
         name: key.name.clone(),

@@ -5,13 +5,12 @@
 
 use axum::extract::{RawPathParams, State};
 use axum::response::Response;
+use saturn_api::{ApiError, Caller, Params, Permission, Tenant, Warnings, success_of};
 use saturn_cluster::{Force, clock};
 use saturn_model::{Labels, LabelsBuilder, MatchOp, Matcher};
 use saturn_ring::{MemberChange, MemberStatus, NodeId};
-use saturn_api::{ApiError, Params, Warnings, success_of, Permission, Caller, Tenant};
 
 use super::AdminState;
-
 
 /// `POST /api/v1/admin/ring/ACTION`: `drain`, `undrain` and `forget` of `node`, `replace` of `old` by `new`,
 /// `replication` with `factor`, `pause`, `resume`. Responds with the resulting plan.

@@ -2,41 +2,53 @@
 
 use axum::Router;
 use axum::routing::{get, post};
-use saturn_api::form_routes;
+use saturn_api::{Permission, RouteGroup, form_routes};
+use saturn_ring::AccessScope;
 
 use super::{AdminState, archive, keys, queries, ring, status, storage, tenants};
 
+/// All routes of the admin and status API.
+pub(crate) fn routes(admin: &AdminState) -> Vec<RouteGroup> {
+    use saturn_api::Filtering::{Applied, Rejected};
 
-/// Health probes for load balancers. They exist only at the root.
-pub(crate) fn probes(admin: AdminState) -> Router {
+    vec![
+        RouteGroup::new(Permission::Public, Applied, probes(admin.clone())).root_only(),
+        RouteGroup::new(Permission::Cluster(AccessScope::Read), Rejected, metrics(admin.clone())).root_only(),
+        RouteGroup::new(Permission::Operate, Rejected, reload(admin.clone())).root_only(),
+        RouteGroup::new(Permission::Tenant(AccessScope::Read), Applied, version()),
+        RouteGroup::new(Permission::Tenant(AccessScope::Admin), Applied, deletion(admin.clone())).admin_api(),
+        RouteGroup::new(Permission::Cluster(AccessScope::Read), Rejected, status(admin.clone())),
+        RouteGroup::new(Permission::Cluster(AccessScope::Admin), Rejected, storage(admin.clone()))
+            .admin_api(),
+        RouteGroup::new(Permission::Operate, Rejected, changes(admin.clone())),
+    ]
+}
+
+/// Health probes for load balancers.
+fn probes(admin: AdminState) -> Router {
     Router::new()
         .route("/-/ready", get(status::ready))
         .route("/-/healthy", get(status::healthy))
         .with_state(admin)
 }
 
-/// The metrics endpoint. It exists only at the root.
-pub(crate) fn metrics(admin: AdminState) -> Router {
+/// The metrics endpoint.
+fn metrics(admin: AdminState) -> Router {
     Router::new().route("/metrics", get(status::metrics)).with_state(admin)
 }
 
 /// The reload endpoint. As in Prometheus, it exists only at the root.
-pub(crate) fn reload(admin: AdminState) -> Router {
+fn reload(admin: AdminState) -> Router {
     Router::new().route("/-/reload", post(status::reload).put(status::reload)).with_state(admin)
 }
 
 /// The build information, which clients use to detect the server type.
-pub(crate) fn version() -> Router {
+fn version() -> Router {
     form_routes(Router::new().route("/api/v1/status/buildinfo", get(status::buildinfo)))
 }
 
-/// The status endpoints that a tenant may read about itself.
-pub(crate) fn of_tenant(admin: AdminState) -> Router {
-    form_routes(Router::new().route("/api/v1/usage", get(queries::usage_of_tenant))).with_state(admin)
-}
-
 /// The status of the node and its cluster.
-pub(crate) fn status(admin: AdminState) -> Router {
+fn status(admin: AdminState) -> Router {
     let routes = Router::new()
         .route("/api/v1/status/runtimeinfo", get(status::runtimeinfo))
         .route("/api/v1/status/config", get(status::config))
@@ -50,13 +62,12 @@ pub(crate) fn status(admin: AdminState) -> Router {
         .route("/api/v1/status/ring/owners", get(ring::owners))
         .route("/api/v1/status/shards", get(ring::shards))
         .route("/api/v1/status/archive", get(archive::status))
-        .route("/api/v1/status/queries", get(queries::list))
-        .route("/api/v1/status/usage", get(queries::usage_of_all));
+        .route("/api/v1/status/queries", get(queries::list));
     form_routes(routes).with_state(admin)
 }
 
 /// The endpoints that change the cluster.
-pub(crate) fn changes(admin: AdminState) -> Router {
+fn changes(admin: AdminState) -> Router {
     let routes = Router::new()
         .route("/api/v1/admin/ingest", get(tenants::ingest).post(tenants::set_ingest))
         .route("/api/v1/admin/ingest/{name}", get(tenants::ingest).post(tenants::set_ingest))
@@ -75,13 +86,13 @@ pub(crate) fn changes(admin: AdminState) -> Router {
 }
 
 /// The endpoint that deletes samples of a tenant.
-pub(crate) fn deletion(admin: AdminState) -> Router {
+fn deletion(admin: AdminState) -> Router {
     let delete = post(storage::delete_series).put(storage::delete_series);
     form_routes(Router::new().route("/api/v1/admin/tsdb/delete_series", delete)).with_state(admin)
 }
 
 /// The other TSDB admin endpoints of Prometheus, and similarly expensive ones.
-pub(crate) fn storage(admin: AdminState) -> Router {
+fn storage(admin: AdminState) -> Router {
     let clean = post(storage::clean_tombstones).put(storage::clean_tombstones);
     let routes = Router::new()
         .route("/api/v1/admin/tsdb/clean_tombstones", clean)

@@ -6,20 +6,17 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse as _, Response};
 use prometheus_client::encoding::{prometheus_text, text};
-use saturn_cluster::clock;
+use saturn_api::{ApiError, Params, Warnings, success_of};
+use saturn_cluster::{Lifecycle, clock};
 use saturn_model::{MatchOp, Matcher};
 use saturn_proto::report::NodeReport;
 use saturn_storage::Engine;
 use tokio::sync::Mutex;
-use saturn_api::{ApiError, Params, Warnings, success_of};
-use saturn_cluster::node_state::Lifecycle;
 
 use super::AdminState;
 use crate::process::exposition;
-
-
 
 /// How long a measurement of the disk is cached.
 const MEASUREMENT_TTL: Duration = Duration::from_secs(1);
@@ -93,11 +90,6 @@ pub(crate) async fn reload(State(admin): State<AdminState>) -> Result<Response, 
         format!("the settings are invalid; those before stay in force: {:#}", anyhow::Error::new(error))
     };
     Ok(success_of(&reloaded.map_err(|error| ApiError::internal(why(error)))?, &Warnings::default()))
-}
-
-/// The fallback for unknown paths.
-pub(crate) async fn not_found(uri: axum::http::Uri) -> ApiError {
-    ApiError::not_found(format!("there is no endpoint at {}", uri.path()))
 }
 
 /// `GET /api/v1/status/buildinfo`.
@@ -196,7 +188,7 @@ pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, Ap
         head_samples: stats.head_samples,
         wal_bytes: stats.wal_bytes,
         disk_bytes: stats.disk_bytes,
-        web_certificate_expires: admin.access.authenticator.web.expires(),
+        web_certificate_expires: admin.authenticator.certificate_expires(),
         node_certificate_expires: health.certificate_expires,
         storage_problem: health.storage_problem,
         clock_jump_ms: admin.clock.jump().map(|jump| jump.by_ms),

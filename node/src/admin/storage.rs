@@ -5,13 +5,12 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::WARNING;
 use axum::response::{IntoResponse as _, Response};
+use saturn_api::{ApiError, Params, Tenant, Warnings, success_of};
 use saturn_model::{Selection, TimestampMs};
 use saturn_storage::{Corruption, Engine, StorageError};
 use serde_json::json;
-use saturn_api::{ApiError, Params, Warnings, success_of, Tenant};
 
 use super::AdminState;
-
 
 /// `POST /api/v1/admin/tsdb/delete_series`: deletes the tenant's matching samples on all replicas of all shards.
 pub(crate) async fn delete_series(

@@ -5,13 +5,12 @@
 
 use axum::extract::{Path, RawPathParams, State};
 use axum::response::Response;
+use saturn_api::{ApiError, Params, Warnings, success_of};
+use saturn_ingest::parse_settings;
 use saturn_model::TenantId;
 use saturn_ring::{FOREVER, SettingUnit, TenantChanges, TenantSetting, UNLIMITED};
-use saturn_api::{ApiError, Params, Warnings, success_of};
-use saturn_ingest::settings;
 
 use super::AdminState;
-
 
 /// `GET /api/v1/admin/tenants`: the defaults, and then the tenants with their own values.
 pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, ApiError> {
@@ -58,7 +57,7 @@ pub(crate) async fn set_ingest(
     let text = params.get("text").or((params.get("reset") == Some("true")).then_some(""));
     let text = text
         .ok_or_else(|| ApiError::bad_data("the request changes nothing: expected text=YAML or reset=true"))?;
-    settings::parse(text).map_err(ApiError::bad_data)?;
+    parse_settings(text).map_err(|error| ApiError::bad_data(error.to_string()))?;
     admin.state.cluster()?.set_ingest(tenant_in(&path)?, text).await?;
     ingest(State(admin), path).await
 }
@@ -74,11 +73,13 @@ pub(super) fn changes(
         let Some((name, text)) = pair.rsplit_once('=') else {
             return Err(ApiError::parameter("set", &format!("expected NAME=VALUE, not {pair:?}")));
         };
+        let name = TenantSetting::resolve_alias(name);
         // Unknown names are rejected later, together with values that are out of bounds.
-        let unit = named(name).map_or(SettingUnit::Count, |setting| setting.unit);
-        changes.insert(name.to_owned(), Some(value(name, text, unit)?));
+        let unit = named(&name).map_or(SettingUnit::Count, |setting| setting.unit);
+        let value = value(&name, text, unit)?;
+        changes.insert(name, Some(value));
     }
-    changes.extend(params.all("unset").map(|name| (name.to_owned(), None)));
+    changes.extend(params.all("unset").map(|name| (TenantSetting::resolve_alias(name), None)));
     if changes.is_empty() {
         return Err(ApiError::bad_data("the request changes nothing: expected set=NAME=VALUE or unset=NAME"));
     }
@@ -128,6 +129,28 @@ fn value(name: &str, text: &str, unit: SettingUnit) -> Result<u64, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn aliases_change_the_settings_that_they_stand_for() {
+        let read = |pairs: [(&str, &str); 4]| {
+            let params = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into_iter().collect();
+            changes(&params, TenantSetting::by_name).expect("valid")
+        };
+        assert_eq!(
+            read([
+                ("set", "retention_5m=7d"),
+                ("set", "retention_30m{a=\"b\"}=1y"),
+                ("unset", "retention_6h"),
+                ("set", "parquet_export=yes")
+            ]),
+            read([
+                ("set", "retention_five_minutes=7d"),
+                ("set", "retention_half_hours{a=\"b\"}=1y"),
+                ("unset", "retention_quarter_days"),
+                ("set", "open_table=yes")
+            ])
+        );
+    }
 
     #[test]
     fn values_are_read_as_they_are_shown() {

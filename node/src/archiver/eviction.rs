@@ -6,14 +6,12 @@
 use std::time::{Duration, Instant};
 
 use saturn_archive::{ArchiveSpan, DAY_MS};
+use saturn_cluster::Serving;
 use saturn_model::{ShardId, TimestampMs};
 use saturn_storage::ArchiveBackend as _;
 use serde::{Deserialize, Serialize};
-use saturn_cluster::node_state::Serving;
 
 use super::Archiver;
-
-
 
 /// Minimum time between two evictions, so that retention has freed the space of one before the next is
 /// requested.

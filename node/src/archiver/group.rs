@@ -3,16 +3,15 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
-use saturn_archive::{ArchiveLeaderState, ArchiveRound, ArchiveSpan, PendingObject, ShardDeletions, ShardGroup, StoreWrite};
-use saturn_cluster::{Cluster, ClusterError, ClusterSettings, Leadership, StoreEntry};
+use saturn_archive::{
+    ArchiveLeaderState, ArchiveRound, ArchiveSpan, PendingObject, ShardDeletions, ShardGroup, StoreWrite,
+};
+use saturn_cluster::{Cluster, ClusterError, ClusterSettings, Leadership, Serving, StoreEntry};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ring::{ArchivedObject, PARQUET_EXPORT, TenantSetting};
 use saturn_storage::KeyValue;
-use saturn_cluster::node_state::Serving;
 
 use super::Archiver;
-
-
 
 pub(super) struct LedShard<'a> {
     pub(super) archiver: &'a Archiver,
@@ -24,7 +23,7 @@ pub(super) fn deletions(cluster: &Cluster, shard: ShardId) -> Result<ShardDeleti
     cluster.deletions(shard).map(|(through, unsettled)| ShardDeletions { through, unsettled })
 }
 
-pub(super) fn row(StoreWrite { key, value }: StoreWrite) -> StoreEntry {
+pub(super) fn store_entry(StoreWrite { key, value }: StoreWrite) -> StoreEntry {
     StoreEntry { key, value }
 }
 
@@ -89,8 +88,16 @@ impl ShardGroup for LedShard<'_> {
         Ok(deletions(&self.serving.cluster, self.lead.shard)?)
     }
 
-    async fn write_entries(&self, rows: Vec<StoreWrite>) -> Result<()> {
-        Ok(self.serving.cluster.write_entries(self.lead, rows.into_iter().map(row).collect()).await?)
+    fn changes_often(&self, key: &[u8]) -> bool {
+        self.archiver.services.changes_often(key)
+    }
+
+    async fn write_entries(&self, writes: Vec<StoreWrite>) -> Result<()> {
+        Ok(self
+            .serving
+            .cluster
+            .write_entries(self.lead, writes.into_iter().map(store_entry).collect())
+            .await?)
     }
 
     async fn fetch_missing_samples(&self, span: ArchiveSpan) -> Result<()> {

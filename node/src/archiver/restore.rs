@@ -13,16 +13,13 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use saturn_archive::restore::{self, Catalogue};
 use saturn_archive::{ArchiveError, PREFIX, StoreWrite};
-use saturn_cluster::{ClusterSettings, Leadership, StoreEntry, replace_file};
+use saturn_cluster::{ClusterSettings, Leadership, Serving, StoreEntry, replace_file};
 use saturn_model::{ShardId, TimestampMs};
 use saturn_proto::report::RestoreReport;
 use saturn_ring::ArchiveIndex;
 use serde::{Deserialize, Serialize};
-use saturn_cluster::node_state::Serving;
 
 use super::{Archiver, group};
-
-
 
 /// The key that holds the token of the last restore that changed a group's entries.
 const RESTORED: &str = "archive/restored";
@@ -155,17 +152,12 @@ impl Archiver {
         })
     }
 
-    /// `hook` hears of the shards whose rows a restore has changed.
-    pub(crate) fn on_rows_restored(&self, hook: impl Fn(ShardId) + Send + Sync + 'static) {
-        let _ = self.rows_restored.set(Box::new(hook));
-    }
-
     /// Restores this node's shards in the background. The plan replaces an unfinished one.
     pub(crate) fn begin_restore(
         self: &Arc<Self>,
         serving: Arc<Serving>,
         mut plan: RestorePlan,
-    ) -> Result<(), String> {
+    ) -> Result<()> {
         plan.is_needed |= self.unfinished().is_some_and(|before| before.plan.is_needed);
         self.start_restore(serving, UnfinishedRestore { plan, done_from_ms: i64::MAX, lost: Vec::new() })
     }
@@ -191,17 +183,13 @@ impl Archiver {
         replace_file(&self.restore_file, &serde_json::to_vec(unfinished)?)
     }
 
-    fn start_restore(
-        self: &Arc<Self>,
-        serving: Arc<Serving>,
-        unfinished: UnfinishedRestore,
-    ) -> Result<(), String> {
+    fn start_restore(self: &Arc<Self>, serving: Arc<Serving>, unfinished: UnfinishedRestore) -> Result<()> {
         {
             let mut progress = self.progress.lock();
             if progress.restore.as_ref().is_some_and(|restore| restore.is_running) {
-                return Err("this node is restoring already: see `saturnctl archive status`".into());
+                bail!("this node is restoring already: see `saturnctl archive status`");
             }
-            self.save_progress(&serving, &unfinished).map_err(|error| format!("{error:#}"))?;
+            self.save_progress(&serving, &unfinished)?;
             progress.restore = Some(RestoreReport { is_running: true, ..RestoreReport::default() });
         }
         let archiver = Arc::clone(self);
@@ -334,10 +322,10 @@ impl Archiver {
                 .into_iter()
                 .filter(|lead| missing.contains(&lead.shard) && !has_entries(lead.shard))
             {
-                let mut entries = self.entries_to_write(serving, lead.shard, (at_ms, action)).await?;
+                let mut entries = self.entries_to_write(serving, lead.shard, at_ms, action).await?;
                 entries.push(StoreWrite { key: RESTORED.into(), value: Some(mark.clone().into()) });
                 write_in_batches(serving, lead, entries).await?;
-                self.rows_restored.get().iter().for_each(|hook| hook(lead.shard));
+                self.services.entries_restored(lead.shard);
             }
             missing.retain(|shard| !has_entries(*shard));
             if missing.is_empty() {
@@ -351,7 +339,8 @@ impl Archiver {
         &self,
         serving: &Serving,
         shard: ShardId,
-        (at_ms, action): (Option<i64>, EntriesAction),
+        at_ms: Option<i64>,
+        action: EntriesAction,
     ) -> Result<Vec<StoreWrite>> {
         let catalogue = Catalogue::read(&self.view, shard, at_ms).await?;
         let own_entries = serving.cluster.read_entries(shard, PREFIX)?;
@@ -364,8 +353,7 @@ impl Archiver {
         let mut entries = catalogue.store_writes(&self.view).await?;
         let is_of_index = |key: &[u8]| key.starts_with(PREFIX.as_bytes());
         match action {
-            EntriesAction::Drill => entries
-                .retain(|entry| !(entry.key.starts_with(b"desk/") && entry.key.ends_with(b"/alertmanager"))),
+            EntriesAction::Drill => entries.retain(|entry| !self.services.causes_notifications(&entry.key)),
             EntriesAction::Replace => {
                 entries.retain(|entry| !is_of_index(&entry.key));
                 let restored: BTreeSet<Vec<u8>> = entries.iter().map(|entry| entry.key.clone()).collect();
@@ -400,7 +388,7 @@ async fn write_in_batches(serving: &Serving, lead: Leadership, entries: Vec<Stor
     let (mut batch, mut bytes): (Vec<StoreEntry>, _) = (Vec::new(), 0);
     for entry in entries {
         bytes += entry.key.len() + entry.value.as_ref().map_or(0, Vec::len);
-        batch.push(group::row(entry));
+        batch.push(group::store_entry(entry));
         if bytes >= BATCH_BYTES {
             serving.cluster.write_entries(lead, std::mem::take(&mut batch)).await?;
             bytes = 0;

@@ -1,13 +1,15 @@
 //! Settings of rules and alerts.
 
+use saturn_alerting::{AlertingConfig, AllowedNetworks};
 use saturn_model::{Labels, TimestampMs};
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
-use saturn_alerting::AllowedNetworks;
 
-use super::settings::{ALERTING_ALERTMANAGERS, ALERTING_CONCURRENCY, ALERTING_CONFIG_FILE, ALERTING_EXTERNAL_LABELS, ALERTING_EXTERNAL_URL, ALERTING_PRIVATE_NETWORKS, HTTP_LISTEN};
+use super::settings::{
+    ALERTING_ALERTMANAGERS, ALERTING_CONCURRENCY, ALERTING_CONFIG_FILE, ALERTING_EXTERNAL_LABELS,
+    ALERTING_EXTERNAL_URL, ALERTING_PRIVATE_NETWORKS, HTTP_LISTEN,
+};
 use super::value::Value;
 use super::{ConfigError, RawSettings, read_file};
-
 
 /// The Alertmanager configuration of tenants that have none: alerts are visible, and no notifications are
 /// sent.
@@ -15,23 +17,6 @@ const BUILT_IN: &str = "\
 route: {receiver: nobody, group_by: [alertname], group_wait: 5s}
 receivers: [{name: nobody}]
 ";
-
-/// The settings of rule evaluation and notifications.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AlertingConfig {
-    /// The Alertmanager configuration of tenants that have none, in the format of the configuration API.
-    pub(crate) fallback: String,
-    /// External Alertmanagers that receive all alerts instead of the built-in one.
-    pub(crate) alertmanagers: Vec<String>,
-    /// Labels that are added to all alerts.
-    pub(crate) external_labels: Labels,
-    /// The external URL of the cluster, without a trailing slash.
-    pub(crate) external_url: String,
-    /// Maximum number of rule groups that are evaluated concurrently.
-    pub(crate) concurrency: usize,
-    /// Private networks to which notifications may be sent.
-    pub(crate) networks: AllowedNetworks,
-}
 
 /// Reads the settings.
 pub(super) fn read(raw: &RawSettings) -> Result<AlertingConfig, ConfigError> {

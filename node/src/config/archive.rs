@@ -51,15 +51,15 @@ impl ArchiveConfig {
             cache_bytes: raw.value(ARCHIVE_CACHE).integer::<u64>()? * MIB,
             evict_above_percent: raw.value(ARCHIVE_RELEASE_ABOVE).integer()?,
         };
-        config.open().map_err(ConfigError::Conflict)?;
+        config.open()?;
         Ok(Some(config))
     }
 
     /// Creates the client of the bucket, without sending a request.
-    pub(crate) fn open(&self) -> Result<Bucket, String> {
+    pub(crate) fn open(&self) -> Result<Bucket, ConfigError> {
         let secrets = self.secrets.as_ref().map(Secrets::expose).unwrap_or_default();
         Bucket::open(&self.url, Cipher::new(&secrets).allowing_unencrypted(self.allows_unencrypted))
-            .map_err(|error| format!("--{ARCHIVE_URL}: {error}"))
+            .map_err(|error| ConfigError::Conflict(format!("--{ARCHIVE_URL}: {error}")))
     }
 }
 

@@ -285,3 +285,39 @@ fn durability_has_a_default_and_tenant_overrides() {
         assert!(text.contains(wants), "{wrong}: {text}");
     }
 }
+
+#[test]
+fn aliases_work_as_flags_variables_and_yaml_keys() {
+    let effective = |args: &[&str], variables: &[(&str, &str)]| {
+        let mut texts = load_with(args, variables).expect("valid").effective.0;
+        texts.retain(|(flag, _)| *flag != settings::CONFIG_FILE);
+        texts
+    };
+    let expected = effective(
+        &[
+            "--storage.retention.half-hours=100d",
+            "--storage.retention.quarter-days=3y",
+            "--alerting.evaluations=3",
+        ],
+        &[],
+    );
+    assert_ne!(effective(&[], &[]), expected);
+    let flags =
+        ["--storage.retention.30m=100d", "--storage.retention.6h=3y", "--alerting.max-concurrent-groups=3"];
+    assert_eq!(effective(&flags, &[]), expected);
+    let variables = [
+        ("SATURN_STORAGE_RETENTION_30M", "100d"),
+        ("SATURN_STORAGE_RETENTION_6H", "3y"),
+        ("SATURN_ALERTING_MAX_CONCURRENT_GROUPS", "3"),
+    ];
+    assert_eq!(effective(&[], &variables), expected);
+    let file = yaml_file(
+        "storage:\n  retention:\n    30m: 100d\n    6h: 3y\nalerting:\n  max_concurrent_groups: 3\n",
+    );
+    assert_eq!(effective(&["--config.file", path_of(&file)], &[]), expected);
+
+    let both = yaml_file("alerting:\n  evaluations: 2\n  max_concurrent_groups: 3\n");
+    assert!(
+        error_of(&["--config.file", path_of(&both)]).contains("already set under another name in line 2")
+    );
+}

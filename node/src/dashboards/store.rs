@@ -1,78 +1,111 @@
-//! Storage of a tenant's dashboards, as versioned documents. They are read on demand, because most are rarely
-//! viewed.
+//! Storage of a tenant's dashboards, as versioned documents with the path `dashboards/UID`. They are read on
+//! demand, because most are rarely viewed.
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use saturn_cluster::documents::{Document, Documents, RequestError, encode_reply};
+use saturn_cluster::store::{StoreError, key};
 use saturn_model::TimestampMs;
-use saturn_alerting::{TenantStore, DashboardRequest, Reply, Dashboard, Document, key, put, read};
-
+use serde::{Deserialize, Serialize};
 
 /// Maximum number of dashboards per tenant.
 const DASHBOARDS_MAX: usize = 1000;
+/// The zstd level of dashboards, which are rarely written.
+const COMPRESSION_LEVEL: i32 = 9;
+/// Larger than the largest request.
+const DECOMPRESSED_BYTES_MAX: usize = 8 << 20;
 
-fn place(uid: &str) -> String {
+/// A stored dashboard.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Dashboard {
+    pub(super) uid: String,
+    pub(super) title: String,
+    pub(super) tags: Vec<String>,
+    /// The text is the result of [`compress`].
+    pub(super) document: Document,
+}
+
+/// A request about a tenant's dashboards.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum DashboardRequest {
+    /// Returns all dashboards, without their JSON.
+    List,
+    /// Returns the current version of a dashboard, or an earlier one.
+    Show { uid: String, version: Option<u64> },
+    /// Stores a dashboard and returns its version. `based_on` is the version that the author edited.
+    Set { dashboard: Dashboard, based_on: Option<u64> },
+    /// Deletes a dashboard and returns the version of the deletion.
+    Delete { uid: String, by: String },
+    /// Returns all versions of a dashboard, without their JSON.
+    Versions(String),
+}
+
+/// The dashboards of one tenant. The caller must not change them concurrently.
+#[derive(Clone, Copy)]
+pub(super) struct DashboardStore<'a>(pub(super) Documents<'a>);
+
+fn path(uid: &str) -> String {
     key(["dashboards", uid])
 }
 
-fn missing(uid: &str) -> Reply {
-    Reply::error(404, format!("there is no dashboard {uid}"))
+fn not_found(uid: &str) -> RequestError {
+    RequestError::rejected(404, format!("there is no dashboard {uid}"))
 }
 
-impl TenantStore {
-    /// Answers a question. The caller has locked the papers, so nobody else changes anything meanwhile.
-    pub(super) async fn ask_dashboards(
-        &self,
+impl DashboardStore<'_> {
+    /// Handles a request, and returns the encoded reply.
+    pub(super) async fn handle(
+        self,
         request: DashboardRequest,
         now: TimestampMs,
-    ) -> Result<Reply, String> {
+    ) -> Result<Bytes, StoreError> {
         match request {
-            DashboardRequest::List => {
-                let mut live = self.dashboards("")?;
-                live.retain(|dashboard| dashboard.document.text.is_some());
-                // The list omits the JSON.
-                live.iter_mut().for_each(|dashboard| dashboard.document.text = None);
-                Ok(Reply::ok(&live))
-            }
-            DashboardRequest::Show { uid, version } => {
-                let Some(mut dashboard) = self.dashboard(&uid)? else { return Ok(missing(&uid)) };
-                if let Some(version) = version.filter(|version| *version != dashboard.document.version) {
-                    match self.past_of(&uid)?.into_iter().find(|document| document.version == version) {
-                        Some(document) => dashboard.document = document,
-                        None => return Ok(missing(&format!("{uid} with version {version}"))),
-                    }
-                }
-                let is_there = dashboard.document.text.is_some();
-                Ok(if is_there { Reply::ok(&dashboard) } else { missing(&uid) })
-            }
+            DashboardRequest::List => encode_reply(self.list()),
+            DashboardRequest::Show { uid, version } => encode_reply(self.show(&uid, version)),
             DashboardRequest::Set { dashboard, based_on } => {
-                self.set_dashboard(dashboard, based_on, now).await
+                encode_reply(self.set(dashboard, based_on, now).await)
             }
-            DashboardRequest::Delete { uid, by } => {
-                let old = self.dashboard(&uid)?.filter(|old| old.document.text.is_some());
-                let Some(mut dashboard) = old else { return Ok(missing(&uid)) };
-                dashboard.document = Document { version: 0, at: now, by, text: None };
-                self.store_dashboard(dashboard).await
-            }
-            DashboardRequest::Versions(uid) => {
-                let current = self.dashboard(&uid)?.map(|dashboard| dashboard.document);
-                let past = self.past_of(&uid)?.into_iter().rev();
-                let all = current.into_iter().chain(past);
-                let shown = all.map(|document| Document {
-                    // The history shows only whether a version is a deletion.
-                    text: document.text.map(|_| String::new()),
-                    ..document
-                });
-                Ok(Reply::ok(&shown.collect::<Vec<_>>()))
-            }
+            DashboardRequest::Delete { uid, by } => encode_reply(self.delete(&uid, by, now).await),
+            DashboardRequest::Versions(uid) => encode_reply(self.versions(&uid)),
         }
     }
 
-    async fn set_dashboard(
-        &self,
+    fn list(self) -> Result<Vec<Dashboard>, RequestError> {
+        let mut dashboards: Vec<Dashboard> = self.0.current(&path(""))?;
+        dashboards.retain_mut(|dashboard| dashboard.document.text.take().is_some());
+        Ok(dashboards)
+    }
+
+    fn show(self, uid: &str, version: Option<u64>) -> Result<Dashboard, RequestError> {
+        let mut dashboard = self.find(uid)?.ok_or_else(|| not_found(uid))?;
+        if let Some(version) = version.filter(|version| *version != dashboard.document.version) {
+            let earlier =
+                self.0.history(&path(uid))?.into_iter().find(|document| document.version == version);
+            dashboard.document =
+                earlier.ok_or_else(|| not_found(&format!("{uid} with version {version}")))?;
+        }
+        if dashboard.document.text.is_some() { Ok(dashboard) } else { Err(not_found(uid)) }
+    }
+
+    fn versions(self, uid: &str) -> Result<Vec<Document>, RequestError> {
+        let all = self
+            .find(uid)?
+            .map(|dashboard| dashboard.document)
+            .into_iter()
+            .chain(self.0.history(&path(uid))?);
+        // The history shows only whether a version is a deletion.
+        Ok(all.map(|document| Document { text: document.text.map(|_| String::new()), ..document }).collect())
+    }
+
+    async fn set(
+        self,
         mut dashboard: Dashboard,
         based_on: Option<u64>,
         now: TimestampMs,
-    ) -> Result<Reply, String> {
-        let old = self.dashboard(&dashboard.uid)?;
-        let current = old.as_ref().filter(|old| old.document.text.is_some()).map(|old| &old.document);
+    ) -> Result<u64, RequestError> {
+        let old = self.find(&dashboard.uid)?.map(|old| old.document);
+        let current = old.as_ref().filter(|old| old.text.is_some());
         if let (Some(current), Some(based_on)) = (current, based_on)
             && current.version != based_on
         {
@@ -80,51 +113,69 @@ impl TenantStore {
                 "{} has changed the dashboard meanwhile: yours is based on version {based_on}, and it has version {} now",
                 current.by, current.version
             );
-            return Ok(Reply::error(409, text));
+            return Err(RequestError::rejected(409, text));
         }
         if current.is_none() {
-            let count = self.dashboards("")?.iter().filter(|other| other.document.text.is_some()).count();
+            let count = self.list()?.len();
             if count >= DASHBOARDS_MAX {
-                return Ok(Reply::error(
+                return Err(RequestError::rejected(
                     400,
                     format!("the tenant has {count} dashboards, which is the limit"),
                 ));
             }
         }
-        if let Some(reason) = self.store.is_full()? {
-            return Ok(Reply::error(400, reason));
-        }
+        self.0.check_space()?;
         // A client may repeat a request whose response was lost.
-        if current.is_some_and(|current| current.text == dashboard.document.text) {
-            return Ok(Reply::ok(&current.map(|current| current.version)));
+        if let Some(current) = current.filter(|current| current.text == dashboard.document.text) {
+            return Ok(current.version);
         }
         dashboard.document.at = now;
-        self.store_dashboard(dashboard).await
+        self.store(dashboard, old).await
     }
 
-    /// Stores a new version and returns its number.
-    async fn store_dashboard(&self, mut dashboard: Dashboard) -> Result<Reply, String> {
-        let old = self.dashboard(&dashboard.uid)?.map(|old| old.document);
+    async fn delete(self, uid: &str, by: String, now: TimestampMs) -> Result<u64, RequestError> {
+        let mut dashboard = self.show(uid, None)?;
+        let old =
+            std::mem::replace(&mut dashboard.document, Document { version: 0, at: now, by, text: None });
+        self.store(dashboard, Some(old)).await
+    }
+
+    /// Stores the version after `old`, and returns its number.
+    async fn store(self, mut dashboard: Dashboard, old: Option<Document>) -> Result<u64, RequestError> {
         dashboard.document.version = old.as_ref().map_or(0, |old| old.version) + 1;
-        let mut rows = self.versions(&place(&dashboard.uid), old.as_ref())?;
-        rows.push(put(format!("desk/{}/{}", self.tenant, place(&dashboard.uid)), &dashboard));
-        self.store.commit(rows).await?;
-        Ok(Reply::ok(&dashboard.document.version))
+        self.0.replace(&path(&dashboard.uid), &dashboard, old.as_ref()).await?;
+        Ok(dashboard.document.version)
     }
 
-    fn dashboard(&self, uid: &str) -> Result<Option<Dashboard>, String> {
-        Ok(self.dashboards(uid)?.into_iter().find(|dashboard| dashboard.uid == uid))
+    /// The current version of a dashboard, which may be a deletion.
+    fn find(self, uid: &str) -> Result<Option<Dashboard>, StoreError> {
+        Ok(self.0.current::<Dashboard>(&path(uid))?.into_iter().find(|dashboard| dashboard.uid == uid))
     }
+}
 
-    /// The dashboards whose uid starts with a prefix, including deleted ones.
-    fn dashboards(&self, uid: &str) -> Result<Vec<Dashboard>, String> {
-        let rows = self.store.scan(&format!("desk/{}/{}", self.tenant, place(uid)))?;
-        rows.iter().map(|(key, value)| read(key, value)).collect()
-    }
+/// Compresses the JSON of a dashboard, and encodes it as Base64.
+pub(super) fn compress(text: &str) -> std::io::Result<String> {
+    Ok(BASE64_STANDARD.encode(zstd::bulk::compress(text.as_bytes(), COMPRESSION_LEVEL)?))
+}
 
-    /// The old versions, oldest first.
-    fn past_of(&self, uid: &str) -> Result<Vec<Document>, String> {
-        let rows = self.past(&place(uid))?;
-        rows.iter().map(|(key, value)| read(key, value)).collect()
+/// Reverses [`compress`].
+pub(super) fn decompress(compressed: &str) -> anyhow::Result<String> {
+    Ok(String::from_utf8(zstd::bulk::decompress(
+        &BASE64_STANDARD.decode(compressed)?,
+        DECOMPRESSED_BYTES_MAX,
+    )?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compressed_documents_are_small_and_round_trip() {
+        let text = r#"{"type":"timeseries","title":"é"},"#.repeat(1000);
+        let compressed = compress(&text).expect("text");
+        assert!(compressed.len() < text.len() / 50, "{}", compressed.len());
+        assert_eq!(decompress(&compressed).expect("valid"), text);
+        assert!(decompress("no base64").is_err() && decompress("AAAA").is_err());
     }
 }

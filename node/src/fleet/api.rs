@@ -2,22 +2,21 @@
 //! forwarded to the leader of the tenant's inventory.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::response::Response;
 use axum::routing::{delete, get, post};
+use saturn_api::{ApiError, Caller, Filtering, Params, Permission, RouteGroup, Tenant, Warnings, success_of};
 use saturn_formats::fleet::{HEARTBEAT_PATH, Heartbeat};
 use saturn_formats::prometheus::exposition::is_legacy_name;
+use saturn_ring::AccessScope;
 use serde::Deserialize;
-use saturn_ingest::{Ingest, TenantWriter};
-use saturn_api::{ApiError, Params, Warnings, success_of, Caller, Tenant};
 
-use super::leader as fleet;
+use super::Fleet;
 use super::inventory::{FleetRequest, InventoryError};
 use super::rollout::RolloutSpec;
-
-
 
 const HEARTBEAT_BYTES_MAX: usize = 8 << 10;
 const CONFIG_BYTES_MAX: usize = 64 << 10;
@@ -33,37 +32,51 @@ struct NamePath {
     name: String,
 }
 
-pub(crate) fn write_routes(ingest: Ingest) -> Router {
+/// The routes of the fleet API.
+pub(crate) fn routes(fleet: &Arc<Fleet>) -> Vec<RouteGroup> {
+    let group = |scope, routes| RouteGroup::new(Permission::Tenant(scope), Filtering::Rejected, routes);
+    vec![
+        group(AccessScope::Write, write_routes(Arc::clone(fleet))),
+        group(AccessScope::Read, read_routes(Arc::clone(fleet))),
+        group(AccessScope::Admin, admin_routes(Arc::clone(fleet))),
+    ]
+}
+
+fn write_routes(fleet: Arc<Fleet>) -> Router {
     Router::new()
         .route(HEARTBEAT_PATH, post(heartbeat))
         .layer(DefaultBodyLimit::max(HEARTBEAT_BYTES_MAX))
-        .with_state(ingest)
+        .with_state(fleet)
 }
 
-pub(crate) fn read_routes(ingest: Ingest) -> Router {
-    Router::new().route("/api/v1/agents", get(list)).with_state(ingest)
+fn read_routes(fleet: Arc<Fleet>) -> Router {
+    Router::new().route("/api/v1/agents", get(list)).with_state(fleet)
 }
 
-pub(crate) fn admin_routes(ingest: Ingest) -> Router {
+fn admin_routes(fleet: Arc<Fleet>) -> Router {
     let about = |request: fn(String) -> FleetRequest| {
-        async move |ingest, tenant, Path(NamePath { name })| forward(ingest, tenant, request(name)).await
+        async move |fleet, tenant, Path(NamePath { name })| forward(fleet, tenant, request(name)).await
     };
     Router::new()
         .route(
             "/api/v1/admin/agents",
-            delete(async |ingest, tenant| forward(ingest, tenant, FleetRequest::Clear).await),
+            delete(async |fleet, tenant| forward(fleet, tenant, FleetRequest::Clear).await),
         )
         .route("/api/v1/agents/hosts/{name}", delete(about(FleetRequest::Retire)).post(tag))
         .route(
             "/api/v1/agents/configs/{name}",
             get(about(FleetRequest::GetConfig)).post(set_config).delete(about(FleetRequest::DeleteConfig)),
         )
-        .with_state(ingest)
+        .with_state(fleet)
 }
 
-async fn forward(State(ingest): State<Ingest>, Tenant(tenant): Tenant, request: FleetRequest) -> ApiResult {
-    let response = async { fleet::ask(&TenantWriter::new(&ingest, &tenant.id)?, &request).await };
-    match response.await.map_err(|error| ApiError::unavailable(error.message))? {
+async fn forward(
+    State(fleet): State<Arc<Fleet>>,
+    Tenant(tenant): Tenant,
+    request: FleetRequest,
+) -> ApiResult {
+    let response = fleet.call_leader(&tenant.id, &request).await;
+    match response.map_err(|error| ApiError::unavailable(error.to_string()))? {
         Ok(data) => Ok(success_of(&data, &Warnings::default())),
         Err(InventoryError::NotFound(text)) => Err(ApiError::not_found(text)),
         Err(InventoryError::OverLimit(text)) => Err(ApiError::too_many(text)),
@@ -84,7 +97,7 @@ fn pairs(params: &Params, parameter: &str) -> Result<BTreeMap<String, String>, A
     pairs.collect()
 }
 
-async fn heartbeat(ingest: State<Ingest>, tenant: Tenant, body: String) -> ApiResult {
+async fn heartbeat(fleet: State<Arc<Fleet>>, tenant: Tenant, body: String) -> ApiResult {
     let heartbeat: Heartbeat = serde_json::from_str(&body)
         .map_err(|error| ApiError::bad_data(format!("invalid heartbeat: {error}")))?;
     if !(1..=NAME_BYTES_MAX).contains(&heartbeat.name.len()) {
@@ -92,14 +105,14 @@ async fn heartbeat(ingest: State<Ingest>, tenant: Tenant, body: String) -> ApiRe
             "invalid heartbeat: its name must have 1 to {NAME_BYTES_MAX} bytes"
         )));
     }
-    forward(ingest, tenant, FleetRequest::Heartbeat(Box::new(heartbeat))).await
+    forward(fleet, tenant, FleetRequest::Heartbeat(Box::new(heartbeat))).await
 }
 
-async fn list(ingest: State<Ingest>, tenant: Tenant, params: Params) -> ApiResult {
+async fn list(fleet: State<Arc<Fleet>>, tenant: Tenant, params: Params) -> ApiResult {
     let (selector, limit) =
         (pairs(&params, "label")?, params.limit()?.unwrap_or(DEFAULT_LIMIT).min(LIMIT_MAX));
     forward(
-        ingest,
+        fleet,
         tenant,
         FleetRequest::List { selector, only_silent: params.get("silent") == Some("true"), limit },
     )
@@ -107,18 +120,18 @@ async fn list(ingest: State<Ingest>, tenant: Tenant, params: Params) -> ApiResul
 }
 
 async fn tag(
-    ingest: State<Ingest>,
+    fleet: State<Arc<Fleet>>,
     tenant: Tenant,
     Path(NamePath { name }): Path<NamePath>,
     params: Params,
 ) -> ApiResult {
-    forward(ingest, tenant, FleetRequest::Tag(name, pairs(&params, "tag")?)).await
+    forward(fleet, tenant, FleetRequest::Tag(name, pairs(&params, "tag")?)).await
 }
 
 /// Only the agents can validate the configuration fully: what it may set depends on their own files and
 /// versions.
 async fn set_config(
-    ingest: State<Ingest>,
+    fleet: State<Arc<Fleet>>,
     tenant: Tenant,
     caller: Caller,
     Path(NamePath { name }): Path<NamePath>,
@@ -148,5 +161,5 @@ async fn set_config(
         step_ms,
         is_at_once: params.get("at_once") == Some("true"),
     };
-    forward(ingest, tenant, FleetRequest::SetConfig(name, spec)).await
+    forward(fleet, tenant, FleetRequest::SetConfig(name, spec)).await
 }

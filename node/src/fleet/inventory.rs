@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use saturn_formats::fleet::{AgentReport, FleetReport, Heartbeat, HeartbeatResponse};
 use saturn_model::{Labels, LabelsBuilder, METRIC_NAME, STALE_NAN_BITS};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::rollout::{Rollout, RolloutSpec, Version, selects};
 
@@ -43,6 +43,17 @@ pub(crate) enum FleetRequest {
     Clear,
 }
 
+/// The response to a [`FleetRequest`], as the `data` of the HTTP response.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum FleetResponse {
+    Heartbeat(HeartbeatResponse),
+    List(FleetReport),
+    Config { id: String, text: String },
+    ConfigStored { id: String },
+    Done {},
+}
+
 /// The reason why an inventory rejects a request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum InventoryError {
@@ -73,12 +84,12 @@ struct Agent {
 
 /// The agents and remote configurations of one tenant.
 #[derive(Default)]
-pub(super) struct Inventory {
+pub(crate) struct Inventory {
     agents: BTreeMap<String, Agent>,
     configs: BTreeMap<String, Rollout>,
     /// The last version of any configuration. Versions are never reused, because agents remember which ones
     /// they rejected.
-    pub(super) last_version: u64,
+    pub(crate) last_version: u64,
     bytes: usize,
     /// The keys of the entries that have not been stored yet.
     changed: BTreeSet<String>,
@@ -87,7 +98,7 @@ pub(super) struct Inventory {
 
 impl Inventory {
     /// Loads an entry that a previous leader stored.
-    pub(super) fn load(&mut self, key: &str, entry: &[u8], now_ms: i64) -> serde_json::Result<()> {
+    pub(crate) fn load(&mut self, key: &str, entry: &[u8], now_ms: i64) -> serde_json::Result<()> {
         match key.split_once('/') {
             Some(("configs", name)) => {
                 _ = self.configs.insert(name.to_owned(), serde_json::from_slice(entry)?)
@@ -114,7 +125,7 @@ impl Inventory {
     }
 
     /// Returns the changed entries by key. `None` removes an entry.
-    pub(super) fn take_changes(&mut self) -> Vec<(String, Option<String>)> {
+    pub(crate) fn take_changes(&mut self) -> Vec<(String, Option<String>)> {
         let changed = std::mem::take(&mut self.changed);
         let entry = |key: &str| match key.split_once('/')? {
             ("agents", name) => Some(encode_agent(&self.agents.get(name)?.report)),
@@ -123,30 +134,30 @@ impl Inventory {
         changed.iter().map(|key| (key.clone(), entry(key))).collect()
     }
 
-    pub(super) fn handle(
+    pub(crate) fn handle(
         &mut self,
         request: FleetRequest,
         agents_max: u64,
         now_ms: i64,
-    ) -> Result<Value, InventoryError> {
+    ) -> Result<FleetResponse, InventoryError> {
         let missing =
             |what: &str, name: &str| InventoryError::NotFound(format!("there is no {what} {name:?}"));
         match request {
             FleetRequest::Heartbeat(heartbeat) => {
-                return Ok(json!(self.heartbeat(*heartbeat, agents_max, now_ms)?));
+                return Ok(FleetResponse::Heartbeat(self.heartbeat(*heartbeat, agents_max, now_ms)?));
             }
             FleetRequest::List { selector, only_silent, limit } => {
-                return Ok(json!(
+                return Ok(FleetResponse::List(
                     self.report(
                         |agent| selects(&selector, agent) && (agent.is_silent || !only_silent),
-                        limit
-                    )
+                        limit,
+                    ),
                 ));
             }
             FleetRequest::GetConfig(name) => {
                 let Version { id, spec } =
                     &self.configs.get(&name).ok_or_else(|| missing("configuration", &name))?.latest;
-                return Ok(json!({"id": id, "text": spec.text}));
+                return Ok(FleetResponse::Config { id: id.clone(), text: spec.text.clone() });
             }
             FleetRequest::Tag(name, mut tags) => {
                 let mut report =
@@ -168,7 +179,7 @@ impl Inventory {
                 let (id, before) = (format!("{name}@{}", self.last_version), self.configs.remove(&name));
                 self.changed.insert(format!("configs/{name}"));
                 self.configs.insert(name, Rollout::new(Version { id: id.clone(), spec }, before, now_ms));
-                return Ok(json!({"id": id}));
+                return Ok(FleetResponse::ConfigStored { id });
             }
             FleetRequest::Clear => {
                 self.agents.keys().cloned().collect::<Vec<_>>().iter().for_each(|name| _ = self.remove(name));
@@ -180,7 +191,7 @@ impl Inventory {
                 self.changed.insert(format!("configs/{name}"));
             }
         }
-        Ok(json!({}))
+        Ok(FleetResponse::Done {})
     }
 
     fn put(&mut self, report: AgentReport) -> Result<(), InventoryError> {
@@ -260,7 +271,7 @@ impl Inventory {
     }
 
     /// Marks agents as silent, and advances rollouts.
-    pub(super) fn advance(&mut self, now_ms: i64) {
+    pub(crate) fn advance(&mut self, now_ms: i64) {
         let mut forgotten = Vec::new();
         for (name, Agent { report, .. }) in &mut self.agents {
             let silent_ms = now_ms - report.last_seen_ms;
@@ -283,7 +294,7 @@ impl Inventory {
 
     /// The series of all agents, including silent ones, and stale markers for the series that ended since the
     /// last call.
-    pub(super) fn samples(&mut self) -> Vec<(Labels, f64)> {
+    pub(crate) fn samples(&mut self) -> Vec<(Labels, f64)> {
         let mut samples = Vec::new();
         for Agent { report: AgentReport { heartbeat, tags, last_seen_ms, is_silent, .. }, .. } in
             self.agents.values()
@@ -347,9 +358,10 @@ mod tests {
             step_ms: 120_000,
             is_at_once: false,
         };
-        let id = inventory.handle(FleetRequest::SetConfig("c".into(), spec), 0, 0).expect("room")["id"]
-            .as_str()
-            .map(str::to_owned);
+        let id =
+            json!(inventory.handle(FleetRequest::SetConfig("c".into(), spec), 0, 0).expect("room"))["id"]
+                .as_str()
+                .map(str::to_owned);
         let (mut counts, mut takers) = (Vec::new(), 0);
         for now_ms in (0..10).map(|minute| minute * 60_000) {
             for agent in agents.iter_mut() {

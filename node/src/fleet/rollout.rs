@@ -22,10 +22,10 @@ pub(crate) struct RolloutSpec {
 
 /// One version of a remote configuration.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Version {
-    pub(super) id: String,
+pub(crate) struct Version {
+    pub(crate) id: String,
     #[serde(rename = "order")]
-    pub(super) spec: RolloutSpec,
+    pub(crate) spec: RolloutSpec,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -37,8 +37,8 @@ enum State {
 
 /// The state of a configuration's rollout.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Rollout {
-    pub(super) latest: Version,
+pub(crate) struct Rollout {
+    pub(crate) latest: Version,
     /// The last version that reached all agents. Agents that the latest version has not reached run this one.
     proven: Option<Version>,
     state: State,
@@ -47,7 +47,7 @@ pub(super) struct Rollout {
 }
 
 /// Whether an agent's name (`instance`), tags, labels or facts match a selector.
-pub(super) fn selects(selector: &BTreeMap<String, String>, agent: &AgentReport) -> bool {
+pub(crate) fn selects(selector: &BTreeMap<String, String>, agent: &AgentReport) -> bool {
     let get = |name: &String| {
         [&agent.tags, &agent.heartbeat.labels, &agent.heartbeat.facts]
             .into_iter()
@@ -75,7 +75,7 @@ impl Version {
             .or((agent.is_silent && agent.offered.as_ref() == Some(&self.id)).then_some("it fell silent"))
     }
 
-    pub(super) fn offer(&self, agent: &AgentReport) -> ConfigOffer {
+    pub(crate) fn offer(&self, agent: &AgentReport) -> ConfigOffer {
         let is_known = self.runs_on(agent) || self.failure(agent).is_some();
         ConfigOffer {
             id: self.id.clone(),
@@ -85,14 +85,14 @@ impl Version {
 }
 
 impl Rollout {
-    pub(super) fn new(latest: Version, before: Option<Self>, now_ms: i64) -> Self {
+    pub(crate) fn new(latest: Version, before: Option<Self>, now_ms: i64) -> Self {
         let step = if latest.spec.is_at_once { PERCENTS.len() - 1 } else { 0 };
         let proven = before
             .and_then(|before| if before.state == State::Done { Some(before.latest) } else { before.proven });
         Self { latest, proven, state: State::Rolling { step, since_ms: now_ms }, canary: None }
     }
 
-    pub(super) fn version_for(&self, agent: &AgentReport) -> Option<&Version> {
+    pub(crate) fn version_for(&self, agent: &AgentReport) -> Option<&Version> {
         let name = &agent.heartbeat.name;
         let is_reached = match self.state {
             State::Done => return Some(&self.latest).filter(|latest| latest.is_for(agent)),
@@ -110,7 +110,7 @@ impl Rollout {
     }
 
     /// Records the version that an agent was offered. Returns whether the state changed.
-    pub(super) fn record_offer(&mut self, agent: &AgentReport, now_ms: i64) -> bool {
+    pub(crate) fn record_offer(&mut self, agent: &AgentReport, now_ms: i64) -> bool {
         let (State::Rolling { since_ms, .. }, None) = (&mut self.state, &self.canary) else { return false };
         if agent.offered.as_ref() == Some(&self.latest.id) {
             (self.canary, *since_ms) = (Some(agent.heartbeat.name.clone()), now_ms);
@@ -120,7 +120,7 @@ impl Rollout {
 
     /// Stops the rollout if it failed on over 1% of its agents, or takes the next step. Returns whether the
     /// state changed.
-    pub(super) fn advance<'a>(&mut self, agents: impl Iterator<Item = &'a AgentReport>, now_ms: i64) -> bool {
+    pub(crate) fn advance<'a>(&mut self, agents: impl Iterator<Item = &'a AgentReport>, now_ms: i64) -> bool {
         let (State::Rolling { step, since_ms }, latest) = (self.state.clone(), &self.latest) else {
             return false;
         };
@@ -145,7 +145,7 @@ impl Rollout {
         true
     }
 
-    pub(super) fn report<'a>(&self, agents: impl Iterator<Item = &'a AgentReport>) -> ConfigReport {
+    pub(crate) fn report<'a>(&self, agents: impl Iterator<Item = &'a AgentReport>) -> ConfigReport {
         let (latest, mut reason) = (&self.latest, None);
         let state = match &self.state {
             State::Rolling { step: 0, .. } => "1 agent".to_owned(),

@@ -300,7 +300,22 @@ pub const KEY_SETTINGS: &[TenantSetting] = &[
 /// Name of the API key setting that gives the key's requests priority.
 pub const CRITICAL: &str = "critical";
 
+/// Other names that operators may use for tenant settings, each with the name that is stored and shown.
+pub const TENANT_SETTING_ALIASES: [(&str, &str); 4] = [
+    ("retention_5m", RETENTION_5M),
+    ("retention_30m", RETENTION_30M),
+    ("retention_6h", RETENTION_6H),
+    ("parquet_export", PARQUET_EXPORT),
+];
+
 impl TenantSetting {
+    /// Replaces an alias with the name of its setting, and keeps any selector.
+    pub fn resolve_alias(name: &str) -> String {
+        let (setting, selector) = name.split_at(name.find('{').unwrap_or(name.len()));
+        let aliased = TENANT_SETTING_ALIASES.iter().find(|(alias, _)| *alias == setting);
+        format!("{}{selector}", aliased.map_or(setting, |(_, stored)| stored))
+    }
+
     /// Returns the tenant setting with this name, ignoring any selector.
     pub fn by_name(name: &str) -> Option<&'static Self> {
         let name = split_selector(name).map_or(name, |(name, _)| name);

@@ -4,6 +4,21 @@ use saturn_model::TenantId;
 
 pub(crate) const CONFIG_FILE: &str = "config.file";
 
+/// Flags that have a second name, each with that alias. It also works in the environment and in YAML.
+const ALIASES: [(&str, &str); 3] = [
+    ("storage.retention.half-hours", "storage.retention.30m"),
+    ("storage.retention.quarter-days", "storage.retention.6h"),
+    ("alerting.evaluations", "alerting.max-concurrent-groups"),
+];
+
+fn yaml_path(flag: &str) -> String {
+    flag.replace('-', "_")
+}
+
+fn env(flag: &str) -> String {
+    format!("SATURN_{}", flag.replace(['.', '-'], "_").to_uppercase())
+}
+
 /// The syntax of a setting's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -63,12 +78,22 @@ pub(crate) struct Setting {
 impl Setting {
     /// The dotted path of the YAML key. `--config.file` has none.
     pub(crate) fn yaml_path(&self) -> Option<String> {
-        (self.flag != CONFIG_FILE).then(|| self.flag.replace('-', "_"))
+        (self.flag != CONFIG_FILE).then(|| yaml_path(self.flag))
     }
 
-    /// The environment variable.
-    pub(crate) fn env(&self) -> String {
-        format!("SATURN_{}", self.flag.replace(['.', '-'], "_").to_uppercase())
+    /// The second name of the flag, if it has one.
+    pub(crate) fn alias(&self) -> Option<&'static str> {
+        ALIASES.iter().find(|(flag, _)| *flag == self.flag).map(|(_, alias)| *alias)
+    }
+
+    /// The YAML keys, including that of the alias.
+    pub(crate) fn yaml_paths(&self) -> impl Iterator<Item = String> {
+        self.yaml_path().into_iter().chain(self.alias().map(yaml_path))
+    }
+
+    /// The environment variables, including that of the alias, in the order of precedence.
+    pub(crate) fn env_names(&self) -> impl Iterator<Item = String> {
+        std::iter::once(self.flag).chain(self.alias()).map(env)
     }
 
     /// A description of the accepted values, for error messages.
@@ -112,7 +137,7 @@ impl Setting {
         if !self.default.is_empty() {
             note(format!("default: {}", self.default));
         }
-        note(format!("env: {}", self.env()));
+        note(format!("env: {}", env(self.flag)));
         text
     }
 

@@ -1,14 +1,15 @@
 //! Checks that the table of settings is consistent and matches the reference documentation.
 
-use saturn_ring::{TENANT_SETTINGS, TenantConfigs, TenantSetting};
+use saturn_ring::{TENANT_SETTING_ALIASES, TENANT_SETTINGS, TenantConfigs, TenantSetting};
 use saturn_test_support::interface;
 
 use super::*;
 
 fn row(setting: &Setting) -> String {
     let Setting { flag, unit, min, max, default, help, .. } = setting;
-    let names = [Some(format!("--{flag}")), setting.yaml_path(), Some(setting.env())];
-    let names: Vec<String> = names.iter().flatten().map(|name| format!("`{name}`")).collect();
+    let flags = std::iter::once(*flag).chain(setting.alias()).map(|flag| format!("--{flag}"));
+    let names = flags.chain(setting.yaml_paths()).chain(setting.env_names());
+    let names: Vec<String> = names.map(|name| format!("`{name}`")).collect();
     let default = if default.is_empty() { String::new() } else { format!("`{default}`") };
     let values = match setting.kind {
         Kind::Choice(words) => format!(" One of `{}`.", words.join("`, `")),
@@ -21,7 +22,9 @@ fn row(setting: &Setting) -> String {
 fn row_of_tenants(setting: &TenantSetting) -> String {
     let [default, min, max] = [TenantConfigs::default().value(None, setting), setting.min, setting.max]
         .map(|value| setting.format_value(value));
-    format!("| `{}` | {default} | {min} | {max} | {} |\n", setting.name, setting.help)
+    let alias = TENANT_SETTING_ALIASES.iter().find(|(_, name)| *name == setting.name);
+    let alias = alias.map(|(alias, _)| format!("<br>`{alias}`")).unwrap_or_default();
+    format!("| `{}`{alias} | {default} | {min} | {max} | {} |\n", setting.name, setting.help)
 }
 
 #[test]
@@ -56,13 +59,14 @@ fn the_reference_has_the_public_interface() {
     let mut entries = interface::of_command("saturn", &crate::config::command());
     entries.extend(interface::of_command("saturn demo", &crate::demo::command()));
     for setting in SETTINGS {
-        entries.push(format!("saturn ${}", setting.env()));
-        entries.extend(setting.yaml_path().map(|path| format!("YAML {path}")));
+        entries.extend(setting.env_names().map(|name| format!("saturn ${name}")));
+        entries.extend(setting.yaml_paths().map(|path| format!("YAML {path}")));
         if let Kind::Choice(words) = setting.kind {
             entries.extend(words.iter().map(|word| format!("saturn --{}={word}", setting.flag)));
         }
     }
     entries.extend(TENANT_SETTINGS.iter().map(|setting| format!("tenant setting {}", setting.name)));
+    entries.extend(TENANT_SETTING_ALIASES.map(|(alias, _)| format!("tenant setting {alias}")));
     interface::check("saturn", entries);
 }
 
@@ -70,8 +74,8 @@ fn the_reference_has_the_public_interface() {
 fn names_follow_from_the_flag() {
     let setting = named(CLUSTER_REPLICATION_FACTOR);
     assert_eq!(setting.yaml_path().as_deref(), Some("cluster.replication_factor"));
-    assert_eq!(setting.env(), "SATURN_CLUSTER_REPLICATION_FACTOR");
-    assert_eq!(named(DATA_DIR).env(), "SATURN_DATA_DIR");
+    assert_eq!(setting.env_names().collect::<Vec<_>>(), ["SATURN_CLUSTER_REPLICATION_FACTOR"]);
+    assert_eq!(named(DATA_DIR).env_names().collect::<Vec<_>>(), ["SATURN_DATA_DIR"]);
     assert_eq!(named(CONFIG_FILE).yaml_path(), None);
 }
 

@@ -1,0 +1,147 @@
+//! Creates the services of a node, connects them, and starts their background tasks.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use saturn_alerting::{Alerting, DataPaths};
+use saturn_api::{AuditLog, Authenticator, Limiter, Pipeline, RateLimitService};
+use saturn_cluster::tasks::TaskGuard;
+use saturn_cluster::{NodeContext, Services};
+use saturn_ingest::{Ingest, IngestConfig};
+use saturn_query_frontend::{FrontendConfig, QueryApi};
+use saturn_ring::Member;
+use tokio::runtime::Handle;
+
+use crate::admin::status::DiskProbe;
+use crate::admin::{AdminState, NodeInfo};
+use crate::archiver::{ArchiveService, Archiver};
+use crate::canary::Canary;
+use crate::config::Config;
+use crate::dashboards::Dashboards;
+use crate::fleet::Fleet;
+use crate::reload::Reloader;
+use crate::rpc;
+use crate::usage::UsageRecorder;
+
+/// What the services need from the process that runs them.
+pub(crate) struct Host<'a> {
+    pub(crate) me: &'a Member,
+    pub(crate) context: NodeContext,
+    pub(crate) registry: &'a Arc<Mutex<Registry>>,
+    pub(crate) audit: AuditLog,
+    pub(crate) reloader: Arc<Reloader>,
+    /// The threads for writes and other long work.
+    pub(crate) workers: Handle,
+}
+
+/// The services of a node.
+pub(crate) struct NodeServices {
+    pub(crate) pipeline: Pipeline,
+    pub(crate) ingest: Ingest,
+    pub(crate) queries: QueryApi,
+    pub(crate) alerting: Arc<Alerting>,
+    pub(crate) admin: AdminState,
+    pub(crate) dashboards: Arc<Dashboards>,
+    pub(crate) fleet: Arc<Fleet>,
+    pub(crate) usage: Arc<UsageRecorder>,
+    /// `None` if no archive is configured.
+    pub(crate) archiver: Option<Arc<Archiver>>,
+    rate_limits: Arc<RateLimitService>,
+    canary: Option<Arc<Canary>>,
+}
+
+impl NodeServices {
+    /// Creates the services. They respond as unavailable until the node has joined its cluster.
+    pub(crate) fn new(config: &Config, host: Host<'_>, services: &Services) -> anyhow::Result<Self> {
+        let Host { me, context, audit, reloader, workers, .. } = host;
+        let (state, registry) = (&context.state, &mut *host.registry.lock());
+        let (has_secret, web) = (config.secret.is_some(), config.web.clone());
+        let authenticator =
+            Arc::new(Authenticator::new(state.clone(), has_secret, config.allows_anonymous, web, audit));
+        let limiter = Arc::new(Limiter::new(registry));
+        let ingest_config =
+            IngestConfig { fingerprints_max: config.fingerprints_max(), workers: workers.clone() };
+        let ingest = Ingest::new(context.clone(), ingest_config, Arc::clone(&limiter), registry);
+        let frontend_config = FrontendConfig {
+            results_cache_bytes_max: config.results_cache_bytes_max(),
+            ..FrontendConfig::default()
+        };
+        let queries = QueryApi::new(context.clone(), frontend_config, Arc::clone(&limiter), registry);
+        let (frontend, appender) = (queries.frontend(), ingest.appender());
+        let paths =
+            DataPaths { frontend: Arc::clone(frontend), appender: appender.clone(), delays: ingest.delays() };
+        let archiver = config.archive.clone().map(|archive| {
+            Archiver::new(
+                context.clone(),
+                services.clone(),
+                archive,
+                &config.data_dir,
+                workers.clone(),
+                registry,
+            )
+        });
+        let archiver = archiver.transpose()?;
+        let canary = |tenant| Arc::new(Canary::new(tenant, state.clone(), appender.clone(), registry));
+        let canary = config.canary.clone().map(canary);
+        let admin = AdminState {
+            state: state.clone(),
+            authenticator: Arc::clone(&authenticator),
+            frontend: Arc::clone(frontend),
+            clock: Arc::clone(&context.clock),
+            registry: Arc::clone(host.registry),
+            disk: DiskProbe::default(),
+            info: Arc::new(NodeInfo {
+                node_id: me.id.clone(),
+                zone: me.zone.clone(),
+                started: jiff::Timestamp::now(),
+            }),
+            reloader,
+            archiver: archiver.clone(),
+        };
+        let usage = UsageRecorder {
+            node: context.clone(),
+            limiter: Arc::clone(&limiter),
+            queries: queries.clone(),
+            appender: appender.clone(),
+        };
+        Ok(Self {
+            alerting: Arc::new(Alerting::new(context.clone(), config.alerting.clone(), paths, registry)?),
+            dashboards: Arc::new(Dashboards::new(context.clone())),
+            fleet: Arc::new(Fleet::new(context.clone(), appender, workers)),
+            rate_limits: Arc::new(RateLimitService::new(state.clone(), Arc::clone(&limiter))),
+            usage: Arc::new(usage),
+            pipeline: Pipeline { authenticator, limiter, admin_api: config.admin },
+            ingest,
+            queries,
+            admin,
+            archiver,
+            canary,
+        })
+    }
+
+    /// Lets the services handle the requests of other nodes.
+    pub(crate) fn register(&self, services: &Services) {
+        services.register(rpc::ALERTING, Arc::clone(&self.alerting) as _);
+        services.register(rpc::DASHBOARDS, Arc::clone(&self.dashboards) as _);
+        services.register(rpc::FLEET, Arc::clone(&self.fleet) as _);
+        services.register(rpc::INGEST, Arc::new(self.ingest.clone()));
+        services.register(rpc::RATE_LIMITS, Arc::clone(&self.rate_limits) as _);
+        services.register(rpc::ARCHIVER, Arc::new(ArchiveService(self.archiver.clone())));
+        services.register_query_handler(Arc::new(self.queries.clone()));
+    }
+
+    /// Starts the background tasks, which end when their guards are dropped.
+    pub(crate) fn start(&self) -> Vec<TaskGuard> {
+        let mut tasks = vec![
+            TaskGuard::spawn("rules and alerts", Arc::clone(&self.alerting).run()),
+            TaskGuard::spawn("ingestion", self.ingest.clone().run()),
+            TaskGuard::spawn("rate limits", Arc::clone(&self.rate_limits).run()),
+            TaskGuard::spawn("fleet", Arc::clone(&self.fleet).run()),
+            TaskGuard::spawn("usage", Arc::clone(&self.usage).run()),
+        ];
+        tasks.extend(self.archiver.clone().map(|archiver| TaskGuard::spawn("archive", archiver.run())));
+        tasks.extend(self.canary.clone().map(|canary| TaskGuard::spawn("canary", canary.run())));
+        tasks
+    }
+}

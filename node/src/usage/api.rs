@@ -1,0 +1,101 @@
+//! HTTP API of usage reports and unused metrics.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use axum::response::Response;
+use axum::routing::get;
+use saturn_api::{
+    ApiError, Filtering, Params, Permission, RouteGroup, Tenant, Tenants, Warnings, form_routes, success_of,
+};
+use saturn_cluster::clock;
+use saturn_model::TenantId;
+use saturn_proto::report::{LabelReport, UnusedReport};
+use saturn_ring::AccessScope;
+
+use super::UsageRecorder;
+
+/// Default time range of a usage report.
+const USAGE_MS: i64 = 24 * 3_600_000;
+
+/// Minimum step of a usage report, because usage is recorded once a minute.
+const USAGE_STEP_MS_MIN: i64 = 60_000;
+
+/// Default time within which a metric must have been read to count as used.
+const UNUSED_MS: i64 = 30 * 86_400_000;
+/// Minimum of that time, because reads are recorded once an hour.
+const UNUSED_MS_MIN: i64 = 3_600_000;
+
+/// The routes of the usage API.
+pub(crate) fn routes(recorder: &Arc<UsageRecorder>) -> Vec<RouteGroup> {
+    let group = |permission, path, handler| {
+        let routes = form_routes(Router::new().route(path, handler)).with_state(Arc::clone(recorder));
+        RouteGroup::new(permission, Filtering::Rejected, routes)
+    };
+    vec![
+        group(Permission::Tenant(AccessScope::Read), "/api/v1/usage", get(usage_of_tenant)),
+        group(Permission::Cluster(AccessScope::Read), "/api/v1/status/usage", get(usage_of_all)),
+        group(Permission::Tenant(AccessScope::Read), "/api/v1/cardinality/unused", get(unused))
+            .rate_limited(),
+    ]
+}
+
+/// `GET /api/v1/status/usage`: the usage of all tenants, or of those in the parameter `tenant`.
+async fn usage_of_all(
+    State(recorder): State<Arc<UsageRecorder>>,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let named = params.all("tenant").map(TenantId::new).collect::<Result<Vec<_>, _>>();
+    let named = named.map_err(|error| ApiError::parameter("tenant", &error.to_string()))?;
+    show_usage(&recorder, Some(&named[..]).filter(|named| !named.is_empty()), &params).await
+}
+
+/// `GET /api/v1/usage`: the usage of the request's tenants.
+async fn usage_of_tenant(
+    State(recorder): State<Arc<UsageRecorder>>,
+    tenants: Tenants,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let named: Vec<_> = tenants.iter().map(|tenant| tenant.id.clone()).collect();
+    show_usage(&recorder, Some(&named), &params).await
+}
+
+async fn show_usage(
+    recorder: &UsageRecorder,
+    tenants: Option<&[TenantId]>,
+    params: &Params,
+) -> Result<Response, ApiError> {
+    let end = params.time("end")?.map_or_else(|| recorder.node.clock.now_ms(), |time| time.0);
+    let start = params.time("start")?.map_or(end - USAGE_MS, |time| time.0);
+    let step = params.duration_ms("step")?.unwrap_or(3_600_000);
+    if start >= end {
+        return Err(ApiError::parameter("end", "end timestamp must be after start time"));
+    }
+    if step < USAGE_STEP_MS_MIN {
+        return Err(ApiError::parameter("step", "usage is written down every minute: expected at least 1m"));
+    }
+    let found = recorder.report(tenants, start..end, step).await?;
+    Ok(success_of(&found, &Warnings::default()))
+}
+
+/// `GET /api/v1/cardinality/unused`: the active metrics that no query and no rule has read within `last`.
+async fn unused(
+    State(recorder): State<Arc<UsageRecorder>>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let last_ms = params.duration_ms("last")?.unwrap_or(UNUSED_MS);
+    if last_ms < UNUSED_MS_MIN {
+        return Err(ApiError::parameter("last", "expected at least 1h"));
+    }
+    let counts = recorder.queries.count_by_metric(&tenant, &params).await?;
+    let (read, since) = recorder.read_metrics(&tenant.id, last_ms).await?;
+    let unread = counts.series_by_metric.into_iter().filter(|(metric, _)| !read.contains(metric));
+    let report = UnusedReport {
+        series: counts.series,
+        metrics: unread.map(|(name, count)| LabelReport { name, count }).collect(),
+        since: since.map(clock::rfc3339),
+    };
+    Ok(success_of(&report, &Warnings::default()))
+}
