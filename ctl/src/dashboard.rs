@@ -55,11 +55,12 @@ Example:
         #[command(flatten)]
         tenant: TenantArg,
     },
-    /// Mark all graphs of a tenant with something that happened, such as a deployment.
+    /// Add an annotation, such as a deployment, to all graphs of a tenant.
     #[command(after_help = "\
 Example:
-  saturnctl dashboard mark 'payment 2.4.1 deployed' --label service=payment")]
-    Mark(AnnotationArgs),
+  saturnctl dashboard annotate 'payment 2.4.1 deployed' --label service=payment")]
+    #[command(visible_alias = "mark")]
+    Annotate(AnnotationArgs),
 }
 
 #[derive(Args)]
@@ -184,7 +185,7 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
                 format_table(&["VERSION", "TIME", "WHAT", "BY"], &rows)
             })?;
         }
-        DashboardCommand::Mark(args) => {
+        DashboardCommand::Annotate(args) => {
             let mut form = vec![("text", args.text.clone())];
             form.extend(args.labels.iter().map(|label| ("label", label.clone())));
             form.extend(args.time.map(|time| ("time", time::unix_seconds(time.unix_ms(time::now_ms())))));

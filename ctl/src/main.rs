@@ -350,8 +350,8 @@ mod tests {
 
     #[test]
     fn the_reference_has_the_public_interface() {
-        use Exit::{Aborted, Failure, Incomplete, Problem, Success, TimedOut, Usage};
-        let codes = [Success, Failure, Usage, Problem, Aborted, TimedOut, Incomplete];
+        use Exit::{Failure, Incomplete, Problem, Refused, Success, TimedOut, Usage};
+        let codes = [Success, Failure, Usage, Problem, Refused, TimedOut, Incomplete];
         let codes = codes.map(|exit| format!("exit code {}: {exit:?}", exit as u8));
         interface::check(
             "saturnctl",

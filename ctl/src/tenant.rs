@@ -163,7 +163,7 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
                 && std::io::stdin().is_terminal()
                 && !confirm_shorter_retention(api, target, &form).await?
             {
-                return Ok(Exit::Aborted);
+                return Ok(Exit::Refused);
             }
             change(api, target, &form).await?
         }

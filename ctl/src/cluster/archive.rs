@@ -220,7 +220,7 @@ async fn restore(
         at_ms.map_or("the latest state".to_owned(), |at_ms| format!("the state of {}", rfc3339(at_ms)));
     print_stderr(&format!("This brings back {when} from {}, to all nodes.\n", report.url));
     if !args.yes && !confirm("Restore it?")? {
-        return Ok(Exit::Aborted);
+        return Ok(Exit::Refused);
     }
     let mut parameters = vec![("samples", format!("{}ms", samples.as_millis()))];
     parameters.extend([

@@ -129,7 +129,7 @@ pub(super) async fn delete(api: &ApiClient, args: &DeleteArgs) -> anyhow::Result
         return Ok(Exit::Success);
     }
     if !args.yes && !confirm("Delete all this for good?")? {
-        return Ok(Exit::Aborted);
+        return Ok(Exit::Refused);
     }
     // Suspend the tenant first, so that no new data arrives.
     let _: TenantReport = api.admin_post(&path, &[("set", "suspended=yes".to_owned())]).await?;

@@ -17,7 +17,7 @@ pub(crate) enum Exit {
     /// A check did its work and found a problem.
     Problem = 3,
     /// Nothing was changed, because it would do harm or was not confirmed.
-    Aborted = 4,
+    Refused = 4,
     /// `--wait` timed out. The operation continues in the background.
     TimedOut = 5,
     /// There is a result, but a part of the cluster did not contribute to it.
@@ -57,7 +57,7 @@ impl From<&anyhow::Error> for Exit {
         if error.is::<UsageError>() {
             Self::Usage
         } else if error.downcast_ref::<ApiError>().is_some_and(ApiError::is_harmful) {
-            Self::Aborted
+            Self::Refused
         } else {
             Self::Failure
         }

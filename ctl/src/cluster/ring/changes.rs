@@ -126,10 +126,10 @@ pub(super) async fn apply(
     }
     if !planned.losses.is_empty() && !options.force {
         print_error("nothing was changed, because of the losses above; --force accepts them");
-        return Ok(Exit::Aborted);
+        return Ok(Exit::Refused);
     }
     if !options.yes && !confirm(&change.prompt())? {
-        return Ok(Exit::Aborted);
+        return Ok(Exit::Refused);
     }
     let mut form = change.parameters();
     if options.force {

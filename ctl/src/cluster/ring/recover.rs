@@ -24,7 +24,7 @@ pub(super) async fn run(api: &ApiClient, dry_run: bool, yes: bool, output: Outpu
     }
     print_stderr(&describe(&plan));
     if !yes && !confirm(&format!("Are the disks of {} lost for good?", plan.lost.join(", ")))? {
-        return Ok(Exit::Aborted);
+        return Ok(Exit::Refused);
     }
     let done: RecoveryReport = api.admin_post(PATH, &[("lost", plan.lost.join(","))]).await?;
     print_stderr("The surviving nodes are restarting.\n");
