@@ -7,11 +7,11 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 /// The sections of the page.
 const PARTS: [(&str, &str); 8] = [
-    ("Writes", "node/src/ingest proto/src model/src"),
-    ("Queries", "node/src/prometheus node/src/read_path query-frontend/src promql/src"),
-    ("Access and limits", "node/src/access node/src/quotas"),
-    ("Rules and alerts", "node/src/alerting ruler/src"),
-    ("Storage and archive", "node/src/archiving storage/src archive/src"),
+    ("Writes", "ingest/src formats/src proto/src model/src"),
+    ("Queries", "query-frontend/src promql/src"),
+    ("Access and limits", "api/src"),
+    ("Rules and alerts", "alerting/src ruler/src"),
+    ("Storage and archive", "node/src/archiver storage/src archive/src"),
     ("Nodes and cluster", "node/src cluster/src replication/src ring/src"),
     ("saturnctl", "ctl/src"),
     ("The agent", "agent/src"),
@@ -21,15 +21,15 @@ const PARTS: [(&str, &str); 8] = [
 const KINDS: [(&str, &str); 12] = [
     ("log: error", "error!"),
     ("log: warning", "warn!"),
-    ("400", "::bad_data Refused::invalid Refusal::Invalid"),
+    ("400", "::bad_data IngestError::invalid ClusterError::Invalid"),
     ("401", "::unauthorized"),
     ("403", "::forbidden"),
-    ("404", "::not_found Refusal::NotFound"),
-    ("409", "::conflict Refusal::Harmful"),
+    ("404", "::not_found ClusterError::NotFound"),
+    ("409", "::conflict ClusterError::Unsafe"),
     ("415", "::unsupported"),
     ("429", "::too_many"),
     ("500", "::internal"),
-    ("503", "::unavailable Refusal::Unavailable"),
+    ("503", "::unavailable ClusterError::Unavailable"),
     ("", "error bail! ensure! anyhow! context Err WrongUsage ::Invalid ::Conflict"),
 ];
 

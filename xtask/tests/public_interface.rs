@@ -7,7 +7,7 @@ use saturn_test_support::interface;
 use syn::{Attribute, Item, LitStr, Token};
 
 /// The sources whose serde types are seen by users: responses, command output and configuration files.
-const PUBLIC_TYPES: [&str; 18] = [
+const PUBLIC_TYPES: [&str; 21] = [
     "agent/src/config.rs",
     "agent/src/config",
     "agent/src/output/aggregate.rs",
@@ -16,9 +16,12 @@ const PUBLIC_TYPES: [&str; 18] = [
     "api/src/auth/roles.rs",
     "api/src/tls.rs",
     "api/src/auth/web_config.rs",
+    "ingest/src/sources/config.rs",
     "node/src/config",
-    "node/src/operator",
-    "node/src/prometheus",
+    "node/src/admin",
+    "query-frontend/src/api.rs",
+    "query-frontend/src/api",
+    "node/src/usage",
     "proto/src/audit.rs",
     "formats/src/fleet.rs",
     "formats/src/prometheus/relabel.rs",
@@ -126,11 +129,7 @@ fn the_reference_has_every_serialized_field() {
 /// Usage is stored as series, and only nodes that read Kafka have its metrics.
 #[test]
 fn the_reference_has_the_metrics_of_usage_and_sources() {
-    let sources = sources(&[
-        "node/src/usage.rs",
-        "ingest/src/sources.rs",
-        "ingest/src/sources",
-    ]);
+    let sources = sources(&["node/src/usage.rs", "ingest/src/sources.rs", "ingest/src/sources"]);
     let is_name =
         |text: &&str| text.starts_with("saturn_") && text.chars().all(|c| c.is_ascii_lowercase() || c == '_');
     interface::check(

@@ -1,4 +1,5 @@
-//! Checks that the modules of a crate have no import cycles.
+//! Checks that the modules of a crate have no import cycles. In the server's crates, the top-level folders
+//! must not import each other either.
 //!
 //! The check reads paths that start with `crate`, `super` or `self`, as text. An item that the crate root
 //! re-exports counts as an import of the module that defines it. Test modules are ignored.
@@ -9,6 +10,9 @@ use super::Finding;
 
 /// A directory whose modules may import each other.
 const EXCEPT: &str = "promql/src/eval";
+
+/// The crates whose top-level folders are checked too.
+const LAYERED: [&str; 6] = ["alerting", "api", "formats", "ingest", "node", "query-frontend"];
 
 /// A module path from the crate root.
 type Module = Vec<String>;
@@ -35,23 +39,31 @@ impl Crates {
         self.0.entry(folder.to_owned()).or_default().insert(module, (path.to_owned(), code));
     }
 
-    /// Returns one finding for each cycle.
+    /// Returns one finding for each crate with a cycle.
     pub(super) fn check(&self) -> Vec<Finding> {
-        self.0.values().flat_map(cycles).collect()
+        let check = |(folder, modules): (&String, _)| {
+            let folders = || LAYERED.contains(&folder.as_str()).then(|| cycles(modules, 1)).flatten();
+            cycles(modules, usize::MAX).or_else(folders)
+        };
+        self.0.iter().filter_map(check).collect()
     }
 }
 
-fn cycles(modules: &BTreeMap<Module, (String, String)>) -> Vec<Finding> {
+/// Finds the modules that import each other. Modules below `depth` count as their ancestor at that depth.
+fn cycles(modules: &BTreeMap<Module, (String, String)>, depth: usize) -> Option<Finding> {
+    let ancestor =
+        |module: &[String]| modules.get_key_value(&module[..module.len().min(depth)]).map(|(known, _)| known);
     let exports = modules.get(&Vec::new()).map(|(_, code)| exports(code)).unwrap_or_default();
     let mut imports: BTreeMap<&Module, BTreeSet<&Module>> = BTreeMap::new();
     for (module, (_, code)) in modules.iter().filter(|(module, _)| !module.is_empty()) {
+        let Some(importer) = ancestor(module) else { continue };
         let found = paths(code).into_iter().filter_map(|path| {
             let path = absolute(module, path);
             let path = path.first().and_then(|first| exports.get(first)).cloned().unwrap_or(path);
             let known = (1..=path.len()).rev().find_map(|len| modules.get_key_value(&path[..len]));
-            known.map(|(known, _)| known).filter(|known| *known != module)
+            known.and_then(|(known, _)| ancestor(known)).filter(|known| *known != importer)
         });
-        imports.insert(module, found.collect());
+        imports.entry(importer).or_default().extend(found);
     }
     // A module that imports no remaining module, or that none of them imports, is in no cycle.
     loop {
@@ -74,7 +86,7 @@ fn cycles(modules: &BTreeMap<Module, (String, String)>) -> Vec<Finding> {
     let names: Vec<String> = imports.keys().map(|module| module.join("::")).collect();
     let first = imports.keys().next().map(|module| modules[*module].0.as_str());
     let text = format!("these modules import each other: {}", names.join(", "));
-    first.map(|path| Finding::new(path, 1, text)).into_iter().collect()
+    first.map(|path| Finding::new(path, 1, text))
 }
 
 /// The names that the crate root re-exports, with their modules.
@@ -182,6 +194,22 @@ mod tests {
             ("x/src/c.rs", "use crate::{A, b::B};"),
         ];
         assert_eq!(found(&exported), circle("a, b"));
+    }
+
+    #[test]
+    fn folders_of_the_server_crates_must_not_import_each_other() {
+        let files = |folder: &str| {
+            [
+                ("a.rs", "mod x;"),
+                ("a/x.rs", "use crate::b::B;"),
+                ("b.rs", "mod y;"),
+                ("b/y.rs", "use crate::a::A;"),
+            ]
+            .map(|(file, text)| (format!("{folder}/src/{file}"), text))
+        };
+        let check = |folder| found(&files(folder).each_ref().map(|(path, text)| (path.as_str(), *text)));
+        assert_eq!(check("ingest"), ["these modules import each other: a, b"]);
+        assert_eq!(check("storage"), Vec::<String>::new());
     }
 
     #[test]

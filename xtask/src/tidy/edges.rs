@@ -15,16 +15,20 @@ use super::Finding;
 const EDGES: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("proto", &["model"]),
+    ("formats", &["model"]),
     ("ring", &["model"]),
     ("storage", &["model"]),
     ("promql", &["model"]),
     ("replication", &["ring", "model"]),
     ("cluster", &["replication", "ring", "storage", "proto", "model"]),
-    ("query-frontend", &["promql", "model"]),
+    ("api", &["cluster", "replication", "ring", "promql", "proto", "formats", "model"]),
+    ("query-frontend", &["api", "cluster", "replication", "ring", "promql", "proto", "formats", "model"]),
+    ("ingest", &["api", "cluster", "replication", "ring", "promql", "formats", "model"]),
     ("ruler", &["promql", "model"]),
+    ("alerting", &["ingest", "query-frontend", "api", "cluster", "ruler", "ring", "promql", "model"]),
     ("archive", &["storage", "ring", "model"]),
-    ("agent", &["proto", "model"]),
-    ("ctl", &["promql", "proto", "ruler", "storage", "archive", "ring", "model"]),
+    ("agent", &["formats", "model"]),
+    ("ctl", &["promql", "proto", "formats", "ruler", "storage", "archive", "ring", "model"]),
     (
         "node",
         &[
@@ -38,13 +42,14 @@ const EDGES: &[(&str, &[&str])] = &[
             "query-frontend",
             "ruler",
             "archive",
+            "formats",
+            "api",
+            "ingest",
+            "alerting",
         ],
     ),
-    ("chaos-tests", &["model", "proto", "ring", "storage", "replication", "promql"]),
-    (
-        "benches",
-        &["model", "proto", "ring", "storage", "replication", "promql", "query-frontend", "chaos-tests"],
-    ),
+    ("chaos-tests", &["model", "proto", "formats", "ring", "storage", "replication", "promql"]),
+    ("benches", &["model", "proto", "ring", "storage", "replication", "promql", "formats", "chaos-tests"]),
     ("xtask", &[]),
     ("test-support", &[]),
 ];
@@ -61,14 +66,17 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("object_store", &["archive"]),
     ("foca", &["ring"]),
     ("consistent_hash_ring", &["ring"]),
-    ("axum", &["node", "benches", "chaos-tests"]),
+    ("axum", &["api", "ingest", "query-frontend", "alerting", "node", "benches", "chaos-tests"]),
 ];
 
 /// External crates, each with the workspace crates that must not use it.
 const NEVER_IN: &[(&str, &[&str])] = &[
     ("tokio", &["ring", "model", "promql"]),
-    ("reqwest", &["ring", "model", "promql", "storage", "replication", "query-frontend"]),
-    ("anyhow", &["model", "proto", "ring", "storage", "replication", "promql", "query-frontend"]),
+    (
+        "reqwest",
+        &["ring", "model", "promql", "storage", "replication", "formats", "ingest", "query-frontend"],
+    ),
+    ("anyhow", &["model", "proto", "formats", "ring", "storage", "replication", "promql", "query-frontend"]),
 ];
 
 /// Crates that the tests of every crate may use.
@@ -189,6 +197,20 @@ mod tests {
     }
 
     #[test]
+    fn the_read_and_write_paths_do_not_depend_on_other_services() {
+        for (folder, dependency) in [
+            ("ingest", "saturn-query-frontend"),
+            ("ingest", "saturn-alerting"),
+            ("query-frontend", "saturn-ingest"),
+            ("api", "saturn-ingest"),
+            ("cluster", "saturn-api"),
+            ("agent", "saturn-proto"),
+        ] {
+            assert!(finding(folder, dependency).is_some(), "{folder} -> {dependency}");
+        }
+    }
+
+    #[test]
     fn external_crates_are_restricted() {
         assert!(finding("ring", "tokio").expect("found").ends_with("ring must not use tokio"));
         assert!(
@@ -201,7 +223,7 @@ mod tests {
 
     #[test]
     fn the_table_has_no_cycle_and_no_unknown_name() {
-        // A row may only name rows above it, bar `node`, which names `ruler`, also above it.
+        // A row may only name rows above it.
         for (index, (folder, allowed)) in EDGES.iter().enumerate() {
             for target in *allowed {
                 let position = EDGES.iter().position(|(name, _)| name == target);
