@@ -1,4 +1,5 @@
-//! Conformance tests of the decoders.
+//! Conformance and differential tests of the decoders.
 
 mod conformance;
 mod expected;
+mod otlp;
