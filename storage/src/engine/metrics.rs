@@ -143,11 +143,11 @@ impl Metrics {
         counter("flush_failures", "Flushes that failed; they are tried again", &self.flush_failures);
         counter("imported_samples", "Samples imported from replicas or in bulk", &self.imported_samples);
         counter("imported_bytes", "Bytes of table files written by imports", &self.imported_bytes);
-        counter("merged_samples", "Samples written by merges", &self.compacted_samples);
-        counter("merged_bytes", "Bytes of table files written by merges", &self.compacted_bytes);
+        counter("merged_samples", "Samples written by compaction", &self.compacted_samples);
+        counter("merged_bytes", "Bytes of table files written by compaction", &self.compacted_bytes);
         counter(
             "merge_failures",
-            "Failed merges and rounds of retention, which are tried again",
+            "Failed compactions and retention runs, which are retried",
             &self.compaction_failures,
         );
         counter(
@@ -200,10 +200,14 @@ impl Metrics {
         histogram("flush_duration_seconds", "Duration of one flush", &self.flush_duration);
         histogram(
             "maintenance_duration_seconds",
-            "Duration of one round of retention and merges",
+            "Duration of one run of retention and compaction",
             &self.maintenance_duration,
         );
-        histogram("merge_duration_seconds", "Duration of the merge of one window", &self.compaction_duration);
+        histogram(
+            "merge_duration_seconds",
+            "Duration of the compaction of one window",
+            &self.compaction_duration,
+        );
     }
 }
 
