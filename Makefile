@@ -152,12 +152,12 @@ rollback: test-deps test-binaries ## 20 agents get a wrong configuration, with t
 CUTS ?= 200
 .PHONY: power-cuts
 power-cuts: test-deps test-binaries ## cut the power of the storage engine 200 times (CUTS=n), as root
-	SATURN_CUTS=$(CUTS) $(LONG_TEST) -E 'test(power_cuts_at_random_moments)'
+	SATURN_CUTS=$(CUTS) $(LONG_TEST) -E 'test(power_cuts_at_random_times)'
 
 QUERIES ?= 50000
 .PHONY: random-queries
 random-queries: build test-deps test-binaries ## 50,000 random queries on one node and on three, with and without earlier answers (QUERIES=n): 20 minutes
-	SATURN_BIN_DIR=$(CURDIR)/bin SATURN_TEST_QUERIES=$(QUERIES) $(LONG_TEST) -E 'test(earlier_answers_of)'
+	SATURN_BIN_DIR=$(CURDIR)/bin SATURN_TEST_QUERIES=$(QUERIES) $(LONG_TEST) -E 'test(cached_results_are_correct)'
 
 SEEDS ?= 10000
 .PHONY: simulate

@@ -31,16 +31,12 @@ const SHARDS: u16 = 3;
 const SERIES: u32 = 60;
 const BLOCK: usize = 4096;
 
-/// SplitMix64.
-struct Random(u64);
+/// A seeded generator whose ranges may be empty.
+struct Random(fastrand::Rng);
 
 impl Random {
     fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        usize::try_from((z ^ (z >> 31)) % bound.max(1) as u64).expect("small")
+        self.0.usize(..bound.max(1))
     }
 }
 
@@ -173,7 +169,7 @@ impl Fixture {
     fn build() -> Self {
         let folder = temp_dir();
         let dir = folder.path().join("base");
-        let random = &mut Random(7);
+        let random = &mut Random(fastrand::Rng::with_seed(7));
         let engine = open(&dir).expect("opened");
         append(&engine, random, 0..SERIES, 0, 10);
         engine.flush().expect("flushed");
@@ -320,7 +316,7 @@ fn evaluate(fixture: &Fixture, dir: &Path) -> Verdict {
 }
 
 fn run(fixture: &Fixture, seed: u64) -> (&'static str, Verdict) {
-    let mut random = Random(seed.wrapping_mul(0x1234_5678_9abc_def1));
+    let mut random = Random(fastrand::Rng::with_seed(seed));
     let kind = KINDS[usize::try_from(seed).expect("small") % KINDS.len()];
     let files: Vec<&PathBuf> =
         fixture.files.iter().filter(|(other, _)| *other == kind).map(|(_, p)| p).collect();
@@ -367,7 +363,7 @@ fn corruption_never_gives_wrong_results_odd_seeds() {
 fn corrupt_neighbouring_table_does_not_stop_a_flush() {
     let folder = temp_dir();
     let dir = folder.path().join("data");
-    let random = &mut Random(3);
+    let random = &mut Random(fastrand::Rng::with_seed(3));
     let engine = open(&dir).expect("opened");
     append(&engine, random, 0..SERIES, 5, 4);
     engine.flush().expect("flushed");

@@ -104,20 +104,16 @@ fn temp_dir() -> TempDir {
     temp_dir.expect("temporary directory")
 }
 
-/// SplitMix64: a small generator whose sequence never changes.
-struct Random(u64);
+/// A seeded generator.
+struct Random(fastrand::Rng);
 
 impl Random {
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.u64(..)
     }
 
     fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
+        self.0.u64(..bound)
     }
 
     fn one_in(&mut self, n: u64) -> bool {
@@ -251,7 +247,7 @@ impl World {
         let armed = Armed::default();
         let retention = TestRetention::of_run(seed);
         let engine = Some(open(&dir, &armed, retention));
-        let (random, model) = (Random(seed), BTreeMap::new());
+        let (random, model) = (Random(fastrand::Rng::with_seed(seed)), BTreeMap::new());
         Self {
             random,
             temp_dir: folder,
@@ -498,7 +494,7 @@ impl World {
             selection.tenant = tenant(name);
             self.compare(&selection);
         }
-        self.compare_digests(self.random.0 % 8);
+        self.compare_digests(self.random.0.get_seed() % 8);
         self.compare_hashes(&selection);
     }
 

@@ -1,6 +1,7 @@
 //! Runs the fuzz targets on the queries of our scripts, on mutations of them, and on random input. The inputs
 //! are the same in every run.
 
+use fastrand::Rng;
 use saturn_promql::fuzz;
 
 /// The number of inputs per target.
@@ -82,23 +83,6 @@ const TOKENS: &[&str] = &[
     "0",
 ];
 
-/// SplitMix64.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    fn below(&mut self, n: usize) -> usize {
-        (self.next() % n as u64) as usize
-    }
-}
-
 /// Collects the queries from the `eval` lines of our own scripts.
 fn corpus() -> Vec<Vec<u8>> {
     let mut queries = Vec::new();
@@ -116,29 +100,29 @@ fn corpus() -> Vec<Vec<u8>> {
 }
 
 /// Generates an input: a corpus query, a mutation of one, a mix of two, or random tokens.
-fn input(random: &mut Random, corpus: &[Vec<u8>]) -> Vec<u8> {
-    let mut text = corpus[random.below(corpus.len())].clone();
-    match random.below(4) {
+fn input(random: &mut Rng, corpus: &[Vec<u8>]) -> Vec<u8> {
+    let mut text = corpus[random.usize(..corpus.len())].clone();
+    match random.usize(..4) {
         0 => {
-            let words = (0..random.below(24)).map(|_| TOKENS[random.below(TOKENS.len())]);
+            let words = (0..random.usize(..24)).map(|_| TOKENS[random.usize(..TOKENS.len())]);
             text = words.collect::<Vec<_>>().join(" ").into_bytes();
         }
         1 => {
-            let other = &corpus[random.below(corpus.len())];
-            text.truncate(random.below(text.len() + 1));
-            text.extend_from_slice(&other[random.below(other.len() + 1)..]);
+            let other = &corpus[random.usize(..corpus.len())];
+            text.truncate(random.usize(..text.len() + 1));
+            text.extend_from_slice(&other[random.usize(..other.len() + 1)..]);
         }
         2 => {
-            for _ in 0..=random.below(3) {
-                let (at, token) = (random.below(text.len() + 1), TOKENS[random.below(TOKENS.len())]);
+            for _ in 0..=random.usize(..3) {
+                let (at, token) = (random.usize(..text.len() + 1), TOKENS[random.usize(..TOKENS.len())]);
                 text.splice(at..at, token.bytes());
             }
         }
         _ => {
-            for _ in 0..random.below(4) {
-                let at = random.below(text.len().max(1));
+            for _ in 0..random.usize(..4) {
+                let at = random.usize(..text.len().max(1));
                 if let Some(byte) = text.get_mut(at) {
-                    *byte = random.next().to_le_bytes()[0];
+                    *byte = random.u64(..).to_le_bytes()[0];
                 }
             }
         }
@@ -148,7 +132,7 @@ fn input(random: &mut Random, corpus: &[Vec<u8>]) -> Vec<u8> {
 
 #[test]
 fn parser_properties_hold() {
-    let (corpus, mut random) = (corpus(), Random(1));
+    let (corpus, mut random) = (corpus(), Rng::with_seed(1));
     corpus.iter().for_each(|query| fuzz::parser(query));
     for _ in 0..INPUTS {
         fuzz::parser(&input(&mut random, &corpus));
@@ -157,8 +141,8 @@ fn parser_properties_hold() {
 
 #[test]
 fn evaluator_properties_hold() {
-    let (corpus, mut random) = (corpus(), Random(2));
-    let when = |random: &mut Random| random.next().to_le_bytes()[..4].to_vec();
+    let (corpus, mut random) = (corpus(), Rng::with_seed(2));
+    let when = |random: &mut Rng| random.u64(..).to_le_bytes()[..4].to_vec();
     for query in &corpus {
         fuzz::evaluator(&[when(&mut random), query.clone()].concat());
     }

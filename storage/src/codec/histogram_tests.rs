@@ -151,36 +151,18 @@ proptest! {
     }
 }
 
-/// SplitMix64.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    /// A random number from 0 to 1.
-    fn fraction(&mut self) -> f64 {
-        f64::from(u32::try_from(self.next() >> 32).expect("32 bits")) / f64::from(u32::MAX)
-    }
-}
-
 /// Simulates an HTTP server's latency histogram in schema 3. Each sample adds `requests` observations:
 /// log-normal around 20 ms, with 1 in 100 around a second, in milliseconds with microsecond precision.
 /// Buckets appear when they are first hit.
 fn latencies(samples: usize, requests: usize) -> Vec<Arc<Histogram>> {
-    let mut random = Random(1);
+    let mut random = fastrand::Rng::with_seed(1);
     let mut buckets: BTreeMap<i32, f64> = BTreeMap::new();
     let (mut sum_us, mut count) = (0.0, 0.0);
     let mut histograms = Vec::new();
     for _ in 0..samples {
         for _ in 0..requests {
-            let normal = (0..12).map(|_| random.fraction()).sum::<f64>() - 6.0;
-            let median = if random.fraction() < 0.01 { 1.0 } else { 0.02 };
+            let normal = (0..12).map(|_| random.f64()).sum::<f64>() - 6.0;
+            let median = if random.f64() < 0.01 { 1.0 } else { 0.02 };
             let seconds: f64 = median * (0.5 * normal).exp();
             sum_us += (seconds * 1e6).round();
             count += 1.0;

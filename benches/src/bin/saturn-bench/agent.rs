@@ -20,6 +20,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use clap::Args;
+use saturn_benches::describe_machine;
 use saturn_chaos_tests::{Agent, NodeExporter, Process, external_binary, free_ports, now_ms, resident_bytes};
 use saturn_formats::collection::{Dictionary, DictionaryStore, decode_compact};
 use saturn_formats::decoders::{IngestFormat, Points};
@@ -27,8 +28,6 @@ use saturn_formats::prometheus::remote_write2::WRITTEN_HEADERS;
 use saturn_formats::snappy;
 use saturn_model::{Labels, MemoryPool};
 use serde_json::{Value, json};
-
-use crate::describe_machine;
 
 const WARM_UP_SECONDS: u64 = 60;
 /// Prefixes of the metrics that an exporter reports about its own process.

@@ -71,7 +71,7 @@ enum Command {
     },
     /// The engine alone: what reading costs.
     Scan,
-    /// The engine alone: what kept samples save on dashboards of a month.
+    /// The engine alone: the speedup from downsampling on dashboards of a month.
     Kept {
         /// Hosts with a hundred series each.
         #[arg(long, default_value_t = 10)]

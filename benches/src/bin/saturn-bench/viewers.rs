@@ -67,7 +67,7 @@ pub(crate) struct Options {
     /// Nodes of Saturn.
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// Steps never come from earlier answers.
+    /// Bypass the results cache.
     #[arg(long)]
     nocache: bool,
     /// Measure Saturn only.

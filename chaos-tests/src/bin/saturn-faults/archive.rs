@@ -6,16 +6,15 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::remote_write::Series;
+use saturn_chaos_tests::{
+    Cluster, ClusterOptions, Endpoint, LogTolerance, ObjectStore, QueryResponse, WriteOutcome, Writer,
+    WriterOptions, eventually, now_ms, write_table,
+};
 use saturn_proto::report::ArchiveReport;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
-
-use crate::remote_write::Series;
-use crate::{
-    Cluster, ClusterOptions, Endpoint, LogTolerance, ObjectStore, QueryResponse, WriteOutcome, Writer,
-    WriterOptions, eventually, now_ms, write_table,
-};
 
 const MINUTE: i64 = 60_000;
 const DAY: i64 = 24 * 60 * MINUTE;

@@ -12,8 +12,6 @@ use saturn_chaos_tests::{
 
 use tokio::task::JoinSet;
 
-use crate::faults::crash::Random;
-
 /// Number of queries to compare. `SATURN_TEST_QUERIES` overrides it.
 const QUERIES: u32 = 1000;
 /// Number of queries between changes to the samples.
@@ -29,15 +27,15 @@ const NO_CACHE: &[(&str, &str)] = &[("nocache", "1")];
 const HISTORY_MS: i64 = 1_800_000;
 
 /// Random number generator with a fixed seed.
-struct Rng(Random);
+struct Rng(fastrand::Rng);
 
 impl Rng {
     fn below(&mut self, bound: u32) -> u32 {
-        self.0.below(bound.into()) as u32
+        self.0.u32(..bound)
     }
 
     fn choose<T: Copy>(&mut self, of: &[T]) -> T {
-        of[self.below(of.len() as u32) as usize]
+        of[self.0.usize(..of.len())]
     }
 
     fn is_one_in(&mut self, bound: u32) -> bool {
@@ -177,7 +175,7 @@ async fn compare(nodes: usize) -> Result<()> {
     let mut cluster =
         Cluster::start_with(ClusterOptions { nodes, extra_args, ..ClusterOptions::default() }).await?;
     cluster.tolerate(LogTolerance::Warnings);
-    let mut rng = Rng(Random(7));
+    let mut rng = Rng(fastrand::Rng::with_seed(7));
     let begun_ms = now_ms();
     let (mut written_ms, mut of_killed) = (begun_ms, (0.0, 0.0));
     for host in 0..HOSTS {
@@ -251,7 +249,7 @@ async fn compare(nodes: usize) -> Result<()> {
 /// Starts three nodes with some samples. Returns the cluster and a query time range that covers the samples.
 async fn three_nodes() -> Result<(Cluster, (i64, i64))> {
     let cluster = Cluster::start(3).await?;
-    let (mut rng, until_ms) = (Rng(Random(1)), now_ms() / STEP_MS * STEP_MS);
+    let (mut rng, until_ms) = (Rng(fastrand::Rng::with_seed(1)), now_ms() / STEP_MS * STEP_MS);
     for host in 0..HOSTS {
         let series = samples(host, (until_ms - HISTORY_MS, until_ms), &mut rng);
         write(&cluster.endpoint(0, "demo"), &series).await?;

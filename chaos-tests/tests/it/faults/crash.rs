@@ -24,19 +24,6 @@ const CUTS_PER_DIRECTORY: usize = 13;
 const FAILPOINT_LIMIT: Duration = Duration::from_secs(40);
 const OPEN_LIMIT: Duration = Duration::from_secs(60);
 
-/// SplitMix64 random number generator.
-pub(crate) struct Random(pub(crate) u64);
-
-impl Random {
-    pub(crate) fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % bound
-    }
-}
-
 /// A writer process. It is killed when this is dropped.
 struct CrashWriter {
     process: Child,
@@ -126,7 +113,7 @@ struct RunStats {
 
 struct Run {
     disk: PowerCutDisk,
-    random: Random,
+    random: fastrand::Rng,
     expected: ExpectedState,
     directory: usize,
     stats: RunStats,
@@ -139,7 +126,7 @@ impl Run {
 
     /// Runs a writer until `failpoint`, or for a random time, and cuts the power there.
     async fn cut(&mut self, failpoint: Option<&str>) -> Result<()> {
-        let times = 1 + self.random.below(3);
+        let times = 1 + self.random.u64(..3);
         let stop =
             failpoint.map(|failpoint| (failpoint, if failpoint.starts_with("open: ") { 1 } else { times }));
         let mut writer = CrashWriter::start(&self.dir(), &self.expected, stop)?;
@@ -154,12 +141,12 @@ impl Run {
             None => {
                 let opened = writer.wait(OPEN_LIMIT, |event| event.contains(&WriterEvent::Open))?;
                 ensure!(opened.is_some(), "the engine does not open in {OPEN_LIMIT:?}");
-                let acks = usize::try_from(self.random.below(300)).expect("small");
+                let acks = usize::try_from(self.random.u64(..300)).expect("small");
                 let enough = |event: &[WriterEvent]| {
                     event.iter().filter(|s| matches!(s, WriterEvent::Acked(..))).count() > acks
                 };
                 ensure!(writer.wait(OPEN_LIMIT, enough)?.is_some(), "no {acks} appends in {OPEN_LIMIT:?}");
-                std::thread::sleep(Duration::from_micros(self.random.below(5000)));
+                std::thread::sleep(Duration::from_micros(self.random.u64(..5000)));
             }
         }
         writer.kill(&mut self.expected, || self.disk.cut())?;
@@ -169,10 +156,10 @@ impl Run {
 
     async fn one(&mut self, failpoint: Option<&str>) -> Result<()> {
         self.cut(failpoint).await?;
-        while self.random.below(4) == 0 {
+        while self.random.u64(..4) == 0 {
             let failpoints: Vec<&str> =
                 FAILPOINTS.iter().copied().filter(|failpoint| failpoint.starts_with("open: ")).collect();
-            let again = failpoints[usize::try_from(self.random.below(failpoints.len() as u64))?];
+            let again = failpoints[usize::try_from(self.random.u64(..failpoints.len() as u64))?];
             self.cut(Some(again)).await.context("the cut during recovery")?;
             self.stats.again_in_recovery += 1;
         }
@@ -201,7 +188,8 @@ async fn power_cuts_at_random_times_and_at_every_failpoint() -> Result<()> {
     let cuts = setting("SATURN_CUTS").map_or(CUTS, |cuts| usize::try_from(cuts).expect("a small number"));
     let temp_dir = tempfile::Builder::new().prefix("saturn-cuts-").tempdir()?;
     let disk = PowerCutDisk::create(temp_dir.path(), "disk")?;
-    let (random, expected, stats) = (Random(seed), ExpectedState::default(), RunStats::default());
+    let (random, expected, stats) =
+        (fastrand::Rng::with_seed(seed), ExpectedState::default(), RunStats::default());
     let mut run = Run { disk, random, expected, directory: 0, stats };
     // Four of five cuts are at failpoints, which are used in turn. The `join` failpoints are skipped, because
     // a run has fewer than the 32 days whose downsampled data is joined. A test of the engine covers them.

@@ -14,20 +14,11 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// How long the name server does not respond.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// Small seeded random number generator.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        usize::try_from(self.0 >> 33).expect("31 bits") % end
-    }
-
-    fn shuffled(&mut self, count: usize) -> Vec<usize> {
-        let mut all: Vec<usize> = (0..count).collect();
-        (1..count).rev().for_each(|at| all.swap(at, self.below(at + 1)));
-        all
-    }
+/// The numbers below `count`, in random order.
+fn shuffled(rng: &mut fastrand::Rng, count: usize) -> Vec<usize> {
+    let mut all: Vec<usize> = (0..count).collect();
+    rng.shuffle(&mut all);
+    all
 }
 
 /// Checks that all nodes belong to the same cluster, and that each sees all others.
@@ -54,19 +45,19 @@ fn form_one_cluster(seeds: Range<u64>) -> Result<()> {
         let dir = tempfile::tempdir()?;
         let names = network.serve_names(dir.path())?;
         for seed in seeds {
-            let mut rng = Rng(seed);
+            let mut rng = fastrand::Rng::with_seed(seed);
             let join = Some("saturn.test:7946".to_owned());
             let options = ClusterOptions { nodes: 6, own_addresses: true, join, ..ClusterOptions::default() };
             let mut cluster = Cluster::new(options)?;
             // For some seeds, the name resolves only to nodes that have started, as in Kubernetes.
             let is_growing = seed % 2 == 1;
-            let order = rng.shuffled(6);
+            let order = shuffled(&mut rng, 6);
             for (started, index) in order.iter().enumerate() {
-                let mut listed = rng.shuffled(6);
+                let mut listed = shuffled(&mut rng, 6);
                 listed.retain(|node| !is_growing || order[..=started].contains(node));
                 names.set(addresses(&listed));
                 cluster.spawn(*index)?;
-                tokio::time::sleep(Duration::from_millis(u64::try_from(rng.below(300))?)).await;
+                tokio::time::sleep(Duration::from_millis(u64::try_from(rng.usize(..300))?)).await;
             }
             cluster.wait_ready().await.with_context(|| format!("seed {seed}"))?;
             eventually(&format!("one cluster of seed {seed}"), LIMIT, async || {

@@ -260,15 +260,8 @@ async fn a_rebalancer_that_dies_only_delays_a_move() -> Result<()> {
     kill_at_each_failpoint(MoveParticipant::Rebalancer).await
 }
 
-/// Seeded random number generator.
-struct Rng(u64);
-
-impl Rng {
-    /// Picks a random element.
-    fn pick<T: Copy>(&mut self, of: &[T]) -> T {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        of[(self.0 >> 33) as usize % of.len()]
-    }
+fn pick<T: Copy>(rng: &mut fastrand::Rng, of: &[T]) -> T {
+    of[rng.usize(..of.len())]
 }
 
 fn setting(name: &str, default: u64) -> u64 {
@@ -279,13 +272,14 @@ fn setting(name: &str, default: u64) -> u64 {
 /// determines the participants and the failpoints.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn several_deaths_during_the_same_moves_only_delay_them() -> Result<()> {
-    let (rounds, mut rng) = (setting("SATURN_ROUNDS", 4), Rng(setting("SATURN_SEED", 1)));
+    let (rounds, mut rng) =
+        (setting("SATURN_ROUNDS", 4), fastrand::Rng::with_seed(setting("SATURN_SEED", 1)));
     let mut test = MoveTest::start().await?;
     let mut deaths = 0;
     for round in 0..rounds {
         let mut armed: Vec<ArmedNode> = Vec::new();
         let left_out =
-            rng.pick(&[MoveParticipant::GroupLeader, MoveParticipant::Target, MoveParticipant::Source]);
+            pick(&mut rng, &[MoveParticipant::GroupLeader, MoveParticipant::Target, MoveParticipant::Source]);
         for participant in [
             MoveParticipant::Rebalancer,
             MoveParticipant::GroupLeader,
@@ -294,8 +288,8 @@ async fn several_deaths_during_the_same_moves_only_delay_them() -> Result<()> {
         ] {
             let failpoints: Vec<_> =
                 MOVE_FAILPOINTS.iter().filter(|(_, reached_by)| *reached_by == participant).collect();
-            let (failpoint, _) = rng.pick(&failpoints);
-            let seconds = rng.pick(&[0, 0, 1, 4, 8]);
+            let (failpoint, _) = pick(&mut rng, &failpoints);
+            let seconds = pick(&mut rng, &[0, 0, 1, 4, 8]);
             if participant != left_out {
                 let one = test
                     .arm(failpoint, participant)

@@ -11,7 +11,6 @@ use saturn_promql::{EvalParams, parse};
 use saturn_storage::{Engine, EngineOptions, Retention, RetentionPolicy};
 
 use super::downsampling::{SHARD, evaluate_downsampled, tenant, values};
-use crate::faults::crash::Random;
 
 const SECOND: i64 = 1000;
 const MINUTE: i64 = 60 * SECOND;
@@ -27,7 +26,7 @@ fn scrapes() -> impl Iterator<Item = i64> {
 
 /// Whether a rare event happens at this scrape.
 fn is_event(time: i64) -> bool {
-    Random(time.unsigned_abs()).below(400) == 0
+    fastrand::Rng::with_seed(time.unsigned_abs()).u64(..400) == 0
 }
 
 /// Returns the number of errors that the scrapes in `(start, end]` count.
@@ -120,8 +119,9 @@ fn check(engine: &Engine, period: i64, window: i64, (start, end, step): (i64, i6
 fn rates_keep_their_level_increases_add_up_and_spikes_stay_visible() -> Result<()> {
     for period in [30 * MINUTE, 6 * HOUR] {
         let dir = tempfile::tempdir()?;
-        let (engine, mut random) = (downsampled(dir.path(), period)?, Random(period.unsigned_abs()));
-        let mut below = |end: i64| random.below(end.unsigned_abs()).cast_signed();
+        let (engine, mut random) =
+            (downsampled(dir.path(), period)?, fastrand::Rng::with_seed(period.unsigned_abs()));
+        let mut below = |end: i64| random.u64(..end.unsigned_abs()).cast_signed();
         for _ in 0..CASES {
             let [window, step] = [(); 2].map(|()| match below(3) {
                 0 => (2 + below(58)) * MINUTE,

@@ -23,8 +23,6 @@ use saturn_storage::{
     Engine, EngineOptions, PerTenant, ReadLimits, Retention, RetentionPolicy, SeriesRetention,
 };
 
-use crate::faults::crash::Random;
-
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
 const DAY: i64 = 24 * HOUR;
@@ -97,19 +95,19 @@ pub(super) fn tenant() -> TenantId {
 }
 
 /// Random number generator for series and queries.
-struct Rng(Random);
+struct Rng(fastrand::Rng);
 
 impl Rng {
     fn below(&mut self, end: i64) -> i64 {
-        self.0.below(end.max(1).unsigned_abs()).cast_signed()
+        self.0.i64(0..end.max(1))
     }
 
     fn happens(&mut self, share: f64) -> bool {
-        (self.0.below(1 << 32) as f64) < share * (1_u64 << 32) as f64
+        self.0.f64() < share
     }
 
     fn choose<T: Copy>(&mut self, some: &[T]) -> T {
-        some[usize::try_from(self.0.below(some.len() as u64)).expect("small")]
+        some[self.0.usize(..some.len())]
     }
 }
 
@@ -355,7 +353,7 @@ pub(super) fn evaluate_downsampled(
 fn results_after_raw_samples_expire_are_equal_or_reported_as_coarser() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let [raw, downsampled] = ["whole", "thinned"].map(|name| dir.path().join(name));
-    let engines = [&raw, &downsampled].map(|dir| filled(dir, &mut Rng(Random(11))));
+    let engines = [&raw, &downsampled].map(|dir| filled(dir, &mut Rng(fastrand::Rng::with_seed(11))));
     let [raw, downsampled] = engines;
     let (raw, downsampled) = (raw?, downsampled?);
     let days = |days: u64| Some(Duration::from_secs(days * 24 * 3600));
@@ -368,7 +366,7 @@ fn results_after_raw_samples_expire_are_equal_or_reported_as_coarser() -> Result
     downsampled.set_tenants(retention, PerTenant::default(), PerTenant::default());
     // The last two days keep their raw samples. The other days are joined later.
     downsampled.maintain(TimestampMs(FROM + DAYS * DAY + 2 * HOUR))?;
-    let (mut random, mut exact, mut compared) = (Rng(Random(12)), 0, 0);
+    let (mut random, mut exact, mut compared) = (Rng(fastrand::Rng::with_seed(12)), 0, 0);
     for number in 0..QUERIES {
         if number == QUERIES / 2 {
             downsampled.maintain(TimestampMs(FROM + 50 * DAY))?;
@@ -414,7 +412,7 @@ fn downsampled_data_gives_the_same_results_as_raw_samples() -> Result<()> {
         Ok(text) => text.parse().context("SATURN_TEST_QUERIES")?,
         Err(_) => QUERIES,
     };
-    let mut random = Rng(Random(11));
+    let mut random = Rng(fastrand::Rng::with_seed(11));
     let dir = tempfile::tempdir()?;
     let engine = filled(dir.path(), &mut random)?;
     let (mut compared, mut read, mut read_of_all, mut used) = (0_usize, 0, 0, 0);
