@@ -606,6 +606,15 @@ impl Shard {
         Arc::make_mut(&mut head.tombstones).push(tombstone);
     }
 
+    /// Replaces the tombstone that has the same number.
+    pub(crate) fn replace_tombstone(&self, tombstone: Arc<Tombstone>) {
+        let mut head = self.head.lock();
+        let tombstones = Arc::make_mut(&mut head.tombstones);
+        if let Some(old) = tombstones.iter_mut().find(|old| old.number == tombstone.number) {
+            *old = tombstone;
+        }
+    }
+
     /// The live tier segments.
     pub(crate) fn tier_segments(&self) -> Arc<Vec<TierSegment>> {
         Arc::clone(&self.head.lock().tier_data)

@@ -51,6 +51,7 @@ use crate::segments::mask::TombstoneMask;
 use crate::segments::retention::{Retention, RetentionPolicy};
 use crate::segments::retention_classes::RetentionClasses;
 use crate::segments::tiers::is_counter_name;
+use crate::segments::tombstones;
 use crate::segments::writer::{LazyTable, SERIES_SAMPLES_MAX, Samples, SegmentWriter};
 
 /// A window with more than this many segments in one shard is compacted even while it is open. A compacted
@@ -498,11 +499,15 @@ fn compact(store: &Store, job: &CompactionJob) -> Result<(), CompactionError> {
 
 /// Commits the new segments and makes them visible to reads (steps 3 and 4).
 fn finish(store: &Store, job: &CompactionJob, compacted: Vec<Replacement>) -> Result<(), CompactionError> {
-    let _no_flush = store.next_segment.lock();
+    let next_segment = store.next_segment.lock();
     if !job.is_live() {
         return Err(CompactionError::InputRemoved);
     }
     // There may be more segments and tombstones than when the compaction began.
+    for ShardInput { shard, segments, downsampled, .. } in &job.inputs {
+        let inputs: Vec<&Segment> = segments.iter().chain(downsampled).map(|segment| &**segment).collect();
+        tombstones::extend_to_all_ordinals(store, shard, &inputs, job.number, *next_segment)?;
+    }
     let changes = job
         .inputs
         .iter()

@@ -25,9 +25,10 @@ use saturn_model::{Selection, ShardId};
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
+use crate::rocks::CacheHint;
 use crate::segments::disk_index;
 use crate::segments::flush;
-use crate::segments::keys::Tombstone;
+use crate::segments::keys::{Segment, Tombstone};
 use crate::segments::mask::visible_ordinals;
 
 /// Deletions that the replicas of a shard have agreed on.
@@ -159,4 +160,42 @@ fn tombstone(
     ordinals.optimize();
     let tombstone = Tombstone { shard: shard.id, number, first_ms, last_ms, ordinals };
     Ok((!tombstone.ordinals.is_empty()).then_some(tombstone))
+}
+
+/// Extends the tombstones that were created during a compaction to all ordinals of their series.
+///
+/// A series that was evicted and came back has several ordinals, and a tombstone lists only those with samples
+/// in its range. A compaction stores the samples of all of them together, and a read may then use any of them.
+/// `number` is the compaction's number. The caller holds the `next_segment` lock.
+pub(crate) fn extend_to_all_ordinals(
+    store: &Store,
+    shard: &Shard,
+    inputs: &[&Segment],
+    number: u64,
+    next_segment: u64,
+) -> Result<(), StorageError> {
+    let (_, tombstones) = shard.segments_and_tombstones();
+    let is_concurrent = |tombstone: &&Arc<Tombstone>| {
+        tombstone.number > number && inputs.iter().any(|segment| tombstone.affects(segment))
+    };
+    let concurrent: Vec<_> = tombstones.iter().filter(is_concurrent).collect();
+    if concurrent.is_empty() {
+        return Ok(());
+    }
+    let ordinals = inputs.iter().fold(RoaringBitmap::new(), |all, segment| all | &segment.ordinals);
+    let series = disk_index::in_key_order(store, shard, &ordinals, CacheHint::ReadOnce)?;
+    for tombstone in concurrent {
+        let mut ordinals = tombstone.ordinals.clone();
+        for same in series.chunk_by(|a, b| a.0 == b.0) {
+            if same.iter().any(|(_, ordinal)| tombstone.ordinals.contains(*ordinal)) {
+                ordinals.extend(same.iter().map(|(_, ordinal)| *ordinal));
+            }
+        }
+        if ordinals != tombstone.ordinals {
+            let extended = Tombstone { ordinals, ..Tombstone::clone(tombstone) };
+            store.rocks.write_tombstones(std::iter::once(&extended), &[], next_segment)?;
+            shard.replace_tombstone(Arc::new(extended));
+        }
+    }
+    Ok(())
 }

@@ -510,6 +510,33 @@ fn a_deletion_hides_the_same_before_and_after_a_crash() {
 }
 
 #[test]
+fn a_deletion_during_a_compaction_covers_all_ordinals_of_a_series() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (node, copy) = (dir.path().join("node"), dir.path().join("copy"));
+    // This engine evicts the series after each sample, so each sample has its own ordinal.
+    let engine = open(&node, None);
+    for t in 0..3 {
+        append(&engine, &[(1, t, 1.0)]);
+        engine.flush().expect("flushed");
+        engine.flush().expect("evicted");
+    }
+    engine.close().expect("closed");
+    drop(engine);
+
+    let held = open_with_hook(&node, "merge: pages written", |engine| {
+        let (start, end) = (TimestampMs(1), TimestampMs(1));
+        assert_eq!(engine.delete_series(&Selection { start, end, ..everything() }).expect("deleted"), 1);
+    });
+    let engine = held.get().expect("open");
+    compact_due(engine.store(), FAR).expect("compacted");
+    assert_eq!((segments(engine).len(), times(engine)), (1, vec![0, 2]));
+    copy_dir(&node, &copy);
+    assert_eq!(times(&open(&copy, None)), [0, 2], "after a crash");
+    engine.clean_tombstones().expect("compacted");
+    assert_eq!(times(engine), [0, 2]);
+}
+
+#[test]
 fn compaction_tolerates_concurrent_changes() {
     let at = "merge: pages written";
     let fill = |engine: &Engine| {
