@@ -21,6 +21,14 @@ async fn write(cluster: &Cluster, index: usize, time_ms: i64) -> Result<()> {
     Ok(())
 }
 
+/// The number of requests to replicas that failed or were abandoned.
+async fn undelivered_appends(cluster: &Cluster, index: usize) -> Result<u64> {
+    let text = cluster.endpoint(index, TENANT).get("/metrics", &[]).await?.text;
+    let names = ["saturn_replication_append_errors_total", "saturn_replication_background_drops_total"];
+    let lines = text.lines().filter(|line| names.iter().any(|name| line.starts_with(name)));
+    Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum())
+}
+
 /// With two of three nodes down, the third returns its data with a warning that the result may be incomplete.
 #[tokio::test]
 async fn one_replica_serves_queries_with_a_warning() -> Result<()> {
@@ -110,14 +118,19 @@ fn isolated_node_catches_up_automatically() -> Result<()> {
             Ok(Some(()))
         })
         .await?;
-        // Until then, the write would be buffered in the connection to that node, and arrive when the network
-        // heals.
+        // A write that is still buffered in an open connection would arrive when the network heals. So wait
+        // until that connection has timed out, and then until the first node has given up on the write.
         eventually("the others consider the node down", LIMIT, async || {
             let metrics = cluster.endpoint(0, TENANT).get("/metrics", &[]).await?.text;
             Ok(metrics.contains("saturn_ring_members{state=\"down\"} 1").then_some(()))
         })
         .await?;
+        let before = undelivered_appends(&cluster, 0).await?;
         write(&cluster, 0, now).await?;
+        eventually("the first node gives up on the write", LIMIT, async || {
+            Ok((undelivered_appends(&cluster, 0).await? > before).then_some(()))
+        })
+        .await?;
         network.heal()?;
         eventually("the node may miss writes, and says so", LIMIT, async || {
             let text = cluster.doctor(0)?;
