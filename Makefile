@@ -103,23 +103,23 @@ docs: ## the documents as a site, in ./site/
 
 # Rows of faults as they happen to operators, in a network and on disks of their own: 15 minutes.
 .PHONY: faults
-faults: build test-deps ## what faults cost a cluster under load, into docs/reliability.md, as root (SEED=n)
-	$(FAULTS) faults docs/reliability.md $(SEED)
+faults: build test-deps ## what faults cost a cluster under load, into docs/reference/fault-tests.md, as root (SEED=n)
+	$(FAULTS) faults docs/reference/fault-tests.md $(SEED)
 
 # A control group with a memory limit: as root, 3 minutes.
 .PHONY: overload
-overload: build test-deps ## what clients without manners cost a node, into docs/reliability.md, as root
-	$(FAULTS) overload docs/reliability.md
+overload: build test-deps ## what clients without manners cost a node, into docs/reference/fault-tests.md, as root
+	$(FAULTS) overload docs/reference/fault-tests.md
 
 # A control group with a memory limit, and a core for the node alone: as root, 14 minutes.
 .PHONY: excess
-excess: build test-deps ## what becomes of ten times the load, and of other tenants, into docs/reliability.md, as root
-	$(FAULTS) excess docs/reliability.md
+excess: build test-deps ## what becomes of ten times the load, and of other tenants, into docs/reference/fault-tests.md, as root
+	$(FAULTS) excess docs/reference/fault-tests.md
 
 # Needs `weed`, the server of SeaweedFS, in the PATH: 20 minutes.
 .PHONY: archive-faults
-archive-faults: build ## an archive that is slow, then gone, and a cluster that comes back from it, into docs/reliability.md
-	$(FAULTS) archive docs/reliability.md
+archive-faults: build ## an archive that is slow, then gone, and a cluster that comes back from it, into docs/reference/fault-tests.md
+	$(FAULTS) archive docs/reference/fault-tests.md
 
 .PHONY: archive-s3
 archive-s3: test-deps test-binaries ## the archive tests against SeaweedFS instead of a mock or a folder; needs `weed` in the PATH

@@ -2,7 +2,7 @@
 //!
 //! It uses the HTTP API of any one node. `storage` and `audit` read a data directory instead, and `rules`,
 //! `promql test` and `promql expand` need neither. Output and exit codes are in [`terminal`];
-//! `docs/saturnctl.md` shows every command.
+//! `docs/reference/commands.md` shows every command.
 
 mod access;
 mod agents;
@@ -300,15 +300,15 @@ mod tests {
 
     #[test]
     fn the_documentation_names_every_command_and_exit_code() {
-        let path = "../docs/saturnctl.md";
+        let path = "../docs/reference/commands.md";
         let document = std::fs::read_to_string(path).expect(path);
         for (command, _) in all_commands() {
-            assert!(document.contains(&command), "docs/saturnctl.md does not show `{command}`");
+            assert!(document.contains(&command), "docs/reference/commands.md does not show `{command}`");
         }
         for line in exit::CODES.lines().skip(1) {
             let (code, meaning) = line.trim().split_once("  ").expect("a code and its meaning");
             let row = format!("| {code} | {meaning} |");
-            assert!(document.contains(&row), "docs/saturnctl.md must contain this row:\n{row}");
+            assert!(document.contains(&row), "docs/reference/commands.md must contain this row:\n{row}");
         }
     }
 

@@ -1,4 +1,4 @@
-# An alert that always fires. A service outside notices when it stops: docs/watchdog.md.
+# An alert that always fires. A service outside notices when it stops: docs/operate/monitoring.md.
 groups:
   - name: watchdog
     rules:

@@ -2,7 +2,7 @@
 //! shards or HTTP.
 //!
 //! An invalid line or point is skipped and reported, and the rest is kept. An error means that the whole body
-//! is unusable. `docs/send/` describes how each protocol's names and types are translated.
+//! is unusable. `docs/ingest/` describes how each protocol's names and types are translated.
 
 mod collectd;
 pub mod collection;

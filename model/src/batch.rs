@@ -2,7 +2,7 @@
 //!
 //! The node that receives a write builds each batch once. The requests to all three replicas share it, and
 //! storage appends it unchanged. A batch normally carries no labels: a replica that does not know a
-//! fingerprint requests the labels of only that series (`docs/data-format.md`, "append batch").
+//! fingerprint requests the labels of only that series (`docs/internals/data-format.md`, "append batch").
 
 use std::sync::Arc;
 

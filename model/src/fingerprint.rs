@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::TenantId;
 
-/// Key of the fingerprint hash. It is part of the on-disk and on-wire format (`docs/data-format.md`):
+/// Key of the fingerprint hash. It is part of the on-disk and on-wire format (`docs/internals/data-format.md`):
 /// every node must compute the same fingerprint for the same series, for ever.
 const FINGERPRINT_KEY: u64 = 0x5361_7475_726e_2046; // "Saturn F"
 

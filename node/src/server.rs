@@ -547,7 +547,7 @@ mod tests {
 
     #[test]
     fn the_tests_that_the_security_page_names_exist() {
-        let page = std::fs::read_to_string("../docs/security.md").expect("the page");
+        let page = std::fs::read_to_string("../docs/operate/security.md").expect("the page");
         let spans: Vec<&str> = page.split('`').collect();
         let links =
             spans.windows(3).filter(|spans| spans[2].ends_with(".rs")).map(|spans| (spans[0], spans[2]));

@@ -1,4 +1,4 @@
-//! Storage of a shard's exemplars and metadata (auxiliary data). `docs/data-format.md` shows the same tables.
+//! Storage of a shard's exemplars and metadata (auxiliary data). `docs/internals/data-format.md` shows the same tables.
 //!
 //! They are held in memory, within [`AuxiliaryLimits`], and are as durable as samples: they are in the WAL
 //! when they are acknowledged, and from the next flush on in rows of the `notes` column family. A changed row

@@ -23,7 +23,7 @@
 //!
 //! This crate accepts samples of any age and any tenant: the write path above it checks quotas, limits and
 //! ages. It does not know the owners of shards. It uses the wall clock only to decide which windows are
-//! closed or expired. Each module documents its byte formats; `docs/data-format.md` collects them.
+//! closed or expired. Each module documents its byte formats; `docs/internals/data-format.md` collects them.
 #![deny(
     clippy::cast_possible_truncation,
     clippy::cast_possible_wrap,

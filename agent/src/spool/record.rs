@@ -1,4 +1,4 @@
-//! Encodes one collection as a record in a segment. `docs/data-format.md` describes the format.
+//! Encodes one collection as a record in a segment. `docs/internals/data-format.md` describes the format.
 
 use saturn_model::varint::{put_varint, take_varint};
 use xxhash_rust::xxh3::xxh3_64;

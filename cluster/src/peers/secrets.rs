@@ -1,7 +1,7 @@
 //! Reloads the cluster's secrets while the node runs: on SIGHUP, and when their file has changed.
 //!
 //! An invalid file changes nothing. A rotation takes three such reloads on every node:
-//! `docs/rotate-the-secret.md`.
+//! `docs/operate/security.md`.
 
 use std::time::Duration;
 

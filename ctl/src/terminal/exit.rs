@@ -1,4 +1,4 @@
-//! The exit codes that `saturnctl --help` and `docs/saturnctl.md` guarantee to scripts.
+//! The exit codes that `saturnctl --help` and `docs/reference/commands.md` guarantee to scripts.
 
 use std::process::ExitCode;
 

@@ -24,7 +24,7 @@ image:
 config: {}
 # -- Users, roles and sign-in: sections of the web configuration, such as {basic_auth_users: {...}}.
 webConfig: {}
-# -- Listeners and topics of Kafka, as in docs/send.md: {otlp: ["0.0.0.0:4317"]}. The service gets their ports; those of listeners ask for no credentials.
+# -- Listeners and topics of Kafka, as in docs/ingest/other-protocols.md: {otlp: ["0.0.0.0:4317"]}. The service gets their ports; those of listeners ask for no credentials.
 sources: {}
 
 secret:

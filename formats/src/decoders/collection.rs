@@ -2,7 +2,7 @@
 //!
 //! The agent gathers, spools and sends collections. `dictionary.rs` has the labels, and `row.rs` encodes the
 //! values of one collection as a row. This file frames rows and dictionaries as requests of the compact
-//! protocol, and `remote_write.rs` builds requests for any other receiver. `docs/data-format.md` has the byte
+//! protocol, and `remote_write.rs` builds requests for any other receiver. `docs/internals/data-format.md` has the byte
 //! tables.
 
 mod dictionary;

@@ -29,7 +29,7 @@ const RECOMMENDED: [&str; 19] = [
     "k8s.statefulset.name",
 ];
 
-/// The relabeling, HA deduplication and translation settings of a tenant. See `docs/send/settings.md`.
+/// The relabeling, HA deduplication and translation settings of a tenant. See `docs/ingest/relabeling.md`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[serde(rename = "Settings")]

@@ -19,7 +19,7 @@
 //! hold partial data.
 //!
 //! The codec has no checksums (RocksDB blocks have them), does not compress across series, and knows nothing
-//! of pages, keys or windows. The formats are described in each module and in `docs/codec-format.md`;
+//! of pages, keys or windows. The formats are described in each module and in `docs/internals/codec-format.md`;
 //! `storage/testdata/codec/` has files that every later version must be able to read.
 
 mod bitio;

@@ -1,4 +1,4 @@
-//! The byte format of exports from one replica to another. `docs/data-format.md` shows the same tables.
+//! The byte format of exports from one replica to another. `docs/internals/data-format.md` shows the same tables.
 //!
 //! | field | bytes | content |
 //! |---|---|---|

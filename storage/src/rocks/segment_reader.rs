@@ -91,7 +91,7 @@ impl PageSource<'_> {
 /// One chunk of a series on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkInfo {
-    /// The encoding of the values: the class in `docs/codec-format.md`, or `histograms`.
+    /// The encoding of the values: the class in `docs/internals/codec-format.md`, or `histograms`.
     pub codec: &'static str,
     /// Number of samples.
     pub samples: usize,

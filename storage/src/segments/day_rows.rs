@@ -1,5 +1,5 @@
 //! Format of the disk index: the rows of the `index` column family that list the series of each label pair
-//! per day. Queries use them to find series that are not in memory. `docs/data-format.md` shows the same
+//! per day. Queries use them to find series that are not in memory. `docs/internals/data-format.md` shows the same
 //! table.
 //!
 //! | key field | bytes | content |

@@ -1,4 +1,4 @@
-//! Keys and rows of the three RocksDB column families. `docs/data-format.md` shows the same tables.
+//! Keys and rows of the three RocksDB column families. `docs/internals/data-format.md` shows the same tables.
 //!
 //! Numbers in keys are big-endian, so that RocksDB's order of bytes is the order of numbers; numbers in
 //! values are little-endian.

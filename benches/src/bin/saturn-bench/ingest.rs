@@ -2,7 +2,7 @@
 //! three Saturn nodes and for peers under the same load.
 //!
 //! Run it with `make bench-ingest`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
-//! builds, and prints the table for `docs/benchmarks.md`. The load generator is not measured, but it shares
+//! builds, and prints the table for `docs/reference/benchmarks.md`. The load generator is not measured, but it shares
 //! the machine.
 
 use std::sync::Arc;

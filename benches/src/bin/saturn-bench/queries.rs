@@ -2,7 +2,7 @@
 //! and three Saturn nodes and for peers with the same data.
 //!
 //! Run it with `make bench-queries`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
-//! builds, and prints the table for `docs/benchmarks.md`.
+//! builds, and prints the table for `docs/reference/benchmarks.md`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@
 //!
 //! Run them with `make bench-storage`. `record` saves real data to a file; `disk` measures the disk usage of
 //! data sets; `million` uses a million series; `engine` runs the storage engine in this process, and
-//! `backfill` does so with old samples. The output is the tables for `docs/benchmarks.md`.
+//! `backfill` does so with old samples. The output is the tables for `docs/reference/benchmarks.md`.
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

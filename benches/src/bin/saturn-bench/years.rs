@@ -2,7 +2,7 @@
 //! holding the same data.
 //!
 //! Run it with `make bench-years`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
-//! builds, writes a year of samples into each system, and prints the table for `docs/benchmarks.md`.
+//! builds, writes a year of samples into each system, and prints the table for `docs/reference/benchmarks.md`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
 //! `make archive-faults`: measures an archive that is slow and then unavailable, and a restore from it.
-//! Writes its table to `docs/reliability.md`.
+//! Writes its table to `docs/reference/fault-tests.md`.
 
 use std::ops::Range;
 use std::path::Path;

@@ -1,5 +1,5 @@
 //! `make faults`: measures the impact of faults on a cluster of three nodes under load. Writes its table to
-//! `docs/reliability.md`.
+//! `docs/reference/fault-tests.md`.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
 //! `make overload`: measures the impact of misbehaving clients on a node and on a well-behaved client. Writes
-//! its table to `docs/reliability.md`.
+//! its table to `docs/reference/fault-tests.md`.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -22,7 +22,7 @@ fn for_this_machine(page: String) -> String {
 
 #[test]
 fn the_commands_of_the_installation_work() -> Result<()> {
-    let (install, security) = (for_this_machine(page("docs/install.md")?), page("docs/security.md")?);
+    let (install, security) = (for_this_machine(page("docs/install.md")?), page("docs/operate/security.md")?);
     let [_dist, package, make_secret, copy_secret, start, check, single, key, by_hand, _compose] =
         all(&install, "sh")?;
     let [settings, remote_write] = all(&install, "yaml")?;

@@ -130,7 +130,7 @@ async fn documented_commands_store_the_documented_series() -> Result<()> {
         cluster_with(&[json!({"listeners": [listener("statsd", ports[0]), listener("graphite", ports[1])]})])
             .await?;
     let mut count = 0;
-    for page in std::fs::read_dir("../docs/send")? {
+    for page in std::fs::read_dir("../docs/ingest")? {
         let page = std::fs::read_to_string(page?.path())?;
         let blocks =
             |kind: &'static str| page.split(kind).skip(1).filter_map(|block| block.split_once("```"));

@@ -39,7 +39,7 @@ until ./bin/saturnctl query instant 'up{job="own"}' | grep ' => 1 '; do sleep 1;
 
 /// Returns the documentation whose commands a reader of the README runs, in order.
 fn pages() -> Result<String> {
-    let (readme, operating) = (page("README.md")?, page("docs/operating.md")?);
+    let (readme, operating) = (page("README.md")?, page("docs/operate/scaling.md")?);
     let mut sections = operating.split("\n## ");
     let demo =
         sections.find(|section| section.starts_with("Try it on the demo")).context("no such section")?;
