@@ -4,11 +4,13 @@
 //! - [`decoders`]: OTLP, InfluxDB, StatsD and all other ingestion protocols.
 //! - [`collection`]: the compact format that agents spool and send. [`fleet`]: their heartbeats.
 //! - [`snappy`]: block decompression that checks the claimed size before it allocates.
+//! - [`yaml`]: configuration files, with errors that give the line and the key.
 
 pub mod decoders;
 mod fields;
 pub mod fleet;
 pub mod prometheus;
 pub mod snappy;
+pub mod yaml;
 
 pub use decoders::collection;

@@ -40,7 +40,7 @@ pub fn parse_settings(text: &str) -> Result<IngestSettings, SettingsError> {
     if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
         return Ok(IngestSettings::default());
     }
-    serde_saphyr::from_str(text).map_err(|error| SettingsError::Invalid(error.without_snippet().to_string()))
+    saturn_formats::yaml::from_str(text).map_err(|error| SettingsError::Invalid(error.to_string()))
 }
 
 impl SettingsCache {

@@ -13,6 +13,7 @@
 //!   while it reads.
 //! - [`Limits`]: the limits of a tenant's writes and queries.
 //! - [`BoundedCache`]: a cache with a size limit in bytes.
+//! - [`format_bytes`], [`format_duration`]: sizes and durations in messages for users.
 //! - [`varint`]: the integer encoding that all formats use.
 //!
 //! This crate does no IO, reads no clock and depends on no other crate of the workspace.
@@ -31,6 +32,7 @@ mod metadata;
 mod sample;
 mod series;
 mod tenant;
+mod units;
 pub mod varint;
 mod wire_error;
 
@@ -62,4 +64,5 @@ pub use series::{
     union_pieces,
 };
 pub use tenant::{InvalidTenant, TenantId};
+pub use units::{format_bytes, format_duration};
 pub use wire_error::WireError;

@@ -107,7 +107,8 @@ mod tests {
     use super::*;
 
     fn roles(text: &str) -> Result<Roles, String> {
-        let settings: Vec<RoleSettings> = serde_saphyr::from_str(text).map_err(|error| error.to_string())?;
+        let settings: Vec<RoleSettings> =
+            saturn_formats::yaml::from_str(text).map_err(|error| error.to_string())?;
         Roles::new(&settings).map_err(|error| error.to_string())
     }
 

@@ -234,8 +234,8 @@ struct Files {
 impl Files {
     fn read(path: &Path) -> Result<Self, ConfigFileError> {
         let text = std::fs::read_to_string(path).map_err(|error| ConfigFileError::new(path, error))?;
-        let settings: Settings = serde_saphyr::from_str(&text)
-            .map_err(|error| ConfigFileError::new(path, error.without_snippet()))?;
+        let settings: Settings =
+            saturn_formats::yaml::from_str(&text).map_err(|error| ConfigFileError::new(path, error))?;
         let directory = path.parent().unwrap_or(Path::new("."));
         let certificates =
             settings.tls_server_config.as_ref().map(|tls| tls.read(path, directory)).transpose()?;

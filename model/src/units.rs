@@ -1,0 +1,91 @@
+//! Formats sizes and durations for messages that users read.
+
+use std::time::Duration;
+
+const BYTE_UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
+
+const DAY_MS: u128 = 24 * 60 * 60 * 1000;
+
+/// The units of a Prometheus duration, with their lengths in milliseconds.
+const DURATION_UNITS: [(&str, u128); 7] = [
+    ("y", 365 * DAY_MS),
+    ("w", 7 * DAY_MS),
+    ("d", DAY_MS),
+    ("h", 60 * 60 * 1000),
+    ("m", 60 * 1000),
+    ("s", 1000),
+    ("ms", 1),
+];
+
+/// Formats a size in binary units with at most one decimal place: `512 B`, `1.5 GiB`, `256 MiB`.
+pub fn format_bytes(bytes: u64) -> String {
+    let mut power = 0;
+    let mut tenths = u128::from(bytes) * 10;
+    while tenths >= 10 * 1024 {
+        power += 1;
+        let unit = 1_u128 << (10 * power);
+        tenths = (u128::from(bytes) * 10 + unit / 2) / unit;
+    }
+    let (whole, unit) = (tenths / 10, BYTE_UNITS[power]);
+    match tenths % 10 {
+        0 => format!("{whole} {unit}"),
+        tenth => format!("{whole}.{tenth} {unit}"),
+    }
+}
+
+/// Formats a duration as Prometheus does: `250ms`, `15s`, `1h30m`, `1y`.
+///
+/// Years and weeks are used only if they leave no remainder. Fractions of a millisecond are dropped.
+pub fn format_duration(duration: Duration) -> String {
+    let mut rest = duration.as_millis();
+    if rest == 0 {
+        return "0s".to_owned();
+    }
+    let mut text = String::new();
+    for (unit, length) in DURATION_UNITS {
+        if rest >= length && (length <= DAY_MS || rest.is_multiple_of(length)) {
+            text.push_str(&(rest / length).to_string());
+            text.push_str(unit);
+            rest %= length;
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_use_the_largest_unit_that_fits() {
+        for (bytes, expected) in [
+            (0, "0 B"),
+            (1023, "1023 B"),
+            (1024, "1 KiB"),
+            ((1 << 20) - 1, "1 MiB"),
+            (256 << 20, "256 MiB"),
+            (3 << 29, "1.5 GiB"),
+            (u64::MAX, "16 EiB"),
+        ] {
+            assert_eq!(format_bytes(bytes), expected);
+        }
+    }
+
+    #[test]
+    fn durations_are_written_as_in_prometheus() {
+        const DAY: u64 = 86_400_000;
+        for (milliseconds, expected) in [
+            (0, "0s"),
+            (250, "250ms"),
+            (1500, "1s500ms"),
+            (15_000, "15s"),
+            (5_400_000, "1h30m"),
+            (14 * DAY, "2w"),
+            (30 * DAY, "30d"),
+            (365 * DAY, "1y"),
+            (400 * DAY, "400d"),
+        ] {
+            assert_eq!(format_duration(Duration::from_millis(milliseconds)), expected);
+        }
+    }
+}
