@@ -24,6 +24,7 @@ mod run;
 mod scan;
 mod system_under_test;
 mod usage;
+mod victoria_metrics_cluster;
 
 pub use backfill::{BackfillCost, BackfillResult, measure_backfill};
 pub use downsampling::{DownsamplingResult, QueryCost, measure_downsampling};
@@ -36,5 +37,6 @@ pub use recording::{read_recording, record};
 pub use report::{RunResult, describe_machine, format_table, median};
 pub use run::{check_count, measure};
 pub use scan::{ScanResult, measure_scan};
-pub use system_under_test::SystemUnderTest;
+pub use system_under_test::{PeerSystem, SystemUnderTest};
 pub use usage::process_cpu_seconds;
+pub use victoria_metrics_cluster::VictoriaMetricsCluster;

@@ -75,7 +75,7 @@ impl Peer {
         let indented = groups.iter().map(|group| format!("- {}\n", group.trim_end().replace('\n', "\n  ")));
         fs::write(self.dir.path().join("rules.yml"), format!("groups:\n{}", indented.collect::<String>()))?;
         let response = self.endpoint().post_form("/-/reload", &[]).await?;
-        ensure!(response.status == 200, "the rules are refused: {}", response.text);
+        ensure!(response.status == 200, "the rules were rejected: {}", response.text);
         Ok(())
     }
 
@@ -84,17 +84,12 @@ impl Peer {
     }
 
     async fn wait_ready(&mut self) -> Result<()> {
-        let (endpoint, process) = (self.endpoint(), &mut self.process);
+        let endpoint = self.endpoint();
         let path = match self.kind {
             PeerKind::VictoriaMetrics => "/health",
             PeerKind::Prometheus => "/-/ready",
         };
-        eventually("the peer answers", START_LIMIT, async || {
-            process.check_running()?;
-            ensure!(endpoint.get(path, &[]).await?.status == 200, "not ready");
-            Ok(Some(()))
-        })
-        .await
+        wait_ready(&mut self.process, &endpoint, path).await
     }
 
     /// Shuts the peer down cleanly and returns the disk usage of its data.
@@ -153,6 +148,16 @@ impl Peer {
     }
 }
 
+/// Waits until a peer process responds to `path` with status 200.
+pub(crate) async fn wait_ready(process: &mut Process, endpoint: &Endpoint, path: &str) -> Result<()> {
+    eventually("the peer is ready", START_LIMIT, async || {
+        process.check_running()?;
+        ensure!(endpoint.get(path, &[]).await?.status == 200, "not ready");
+        Ok(Some(()))
+    })
+    .await
+}
+
 fn spawn(kind: PeerKind, dir: &Path, address: &str) -> Result<Process> {
     let data = dir.join("data");
     let (binary, args) = match kind {
@@ -163,8 +168,6 @@ fn spawn(kind: PeerKind, dir: &Path, address: &str) -> Result<Process> {
                 format!("-httpListenAddr={address}"),
                 "-retentionPeriod=100y".to_owned(),
                 "-search.latencyOffset=0s".to_owned(),
-                // Leaves the timestamps of a recording unchanged, and disables the results cache.
-                "-search.disableCache".to_owned(),
             ],
         ),
         PeerKind::Prometheus => (

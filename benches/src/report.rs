@@ -42,7 +42,7 @@ impl RunResult {
 /// Formats the runs as a Markdown table.
 pub fn format_table(runs: &[RunResult]) -> String {
     let mut text = String::from(
-        "| what | samples/s | CPU-s per 10^6 samples | ... with clean stop | request p50 | p99 | retries | bytes/sample, one copy | in all |\n|---|---|---|---|---|---|---|---|---|\n",
+        "| system | samples/s | CPU µs per sample | including shutdown | request p50 | p99 | retries | bytes/sample per replica | all replicas |\n|---|---|---|---|---|---|---|---|---|\n",
     );
     for run in runs {
         let milliseconds = |percent| run.send_stats.latency_percentile(percent).as_secs_f64() * 1000.0;

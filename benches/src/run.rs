@@ -39,7 +39,7 @@ pub async fn measure(system: SystemUnderTest, load: &Arc<Load>, clients: usize) 
 /// Checks through the last node that every sample is stored. Retries, because a peer may make samples visible
 /// only some time after accepting them.
 pub async fn check_count(system: &SystemUnderTest, load: &Load) -> Result<()> {
-    let endpoint = system.endpoints().pop().context("a subject has an endpoint")?;
+    let endpoint = system.query_endpoints().pop().context("no query endpoint")?;
     eventually("all samples are found", VISIBILITY_LIMIT, async || {
         let found = count(&endpoint, load).await?;
         ensure!(found == load.samples, "{} samples were acked, {found} are found", load.samples);

@@ -2,13 +2,39 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
+use clap::ValueEnum;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, resident_bytes};
 
 use crate::engine::measure_data_dir;
 use crate::load::TENANT;
 use crate::peer::{Peer, PeerKind};
 use crate::usage::{disk_bytes, process_cpu_seconds, written_bytes};
+use crate::victoria_metrics_cluster::{REPLICAS, VictoriaMetricsCluster};
+
+/// A value of the `--peer` flag.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum PeerSystem {
+    /// Single-node VictoriaMetrics: the binary in `VICTORIA_METRICS`, or else Debian's.
+    VictoriaMetrics,
+    /// The cluster version with three replicas: the binaries in the directory `VICTORIA_METRICS_CLUSTER`.
+    VictoriaMetricsCluster,
+    /// Debian's Prometheus.
+    Prometheus,
+}
+
+impl PeerSystem {
+    /// Starts the peer with an empty data directory.
+    pub async fn start(self) -> Result<SystemUnderTest> {
+        match self {
+            Self::VictoriaMetrics => SystemUnderTest::peer(PeerKind::VictoriaMetrics).await,
+            Self::Prometheus => SystemUnderTest::peer(PeerKind::Prometheus).await,
+            Self::VictoriaMetricsCluster => {
+                Ok(SystemUnderTest::PeerCluster(VictoriaMetricsCluster::start().await?))
+            }
+        }
+    }
+}
 
 /// A running Saturn cluster or peer.
 #[derive(Debug)]
@@ -17,6 +43,8 @@ pub enum SystemUnderTest {
     Saturn(Cluster),
     /// A third-party single-node server.
     Peer(Peer),
+    /// The cluster version of VictoriaMetrics.
+    PeerCluster(VictoriaMetricsCluster),
 }
 
 impl SystemUnderTest {
@@ -55,10 +83,11 @@ impl SystemUnderTest {
     pub fn name(&self) -> String {
         match self {
             Self::Saturn(cluster) => match cluster.size() {
-                1 => "Saturn, 1 node, 1 copy".to_owned(),
-                nodes => format!("Saturn, {nodes} nodes, {} copies", self.copies()),
+                1 => "Saturn, 1 node".to_owned(),
+                nodes => format!("Saturn, {nodes} nodes, {} replicas", self.copies()),
             },
-            Self::Peer(peer) => format!("{}, 1 node, 1 copy", peer.name()),
+            Self::Peer(peer) => format!("{}, 1 node", peer.name()),
+            Self::PeerCluster(_) => format!("VictoriaMetrics cluster, {REPLICAS} replicas"),
         }
     }
 
@@ -67,16 +96,27 @@ impl SystemUnderTest {
         match self {
             Self::Saturn(cluster) => cluster.size().min(3) as u64,
             Self::Peer(_) => 1,
+            Self::PeerCluster(_) => REPLICAS as u64,
         }
     }
 
-    /// Returns one endpoint per node, for writes and queries.
+    /// Returns one endpoint per node that accepts writes.
     pub fn endpoints(&self) -> Vec<Endpoint> {
         match self {
             Self::Saturn(cluster) => {
                 (0..cluster.size()).map(|index| cluster.endpoint(index, TENANT)).collect()
             }
             Self::Peer(peer) => vec![peer.endpoint()],
+            Self::PeerCluster(cluster) => vec![cluster.write_endpoint()],
+        }
+    }
+
+    /// Returns one endpoint per node that serves queries. They differ from [`Self::endpoints`] only for the
+    /// VictoriaMetrics cluster.
+    pub fn query_endpoints(&self) -> Vec<Endpoint> {
+        match self {
+            Self::PeerCluster(cluster) => vec![cluster.query_endpoint()],
+            Self::Saturn(_) | Self::Peer(_) => self.endpoints(),
         }
     }
 
@@ -85,12 +125,13 @@ impl SystemUnderTest {
         let cluster = match self {
             Self::Saturn(cluster) => cluster,
             Self::Peer(peer) => return peer.set_rules(groups).await,
+            Self::PeerCluster(_) => bail!("{} does not evaluate rules", self.name()),
         };
         let endpoint = cluster.endpoint(0, TENANT);
         for group in groups {
             let request = endpoint.request("POST", "/config/v1/rules/bench")?;
             let response = endpoint.send(request.body(group.clone())).await?;
-            ensure!(response.status == 202, "the rules are refused: {}", response.text);
+            ensure!(response.status == 202, "the rules were rejected: {}", response.text);
         }
         Ok(())
     }
@@ -122,6 +163,7 @@ impl SystemUnderTest {
         match self {
             Self::Saturn(cluster) => (0..cluster.size()).map(|index| cluster.pid(index)).collect(),
             Self::Peer(peer) => Ok(vec![peer.pid()]),
+            Self::PeerCluster(cluster) => Ok(cluster.pids()),
         }
     }
 
@@ -134,6 +176,7 @@ impl SystemUnderTest {
                 cluster.restart_all().await?;
             }
             Self::Peer(peer) => peer.kill_and_restart().await?,
+            Self::PeerCluster(cluster) => cluster.kill_and_restart().await?,
         }
         Ok(started.elapsed())
     }
@@ -147,6 +190,7 @@ impl SystemUnderTest {
                 Ok(bytes)
             }
             Self::Peer(peer) => peer.stop().await,
+            Self::PeerCluster(cluster) => cluster.stop().await,
         }
     }
 
@@ -165,6 +209,7 @@ impl SystemUnderTest {
                 Ok((flushed, Some(compacted)))
             }
             Self::Peer(peer) => peer.measure_disk_usage().await,
+            Self::PeerCluster(cluster) => Ok((cluster.stop().await?, None)),
         }
     }
 }

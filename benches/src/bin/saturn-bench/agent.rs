@@ -38,13 +38,13 @@ const UNKNOWN_SPEED: f64 = -125_000.0;
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// Seconds for this host; 0 leaves that out.
+    /// Duration of the host metrics comparison, in seconds. 0 skips it.
     #[arg(long, default_value_t = 600)]
     host_seconds: u64,
-    /// Seconds for the targets; 0 leaves that out.
+    /// Duration of the scrape comparison, in seconds. 0 skips it.
     #[arg(long, default_value_t = 180)]
     targets_seconds: u64,
-    /// Each answers with the page of this host's node_exporter, under its own name and with other values.
+    /// Number of scrape targets. Each serves this host's node_exporter metrics with different values.
     #[arg(long, default_value_t = 1000)]
     targets: usize,
 }
@@ -194,7 +194,7 @@ impl Bench {
             }
         }
         println!(
-            "| | CPU, ms | of the peer | resident, MiB | of the peer | anonymous, MiB | samples | bytes sent a second |\n|---|---|---|---|---|---|---|---|"
+            "| | CPU, ms | of the peer | resident, MiB | of the peer | anonymous, MiB | samples | bytes sent/s |\n|---|---|---|---|---|---|---|---|"
         );
         for (
             ResourceUsage { cpu_seconds: cpu, resident_bytes: memory, anonymous_bytes, received },
@@ -230,11 +230,11 @@ impl Bench {
         let (mut clients, mut agents) = (vec![(PEER, vec![vmagent.pid(), self.exporter.pid()])], Vec::new());
         for (name, mut settings) in [
             ("saturn-agent, profile full", json!({})),
-            ("with rows", json!({"protocol": "rows"})),
-            ("with rows once a minute", json!({"protocol": "rows", "send_every": "60s"})),
+            ("with `protocol: rows`", json!({"protocol": "rows"})),
+            ("the same, sent once a minute", json!({"protocol": "rows", "send_every": "60s"})),
             ("with the top 20 processes", json!({"processes": {}})),
             (
-                "while its endpoint is away",
+                "while its endpoint is down",
                 json!({"endpoints": [format!("http://127.0.0.1:{}", free_ports(1)[0])]}),
             ),
         ] {
@@ -292,7 +292,7 @@ impl Bench {
         let dir = tempfile::tempdir()?;
         let vmagent = self.vmagent("vmagent", &config, dir.path())?;
         let (mut clients, mut agents) = (vec![("vmagent", vec![vmagent.pid()])], Vec::new());
-        for (name, protocol) in [("saturn-agent", "remote-write-2"), ("with rows", "rows")] {
+        for (name, protocol) in [("saturn-agent", "remote-write-2"), ("with `protocol: rows`", "rows")] {
             config["agent"] = json!({"endpoints": [self.url(name)], "protocol": protocol, "instance": protocol, "host": {"profile": "off"}});
             let mut agent = Agent::start(config.clone())?;
             clients.push((name, vec![agent.process()?.pid()]));

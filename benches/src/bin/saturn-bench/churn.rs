@@ -32,7 +32,7 @@ pub(crate) struct Options {
     /// How long to run.
     #[arg(long, default_value_t = 90)]
     minutes: u64,
-    /// Of which so many at the end must not differ.
+    /// Minutes at the end of the run during which memory usage must be flat.
     #[arg(long, default_value_t = 60)]
     flat_minutes: usize,
     /// New series a second.
@@ -44,7 +44,7 @@ pub(crate) struct Options {
     /// How long the node keeps idle series in memory; it flushes as often.
     #[arg(long, default_value = "5m")]
     series_idle: String,
-    /// How much the means may differ, in percent.
+    /// How much the medians may differ, in percent.
     #[arg(long, default_value_t = 5.0)]
     tolerance: f64,
 }

@@ -29,10 +29,10 @@ token_issuers: [{issuer: 'https://login.example.com', audience: saturn, keys_fil
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Requests with each credential, in each turn.
+    /// Requests per credential and round.
     #[arg(long, default_value_t = 10_000)]
     requests: u32,
-    /// How often each credential has its turn.
+    /// Number of rounds.
     #[arg(long, default_value_t = 9)]
     turns: usize,
     /// Samples in the write that the figures are compared with.

@@ -8,37 +8,33 @@
 use std::sync::Arc;
 
 use anyhow::Result;
-use clap::{Args, ValueEnum};
-use saturn_benches::{Load, LoadOptions, PeerKind, SystemUnderTest, describe_machine, format_table, measure};
+use clap::Args;
+use saturn_benches::{
+    Load, LoadOptions, PeerSystem, SystemUnderTest, describe_machine, format_table, measure,
+};
 use saturn_chaos_tests::now_ms;
 
-/// Measures how Saturn takes samples in.
+/// Measures ingestion.
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Series in all.
+    /// Number of series.
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     series: u32,
-    /// Samples of each series, 15 seconds apart.
+    /// Samples per series, 15 seconds apart.
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// Series in one request, one sample each.
     #[arg(long, default_value_t = 2000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     series_per_request: u32,
-    /// Senders, each with one request under way.
+    /// Concurrent clients, each with one request in flight.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=256))]
     senders: u32,
     /// Sizes of the clusters to measure; `--nodes` alone: none, only peers.
     #[arg(long, value_delimiter = ',', num_args = 0.., default_values_t = [1, 3])]
     nodes: Vec<u8>,
     /// Peers to measure under the same load.
-    #[arg(long, value_enum)]
-    peer: Vec<Peer>,
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum Peer {
-    VictoriaMetrics,
-    Prometheus,
+    #[arg(long, value_enum, num_args = 1..)]
+    peer: Vec<PeerSystem>,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -53,10 +49,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     eprintln!("{} requests, {} samples, {mib} MiB compressed", load.requests.len(), load.samples);
     let mut runs = Vec::new();
     for peer in &options.peer {
-        let system = match peer {
-            Peer::VictoriaMetrics => SystemUnderTest::peer(PeerKind::VictoriaMetrics).await?,
-            Peer::Prometheus => SystemUnderTest::peer(PeerKind::Prometheus).await?,
-        };
+        let system = peer.start().await?;
         eprintln!("measuring {}", system.name());
         runs.push(measure(system, &load, options.senders as usize).await?);
     }
@@ -67,7 +60,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     }
     println!("{}.", describe_machine());
     println!(
-        "{} series, {} samples of each, {} series a request, {} senders.\n",
+        "{} series, {} samples per series, {} series per request, {} clients.\n",
         options.series, options.rounds, options.series_per_request, options.senders
     );
     print!("{}", format_table(&runs));

@@ -22,31 +22,31 @@ use clap::Parser;
 /// Saturn's benchmarks.
 #[derive(Parser)]
 enum Benchmark {
-    /// CPU and memory of the agent, beside vmagent and node_exporter.
+    /// CPU and memory of the agent, compared with vmagent and node_exporter.
     Agent(agent::Options),
-    /// Memory under series that come and go.
+    /// Memory usage under series churn.
     Churn(churn::Options),
     /// CPU time of authentication.
     Credentials(credentials::Options),
     /// Samples per second, CPU and bytes per sample.
     Ingest(ingest::Options),
-    /// Speed of PromQL evaluation, beside Prometheus.
+    /// Speed of PromQL evaluation, compared with Prometheus.
     Promql(promql::Options),
-    /// Latency of dashboards and listings, beside VictoriaMetrics.
+    /// Latency of dashboards and listings, compared with VictoriaMetrics.
     Queries(queries::Options),
     /// Idle cost of many shards, and time to elect new leaders.
     Ring(ring::Options),
-    /// CPU time of rules, beside Prometheus.
+    /// CPU time of rules, compared with Prometheus.
     Rules(rules::Options),
     /// CPU time of a sample in each protocol.
     Senders,
     /// A long run under load, with results compared with a model.
     Soak(soak::Options),
-    /// CPU, disk and memory of samples, beside Prometheus and VictoriaMetrics.
+    /// CPU, disk and memory of samples, compared with Prometheus and VictoriaMetrics.
     Storage(storage::Options),
-    /// Latency of a dashboard with many viewers, beside VictoriaMetrics.
+    /// Latency of a dashboard with many viewers, compared with VictoriaMetrics.
     Viewers(viewers::Options),
-    /// Latency of dashboards of up to a year, beside VictoriaMetrics.
+    /// Latency of dashboards of up to a year, compared with VictoriaMetrics.
     Years(years::Options),
 }
 

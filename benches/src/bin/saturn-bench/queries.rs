@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use clap::{Args, ValueEnum};
+use clap::Args;
 use saturn_benches::{
-    Fleet, PeerKind, SCRAPE_INTERVAL_MS, SERIES_PER_HOST, SystemUnderTest, describe_machine, median, send_all,
+    Fleet, PeerSystem, SCRAPE_INTERVAL_MS, SERIES_PER_HOST, SystemUnderTest, describe_machine, median,
+    send_all,
 };
 use saturn_chaos_tests::{Endpoint, now_ms};
 use serde_json::Value;
@@ -29,27 +30,21 @@ pub(crate) struct Options {
     /// Hosts with a hundred series each.
     #[arg(long, default_value_t = 1000)]
     hosts: usize,
-    /// Hours of samples, one each 15 seconds; queries ask for all of them.
+    /// Hours of samples, 15 seconds apart. Queries cover the whole range.
     #[arg(long, default_value_t = 1)]
     hours: usize,
-    /// How often each query is asked; the median counts.
+    /// Runs per query. The table shows the median.
     #[arg(long, default_value_t = 11)]
     times: usize,
     /// Sizes of the clusters to measure.
     #[arg(long, value_delimiter = ',', num_args = 0.., default_values_t = [1, 3])]
     nodes: Vec<u8>,
-    /// Ask before the replicas have compared what they hold.
+    /// Query before the replicas have compared their data.
     #[arg(long)]
     uncompared: bool,
     /// Peers to measure with the same data.
-    #[arg(long, value_enum, num_args = 0.., default_values_t = [Peer::VictoriaMetrics])]
-    peer: Vec<Peer>,
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum Peer {
-    VictoriaMetrics,
-    Prometheus,
+    #[arg(long, value_enum, num_args = 0.., default_values_t = [PeerSystem::VictoriaMetrics])]
+    peer: Vec<PeerSystem>,
 }
 
 /// A benchmarked query.
@@ -114,11 +109,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     let fleet = Fleet::new(options.hosts);
     let mut columns = Vec::new();
     for peer in &options.peer {
-        let kind = match peer {
-            Peer::VictoriaMetrics => PeerKind::VictoriaMetrics,
-            Peer::Prometheus => PeerKind::Prometheus,
-        };
-        columns.push(measure(SystemUnderTest::peer(kind).await?, &fleet, &options).await?);
+        columns.push(measure(peer.start().await?, &fleet, &options).await?);
     }
     for nodes in &options.nodes {
         columns.push(measure(SystemUnderTest::saturn(usize::from(*nodes)).await?, &fleet, &options).await?);
@@ -158,7 +149,7 @@ async fn measure(
     system.kill_and_restart().await.with_context(|| name.clone())?;
     let mut cold = Vec::new();
     for (what, bench_query) in QUERIES {
-        let outcome = run_query(&system.endpoints()[0], bench_query, range, 0).await;
+        let outcome = run_query(&system.query_endpoints()[0], bench_query, range, 0).await;
         cold.push(outcome.with_context(|| format!("{name}: {what}"))?.0);
     }
     if !options.uncompared {
@@ -194,7 +185,7 @@ async fn run_query_repeatedly(
     range: TimeRange,
     times: usize,
 ) -> Result<QueryMeasurement> {
-    let endpoints = system.endpoints();
+    let endpoints = system.query_endpoints();
     let (mut took, mut items) = (Vec::new(), 0);
     let before = system.cpu_seconds()?;
     for time in 1..=times {
@@ -254,7 +245,7 @@ fn compare(columns: &[(String, Vec<QueryMeasurement>)]) -> Result<()> {
         let items: Vec<f64> =
             columns.iter().map(|(_, measurements)| measurements[row].items as f64).collect();
         let is_near = |count: &f64| *count > 0.0 && (count - items[0]).abs() <= items[0] * DIFFERENCE_MAX;
-        ensure!(items.iter().all(is_near), "{what}: the answers have {items:?} items");
+        ensure!(items.iter().all(is_near), "{what}: the results have {items:?} items");
     }
     Ok(())
 }

@@ -235,9 +235,9 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         elapsed.as_secs_f64() / 60.0,
         samples as f64 / elapsed.as_secs_f64()
     );
-    println!("{:.1} hours of the data's clock", (time_ms - first_ms) as f64 / 3.6e6);
+    println!("{:.1} hours of sample time", (time_ms - first_ms) as f64 / 3.6e6);
     println!(
-        "{} answers compared with the model, {} pods deleted, no difference, no error",
+        "{} query results compared with the model, {} pods deleted, no difference, no error",
         progress.queries.load(Ordering::Relaxed),
         progress.deletes.load(Ordering::Relaxed)
     );

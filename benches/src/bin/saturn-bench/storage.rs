@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use saturn_benches::{
-    DownsamplingResult, Load, LoadOptions, PeerKind, SERIES_PER_HOST, ScanResult, SystemUnderTest,
+    DownsamplingResult, Load, LoadOptions, PeerSystem, SERIES_PER_HOST, ScanResult, SystemUnderTest,
     check_count, describe_machine, measure_backfill, measure_downsampling, measure_engine, measure_scan,
     record, send_all,
 };
@@ -22,6 +22,8 @@ const ROUNDS_PER_DAY: usize = 5760;
 
 /// Number of selectors that are queried, each for a different host.
 const SELECTORS: usize = 21;
+
+const SINGLE_NODE_PEERS: [PeerSystem; 2] = [PeerSystem::VictoriaMetrics, PeerSystem::Prometheus];
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -51,7 +53,7 @@ enum Command {
         #[arg(long, default_value_t = 2000)]
         series: usize,
     },
-    /// Old samples beside live ones: CPU per sample and memory.
+    /// Backfill alongside live samples: CPU per sample and memory.
     Backfill {
         /// Series to generate.
         #[arg(long, default_value_t = 300)]
@@ -69,7 +71,7 @@ enum Command {
         #[arg(long, default_value_t = 2000)]
         series: usize,
     },
-    /// The engine alone: what reading costs.
+    /// The engine alone: CPU time of reads.
     Scan,
     /// The engine alone: the speedup from downsampling on dashboards of a month.
     Kept {
@@ -79,12 +81,15 @@ enum Command {
     },
     /// Many series: CPU, memory, selectors, and the start after SIGKILL, of Saturn and the peers.
     Million {
-        /// Series in all.
+        /// Number of series.
         #[arg(long, default_value_t = 1_000_000)]
         series: usize,
-        /// Samples of each, 15 s apart.
+        /// Samples per series, 15 s apart.
         #[arg(long, default_value_t = 40)]
         rounds: usize,
+        /// Peers to measure under the same load.
+        #[arg(long, value_enum, num_args = 0.., default_values_t = SINGLE_NODE_PEERS)]
+        peer: Vec<PeerSystem>,
     },
 }
 
@@ -99,7 +104,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         Command::Backfill { series, days } => backfill(series, days).await,
         Command::Scan => scan().await,
         Command::Kept { hosts } => downsampling(hosts).await,
-        Command::Million { series, rounds } => million(series, rounds).await,
+        Command::Million { series, rounds, peer } => million(series, rounds, &peer).await,
     }
 }
 
@@ -125,21 +130,20 @@ fn load(recording: Option<&Path>, series: usize) -> Result<Load> {
 }
 
 /// Starts the system with the given index: Saturn first, then the peers. Returns `None` after the last one.
-async fn start_system(number: usize) -> Result<Option<SystemUnderTest>> {
-    Ok(match number {
-        0 => Some(SystemUnderTest::saturn(1).await?),
-        1 => Some(SystemUnderTest::peer(PeerKind::VictoriaMetrics).await?),
-        2 => Some(SystemUnderTest::peer(PeerKind::Prometheus).await?),
-        _ => None,
-    })
+async fn start_system(number: usize, peers: &[PeerSystem]) -> Result<Option<SystemUnderTest>> {
+    match number.checked_sub(1).map(|index| peers.get(index)) {
+        None => SystemUnderTest::saturn(1).await.map(Some),
+        Some(Some(peer)) => peer.start().await.map(Some),
+        Some(None) => Ok(None),
+    }
 }
 
 async fn disk(load: Load) -> Result<()> {
     let load = Arc::new(load);
     println!("{}.\n", describe_machine());
-    println!("| what | CPU-s per 10^6 samples | bytes/sample, flushed | merged |\n|---|---|---|---|");
+    println!("| what | CPU µs per sample | bytes/sample, flushed | compacted |\n|---|---|---|---|");
     let mut number = 0;
-    while let Some(system) = start_system(number).await? {
+    while let Some(system) = start_system(number, &SINGLE_NODE_PEERS).await? {
         number += 1;
         let (name, copies) = (system.name(), system.copies());
         let before = system.cpu_seconds()?;
@@ -174,25 +178,24 @@ async fn engine(load: &Load) -> Result<()> {
         nanoseconds(result.append_cpu_seconds)
     );
     println!("| flush every 30 minutes | {:.0} ns |", nanoseconds(result.flush_cpu_seconds));
-    println!("| merges | {:.0} ns |", nanoseconds(result.compaction_cpu_seconds));
-    println!("| written to disk for all of it | {:.2} bytes |", result.written_bytes as f64 / samples);
+    println!("| compaction | {:.0} ns |", nanoseconds(result.compaction_cpu_seconds));
+    println!("| total bytes written | {:.2} bytes |", result.written_bytes as f64 / samples);
     println!("| data directory, flushed | {:.3} bytes |", result.flushed_bytes as f64 / samples);
-    println!("| data directory, merged | {:.3} bytes |", result.compacted_bytes as f64 / samples);
+    println!("| data directory, compacted | {:.3} bytes |", result.compacted_bytes as f64 / samples);
     println!(
-        "| ... of it samples with their keys and times | {:.3} bytes |",
+        "| of which samples, with keys and timestamps | {:.3} bytes |",
         result.compacted_data_bytes as f64 / samples
     );
     let raw = result.compacted_data_bytes - result.downsampled_bytes.0 - result.downsampled_bytes.1;
-    let downsampled =
-        [("half-hours", result.downsampled_bytes.0), ("quarter-days", result.downsampled_bytes.1)];
+    let downsampled = [("30m", result.downsampled_bytes.0), ("6h", result.downsampled_bytes.1)];
     for (name, bytes) in downsampled {
         let share = 100.0 * bytes as f64 / raw as f64;
         println!(
-            "| ... of it what is kept of {name} | {:.3} bytes, {share:.1} % of all samples |",
+            "| of which the {name} downsampling tier | {:.3} bytes, {share:.1} % of the raw samples |",
             bytes as f64 / samples
         );
     }
-    println!("| ... of it the index | {:.3} bytes |", result.compacted_index_bytes as f64 / samples);
+    println!("| of which the index | {:.3} bytes |", result.compacted_index_bytes as f64 / samples);
     Ok(())
 }
 
@@ -208,7 +211,7 @@ async fn backfill(series: usize, days: usize) -> Result<()> {
     let methods = [
         ("appended, nothing else in memory", result.into_empty),
         ("appended, an hour of newer samples of the same series in memory", result.beside_live),
-        ("by the door for replicas", result.by_import),
+        ("copied from another replica", result.by_import),
     ];
     for (name, cost) in methods {
         let ns = cost.cpu_seconds * 1e9 / cost.samples as f64;
@@ -222,7 +225,7 @@ async fn scan() -> Result<()> {
     println!("{}.\n", describe_machine());
     println!("10,000 of 20,000 series are selected; CPU time of one thread.\n");
     println!(
-        "| samples are | all as columns, M samples/s | `rate` of 1 h, one step: at the data, ms | evaluated from columns | `rate` of 5 m, 60 steps: at the data | evaluated from columns |\n|---|---|---|---|---|---|"
+        "| samples are | all as columns, M samples/s | `rate` of 1 h, one step: pushed down, ms | evaluated from columns | `rate` of 5 m, 60 steps: pushed down | evaluated from columns |\n|---|---|---|---|---|---|"
     );
     for result in measure_scan(dir.path()).await? {
         let ScanResult { state, samples_per_second, one_step, sixty_steps } = result;
@@ -247,9 +250,7 @@ async fn downsampling(hosts: usize) -> Result<()> {
         "{} series, 30 days of samples, 15 s apart. CPU time of one thread; steps of half an hour.\n",
         hosts * SERIES_PER_HOST
     );
-    println!(
-        "| query | kept samples, ms | all samples, ms | | samples read, of all |\n|---|---|---|---|---|"
-    );
+    println!("| query | downsampled, ms | raw, ms | | share of samples read |\n|---|---|---|---|---|");
     let (mut downsampled_ms, mut raw_ms) = (0.0, 0.0);
     for DownsamplingResult { query, downsampled, raw } in result {
         let (downsampled_query_ms, raw_query_ms) = (downsampled.cpu_seconds * 1e3, raw.cpu_seconds * 1e3);
@@ -264,23 +265,23 @@ async fn downsampling(hosts: usize) -> Result<()> {
     Ok(())
 }
 
-async fn million(series: usize, rounds: usize) -> Result<()> {
+async fn million(series: usize, rounds: usize, peers: &[PeerSystem]) -> Result<()> {
     let options = LoadOptions { series, rounds, series_per_request: 2000, end_ms: now_ms() };
     let load = Arc::new(Load::encode(&options));
     eprintln!("{} samples in {} requests", load.samples, load.requests.len());
     println!("{}.\n{series} series, {rounds} samples of each.\n", describe_machine());
     println!(
-        "| what | samples/s | CPU-s per 10^6 samples | memory | ... per series | 10 of the series, warm | start after SIGKILL | 10 of the series, cold |\n|---|---|---|---|---|---|---|---|"
+        "| what | samples/s | CPU µs per sample | memory | per series | 10 series, warm | restart after SIGKILL | 10 series, cold |\n|---|---|---|---|---|---|---|---|"
     );
     let mut number = 0;
-    while let Some(mut system) = start_system(number).await? {
+    while let Some(mut system) = start_system(number, peers).await? {
         number += 1;
         let name = system.name();
         let (before, empty_bytes) = (system.cpu_seconds()?, system.resident_bytes()?);
         let stats = send_all(&load, &system.endpoints(), 8).await.with_context(|| name.clone())?;
         let cpu_seconds = system.cpu_seconds()? - before;
         let memory = system.resident_bytes()?;
-        let endpoint = system.endpoints().pop().context("an endpoint")?;
+        let endpoint = system.query_endpoints().pop().context("an endpoint")?;
         select(&endpoint, series, load.end_ms).await.with_context(|| name.clone())?;
         let warm = select(&endpoint, series, load.end_ms).await?;
         let start = system.kill_and_restart().await.with_context(|| name.clone())?;

@@ -55,13 +55,13 @@ pub(crate) struct Options {
     /// Hosts with a hundred series each.
     #[arg(long, default_value_t = 1000)]
     hosts: usize,
-    /// People who look at the dashboard.
+    /// Concurrent viewers of the dashboard.
     #[arg(long, default_value_t = 20)]
     viewers: usize,
     /// Seconds between two refreshes.
     #[arg(long, default_value_t = 10)]
     refresh: u64,
-    /// Seconds that are measured.
+    /// Duration of the measurement, in seconds.
     #[arg(long, default_value_t = 120)]
     seconds: u64,
     /// Nodes of Saturn.
@@ -96,7 +96,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         options.refresh
     );
     println!(
-        "| | panels | refused | p50 | p99 | slowest | CPU of a panel | cores for {MANY_VIEWERS} viewers |\n\
+        "| | panels | rejected | p50 | p99 | slowest | CPU per panel | cores for {MANY_VIEWERS} viewers |\n\
          |---|---|---|---|---|---|---|---|"
     );
     print(&measure(SystemUnderTest::saturn(options.nodes).await?, &options).await?, &options);

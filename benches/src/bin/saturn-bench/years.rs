@@ -26,10 +26,10 @@ pub(crate) struct Options {
     /// Hosts with a hundred series each.
     #[arg(long, default_value_t = 2)]
     hosts: usize,
-    /// Days of samples, one each 15 seconds.
+    /// Days of samples, 15 seconds apart.
     #[arg(long, default_value_t = 365)]
     days: i64,
-    /// How often each panel is asked for; the median counts.
+    /// Runs per panel. The table shows the median.
     #[arg(long, default_value_t = 5)]
     times: usize,
     /// Measure Saturn only.
@@ -89,7 +89,10 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         for (panel, (one, other)) in PANELS.iter().zip(one.iter().zip(other)) {
             let (one, other) = (one.1, other.1);
             if (one - other).abs() > DIFFERENCE_MAX * one.abs() {
-                println!("{panel}, {} days: all values together are {one}, and {other}", RANGES[range].0);
+                println!(
+                    "{panel}, {} days: the sums of all values differ: {one} and {other}",
+                    RANGES[range].0
+                );
             }
         }
     }
@@ -115,7 +118,7 @@ async fn measure(
     tokio::time::sleep(Duration::from_secs(15)).await;
     system.kill_and_restart().await.with_context(|| name.clone())?;
     wait_until_idle(&system).await?;
-    eprintln!("{name}: at rest after {:.0} s", started.elapsed().as_secs_f64());
+    eprintln!("{name}: idle after {:.0} s", started.elapsed().as_secs_f64());
     let mut results = Vec::new();
     for (days, step_ms) in RANGES {
         let range = (today - days.min(options.days) * DAY, today, step_ms);
