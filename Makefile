@@ -22,7 +22,7 @@ export NEXTEST_PROFILE ?= $(if $(CI),ci,default)
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 # What browsers show, for the server to embed.
 PAGES := ui/dist/pages/index.html
@@ -52,7 +52,7 @@ rocksdb: build-deps own-checkout
 	@$(XTASK) rocksdb $(CACHE) $(CARGO_TARGET_DIR)
 
 .PHONY: build
-build: rocksdb ## release binaries in ./bin/
+build: rocksdb ## build release binaries into ./bin/
 	cargo build --locked --release --package saturn-node --package saturn-ctl
 	cargo build --locked --profile agent --package saturn-agent
 	mkdir -p bin
@@ -61,15 +61,15 @@ build: rocksdb ## release binaries in ./bin/
 IMAGE ?= saturn:0.2.0
 
 .PHONY: image
-image: build ## a container image (IMAGE=saturn:0.2.0), with docker, podman or buildah
+image: build ## build a container image (IMAGE=saturn:0.2.0) with docker, podman or buildah
 	deploy/image/build.sh $(IMAGE)
 
 .PHONY: dist
-dist: build dist-deps ## packages in ./dist/: archive, Debian packages, files for Compose and Kubernetes
+dist: build dist-deps ## build release packages into ./dist/: archive, Debian packages, Compose and Kubernetes files
 	cargo run --quiet --locked --package xtask -- dist
 
 .PHONY: run
-run: build-deps own-checkout ## a three-zone cluster on this machine, until Ctrl-C; an unoptimised build in ./bin/
+run: build-deps own-checkout ## build without optimization and run a three-node demo until Ctrl-C
 	@rocksdb=$$($(XTASK) rocksdb-demo $(CACHE)); \
 	echo "== compiling Saturn without optimisation; for production, use make build"; \
 	ROCKSDB_LIB_DIR=$$rocksdb ROCKSDB_STATIC=1 cargo build --locked --profile demo --package saturn-node --package saturn-ctl --package saturn-agent
@@ -79,11 +79,11 @@ run: build-deps own-checkout ## a three-zone cluster on this machine, until Ctrl
 	exec ./bin/saturn demo
 
 .PHONY: test
-test: test-deps lint test-binaries ## what CI runs: format, lints, tidy, unit and black-box tests
+test: test-deps lint test-binaries ## run everything that CI runs: formatting, lints, unit and black-box tests
 	xtask/test.sh all
 
 .PHONY: check
-check: test-deps lint ## lints, and the unit tests of the crates that you changed
+check: test-deps lint ## run the lints and the unit tests of changed crates
 	xtask/test.sh changed
 
 # The black-box tests start the binaries. Naming any test gives these the features of all tests: failpoints, and the same dependencies.
@@ -93,82 +93,82 @@ test-binaries: rocksdb
 	cargo test --locked --workspace --no-run --quiet
 
 .PHONY: reference
-reference: test-deps test-binaries ## update docs/reference/ and the lists of the public interface; `make test` compares them
+reference: test-deps test-binaries ## regenerate docs/reference/ and the public interface lists
 	UPDATE_EXPECT=1 cargo nextest run --locked --workspace -E 'test(the_reference_has)'
 
 .PHONY: docs
-docs: ## the documents as a site, in ./site/
+docs: ## build the manual into ./site/
 	@command -v mdbook >/dev/null || cargo install --locked --version 0.5.2 mdbook
 	mdbook build
 
-# Rows of faults as they happen to operators, in a network and on disks of their own: 15 minutes.
+# This target and the next three write their tables to docs/reference/fault-tests.md.
 .PHONY: faults
-faults: build test-deps ## what faults cost a cluster under load, into docs/reference/fault-tests.md, as root (SEED=n)
+faults: build test-deps ## inject 16 faults into a cluster under load (root, SEED=n)
 	$(FAULTS) faults docs/reference/fault-tests.md $(SEED)
 
 # A control group with a memory limit: as root, 3 minutes.
 .PHONY: overload
-overload: build test-deps ## what clients without manners cost a node, into docs/reference/fault-tests.md, as root
+overload: build test-deps ## run abusive clients against a node with a memory limit (root)
 	$(FAULTS) overload docs/reference/fault-tests.md
 
 # A control group with a memory limit, and a core for the node alone: as root, 14 minutes.
 .PHONY: excess
-excess: build test-deps ## what becomes of ten times the load, and of other tenants, into docs/reference/fault-tests.md, as root
+excess: build test-deps ## offer a node ten times its peak write load (root)
 	$(FAULTS) excess docs/reference/fault-tests.md
 
 # Needs `weed`, the server of SeaweedFS, in the PATH: 20 minutes.
 .PHONY: archive-faults
-archive-faults: build ## an archive that is slow, then gone, and a cluster that comes back from it, into docs/reference/fault-tests.md
+archive-faults: build ## test an archive outage and a restore; needs `weed` in the PATH
 	$(FAULTS) archive docs/reference/fault-tests.md
 
 .PHONY: archive-s3
-archive-s3: test-deps test-binaries ## the archive tests against SeaweedFS instead of a mock or a folder; needs `weed` in the PATH
+archive-s3: test-deps test-binaries ## run the archive tests against SeaweedFS; needs `weed` in the PATH
 	SATURN_TEST_SEAWEEDFS=1 cargo nextest run --locked --workspace -E 'binary_id(saturn-chaos-tests::it) and test(/^archive::/)'
 
 SEQUENCES ?= 2000
 .PHONY: lifecycle
-lifecycle: test-binaries ## 2,000 random life cycles of old samples, compared with a model (SEQUENCES=n, SATURN_SEED=n)
+lifecycle: test-binaries ## check random sequences of writes, deletions, downsampling and restores against a model (SEQUENCES=n, SATURN_SEED=n)
 	SATURN_SEQUENCES=$(SEQUENCES) cargo nextest run --locked --workspace --profile long -E 'binary(lifecycle)'
 
 .PHONY: churn
-churn: build ## 90 minutes of series that come and go; memory must be flat over the last hour
+churn: build ## check that memory stays flat under 90 minutes of series churn
 	$(BENCH) churn $(BENCH_FLAGS)
 
 # OLD: the server of the older version, `bin/saturn` of a checkout of it.
 .PHONY: upgrade
-upgrade: build ## upgrade a cluster of an older version under load, and half way back (OLD=FILE)
+upgrade: build ## test a rolling upgrade and rollback under load (OLD=path of the old server binary)
 	$(FAULTS) upgrade $(OLD)
 
 # FIXTURE_BIN: the binaries of another version.
 FIXTURE_BIN ?= $(CARGO_TARGET_DIR)/debug
 .PHONY: fixture
-fixture: test-binaries ## store the data of a new format version for the compatibility tests
+fixture: test-binaries ## record the data of a new format version for the compatibility tests
 	SATURN_BIN_DIR=$(FIXTURE_BIN) $(CARGO_TARGET_DIR)/debug/saturn-faults fixture chaos-tests/testdata/formats
 
 .PHONY: rollback
-rollback: test-deps test-binaries ## 20 agents get a wrong configuration, with the default times: 8 minutes
+rollback: test-deps test-binaries ## measure how long 20 agents take to roll back a bad configuration
 	SATURN_TEST_REAL_TIME=1 $(LONG_TEST) -E 'test(twenty_agents)'
 
 CUTS ?= 200
 .PHONY: power-cuts
-power-cuts: test-deps test-binaries ## cut the power of the storage engine 200 times (CUTS=n), as root
+power-cuts: test-deps test-binaries ## test the storage engine under 200 power cuts (root, CUTS=n, SATURN_SEED=n)
 	SATURN_CUTS=$(CUTS) $(LONG_TEST) -E 'test(power_cuts_at_random_times)'
 
 QUERIES ?= 50000
 .PHONY: random-queries
-random-queries: build test-deps test-binaries ## 50,000 random queries on one node and on three, with and without earlier answers (QUERIES=n): 20 minutes
+random-queries: build test-deps test-binaries ## compare 50,000 random queries with and without the results cache and pushdown (QUERIES=n)
 	SATURN_BIN_DIR=$(CURDIR)/bin SATURN_TEST_QUERIES=$(QUERIES) $(LONG_TEST) -E 'test(cached_results_are_correct)'
 
 SEEDS ?= 10000
 .PHONY: simulate
-simulate: rocksdb ## 10,000 simulated clusters with faults and moves of shards (SEEDS=n), or one (SATURN_SEED=n)
+simulate: rocksdb ## simulate 10,000 clusters with faults and shard moves (SEEDS=n; SATURN_SEED=n SATURN_TRACE=1 repeats one)
 	SATURN_SEEDS=$(SEEDS) cargo test --locked --package saturn-replication --test sim -- --nocapture no_seed
 
 # What it finds on its way stays in the cache for the next run. SEED_DIR: bodies to begin with.
 FUZZ_SECONDS ?= 300
 COVERAGE := "-Cpasses=sancov-module", "-Cllvm-args=-sanitizer-coverage-level=4 -sanitizer-coverage-inline-8bit-counters -sanitizer-coverage-pc-table -sanitizer-coverage-trace-compares"
 .PHONY: fuzz
-fuzz: build-deps ## all decoders of senders under libFuzzer (FUZZ_SECONDS=n, SEED_DIR=folder)
+fuzz: build-deps ## fuzz the decoders of all ingestion protocols (FUZZ_SECONDS=n, SEED_DIR=directory)
 	mkdir -p $(CACHE)/corpus
 	cargo run --manifest-path formats/fuzz/Cargo.toml --target host-tuple --config 'target."cfg(all())".rustflags=[$(COVERAGE)]' -- \
 		-max_total_time=$(FUZZ_SECONDS) -max_len=4096 -timeout=5 -artifact_prefix=$(CACHE)/ $(CACHE)/corpus $(SEED_DIR)
@@ -180,7 +180,7 @@ $(UI_LINTED): $(PAGES) $(wildcard ui/.prettier*) $(shell find ui/src ui/e2e)
 	@touch $@
 
 .PHONY: lint
-lint: rocksdb $(UI_LINTED) ## format check, clippy without warnings, cargo xtask tidy
+lint: rocksdb $(UI_LINTED) ## check formatting, and run clippy and cargo xtask tidy
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	cargo run --quiet --locked --package xtask -- tidy
@@ -191,43 +191,44 @@ fmt: ## format the code
 	cd ui && npm run format --silent
 
 .PHONY: bench-ingest
-bench-ingest: build ## samples per second, CPU and bytes per sample of one node and of three
+bench-ingest: build ## benchmark ingestion on one node and on three
 	$(BENCH) ingest $(BENCH_FLAGS)
 
 .PHONY: bench-agent
-bench-agent: build test-deps ## CPU and memory of the agent, beside vmagent and node_exporter: 15 minutes
+bench-agent: build test-deps ## benchmark the agent against vmagent and node_exporter
 	ulimit -n hard; $(BENCH) agent $(BENCH_FLAGS)
 
 .PHONY: agent-layout
-agent-layout: build ## list anew which of the agent's functions lie side by side; needs valgrind, as root
+agent-layout: build ## regenerate the agent's linker script if its memory usage has grown (root, needs valgrind)
 	agent/layout.sh bin > bin/layout.ld && mv bin/layout.ld agent/
 
 .PHONY: bench-senders
-bench-senders: build ## CPU of a sample in each protocol, beside remote-write 1.0
+bench-senders: build ## benchmark each ingestion protocol against remote write 1.0
 	$(BENCH) senders
 
-# VICTORIA_METRICS: another binary than Debian's. BENCH_FLAGS="--hosts 20 --hours 168": 2,000 series over a week.
+# VICTORIA_METRICS and VICTORIA_METRICS_CLUSTER select the peer's binaries.
+# BENCH_FLAGS="--hosts 20 --hours 168": 2,000 series over a week.
 .PHONY: bench-queries
-bench-queries: build test-deps ## how long dashboards and listings take, beside VictoriaMetrics
+bench-queries: build test-deps ## benchmark dashboard and label queries against VictoriaMetrics
 	$(BENCH) queries $(BENCH_FLAGS)
 
 .PHONY: bench-years
-bench-years: build test-deps ## how long dashboards of up to a year take, beside VictoriaMetrics: 20 minutes
+bench-years: build test-deps ## benchmark queries over a year against VictoriaMetrics
 	$(BENCH) years $(BENCH_FLAGS)
 
 .PHONY: bench-viewers
-bench-viewers: build test-deps ## how long a dashboard takes that many people look at, beside VictoriaMetrics
+bench-viewers: build test-deps ## benchmark concurrent dashboard viewers against VictoriaMetrics
 	$(BENCH) viewers $(BENCH_FLAGS)
 
 .PHONY: bench-rules
-bench-rules: build test-deps ## CPU time of 1,000 rules over 100,000 series, beside Prometheus: 7 minutes
+bench-rules: build test-deps ## benchmark 1,000 rules against Prometheus
 	$(BENCH) rules $(BENCH_FLAGS)
 
 # The recording takes an hour; one that is there is used again. Needs the Debian packages that the tests need.
 RECORDING ?= $(HOME)/.cache/saturn/recording
 
 .PHONY: bench-storage
-bench-storage: build test-deps ## CPU, disk and memory of samples, beside Prometheus and VictoriaMetrics
+bench-storage: build test-deps ## benchmark disk, CPU and memory usage against Prometheus and VictoriaMetrics
 	test -s $(RECORDING) || $(BENCH) storage record $(RECORDING)
 	$(BENCH) storage engine --recording $(RECORDING)
 	$(BENCH) storage engine
@@ -239,19 +240,19 @@ bench-storage: build test-deps ## CPU, disk and memory of samples, beside Promet
 	$(BENCH) storage million $(BENCH_FLAGS)
 
 .PHONY: bench-promql
-bench-promql: rocksdb test-deps ## samples per second of PromQL evaluation, beside Prometheus
+bench-promql: rocksdb test-deps ## benchmark PromQL evaluation against Prometheus
 	$(BENCH) promql $(BENCH_FLAGS)
 
 .PHONY: bench-ring
-bench-ring: build ## idle cost of many shards, and how long a dead node's shards have no leader
+bench-ring: build ## measure the idle cost of shards and the time to elect new leaders
 	$(BENCH) ring $(BENCH_FLAGS)
 
 .PHONY: bench-credentials
-bench-credentials: build ## what it costs a node to know who writes
+bench-credentials: build ## measure the CPU time of authentication
 	$(BENCH) credentials $(BENCH_FLAGS)
 
 .PHONY: soak
-soak: build ## an hour at up to half of the peak, every answer compared with a model
+soak: build ## run an hour of writes, deletions and queries, and check each result against a model
 	$(BENCH) soak $(BENCH_FLAGS)
 
 .PHONY: build-deps test-deps dist-deps

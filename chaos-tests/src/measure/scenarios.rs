@@ -102,12 +102,12 @@ impl Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Kill => "one node is killed (SIGKILL), and started again",
+            Self::Kill => "one node is killed (SIGKILL) and restarted",
             Self::Pause => "one node is frozen (SIGSTOP)",
-            Self::Isolate => "one node is cut off from the others",
-            Self::CutOneWay => "one node's packets to another are lost, one way",
+            Self::Isolate => "one node is partitioned from the others",
+            Self::CutOneWay => "one-way partition between two nodes",
             Self::CutPair => "two nodes cannot reach each other",
-            Self::Loss => "a tenth of all packets between nodes is lost",
+            Self::Loss => "10% packet loss between nodes",
             Self::SlowDisk => "fsync takes 500 ms on one node",
             Self::BrokenDisk => "writes and fsync fail on one node",
             Self::BrokenDisks => "writes fail on all nodes (ENOSPC)",
@@ -115,8 +115,8 @@ impl fmt::Display for Fault {
             Self::ClockAhead => "the clock of one node is an hour ahead",
             Self::ClockBehind => "the clock of one node is an hour behind",
             Self::ClockByAYear => "the clock of one node is a year ahead",
-            Self::RollingRestart => "one node after the other is restarted",
-            Self::KillAll => "all nodes are killed, and started again",
+            Self::RollingRestart => "rolling restart",
+            Self::KillAll => "all nodes are killed and restarted",
             Self::PowerCut => "all nodes lose power",
         })
     }

@@ -211,7 +211,7 @@ pub(crate) async fn execute(file: &Path) -> Result<()> {
     let (endpoint, first_ms) =
         (relay(store.address().to_owned(), link.subscribe())?, (now_ms() / DAY - DAYS - 5) * DAY);
     let mut table = format!(
-        "Three nodes, 64 shards and SeaweedFS on one machine. {SERIES} series have a sample each minute of {DAYS} days.\n\n| what happens | result |\n|---|---|\n"
+        "Three nodes, 64 shards and SeaweedFS on one machine. {SERIES} series have a sample each minute of {DAYS} days.\n\n| Scenario | Result |\n|---|---|\n"
     );
     let mut row = |what: &str, result: String| {
         println!("{what}: {result}");
@@ -233,29 +233,23 @@ pub(crate) async fn execute(file: &Path) -> Result<()> {
     }
     let [cold, cached] = took.map(|took| took.as_secs_f64());
     row(
-        "a quantile of all series over 30 days, while each request to the store takes 100 ms more",
-        format!("the same answer as before, in {cold:.1} s; from the cache in {cached:.1} s"),
+        "30-day quantile of all series, with 100 ms of added store latency",
+        format!("same result as before, in {cold:.1} s; from the cache in {cached:.1} s"),
     );
 
     let (acknowledged, warning) = run.outage(&link).await?;
-    row("the store is gone for 10 minutes", format!("{acknowledged} writes, none failed, none lost"));
-    row("a query needs it meanwhile", warning);
+    row("the store is down for 10 minutes", format!("{acknowledged} writes, none failed, none lost"));
+    row("a query of archived data during the outage", warning);
     run.wait_archived(DAYS + 1).await?;
     let verified = run.cluster.saturnctl(0, &["archive", "verify", URL])?;
-    row(
-        "it is back, and gets a day that came meanwhile; `archive verify`",
-        verified.trim().replace('\n', " "),
-    );
+    row("`archive verify` after the store is back", verified.trim().replace('\n', " "));
     run.cluster.finish().await?;
 
     let (run, started) = (ArchiveRun::start(&endpoint, first_ms).await?, Instant::now());
     run.cluster.saturnctl(0, &["archive", "attach", "--yes"])?;
     let seconds = started.elapsed().as_secs();
     ensure!(run.query_results().await? == results, "the new cluster gives other answers");
-    row(
-        "all disks are wiped; `archive attach`",
-        format!("takes {seconds} s; the same answers to 100 queries"),
-    );
+    row("all disks are wiped; `archive attach`", format!("takes {seconds} s; same results for 100 queries"));
     run.cluster.finish().await?;
     write_table(file, "archive-faults", &table)?;
     ensure!(took[0] < COLD_MAX, "the cold query took {cold:.1} s");

@@ -42,7 +42,7 @@ const MANY: Load = Load::Hosts("many", MANY_HOSTS);
 const MANY_RATE: f64 = 1_000_000.0 / 30.0;
 const NEW_RATE: f64 = 10_000.0;
 
-const HEAD: &str = "| offered | samples/s sent | stored | p99 of these | refused | p99 of these | memory |\n\
+const HEAD: &str = "| Load | Sent/s | Stored/s | p99, accepted | Rejected | p99, rejected | Memory |\n\
                     |---|---|---|---|---|---|---|";
 
 #[tokio::main]
@@ -91,21 +91,20 @@ async fn writes(file: &Path) -> Result<()> {
     let stored = median_of(&waiting, |phase| phase.accepted) / peak;
     let stored_of_immediate = median_of(&immediate, |phase| phase.accepted) / peak;
     let lines = [
-        line("10 times the peak; senders wait as they are told", &waiting),
-        line("10 times the peak; senders go on at once", &immediate),
-        line("a quiet tenant alone, 0.05 of the peak", &alone),
-        line("the same beside the first load above", &beside_waiting),
-        line("the same beside the second", &beside_immediate),
-        line("0.7 of the peak", &[high]),
-        line("half of the peak", &[before]),
-        line("then 2 minutes of the second load above", &[excess]),
-        line("then half of the peak again", &[after]),
+        line("A: 10x peak, clients honor `Retry-After`", &waiting),
+        line("B: 10x peak, clients retry immediately", &immediate),
+        line("second tenant alone, at 5% of peak", &alone),
+        line("second tenant during A", &beside_waiting),
+        line("second tenant during B", &beside_immediate),
+        line("70% of peak", &[high]),
+        line("50% of peak", &[before]),
+        line("then B for 2 minutes", &[excess]),
+        line("then 50% of peak again", &[after]),
     ];
     let table = format!(
-        "One node with a core, killed if it takes more than {MEMORY_MIB} MiB of memory. Its peak is {peak:.0} samples per \
-         second, in requests of {SAMPLES}. Offered ten times as much, it stores {:.0} % of its peak if senders wait as they are \
-         told, and {:.0} % if they go on at once. After two minutes, half of the requests took under {} ms again \
-         within {} s.\n\n{HEAD}\n{}\n",
+        "One node with one core and a memory limit of {MEMORY_MIB} MiB. Its peak is {peak:.0} samples/s, in \
+         requests of {SAMPLES} samples. It stores {:.0}% of its peak under load A and {:.0}% under load B. After \
+         two minutes of overload, the median latency was below {} ms again within {} s.\n\n{HEAD}\n{}\n",
         100.0 * stored,
         100.0 * stored_of_immediate,
         CALM.as_millis(),
@@ -152,15 +151,15 @@ async fn new_series(file: &Path) -> Result<()> {
     let (many, new, named) = (many?, new?, named?);
     let lines = [
         line("samples of 1,000,000 series, every 30 s", std::slice::from_ref(&alone)),
-        line("the same, beside new series", std::slice::from_ref(&many)),
+        line("the same, during the explosion", std::slice::from_ref(&many)),
         line("new series", &[new]),
     ];
     let written = (MANY_HOSTS + alone.accepted_times.len() + many.accepted_times.len()) * SAMPLES;
     let found = host.samples("many").await?;
     host.finish().await?;
     let table = format!(
-        "One node with a core, killed if it takes more than {MANY_MEMORY_MIB} MiB of memory. `saturnctl metrics cardinality` named \
-         the label within {} s. Of the {written} samples of known series, the node has {found}.\n\n{HEAD}\n{}\n",
+        "One node with one core and a memory limit of {MANY_MEMORY_MIB} MiB. `saturnctl metrics cardinality` \
+         identified the label within {} s. The node stored {found} of {written} samples of existing series.\n\n{HEAD}\n{}\n",
         named.as_secs() + 1,
         lines.join("\n")
     );

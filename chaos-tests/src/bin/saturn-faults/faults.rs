@@ -1,6 +1,7 @@
 //! `make faults`: measures the impact of faults on a cluster of three nodes under load. Writes its table to
 //! `docs/reference/fault-tests.md`.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -32,7 +33,7 @@ pub(crate) fn execute(file: &Path, seed: Option<usize>) -> Result<()> {
     let minutes = started.elapsed().as_secs().div_ceil(60);
     let table = format!(
         "Seed {seed}, {minutes} minutes, each fault for {} s.\n\n\
-         | fault | longest gap, writes / queries | recovered after | acknowledged samples, lost | wrong answers | `doctor` says |\n\
+         | Fault | Longest gap, writes / queries | Recovery | Samples acknowledged, lost | Wrong results | Failed `doctor` checks |\n\
          |---|---|---|---|---|---|\n{lines}",
         FAULT_DURATION.as_secs()
     );
@@ -42,11 +43,9 @@ pub(crate) fn execute(file: &Path, seed: Option<usize>) -> Result<()> {
 
 fn line(result: &FaultResult) -> String {
     let seconds = |duration: Duration| format!("{:.1} s", duration.as_secs_f64());
-    // Several nodes may report the same finding.
-    let mut findings: Vec<String> = result.findings.iter().map(|text| shortened(text)).collect();
-    findings.dedup();
-    findings.truncate(3);
-    let findings = if findings.is_empty() { "-".to_owned() } else { findings.join("; ") };
+    let checks: BTreeSet<&str> =
+        result.findings.iter().filter_map(|finding| Some(finding.split_once(": ")?.0)).collect();
+    let findings = if checks.is_empty() { "-".to_owned() } else { Vec::from_iter(checks).join(", ") };
     format!(
         "| {} | {} / {} | {} | {}, {} | {} | {findings} |",
         result.fault,
@@ -57,14 +56,4 @@ fn line(result: &FaultResult) -> String {
         result.lost,
         result.wrong.len(),
     )
-}
-
-/// Removes the paths of this run from a finding, and truncates it.
-fn shortened(text: &str) -> String {
-    let without_path = |word| if str::starts_with(word, '/') { "..." } else { word };
-    let text = text.replace('|', "/").split(' ').map(without_path).collect::<Vec<_>>().join(" ");
-    match text.char_indices().nth(110) {
-        Some((end, _)) => format!("{}...", &text[..end]),
-        None => text,
-    }
 }

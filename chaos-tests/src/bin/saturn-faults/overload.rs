@@ -41,8 +41,8 @@ pub(crate) async fn execute(file: &Path) -> Result<()> {
     let lines: String = results.iter().map(|result| line(result) + "\n").collect();
     let minutes = started.elapsed().as_secs().div_ceil(60);
     let table = format!(
-        "One node with {SERIES} series, killed if it takes more than {MEMORY_MIB} MiB of memory; {minutes} minutes.\n\n\
-         | abuse | normal client's writes accepted | p50, p99 of these | memory at its peak, before | answers to the abuse |\n\
+        "One node with {SERIES} series and a memory limit of {MEMORY_MIB} MiB; {minutes} minutes.\n\n\
+         | Abuse | Normal writes accepted | Their p50, p99 | Memory: peak, before | Responses to the abuse |\n\
          |---|---|---|---|---|\n{lines}"
     );
     write_table(file, "overload", &table)?;

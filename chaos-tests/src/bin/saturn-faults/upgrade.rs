@@ -93,7 +93,7 @@ pub(crate) async fn execute(old: PathBuf) -> Result<()> {
     let (acked, failed) = (history.count(WriteOutcome::Acked), history.count(WriteOutcome::Unknown));
     let write_gap = history.longest_gap(began, now_ms());
     println!(
-        "{acked} samples acknowledged, {failed} failed for good, {results} complete answers; longest gaps {:.1} s and {:.1} s",
+        "{acked} samples acknowledged, {failed} failed permanently, {results} complete query results; longest gaps {:.1} s and {:.1} s",
         write_gap.as_secs_f64(),
         gap.as_secs_f64(),
     );
@@ -105,6 +105,6 @@ pub(crate) async fn execute(old: PathBuf) -> Result<()> {
         );
         history.check(&cluster.endpoint(index, TENANT)).await?;
     }
-    println!("none of them is missing at any node, and the history is the same");
+    println!("every node returns all acknowledged samples, and old samples are unchanged");
     cluster.finish().await
 }

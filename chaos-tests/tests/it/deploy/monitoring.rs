@@ -123,10 +123,10 @@ fn reference(exposition: &str) -> String {
         "<!-- Written by `make reference`. -->
 # Metrics
 
-A node answers with these at `/metrics`. Those about the archive, certificates, rules or a tenant appear once it has any.
-A node that reads [Kafka](../send/kafka.md) also tells its lag. [The agent](../agent/configuration.md#its-own-metrics) and [usage](../tenants.md#who-uses-how-much) have metrics of their own.
+Each node exposes these metrics at `/metrics`. Metrics for the archive, certificates, rules, tenants and [Kafka](../ingest/kafka.md) appear only when
+the feature is in use. The [agent](../agent/configuration.md) and [tenant usage](../concepts/multi-tenancy.md#usage) have separate metrics.
 
-| metric | type | what it says |
+| Metric | Type | Description |
 |---|---|---|
 {rows}")
 }
