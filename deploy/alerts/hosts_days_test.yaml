@@ -5,7 +5,7 @@ rule_files: [hosts.yaml]
 evaluation_interval: 10m
 
 tests:
-  - name: one of two hosts is down, and the only one of another job; other programs and restarts do not count
+  - name: HostDown ignores other jobs and reboots
     interval: 1m
     input_series:
       - {series: 'up{job="node", instance="a"}', values: '1x10 0x1600'}
@@ -23,7 +23,7 @@ tests:
           - {labels: 'ALERTS{alertname="HostDown", alertstate="firing", severity="page", job="alone", instance="c"}', value: 1}
           - {labels: 'ALERTS{alertname="HostDown", alertstate="firing", severity="page", job="node", instance="a"}', value: 1}
 
-  - name: a file system becomes read-only; another one always was
+  - name: HostDiskReadOnly ignores file systems that were always read-only
     interval: 1m
     input_series:
       - {series: 'node_filesystem_readonly{instance="a", mountpoint="/", device_error=""}', values: '0x60 _x1600'}

@@ -1,11 +1,11 @@
 # promtool test rules hosts_test.yaml
 #
-# Each test asks which alerts fire, so it also shows that no other one does. Beside what is wrong there is something that is not.
+# Each test checks the complete set of firing alerts, and includes healthy series that must not fire.
 rule_files: [hosts.yaml]
 evaluation_interval: 1m
 
 tests:
-  - name: one of two hosts is down, and the only one of another job; other programs and restarts do not count
+  - name: HostDown ignores other jobs and reboots
     interval: 1m
     input_series:
       - {series: 'up{job="node", instance="a"}', values: '1x10 0x1600'}
@@ -23,7 +23,7 @@ tests:
           - {labels: 'ALERTS{alertname="HostDown", alertstate="firing", severity="page", job="alone", instance="c"}', value: 1}
           - {labels: 'ALERTS{alertname="HostDown", alertstate="firing", severity="page", job="node", instance="a"}', value: 1}
 
-  - name: one disk is full and one will be in hours; an upgrade that took some space once does not matter
+  - name: HostDiskFull fires for full and fast-filling disks but not for a one-time increase
     interval: 1m
     input_series:
       - {series: 'node_filesystem_avail_bytes{instance="full", mountpoint="/"}', values: '50x240 0x20'}
@@ -49,7 +49,7 @@ tests:
           - {labels: 'ALERTS{alertname="HostDiskFull", alertstate="firing", severity="page", instance="fast", mountpoint="/"}', value: 1}
           - {labels: 'ALERTS{alertname="HostDiskFull", alertstate="firing", severity="page", instance="full", mountpoint="/"}', value: 1}
 
-  - name: one disk fills up within two days, another one is almost full; one has little space that stays the same
+  - name: HostDiskFillsUp fires for filling and almost full disks but not for stable ones
     interval: 1m
     input_series:
       - {series: 'node_filesystem_avail_bytes{instance="grows", mountpoint="/"}', values: '33-0.025x200'}
@@ -72,7 +72,7 @@ tests:
           - {labels: 'ALERTS{alertname="HostDiskFillsUp", alertstate="firing", severity="ticket", instance="grows", mountpoint="/"}', value: 1}
           - {labels: 'ALERTS{alertname="HostDiskFillsUp", alertstate="firing", severity="ticket", instance="little", mountpoint="/boot"}', value: 1}
 
-  - name: a file system becomes read-only; another one always was
+  - name: HostDiskReadOnly ignores file systems that were always read-only
     interval: 1m
     input_series:
       - {series: 'node_filesystem_readonly{instance="a", mountpoint="/", device_error=""}', values: '0x60 _x1600'}
@@ -85,7 +85,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="HostDiskReadOnly", alertstate="firing", severity="page", instance="a", mountpoint="/", device_error="broken"}', value: 1}
 
-  - name: one host tracks too many connections
+  - name: HostConntrackFull fires near the limit
     interval: 1m
     input_series:
       - {series: 'node_nf_conntrack_entries{instance="a"}', values: '95x20'}
@@ -99,7 +99,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="HostConntrackFull", alertstate="firing", severity="page", instance="a"}', value: 1}
 
-  - name: one file system has no inodes left; some have no fixed number of them
+  - name: HostInodesShort ignores file systems without an inode limit
     interval: 1m
     input_series:
       - {series: 'node_filesystem_files_free{instance="a", mountpoint="/"}', values: '5x100'}
@@ -118,7 +118,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="HostInodesShort", alertstate="firing", severity="ticket", instance="a", mountpoint="/"}', value: 1}
 
-  - name: programs wait for memory, or the kernel does not say whether they do; a host that uses its memory well is fine
+  - name: HostMemoryShort fires under memory pressure or without pressure metrics
     interval: 1m
     input_series:
       - {series: 'node_memory_MemAvailable_bytes{instance="waits"}', values: '3x60'}
@@ -139,7 +139,7 @@ tests:
           - {labels: 'ALERTS{alertname="HostMemoryShort", alertstate="firing", severity="ticket", instance="unknown"}', value: 1}
           - {labels: 'ALERTS{alertname="HostMemoryShort", alertstate="firing", severity="ticket", instance="waits"}', value: 1}
 
-  - name: the kernel of one host killed a program; on another one that was long ago
+  - name: HostMemoryKills fires only for recent OOM kills
     interval: 1m
     input_series:
       - {series: 'node_vmstat_oom_kill{instance="a"}', values: '2x30 3x90'}
@@ -152,7 +152,7 @@ tests:
           - {labels: 'ALERTS{alertname="HostMemoryKills", alertstate="firing", severity="ticket", instance="a"}', value: 1}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 100m, exp_samples: []}
 
-  - name: one host has more work than two processors can do; another one is just busy
+  - name: HostOverloaded ignores a host that is merely busy
     interval: 1m
     input_series:
       - {series: 'node_load15{instance="a"}', values: '5x100'}
@@ -168,7 +168,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="HostOverloaded", alertstate="firing", severity="ticket", instance="a"}', value: 1}
 
-  - name: one clock is wrong, and nobody corrects another one
+  - name: HostClockWrong fires for skewed and unsynchronized clocks
     interval: 1m
     input_series:
       - {series: 'node_time_seconds{instance="late"}', values: '-5+60x100'}
@@ -178,7 +178,7 @@ tests:
       - {series: 'node_time_seconds{instance="good"}', values: '0.1+60x100'}
       - {series: 'node_timex_sync_status{instance="good"}', values: '1x100'}
       - {series: 'node_timex_maxerror_seconds{instance="good"}', values: '0.02x100'}
-      # Its time server has been away for a moment.
+      # Its time server was briefly unreachable.
       - {series: 'node_timex_sync_status{instance="soon"}', values: '0x100'}
       - {series: 'node_timex_maxerror_seconds{instance="soon"}', values: '2x100'}
     promql_expr_test:
@@ -189,7 +189,7 @@ tests:
           - {labels: 'ALERTS{alertname="HostClockWrong", alertstate="firing", severity="ticket", instance="alone"}', value: 1}
           - {labels: 'ALERTS{alertname="HostClockWrong", alertstate="firing", severity="ticket", instance="late"}', value: 1}
 
-  - name: one service has failed; another one is stopped
+  - name: HostServiceFailed ignores stopped units
     interval: 1m
     input_series:
       - {series: 'node_systemd_unit_state{instance="a", name="nginx.service", state="failed"}', values: '1x30'}
@@ -203,7 +203,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="HostServiceFailed", alertstate="firing", severity="ticket", instance="a", name="nginx.service", state="failed"}', value: 1}
 
-  - name: one cable is bad; one in a thousand packets and a tunnel without a peer do not matter
+  - name: HostNetworkErrors ignores rare errors and tunnels
     interval: 1m
     input_series:
       - {series: 'node_network_receive_errs_total{instance="a", device="eth0"}', values: '0+20x100'}
@@ -225,7 +225,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="HostNetworkErrors", alertstate="firing", severity="ticket", instance="a", device="eth0"}', value: 1}
 
-  - name: two RAIDs lack a disk, one of md and one of ZFS
+  - name: HostRaidDegraded fires for md and ZFS
     interval: 1m
     input_series:
       - {series: 'node_md_disks_required{instance="a", device="md0"}', values: '2x30'}
@@ -246,7 +246,7 @@ tests:
           - {labels: 'ALERTS{alertname="HostRaidDegraded", alertstate="firing", severity="ticket", instance="a", device="md0"}', value: 1}
           - {labels: 'ALERTS{alertname="HostRaidDegraded", alertstate="firing", severity="ticket", instance="a", zpool="tank", state="degraded"}', value: 1}
 
-  - name: one processor is too hot; another one is warm, and one sensor has no limit
+  - name: HostTooHot ignores warm sensors and sensors without a limit
     interval: 1m
     input_series:
       - {series: 'node_hwmon_temp_celsius{instance="a", chip="cpu0", sensor="temp1"}', values: '97x30'}
@@ -262,7 +262,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="HostTooHot", alertstate="firing", severity="ticket", instance="a", chip="cpu0", sensor="temp1"}', value: 1}
 
-  - name: the programs of one host have too many open files
+  - name: HostFileDescriptorsShort fires near the limit
     interval: 1m
     input_series:
       - {series: 'node_filefd_allocated{instance="a"}', values: '900x30'}
@@ -276,7 +276,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="HostFileDescriptorsShort", alertstate="firing", severity="ticket", instance="a"}', value: 1}
 
-  - name: one host restarts; another one is new
+  - name: HostRebooted ignores new hosts
     interval: 1m
     input_series:
       - {series: 'node_boot_time_seconds{instance="a"}', values: '-99999x89 5400x110'}
@@ -290,7 +290,7 @@ tests:
           - {labels: 'ALERTS{alertname="HostRebooted", alertstate="firing", severity="info", instance="a"}', value: 1}
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 155m, exp_samples: []}
 
-  - name: one agent is silent, one loses samples and one has no spool; a reboot does not count
+  - name: agent alerts fire for missing heartbeats, lost samples and spool failures but not for reboots
     interval: 1m
     input_series:
       - {series: 'saturn_agent_last_seen_timestamp_seconds{instance="a"}', values: '0+60x10 600x20'}

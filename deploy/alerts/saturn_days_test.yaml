@@ -5,7 +5,7 @@ rule_files: [saturn.yaml]
 evaluation_interval: 10m
 
 tests:
-  - name: the free space of one node shrinks by 1.2 GB an hour, that of another one does not
+  - name: SaturnDiskFillsUp fires when free space shrinks steadily
     interval: 10m
     input_series:
       - {series: 'saturn_storage_disk_free_bytes{job="s", instance="a"}', values: '100000000000-200000000x300'}
@@ -16,7 +16,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnDiskFillsUp", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: old samples of one node wait for a merge that does not come, those of another one only for a while
+  - name: SaturnRetentionWaits ignores short delays
     interval: 4m
     input_series:
       - {series: 'saturn_storage_retention_waiting_segments{job="s", instance="a"}', values: '3x400'}
@@ -28,7 +28,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnRetentionWaits", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: an upgrade was forgotten half way; another one took an hour
+  - name: SaturnVersionsDiffer ignores a one-hour upgrade
     interval: 1m
     input_series:
       - {series: 'saturn_build_info{job="s", instance="a", version="1"}', values: '1x1500'}
@@ -43,7 +43,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnVersionsDiffer", alertstate="firing", severity="ticket", job="s"}', value: 1}
 
-  - name: the archive loses an object, and one of two restores does not end
+  - name: archive alerts fire for lost objects and an unfinished restore
     interval: 10m
     input_series:
       - {series: 'saturn_archive_lost_objects{job="s", instance="a"}', values: '0x72 1x10'}

@@ -1,11 +1,11 @@
 # promtool test rules saturn_test.yaml
 #
-# Each test asks which alerts fire, so it also shows that no other one does. Beside what is wrong there is something that is not.
+# Each test checks the complete set of firing alerts, and includes healthy series that must not fire.
 rule_files: [saturn.yaml]
 evaluation_interval: 1m
 
 tests:
-  - name: no node of a cluster answers, and one of another cluster does
+  - name: SaturnClusterDown fires only if all nodes are down
     interval: 1m
     input_series:
       - {series: 'saturn_build_info{job="gone", instance="a", version="1"}', values: '1x10 stale'}
@@ -18,7 +18,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnClusterDown", alertstate="firing", severity="page", job="gone"}', value: 1}
 
-  - name: two of three nodes are down; one node that is cut off does not count
+  - name: SaturnShardsWithoutQuorum ignores the view of a partitioned node
     interval: 1m
     input_series:
       - {series: 'saturn_ring_shards_without_quorum{job="s", instance="a"}', values: '64x10'}
@@ -31,7 +31,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnShardsWithoutQuorum", alertstate="firing", severity="page", job="s"}', value: 1}
 
-  - name: a tenth of all writes fails; one in a hundred does not matter
+  - name: SaturnWritesFail fires at 10% but not at 1%
     interval: 1m
     input_series:
       - {series: 'saturn_node_write_requests_total{job="s", instance="a", outcome="stored"}', values: '0+90x20'}
@@ -45,7 +45,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnWritesFail", alertstate="firing", severity="page", job="s"}', value: 1}
 
-  - name: samples through one node do not arrive; another node missed one
+  - name: SaturnCanaryFails ignores a single failed check
     interval: 1m
     input_series:
       - {series: 'saturn_canary_checks_total{job="s", instance="a", outcome="visible"}', values: '100x30'}
@@ -58,7 +58,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnCanaryFails", alertstate="firing", severity="page", job="s", instance="a"}', value: 1}
 
-  - name: one disk is full
+  - name: SaturnDiskFull fires for a full disk
     interval: 1m
     input_series:
       - {series: 'saturn_storage_disk_full{job="s", instance="a"}', values: '0 1x10'}
@@ -70,7 +70,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnDiskFull", alertstate="firing", severity="page", job="s", instance="a"}', value: 1}
 
-  - name: one node refuses new series; another one did so for a moment
+  - name: SaturnSeriesRefused ignores a short burst
     interval: 1m
     input_series:
       - {series: 'saturn_storage_refused_series_total{job="s", instance="a"}', values: '0+5x30'}
@@ -81,7 +81,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnSeriesRefused", alertstate="firing", severity="page", job="s", instance="a"}', value: 1}
 
-  - name: a tenant has too many series; another one was over a rate for a moment
+  - name: SaturnTenantLimited ignores a short burst
     interval: 1m
     input_series:
       - {series: 'saturn_tenant_refused_samples_total{job="s", instance="a", tenant="web", limit="series_max"}', values: '0+50x30'}
@@ -92,7 +92,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnTenantLimited", alertstate="firing", severity="ticket", job="s", tenant="web", limit="series_max"}', value: 1}
 
-  - name: shards lost data for good
+  - name: SaturnDataLost fires after permanent data loss
     interval: 1m
     input_series:
       - {series: 'saturn_node_possible_losses_total{job="s", instance="a"}', values: '0x5 2x10'}
@@ -104,7 +104,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnDataLost", alertstate="firing", severity="page", job="s", instance="a"}', value: 1}
 
-  - name: a node of Saturn is down; another program is none of our business
+  - name: SaturnNodeDown ignores other jobs
     interval: 1m
     input_series:
       - {series: 'up{job="s", instance="a"}', values: '1x5 0x30'}
@@ -120,7 +120,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnNodeDown", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: a node is down that Prometheus does not know; in another cluster one only restarts
+  - name: SaturnReplicasMissing fires for a node that is not scraped but not for a restart
     interval: 1m
     input_series:
       - {series: 'up{job="s", instance="b"}', values: '1x30'}
@@ -133,7 +133,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnReplicasMissing", alertstate="firing", severity="ticket", job="s"}', value: 1}
 
-  - name: one node does not reach another
+  - name: SaturnMembersUnreachable fires for a partial partition
     interval: 1m
     input_series:
       - {series: 'saturn_node_unreachable_members{job="s", instance="a"}', values: '1x30'}
@@ -145,7 +145,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnMembersUnreachable", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: a node restarts every ten minutes; another one was upgraded, and another program does what it likes
+  - name: SaturnNodeRestarts ignores upgrades and other jobs
     interval: 1m
     input_series:
       - {series: 'saturn_build_info{job="s", instance="a", version="1"}', values: '1x60'}
@@ -160,7 +160,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnNodeRestarts", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: one node cannot write its log
+  - name: SaturnLogFailed fires when the write-ahead log fails
     interval: 1m
     input_series:
       - {series: 'saturn_storage_wal_failed{job="s", instance="a"}', values: '1x10'}
@@ -172,7 +172,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnLogFailed", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: a fifth of all syncs takes 200 ms; on another disk one in a hundred does
+  - name: SaturnDiskSlow fires if 20% of syncs are slow but not if 1% are
     interval: 1m
     input_series:
       - {series: 'saturn_storage_wal_fsync_duration_seconds_bucket{job="s", instance="a", le="0.1024"}', values: '0+80x40'}
@@ -188,7 +188,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnDiskSlow", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: one disk lasts for eight days, another one for six
+  - name: SaturnDiskFillsUp fires with six days left but not with eight
     interval: 4m
     input_series:
       - {series: 'saturn_storage_disk_until_full_seconds{job="s", instance="b"}', values: '700000x30'}
@@ -199,7 +199,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnDiskFillsUp", alertstate="firing", severity="ticket", job="s", instance="c"}', value: 1}
 
-  - name: the sources of one node keep failing, those of another one failed once
+  - name: listener and Kafka alerts ignore a single failure
     interval: 1m
     input_series:
       - {series: 'saturn_node_lost_datagrams_total{job="s", instance="a"}', values: '0+5x20'}
@@ -213,7 +213,7 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnDatagramsLost", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnKafkaFails", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: one node archives, another one has not for hours
+  - name: SaturnArchiveBehind fires after hours without progress
     interval: 10m
     input_series:
       - {series: 'saturn_archive_done_timestamp_seconds{job="s", instance="a"}', values: '600x60'}
@@ -225,7 +225,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnArchiveBehind", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: a node starts with less than it had acknowledged; another one did so long ago
+  - name: SaturnDiskLostData fires only for recent losses
     interval: 1m
     input_series:
       - {series: 'saturn_node_disk_losses_total{job="s", instance="a"}', values: '0x5 1x10'}
@@ -238,7 +238,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnDiskLostData", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: a scrub finds damage on one node, a query on another
+  - name: SaturnDataDamaged fires for corruption found by a scrub or a query
     interval: 1m
     input_series:
       - {series: 'saturn_storage_scrub_damage{job="s", instance="a"}', values: '0x5 3x10'}
@@ -252,7 +252,7 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnDataDamaged", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnDataDamaged", alertstate="firing", severity="ticket", job="s", instance="b"}', value: 1}
 
-  - name: a node does not catch up; another one did within minutes
+  - name: SaturnNodeBehind ignores a node that catches up within minutes
     interval: 1m
     input_series:
       - {series: 'saturn_node_behind{job="s", instance="a"}', values: '1x40'}
@@ -264,7 +264,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnNodeBehind", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: a tenth of all queries lacks samples; clients that ask nonsense do not matter
+  - name: SaturnQueriesFail ignores invalid queries
     interval: 1m
     input_series:
       - {series: 'saturn_query_frontend_queries_total{job="s", instance="a", outcome="complete"}', values: '0+90x40'}
@@ -278,7 +278,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnQueriesFail", alertstate="firing", severity="ticket", job="s"}', value: 1}
 
-  - name: requests find too little memory all the time; on another node one did
+  - name: SaturnMemoryShort ignores a single rejection
     interval: 1m
     input_series:
       - {series: 'saturn_node_request_memory_refused_total{job="s", instance="a"}', values: '0+2x30'}
@@ -290,7 +290,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnMemoryShort", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: a node closes connections all the time; another one closed some at once
+  - name: SaturnConnectionsRefused ignores a short burst
     interval: 1m
     input_series:
       - {series: 'saturn_http_connections_refused_total{job="s", instance="a"}', values: '0+2x30'}
@@ -302,7 +302,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnConnectionsRefused", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: flushes and merges fail again and again; on another node once
+  - name: SaturnFlushFails ignores a single failure
     interval: 1m
     input_series:
       - {series: 'saturn_storage_flush_failures_total{job="s", instance="a"}', values: '0x9 1x9 2x20'}
@@ -316,7 +316,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnFlushFails", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: one node does not trust its clock, another one is two minutes late, a third one recovered by itself
+  - name: SaturnClockWrong fires for untrusted and skewed clocks but not after recovery
     interval: 1m
     input_series:
       - {series: 'saturn_node_clock_doubted{job="s", instance="a"}', values: '1x70'}
@@ -330,7 +330,7 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnClockWrong", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnClockWrong", alertstate="firing", severity="ticket", job="s", instance="b"}', value: 1}
 
-  - name: certificates end in 13 days; others in 15, or do not exist
+  - name: SaturnCertificateExpires fires with 13 days left but not with 15 or without a certificate
     interval: 1m
     input_series:
       - {series: 'saturn_web_certificate_expiry_timestamp_seconds{job="s", instance="a"}', values: '1123200x70'}
@@ -345,7 +345,7 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnCertificateExpires", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnCertificateExpires", alertstate="firing", severity="ticket", job="s", instance="b"}', value: 1}
 
-  - name: a changed file is wrong on one node
+  - name: SaturnReloadFailed fires for an invalid file
     interval: 1m
     input_series:
       - {series: 'saturn_node_config_last_reload_successful{job="s", instance="a"}', values: '0x10'}
@@ -359,7 +359,7 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnReloadFailed", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnReloadFailed", alertstate="firing", severity="ticket", job="s", instance="c"}', value: 1}
 
-  - name: entries of one audit log are lost
+  - name: SaturnAuditEntriesLost fires for lost entries
     interval: 1m
     input_series:
       - {series: 'saturn_audit_entries_lost_total{job="s", instance="a"}', values: '0x5 2x10'}
@@ -371,7 +371,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnAuditEntriesLost", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: rules of one tenant are late
+  - name: SaturnRulesLate fires per tenant
     interval: 1m
     input_series:
       - {series: 'saturn_rule_lag_seconds{job="s", instance="a", tenant="web"}', values: '300x20'}
@@ -383,7 +383,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnRulesLate", alertstate="firing", severity="page", job="s", tenant="web"}', value: 1}
 
-  - name: a webhook gets nothing; a few mails are late
+  - name: SaturnNotificationsFail ignores occasional failures
     interval: 1m
     input_series:
       - {series: 'saturn_notifications_total{job="s", instance="a", integration="webhook", outcome="retried"}', values: '0+5x30'}
@@ -396,7 +396,7 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnNotificationsFail", alertstate="firing", severity="page", job="s", integration="webhook"}', value: 1}
 
-  - name: the texts name the node and the value
+  - name: annotations include the node and the value
     interval: 1m
     input_series:
       - {series: 'saturn_ring_shards_without_quorum{job="s", instance="a"}', values: '64x10'}
@@ -407,8 +407,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, job: s}
             exp_annotations:
-              summary: Cluster s refuses writes to 64 shards
-              description: So many nodes are down that 64 shards have no quorum. They take no writes, and queries may lack samples.
+              summary: 64 shards in cluster s have no quorum
+              description: Too many replicas of 64 shards are down. Writes to these shards fail, and query results may be incomplete.
               runbook_url: docs/alerts.md#saturnshardswithoutquorum
       - alertname: SaturnCertificateExpires
         eval_time: 1h
@@ -416,5 +416,5 @@ tests:
           - exp_labels: {severity: ticket, job: s, instance: a}
             exp_annotations:
               summary: A certificate of a expires soon
-              description: A certificate of node a expires in 12d 23h 0m 0s. After that, clients or other nodes refuse to talk to it.
+              description: A certificate of node a expires in 12d 23h 0m 0s. After that, TLS connections from clients or other nodes will fail.
               runbook_url: docs/alerts.md#saturncertificateexpires

@@ -3,7 +3,7 @@ rule_files: [watchdog.yaml]
 evaluation_interval: 1m
 
 tests:
-  - name: it fires from the beginning, without any metric
+  - name: Watchdog always fires, even without metrics
     interval: 1m
     input_series: []
     promql_expr_test:

@@ -2,7 +2,7 @@
 #
 #   docker compose up --detach --wait
 #
-# Programs need an API key, which all nodes accept:
+# Clients need an API key, which all nodes accept:
 #
 #   docker compose exec saturn-1 saturnctl key create grafana --scope read --scope write --tenant demo
 
@@ -25,7 +25,7 @@ x-node: &node
     test: [CMD, saturnctl, query, instant, "1"]
     start_period: 1m
     start_interval: 1s
-  # A node may use what its container has.
+  # The node derives its memory budget from this limit.
   mem_limit: 2g
   stop_grace_period: 1m
   read_only: true
@@ -49,7 +49,7 @@ services:
     ports: [127.0.0.1:9092:9090]
     volumes: [data-3:/data, secret:/secret:ro]
 
-  # Makes the secret by which the nodes know each other, at the first start. User 65532 is Saturn's.
+  # Generates the cluster secret on the first start. Saturn runs as user 65532.
   secret:
     image: busybox:1.37
     network_mode: none

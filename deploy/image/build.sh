@@ -11,11 +11,11 @@ mkdir "$context/data"
 cp "$here/../../LICENSE" "$context/rootfs"
 (cd "$here" && cargo xtask licences) >"$context/rootfs/THIRD-PARTY.txt"
 for tool in docker podman buildah; do
-    # The docker command may be there without its server.
+    # The docker command may be installed without a running daemon.
     if "$tool" info >/dev/null 2>&1; then
         "$tool" build --file "$here/Containerfile" --tag "$1" "$context"
         exit
     fi
 done
-echo "this needs docker, podman or buildah: install one of them" >&2
+echo "no container builder found: install docker, podman or buildah" >&2
 exit 1

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Puts all files of Saturn's image into a folder: the binaries without debug information, the system libraries that they
+# Assembles the image's root file system: the binaries without debug information, the system libraries that they
 # load, and this host's certificate authorities.
-# usage: deploy/image/rootfs.sh FOLDER_OF_BINARIES FOLDER
+# usage: deploy/image/rootfs.sh BIN_DIR ROOTFS_DIR
 set -euo pipefail
 
 binaries=$1 root=$2
@@ -14,7 +14,7 @@ mkdir -p "$root"/{bin,proc,etc/saturn,etc/ssl/certs}
 cp -L "$authorities" "$root$authorities"
 echo 'saturn:x:65532:65532:Saturn:/data:/bin/false' >"$root/etc/passwd"
 echo 'saturn:x:65532:' >"$root/etc/group"
-# Without this, the system library asks the name server even for localhost.
+# Without this, glibc queries DNS even for localhost.
 echo 'hosts: files dns' >"$root/etc/nsswitch.conf"
 for program in saturn saturnctl saturn-agent; do
     strip --strip-debug -o "$root/bin/$program" "$binaries/$program"

@@ -1,20 +1,20 @@
-# The settings of this node. `saturn --help` describes all of them; restart the service after a change.
+# Configuration of this node. `saturn --help` describes all settings. Restart the service after a change.
 #
-# As it is, the node runs alone and keeps one copy of each sample. Only programs on this host reach it, at
-# http://127.0.0.1:9090, and they need no key.
+# By default, Saturn runs as a single node without replication. It listens on http://127.0.0.1:9090, and local
+# clients need no API key.
 
 data_dir: /var/lib/saturn
 
-# The node writes a test sample every 10 seconds for this tenant, and the metrics of the node tell whether it is found again.
+# Every 10 seconds, the node writes a canary sample to this tenant and reads it back. Its metrics report the result.
 canary:
   tenant: canary
 
-# To let programs on other hosts in. They need an API key: saturnctl key create --help
+# Uncomment to accept remote clients. They need an API key: saturnctl key create --help
 #http:
 #  listen: :9090
 
-# To make this one of three nodes, each with its own id and zone. Do this before the first start: data of a node that ran
-# alone cannot join. All nodes share the secret.
+# Uncomment to form a three-node cluster. Each node needs its own id and zone, and all nodes share the secret. Do this
+# before the first start, because a node that already ran on its own cannot join with its data.
 #node:
 #  id: a
 #  zone: zone-a

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: saturn
-description: A distributed metrics database that speaks Prometheus
+description: A distributed, Prometheus-compatible metrics database
 type: application
 version: 0.2.0
 # The version of Saturn.

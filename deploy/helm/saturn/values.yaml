@@ -1,58 +1,64 @@
-# -- Nodes that store samples. Before you lower this, drain the last node: the chart refuses otherwise.
+# -- Number of storage nodes. Drain the nodes to be removed before you lower it, or the upgrade fails.
 replicas: 3
-# -- Say that the nodes which a lower number of replicas removes are drained.
+# -- Confirms that the nodes removed by a lower `replicas` value have been drained.
 drained: false
-# -- Copies of each sample, on as many nodes: 1, 3 or 5. After the installation, `saturnctl ring replication` changes it.
+# -- Number of nodes that store each sample: 1, 3 or 5. After installation, change it with `saturnctl ring
+# replication`.
 replicationFactor: 3
-# -- Parts that the data is divided into. Cannot be changed later.
+# -- Number of shards. Cannot be changed after installation.
 shards: 64
-# -- Spread copies over the zones of the Kubernetes nodes, instead of only over pods. Needs Kubernetes 1.35. Choose before you install.
+# -- Enables zone-aware replication, based on the zones of the Kubernetes nodes. Requires Kubernetes 1.35. Set
+# it before installation.
 zones: false
 
 image:
-  # -- Where the image is, without its tag.
+  # -- Image repository, without the tag.
   repository: saturn
-  # -- Tag; empty: the version of the chart's Saturn.
+  # -- Image tag. Defaults to the chart's appVersion.
   tag: ""
-  # -- Digest such as sha256:..., instead of the tag.
+  # -- Image digest, such as sha256:... Overrides the tag.
   digest: ""
   pullPolicy: IfNotPresent
-  # -- Names of secrets for a private registry: [{name: ...}].
+  # -- Pull secrets for a private registry: [{name: ...}].
   pullSecrets: []
 
-# -- Further settings of the nodes, as in the configuration file: {memory: {max: 4096}}.
+# -- Additional node settings, in the format of the configuration file: {memory: {max: 4096}}.
 config: {}
-# -- Users, roles and sign-in: sections of the web configuration, such as {basic_auth_users: {...}}.
+# -- Web configuration for users, roles and sign-in, such as {basic_auth_users: {...}}.
 webConfig: {}
-# -- Listeners and topics of Kafka, as in docs/ingest/other-protocols.md: {otlp: ["0.0.0.0:4317"]}. The service gets their ports; those of listeners ask for no credentials.
+# -- Ingestion listeners and Kafka topics (see docs/ingest/other-protocols.md): {otlp: ["0.0.0.0:4317"]}. The
+# Service exposes their ports. The ports of `listeners` are unauthenticated.
 sources: {}
 
 secret:
-  # -- Name of a secret whose key cluster-secret has 16 bytes or more. Empty: the chart makes one and keeps it. Tools that only render charts, such as
-  # Argo CD, need this.
+  # -- Existing Secret whose key `cluster-secret` has at least 16 bytes. If empty, the chart generates one and
+  # keeps it. Required for tools that only render charts, such as Argo CD.
   existing: ""
 
 tls:
-  # -- Name of a secret with ca.crt, tls.crt and tls.key, for example of cert-manager. The certificate needs the DNS names saturn-node, localhost, and
-  # those of the services. Empty: no TLS.
+  # -- Secret with ca.crt, tls.crt and tls.key, for example from cert-manager. The certificate must include
+  # the DNS names saturn-node, localhost and those of the Services. If empty, TLS is disabled.
   secret: ""
-  # -- Also accept nodes without TLS, while a running cluster gets its certificates.
+  # -- Also accepts nodes without TLS. Use it while you enable TLS on a running cluster.
   optional: false
 
 storage:
-  # -- Disk of each node.
+  # -- Volume size per node.
   size: 50Gi
-  # -- Storage class; empty: the default one of the Kubernetes cluster.
+  # -- Storage class. If empty, the default storage class is used.
   class: ""
-  # -- What happens to the disks when the release is deleted: Retain or Delete.
+  # -- Volume retention policy when the release is deleted: Retain or Delete.
   whenDeleted: Retain
 
 archive:
-  # -- Where the archive is: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX. It is the backup, and holds old samples. Empty: none.
+  # -- Object storage for backups and old samples: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or
+  # az://CONTAINER/PREFIX. If empty, the archive is disabled.
   url: ""
-  # -- Name of a secret whose key archive.key encrypts the archive. Keep a copy of it elsewhere. Empty: no encryption.
+  # -- Secret whose key `archive.key` encrypts the archive. Keep a copy outside the cluster. If empty, the
+  # archive is not encrypted.
   keySecret: ""
-  # -- Name of a secret with environment variables for the store, such as AWS_ACCESS_KEY_ID. Empty: the role of the service account.
+  # -- Secret with environment variables for object storage, such as AWS_ACCESS_KEY_ID. If empty, the service
+  # account's role is used.
   credentialsSecret: ""
 
 resources:
@@ -63,7 +69,8 @@ resources:
     memory: 4Gi
 
 frontends:
-  # -- Nodes that take writes and answer queries, but store nothing. With some, clients reach only these.
+  # -- Number of stateless frontends, which handle writes and queries. If above 0, clients connect only to
+  # frontends.
   replicas: 0
   resources:
     requests:
@@ -72,18 +79,18 @@ frontends:
     limits:
       memory: 2Gi
   autoscaling:
-    # -- Let Kubernetes choose the number of frontends, from frontends.replicas up.
+    # -- Autoscales the frontends, with frontends.replicas as the minimum.
     enabled: false
     maxReplicas: 10
     targetCPUUtilizationPercentage: 70
 
 agent:
-  # -- An agent on each Kubernetes node, for the host, its containers, and its pods with the annotation prometheus.io/scrape. It can read the host's files,
-  # so the namespace must allow privileged pods.
+  # -- Runs an agent on each Kubernetes node. It collects host and container metrics and scrapes pods
+  # annotated with prometheus.io/scrape. It reads host files, so the namespace must allow privileged pods.
   enabled: false
-  # -- Name of a secret whose key `key` is an API key that may write. Empty: the name of the DaemonSet.
+  # -- Secret whose key `key` is an API key with the write scope. Defaults to the name of the DaemonSet.
   keySecret: ""
-  # -- More for its configuration file: {agent: {labels: {cluster: prod}}, scrape_configs: [...]}.
+  # -- Additional agent configuration: {agent: {labels: {cluster: prod}}, scrape_configs: [...]}.
   config: {}
   resources:
     requests:
@@ -105,11 +112,11 @@ ingress:
   annotations: {}
   # -- Host names.
   hosts: []
-  # -- Name of a secret with the certificate for these hosts.
+  # -- Secret with the TLS certificate for these hosts.
   tlsSecret: ""
 
 httpRoute:
-  # -- A route of the Gateway API.
+  # -- Creates a Gateway API HTTPRoute.
   enabled: false
   # -- Gateways: [{name: ..., namespace: ...}].
   parentRefs: []
@@ -117,53 +124,55 @@ httpRoute:
   hosts: []
 
 networkPolicy:
-  # -- Let only nodes of this cluster reach the ports that are for nodes.
+  # -- Restricts the inter-node ports to the nodes of this cluster.
   enabled: true
 
 serviceMonitor:
-  # -- For the Prometheus Operator.
+  # -- Creates a ServiceMonitor for the Prometheus Operator.
   enabled: false
   interval: 30s
   labels: {}
-  # -- Secret with an API key that may read all tenants: {name: ..., key: ...}.
+  # -- Secret with an API key that can read all tenants: {name: ..., key: ...}.
   apiKey: {}
 
 prometheusRule:
-  # -- Alert rules for the Prometheus Operator.
+  # -- Creates a PrometheusRule with Saturn's alerts for the Prometheus Operator.
   enabled: false
-  # -- Also install rules for hosts, over the metrics of the agent or of node_exporter. kube-prometheus-stack has its own.
+  # -- Also installs host alerts, based on agent or node_exporter metrics. kube-prometheus-stack has its own.
   hosts: false
-  # -- Also install the alert Watchdog, which always fires, for a dead man's switch. kube-prometheus-stack has its own.
+  # -- Also installs the always-firing Watchdog alert for a dead man's switch. kube-prometheus-stack has its
+  # own.
   watchdog: false
   labels: {}
-  # -- Where people find docs/alerts.md: each alert links to its section there.
+  # -- URL of the runbooks (docs/alerts.md). Each alert links to its section.
   runbookUrl: docs/alerts.md
 
 dashboards:
-  # -- Dashboards in a config map, which the sidecar of Grafana's chart finds by the label.
+  # -- Creates a ConfigMap with the dashboards, labeled for the Grafana sidecar.
   enabled: false
   labels: {grafana_dashboard: "1"}
-  # -- For example {grafana_folder: Saturn}, if the sidecar sorts dashboards by that.
+  # -- Annotations of the ConfigMap, such as {grafana_folder: Saturn}.
   annotations: {}
 
 grafanaDatasource:
-  # -- This cluster as a data source, which the sidecar of Grafana's chart finds by the label.
+  # -- Creates a data source for this cluster, labeled for the Grafana sidecar.
   enabled: false
   labels: {grafana_datasource: "1"}
-  # -- Tenant that Grafana reads, or several: a|b. Empty: the tenant of the API key.
+  # -- Tenant that Grafana queries. Separate several with a pipe character. If empty, the tenant of the API
+  # key is used.
   tenant: ""
-  # -- Environment variable of Grafana's pod that holds an API key.
+  # -- Environment variable in the Grafana pod that contains an API key.
   apiKeyVariable: ""
-  # -- File in Grafana's pod with the authority of the nodes' certificate, such as ca.crt. Empty: Grafana's system knows it.
+  # -- Path of the nodes' CA certificate in the Grafana pod. If empty, the system trust store is used.
   caFile: ""
 
 serviceAccount:
   annotations: {}
 
-# -- Tenant for test samples, by which nodes check each other. Empty: none.
+# -- Tenant for the canary samples with which nodes check each other. If empty, the canary is disabled.
 canaryTenant: canary
 
-# -- Seconds that a stopping node still takes requests while load balancers learn that it stops.
+# -- Seconds for which a stopping node keeps serving requests, so that load balancers can remove it first.
 shutdownDelaySeconds: 10
 
 nodeSelector: {}
@@ -172,13 +181,13 @@ affinity: {}
 priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
-# -- More environment variables of the nodes.
+# -- Additional environment variables for the nodes.
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
-# -- More containers in each pod.
+# -- Additional containers in each pod.
 extraContainers: []
-# -- More objects to install; templates are allowed.
+# -- Additional Kubernetes objects to install. They may contain templates.
 extraObjects: []
 nameOverride: ""
 fullnameOverride: ""

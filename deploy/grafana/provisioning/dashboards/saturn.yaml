@@ -1,4 +1,4 @@
-# The dashboards of deploy/dashboards, if they are copied to this folder.
+# Loads Saturn's dashboards. Copy deploy/dashboards/*.json to the path below.
 apiVersion: 1
 
 providers:

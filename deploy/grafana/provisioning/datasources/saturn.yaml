@@ -1,4 +1,4 @@
-# Saturn in Grafana: queries, the rule editor, alerts, silences and contact points. Copy deploy/grafana/provisioning into
+# Grafana data sources for queries, the rule editor, alerts, silences and contact points. Copy deploy/grafana/provisioning into
 # /etc/grafana, and set SATURN_URL, SATURN_TENANT and SATURN_KEY (an API key) in the environment of Grafana.
 apiVersion: 1
 
@@ -10,7 +10,7 @@ datasources:
     url: ${SATURN_URL}
     jsonData:
       httpMethod: POST
-      # So Grafana uses the API that changes rules.
+      # Makes Grafana use the ruler API, so that rules are editable.
       prometheusType: Mimir
       manageAlerts: true
       alertmanagerUid: saturn-alerts
@@ -25,7 +25,7 @@ datasources:
     uid: saturn-alerts
     type: alertmanager
     access: proxy
-    # The same server: /am keeps the configuration apart from the alerts of Prometheus's API, which have the same path.
+    # Same server. The /am prefix separates the Alertmanager configuration API from Prometheus's /api/v1/alerts.
     url: ${SATURN_URL}/am
     jsonData:
       implementation: mimir

@@ -1,8 +1,8 @@
-# Alert rules for Saturn. What each one means and what to do: docs/alerts.md.
+# Alert rules for Saturn. Runbooks: docs/alerts.md.
 #
-# A cluster is what shares the labels cluster, namespace and job; those that you do not have do not matter.
-# severity: page    clients are affected or samples are being lost: wake somebody.
-#           ticket  nobody notices yet: look at it on the next working day.
+# The labels cluster, namespace and job identify a cluster. You do not need to set all three.
+# severity: page    clients are affected or samples are being lost. Respond immediately.
+#           ticket  no impact yet. Respond on the next working day.
 groups:
   - name: saturn
     rules:
@@ -14,8 +14,8 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: No node of cluster {{ $labels.job }} answers
-          description: Prometheus reached nodes of cluster {{ $labels.job }} within the last day, and reaches none of them now. Writes and queries fail, unless only Prometheus is cut off.
+          summary: All nodes of cluster {{ $labels.job }} are down
+          description: Prometheus cannot scrape any node of cluster {{ $labels.job }}. Unless only Prometheus is cut off, writes and queries are failing.
           runbook_url: docs/alerts.md#saturnclusterdown
 
       - alert: SaturnShardsWithoutQuorum
@@ -23,8 +23,8 @@ groups:
         for: 2m
         labels: {severity: page}
         annotations:
-          summary: Cluster {{ $labels.job }} refuses writes to {{ $value }} shards
-          description: So many nodes are down that {{ $value }} shards have no quorum. They take no writes, and queries may lack samples.
+          summary: "{{ $value }} shards in cluster {{ $labels.job }} have no quorum"
+          description: Too many replicas of {{ $value }} shards are down. Writes to these shards fail, and query results may be incomplete.
           runbook_url: docs/alerts.md#saturnshardswithoutquorum
 
       - alert: SaturnWritesFail
@@ -34,8 +34,8 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: Cluster {{ $labels.job }} refuses {{ $value | humanizePercentage }} of all writes
-          description: The nodes answer {{ $value | humanizePercentage }} of all write requests with 5xx, or so late that senders give up. Senders keep these samples and repeat the requests until their buffers are full.
+          summary: "{{ $value | humanizePercentage }} of writes to cluster {{ $labels.job }} are failing"
+          description: "{{ $value | humanizePercentage }} of write requests return 5xx or time out on the client. Clients retry them until their buffers are full."
           runbook_url: docs/alerts.md#saturnwritesfail
 
       - alert: SaturnCanaryFails
@@ -44,8 +44,8 @@ groups:
             / sum without (outcome) (rate(saturn_canary_checks_total[10m])) > 0.5
         labels: {severity: page}
         annotations:
-          summary: Samples written through {{ $labels.instance }} cannot be read on another node
-          description: Node {{ $labels.instance }} writes test samples and asks another node for them. {{ $value | humanizePercentage }} of these checks failed within 10 minutes.
+          summary: Canary checks through {{ $labels.instance }} are failing
+          description: Node {{ $labels.instance }} writes canary samples and reads them back through another node. {{ $value | humanizePercentage }} of these checks failed in the last 10 minutes.
           runbook_url: docs/alerts.md#saturncanaryfails
 
       - alert: SaturnDiskFull
@@ -53,8 +53,8 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: The disk of {{ $labels.instance }} is full
-          description: Node {{ $labels.instance }} refuses writes because less than 64 MiB are free on its disk. The other nodes hold as much, and may follow soon.
+          summary: Disk of {{ $labels.instance }} is full
+          description: Node {{ $labels.instance }} rejects writes because its disk has less than 64 MiB free. The other nodes store a similar amount and may be full soon.
           runbook_url: docs/alerts.md#saturndiskfull
 
       - alert: SaturnSeriesRefused
@@ -62,38 +62,38 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} refuses new series"
-          description: Node {{ $labels.instance }} holds as many series as its memory allows, and refuses {{ $value | humanize }} new ones a second. Senders drop their samples.
+          summary: "{{ $labels.instance }} is rejecting new series"
+          description: Node {{ $labels.instance }} has reached its series limit and rejects {{ $value | humanize }} new series per second. Clients drop these samples.
           runbook_url: docs/alerts.md#saturnseriesrefused
 
       - alert: SaturnDataLost
         expr: saturn_node_possible_losses_total > 0
         labels: {severity: page}
         annotations:
-          summary: Acknowledged samples of {{ $value }} shards are lost
-          description: Several replicas of {{ $value }} shards lost data at the same time. Node {{ $labels.instance }} could not copy everything back, and its log names the shards.
+          summary: Acknowledged samples were lost in {{ $value }} shards
+          description: Several replicas of {{ $value }} shards lost data at the same time, and node {{ $labels.instance }} could not recover all of it. Its log lists the shards.
           runbook_url: docs/alerts.md#saturndatalost
 
-      # Nobody notices yet.
+      # No impact yet.
       - alert: SaturnNodeDown
         expr: up == 0 and on (cluster, namespace, job, instance) last_over_time(saturn_build_info[1d])
         for: 15m
         labels: {severity: ticket}
         annotations:
           summary: Node {{ $labels.instance }} is down
-          description: Node {{ $labels.instance }} of {{ $labels.job }} has not answered Prometheus for 15 minutes. The other nodes do its work. If one more fails, writes may stop.
+          description: Prometheus has failed to scrape node {{ $labels.instance }} of {{ $labels.job }} for 15 minutes. The other nodes serve its shards. If another node fails, writes may stop.
           runbook_url: docs/alerts.md#saturnnodedown
 
       - alert: SaturnReplicasMissing
-        # If Prometheus knows which node is down, SaturnNodeDown names it.
+        # SaturnNodeDown covers nodes that are Prometheus targets.
         expr: |
           max by (cluster, namespace, job) (saturn_ring_under_replicated_shards) > 0
             unless on (cluster, namespace, job) up == 0
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value }} shards of cluster {{ $labels.job }} have a replica down"
-          description: A node that holds replicas of {{ $value }} shards has been down for 15 minutes, and Prometheus does not scrape it. `saturnctl ring status` names it.
+          summary: "{{ $value }} shards in cluster {{ $labels.job }} are under-replicated"
+          description: A node with replicas of {{ $value }} shards has been down for 15 minutes and is not a Prometheus target. Run `saturnctl ring status` to identify it.
           runbook_url: docs/alerts.md#saturnreplicasmissing
 
       - alert: SaturnMembersUnreachable
@@ -102,7 +102,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} cannot reach {{ $value }} other nodes"
-          description: Node {{ $labels.instance }} gets no answer from {{ $value }} nodes that others can reach. The network or a firewall between them is broken.
+          description: Node {{ $labels.instance }} cannot reach {{ $value }} nodes that the rest of the cluster can reach. Check the network and firewalls between them.
           runbook_url: docs/alerts.md#saturnmembersunreachable
 
       - alert: SaturnNodeRestarts
@@ -111,8 +111,8 @@ groups:
             and on (cluster, namespace, job, instance) last_over_time(saturn_build_info[1h])
         labels: {severity: ticket}
         annotations:
-          summary: Node {{ $labels.instance }} restarts again and again
-          description: Node {{ $labels.instance }} has started {{ $value }} times within an hour.
+          summary: Node {{ $labels.instance }} is restarting repeatedly
+          description: Node {{ $labels.instance }} has restarted {{ $value }} times in the last hour.
           runbook_url: docs/alerts.md#saturnnoderestarts
 
       - alert: SaturnLogFailed
@@ -120,8 +120,8 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} cannot write to its disk"
-          description: Node {{ $labels.instance }} has taken no writes for 5 minutes because its write-ahead log failed. The other replicas take them.
+          summary: Write-ahead log of {{ $labels.instance }} has failed
+          description: Node {{ $labels.instance }} has rejected writes for 5 minutes because it cannot write its write-ahead log. The other replicas accept them.
           runbook_url: docs/alerts.md#saturnlogfailed
 
       - alert: SaturnDiskFillsUp
@@ -129,8 +129,8 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: The disk of {{ $labels.instance }} will be full within a week
-          description: The free space on the disk of node {{ $labels.instance }} has shrunk for a day. If it goes on like this, the node refuses writes within a week.
+          summary: Disk of {{ $labels.instance }} will be full within a week
+          description: At the growth rate of the last day, the disk of node {{ $labels.instance }} will be full within a week. The node will then reject writes.
           runbook_url: docs/alerts.md#saturndiskfillsup
 
       - alert: SaturnDiskSlow
@@ -138,15 +138,15 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: The disk of {{ $labels.instance }} is slow
-          description: One in ten syncs of the write-ahead log of {{ $labels.instance }} takes {{ $value | humanizeDuration }} or more, and writes wait for them.
+          summary: Disk of {{ $labels.instance }} is slow
+          description: The p90 fsync latency of the write-ahead log on {{ $labels.instance }} is {{ $value | humanizeDuration }}. Writes wait for these syncs.
           runbook_url: docs/alerts.md#saturndiskslow
 
       - alert: SaturnDiskLostData
         expr: increase(saturn_node_disk_losses_total[1d]) > 0 or saturn_node_lost_shards > 0
         labels: {severity: ticket}
         annotations:
-          summary: The disk of {{ $labels.instance }} lost acknowledged data
+          summary: Disk of {{ $labels.instance }} lost acknowledged data
           description: Node {{ $labels.instance }} started with less data than it had acknowledged. It copies the missing samples from the other replicas.
           runbook_url: docs/alerts.md#saturndisklostdata
 
@@ -154,8 +154,8 @@ groups:
         expr: saturn_storage_scrub_damage > 0 or increase(saturn_storage_corrupt_reads_total[1d]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: Files of {{ $labels.instance }} are damaged
-          description: Node {{ $labels.instance }} found data on its disk whose checksums are wrong. The other replicas answer for it.
+          summary: "{{ $labels.instance }} has corrupt data files"
+          description: Node {{ $labels.instance }} found checksum errors on its disk. The other replicas serve the affected data.
           runbook_url: docs/alerts.md#saturndatadamaged
 
       - alert: SaturnNodeBehind
@@ -163,8 +163,8 @@ groups:
         for: 30m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} does not catch up"
-          description: Node {{ $labels.instance }} missed writes, and has not managed for 30 minutes to copy them from the other replicas.
+          summary: "{{ $labels.instance }} is not catching up"
+          description: Node {{ $labels.instance }} missed writes and has not caught up with the other replicas for 30 minutes.
           runbook_url: docs/alerts.md#saturnnodebehind
 
       - alert: SaturnQueriesFail
@@ -174,8 +174,8 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $value | humanizePercentage }} of all queries to cluster {{ $labels.job }} fail or lack samples"
-          description: "{{ $value | humanizePercentage }} of all queries end with an error, or with a warning that samples may be missing. Alert rules that ask {{ $labels.job }} may not fire."
+          summary: "{{ $value | humanizePercentage }} of queries to cluster {{ $labels.job }} fail or are incomplete"
+          description: "{{ $value | humanizePercentage }} of queries return an error or a warning that samples may be missing. Alert rules that query {{ $labels.job }} may not fire."
           runbook_url: docs/alerts.md#saturnqueriesfail
 
       - alert: SaturnTenantLimited
@@ -185,8 +185,8 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: Tenant {{ $labels.tenant }} is over its limit {{ $labels.limit }}
-          description: For 15 minutes, cluster {{ $labels.job }} has refused a part of what tenant {{ $labels.tenant }} sends or asks, because of {{ $labels.limit }}.
+          summary: Tenant {{ $labels.tenant }} exceeds its limit {{ $labels.limit }}
+          description: For 15 minutes, cluster {{ $labels.job }} has rejected requests or samples of tenant {{ $labels.tenant }} because of the limit {{ $labels.limit }}.
           runbook_url: docs/alerts.md#saturntenantlimited
 
       - alert: SaturnMemoryShort
@@ -194,8 +194,8 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} has too little memory for its requests"
-          description: For 15 minutes, node {{ $labels.instance }} has made queries wait or refused requests, because they need more memory than is left.
+          summary: "{{ $labels.instance }} is low on request memory"
+          description: For 15 minutes, node {{ $labels.instance }} has delayed queries or rejected requests because its request memory is exhausted.
           runbook_url: docs/alerts.md#saturnmemoryshort
 
       - alert: SaturnConnectionsRefused
@@ -203,16 +203,16 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} has too many connections"
-          description: Node {{ $labels.instance }} closes {{ $value | humanize }} new connections a second at once, because it has as many as it may have.
+          summary: "{{ $labels.instance }} has reached its connection limit"
+          description: Node {{ $labels.instance }} rejects {{ $value | humanize }} new connections per second.
           runbook_url: docs/alerts.md#saturnconnectionsrefused
 
       - alert: SaturnFlushFails
         expr: increase(saturn_storage_flush_failures_total[1h]) + increase(saturn_storage_merge_failures_total[1h]) >= 3
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} cannot move samples from memory to files"
-          description: "{{ $value | humanize }} flushes and merges of node {{ $labels.instance }} failed within an hour. Its memory and its write-ahead log grow."
+          summary: Flushes or compactions are failing on {{ $labels.instance }}
+          description: "{{ $value | humanize }} flushes and compactions failed on node {{ $labels.instance }} in the last hour. Its memory usage and write-ahead log keep growing."
           runbook_url: docs/alerts.md#saturnflushfails
 
       - alert: SaturnDatagramsLost
@@ -220,8 +220,8 @@ groups:
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} loses datagrams"
-          description: A listener of node {{ $labels.instance }} does not keep up, and the kernel drops {{ $value | humanize }} datagrams a second. Their samples are lost.
+          summary: "{{ $labels.instance }} is dropping datagrams"
+          description: A listener on node {{ $labels.instance }} cannot keep up, and the kernel drops {{ $value | humanize }} datagrams per second. Their samples are lost.
           runbook_url: docs/alerts.md#saturndatagramslost
 
       - alert: SaturnKafkaFails
@@ -230,7 +230,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} cannot read from Kafka"
-          description: For 10 minutes, node {{ $labels.instance }} has failed to read a topic. Records wait there for as long as the topic keeps them.
+          description: Node {{ $labels.instance }} has failed to read a Kafka topic for 10 minutes. Unread records are safe until the topic's retention expires.
           runbook_url: docs/alerts.md#saturnkafkafails
 
       - alert: SaturnArchiveBehind
@@ -238,15 +238,15 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} cannot archive samples"
-          description: "Node {{ $labels.instance }} could not bring the archive up to date for {{ $value | humanizeDuration }}. Old samples stay on the nodes until it can."
+          description: Node {{ $labels.instance }} has not been able to update the archive for {{ $value | humanizeDuration }}. Old samples stay on the nodes until they are archived.
           runbook_url: docs/alerts.md#saturnarchivebehind
 
       - alert: SaturnArchiveLostObjects
         expr: saturn_archive_lost_objects > 0
         labels: {severity: ticket}
         annotations:
-          summary: "The archive has lost objects of {{ $labels.instance }}'s shards"
-          description: "The store has lost or damaged {{ $value }} objects whose raw samples are no longer on the nodes."
+          summary: Archive objects for the shards of {{ $labels.instance }} are lost
+          description: "{{ $value }} objects are missing or corrupt in object storage, and their raw samples are no longer on the nodes."
           runbook_url: docs/alerts.md#saturnarchivelostobjects
 
       - alert: SaturnRestoreUnfinished
@@ -254,8 +254,8 @@ groups:
         for: 12h
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} has not finished its restore"
-          description: "Node {{ $labels.instance }} has been restoring from the archive for 12 hours. Queries of older samples may be incomplete."
+          summary: Restore on {{ $labels.instance }} has not finished
+          description: Node {{ $labels.instance }} has been restoring from the archive for 12 hours. Queries for older samples may be incomplete.
           runbook_url: docs/alerts.md#saturnrestoreunfinished
 
       - alert: SaturnRetentionWaits
@@ -263,8 +263,8 @@ groups:
         for: 1d
         labels: {severity: ticket}
         annotations:
-          summary: Old samples on {{ $labels.instance }} are not deleted
-          description: For a day, samples on node {{ $labels.instance }} were too old, but wait for a merge that keeps a few of them. They take space until then.
+          summary: Retention is delayed on {{ $labels.instance }}
+          description: Expired samples on node {{ $labels.instance }} have been waiting to be downsampled or archived for a day. They use disk space until then.
           runbook_url: docs/alerts.md#saturnretentionwaits
 
       - alert: SaturnClockWrong
@@ -272,8 +272,8 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: The clock of {{ $labels.instance }} is wrong
-          description: The clock of node {{ $labels.instance }} jumped, or differs from that of most nodes by more than a minute. While it is in doubt, the node deletes no old samples.
+          summary: Clock of {{ $labels.instance }} is wrong
+          description: The clock of node {{ $labels.instance }} jumped, or differs from most other nodes by more than a minute. The node suspends retention while its clock is untrusted.
           runbook_url: docs/alerts.md#saturnclockwrong
 
       - alert: SaturnCertificateExpires
@@ -284,7 +284,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: A certificate of {{ $labels.instance }} expires soon
-          description: A certificate of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. After that, clients or other nodes refuse to talk to it.
+          description: A certificate of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. After that, TLS connections from clients or other nodes will fail.
           runbook_url: docs/alerts.md#saturncertificateexpires
 
       - alert: SaturnReloadFailed
@@ -292,16 +292,16 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} does not accept its changed configuration"
-          description: Node {{ $labels.instance }} found an error in a configuration file, and continues with the settings it had before.
+          summary: Configuration reload failed on {{ $labels.instance }}
+          description: Node {{ $labels.instance }} found an error in a configuration file and keeps using its previous configuration.
           runbook_url: docs/alerts.md#saturnreloadfailed
 
       - alert: SaturnAuditEntriesLost
         expr: increase(saturn_audit_entries_lost_total[1h]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: The audit log of {{ $labels.instance }} has gaps
-          description: Node {{ $labels.instance }} could not write {{ $value | humanize }} entries of its audit log within an hour.
+          summary: Audit log of {{ $labels.instance }} is missing entries
+          description: Node {{ $labels.instance }} failed to write {{ $value | humanize }} audit log entries in the last hour.
           runbook_url: docs/alerts.md#saturnauditentrieslost
 
       - alert: SaturnRulesLate
@@ -309,8 +309,8 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: Rules of tenant {{ $labels.tenant }} are evaluated late
-          description: Rules of tenant {{ $labels.tenant }} are {{ $value | humanizeDuration }} behind. Its alerts come that much later.
+          summary: Rule evaluation for tenant {{ $labels.tenant }} is delayed
+          description: Rule evaluation for tenant {{ $labels.tenant }} is {{ $value | humanizeDuration }} behind schedule. Its alerts are delayed by the same amount.
           runbook_url: docs/alerts.md#saturnruleslate
 
       - alert: SaturnNotificationsFail
@@ -320,8 +320,8 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: Notifications by {{ $labels.integration }} do not arrive
-          description: "{{ $value | humanizePercentage }} of all attempts to notify by {{ $labels.integration }} have failed for 10 minutes."
+          summary: Notifications via {{ $labels.integration }} are failing
+          description: "{{ $value | humanizePercentage }} of notification attempts via {{ $labels.integration }} failed in the last 10 minutes."
           runbook_url: docs/alerts.md#saturnnotificationsfail
 
       - alert: SaturnVersionsDiffer
@@ -330,5 +330,5 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: Cluster {{ $labels.job }} runs {{ $value }} versions of Saturn
-          description: Its nodes have run {{ $value }} different versions for a day. An upgrade did not reach all of them.
+          description: The nodes have been running {{ $value }} different versions for a day. An upgrade is incomplete.
           runbook_url: docs/alerts.md#saturnversionsdiffer

@@ -1,14 +1,14 @@
-# Alert rules for hosts, over the metrics of saturn-agent or node_exporter. What each one means and what to do: docs/alerts.md.
+# Alert rules for hosts, based on the metrics of saturn-agent or node_exporter. Runbooks: docs/alerts.md.
 #
-# severity: page    programs on the host fail, or will within hours: wake somebody.
-#           ticket  nobody notices yet: look at it on the next working day.
-#           info    for the record: send it to nobody, or to a chat room.
+# severity: page    services on the host are failing or will fail within hours. Respond immediately.
+#           ticket  no impact yet. Respond on the next working day.
+#           info    informational. Route it to a chat channel or drop it.
 groups:
   - name: hosts
     rules:
-      # Programs fail.
+      # Services are affected.
       - alert: HostDown
-        # A job is one of hosts if node_exporter has answered in it within the last 4 days, so that the alert outlasts a weekend.
+        # Covers jobs that scraped a node_exporter in the last 4 days, so that the alert lasts through a weekend.
         expr: |
           up == 0
             and on (cluster, namespace, job)
@@ -17,21 +17,21 @@ groups:
         labels: {severity: page}
         annotations:
           summary: Host {{ $labels.instance }} is down
-          description: Host {{ $labels.instance }} has not answered Prometheus for 5 minutes. The host, the network to it, or only node_exporter is down.
+          description: Prometheus has failed to scrape host {{ $labels.instance }} for 5 minutes. The host, its network or node_exporter is down.
           runbook_url: docs/alerts.md#hostdown
 
       - alert: HostSilent
-        # The cluster goes on writing this series, for 7 days or until the host is retired.
+        # The cluster keeps writing this series for 7 days, or until the host is retired.
         expr: time() - saturn_agent_last_seen_timestamp_seconds > 120
         for: 3m
         labels: {severity: page}
         annotations:
-          summary: Host {{ $labels.instance }} is silent
-          description: The agent on host {{ $labels.instance }} was last heard {{ $value | humanizeDuration }} ago. The host, the network from it, or only the agent is down.
+          summary: Host {{ $labels.instance }} is not reporting
+          description: The last heartbeat from the agent on host {{ $labels.instance }} arrived {{ $value | humanizeDuration }} ago. The host, its network or the agent is down.
           runbook_url: docs/alerts.md#hostsilent
 
       - alert: HostDiskFull
-        # A full /boot only stops upgrades: HostDiskFillsUp reports it.
+        # A full /boot only blocks upgrades, so it is left to HostDiskFillsUp.
         expr: |
           (
             node_filesystem_avail_bytes{fstype!="tmpfs", mountpoint!~"/boot.*"} / node_filesystem_size_bytes < 0.01
@@ -43,12 +43,12 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.mountpoint }} on {{ $labels.instance }} is full, or will be within 4 hours"
-          description: The file system {{ $labels.mountpoint }} on host {{ $labels.instance }} has {{ $value | humanizePercentage }} of its space left. Programs that write there fail when it is full.
+          summary: "{{ $labels.mountpoint }} on {{ $labels.instance }} is full or will be full within 4 hours"
+          description: File system {{ $labels.mountpoint }} on host {{ $labels.instance }} has {{ $value | humanizePercentage }} free space. Writes to it fail when it is full.
           runbook_url: docs/alerts.md#hostdiskfull
 
       - alert: HostDiskReadOnly
-        # Some file systems are always read-only. This one was writable within the last 4 days.
+        # Some file systems are always read-only. Alert only if it was writable in the last 4 days.
         expr: |
           node_filesystem_readonly == 1
             and ignoring (device_error) min_over_time(node_filesystem_readonly[4d:30m]) == 0
@@ -56,7 +56,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.mountpoint }} on {{ $labels.instance }} has become read-only"
-          description: Programs cannot write to the file system {{ $labels.mountpoint }} on host {{ $labels.instance }}. The kernel makes a file system read-only when its disk returns errors.
+          description: File system {{ $labels.mountpoint }} on host {{ $labels.instance }} is no longer writable. The kernel remounts a file system read-only after disk errors.
           runbook_url: docs/alerts.md#hostdiskreadonly
 
       - alert: HostConntrackFull
@@ -64,11 +64,11 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} will soon drop new connections"
-          description: The connection tracking table of host {{ $labels.instance }} is {{ $value | humanizePercentage }} full. When it is full, the kernel drops the packets of new connections.
+          summary: Conntrack table of {{ $labels.instance }} is almost full
+          description: The connection tracking table of host {{ $labels.instance }} is {{ $value | humanizePercentage }} full. When it is full, the kernel drops new connections.
           runbook_url: docs/alerts.md#hostconntrackfull
 
-      # Nobody notices yet.
+      # No impact yet.
       - alert: HostDiskFillsUp
         expr: |
           (
@@ -81,8 +81,8 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.mountpoint }} on {{ $labels.instance }} is almost full, or will be full within 2 days"
-          description: The file system {{ $labels.mountpoint }} on host {{ $labels.instance }} has {{ $value | humanizePercentage }} of its space left.
+          summary: "{{ $labels.mountpoint }} on {{ $labels.instance }} is almost full or will be full within 2 days"
+          description: File system {{ $labels.mountpoint }} on host {{ $labels.instance }} has {{ $value | humanizePercentage }} free space.
           runbook_url: docs/alerts.md#hostdiskfillsup
 
       - alert: HostInodesShort
@@ -92,28 +92,28 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.mountpoint }} on {{ $labels.instance }} can hold few more files"
-          description: The file system {{ $labels.mountpoint }} on host {{ $labels.instance }} has {{ $value | humanizePercentage }} of its inodes left. Without inodes, programs cannot create files, even if there is free space.
+          summary: "{{ $labels.mountpoint }} on {{ $labels.instance }} is running out of inodes"
+          description: File system {{ $labels.mountpoint }} on host {{ $labels.instance }} has {{ $value | humanizePercentage }} free inodes. Without inodes, no files can be created, even if there is free space.
           runbook_url: docs/alerts.md#hostinodesshort
 
       - alert: HostMemoryShort
-        # Little free memory does no harm while no program waits for it. Not every kernel measures the waiting.
+        # Low memory is harmless without memory pressure. Not every kernel reports pressure.
         expr: |
           node_memory_MemAvailable_bytes / node_memory_MemTotal_bytes < 0.05
             unless rate(node_pressure_memory_waiting_seconds_total[15m]) < 0.01
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} has too little memory"
-          description: Host {{ $labels.instance }} has {{ $value | humanizePercentage }} of its memory left. Programs become slow, and the kernel may kill some.
+          summary: "{{ $labels.instance }} is low on memory"
+          description: Host {{ $labels.instance }} has {{ $value | humanizePercentage }} of its memory available. Processes slow down and may be OOM-killed.
           runbook_url: docs/alerts.md#hostmemoryshort
 
       - alert: HostMemoryKills
         expr: increase(node_vmstat_oom_kill[1h]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: The kernel of {{ $labels.instance }} killed programs for their memory
-          description: Within the last hour, the kernel of host {{ $labels.instance }} killed processes because the host or a container ran out of memory.
+          summary: OOM kills on {{ $labels.instance }}
+          description: In the last hour, the kernel of host {{ $labels.instance }} killed processes because the host or a container ran out of memory.
           runbook_url: docs/alerts.md#hostmemorykills
 
       - alert: HostOverloaded
@@ -121,8 +121,8 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} has more work than its processors can do"
-          description: For an hour, {{ $value | humanize }} processes per processor core of host {{ $labels.instance }} have been running or waiting.
+          summary: "{{ $labels.instance }} is overloaded"
+          description: The load average of host {{ $labels.instance }} has been high for an hour and is now {{ $value | humanize }} per CPU core.
           runbook_url: docs/alerts.md#hostoverloaded
 
       - alert: HostClockWrong
@@ -132,8 +132,8 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: The clock of {{ $labels.instance }} is wrong or not synchronised
-          description: The clock of host {{ $labels.instance }} differs from that of Prometheus by more than a second, or no time server corrects it.
+          summary: Clock of {{ $labels.instance }} is wrong or not synchronized
+          description: The clock of host {{ $labels.instance }} differs from the clock of Prometheus by more than a second, or is not synchronized with a time server.
           runbook_url: docs/alerts.md#hostclockwrong
 
       - alert: HostServiceFailed
@@ -142,15 +142,15 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.name }} on {{ $labels.instance }} has failed"
-          description: The systemd unit {{ $labels.name }} on host {{ $labels.instance }} has failed, and systemd does not start it again.
+          description: The systemd unit {{ $labels.name }} on host {{ $labels.instance }} has been in the failed state for 15 minutes.
           runbook_url: docs/alerts.md#hostservicefailed
 
       - alert: HostAgentLosesSamples
         expr: increase(saturn_agent_samples_total{result!="sent"}[1h]) > 0
         labels: {severity: ticket}
         annotations:
-          summary: Samples of {{ $labels.instance }} were {{ $labels.result }}
-          description: '{{ $value | humanize }} samples of the agent on host {{ $labels.instance }} were {{ $labels.result }} in the last hour, and have not reached {{ $labels.receiver }}.'
+          summary: Agent on {{ $labels.instance }} is losing samples ({{ $labels.result }})
+          description: In the last hour, the agent on host {{ $labels.instance }} failed to deliver {{ $value | humanize }} samples to {{ $labels.receiver }} (result {{ $labels.result }}).
           runbook_url: docs/alerts.md#hostagentlosessamples
 
       - alert: HostAgentSpoolFails
@@ -158,8 +158,8 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: The agent on {{ $labels.instance }} cannot write its spool
-          description: The agent on host {{ $labels.instance }} keeps samples only in memory. A restart during an outage loses them.
+          summary: Agent on {{ $labels.instance }} cannot write to its spool
+          description: The agent on host {{ $labels.instance }} buffers samples in memory only. A restart during an outage loses them.
           runbook_url: docs/alerts.md#hostagentspoolfails
 
       - alert: HostNetworkErrors
@@ -170,8 +170,8 @@ groups:
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: The network interface {{ $labels.device }} of {{ $labels.instance }} has errors
-          description: For an hour, {{ $value | humanizePercentage }} of the packets of {{ $labels.device }} on host {{ $labels.instance }} have been damaged. Connections are slow.
+          summary: Network interface {{ $labels.device }} on {{ $labels.instance }} has errors
+          description: Interface {{ $labels.device }} on host {{ $labels.instance }} has had a high packet error rate for an hour, currently {{ $value | humanizePercentage }}. Connections are slow.
           runbook_url: docs/alerts.md#hostnetworkerrors
 
       - alert: HostRaidDegraded
@@ -181,8 +181,8 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: RAID {{ $labels.device }}{{ $labels.zpool }} on {{ $labels.instance }} lacks a disk
-          description: A disk of RAID {{ $labels.device }}{{ $labels.zpool }} on host {{ $labels.instance }} has failed or is missing. If another one fails, the data may be lost.
+          summary: RAID {{ $labels.device }}{{ $labels.zpool }} on {{ $labels.instance }} is degraded
+          description: A disk of RAID {{ $labels.device }}{{ $labels.zpool }} on host {{ $labels.instance }} has failed or is missing. Another disk failure may cause data loss.
           runbook_url: docs/alerts.md#hostraiddegraded
 
       - alert: HostTooHot
@@ -191,8 +191,8 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} is too hot"
-          description: Sensor {{ $labels.sensor }} of {{ $labels.chip }} on host {{ $labels.instance }} measures {{ $value | humanize }} °C, close to the limit of the hardware. The host becomes slow, and may switch itself off.
+          summary: "{{ $labels.instance }} is overheating"
+          description: Sensor {{ $labels.sensor }} of {{ $labels.chip }} on host {{ $labels.instance }} reads {{ $value | humanize }} °C, close to its critical temperature. The host may throttle or shut down.
           runbook_url: docs/alerts.md#hosttoohot
 
       - alert: HostFileDescriptorsShort
@@ -200,18 +200,18 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.instance }} has too many open files"
-          description: The programs on host {{ $labels.instance }} have opened {{ $value | humanizePercentage }} of the files that the kernel allows. At the limit, no program can open a file or a connection.
+          summary: "{{ $labels.instance }} is running out of file descriptors"
+          description: Host {{ $labels.instance }} uses {{ $value | humanizePercentage }} of the kernel's file descriptor limit. At the limit, processes cannot open files or connections.
           runbook_url: docs/alerts.md#hostfiledescriptorsshort
 
-      # For the record.
+      # Informational.
       - alert: HostRebooted
-        # Without the second line, each new host would be reported.
+        # The second condition excludes new hosts.
         expr: |
           node_boot_time_seconds > time() - 3600
             and node_boot_time_seconds offset 1h
         labels: {severity: info}
         annotations:
-          summary: "{{ $labels.instance }} has restarted"
-          description: Host {{ $labels.instance }} started at {{ $value | humanizeTimestamp }}.
+          summary: "{{ $labels.instance }} has rebooted"
+          description: Host {{ $labels.instance }} booted at {{ $value | humanizeTimestamp }}.
           runbook_url: docs/alerts.md#hostrebooted

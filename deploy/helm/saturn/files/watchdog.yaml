@@ -1,4 +1,4 @@
-# An alert that always fires. A service outside notices when it stops: docs/operate/monitoring.md.
+# Always fires, so that an external service can detect when alerting stops. See docs/operate/monitoring.md.
 groups:
   - name: watchdog
     rules:
@@ -6,6 +6,6 @@ groups:
         expr: vector(1)
         labels: {severity: none}
         annotations:
-          summary: Alerts work
-          description: This alert always fires. If it stops, alerts no longer reach anybody.
+          summary: Alerting pipeline is working
+          description: This alert always fires. If it stops, notifications are not being delivered.
           runbook_url: docs/alerts.md#watchdog

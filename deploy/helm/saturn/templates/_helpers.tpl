@@ -24,7 +24,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 
-{{/* What clients talk to. */}}
+{{/* The component that serves clients. */}}
 {{- define "saturn.clientComponent" -}}
 {{- if gt (int .Values.frontends.replicas) 0 }}frontend{{ else }}node{{ end -}}
 {{- end -}}
@@ -43,7 +43,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- .Values.secret.existing | default (printf "%s-cluster" (include "saturn.fullname" .)) -}}
 {{- end -}}
 
-{{/* The configuration file. What the values say wins. */}}
+{{/* The configuration file. Settings from the values take precedence. */}}
 {{- define "saturn.config" -}}
 {{- $join := printf "%s-nodes.%s.svc:7946" (include "saturn.fullname" .) .Release.Namespace -}}
 {{- $cluster := dict "join" $join "expect" (int .Values.replicationFactor) "replication_factor" (int .Values.replicationFactor) "shards" (int .Values.shards) -}}
@@ -90,7 +90,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- toYaml (mergeOverwrite $web (deepCopy .Values.webConfig)) -}}
 {{- end -}}
 
-{{/* Where Grafana finds this cluster. Grafana itself puts the API key and the authority in. */}}
+{{/* Grafana data source for this cluster. Grafana substitutes the API key and the CA certificate. */}}
 {{- define "saturn.datasource" -}}
 {{- $values := .Values.grafanaDatasource -}}
 {{- $json := dict "httpMethod" "POST" -}}
@@ -206,7 +206,7 @@ spec:
         - {name: http, containerPort: 9090}
         - {name: grpc, containerPort: 9095}
         - {name: gossip, containerPort: 7946, protocol: UDP}
-      # A node answers from the moment it starts, also while it reads its log. Restarting it then would only make it begin again.
+      # A node responds while it replays its write-ahead log. A restart would only repeat the replay.
       startupProbe:
         httpGet: {path: /-/healthy, port: http, scheme: {{ include "saturn.scheme" . | upper }}}
         periodSeconds: 2

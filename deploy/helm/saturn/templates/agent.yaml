@@ -1,6 +1,6 @@
 {{- if .Values.agent.enabled }}
 {{- $name := printf "%s-agent" (include "saturn.fullname" .) }}
-{{- /* Its own name keeps it out of the selectors of the nodes. */}}
+{{- /* A separate name keeps the agent out of the nodes' selectors. */}}
 {{- $labels := dict "app.kubernetes.io/name" (printf "%s-agent" (include "saturn.name" .)) "app.kubernetes.io/instance" .Release.Name }}
 {{- $url := printf "%s://%s.%s.svc:%d" (include "saturn.scheme" .) (include "saturn.fullname" .) .Release.Namespace (int .Values.service.port) }}
 {{- $agent := dict "endpoints" (list $url) "instance" "${NODE_NAME}" "bearer_token_file" "/etc/saturn-agent/secret/key" }}
@@ -53,12 +53,12 @@ spec:
         checksum/config: {{ sha256sum $config }}
     spec:
       serviceAccountName: {{ $name }}
-      # The counters of interfaces are those of the reader's network.
+      # Interface counters are per network namespace.
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
       hostPID: true
       securityContext:
-        # Root owns the folder of the spool, and the files with the names of containers.
+        # Root owns the spool directory and the container metadata files.
         runAsUser: 0
         seccompProfile: {type: RuntimeDefault}
       {{- with .Values.image.pullSecrets }}
@@ -89,7 +89,7 @@ spec:
             defaultMode: 0400
             sources:
               - configMap: {name: {{ $name }}}
-              # Only a cluster that runs can make the key. Until it is there, samples wait in the spool.
+              # The key can only be created once the cluster runs. Until then, samples stay in the spool.
               - secret: {name: {{ .Values.agent.keySecret | default $name }}, optional: true, items: [{key: key, path: secret/key}]}
               {{- with .Values.tls.secret }}
               - secret: {name: {{ . }}, items: [{key: ca.crt, path: secret/ca.crt}]}

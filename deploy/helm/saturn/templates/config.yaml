@@ -19,7 +19,7 @@ metadata:
   name: {{ $name }}-web
   labels:
     {{- include "saturn.labels" . | nindent 4 }}
-# The nodes notice a change within a minute or two, without a restart.
+# The nodes reload changes within two minutes, without a restart.
 stringData:
   web.yml: |
     {{- include "saturn.webConfig" . | nindent 4 }}
@@ -32,7 +32,7 @@ metadata:
   labels:
     {{- include "saturn.labels" . | nindent 4 }}
   annotations:
-    # The disks stay as well, and are of no use without it.
+    # The volumes are retained too, and are unusable without this secret.
     helm.sh/resource-policy: keep
 data:
   {{- $known := lookup "v1" "Secret" .Release.Namespace (include "saturn.secretName" .) }}

@@ -20,7 +20,7 @@ spec:
     - {name: {{ lower .protocol }}-{{ .port }}, port: {{ .port }}, protocol: {{ .protocol }}}
     {{- end }}
 ---
-# Nodes find each other by this name, also those that are not ready yet.
+# Headless service for peer discovery. It includes nodes that are not ready yet.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,14 +1,14 @@
 {{- $name := include "saturn.fullname" . }}
 {{- if and .Values.zones (semverCompare "<1.35.0-0" .Capabilities.KubeVersion.Version) }}
-{{- fail (printf "zones: true needs Kubernetes 1.35, which tells pods their zone; this is %s. Leave it false: copies are then on different pods, which Kubernetes spreads over zones." .Capabilities.KubeVersion.Version) }}
+{{- fail (printf "zones: true requires Kubernetes 1.35 or later, but the cluster runs %s. With zones: false, replicas are placed on different pods, which Kubernetes spreads across zones." .Capabilities.KubeVersion.Version) }}
 {{- end }}
 {{- if lt (int .Values.replicas) (int .Values.replicationFactor) }}
-{{- fail (printf "replicas is %d, but replicationFactor is %d: each copy of a sample needs a node of its own" (int .Values.replicas) (int .Values.replicationFactor)) }}
+{{- fail (printf "replicas is %d, but replicationFactor is %d: replicas must be at least replicationFactor" (int .Values.replicas) (int .Values.replicationFactor)) }}
 {{- end }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
 {{- $last := printf "%s-%d" $name (sub (int .spec.replicas) 1) }}
 {{- if and (lt (int $.Values.replicas) (int .spec.replicas)) (not $.Values.drained) }}
-{{- fail (printf "replicas would go from %d to %d. First move the samples away from each node that will be gone, beginning with `kubectl exec %s-0 -- saturnctl ring drain %s --wait`. Then repeat this with --set drained=true, and end with `saturnctl ring forget`." (int .spec.replicas) (int $.Values.replicas) $name $last) }}
+{{- fail (printf "cannot reduce replicas from %d to %d before the removed nodes are drained. Drain each of them, starting with `kubectl exec %s-0 -- saturnctl ring drain %s --wait`. Then repeat the upgrade with --set drained=true, and finally run `saturnctl ring forget`." (int .spec.replicas) (int $.Values.replicas) $name $last) }}
 {{- end }}
 {{- end }}
 apiVersion: apps/v1
@@ -22,7 +22,7 @@ spec:
   serviceName: {{ $name }}-nodes
   podManagementPolicy: Parallel
   updateStrategy: {type: RollingUpdate}
-  # A node says that it is ready before it has caught up with the others' latest writes.
+  # A node reports ready before it has caught up with the latest writes.
   minReadySeconds: 10
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: {{ .Values.storage.whenDeleted }}

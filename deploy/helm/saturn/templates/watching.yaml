@@ -13,14 +13,14 @@ spec:
   selector:
     matchLabels:
       {{- include "saturn.selector" . | nindent 6 }}
-    # Without frontends, the service for clients leads to the same nodes again.
+    # Without frontends, the client service selects the same nodes, which would be scraped twice.
     matchExpressions:
       - {key: app.kubernetes.io/component, operator: In, values: [node, frontend]}
   endpoints:
     - port: http
       interval: {{ .Values.serviceMonitor.interval }}
       scheme: {{ include "saturn.scheme" . }}
-      # Alerts and dashboards call a node by the name of its pod, which stays when its address changes.
+      # Alerts and dashboards identify a node by its pod name, which is stable across address changes.
       relabelings:
         - {sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance}
         - {targetLabel: job, replacement: {{ .Release.Namespace }}/{{ $name }}}
