@@ -82,7 +82,10 @@ impl IngestFormat {
             Self::RemoteWrite => remote_write::decode(body, points),
             Self::RemoteWrite2 => remote_write::decode_2(body, points),
             Self::Compact if collection::decode_compact(body, &(), points)?.is_empty() => Ok(()),
-            Self::Compact => Err(saturn_model::WireError::Invalid("a row has no dictionary".into()).into()),
+            Self::Compact => Err(saturn_model::WireError::Invalid(
+                "row refers to a dictionary that is not in the request".into(),
+            )
+            .into()),
             Self::Otlp => otlp::decode(body, points),
             Self::OtlpJson => otlp::decode_json(body, points),
             Self::Influx { precision_ns, database } => {

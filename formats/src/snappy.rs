@@ -18,7 +18,8 @@ pub fn claimed_len(block: &[u8], bytes_max: usize) -> Result<usize, WireError> {
     // A snappy element has at least two bytes and yields at most 64, so a short block that claims much is
     // damaged (format_description.txt, section 2). It is rejected before anything is allocated.
     if claimed > block.len().saturating_mul(64) {
-        let text = format!("{} bytes cannot hold the {claimed} bytes that the header announces", block.len());
+        let text =
+            format!("{} bytes cannot decompress to the {claimed} bytes declared in the header", block.len());
         return Err(WireError::Invalid(format!("snappy block is damaged: {text}")));
     }
     Ok(claimed)

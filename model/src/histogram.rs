@@ -90,7 +90,7 @@ impl Buckets {
             }
             let length = i32::try_from(span.length).ok();
             let end = length.and_then(|length| index.checked_add(span.offset)?.checked_add(length));
-            index = end.ok_or_else(|| InvalidBuckets("a bucket index needs more than 32 bits".into()))?;
+            index = end.ok_or_else(|| InvalidBuckets("bucket index does not fit in 32 bits".into()))?;
             described = described.saturating_add(span.length as usize);
         }
         if described != counts.len() {
@@ -108,7 +108,7 @@ impl Buckets {
         let mut end = 0_i64;
         for (index, count) in buckets {
             let gap = i64::from(index) - end;
-            debug_assert!(spans.is_empty() || gap >= 0, "bucket indexes must ascend");
+            debug_assert!(spans.is_empty() || gap >= 0, "bucket indexes must be in ascending order");
             match spans.last_mut() {
                 Some(span) if gap == 0 => span.length += 1,
                 _ => spans.push(Span { offset: i32::try_from(gap).unwrap_or(i32::MAX), length: 1 }),

@@ -11,6 +11,8 @@ pub(crate) mod cache;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use crate::format_bytes;
+
 /// Low-priority requests may use at most this many quarters of the pool.
 const LOW_PRIORITY_QUARTERS: usize = 3;
 
@@ -39,11 +41,11 @@ pub struct MemoryReservation {
 /// Error for a reservation that does not fit into the memory pool.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this node is short of memory: requests hold {} MiB of the {} MiB for all requests, and this one \
-     needs {} KiB more; request less, or try again later",
-    reserved >> 20,
-    bytes_max >> 20,
-    requested.div_ceil(1024)
+    "not enough memory on this node: the request needs {} more, but {} of the {} for requests is in use; \
+     retry later or send a smaller request (err-saturn-memory-limit)",
+    format_bytes(*requested as u64),
+    format_bytes(*reserved as u64),
+    format_bytes(*bytes_max as u64)
 )]
 pub struct OutOfMemory {
     /// Bytes that were requested.

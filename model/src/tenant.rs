@@ -43,7 +43,8 @@ impl From<TenantId> for String {
 
 impl TenantId {
     /// Description of a valid name, for error messages.
-    pub const EXPECTED: &'static str = "1 to 150 letters, digits and !-_.*'(), and not . or ..";
+    pub const EXPECTED: &'static str =
+        "1 to 150 letters, digits or characters from !-_.*'(), other than . and ..";
 
     /// Validates `name` and converts it to a tenant ID.
     pub fn new(name: &str) -> Result<Self, InvalidTenant> {

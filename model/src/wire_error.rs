@@ -1,5 +1,7 @@
 //! The error for bytes that cannot be decoded, in client protocols and in messages between nodes.
 
+use crate::format_bytes;
+
 /// Error for a message that is malformed, invalid or too large.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
@@ -15,7 +17,11 @@ pub enum WireError {
     #[error("{0}")]
     Invalid(String),
     /// The message is larger than it may be.
-    #[error("{what} of {bytes} bytes is over the limit of {bytes_max} bytes")]
+    #[error(
+        "{what} of {} exceeds the limit of {}",
+        format_bytes(*bytes as u64),
+        format_bytes(*bytes_max as u64)
+    )]
     TooLarge {
         /// The part that is too large.
         what: &'static str,

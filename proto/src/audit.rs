@@ -48,13 +48,13 @@ struct ChainedEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BrokenChain {
     /// The line is not an audit entry.
-    #[error("is no entry of an audit log")]
+    #[error("is not an audit log entry")]
     NotAnEntry,
     /// The line's own hash is wrong.
-    #[error("was changed: its hash is wrong")]
+    #[error("was modified: hash mismatch")]
     Changed,
     /// The line's `previous` hash does not match the line before it.
-    #[error("does not follow the line before: lines were removed or added")]
+    #[error("does not follow the previous line: lines were removed or added")]
     Gap,
 }
 

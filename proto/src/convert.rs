@@ -245,7 +245,7 @@ pub fn series_from_message(message: &peer::Series) -> Result<SeriesColumns, Wire
             || counts.len() == len && [0, len].contains(&figures.len()))
             || ![0, histograms.timestamps.len()].contains(&of_histograms.len())
         {
-            return Err(WireError::Invalid("a series has more or fewer counts than samples".into()));
+            return Err(WireError::Invalid("series has different numbers of counts and samples".into()));
         }
         series.merge_histograms(&histograms.timestamps, &histograms.values);
         series.histograms.omitted.counts = of_histograms;
@@ -386,7 +386,7 @@ fn histogram_series_from_bytes(bytes: &[u8]) -> Result<Vec<(u32, u32)>, WireErro
     let numbers = counts_from_bytes(bytes)?;
     let (pairs, rest) = numbers.as_chunks::<2>();
     if !rest.is_empty() {
-        return Err(WireError::Invalid("a series of histograms without their count".into()));
+        return Err(WireError::Invalid("histogram series has no sample count".into()));
     }
     Ok(pairs.iter().map(|[index, count]| (*index, *count)).collect())
 }

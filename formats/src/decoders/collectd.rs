@@ -27,7 +27,7 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
     let mut tags = Tags::default();
     each_item(("list", serde_json::from_slice(body)?), points, |list: ValueList, points| {
         if list.dstypes.len() != list.values.len() || list.dsnames.len() != list.values.len() {
-            return Err("values, dstypes and dsnames differ in length".into());
+            return Err("values, dstypes and dsnames must have the same length".into());
         }
         tags.truncate(0);
         tags.push(Rank::Fixed, "instance", &list.host);

@@ -237,7 +237,7 @@ pub fn decode_compact(
             }
             latest.insert(dictionary.id(), (dictionary, Vec::new()));
         } else {
-            return Err(reader.malformed("neither a row nor a dictionary").into());
+            return Err(reader.malformed("unknown record type: expected a row or a dictionary").into());
         }
     }
     Ok(missing)

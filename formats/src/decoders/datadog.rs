@@ -86,7 +86,7 @@ pub(super) fn decode_protobuf(body: &[u8], points: &mut Points) -> Result<(), De
 impl Series {
     fn from_protobuf(bytes: &[u8]) -> Result<Self, ItemError> {
         if bytes.len() > ITEM_BYTES_MAX {
-            return Err("it has more than 1 MiB".into());
+            return Err("series is larger than 1 MiB".into());
         }
         let PbSeries { resources, metric, tags, points, r#type, source_type_name } =
             PbSeries::decode(bytes).map_err(ItemError::rejected)?;
@@ -110,9 +110,12 @@ impl Series {
         tags.truncate(0);
         let is_count = self.r#type == COUNT || self.r#type == "count";
         let (kind, metric_type) = match settings.deltas {
-            _ if self.metric.is_empty() => return Err("its name is empty".into()),
+            _ if self.metric.is_empty() => return Err("metric name is empty".into()),
             DeltaMode::Refuse if is_count => {
-                return Err("counts are deltas, and the tenant's ingest settings say deltas: refuse".into());
+                return Err(
+                    "count metrics are deltas, which the tenant's ingest settings reject (deltas: refuse)"
+                        .into(),
+                );
             }
             DeltaMode::Accumulate if is_count => (Temporality::Delta(0), MetricType::Counter),
             _ => (Temporality::Unspecified, MetricType::Gauge),

@@ -53,7 +53,7 @@ impl ContentEncoding {
         memory: &MemoryReservation,
     ) -> Result<Vec<u8>, DecodeError> {
         let damaged =
-            |error| WireError::Invalid(format!("the body is not valid {self:?}: {error}").to_lowercase());
+            |error| WireError::Invalid(format!("request body is not valid {self:?}: {error}").to_lowercase());
         let mut reader: Box<dyn Read + '_> = match self {
             Self::Snappy => {
                 memory.grow(snappy::claimed_len(body, bytes_max)?)?;

@@ -8,11 +8,11 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
     points.each_line(body, |line, points| {
         let mut words = line.split_ascii_whitespace();
         let [path, value, time, None] = std::array::from_fn(|_| words.next()) else {
-            return Err("more than three parts".into());
+            return Err("too many fields: expected name, value and timestamp".into());
         };
         let mut parts = path.unwrap_or_default().split(';');
-        let name = parts.next().filter(|name| !name.is_empty()).ok_or("no name")?;
-        let value: f64 = value.ok_or("no value")?.parse().map_err(|_| "invalid number")?;
+        let name = parts.next().filter(|name| !name.is_empty()).ok_or("missing metric name")?;
+        let value: f64 = value.ok_or("missing value")?.parse().map_err(|_| "invalid number")?;
         let seconds = time
             .map_or(Ok(0.0), str::parse)
             .ok()

@@ -170,7 +170,7 @@ impl<'a> LineParser<'a> {
         if !self.is_at_end() {
             line.time = Some(self.word(b',', "bad timestamp")?.parse().map_err(|_| "bad timestamp")?);
         }
-        if self.is_at_end() { Ok(()) } else { Err("something follows the timestamp".into()) }
+        if self.is_at_end() { Ok(()) } else { Err("unexpected text after the timestamp".into()) }
     }
 }
 

@@ -16,18 +16,16 @@ const UNSUPPORTED_HEADERS: [&str; 2] = ["X-Prom-Label-Policy", "M3-Restrict-By-T
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IsolationError {
     /// A header restricts access in a way that Saturn does not implement.
-    #[error(
-        "the header {0} is not supported: restrict reads with the parameter extra_filters[], or use tenants"
-    )]
+    #[error("header {0} is not supported: restrict reads with the extra_filters[] parameter, or use tenants")]
     UnsupportedHeader(&'static str),
     /// The endpoint cannot apply a parameter.
-    #[error("this endpoint cannot apply the parameter {0}")]
+    #[error("parameter {0} is not supported on this endpoint")]
     UnsupportedParameter(String),
     /// The value of `extra_label` is malformed.
     #[error("invalid extra_label {0:?}: expected NAME=VALUE")]
     InvalidLabel(String),
     /// A write cannot set one label to two values.
-    #[error("extra_label has two values for the label {0:?}")]
+    #[error("extra_label has conflicting values for label {0:?}")]
     Conflict(String),
 }
 
@@ -144,8 +142,8 @@ mod tests {
             ("extra_label=team", "expected NAME=VALUE"),
             ("extra_label==a", "expected NAME=VALUE"),
             ("extra_label=__name__=a", "expected NAME=VALUE"),
-            ("extra_label=team=a&extra_label=team=b", "two values"),
-            ("extra_filters%5B%5D={a=\"b\"}", "cannot apply the parameter extra_filters[]"),
+            ("extra_label=team=a&extra_label=team=b", "conflicting values"),
+            ("extra_filters%5B%5D={a=\"b\"}", "parameter extra_filters[] is not supported"),
         ] {
             let error = ExtraLabels::from_query(query).expect_err(query).to_string();
             assert!(error.contains(reason), "{query}: {error}");

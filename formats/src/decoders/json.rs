@@ -33,7 +33,7 @@ pub(super) fn each_item<'a, T: Deserialize<'a>>(
 
 fn parse<'a, T: Deserialize<'a>>(item: &'a [u8]) -> Result<T, ItemError> {
     if item.len() > ITEM_BYTES_MAX {
-        return Err("it has more than 1 MiB".into());
+        return Err("record is larger than 1 MiB".into());
     }
     serde_json::from_slice(item).map_err(ItemError::rejected)
 }
@@ -51,7 +51,7 @@ impl<'a, F: FnMut(&'a RawValue) -> bool> Visitor<'a> for ItemVisitor<F> {
     fn visit_seq<A: SeqAccess<'a>>(mut self, mut list: A) -> Result<(), A::Error> {
         while let Some(item) = list.next_element()? {
             if !self.0(item) {
-                return Err(de::Error::custom("the list is too long"));
+                return Err(de::Error::custom("list is too long"));
             }
         }
         Ok(())
@@ -87,13 +87,13 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
 
 pub(super) fn decode_adapter(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
     let outcome = parse(body).and_then(|metric: Metric| metric.store(&mut Tags::default(), points));
-    points.record_outcome(outcome, || "the record".to_owned())
+    points.record_outcome(outcome, || "record".to_owned())
 }
 
 impl Metric {
     fn store(&self, tags: &mut Tags, points: &mut Points) -> Result<(), ItemError> {
         if self.name.is_empty() {
-            return Err("its name is empty".into());
+            return Err("metric name is empty".into());
         }
         let value = match &self.value {
             Value::Bool(is_true) => Some(f64::from(*is_true)),
@@ -101,7 +101,7 @@ impl Metric {
             other => other.as_f64(),
         };
         let value = value.ok_or_else(|| {
-            ItemError::Rejected(format!("the value {} of {} is not a number", self.value, self.name))
+            ItemError::Rejected(format!("value {} of {} is not a number", self.value, self.name))
         })?;
         let of_fraction = |time: f64| if time < 1e11 { seconds_to_ms(time) } else { infer_ms(time as i64) };
         let time_ms = match &self.timestamp {
@@ -111,7 +111,7 @@ impl Metric {
         };
         let time_ms = time_ms.ok_or_else(|| {
             ItemError::Rejected(format!(
-                "invalid timestamp {}: expected a Unix time, or RFC 3339",
+                "invalid timestamp {}: expected a Unix timestamp or RFC 3339",
                 self.timestamp
             ))
         })?;

@@ -178,7 +178,7 @@ impl OtlpDecoder<'_> {
         let temporality =
             if matches!(shape, MetricShape::Gauge | MetricShape::Summary) { CUMULATIVE } else { temporality };
         let kind = match (temporality, self.points.settings.deltas) {
-            _ if name.is_empty() => Err("its name has no usable character"),
+            _ if name.is_empty() => Err("metric name has no valid characters"),
             (CUMULATIVE, _) if described == MetricType::Gauge => Ok(Temporality::Unspecified),
             (CUMULATIVE, _) => Ok(Temporality::Cumulative),
             (DELTA, DeltaMode::Accumulate) => Ok(Temporality::Delta(0)),
@@ -187,10 +187,10 @@ impl OtlpDecoder<'_> {
                 Ok(Temporality::Unspecified)
             }
             (DELTA, DeltaMode::Refuse) => {
-                Err("the tenant's ingest settings say deltas: refuse; give the sender \
-                OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative")
+                Err("the tenant's ingest settings reject delta temporality (deltas: refuse): set \
+                     OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE=cumulative on the client")
             }
-            _ => Err("its temporality is neither cumulative nor delta"),
+            _ => Err("invalid temporality: expected cumulative or delta"),
         };
         let unit = names::unit(&unit);
         if self.settings.type_and_unit_labels {

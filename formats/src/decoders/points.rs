@@ -221,7 +221,7 @@ impl Points {
         // Charge first, so that a huge name that many points share is not copied without bound.
         self.charge(tags.bytes() + size(&point))?;
         if tags.is_full() {
-            return Err("it has over 1000 labels, or 16 MiB of them".into());
+            return Err("series has more than 1000 labels or more than 16 MiB of labels".into());
         }
         let start = self.labels.len();
         tags.encode(&mut self.labels);
@@ -290,12 +290,7 @@ impl Points {
     pub(crate) fn charge(&mut self, more: usize) -> Result<(), DecodeError> {
         let (bytes, bytes_max) = (self.bytes + more, self.bytes_max);
         if bytes > bytes_max {
-            return Err(WireError::TooLarge {
-                what: "request with all labels written out",
-                bytes,
-                bytes_max,
-            }
-            .into());
+            return Err(WireError::TooLarge { what: "decoded request", bytes, bytes_max }.into());
         }
         let steps = bytes / MEMORY_STEP - self.bytes / MEMORY_STEP;
         if steps > 0 {
@@ -315,7 +310,7 @@ fn size(point: &Point) -> usize {
 }
 
 pub(super) fn utf8(bytes: &[u8]) -> Result<&str, ItemError> {
-    std::str::from_utf8(bytes).map_err(|_| "it is not UTF-8".into())
+    std::str::from_utf8(bytes).map_err(|_| "invalid UTF-8".into())
 }
 
 /// Identifies a line in an error message, with the wording that Telegraf looks for.

@@ -34,8 +34,9 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
     let (mut labels, mut tags) = (Vec::new(), Tags::default());
     FieldValue::Bytes(body, 0).each(1, |message| {
         let mut store = || {
-            let series =
-                range(message).and_then(|range| TimeSeries::at(body, range)).ok_or("it is not a message")?;
+            let series = range(message)
+                .and_then(|range| TimeSeries::at(body, range))
+                .ok_or("invalid protobuf message")?;
             labels.clear();
             series.labels_into(&mut labels)?;
             let mut exemplars = Vec::new();
@@ -56,7 +57,7 @@ pub(super) fn decode_2(body: &[u8], points: &mut Points) -> Result<(), DecodeErr
         let mut store = || {
             let series = range(message)
                 .and_then(|range| TimeSeries2::at(body, &symbols, range))
-                .ok_or("it is not a message")?;
+                .ok_or("invalid protobuf message")?;
             series.labels_into(&mut labels)?.map_err(ItemError::Rejected)?;
             let metadata =
                 series.metadata(&labels)?.map_err(ItemError::Rejected)?.map(|metadata| metadata.to_model());

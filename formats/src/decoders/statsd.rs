@@ -112,7 +112,8 @@ impl Statsd {
             if self.bytes > self.bytes_max && (is_new || line.kind == "s") || self.bytes > 2 * self.bytes_max
             {
                 return Err(ItemError::Rejected(format!(
-                    "the listener has {} MiB of series: look for a tag with many values",
+                    "StatsD series exceed the listener's memory limit of {} MiB: check for a \
+                     high-cardinality tag",
                     self.bytes_max >> 20
                 )));
             }
@@ -124,7 +125,7 @@ impl Statsd {
             }
             let series = self.series.get_mut(&labels).expect("it was just added");
             if std::mem::discriminant(&series.state) != wanted {
-                return Err("the series has another type".into());
+                return Err("series already exists with a different type".into());
             }
             series.seen_ms = points.now_ms;
             self.bytes += ENTRY_BYTES * series.state.add(&line, &self.members)?;
@@ -178,19 +179,30 @@ impl<'a> Line<'a> {
         points: &Points,
     ) -> Result<Self, ItemError> {
         let (settings, mut sections) = (&points.settings, text.split('|'));
-        let (name, values) = sections.next().and_then(|first| first.split_once(':')).ok_or("no value")?;
+        let (name, values) =
+            sections.next().and_then(|first| first.split_once(':')).ok_or("missing value")?;
         // Telegraf puts its tags after the name.
         let mut parts = name.split(',');
-        let name = tags.push_name(settings, parts.next().filter(|name| !name.is_empty()).ok_or("no name")?);
+        let name = tags
+            .push_name(settings, parts.next().filter(|name| !name.is_empty()).ok_or("missing metric name")?);
         parts
             .filter_map(|tag| tag.split_once('='))
             .for_each(|(key, value)| tags.push_tag(settings, key, value));
-        let mut line =
-            Self { name, values, kind: sections.next().ok_or("no type")?, rate: 1.0, time_ms: None, dialect };
+        let mut line = Self {
+            name,
+            values,
+            kind: sections.next().ok_or("missing metric type")?,
+            rate: 1.0,
+            time_ms: None,
+            dialect,
+        };
         for section in sections {
             if let Some(rate) = section.strip_prefix('@') {
-                line.rate =
-                    rate.parse().ok().filter(|rate| (1e-9..=1.0).contains(rate)).ok_or("invalid rate")?;
+                line.rate = rate
+                    .parse()
+                    .ok()
+                    .filter(|rate| (1e-9..=1.0).contains(rate))
+                    .ok_or("invalid sample rate")?;
             } else if let Some(list) = section.strip_prefix('#') {
                 list.split(',').for_each(|tag| tags.push_datadog_tag(settings, tag));
             } else if let Some(seconds) = section.strip_prefix('T') {
@@ -206,7 +218,7 @@ impl<'a> Line<'a> {
     /// Each value, and whether it is written with a sign.
     fn numbers(&self) -> impl Iterator<Item = Result<(f64, bool), &'static str>> {
         self.values.split(':').map(|text| match text.parse::<f64>() {
-            Ok(value) if value < 0.0 && self.kind == "c" => Err("a counter cannot fall"),
+            Ok(value) if value < 0.0 && self.kind == "c" => Err("counter value must not be negative"),
             Ok(value) if value.abs() * ZERO_THRESHOLD < 1.0 || self.kind == "g" && value.is_finite() => {
                 Ok((value, text.starts_with(['+', '-'])))
             }
@@ -221,7 +233,7 @@ impl<'a> Line<'a> {
             "g" => Aggregate::Gauge(0.0),
             "ms" | "h" | "d" => Aggregate::Histogram(Observations::default()),
             "s" => return Ok(Aggregate::Set(HashSet::new())),
-            _ => return Err("unknown type"),
+            _ => return Err("unknown metric type"),
         };
         self.numbers().try_for_each(|number| number.map(drop)).map(|()| state)
     }

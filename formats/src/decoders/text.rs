@@ -111,7 +111,7 @@ impl ExpositionDecoder {
                 let kind = (0..8)
                     .map(MetricType::from_number)
                     .find(|known| known.to_string() == kind)
-                    .ok_or("its type is unknown")?;
+                    .ok_or("unknown metric type")?;
                 points.metadata_mut(&name)?.kind = kind;
                 (self.family, self.group) = ((name, kind), Group::default());
             }
@@ -125,8 +125,8 @@ impl ExpositionDecoder {
         points: &mut Points,
     ) -> Result<(), ItemError> {
         line.labels.sort_unstable();
-        if line.labels.windows(2).any(|pair| pair[0].0 == pair[1].0) {
-            return Err("a label comes twice".into());
+        if let Some(pair) = line.labels.windows(2).find(|pair| pair[0].0 == pair[1].0) {
+            return Err(ItemError::Rejected(format!("duplicate label name {:?}", pair[0].0)));
         }
         let time_ms = match line.time {
             None => points.now_ms,
@@ -135,7 +135,7 @@ impl ExpositionDecoder {
             }
             Some(seconds) if self.syntax == ExpositionFormat::OpenMetrics => seconds_to_ms(seconds),
             Some(ms) if ms.fract() == 0.0 => ms as i64,
-            Some(_) => return Err("its time is not in whole milliseconds".into()),
+            Some(_) => return Err("timestamp must be a whole number of milliseconds".into()),
         };
         let suffix = line
             .name
@@ -234,7 +234,7 @@ impl ExpositionDecoder {
         let [count, sum] = [summary, histogram]
             .into_iter()
             .find(|item| item.is_present())
-            .ok_or("it has no value")?
+            .ok_or("missing value")?
             .get([1, 2])?;
         add("_sum", None, sum.double())?;
         add("_count", None, count.number() as f64)?;

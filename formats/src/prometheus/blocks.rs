@@ -92,7 +92,11 @@ impl<R: Read + Seek> IndexReader<R> {
     pub fn open(mut file: R) -> io::Result<Self> {
         match array::<5>(&mut file)? {
             [magic @ .., 2 | 3] if magic == INDEX_MAGIC => {}
-            _ => return Err(io::Error::other("it is not an index of Prometheus 2.1 or newer")),
+            _ => {
+                return Err(io::Error::other(
+                    "unsupported index format: expected a block from Prometheus 2.1 or newer",
+                ));
+            }
         }
         file.seek(SeekFrom::End(-i64::from(TOC_BYTES) - 4))?;
         let contents = read_checksummed(&mut file, TOC_BYTES.into(), "the table of contents")?;
@@ -102,8 +106,8 @@ impl<R: Read + Seek> IndexReader<R> {
         let end = offsets[2..].iter().copied().filter(|offset| *offset >= at).min().unwrap_or(at);
         file.seek(SeekFrom::Start(offsets[0]))?;
         let len = u32::from_be_bytes(array(&mut file)?);
-        let symbols = symbols(&read_checksummed(&mut file, len.into(), "the table of symbols")?);
-        let symbols = symbols.ok_or_else(|| damaged("the table of symbols"))?;
+        let symbols = symbols(&read_checksummed(&mut file, len.into(), "the symbol table")?);
+        let symbols = symbols.ok_or_else(|| damaged("the symbol table"))?;
         file.seek(SeekFrom::Start(at))?;
         Ok(Self { file, symbols, at, end })
     }
@@ -176,7 +180,7 @@ impl ChunkMeta {
 ///
 /// If the file is damaged.
 pub fn parse_tombstones(bytes: &[u8]) -> io::Result<HashMap<u64, Vec<RangeInclusive<i64>>>> {
-    let what = "the list of deletions";
+    let what = "the tombstones file";
     let mut rest = bytes.strip_prefix(&TOMBSTONES_HEADER).ok_or_else(|| damaged(what))?;
     let len = rest.len().saturating_sub(4);
     let bytes = read_checksummed(&mut rest, len as u64, what)?;

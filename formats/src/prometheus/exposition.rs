@@ -33,16 +33,16 @@ impl SampleLine {
     pub(crate) fn parse_with_exemplar(line: &str) -> Result<(Self, Option<Self>), &'static str> {
         let (line, rest) = Self::parse_up_to_comment(line)?;
         if line.name.is_empty() {
-            return Err("it names no metric");
+            return Err("missing metric name");
         }
         Ok((line, Self::parse_up_to_comment(rest.trim_start()).ok().map(|(exemplar, _)| exemplar)))
     }
 
     fn parse_up_to_comment(line: &str) -> Result<(Self, &str), &'static str> {
-        let name_end = line.find(['{', ' ', '\t']).ok_or("it has no value")?;
+        let name_end = line.find(['{', ' ', '\t']).ok_or("missing value")?;
         let (name, rest) = line.split_at(name_end);
         if !name.is_empty() && !is_legacy_name(name, ':') {
-            return Err("its name is invalid");
+            return Err("invalid metric name");
         }
         let (mut name, mut labels) = (name.to_owned(), Vec::new());
         let rest = match rest.trim_start().strip_prefix('{') {
@@ -51,13 +51,13 @@ impl SampleLine {
         };
         let (numbers, comment) = rest.split_once('#').unwrap_or((rest, ""));
         let mut words = numbers.split_whitespace();
-        let value = words.next().ok_or("it has no value")?.parse().map_err(|_| "its value is no number")?;
+        let value = words.next().ok_or("missing value")?.parse().map_err(|_| "value is not a number")?;
         let time = |time: &str| {
-            time.parse().ok().filter(|time: &f64| time.is_finite()).ok_or("its time is no number")
+            time.parse().ok().filter(|time: &f64| time.is_finite()).ok_or("timestamp is not a number")
         };
         let time = words.next().map(time).transpose()?;
         if words.next().is_some() {
-            return Err("something follows its time");
+            return Err("unexpected text after the timestamp");
         }
         Ok((Self { name, labels, value, time }, comment))
     }
@@ -94,9 +94,9 @@ fn parse_labels<'a>(
         let (name, rest) = match text.strip_prefix('"') {
             Some(quoted) => parse_quoted(quoted)?,
             None => {
-                let (name, rest) = text.split_at(text.find('=').ok_or("a label has no value")?);
+                let (name, rest) = text.split_at(text.find('=').ok_or("missing label value")?);
                 if !is_legacy_name(name.trim_end(), '_') {
-                    return Err("the name of a label is invalid");
+                    return Err("invalid label name");
                 }
                 (name.trim_end().to_owned(), rest)
             }
@@ -105,10 +105,10 @@ fn parse_labels<'a>(
             (*metric, text) = (name, rest);
             continue;
         };
-        let quoted = rest.trim_start().strip_prefix('"').ok_or("the value of a label is not in quotes")?;
+        let quoted = rest.trim_start().strip_prefix('"').ok_or("label value must be quoted")?;
         let (value, rest) = parse_quoted(quoted)?;
         if labels.len() == LABELS_MAX {
-            return Err("it has too many labels");
+            return Err("too many labels");
         }
         labels.push((name, value));
         text = rest;
@@ -123,9 +123,9 @@ fn parse_labels<'a>(
 pub fn parse_quoted(text: &str) -> Result<(String, &str), &'static str> {
     let (mut value, mut chars) = (String::new(), text.char_indices());
     loop {
-        match chars.next().ok_or("a quote is not closed")? {
+        match chars.next().ok_or("unterminated quoted string")? {
             (end, '"') => return Ok((value, &text[end + 1..])),
-            (_, '\\') => match chars.next().ok_or("a quote is not closed")?.1 {
+            (_, '\\') => match chars.next().ok_or("unterminated quoted string")?.1 {
                 'n' => value.push('\n'),
                 other @ ('\\' | '"') => value.push(other),
                 other => value.extend(['\\', other]),
@@ -202,13 +202,13 @@ mod tests {
             assert_eq!(SampleLine::parse(text), Ok(expected), "{text}");
         }
         for (text, error) in [
-            ("a", "it has no value"),
-            ("{x=\"1\"} 1", "it names no metric"),
-            ("a{x=1} 1", "the value of a label is not in quotes"),
-            ("a{x=\"1} 1", "a quote is not closed"),
-            ("a{x} 1", "a label has no value"),
-            ("a x", "its value is no number"),
-            ("a 1 x", "its time is no number"),
+            ("a", "missing value"),
+            ("{x=\"1\"} 1", "missing metric name"),
+            ("a{x=1} 1", "label value must be quoted"),
+            ("a{x=\"1} 1", "unterminated quoted string"),
+            ("a{x} 1", "missing label value"),
+            ("a x", "value is not a number"),
+            ("a 1 x", "timestamp is not a number"),
         ] {
             assert_eq!(SampleLine::parse(text), Err(error), "{text}");
         }

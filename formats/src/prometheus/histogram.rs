@@ -160,7 +160,7 @@ impl PbHistogram {
 fn exact_float(count: u64) -> Result<f64, InvalidHistogram> {
     if count >= COUNT_BOUND {
         return Err(InvalidHistogram(format!(
-            "the count {count} is not below 2^53, so it cannot be stored exactly"
+            "count {count} is too large to store exactly: must be below 2^53"
         )));
     }
     Ok(count as f64)

@@ -96,22 +96,22 @@ impl RelabelConfig {
             || self.replacement != default.replacement;
         let is_template = |text: &str| self.is_valid_name(&text.replace(['$', '{', '}'], "_"));
         Some(match action {
-            Replace if !is_template(&self.target_label) => "needs a valid target_label",
+            Replace if !is_template(&self.target_label) => "requires a valid target_label",
             HashMod | Lowercase | Uppercase | KeepEqual | DropEqual
                 if !self.is_valid_name(&self.target_label) =>
             {
-                "needs a valid target_label"
+                "requires a valid target_label"
             }
-            HashMod if self.modulus == 0 => "needs a modulus",
-            LabelMap if !is_template(&self.replacement) => "needs a label's name as its replacement",
-            Lowercase | Uppercase if self.replacement != default.replacement => "takes no replacement",
+            HashMod if self.modulus == 0 => "requires a modulus",
+            LabelMap if !is_template(&self.replacement) => "requires a valid label name as replacement",
+            Lowercase | Uppercase if self.replacement != default.replacement => "does not accept replacement",
             KeepEqual | DropEqual if has_more || self.regex != default.regex => {
-                "takes only source_labels and target_label"
+                "accepts only source_labels and target_label"
             }
             LabelDrop | LabelKeep
                 if has_more || !self.source_labels.is_empty() || !self.target_label.is_empty() =>
             {
-                "takes only regex"
+                "accepts only regex"
             }
             _ => return None,
         })
@@ -143,7 +143,7 @@ impl TryFrom<RelabelConfig> for RelabelRule {
             }
         };
         if let Some(problem) = config.validation_error(action) {
-            return Err(format!("the relabel action {name} {problem}"));
+            return Err(format!("relabel action {name} {problem}"));
         }
         let regex = compile_anchored_regex(&config.regex).map_err(|error| error.to_string())?;
         Ok(Self { action, regex, config })

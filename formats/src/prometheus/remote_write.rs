@@ -124,7 +124,7 @@ impl<'a> TimeSeries<'a> {
                 Field::Bytes(3, _) => contents.exemplars += 1,
                 Field::Bytes(4, _) => contents.histograms += 1,
                 Field::Varint(1..=4, _) | Field::Fixed64(1..=4, _) => {
-                    return Err(fields.malformed("field of a time series is not a message"));
+                    return Err(fields.malformed("wrong wire type for a time series field"));
                 }
                 _ => {}
             }
@@ -226,14 +226,14 @@ fn walk_label(bytes: &[u8], offset: usize) -> Result<(&str, &str), WireError> {
             Field::Bytes(1, bytes) => name = bytes,
             Field::Bytes(2, bytes) => value = bytes,
             Field::Varint(1 | 2, _) | Field::Fixed64(1 | 2, _) => {
-                return Err(fields.malformed("label is not text"));
+                return Err(fields.malformed("wrong wire type for a label"));
             }
             _ => {}
         }
     }
     match (std::str::from_utf8(name), std::str::from_utf8(value)) {
         (Ok(name), Ok(value)) => Ok((name, value)),
-        _ => Err(WireError::Malformed { what: "label is not UTF-8", at: offset }),
+        _ => Err(WireError::Malformed { what: "label is not valid UTF-8", at: offset }),
     }
 }
 
@@ -245,7 +245,7 @@ pub(crate) fn walk_sample(bytes: &[u8], offset: usize) -> Result<Sample, WireErr
             Field::Fixed64(1, bits) => value = f64::from_le_bytes(bits),
             Field::Varint(2, number) => timestamp = number.cast_signed(),
             Field::Varint(1, _) | Field::Bytes(1 | 2, _) | Field::Fixed64(2, _) => {
-                return Err(fields.malformed("sample field of the wrong type"));
+                return Err(fields.malformed("wrong wire type for a sample field"));
             }
             _ => {}
         }

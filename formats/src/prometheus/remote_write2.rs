@@ -79,12 +79,12 @@ impl Symbols {
                 Field::Bytes(SYMBOLS, text) => {
                     let start = fields.offset_of(text);
                     if std::str::from_utf8(text).is_err() {
-                        return Err(WireError::Malformed { what: "symbol is not UTF-8", at: start });
+                        return Err(WireError::Malformed { what: "symbol is not valid UTF-8", at: start });
                     }
                     symbols.push((narrow(start), narrow(start + text.len())));
                 }
                 Field::Varint(SYMBOLS | TIMESERIES, _) | Field::Fixed64(SYMBOLS | TIMESERIES, _) => {
-                    return Err(fields.malformed("field of a request of the wrong type"));
+                    return Err(fields.malformed("wrong wire type for a request field"));
                 }
                 _ => {}
             }
@@ -188,7 +188,7 @@ impl<'a> TimeSeries2<'a> {
                 _ => {}
             }
             if refs.len() > 2 * LABELS_MAX {
-                return Ok(Err(format!("more labels than the limit of {LABELS_MAX}")));
+                return Ok(Err(format!("series exceeds the limit of {LABELS_MAX} labels")));
             }
         }
         Ok(self.resolve(&refs, labels))
@@ -220,7 +220,7 @@ impl<'a> TimeSeries2<'a> {
                 Field::Bytes(HISTOGRAMS, _) => contents.histograms += 1,
                 Field::Bytes(EXEMPLARS, _) => contents.exemplars += 1,
                 Field::Varint(SAMPLES..=METADATA, _) | Field::Fixed64(LABELS_REFS..=METADATA, _) => {
-                    return Err(fields.malformed("field of a time series of the wrong type"));
+                    return Err(fields.malformed("wrong wire type for a time series field"));
                 }
                 _ => {}
             }
@@ -424,7 +424,7 @@ mod tests {
             [
                 "symbol 9 of 3 is missing",
                 "a label has a name but no value",
-                "more labels than the limit of 1000",
+                "series exceeds the limit of 1000 labels",
                 "symbol 8 of 3 is missing",
             ]
         );

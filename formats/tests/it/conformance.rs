@@ -28,6 +28,21 @@ fn each_case(file: &str, expected: usize, check: impl Fn(&Value) -> Result<()>) 
     Ok(())
 }
 
+/// Translates a rejection reason of the recorded Influx, Graphite and StatsD cases to Saturn's wording.
+fn reason(recorded: &Value) -> &str {
+    match text(recorded) {
+        "a counter cannot fall" => "counter value must not be negative",
+        "invalid rate" => "invalid sample rate",
+        "more than three parts" => "too many fields: expected name, value and timestamp",
+        "no name" => "missing metric name",
+        "no type" => "missing metric type",
+        "no value" => "missing value",
+        "something follows the timestamp" => "unexpected text after the timestamp",
+        "unknown type" => "unknown metric type",
+        other => other,
+    }
+}
+
 fn check(points: &Points, wanted: &Value, rejected: usize) -> Result<()> {
     ensure!(points.skipped.count == rejected, "{:?}", points.skipped);
     let found: BTreeMap<_, _> = points
@@ -60,7 +75,7 @@ fn lines_of_influx_and_graphite() -> Result<()> {
             let mut points = empty_points(json!({}))?;
             format.decode(text(&case["line"]).as_bytes(), &mut points)?;
             ensure!(
-                points.skipped.messages.concat().ends_with(text(&case["refused"])),
+                points.skipped.messages.concat().ends_with(reason(&case["refused"])),
                 "{:?}",
                 points.skipped
             );
@@ -95,7 +110,7 @@ fn datagrams_of_statsd() -> Result<()> {
         statsd.flush(&mut points)?;
         let rejected = items(&case["refused"])
             .iter()
-            .map(|one| format!("unable to parse '{}': {}", text(&one["line"]), text(&one["reason"])));
+            .map(|one| format!("unable to parse '{}': {}", text(&one["line"]), reason(&one["reason"])));
         ensure!(
             rejected.eq(points.skipped.messages.clone())
                 && points.skipped.ignored == items(&case["ignored"]).len(),

@@ -57,7 +57,7 @@ impl Histogram {
     pub fn validate(mut self, kind: CountKind) -> Result<Self, InvalidHistogram> {
         if self.is_too_large() {
             return invalid(format!(
-                "{} buckets and {} bounds are over the limit of {BUCKETS_MAX}",
+                "{} buckets and {} bounds exceed the limit of {BUCKETS_MAX}",
                 self.positive.counts.len() + self.negative.counts.len(),
                 self.custom_values.len()
             ));
@@ -232,7 +232,7 @@ mod tests {
                     positive: Buckets::from_indexed((0..8193).map(|i| (i, 0.0))),
                     ..Histogram::default()
                 },
-                "over the limit of 8192",
+                "exceed the limit of 8192",
             ),
             (Histogram { custom_values: Arc::from([2.0, 1.0]), ..custom() }, "strictly increasing"),
             (Histogram { custom_values: Arc::from([1.0, f64::NAN]), ..custom() }, "must not be NaN"),

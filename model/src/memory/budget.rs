@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::{MemoryPool, MemoryReservation, OutOfMemory};
+use crate::{MemoryPool, MemoryReservation, OutOfMemory, format_bytes};
 
 /// Tracks the samples and memory that all selectors of a query hold, against their limits (see
 /// `SeriesColumns::weight`).
@@ -27,16 +27,16 @@ pub struct Footprint {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OverBudget {
     /// The query exceeds its sample limit, regardless of the node's load.
-    #[error("the query needs more than {samples_max} samples in memory at once")]
+    #[error("query would load more than {samples_max} samples into memory")]
     Samples {
         /// The sample limit.
         samples_max: usize,
     },
     /// The query exceeds its memory limit.
     #[error(
-        "the query needs more than {} MiB of memory for its series (tenant setting query_memory_max): select fewer \
-         series, or a shorter time",
-        bytes_max >> 20
+        "query exceeds the memory limit of {} (tenant setting query_memory_max): select fewer series or a \
+         shorter time range (err-saturn-query-memory-limit)",
+        format_bytes(*bytes_max as u64)
     )]
     Bytes {
         /// The memory limit in bytes.

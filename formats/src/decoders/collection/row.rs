@@ -83,7 +83,7 @@ impl Collection {
         while !reader.is_empty() {
             let first = collection.details.last().map_or(0, |(at, _)| at + 1);
             let at = usize::try_from(reader.number()?).ok().filter(|at| (first..count).contains(at));
-            let at = at.ok_or_else(|| reader.malformed("invalid place of a series"))?;
+            let at = at.ok_or_else(|| reader.malformed("invalid series index"))?;
             let (later_ms, start_ms, mut histogram) = (reader.signed()?, reader.signed()?, reader.bytes()?);
             let time_ms = (later_ms != 0).then_some(time_ms.wrapping_add(later_ms));
             let mut detail = SampleDetail { time_ms, start_ms, ..SampleDetail::default() };

@@ -47,7 +47,7 @@ fn read_any(attribute: FieldValue<'_>) -> Result<(&str, Cow<'_, str>), ItemError
 
 fn json(value: FieldValue<'_>, depth: usize) -> Result<String, ItemError> {
     if depth > DEPTH_MAX || value.bytes().len() > BYTES_MAX {
-        return Err("an attribute is too large, or nested too deeply".into());
+        return Err("attribute is too large or nested too deeply".into());
     }
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     let kinds = (1..).zip(value.get([1, 2, 3, 4, 5, 6, 7])?);

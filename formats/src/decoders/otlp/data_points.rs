@@ -96,7 +96,7 @@ impl MetricConverter<'_> {
         })?;
         let [_, _, start, time, count_or_double, sum, integer] = fields;
         if time.number() == 0 {
-            return Err("a point has no time".into());
+            return Err("data point has no timestamp".into());
         }
         let context =
             PointContext { time_ms: ms(time), start_ms: ms(start), is_stale, tags: self.tags.len() };
@@ -219,7 +219,7 @@ impl MetricConverter<'_> {
 }
 
 fn too_many_buckets() -> ItemError {
-    ItemError::Rejected(format!("a histogram has {BUCKETS_MAX} buckets or more"))
+    ItemError::Rejected(format!("histogram has {BUCKETS_MAX} or more buckets"))
 }
 
 /// The buckets of an exponential histogram. Scales above 8 are reduced when it is admitted.
@@ -233,7 +233,7 @@ fn exponential(point: FieldValue<'_>) -> Result<Histogram, ItemError> {
         let offset = i32::try_from(offset.zigzag())
             .ok()
             .filter(|offset| offset.unsigned_abs() < 3 << 29)
-            .ok_or("a histogram's offset is out of range")?;
+            .ok_or("histogram offset is out of range")?;
         // OpenTelemetry numbers a bucket by its lower bound, Prometheus by its upper one.
         let filled = (offset + 1..).zip(counts).filter(|(_, count)| *count > 0);
         Ok(Buckets::from_indexed(filled.map(|(index, count)| (index, count as f64))))
@@ -242,7 +242,7 @@ fn exponential(point: FieldValue<'_>) -> Result<Histogram, ItemError> {
         schema: i32::try_from(scale.zigzag())
             .ok()
             .filter(|scale| *scale >= -4)
-            .ok_or("a histogram's scale is below -4")?,
+            .ok_or("histogram scale is below -4")?,
         zero_threshold: if threshold.double() > 0.0 { threshold.double() } else { ZERO_THRESHOLD },
         zero_count: zeros.number() as f64,
         positive: side(positive)?,

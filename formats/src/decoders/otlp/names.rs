@@ -135,9 +135,7 @@ pub(super) fn push_label(
         TranslationStrategy::None | TranslationStrategy::NoUTF8EscapingWithSuffixes
     );
     if !key.bytes().any(|byte| if is_kept { byte != b'_' } else { byte.is_ascii_alphanumeric() }) {
-        return Err(ItemError::Rejected(format!(
-            "the name of the attribute \"{key:.100}\" has no usable character"
-        )));
+        return Err(ItemError::Rejected(format!("attribute name \"{key:.100}\" has no valid characters")));
     }
     if !value.is_empty() {
         tags.push_with(rank, (key, value), |text| {

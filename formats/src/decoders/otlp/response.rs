@@ -63,6 +63,6 @@ pub fn unframe(body: &Bytes, encoding: ContentEncoding) -> Result<(Bytes, Conten
                 if *is_compressed == 0 { ContentEncoding::Identity } else { encoding },
             ))
         }
-        _ => Err(WireError::Invalid("the request is not one message of gRPC".into())),
+        _ => Err(WireError::Invalid("request body must be exactly one gRPC message".into())),
     }
 }

@@ -25,7 +25,8 @@ pub fn decode_chunk(encoding: i32, bytes: &[u8], series: &mut TimeSeries) -> Res
         3 => float_histograms(&mut bits, &mut series.histograms),
         _ => {
             return Err(WireError::Invalid(format!(
-                "a chunk has the unknown encoding {encoding}: start the server that wrote it, and import from that"
+                "unsupported chunk encoding {encoding}: start the server that wrote the block and import \
+                 from that server"
             )));
         }
     };
