@@ -8,7 +8,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
-use saturn_model::{MemoryPool, MemoryReservation};
+use saturn_model::{MemoryPool, MemoryReservation, format_bytes, format_duration};
 use tokio::time::{Instant, Sleep, timeout};
 
 use crate::error::ApiError;
@@ -23,7 +23,11 @@ const DRAIN_BYTES_MAX: usize = 64 << 20;
 
 /// The client sends the request body too slowly.
 #[derive(Debug, thiserror::Error)]
-#[error("the request body arrives too slowly: less than {BODY_BYTES_MIN} bytes in {BODY_READ_PERIOD:?}")]
+#[error(
+    "request body is arriving too slowly: less than {} in {}",
+    format_bytes(BODY_BYTES_MIN),
+    format_duration(BODY_READ_PERIOD)
+)]
 pub(crate) struct BodyTooSlow;
 
 /// A body that must arrive at a minimum rate while it is being read.
@@ -98,7 +102,7 @@ impl http_body::Body for PacedBody {
 #[derive(Debug, thiserror::Error)]
 pub enum BodyError {
     /// The body exceeds the size limit.
-    #[error("the request body is larger than the limit of {bytes_max} bytes")]
+    #[error("request body exceeds the limit of {}", format_bytes(*bytes_max as u64))]
     TooLarge {
         /// The limit.
         bytes_max: usize,

@@ -20,43 +20,43 @@ impl ConfigFileError {
 /// An invalid setting of the web configuration.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SettingError {
-    #[error("{0} has no certificate in PEM")]
+    #[error("{0} contains no PEM certificate")]
     NoCertificate(&'static str),
     #[error("{key} has an invalid certificate: {reason}")]
     InvalidCertificate { key: &'static str, reason: String },
-    #[error("key_file has no private key in PEM: {0}")]
+    #[error("key_file contains no PEM private key: {0}")]
     NoPrivateKey(rustls::pki_types::pem::Error),
-    #[error("cert_file and key_file do not go together: {0}")]
+    #[error("cert_file and key_file do not match: {0}")]
     KeyMismatch(rustls::Error),
-    #[error("the TLS settings do not go together: {0}")]
+    #[error("incompatible TLS settings: {0}")]
     ConflictingTlsSettings(rustls::Error),
-    #[error("min_version is above max_version")]
+    #[error("min_version is greater than max_version")]
     NoTlsVersion,
     #[error("invalid cipher suite {name:?}: expected one of {supported}")]
     UnknownCipherSuite { name: String, supported: String },
     #[error(
-        "client_auth_type is missing: expected RequireAndVerifyClientCert or VerifyClientCertIfGiven, because \
-         the file is about certificates of clients"
+        "client_auth_type is required when client certificate settings are present: expected \
+         RequireAndVerifyClientCert or VerifyClientCertIfGiven"
     )]
     NoClientAuthType,
-    #[error("client_ca_file is missing: client_auth_type needs it")]
+    #[error("client_ca_file is required by client_auth_type")]
     NoClientAuthority,
-    #[error("cannot verify clients by client_ca_file: {0}")]
+    #[error("cannot verify clients with client_ca_file: {0}")]
     ClientVerifier(rustls::server::VerifierBuilderError),
-    #[error("invalid user name {0:?}: expected one without a colon")]
+    #[error("invalid user name {0:?}: must not contain a colon")]
     InvalidUserName(String),
-    #[error("the password of user {0:?} is no bcrypt hash: make one with `htpasswd -nBC 10 {0}`")]
+    #[error("password of user {0:?} is not a bcrypt hash: generate one with `htpasswd -nBC 10 {0}`")]
     InvalidPasswordHash(String),
-    #[error("entry {entry} of roles {problem}")]
+    #[error("roles entry {entry} {problem}")]
     InvalidRole { entry: usize, problem: String },
-    #[error("the issuer {0} has keys_file and keys_url: remove one")]
+    #[error("issuer {0} has both keys_file and keys_url: remove one")]
     TwoKeySources(String),
     #[error("invalid URL {url:?}: {reason}")]
     InvalidUrl { url: String, reason: String },
-    #[error("keys_file is no key set: {0}")]
+    #[error("keys_file is not a valid JSON Web Key Set: {0}")]
     InvalidKeySet(serde_json::Error),
-    #[error("keys_file has no key for RS256, ES256 or EdDSA")]
+    #[error("keys_file contains no RS256, ES256 or EdDSA key")]
     NoSupportedKey,
-    #[error("keys_file has no public key in PEM (RSA, P-256 or Ed25519)")]
+    #[error("keys_file contains no PEM public key (RSA, P-256 or Ed25519)")]
     NoPublicKey,
 }

@@ -50,7 +50,7 @@ pub(crate) fn narrow(filters: LabelFilters, pairs: &[(String, String)]) -> Resul
     let (mut labels, mut selectors) = (Vec::new(), Vec::new());
     let too_many = || {
         let max = LabelFilters::ALTERNATIVES_MAX;
-        ApiError::parameter(EXTRA_FILTERS[0], &format!("more than the limit of {max} alternatives"))
+        ApiError::parameter(EXTRA_FILTERS[0], &format!("filters exceed the limit of {max} alternatives"))
     };
     for (name, text) in pairs {
         if name == EXTRA_LABEL {

@@ -18,7 +18,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use saturn_model::TenantId;
+use saturn_model::{TenantId, format_bytes};
 use saturn_replication::{RejectedNewSeries, Tenant};
 
 use crate::auth::caller::Caller;
@@ -109,8 +109,8 @@ impl Limiter {
                 Subject::Key(id) => format!("saturnctl key set {id} {limit}=..."),
             };
             let text = format!(
-                "{subject} is over its limit of {rate} {what} per second ({limit}): send less, or raise the limit with \
-                 `{raise}`"
+                "{subject} exceeded its rate limit of {rate} {what} per second ({limit}): reduce the rate, \
+                 or raise the limit with `{raise}` (err-saturn-rate-limit)"
             );
             return Err(LimitExceeded {
                 message: text,
@@ -135,9 +135,11 @@ impl Limiter {
             return Ok(());
         }
         self.metrics.count_rejected_request(&tenant.id, "stored_bytes_max");
+        let (stored, max) = (format_bytes(stored), format_bytes(max));
         let text = format!(
-            "tenant {} has {stored} bytes of samples on disk, over its limit of {max} (tenant setting \
-             stored_bytes_max): shorten its retention, delete series, or raise the limit",
+            "tenant {} stores {stored} of samples, exceeding its limit of {max} (tenant setting \
+             stored_bytes_max): shorten its retention, delete series or raise the limit \
+             (err-saturn-storage-limit)",
             tenant.id
         );
         Err(LimitExceeded { message: text, wait_seconds: WAIT_SECONDS_MAX as u64 })

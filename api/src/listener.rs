@@ -92,7 +92,7 @@ fn effective_limit(connections_max: usize) -> usize {
             connections_max,
             files_max,
             allowed,
-            "the limit of open files (ulimit -n) is too low for --http.max-connections: allowing fewer connections"
+            "open file limit (ulimit -n) is too low for --http.max-connections; lowering the connection limit"
         );
     }
     allowed
@@ -108,7 +108,7 @@ impl HttpListener {
         let listener = Self { permits, permits_max, memory, web, open, rejected };
         let registry = registry.sub_registry_with_prefix("saturn_http");
         registry.register("connections", "Open HTTP connections", listener.open.clone());
-        let help = "HTTP connections closed at once because there were too many or memory was short";
+        let help = "HTTP connections rejected because of the connection limit or low memory";
         registry.register("connections_refused", help, listener.rejected.clone());
         listener
     }

@@ -152,5 +152,5 @@ async fn admin_api_disabled(_: Request, _: Next) -> ApiError {
 }
 
 async fn not_found(uri: Uri) -> ApiError {
-    ApiError::not_found(format!("there is no endpoint at {}", uri.path()))
+    ApiError::not_found(format!("no endpoint at {}", uri.path()))
 }

@@ -35,8 +35,8 @@ impl WriteAdmission {
         let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
         let (running, queue_max) = (Gauge::default(), Gauge::default());
         let registry = registry.sub_registry_with_prefix("saturn_node");
-        registry.register("writes_running", "Write requests that the cores work on", running.clone());
-        let help = "Write requests that may wait for a core; others are refused";
+        registry.register("writes_running", "Write requests currently being processed", running.clone());
+        let help = "Capacity of the write queue; further write requests are rejected";
         registry.register("writes_waiting_max", help, queue_max.clone());
         Self {
             queue: FairQueue::new(QueueLimits { running_max: cores, queue_max: cores * QUEUE_MAX }, running),

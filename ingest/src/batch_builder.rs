@@ -111,16 +111,23 @@ pub(crate) struct Rejections {
 /// The reason why the labels of a series are invalid.
 #[derive(Debug, thiserror::Error)]
 enum LabelError<'a> {
-    #[error("{count} labels are over the limit of {max} (tenant setting labels_per_series_max)")]
+    #[error(
+        "series has {count} labels, exceeding the limit of {max} (tenant setting labels_per_series_max) \
+         (err-saturn-label-count-limit)"
+    )]
     TooMany { count: usize, max: usize },
     #[error("label with an empty name (value {value:?})")]
     EmptyName { value: &'a str },
     #[error("duplicate label name {name:?}")]
     Duplicate { name: &'a str },
-    #[error("label name of {bytes} bytes is over the limit of {max} (tenant setting label_name_bytes_max)")]
+    #[error(
+        "label name of {bytes} bytes exceeds the limit of {max} (tenant setting label_name_bytes_max) \
+         (err-saturn-label-length-limit)"
+    )]
     NameTooLong { bytes: usize, max: usize },
     #[error(
-        "value of label {name:?} of {bytes} bytes is over the limit of {max} (tenant setting label_value_bytes_max)"
+        "value of label {name:?} is {bytes} bytes, exceeding the limit of {max} (tenant setting \
+         label_value_bytes_max) (err-saturn-label-length-limit)"
     )]
     ValueTooLong { name: &'a str, bytes: usize, max: usize },
     #[error("no metric name (label \"__name__\")")]
@@ -356,8 +363,8 @@ impl<'a> BatchBuilder<'a> {
             series.labels_into(&mut labels)?;
             if let Some((timestamp, samples)) = out_of_range {
                 let reason = format!(
-                    "timestamp {timestamp} is out of range: expected {} to {} (the tenant settings past_max and \
-                     future_max, around now)",
+                    "timestamp {timestamp} is out of range: expected {} to {} (tenant settings past_max \
+                     and future_max) (err-saturn-timestamp-out-of-range)",
                     self.timestamps.start(),
                     self.timestamps.end()
                 );
@@ -379,11 +386,7 @@ impl<'a> BatchBuilder<'a> {
         self.label_bytes += self.encoded.len();
         let (bytes, bytes_max) = (self.label_bytes, self.limits.write_decoded_bytes_max);
         if bytes > bytes_max {
-            return Err(WireError::TooLarge {
-                what: "request with all labels written out",
-                bytes,
-                bytes_max,
-            });
+            return Err(WireError::TooLarge { what: "decoded request", bytes, bytes_max });
         }
         Ok(Fingerprint::of(self.tenant, &self.encoded))
     }

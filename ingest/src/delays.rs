@@ -41,7 +41,7 @@ pub struct IngestDelays {
 impl IngestDelays {
     pub(crate) fn new(registry: &mut Registry) -> Self {
         let late = Family::default();
-        let help = "Samples that arrived over 30 seconds after their time, too late for rules";
+        let help = "Samples that arrived more than 30s after their timestamp, too late for rule evaluation";
         registry.register("saturn_rule_late_samples", help, late.clone());
         Self { counted: Mutex::new((Instant::now(), Default::default())), late }
     }

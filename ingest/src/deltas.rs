@@ -156,7 +156,8 @@ impl Totals {
         request: AddDeltas,
     ) -> Result<AddDeltasResponse, IngestError> {
         let deltas: Option<Vec<_>> = request.deltas.iter().map(Delta::point).collect();
-        let deltas = deltas.ok_or_else(|| IngestError::unavailable("another node sent damaged deltas"))?;
+        let deltas = deltas
+            .ok_or_else(|| IngestError::unavailable("received invalid delta samples from another node"))?;
         let target =
             Arc::clone(self.0.lock().entry(Fingerprint::of(&writer.tenant.id, &request.target)).or_default());
         let (mut target, cluster) = (target.lock().await, &writer.serving.cluster);
@@ -245,11 +246,11 @@ impl TargetTotals {
             .select(&selection, limits.query_series_max, &budget, Freshness::default())
             .await;
         let found = found.map_err(|error| {
-            IngestError::unavailable(format!("cannot read the totals of deltas: {error}"))
+            IngestError::unavailable(format!("cannot read the running totals of delta series: {error}"))
         })?;
         if matches!(found.completeness, Completeness::Partial { .. }) {
             return Err(IngestError::unavailable(
-                "cannot read the totals of deltas: some shards have no quorum",
+                "cannot read the running totals of delta series: some shards have no quorum",
             ));
         }
         let own = found.value.iter().filter(|series| wanted.contains(&series.labels));

@@ -53,7 +53,7 @@ impl From<ApiError> for IngestError {
 
 impl From<QueueFull> for IngestError {
     fn from(full: QueueFull) -> Self {
-        Self::unavailable(format!("this node has too much to do: {full}; try again later"))
+        Self::unavailable(format!("write queue is full: {full}; retry later (err-saturn-write-queue-full)"))
     }
 }
 
@@ -62,7 +62,10 @@ impl From<DecodeError> for IngestError {
         match error {
             DecodeError::Wire(WireError::TooLarge { .. }) => Self::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
-                format!("{error} (tenant setting write_decoded_bytes_max)"),
+                format!(
+                    "{error} (tenant setting write_decoded_bytes_max): send smaller batches \
+                     (err-saturn-write-too-large)"
+                ),
             ),
             DecodeError::Wire(_) => Self::invalid(error),
             DecodeError::OutOfMemory(_) => Self::unavailable(error),

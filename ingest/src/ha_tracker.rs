@@ -71,7 +71,8 @@ pub(crate) async fn elect<'a>(
     }
     let too_many = || {
         IngestError::invalid(format!(
-            "too many HA pairs, or too long names: the labels {} and {} must be the same for all series of a server",
+            "too many HA clusters, or an HA label value is too long: labels {} and {} must be the same on \
+             all series from one Prometheus server (err-saturn-ha-cluster-limit)",
             settings.cluster_label, settings.replica_label
         ))
     };
@@ -145,7 +146,7 @@ impl Elections {
                 .map_err(IngestError::unavailable)?;
             writer.ingest.metrics.ha_failovers.inc_by(before.is_some().into());
             let ReplicaReport { cluster, replica, .. } = report;
-            tracing::info!(tenant = %writer.tenant.id, cluster, replica, "elected a replica of an HA pair");
+            tracing::info!(tenant = %writer.tenant.id, cluster, replica, "elected HA replica");
         }
         *led = Some((election.clone(), lead, Instant::now()));
         Ok(Some(election))

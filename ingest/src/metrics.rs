@@ -112,7 +112,7 @@ impl WriteMetrics {
         registry.register("rejected_samples", "Samples rejected as invalid", samples);
         registry.register(
             "kafka_lag_records",
-            "Records of a partition that this node has yet to read",
+            "Kafka records that this node has not yet consumed, by partition",
             metrics.kafka_lag.clone(),
         );
         let mut counter = |name: &str, help: &str, counter: &Counter| {
@@ -120,27 +120,23 @@ impl WriteMetrics {
         };
         counter(
             "dropped_samples",
-            "Samples that relabel rules dropped, or that came from the standby of an HA pair",
+            "Samples dropped by relabeling or HA deduplication",
             &metrics.dropped_samples,
         );
         counter(
             "ignored_values",
-            "Strings, events and missing values, which are no samples",
+            "Ignored non-numeric input, such as strings, events and missing values",
             &metrics.ignored_values,
         );
-        counter(
-            "ha_failovers",
-            "Times that the other replica of an HA pair took over",
-            &metrics.ha_failovers,
-        );
+        counter("ha_failovers", "Failovers to another replica of an HA pair", &metrics.ha_failovers);
         counter(
             "lost_datagrams",
-            "Datagrams that the kernel dropped because a listener was behind",
+            "Datagrams dropped by the kernel because a listener could not keep up",
             &metrics.lost_datagrams,
         );
         counter(
             "kafka_failures",
-            "Failures to read from Kafka; the node connects again",
+            "Failed reads from Kafka; the node reconnects after each",
             &metrics.kafka_failures,
         );
         counter("written_exemplars", "Exemplars acknowledged", &metrics.written_exemplars);
@@ -152,13 +148,13 @@ impl WriteMetrics {
         );
         registry.register_with_unit(
             "write_duration",
-            "Duration of write requests, from the headers to the answer",
+            "Duration of write requests, from receiving the headers to sending the response",
             Unit::Seconds,
             metrics.write_duration_seconds.clone(),
         );
         registry.register_with_unit(
             "sample_age",
-            "Age of the newest sample of each write request when it arrives",
+            "Age of the newest sample in each write request on arrival",
             Unit::Seconds,
             metrics.sample_age_seconds.clone(),
         );

@@ -120,7 +120,7 @@ impl PushRequest {
         if parts.headers.get(QUEUE_HEADER).is_some_and(|lane| lane == "replay") && ingest.admission.is_busy()
         {
             return Err(IngestError::unavailable(
-                "this node is busy, and takes fresh samples first; try again later",
+                "node is overloaded and prioritizes live samples over replayed ones; retry later",
             ));
         }
         let (body, memory) =
@@ -131,7 +131,7 @@ impl PushRequest {
         let storing = async move {
             let permit = tokio::select! {
                 permit = permit => permit?,
-                _ = caller_is_gone => return Err(IngestError::unavailable("the sender is gone")),
+                _ = caller_is_gone => return Err(IngestError::unavailable("client disconnected")),
             };
             // Let started writes continue first: their clients are waiting for the log.
             tokio::task::yield_now().await;
@@ -189,7 +189,7 @@ async fn decode_and_write(
             let ids: String = missing.iter().take(1000).map(|id| format!("\n{id:032x}")).collect();
             let error = IngestError::new(
                 StatusCode::CONFLICT,
-                format!("send the rows again with these dictionaries:{ids}"),
+                format!("unknown dictionaries; resend the rows with these dictionaries:{ids}"),
             );
             return Err(IngestError { outcome: WriteOutcome::UnknownDictionary, ..error });
         }
@@ -206,7 +206,10 @@ fn body_error(error: BodyError) -> IngestError {
     match error {
         BodyError::TooLarge { .. } => IngestError::new(
             StatusCode::PAYLOAD_TOO_LARGE,
-            format!("{error} (tenant setting write_body_bytes_max)"),
+            format!(
+                "{error} (tenant setting write_body_bytes_max): send smaller batches \
+                 (err-saturn-write-too-large)"
+            ),
         ),
         _ => IngestError::unavailable(error),
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use saturn_formats::decoders::IngestSettings;
-use saturn_model::TenantId;
+use saturn_model::{TenantId, format_bytes};
 use saturn_ring::TenantConfigs;
 
 /// Size limit of one tenant's YAML, because every node holds that of all tenants.
@@ -21,7 +21,10 @@ type ByText = HashMap<String, Arc<IngestSettings>>;
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {
     /// The YAML has this many bytes, which is too many.
-    #[error("ingest settings of {0} bytes are over the limit of {TEXT_BYTES_MAX}")]
+    #[error(
+        "ingest settings of {0} bytes exceed the limit of {limit}",
+        limit = format_bytes(TEXT_BYTES_MAX as u64)
+    )]
     TooLarge(usize),
     /// The YAML has a syntax error, an unknown key or an invalid value.
     #[error("invalid ingest settings: {0}")]

@@ -65,7 +65,7 @@ impl Sources {
         for address in &config.otlp {
             let listener = TcpListener::bind(address).await.with_context(|| in_use(address))?;
             let serving = http.clone().serve(listener, otlp.clone(), until_true(stop.clone()));
-            running.push(tasks::spawn("listener for OTLP", async { _ = serving.await }));
+            running.push(tasks::spawn("OTLP listener", async { _ = serving.await }));
         }
         for config in &config.listeners {
             let lines = sockets::open(&config.address, &ingest.metrics)
@@ -143,14 +143,14 @@ impl Source {
                     break written.rejects;
                 }
                 Err(IngestError { message: text, .. }) => {
-                    self.warn("cannot store the samples of a source; trying again", &text)
+                    self.warn("cannot store samples from a source; retrying", &text)
                 }
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         };
         if let Some(first) = rejects.messages.first() {
             self.warn(
-                "left out invalid samples of a source; saturn_node_rejected_samples_total counts them",
+                "rejected invalid samples from a source; see saturn_node_rejected_samples_total",
                 first,
             );
         }

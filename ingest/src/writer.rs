@@ -47,7 +47,7 @@ impl TenantWriter {
             } else {
                 (
                     StatusCode::TOO_MANY_REQUESTS,
-                    format!("{error}. Prometheus drops these samples, unless it has retry_on_http_429"),
+                    format!("{error}. Prometheus drops these samples unless retry_on_http_429 is enabled"),
                 )
             };
             IngestError {

@@ -21,7 +21,10 @@ pub enum QueryError {
     #[error("{0}")]
     Execution(String),
     /// The query exceeded its timeout.
-    #[error("query timed out in {stage} (parameter timeout, or tenant setting query_timeout)")]
+    #[error(
+        "query timed out in {stage}: raise the timeout parameter or the tenant setting query_timeout \
+         (err-saturn-query-timeout)"
+    )]
     Timeout {
         /// The stage in which the timeout expired.
         stage: &'static str,
@@ -30,7 +33,10 @@ pub enum QueryError {
     #[error(transparent)]
     OutOfMemory(#[from] OutOfMemory),
     /// The query queue is full.
-    #[error("too many queries: {running_max} are running and {queue_max} are waiting; try again later")]
+    #[error(
+        "too many queries: {running_max} are running and {queue_max} are waiting; retry later \
+         (err-saturn-query-queue-full)"
+    )]
     Overloaded {
         /// Maximum number of running queries.
         running_max: usize,

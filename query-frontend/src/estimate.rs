@@ -48,7 +48,7 @@ impl<S: SeriesSource> Frontend<S> {
         let _permit = self.admit(&request.context).await?;
         let reads = self.plan(request, &expr, &params).await.ok_or_else(|| {
             QueryError::Unavailable(
-                "this node has none of the tenant's shards, or cannot read them: ask another one".into(),
+                "this node has no readable shard of the tenant: send the request to another node".into(),
             )
         })?;
         let samples: u64 = reads.iter().map(|read| read.estimate.samples).sum();

@@ -197,8 +197,8 @@ impl QuorumSource {
             tokio::task::spawn_blocking(move || fold.read(&replica, &request, shards, &stopped))
         });
         let tasks = futures::future::try_join_all(tasks);
-        let folded = tasks.instrument(tracing::info_span!("aggregate on this node")).await;
-        let folded = folded.map_err(|e| FetchError::Unavailable(format!("the aggregation failed: {e}")))?;
+        let folded = tasks.instrument(tracing::info_span!("aggregate locally")).await;
+        let folded = folded.map_err(|e| FetchError::Unavailable(format!("aggregation failed: {e}")))?;
         let Some(mut whole) = folded.into_iter().reduce(LocalAggregation::join).flatten() else {
             return Ok(None);
         };
@@ -322,8 +322,8 @@ pub(crate) fn describe_unread(series: &[SeriesColumns]) -> Option<String> {
     let (first, last) = series.iter().map(|series| series.omitted.unread).reduce(UnreadRange::join)?.0?;
     let [first, last] = [first, last].map(|ms| jiff::Timestamp::from_millisecond(ms).unwrap_or_default());
     Some(format!(
-        "incomplete answer: cannot read the archive, so most samples from {first:.0} to {last:.0} are missing: see \
-         `saturnctl archive status`"
+        "incomplete result: cannot read the archive, so most samples from {first:.0} to {last:.0} are \
+         missing: see `saturnctl archive status` (err-saturn-archive-unavailable)"
     ))
 }
 
@@ -332,7 +332,8 @@ pub(crate) fn describe_restore(cluster: &Cluster, selection: &Selection) -> Opti
     let before = cluster.restoring_before().filter(|before| selection.start < *before)?;
     let before = jiff::Timestamp::from_millisecond(before.0).unwrap_or_default();
     Some(format!(
-        "incomplete answer: samples before {before:.0} are still being restored: see `saturnctl archive status`"
+        "incomplete result: samples before {before:.0} are still being restored: see `saturnctl archive \
+         status`"
     ))
 }
 
@@ -347,7 +348,7 @@ pub(crate) fn describe_missing(completeness: &Completeness) -> Vec<String> {
         let named: Vec<String> = shards.iter().take(SHARDS_NAMED_MAX).map(u16::to_string).collect();
         let more = if shards.len() > named.len() { ", ..." } else { "" };
         let (count, named) = (shards.len(), named.join(", "));
-        format!("incomplete answer: {count} shards ({named}{more}) have no quorum: {reason}")
+        format!("incomplete result: {count} shards ({named}{more}) have no quorum: {reason}")
     };
     by_reason.into_iter().map(describe).collect()
 }

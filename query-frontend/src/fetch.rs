@@ -129,7 +129,8 @@ impl<S: SeriesSource> Frontend<S> {
             series.dedup_by(|a, b| a.labels == b.labels);
             if series.len() > series_max {
                 return Err(FetchError::TooLarge(format!(
-                    "the selection matches {} series, over the limit of {series_max} (tenant setting query_series_max)",
+                    "selector matches {} series, exceeding the limit of {series_max} (tenant setting \
+                     query_series_max) (err-saturn-query-series-limit)",
                     series.len()
                 )));
             }

@@ -15,7 +15,7 @@ use prometheus_client::registry::Registry;
 use saturn_api::{LabelFilters, QueueLimits};
 use saturn_model::{
     GapAggregate, Limit as _, Limits, MemoryPool, MemoryReservation, OutOfMemory, QueryWindows, Resolutions,
-    SampleBudget, Selection, SelectionEstimate, SeriesColumns, TenantId, TimestampMs,
+    SampleBudget, Selection, SelectionEstimate, SeriesColumns, TenantId, TimestampMs, format_duration,
 };
 use saturn_promql::ast::{Expr, ExprKind};
 use saturn_promql::{
@@ -413,7 +413,7 @@ impl<S: SeriesSource> Frontend<S> {
         let running = self.query_log.begin(&request.context, &request.text, Duration::from_millis(range));
         let response = tokio::select! {
             response = self.admit_and_run(request) => response,
-            () = running.killed() => Err(QueryError::Execution("an operator has ended the query".into())),
+            () = running.killed() => Err(QueryError::Execution("query was canceled by an operator".into())),
         };
         let samples = response.as_ref().map_or(0, |response| response.samples.read());
         running.end(samples, response.as_ref().err().map(ToString::to_string));
@@ -456,12 +456,12 @@ impl<S: SeriesSource> Frontend<S> {
         let _in_flight = match &query.cache_key {
             Some(key) => {
                 let first = self.results_cache.deduplicate(key, steps(&query.params));
-                let first = first.instrument(info_span!("wait for an equal query"));
+                let first = first.instrument(info_span!("wait for identical query"));
                 tokio::time::timeout_at(query.deadline, first).await.map_err(timed_out)?
             }
             None => None,
         };
-        let permit = self.admission.admit(&request.context).instrument(info_span!("wait for a place"));
+        let permit = self.admission.admit(&request.context).instrument(info_span!("wait in queue"));
         let permit = tokio::time::timeout_at(query.deadline, permit).await.map_err(timed_out)??;
         if self.exceeds_free_memory(&request, &query.expr, &query.params).await {
             drop(permit);
@@ -482,7 +482,7 @@ impl<S: SeriesSource> Frontend<S> {
         let (position, cached) = match &query.cache_key {
             Some(key) => {
                 let beginning = self.begin(key, &query.params);
-                let (position, cached) = beginning.instrument(info_span!("look at the earlier answer")).await;
+                let (position, cached) = beginning.instrument(info_span!("results cache lookup")).await;
                 (Some(position), cached)
             }
             None => (None, None),
@@ -568,7 +568,7 @@ impl<S: SeriesSource> Frontend<S> {
             let fetching = self.fetch(request, &query.expr, &params, position);
             let fetched = tokio::time::timeout_at(deadline, fetching).await;
             let (source, missing) =
-                fetched.map_err(|_| QueryError::Timeout { stage: "reading the series" })??;
+                fetched.map_err(|_| QueryError::Timeout { stage: "series retrieval" })??;
             let resolutions = source.resolutions();
             if params.resolutions.cover(&resolutions) {
                 break (source, missing);
@@ -599,7 +599,7 @@ impl<S: SeriesSource> Frontend<S> {
             move || evaluate_on(&*executor, &expr, &params, &source, &|| cancelled.load(Ordering::Relaxed));
         // Waking another thread takes longer than most evaluations.
         let result = if is_quick {
-            catch_unwind(AssertUnwindSafe(evaluation)).map_err(|_| "it panicked".to_owned())
+            catch_unwind(AssertUnwindSafe(evaluation)).map_err(|_| "internal error (panic)".to_owned())
         } else {
             tokio::task::spawn_blocking(evaluation).await.map_err(|error| error.to_string())
         };
@@ -639,7 +639,8 @@ fn cost_of(expr: &Expr, params: &EvalParams, source: &Prefetched) -> u64 {
 /// Adds the name and value of the limit to Prometheus's error message.
 pub(crate) fn too_many_samples(error: &impl std::fmt::Display, max: usize) -> QueryError {
     QueryError::Execution(format!(
-        "{error}: the limit is {max} (tenant setting query_samples_max); select fewer series, or a shorter time"
+        "{error}: the limit is {max} (tenant setting query_samples_max); select fewer series or a shorter \
+         time range (err-saturn-query-samples-limit)"
     ))
 }
 
@@ -672,10 +673,11 @@ pub(crate) fn params(request: &QueryRequest) -> Result<EvalParams, QueryError> {
             }
             let range_max = request.context.limits.query_range_max.get();
             if end.0.abs_diff(start.0) > range_max {
+                let range = format_duration(Duration::from_millis(end.0.abs_diff(start.0)));
+                let range_max = format_duration(Duration::from_millis(range_max));
                 return Err(QueryError::Execution(format!(
-                    "the query spans {} ms from start to end, over the limit of {range_max} ms (tenant setting \
-                     query_range_max): ask for a shorter time",
-                    end.0.abs_diff(start.0)
+                    "query time range of {range} exceeds the limit of {range_max} (tenant setting \
+                     query_range_max): select a shorter time range (err-saturn-query-range-limit)"
                 )));
             }
             EvalParams::range(start, end, step_ms)

@@ -60,25 +60,25 @@ impl Metrics {
         };
         let registry = registry.sub_registry_with_prefix("saturn_query_frontend");
         registry.register("queries", "Queries by result", metrics.queries.clone());
-        registry.register("queries_running", "Queries running now", metrics.running.clone());
+        registry.register("queries_running", "Queries currently running", metrics.running.clone());
         registry.register(
             "queries_repeated",
-            "Queries repeated because other queries had left them too little memory",
+            "Queries retried because concurrent queries left too little memory",
             metrics.retried.clone(),
         );
         registry.register(
             "query_duration_seconds",
-            "Duration of queries, from their arrival to the answer",
+            "Duration of queries, from arrival to response",
             metrics.duration_seconds.clone(),
         );
         registry.register(
             "fetched_samples",
-            "Samples fetched for queries, after merging the replicas",
+            "Samples fetched by queries, after replica deduplication",
             metrics.fetched_samples.clone(),
         );
         registry.register(
             "aggregated_selectors",
-            "Selectors aggregated inside the storage, without fetching their samples",
+            "Selectors evaluated by aggregation pushdown, without fetching their samples",
             metrics.aggregated_selectors.clone(),
         );
         let help = "Steps of range queries that were looked up in the results cache";

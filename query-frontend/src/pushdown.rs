@@ -56,8 +56,7 @@ pub(crate) async fn call(
     position: Option<&ReadPosition>,
 ) -> Option<PartialAggregate> {
     let query = peer::QueryRequest { part: serde_json::to_vec(request).ok()?.into(), ..Default::default() };
-    let call =
-        cluster.forward_query(node, query).instrument(info_span!("aggregate where the samples are", %node));
+    let call = cluster.forward_query(node, query).instrument(info_span!("aggregation pushdown", %node));
     let PeerResponse { status, body } = call.await?;
     if status != 200 {
         return None;

@@ -123,7 +123,7 @@ impl RunningQuery {
 impl Drop for RunningQuery {
     fn drop(&mut self) {
         let Some((mut entry, _)) = self.log.0.running.lock().remove(&self.number) else { return };
-        let abandoned = || (0, Some("the client did not wait for the answer".into()));
+        let abandoned = || (0, Some("client disconnected before the response".into()));
         let (samples, error) = self.end.take().unwrap_or_else(abandoned);
         entry.end = Some(QueryOutcome { duration: entry.began.elapsed(), samples, error });
         let mut finished = self.log.0.finished.lock();

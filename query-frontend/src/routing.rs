@@ -63,10 +63,8 @@ async fn forward(api: &QueryApi, tenants: &Tenants, params: &Params) -> Option<R
         parameters: params.pairs().map(parameter).collect(),
         part: Default::default(),
     };
-    let call = serving
-        .cluster
-        .forward_query(&target, query)
-        .instrument(info_span!("ask where it belongs", node = %target));
+    let call =
+        serving.cluster.forward_query(&target, query).instrument(info_span!("forward query", node = %target));
     let PeerResponse { status, body } = call.await?;
     Some(forwarded(StatusCode::from_u16(status).ok()?, Body::from_stream(body)))
 }

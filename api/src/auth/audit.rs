@@ -40,7 +40,7 @@ impl AuditLog {
     pub fn start(directory: PathBuf, node: &str, registry: &mut Registry) -> Self {
         let (entries, queue) = mpsc::channel(QUEUE_MAX);
         let audit = Self { node: node.to_owned(), entries, lost: Counter::default() };
-        let help = "Entries of the audit log that could not be written";
+        let help = "Audit log entries that could not be written";
         registry.register("saturn_audit_entries_lost", help, audit.lost.clone());
         let lost = audit.lost.clone();
         std::thread::Builder::new()

@@ -135,7 +135,9 @@ impl Authenticator {
             return Ok(identity);
         }
         if self.failures.is_exceeded(subjects) {
-            return Err(ApiError::too_many("too many wrong credentials: try again in a minute"));
+            return Err(ApiError::too_many(
+                "too many failed authentication attempts: retry in a minute (err-saturn-auth-throttled)",
+            ));
         }
         if self.failures.count(subjects, header) {
             let (who, what) = (name, "sign-in refused".to_owned());
@@ -310,8 +312,8 @@ fn parse_credential(header: &[u8]) -> Result<Credential, ApiError> {
 /// The error for all failed authentications. It does not reveal which part was wrong.
 fn invalid_credentials() -> ApiError {
     ApiError::unauthorized(
-        "missing or wrong credentials: send an API key (`Authorization: Bearer saturn_...`, or as the password of \
-         basic authentication), or a user and password",
+        "missing or invalid credentials: send an API key (`Authorization: Bearer saturn_...`, or as the \
+         basic authentication password), or a username and password (err-saturn-unauthenticated)",
     )
 }
 

@@ -97,7 +97,7 @@ impl Inner {
 
 /// An `Authorization` header with the scheme `Basic` that cannot be decoded.
 #[derive(Debug, thiserror::Error)]
-#[error("the Authorization header is not valid basic authentication")]
+#[error("invalid basic authentication in the Authorization header")]
 pub(crate) struct MalformedBasicAuth;
 
 /// Decodes the user name and password of an `Authorization` header. Returns `None` for other schemes.

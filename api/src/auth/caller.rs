@@ -109,7 +109,8 @@ impl Caller {
                         .to_owned()
                 }
             };
-            let text = format!("{} may not do this: it needs {needs}", self.name);
+            let text =
+                format!("permission denied: {} needs {needs} (err-saturn-permission-denied)", self.name);
             if self.authentication == Authentication::None {
                 ApiError::unauthorized(text)
             } else {

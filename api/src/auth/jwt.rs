@@ -9,6 +9,7 @@ use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, JwkSet, KeyAlgo
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use parking_lot::Mutex;
 use reqwest::{Client, Url, redirect};
+use saturn_model::format_bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -112,10 +113,10 @@ impl Claims {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum TokenError {
     /// The token has another issuer or audience, has expired, or has an invalid signature.
-    #[error("the token is not valid")]
+    #[error("invalid token")]
     Invalid,
     /// The issuer's keys have not been fetched yet.
-    #[error("the keys of {0} are not known yet")]
+    #[error("signing keys of token issuer {0} have not been fetched yet")]
     KeysUnknown(String),
 }
 
@@ -124,25 +125,25 @@ pub(crate) enum TokenError {
 pub(crate) enum ProviderError {
     #[error("{0:#}")]
     Request(anyhow::Error),
-    #[error("{0} answers with more than {RESPONSE_BYTES_MAX} bytes")]
+    #[error("response from {0} is larger than {limit}", limit = format_bytes(RESPONSE_BYTES_MAX as u64))]
     TooLarge(Url),
-    #[error("{url} answers with something else: {reason}")]
+    #[error("invalid response from {url}: {reason}")]
     InvalidResponse { url: Url, reason: serde_json::Error },
-    #[error("it calls itself {0}: write its name in the same way")]
+    #[error("issuer mismatch: the provider reports {0}; set issuer to exactly this value")]
     WrongIssuer(String),
-    #[error("it publishes no key for RS256, ES256 or EdDSA")]
+    #[error("issuer publishes no RS256, ES256 or EdDSA key")]
     NoKeys,
     #[error(transparent)]
     InsecureUrl(#[from] SettingError),
     #[error(transparent)]
     InvalidUrl(#[from] oauth2::url::ParseError),
-    #[error("the sign-in provider does not answer yet: the log of this node says why")]
+    #[error("sign-in provider is not available yet: see this node's log for the cause")]
     NotDiscovered,
-    #[error("the provider gave no token: {0:#}")]
+    #[error("cannot get a token from the sign-in provider: {0:#}")]
     NoToken(anyhow::Error),
     #[error(transparent)]
     InvalidToken(#[from] TokenError),
-    #[error("the provider's token is for another sign-in")]
+    #[error("token from the provider belongs to a different sign-in attempt")]
     WrongNonce,
 }
 
@@ -229,7 +230,11 @@ impl Issuer {
                 let error = error.to_string();
                 if error != state.last_error {
                     let issuer = &self.settings.issuer;
-                    tracing::error!(issuer, error, "cannot fetch the keys of a token issuer; trying again");
+                    tracing::error!(
+                        issuer,
+                        error,
+                        "cannot fetch the signing keys of a token issuer; retrying"
+                    );
                 }
                 state.last_error = error;
             }

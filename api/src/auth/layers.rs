@@ -111,8 +111,8 @@ impl Guard {
             let is_revocable = caller.authentication == Authentication::Credential;
             if is_revocable && self.authenticator.state.cluster()?.is_cut_off() {
                 return Err(ApiError::unavailable(
-                    "this node has not heard from most of the cluster for over a minute, so it cannot know whether \
-                     your credential is still valid: ask another node, or use the cluster secret",
+                    "cannot verify credentials: this node has not reached a majority of the cluster for \
+                     over a minute; use another node or the cluster secret (err-saturn-auth-unavailable)",
                 ));
             }
         }
@@ -141,5 +141,5 @@ fn reject_cross_site(method: &Method, headers: &HeaderMap) -> Result<(), ApiErro
     if method.is_safe() || matches!(site, None | Some(b"same-origin" | b"none")) {
         return Ok(());
     }
-    Err(ApiError::forbidden("a page of another site asked for this"))
+    Err(ApiError::forbidden("cross-site request rejected"))
 }

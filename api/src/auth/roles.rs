@@ -83,7 +83,7 @@ impl Roles {
             let mut names =
                 names.chain(one.certificates.iter().cloned().map(Principal::Certificate)).peekable();
             if names.peek().is_none() {
-                return Err(problem("names nobody: it needs users, groups, subjects or certificates"));
+                return Err(problem("has no members: set users, groups, subjects or certificates"));
             }
             for name in names {
                 roles.entry(name).or_default().push(grant.clone());
@@ -132,8 +132,8 @@ mod tests {
         for (entry, expected) in [
             ("{role: reader, users: [a]}", "either `tenants"),
             ("{role: reader, all_tenants: true, tenants: [a], users: [a]}", "either `tenants"),
-            ("{role: reader, tenants: [a/b], users: [a]}", "entry 1 of roles has an invalid tenant"),
-            ("{role: reader, all_tenants: true}", "names nobody"),
+            ("{role: reader, tenants: [a/b], users: [a]}", "roles entry 1 has an invalid tenant"),
+            ("{role: reader, all_tenants: true}", "has no members"),
             ("{role: owner, all_tenants: true, users: [a]}", "owner"),
         ] {
             let problem = roles(&format!("- {entry}\n")).err().expect(entry);

@@ -46,7 +46,7 @@ pub(crate) fn redirect(authenticator: &Authenticator, request: &Parts) -> Option
 
 fn configured(web: &ActiveWebConfig) -> Result<&OidcProvider, ApiError> {
     web.provider.as_ref().ok_or_else(|| {
-        ApiError::not_found("people cannot sign in here: the web configuration has no section sign_in")
+        ApiError::not_found("sign-in is not configured: the web configuration has no sign_in section")
     })
 }
 
@@ -92,18 +92,16 @@ async fn finish(
     let (parts, _) = request.into_parts();
     let web = authenticator.web.current();
     let provider = configured(&web)?;
-    let denied = |reason: String| ApiError::forbidden(format!("{reason}; begin again at /-/sign-in"));
+    let denied = |reason: String| ApiError::forbidden(format!("{reason}; start again at /-/sign-in"));
     if let Some(error) = params.error {
         let reason = params.error_description.unwrap_or_default();
-        return Err(denied(format!("the provider refused the sign-in: {error} {reason}")));
+        return Err(denied(format!("the provider rejected the sign-in: {error} {reason}")));
     }
     let keys = authenticator.cookie_keys()?;
     let begun: Option<(SignInAttempt, String)> = ATTEMPT.read(&parts.headers, &keys);
     let begun = begun.filter(|(attempt, _)| params.state.as_ref() == Some(&attempt.state));
     let (Some((attempt, to)), Some(code)) = (begun, params.code) else {
-        return Err(denied(
-            "this browser did not begin this sign-in, or took longer than 10 minutes".to_owned(),
-        ));
+        return Err(denied("sign-in was started in another browser or more than 10 minutes ago".to_owned()));
     };
     let user = provider.finish(attempt, code).await.map_err(|error| denied(error.to_string()))?;
     let has_role = !web.roles.grants(user.principals()).is_empty();
@@ -125,11 +123,14 @@ async fn finish(
 }
 
 fn no_role(user: &SessionUser) -> ApiError {
-    let groups =
-        if user.groups.is_empty() { "the provider names none".to_owned() } else { user.groups.join(", ") };
+    let groups = if user.groups.is_empty() {
+        "none reported by the provider".to_owned()
+    } else {
+        user.groups.join(", ")
+    };
     ApiError::forbidden(format!(
-        "you are {}, but none of your groups has a role here ({groups}): ask whoever operates Saturn to add one to the \
-         section roles of the web configuration",
+        "user {} has no role (groups: {groups}): ask an administrator to add one to the roles section of \
+         the web configuration (err-saturn-no-role)",
         user.name
     ))
 }

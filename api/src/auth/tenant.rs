@@ -99,7 +99,8 @@ impl<S: Sync> FromRequestParts<S> for Tenant {
         match <[_; 1]>::try_from(all) {
             Ok([tenant]) => Ok(Self(tenant)),
             Err(_) => Err(ApiError::bad_data(
-                "this endpoint takes one tenant; only queries, series and labels take several",
+                "this endpoint accepts only one tenant: only the query, series and label endpoints accept \
+                 several",
             )),
         }
     }
@@ -117,21 +118,22 @@ pub(crate) async fn requested_names(
         path.as_ref().and_then(|p| p.iter().find(|(name, _)| *name == "tenant")).map(|(_, value)| value);
     let [mimir, thanos] = TENANT_HEADERS.map(|name| from_header(&parts.headers, name));
     let sources = [
-        ("the header X-Scope-OrgID", mimir?),
-        ("the header THANOS-TENANT", thanos?),
-        ("the user of basic authentication", from_user),
+        ("the X-Scope-OrgID header", mimir?),
+        ("the THANOS-TENANT header", thanos?),
+        ("the basic authentication username", from_user),
         ("the path", from_path.map(str::to_owned)),
     ];
     let Some(text) = agreed_name(&sources)? else {
         let numbered = NUMBERED_TENANT_HEADERS.into_iter().find(|name| parts.headers.contains_key(*name));
         if let Some(name) = numbered.filter(|_| grant.tenants.is_none()) {
             return Err(ApiError::bad_data(format!(
-                "the header {name} is not supported: name the tenant in the header X-Scope-OrgID"
+                "header {name} is not supported: set the tenant in the X-Scope-OrgID header"
             )));
         }
         return match &grant.tenants {
             Some(tenants) if tenants.len() != 1 => Err(ApiError::bad_data(
-                "your credential is for several tenants: name one in the header X-Scope-OrgID",
+                "credentials are valid for several tenants: select one with the X-Scope-OrgID header \
+                 (err-saturn-tenant-required)",
             )),
             only => Ok(only.clone().unwrap_or_default()),
         };
@@ -140,10 +142,12 @@ pub(crate) async fn requested_names(
     let names = names.map_err(|error| ApiError::bad_data(error.to_string()))?;
     match names.iter().find(|name| !grant.covers(name)) {
         None => Ok(names),
-        Some(other) if names.len() > 1 => {
-            Err(ApiError::bad_data(format!("your credential does not cover tenant {other}")))
-        }
-        Some(other) => Err(ApiError::forbidden(format!("your credential does not cover tenant {other}"))),
+        Some(other) if names.len() > 1 => Err(ApiError::bad_data(format!(
+            "credentials are not valid for tenant {other} (err-saturn-tenant-forbidden)"
+        ))),
+        Some(other) => Err(ApiError::forbidden(format!(
+            "credentials are not valid for tenant {other} (err-saturn-tenant-forbidden)"
+        ))),
     }
 }
 
@@ -163,7 +167,8 @@ pub(crate) fn resolve(names: &BTreeSet<TenantId>, state: &NodeState, is_operator
         |tenants: Vec<_>| match tenants.iter().find(|tenant| is_rejected(tenant)) {
             None => Ok(tenants),
             Some(tenant) => Err(ApiError::forbidden(format!(
-                "tenant {id} is suspended: an operator can resume it with `saturnctl tenant resume {id}`",
+                "tenant {id} is suspended: resume it with `saturnctl tenant resume {id}` \
+                 (err-saturn-tenant-suspended)",
                 id = tenant.id
             ))),
         },
@@ -178,7 +183,7 @@ fn agreed_name<'a>(sources: &'a [(&str, Option<String>)]) -> Result<Option<&'a s
     match named.find(|(_, other)| *other != name) {
         None => Ok(Some(name)),
         Some((other_source, other)) => Err(ApiError::bad_data(format!(
-            "the request names two tenants: {name:?} in {source}, {other:?} in {other_source}; use only one"
+            "conflicting tenants: {name:?} in {source}, {other:?} in {other_source}; set only one"
         ))),
     }
 }
@@ -189,7 +194,8 @@ fn from_header(headers: &HeaderMap, name: &str) -> Result<Option<String>, ApiErr
     if values.next().is_some() {
         return Err(ApiError::bad_data(format!("more than one {name} header")));
     }
-    let text = value.to_str().map_err(|_| ApiError::bad_data(format!("{name} is not plain text")))?;
+    let text =
+        value.to_str().map_err(|_| ApiError::bad_data(format!("{name} contains invalid characters")))?;
     Ok(Some(text.to_owned()))
 }
 

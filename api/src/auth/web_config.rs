@@ -167,9 +167,9 @@ impl WebConfig {
 
     async fn watch_files(&self, path: &Path, registry: Arc<Mutex<Registry>>, audit: AuditLog) {
         let (is_valid, expires) = (Gauge::<i64>::default(), Gauge::<i64>::default());
-        let help = "Whether --web.config.file and its certificates are valid as they are now";
+        let help = "Whether the last reload of --web.config.file and its certificates succeeded";
         registry.lock().register("saturn_web_config_valid", help, is_valid.clone());
-        let help = "When the TLS certificate of the HTTP API expires, in Unix seconds; 0 without one";
+        let help = "Expiry time of the HTTP API's TLS certificate, in Unix seconds; 0 without TLS";
         registry.lock().register("saturn_web_certificate_expiry_timestamp_seconds", help, expires.clone());
         let mut last = None;
         loop {
@@ -178,7 +178,7 @@ impl WebConfig {
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let problem = self.reload(path, &audit).await.err().map(|problem| problem.to_string());
             if let Some(error) = problem.as_ref().filter(|_| problem != last) {
-                tracing::error!(error, "the web configuration is invalid; the last valid one stays in force");
+                tracing::error!(error, "invalid web configuration; keeping the last valid one");
             }
             last = problem;
         }
@@ -193,7 +193,7 @@ impl WebConfig {
         // Fetch the keys first, or tokens would be rejected for a moment.
         web.refresh().await;
         *self.active.write() = Arc::new(web);
-        tracing::info!(path = %path.display(), "the changed web configuration is in force");
+        tracing::info!(path = %path.display(), "web configuration reloaded");
         audit.record_in_background(AuditEntry {
             who: "the file".to_owned(),
             what: "web configuration changed".to_owned(),
@@ -216,7 +216,8 @@ fn load_if_changed(
     let web = files.load(path)?;
     // A mistake in the file must not turn authentication off.
     if current.requires_authentication() && !web.requires_authentication() {
-        let text = "no users are left, so everybody could come in: add one, or restart the node to allow it";
+        let text = "removing all users would disable authentication: add a user, or restart the node to \
+                    apply the change";
         return Err(ConfigFileError::new(path, text));
     }
     Ok(Some(web))
@@ -266,7 +267,7 @@ impl Files {
                 return Err(ConfigFileError::new(path, text));
             }
             let value = HeaderValue::from_str(value).map_err(|_| {
-                ConfigFileError::new(path, format!("the value of header {name} is not plain text"))
+                ConfigFileError::new(path, format!("value of header {name} contains invalid characters"))
             })?;
             headers.insert(name.parse::<HeaderName>().expect("one of the above"), value);
         }
@@ -279,7 +280,8 @@ impl Files {
         let provider = provider.map(|one| OidcProvider::new(one.clone(), content(&one.client_secret_file)));
         let (issuers, provider) = (issuers.map_err(problem)?, provider.transpose().map_err(problem)?);
         if roles.is_empty() && (provider.is_some() || !issuers.is_empty()) {
-            let text = "roles is missing: without it, token_issuers and sign_in let nobody do anything";
+            let text =
+                "roles is required with token_issuers or sign_in: users without a role have no permissions";
             return Err(ConfigFileError::new(path, text));
         }
         Ok(ActiveWebConfig { files: self, tls, users, roles, issuers, provider, headers })
@@ -316,11 +318,11 @@ mod tests {
 
         for (text, expected) in [
             ("basic_auth_user: {}\n", "basic_auth_user"),
-            ("basic_auth_users:\n  ann: plain\n", "the password of user \"ann\" is no bcrypt hash"),
+            ("basic_auth_users:\n  ann: plain\n", "password of user \"ann\" is not a bcrypt hash"),
             ("http_server_config:\n  headers:\n    Server: me\n", "invalid header \"Server\""),
             ("tls_server_config: {}\n", "cert_file"),
             ("sign_in: {issuer: 'http://a.example', client_id: a, url: 'https://b'}\n", "expected https://"),
-            ("token_issuers: [{issuer: 'https://a', audience: b}]\n", "roles is missing"),
+            ("token_issuers: [{issuer: 'https://a', audience: b}]\n", "roles is required"),
             (
                 "token_issuers: [{issuer: 'https://a', audience: b, keys_file: none.pem}]\n",
                 "none.pem: No such file",

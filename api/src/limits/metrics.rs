@@ -145,23 +145,23 @@ impl TenantMetrics {
 impl Collector for TenantMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let samples = self.by_tenant(|counts| counts.samples);
-        let help = "Samples that this node has taken in, by tenant";
+        let help = "Samples ingested by this node, by tenant";
         let of = encoder.encode_descriptor("saturn_tenant_samples", help, None, MetricType::Counter)?;
         samples.encode(of)?;
         let queries = self.by_tenant(|counts| counts.queries);
-        let help = "Requests that read, by tenant";
+        let help = "Read requests, by tenant";
         let of = encoder.encode_descriptor("saturn_tenant_queries", help, None, MetricType::Counter)?;
         queries.encode(of)?;
         let read = self.by_tenant(|counts| counts.read_samples);
-        let help = "Samples that queries have read, by tenant";
+        let help = "Samples read by queries, by tenant";
         let name = "saturn_tenant_read_samples";
         read.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
         let requests = self.by_limit(|counts| &counts.rejected_requests);
-        let help = "Requests that were refused because the tenant or its key is over a limit, by its name";
+        let help = "Requests rejected because a tenant or API key exceeded a limit, by limit";
         let name = "saturn_tenant_refused_requests";
         requests.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
         let samples = self.by_limit(|counts| &counts.rejected_samples);
-        let help = "Samples of new series that were refused because the tenant is over a limit, by its name";
+        let help = "Samples of new series rejected because a tenant exceeded a limit, by limit";
         let name = "saturn_tenant_refused_samples";
         samples.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)
     }

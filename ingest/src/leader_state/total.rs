@@ -63,10 +63,10 @@ impl Total {
 
     pub(crate) fn add(&mut self, delta: &Point, source: DeltaSource) -> DeltaOutcome {
         let (Some(value), Temporality::Delta(layout)) = (&delta.value, delta.temporality) else {
-            return DeltaOutcome::Rejected("it is not a delta");
+            return DeltaOutcome::Rejected("sample is not a delta");
         };
         if !value.sum().is_finite() {
-            return DeltaOutcome::Rejected("a delta must be a finite number");
+            return DeltaOutcome::Rejected("delta must be a finite number");
         }
         if delta.time_ms <= self.last.time_ms {
             let is_same = |(time_ms, from): &(i64, Option<DeltaSource>)| {
@@ -75,12 +75,13 @@ impl Total {
             return match source {
                 _ if self.remembered.iter().any(is_same) => DeltaOutcome::Repeated,
                 DeltaSource::Listener(_) if delta.time_ms > self.forgotten_ms => DeltaOutcome::Late,
-                _ => DeltaOutcome::Rejected("the delta is older than the last one of its series"),
+                _ => DeltaOutcome::Rejected("delta is older than the latest delta of the series"),
             };
         }
         if source == DeltaSource::Client && (1..self.last.start_ms).contains(&delta.start_ms) {
             return DeltaOutcome::Rejected(
-                "the delta begins before its series: two programs may send the same labels",
+                "delta starts before the start time of the series: check whether two clients send the same \
+                 labels",
             );
         }
         let continues = self.layout.replace(layout).is_none_or(|known| known == layout);

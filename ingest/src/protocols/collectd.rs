@@ -10,7 +10,7 @@ use crate::push::{PushRequest, plain_response};
 pub(crate) async fn write(push: PushRequest) -> Response {
     let format = match push.media_type().as_str() {
         "text/plain" => Err(IngestError::unsupported(
-            "PUTVAL commands are not supported: give write_http the option Format \"JSON\"",
+            "PUTVAL commands are not supported: set Format \"JSON\" in collectd's write_http plugin",
         )),
         _ => Ok(IngestFormat::Collectd),
     };

@@ -32,7 +32,7 @@ pub(crate) async fn other(uri: Uri) -> impl IntoResponse {
         // A success would lose the data silently.
         _ => (
             StatusCode::NOT_FOUND,
-            json!({"errors": ["Saturn takes only series here: send distributions to a DogStatsD listener"]}),
+            json!({"errors": ["only series are supported: send distributions to a DogStatsD listener"]}),
         ),
     };
     (status, Json(body))

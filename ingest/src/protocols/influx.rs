@@ -83,7 +83,7 @@ pub(crate) async fn query(params: Params) -> impl IntoResponse {
     } else {
         return (
             StatusCode::BAD_REQUEST,
-            Json(json!({"error": "Saturn has no InfluxQL: send PromQL to /api/v1/query"})),
+            Json(json!({"error": "InfluxQL is not supported: send PromQL queries to /api/v1/query"})),
         );
     };
     (StatusCode::OK, Json(json!({"results": [result]})))

@@ -102,7 +102,7 @@ pub(crate) async fn grpc(mut push: PushRequest) -> Response {
     if !push.media_type().starts_with("application/grpc") {
         return (
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            "this path is for gRPC: send other requests to /v1/metrics\n",
+            "this path accepts only gRPC: send OTLP/HTTP requests to /v1/metrics\n",
         )
             .into_response();
     }

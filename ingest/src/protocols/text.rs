@@ -25,8 +25,8 @@ pub(crate) async fn import(push: PushRequest) -> Response {
 
 pub(crate) async fn push(push: PushRequest) -> Response {
     let group = push.parts.uri.path().split_once("/metrics/").and_then(|(_, path)| group(path));
-    let wrong =
-        "invalid path: expected /metrics/job/JOB, then pairs /LABEL/VALUE whose labels do not begin with __";
+    let wrong = "invalid path: expected /metrics/job/JOB followed by /LABEL/VALUE pairs; label names \
+                 must not start with __";
     let format = group
         .map(|group| IngestFormat::Push(syntax(&push), group))
         .ok_or_else(|| IngestError::invalid(wrong));

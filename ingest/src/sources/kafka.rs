@@ -38,7 +38,7 @@ pub(crate) async fn run(source: Source, config: TopicConfig) {
         loop {
             if let Err(error) = topic.read().await {
                 source.ingest.metrics.kafka_failures.inc();
-                source.warn("cannot read from Kafka; connecting again", &format!("{error:#}"));
+                source.warn("cannot read from Kafka; reconnecting", &format!("{error:#}"));
                 topic.leave().await;
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
@@ -77,7 +77,7 @@ impl Topic<'_> {
         let records = consumer.poll(POLL_TIMEOUT).await?;
         if !records.is_empty() {
             self.store(&records).await;
-            consumer.commit().await.context("cannot commit offsets")?;
+            consumer.commit().await.context("cannot commit Kafka offsets")?;
         }
         let lags = consumer.lag().await.into_iter().filter_map(|(of, lag)| Some((of.partition, lag.lag?)));
         self.report(lags.collect());
@@ -135,7 +135,10 @@ fn tenant_of(config: &TopicConfig, record: &ConsumerRecord) -> anyhow::Result<Te
     let header = |name: &str| record.header_str(name).or_else(|| record.header_str(&name.to_lowercase()));
     let mut in_headers = TENANT_HEADERS.into_iter().filter_map(header);
     let in_header = in_headers.next();
-    anyhow::ensure!(in_headers.all(|other| Some(other) == in_header), "its headers name two tenants");
+    anyhow::ensure!(
+        in_headers.all(|other| Some(other) == in_header),
+        "record headers specify conflicting tenants"
+    );
     let named = in_header.or(record.key_str().filter(|_| config.format == RecordFormat::Mimir));
     Ok(named.map_or_else(|| Ok(config.tenant.clone()), TenantId::new)?)
 }
@@ -155,7 +158,7 @@ fn decode(format: RecordFormat, record: &ConsumerRecord, points: &mut Points) ->
                 .header("Version")
                 .flatten()
                 .is_none_or(|version| matches!(version[..], [0, 0, 0, 0 | 1]));
-            ensure!(is_known, "only versions 0 and 1 of Mimir's records are supported");
+            ensure!(is_known, "unsupported Mimir record version: expected 0 or 1");
             IngestFormat::RemoteWrite
         }
         RecordFormat::OtlpProto => IngestFormat::Otlp,

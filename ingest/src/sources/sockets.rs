@@ -73,7 +73,7 @@ impl Datagrams {
                 Self::Unix(socket) => socket.recv(&mut buffer).await,
             };
             match received {
-                Ok(LINE_BYTES_MAX) => permit.send(Err("a datagram has 64 KiB or more")),
+                Ok(LINE_BYTES_MAX) => permit.send(Err("datagram is 64 KiB or larger")),
                 Ok(len) => permit.send(Ok(buffer[..len].to_vec())),
                 Err(_) => tokio::time::sleep(PAUSE).await,
             }
@@ -116,7 +116,7 @@ async fn read_lines(mut stream: impl AsyncRead + Unpin, queue: mpsc::Sender<Chun
             queue.send(Ok(bytes.drain(..=before + end).collect())).await.ok()?;
         } else if bytes.len() > LINE_BYTES_MAX {
             (bytes, is_skipping) = (Vec::new(), true);
-            queue.send(Err("a line has more than 64 KiB")).await.ok()?;
+            queue.send(Err("line is longer than 64 KiB")).await.ok()?;
         }
     }
 }

@@ -6,6 +6,7 @@ use saturn_model::{Labels, Resolution, SeriesColumns, TimestampMs};
 
 use crate::annotations::Annotations;
 use crate::ast::{Binary, Expr, ExprKind, UnaryOp, ValueType};
+use crate::duration::format_duration;
 use crate::error::EvalError;
 use crate::eval::base::annotator::Annotator;
 use crate::eval::base::block::{Block, SampleBudget};
@@ -84,9 +85,10 @@ fn run(
 
 /// The warning for results that are estimated from downsampled data.
 fn approximation_warning(Resolution { period_ms, until_ms }: Resolution) -> String {
-    let (until, minutes) = (format_rfc3339(until_ms), period_ms / 60_000);
+    let (until, resolution) = (format_rfc3339(until_ms), format_duration(period_ms));
     format!(
-        "approximate: until {until}, samples are kept at a resolution of {minutes}m, and results between period boundaries are estimated"
+        "approximate result: data before {until} is downsampled to {resolution} resolution, so values \
+         between interval boundaries are estimated"
     )
 }
 

@@ -49,7 +49,7 @@ impl Parser<'_> {
         check(&expr, self.query)?;
         let text = self.expansion(function.id, args)?;
         let mut plain = self.parse_expansion(&text).map_err(|e| {
-            let message = format!("{} is too large when written out: {}", function.name, e.message);
+            let message = format!("{} is too large after expansion: {}", function.name, e.message);
             self.error(e.kind, expr.span, message)
         })?;
         set_spans(&mut plain, expr.span);
@@ -240,7 +240,7 @@ mod tests {
         for query in [nested, many, long] {
             let error = parse(&query).expect_err("too large");
             assert_eq!(error.kind, ParseErrorKind::TooLarge, "{error}");
-            assert!(error.message.starts_with("expected is too large when written out: "), "{error}");
+            assert!(error.message.starts_with("expected is too large after expansion: "), "{error}");
         }
     }
 

@@ -91,8 +91,7 @@ impl<'a> Parser<'a> {
         if self.bytes > self.limits.query_bytes_max {
             let (length, max) = (self.bytes, self.limits.query_bytes_max);
             let message = format!(
-                "query of {length} bytes is longer than the limit of {max} (tenant setting \
-                     query_bytes_max)"
+                "query of {length} bytes exceeds the limit of {max} (tenant setting query_bytes_max)"
             );
             return Err(self.error(ParseErrorKind::TooLarge, Span::default(), message));
         }

@@ -45,12 +45,16 @@ pub(crate) fn snapshot_routes() -> Router {
 }
 
 async fn no_pool(params: Params) -> Result<Response, ApiError> {
-    let pool = params.get("scrapePool").ok_or_else(|| ApiError::parameter("scrapePool", "it is missing"))?;
+    let pool =
+        params.get("scrapePool").ok_or_else(|| ApiError::parameter("scrapePool", "a value is required"))?;
     Err(ApiError::not_found(format!(
-        "there is no scrape pool {pool:?}: Saturn does not scrape, it takes what others send"
+        "scrape pool {pool:?} not found: the Saturn server does not scrape targets"
     )))
 }
 
 async fn no_snapshot() -> ApiError {
-    ApiError::not_found("Saturn makes no snapshots of blocks: copy the data directory of a stopped node")
+    ApiError::not_found(
+        "TSDB snapshots are not supported: back up with the archive (--archive.url), or copy the data \
+         directory of a stopped node",
+    )
 }

@@ -115,7 +115,7 @@ pub(crate) async fn label_values(
     let matchers = selector(&params)?;
     let names: Vec<&str> = params.all("label_names[]").collect();
     if names.is_empty() {
-        return Err(ApiError::parameter("label_names[]", "missing: name the labels"));
+        return Err(ApiError::parameter("label_names[]", "at least one label name is required"));
     }
     let of_all = CardinalityFilter { matchers: matchers.clone(), ..CardinalityFilter::default() };
     let total = count(&api, &tenant, &params, &of_all, 1).await?.series;
@@ -227,7 +227,7 @@ fn selector(params: &Params) -> Result<Vec<Matcher>, ApiError> {
 fn filtered(params: &Params, selector: &[Matcher]) -> Result<Vec<Matcher>, ApiError> {
     let alternatives: Vec<_> = params.filters()?.apply(selector).collect();
     let [matchers] = <[_; 1]>::try_from(alternatives)
-        .map_err(|_| ApiError::parameter("extra_filters[]", "this endpoint takes only one filter"))?;
+        .map_err(|_| ApiError::parameter("extra_filters[]", "this endpoint accepts only one filter"))?;
     Ok(matchers)
 }
 

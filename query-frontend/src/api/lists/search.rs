@@ -71,7 +71,7 @@ impl Search {
             terms.map(|term| if case_sensitive { term.to_owned() } else { term.to_lowercase() }).collect();
         if terms.len() > TERMS_MAX {
             return Err(ApiError::bad_data(format!(
-                "{} search[] terms are over the limit of {TERMS_MAX}",
+                "{} search[] terms exceed the limit of {TERMS_MAX}",
                 terms.len()
             )));
         }
@@ -156,7 +156,7 @@ fn order(params: &Params) -> Result<Order, ApiError> {
     let direction = params.get("sort_dir");
     match (params.get("sort_by"), direction) {
         (Some("score"), None) => Ok(Order::BestFirst),
-        (Some("score"), Some(_)) => Err(ApiError::bad_data("sort_dir only goes with sort_by=alpha")),
+        (Some("score"), Some(_)) => Err(ApiError::bad_data("sort_dir requires sort_by=alpha")),
         (None | Some("alpha"), None | Some("asc")) => Ok(Order::Ascending),
         (None | Some("alpha"), Some("dsc")) => Ok(Order::Descending),
         (None | Some("alpha"), Some(other)) => Err(unknown("sort_dir", other, "asc or dsc")),
@@ -198,7 +198,8 @@ pub(crate) async fn label_values(
     tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let label = params.get("label").ok_or_else(|| ApiError::parameter("label", "missing: name the label"))?;
+    let label =
+        params.get("label").ok_or_else(|| ApiError::parameter("label", "a label name is required"))?;
     let (results, rest) = search(&api, &tenants, &params, Some(label), "value").await?;
     lines(&params, results, rest)
 }
