@@ -79,12 +79,11 @@ impl Bucket {
     /// `Invalid` if the URL is invalid, or if the directory cannot be created.
     pub fn open(url: &str, cipher: Cipher) -> Result<Self, ArchiveError> {
         let reads = Arc::new(Semaphore::new(READS_MAX));
-        let invalid = |reason: String| {
-            ArchiveError::Invalid(format!("invalid address of the archive {url:?}: {reason}"))
-        };
+        let invalid =
+            |reason: String| ArchiveError::Invalid(format!("invalid archive URL {url:?}: {reason}"));
         let directory = |path: &std::path::Path| -> Result<Arc<dyn ObjectStore>, ArchiveError> {
             std::fs::create_dir_all(path)
-                .map_err(|error| invalid(format!("cannot create the folder: {error}")))?;
+                .map_err(|error| invalid(format!("cannot create the directory: {error}")))?;
             let store = LocalFileSystem::new_with_prefix(path).map_err(|error| invalid(error.to_string()))?;
             Ok(Arc::new(store.with_fsync(true)))
         };
@@ -98,7 +97,7 @@ impl Bucket {
             RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_MAX, backoff: BackoffConfig::default() };
         let store: Result<Arc<dyn ObjectStore>, object_store::Error> = match scheme {
             ObjectStoreScheme::Local => {
-                let path = parsed.to_file_path().map_err(|()| invalid("it is no path".into()))?;
+                let path = parsed.to_file_path().map_err(|()| invalid("not a valid path".into()))?;
                 return Ok(Self { store: directory(&path)?, cipher, reads });
             }
             ObjectStoreScheme::AmazonS3 => {
@@ -122,7 +121,7 @@ impl Bucket {
                 });
                 builder.build().map(|store| Arc::new(store) as _)
             }
-            _ => return Err(invalid("expected s3://, gs://, az://, or the path of a folder".into())),
+            _ => return Err(invalid("expected s3://, gs://, az:// or a directory path".into())),
         };
         let store = PrefixStore::new(store.map_err(|error| invalid(error.to_string()))?, prefix);
         Ok(Self { store: Arc::new(store), cipher, reads })
@@ -207,7 +206,7 @@ impl Bucket {
                 Some(None) => return writer.shutdown().await.map_err(|error| failed(error.into())),
                 None => {
                     let _ = writer.abort().await;
-                    return Err(failed("its content ended too early".into()));
+                    return Err(failed("upload data ended unexpectedly".into()));
                 }
             }
         }
@@ -226,7 +225,7 @@ impl Bucket {
             && let Ok(size) = self.size(name).await
             && size < end
         {
-            return Err(ArchiveError::corrupt(name, format!("it ends after {size} bytes")));
+            return Err(ArchiveError::corrupt(name, format!("object is truncated at {size} bytes")));
         }
         Err(ArchiveError::from_store(name, "read", error))
     }
@@ -234,7 +233,7 @@ impl Bucket {
     /// The size of an object.
     pub(crate) async fn size(&self, name: &str) -> Result<u64, ArchiveError> {
         let found = self.store.head(&Path::from(name)).await;
-        found.map(|found| found.size).map_err(|error| ArchiveError::from_store(name, "look for", error))
+        found.map(|found| found.size).map_err(|error| ArchiveError::from_store(name, "look up", error))
     }
 
     /// Lists all objects below a directory, sorted by name.

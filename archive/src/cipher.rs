@@ -77,7 +77,7 @@ impl Cipher {
         };
         kind |= ENCRYPTED;
         let mut nonce = [0; NONCE_BYTES];
-        getrandom::fill(&mut nonce).map_err(|e| unavailable("draw random bytes for", e.into()))?;
+        getrandom::fill(&mut nonce).map_err(|e| unavailable("generate a nonce for", e.into()))?;
         let location = associated_data((name, offset), kind);
         let payload = Payload { msg: content, aad: &location };
         let encrypted = key.encrypt(&XNonce::from(nonce), payload);
@@ -89,20 +89,20 @@ impl Cipher {
     /// Decodes and verifies the block that is stored at a location.
     pub(crate) fn unpack(&self, (name, offset): (&str, u64), packed: &[u8]) -> Result<Vec<u8>, ArchiveError> {
         let corrupt = |reason: &str| ArchiveError::corrupt(name, format!("{reason} (at byte {offset})"));
-        let (kind, rest) = packed.split_first().ok_or_else(|| corrupt("nothing is there"))?;
+        let (kind, rest) = packed.split_first().ok_or_else(|| corrupt("block is empty"))?;
         let content = if kind & ENCRYPTED == 0 {
             let (content, found) =
-                packed.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(|| corrupt("too little is there"))?;
+                packed.split_last_chunk::<CHECKSUM_BYTES>().ok_or_else(|| corrupt("block is truncated"))?;
             if checksum((name, offset), content) != u32::from_le_bytes(*found) {
-                return Err(corrupt("the checksum is wrong"));
+                return Err(corrupt("checksum mismatch"));
             }
             if self.encrypts() && !self.allows_unencrypted {
                 return Err(ArchiveError::Unencrypted(name.to_owned()));
             }
-            content.get(1..).ok_or_else(|| corrupt("too little is there"))?.to_vec()
+            content.get(1..).ok_or_else(|| corrupt("block is truncated"))?.to_vec()
         } else {
             let (nonce, encrypted) =
-                rest.split_first_chunk::<NONCE_BYTES>().ok_or_else(|| corrupt("too little is there"))?;
+                rest.split_first_chunk::<NONCE_BYTES>().ok_or_else(|| corrupt("block is truncated"))?;
             let location = associated_data((name, offset), *kind);
             let open = |key: &XChaCha20Poly1305| {
                 key.decrypt(&XNonce::from(*nonce), Payload { msg: encrypted, aad: &location }).ok()
@@ -111,11 +111,11 @@ impl Cipher {
                 // Check for a flipped encryption flag, so that the error does not send the operator looking
                 // for a key.
                 if self.unpack((name, offset), &[&[kind & !ENCRYPTED], rest].concat()).is_ok() {
-                    return Err(corrupt("its first byte is wrong"));
+                    return Err(corrupt("invalid block header"));
                 }
                 return Err(ArchiveError::Encrypted(name.to_owned()));
             }
-            let reason = "it was encrypted with another key, or changed";
+            let reason = "block was encrypted with another key, or modified";
             self.keys.iter().find_map(open).ok_or_else(|| corrupt(reason))?
         };
         if kind & COMPRESSED == 0 {
@@ -123,8 +123,8 @@ impl Cipher {
         }
         let size = zstd::zstd_safe::get_frame_content_size(&content).ok().flatten();
         let size = size.and_then(|size| usize::try_from(size).ok()).filter(|size| *size <= BLOCK_BYTES_MAX);
-        let size = size.ok_or_else(|| corrupt("a piece has no size, or is too large"))?;
-        zstd::bulk::decompress(&content, size).map_err(|_| corrupt("it cannot be decompressed"))
+        let size = size.ok_or_else(|| corrupt("block size is missing or too large"))?;
+        zstd::bulk::decompress(&content, size).map_err(|_| corrupt("cannot decompress block"))
     }
 }
 
@@ -185,7 +185,7 @@ mod tests {
         assert!(!packed.windows(7).any(|bytes| bytes == b"content"));
         assert_eq!(Cipher::new(&[new, old]).unpack(LOCATION, &packed).expect("unpacked"), b"content");
         for (cipher, what) in
-            [(Cipher::new(&[new]), "another key"), (Cipher::default(), "name the file with its key")]
+            [(Cipher::new(&[new]), "another key"), (Cipher::default(), "set --archive.key-file")]
         {
             let refused = cipher.unpack(LOCATION, &packed).expect_err("refused").to_string();
             assert!(refused.contains(what), "{refused}");

@@ -36,7 +36,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
         let (highest, known) = (revisions.max().unwrap_or(0), self.index.revision());
         if known < highest {
             bail!(
-                "the archive has catalogue {highest}, but this cluster knows only {known}: run `saturnctl archive restore`"
+                "archive is at catalogue revision {highest}, but this cluster only knows revision {known}: \
+                 run `saturnctl archive restore` (err-saturn-archive-restore-required)"
             );
         }
         view.record_listing(&self.index, &present);

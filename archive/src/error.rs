@@ -7,10 +7,10 @@ pub enum ArchiveError {
     #[error("{0}")]
     Invalid(String),
     /// The object does not exist.
-    #[error("the archive has no object {0}")]
+    #[error("object {0} not found in the archive")]
     NotFound(String),
     /// An object with this name already exists.
-    #[error("the archive already has an object {0}")]
+    #[error("object {0} already exists in the archive")]
     Exists(String),
     /// The object was modified, truncated, or encrypted with another key.
     #[error("{name} in the archive is damaged: {reason}")]
@@ -21,11 +21,12 @@ pub enum ArchiveError {
         reason: String,
     },
     /// The object is encrypted, but no key is configured.
-    #[error("{0} in the archive is encrypted: name the file with its key")]
+    #[error("{0} in the archive is encrypted: set --archive.key-file (err-saturn-archive-encrypted)")]
     Encrypted(String),
     /// A key is configured, but the object was written without one.
     #[error(
-        "{0} in the archive is not encrypted, so it may be forged: if the archive got its key later, set --archive.allow-unencrypted"
+        "{0} in the archive is not encrypted and cannot be authenticated: if it was written before the key \
+         was configured, set --archive.allow-unencrypted (err-saturn-archive-unencrypted)"
     )]
     Unencrypted(String),
     /// The store did not respond or rejected the request. A retry may succeed.

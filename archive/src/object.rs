@@ -106,7 +106,7 @@ impl ObjectDirectory {
         start
             .zip(end)
             .map(|(start, end)| start..end)
-            .ok_or_else(|| ArchiveError::corrupt(name, "it is too short"))
+            .ok_or_else(|| ArchiveError::corrupt(name, "object is truncated"))
     }
 
     /// Decodes the directory from its block, which begins at `offset`.
@@ -119,12 +119,12 @@ impl ObjectDirectory {
         let (mut rest, mut rows, mut at) = (&bytes[..], Vec::new(), 0_u64);
         while !rest.is_empty() {
             let row = take_row(&mut rest, at)
-                .ok_or_else(|| ArchiveError::corrupt(name, "its directory is invalid"))?;
+                .ok_or_else(|| ArchiveError::corrupt(name, "invalid object directory"))?;
             at = row.range.end;
             rows.push(row);
         }
         if at != offset {
-            return Err(ArchiveError::corrupt(name, "its directory does not fit its rows"));
+            return Err(ArchiveError::corrupt(name, "object directory does not match its rows"));
         }
         rows.sort_by(|a, b| a.key.cmp(&b.key));
         Ok(Self { rows })
@@ -133,8 +133,8 @@ impl ObjectDirectory {
     /// Reads the object's summary from its footer.
     pub(crate) fn summary(name: &str, bytes: u64, end: &[u8]) -> Result<ObjectSummary, ArchiveError> {
         let length = end.strip_suffix(&MAGIC).and_then(|rest| rest.last_chunk().copied());
-        let length =
-            length.ok_or_else(|| ArchiveError::corrupt(name, "it has no end, or is of another version"))?;
+        let length = length
+            .ok_or_else(|| ArchiveError::corrupt(name, "missing footer or unsupported format version"))?;
         Ok(ObjectSummary { bytes, directory_bytes: u64::from(u32::from_le_bytes(length)) })
     }
 

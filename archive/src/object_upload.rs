@@ -44,7 +44,7 @@ pub(crate) async fn upload(bucket: &Bucket, spec: ObjectSpec) -> anyhow::Result<
     let (name, writer) = (spec.name.clone(), ObjectWriter::new(&spec.name, bucket.cipher()));
     let built = tokio::task::spawn_blocking(move || build(&spec, writer, &parts));
     let (built, uploaded) = tokio::join!(built, bucket.upload(&name, received));
-    match (built.context("cannot make an object for the archive")?, uploaded) {
+    match (built.context("cannot build an archive object")?, uploaded) {
         (Ok(UploadOutcome::Object(object)), uploaded) => {
             Ok(uploaded.map(|()| UploadOutcome::Object(object))?)
         }
@@ -59,7 +59,7 @@ pub(crate) async fn upload(bucket: &Bucket, spec: ObjectSpec) -> anyhow::Result<
     }
 }
 
-const ENDED: &str = "the upload has ended";
+const ENDED: &str = "upload has already ended";
 
 /// Builds the object and sends its parts. The object is only created after the final `None`. Blocks.
 fn build(
@@ -69,7 +69,10 @@ fn build(
 ) -> anyhow::Result<UploadOutcome> {
     let ObjectSpec { name, engine, shard, span, replaced, deleted_through, samples_min } = spec;
     let (before, snapshot) = (engine.deleted_through(*shard), engine.snapshot(*shard));
-    ensure!([before, engine.deleted_through(*shard)] == [*deleted_through; 2], "a deletion is under way");
+    ensure!(
+        [before, engine.deleted_through(*shard)] == [*deleted_through; 2],
+        "a series deletion is in progress"
+    );
     let invalid = |reason: String| StorageError::Invalid { reason };
     let ArchivedStats { series, samples, downsampled_series, deleted } =
         snapshot.archive((span.start, span.end), replaced, |key, value| {

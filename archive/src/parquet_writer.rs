@@ -38,7 +38,7 @@ struct RowGroupBuffer {
 }
 
 fn failed(error: ParquetError) -> ArchiveError {
-    ArchiveError::Unavailable { doing: "write a table for".into(), source: error.into() }
+    ArchiveError::Unavailable { doing: "write a Parquet file".into(), source: error.into() }
 }
 
 impl<W: Write + Send> ParquetWriter<W> {

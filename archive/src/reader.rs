@@ -55,7 +55,7 @@ impl ObjectReader {
     /// `Unavailable` if the directory cannot be used.
     pub fn open(bucket: Bucket, cache_dir: PathBuf, bytes_max: u64) -> Result<Self, ArchiveError> {
         let failed = |source: std::io::Error| ArchiveError::Unavailable {
-            doing: format!("keep a cache in {} of what is", cache_dir.display()),
+            doing: format!("use cache directory {} for objects", cache_dir.display()),
             source: source.into(),
         };
         match std::fs::remove_dir_all(&cache_dir) {
@@ -185,7 +185,7 @@ impl ObjectReader {
             let mut fetched = self.bucket.ranges(name, &ranges).await?.into_iter().zip(missing);
             for found in found.iter_mut().filter(|found| found.is_none()) {
                 let (bytes, row) =
-                    fetched.next().ok_or_else(|| ArchiveError::corrupt(name, "it is too short"))?;
+                    fetched.next().ok_or_else(|| ArchiveError::corrupt(name, "object is truncated"))?;
                 self.fetched_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
                 *found = Some(self.bucket.cipher().unpack((name, row.range.start), &bytes)?);
                 self.cache_block((Arc::clone(&object), row.range.start), &bytes).await;
@@ -200,7 +200,7 @@ impl ObjectReader {
         let block = CachedBlock { path, bytes: u32::try_from(bytes.len()).unwrap_or(u32::MAX) };
         match tokio::fs::write(&block.path, bytes).await {
             Ok(()) => self.blocks.insert(key, Arc::new(block)).await,
-            Err(error) => tracing::debug!(%error, "cannot cache a piece of the archive"),
+            Err(error) => tracing::debug!(%error, "cannot write to the archive cache"),
         }
     }
 }

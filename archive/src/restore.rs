@@ -35,7 +35,7 @@ impl Catalogue {
             return Ok(Self { highest, ..Self::default() });
         };
         let catalogue: ArchiveCatalogue = serde_json::from_slice(&view.bucket().read(name).await?)
-            .with_context(|| format!("{name} is no catalogue of Saturn"))?;
+            .with_context(|| format!("{name} is not a Saturn archive catalogue"))?;
         Ok(Self { index: catalogue.index, highest })
     }
 

@@ -299,7 +299,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
             UploadOutcome::Empty => None,
             UploadOutcome::Shrunk(missing) => {
                 let cause = lost.first().map_or("the new object would be smaller", |(_, cause)| cause);
-                let reason = format!("{cause}, and the nodes lack {missing} of its samples");
+                let reason = format!("{cause}, and {missing} of its samples are no longer on the nodes");
                 self.state.rejected.insert(span, (versions, reason.clone()));
                 return Ok(Some(reason));
             }
@@ -337,7 +337,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
             let tables = tokio::task::spawn_blocking(move || {
                 parquet_export::tables(&engine, (shard, day), &archived, &tenants)
             });
-            for (tenant, table) in tables.await.context("cannot make tables for the archive")?? {
+            for (tenant, table) in tables.await.context("cannot build Parquet files for the archive")?? {
                 view.bucket().publish(&parquet_export::name(&tenant, shard, day), table).await?;
                 outdated.remove(&tenant);
             }
@@ -380,5 +380,5 @@ impl<G: ShardGroup> Archiver<'_, G> {
 /// Error for a failed index write. The write may have taken effect, so the round must end and read the
 /// entries again.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot change the index of the archive")]
+#[error("cannot update the archive index")]
 struct WriteFailed;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use saturn_model::{Selection, ShardId, TimestampMs};
+use saturn_model::{Selection, ShardId, TimestampMs, format_duration};
 use saturn_ring::{ArchiveDeletion, ArchiveIndex, ArchivedObject};
 use saturn_storage::{
     ArchiveBackend, ArchiveRows, ArchivedDay, ArchivedRow, KeyValue, StoredObject, check_archived,
@@ -164,7 +164,7 @@ impl ArchiveView {
                 Ok(counted) if counted == (object.series, object.samples) => Ok(stored),
                 Ok((_, samples)) => Err(ArchiveError::corrupt(
                     &object.name,
-                    format!("it has {samples} samples, expected {}", object.samples),
+                    format!("object has {samples} samples, expected {}", object.samples),
                 )),
                 Err(error) => Err(ArchiveError::corrupt(&object.name, error.to_string())),
             }
@@ -192,11 +192,9 @@ impl ArchiveView {
     }
 
     fn day_object(&self, shard: ShardId, day: TimestampMs) -> Result<ArchivedObject, String> {
-        self.index(shard)
-            .objects
-            .get(&ArchiveSpan::day(day.0).key())
-            .cloned()
-            .ok_or_else(|| format!("the archive has no samples of shard {shard} from {day} ms on"))
+        self.index(shard).objects.get(&ArchiveSpan::day(day.0).key()).cloned().ok_or_else(|| {
+            format!("archive has no samples of shard {shard} for the day starting at timestamp {day}")
+        })
     }
 
     /// Waits for a read from the archive, for threads that may block.
@@ -206,7 +204,10 @@ impl ArchiveView {
         reading: impl Future<Output = Result<T, ArchiveError>>,
     ) -> Result<T, String> {
         if self.failed_at.lock().is_some_and(|failed| failed.elapsed() < BACKOFF) {
-            return Err("it did not answer a moment ago".into());
+            return Err(format!(
+                "archive unavailable: a request failed within the last {}",
+                format_duration(BACKOFF)
+            ));
         }
         let read = self.runtime.block_on(async { tokio::time::timeout(limit, reading).await });
         // One corrupt object does not mean that the others are unavailable.
@@ -214,10 +215,10 @@ impl ArchiveView {
         *self.failed_at.lock() = is_unavailable.then(Instant::now);
         let read = match read {
             Ok(read) => read.map_err(|error| format_error(&error)),
-            Err(_) => Err(format!("it did not answer within {} s", limit.as_secs())),
+            Err(_) => Err(format!("archive request timed out after {}", format_duration(limit))),
         };
         read.inspect_err(|error| {
-            tracing::warn!(error, "cannot read the archive; answers lack most samples of old days")
+            tracing::warn!(error, "cannot read the archive; query results lack most archived samples")
         })
     }
 

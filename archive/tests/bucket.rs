@@ -90,6 +90,6 @@ async fn incomplete_upload_creates_no_object() {
 fn invalid_addresses_are_reported() {
     for (url, reason) in [("ftp://a/b", "ftp://a/b"), ("bucket", "bucket"), ("s3://", "s3://")] {
         let error = Bucket::open(url, Cipher::default()).expect_err("refused").to_string();
-        assert!(error.contains(reason) && error.starts_with("invalid address"), "{error}");
+        assert!(error.contains(reason) && error.starts_with("invalid archive URL"), "{error}");
     }
 }

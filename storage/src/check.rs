@@ -320,7 +320,7 @@ impl<W: CheckObserver> Checker<'_, W> {
         content: SegmentContent,
     ) -> Result<(), StorageError> {
         if !self.files.contains_key(&(segment.key.window, segment.key.segment)) {
-            let corruption = self.corruption_in(segment, "the table of the segment is missing".to_owned());
+            let corruption = self.corruption_in(segment, "segment table file is missing".to_owned());
             self.segment_corruptions.push(Corruption { series_count: segment.ordinals.len(), ..corruption });
             return Ok(());
         }
@@ -375,7 +375,7 @@ impl<W: CheckObserver> Checker<'_, W> {
         let matches_row = samples == segment.samples && bounds == (segment.first_ms, segment.last_ms);
         if all_read && !matches_row {
             let description = format!(
-                "found {samples} samples from {} to {} ms, but the row of the segment says {} from {} to \
+                "found {samples} samples from {} to {} ms, but the segment metadata records {} from {} to \
                  {} ms",
                 bounds.0, bounds.1, segment.samples, segment.first_ms, segment.last_ms
             );

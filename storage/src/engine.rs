@@ -452,7 +452,8 @@ impl Engine {
     ) -> Result<Vec<[u64; 256]>, StorageError> {
         let invalid = |reason| StorageError::Invalid { reason };
         let window = Window::of(window_start.0).filter(|window| window.start() == window_start.0);
-        let window = window.ok_or_else(|| invalid(format!("no 2 h window begins at {window_start} ms")))?;
+        let window = window
+            .ok_or_else(|| invalid(format!("timestamp {window_start} is not the start of a 2h window")))?;
         if slice_ms <= 0 || WINDOW_MS % slice_ms != 0 {
             return Err(invalid(format!("slices of {slice_ms} ms do not divide a window of {WINDOW_MS} ms")));
         }
@@ -724,7 +725,7 @@ fn validate_batch(batch: &ShardBatch) -> Result<(), StorageError> {
     if let Some(histogram) = batch.histograms.values.iter().find(|h| h.is_too_large()) {
         let buckets = histogram.positive.counts().len() + histogram.negative.counts().len();
         return invalid(format!(
-            "a native histogram of {buckets} buckets is over the limit of {BUCKETS_MAX}"
+            "native histogram with {buckets} buckets exceeds the limit of {BUCKETS_MAX}"
         ));
     }
     for (index, labels) in &batch.labels {
@@ -732,7 +733,7 @@ fn validate_batch(batch: &ShardBatch) -> Result<(), StorageError> {
         let actual = Fingerprint::of(&batch.tenant, labels.as_encoded());
         if actual != announced {
             return invalid(format!(
-                "series {labels} has fingerprint {actual}, but the request says {announced}"
+                "series {labels} has fingerprint {actual}, but the request specifies {announced}"
             ));
         }
     }

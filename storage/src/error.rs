@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use saturn_model::Labels;
+use saturn_model::{Labels, format_bytes};
 
 /// A cause of a private type (mostly RocksDB's errors).
 pub(crate) type Cause = Box<dyn Error + Send + Sync>;
@@ -20,7 +20,7 @@ pub enum StorageError {
         reason: String,
     },
     /// More series match than the caller allows. Narrow the selection.
-    #[error("the selection matches {matched} series, over the limit of {max}: select fewer series")]
+    #[error("selector matches {matched} series, exceeding the limit of {max}: select fewer series")]
     TooManySeries {
         /// Series of this shard that match and may have samples in the range.
         matched: u64,
@@ -29,8 +29,8 @@ pub enum StorageError {
     },
     /// The series that match have more samples than the caller allows. Narrow the selection or its range.
     #[error(
-        "the selected series take more than the limit of {max} bytes: select fewer series or a \
-             shorter time"
+        "selected series exceed the size limit of {}: select fewer series or a shorter time range",
+        format_bytes(*max)
     )]
     TooManyBytes {
         /// The caller's limit.
@@ -38,8 +38,10 @@ pub enum StorageError {
     },
     /// Appends arrive faster than flushes finish. Try again later.
     #[error(
-        "writes arrive faster than they can be flushed: {bytes} bytes of samples are in memory, over \
-             the limit of {max}; try again later"
+        "writes arrive faster than they can be flushed: {} of samples in memory exceeds the limit of {}; \
+         retry later (err-saturn-head-full)",
+        format_bytes(*bytes),
+        format_bytes(*max)
     )]
     Overloaded {
         /// The current size of the head in bytes.
@@ -48,8 +50,13 @@ pub enum StorageError {
         max: u64,
     },
     /// The disk is nearly full. Reads continue, and writes resume once there is space.
-    #[error("the disk is almost full: {free} bytes are free in {}, and {reserve} must stay free; writes \
-             resume once there is space", dir.display())]
+    #[error(
+        "disk is almost full: {} free in {}, but {} must stay free; writes resume when space is available \
+         (err-saturn-disk-full)",
+        format_bytes(*free),
+        dir.display(),
+        format_bytes(*reserve)
+    )]
     DiskFull {
         /// The data directory.
         dir: PathBuf,
@@ -59,7 +66,10 @@ pub enum StorageError {
         reserve: u64,
     },
     /// Another process has this data directory open.
-    #[error("data directory {} is in use by another process", dir.display())]
+    #[error(
+        "data directory {} is in use by another process (err-saturn-data-directory-locked)",
+        dir.display()
+    )]
     InUse {
         /// The data directory.
         dir: PathBuf,
@@ -69,7 +79,7 @@ pub enum StorageError {
     },
     /// A write to the WAL failed earlier, or a background thread died. Unacknowledged writes may be lost, and
     /// nothing is acknowledged any more until the process restarts. Reads continue.
-    #[error("the storage stopped accepting writes after an error, until this node restarts")]
+    #[error("storage rejects writes after an I/O error until this node restarts (err-saturn-storage-failed)")]
     Failed {
         /// The first error.
         #[source]

@@ -140,7 +140,7 @@ impl GroupLog {
     ) -> Result<(), StorageError> {
         let (done, written) = oneshot::channel();
         let writes = self.writes.as_ref().expect("there until the log is dropped");
-        let ended = || error_at(&self.path, "write to", "the thread that writes the log has stopped");
+        let ended = || error_at(&self.path, "write to", "the log writer thread has stopped");
         writes.send(Write { group, changes, sync_mode, done }).await.map_err(|_| ended())?;
         written.await.map_err(|_| ended())?.map_err(|e| error_at(&self.path, "write to", e))
     }

@@ -205,8 +205,8 @@ impl Rocks {
         match version {
             Some(version) if !(FORMAT_VERSION_MIN..=FORMAT_VERSION).contains(&version) => {
                 return Err(self.inconsistent(format!(
-                    "the data has format version {version}, but this version of saturn reads only \
-                     versions {FORMAT_VERSION_MIN} to {FORMAT_VERSION}"
+                    "unsupported data format version {version}: this version of Saturn reads versions \
+                     {FORMAT_VERSION_MIN} to {FORMAT_VERSION} (err-saturn-data-format-version)"
                 )));
             }
             version => meta.version = version,

@@ -364,7 +364,10 @@ fn storage_dir(dir: &Path) -> Result<PathBuf, StorageError> {
     let candidates = [dir.to_owned(), dir.join("storage")];
     let found = candidates.into_iter().find(|dir| dir.join("rocks").is_dir() && dir.join("wal").is_dir());
     found.ok_or_else(|| StorageError::Invalid {
-        reason: format!("{} is not a data directory: it has no directories rocks and wal", dir.display()),
+        reason: format!(
+            "{} is not a data directory: subdirectories rocks and wal are missing",
+            dir.display()
+        ),
     })
 }
 

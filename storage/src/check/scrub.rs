@@ -79,7 +79,7 @@ pub(crate) fn run_guarded(store: &Store) {
                 Err(StorageError::Closed) => return,
                 Err(error) => {
                     let error = &error as &dyn std::error::Error;
-                    tracing::error!(error, "the scrub failed; trying again at the next interval");
+                    tracing::error!(error, "scrub failed; retrying at the next interval");
                 }
             }
         }
@@ -123,7 +123,7 @@ pub(crate) fn scrub(store: &Store) -> Result<CheckReport, StorageError> {
         bytes = report.bytes,
         damage = report.corruptions.len() as u64 + report.unlisted_corruptions,
         seconds = throttle.started.elapsed().as_secs_f64(),
-        "scrub done"
+        "scrub completed"
     );
     Ok(report)
 }

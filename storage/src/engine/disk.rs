@@ -100,9 +100,9 @@ impl DiskMonitor {
         let (dir, reserve) = (self.dir.display(), self.reserve);
         match (was_full, is_full) {
             (false, true) => {
-                tracing::warn!(%dir, free, reserve, "the disk is almost full; this node refuses writes")
+                tracing::warn!(%dir, free, reserve, "disk is almost full; rejecting writes")
             }
-            (true, false) => tracing::info!(%dir, free, "the disk has room; this node takes writes again"),
+            (true, false) => tracing::info!(%dir, free, "disk space is available again; accepting writes"),
             _ => {}
         }
         metrics.disk_full.set(i64::from(is_full));

@@ -26,7 +26,7 @@ pub(crate) fn run_guarded(store: &Store) {
                 Err(StorageError::Failed { .. } | StorageError::Closed) => return,
                 Err(error) => tracing::error!(
                     error = &error as &dyn std::error::Error,
-                    "maintenance failed; trying again later"
+                    "storage maintenance failed; retrying later"
                 ),
             }
         }

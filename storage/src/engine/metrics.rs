@@ -101,7 +101,8 @@ impl Metrics {
         metrics.disk_until_full.set(f64::INFINITY);
         registry.register(
             "saturn_storage_disk_until_full_seconds",
-            "Time until the disk is full at the rate of the last day; infinite if it does not fill, and for a day after a start",
+            "Estimated time until the disk is full, from the last day's growth; +Inf if usage is not \
+             growing, and for a day after startup",
             metrics.disk_until_full.clone(),
         );
         metrics.register_counters(registry);
@@ -113,15 +114,19 @@ impl Metrics {
         let mut counter = |name: &str, help: &str, counter: &Counter| {
             registry.register(format!("saturn_storage_{name}"), help, counter.clone());
         };
-        counter("appended_samples", "Samples stored, without duplicates", &self.appended_samples);
+        counter("appended_samples", "Samples stored, excluding duplicates", &self.appended_samples);
         counter("duplicate_samples", "Samples whose timestamp was already stored", &self.duplicate_samples);
-        counter("unknown_series", "Series that needed labels in another request", &self.unknown_series);
+        counter(
+            "unknown_series",
+            "Series sent by fingerprint only that had to be resent with their labels",
+            &self.unknown_series,
+        );
         counter(
             "refused_series",
-            "New series refused because of --storage.max-series",
+            "New series rejected because of --storage.max-series",
             &self.rejected_series,
         );
-        counter("dropped_exemplars", "Exemplars dropped for newer ones", &self.dropped_exemplars);
+        counter("dropped_exemplars", "Exemplars evicted by newer ones", &self.dropped_exemplars);
         counter(
             "dropped_metadata",
             "Metadata entries dropped because their tenant has too many metrics",
@@ -138,9 +143,9 @@ impl Metrics {
             &self.wal_abandoned_log_files,
         );
         counter("wal_written_bytes", "Bytes written to the WAL", &self.wal_written_bytes);
-        counter("flushed_samples", "Samples moved from the head to RocksDB", &self.flushed_samples);
+        counter("flushed_samples", "Samples flushed from the head to RocksDB", &self.flushed_samples);
         counter("flushed_bytes", "Bytes of table files written by flushes", &self.flushed_bytes);
-        counter("flush_failures", "Flushes that failed; they are tried again", &self.flush_failures);
+        counter("flush_failures", "Failed flushes, which are retried", &self.flush_failures);
         counter("imported_samples", "Samples imported from replicas or in bulk", &self.imported_samples);
         counter("imported_bytes", "Bytes of table files written by imports", &self.imported_bytes);
         counter("merged_samples", "Samples written by compaction", &self.compacted_samples);
@@ -152,7 +157,7 @@ impl Metrics {
         );
         counter(
             "expired_segments",
-            "Segments that retention dropped, or left only a few samples of",
+            "Segments deleted or reduced to downsampled data by retention",
             &self.expired_segments,
         );
         counter(
@@ -160,13 +165,9 @@ impl Metrics {
             "Deprecated: series that retention removed from a window in which other series keep their samples",
             &self.expired_series,
         );
-        counter("maintenance_runs", "Rounds of retention and merges", &self.maintenance_runs);
-        counter("corrupt_reads", "Reads and merges that found damaged data", &self.corrupt_reads);
-        counter(
-            "archive_failures",
-            "Reads of old samples that the archive did not answer",
-            &self.archive_failures,
-        );
+        counter("maintenance_runs", "Retention and compaction runs", &self.maintenance_runs);
+        counter("corrupt_reads", "Reads and compactions that found damaged data", &self.corrupt_reads);
+        counter("archive_failures", "Failed reads of samples from the archive", &self.archive_failures);
         counter("scrub_runs", "Completed scrubs of all data on disk", &self.scrub_runs);
         counter("scrub_bytes", "Bytes of rows and pages read by scrubs", &self.scrub_bytes);
     }
@@ -177,21 +178,29 @@ impl Metrics {
         };
         gauge(
             "retention_waiting_segments",
-            "Segments whose samples are too old, but stay until a merge has kept a few of them, and until the archive has them, if there is one",
+            "Segments past their retention that are waiting to be downsampled or archived",
             &self.retention_waiting,
         );
         gauge("series", "Series in memory", &self.series);
         gauge("live_series", "Series with a sample in the last five minutes", &self.live_series);
-        let help = "Bytes of memory that cache blocks, indexes and filters of files on disk";
+        let help = "Bytes of memory used by the cache of data blocks, indexes and filters";
         gauge("block_cache_bytes", help, &self.block_cache_bytes);
         gauge("head_samples", "Samples in memory", &self.head_samples);
-        gauge("head_bytes", "Bytes of memory used by these samples", &self.head_bytes);
-        gauge("wal_failed", "1 after a failed write: no writes until a restart", &self.wal_failed);
-        gauge("disk_full", "1 while writes are refused for lack of disk space", &self.disk_full);
-        gauge("disk_free_bytes", "Bytes that are free where the data directory is", &self.disk_free_bytes);
-        gauge("disk_bytes", "Bytes of files with samples and labels, without the WAL", &self.disk_bytes);
-        gauge("disk_samples", "Samples in these files", &self.disk_samples);
-        gauge("scrub_damage", "Damaged places found by the last scrub", &self.scrub_corruptions);
+        gauge("head_bytes", "Bytes of memory used by samples in the head", &self.head_bytes);
+        gauge(
+            "wal_failed",
+            "1 if a WAL write failed; writes are rejected until the node restarts",
+            &self.wal_failed,
+        );
+        gauge("disk_full", "1 while writes are rejected because the disk is almost full", &self.disk_full);
+        gauge(
+            "disk_free_bytes",
+            "Free bytes on the file system of the data directory",
+            &self.disk_free_bytes,
+        );
+        gauge("disk_bytes", "Bytes of samples and labels on disk, excluding the WAL", &self.disk_bytes);
+        gauge("disk_samples", "Samples on disk, excluding the WAL", &self.disk_samples);
+        gauge("scrub_damage", "Corruptions found by the last scrub", &self.scrub_corruptions);
         let mut histogram = |name: &str, help: &str, histogram: &Histogram| {
             registry.register(format!("saturn_storage_{name}"), help, histogram.clone());
         };

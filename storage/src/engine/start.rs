@@ -264,8 +264,8 @@ fn replay(
     progress.enter(Phase::Wal, total);
     let known_flush = initialised.then_some(*replay_from);
     std::thread::scope(|scope| {
-        let workers =
-            Workers::start(scope, store).map_err(|e| StorageError::io("start threads to replay", dir, e))?;
+        let workers = Workers::start(scope, store)
+            .map_err(|e| StorageError::io("start WAL replay threads for", dir, e))?;
         let mut replay =
             Replay { store, dir: dir.into(), workers, progress, initialised, replay_from, done: 0 };
         wal::replay(dir, known_flush, &mut replay)

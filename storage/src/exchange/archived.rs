@@ -269,7 +269,7 @@ pub(crate) fn span_of(start: TimestampMs, end: TimestampMs) -> Result<(Window, S
     let span = [Span::Window, Span::Day].into_iter().find(of_length);
     let found = window.zip(span).filter(|(window, span)| span.first_window(*window) == *window);
     found.ok_or_else(|| StorageError::Invalid {
-        reason: format!("neither a window of 2 h nor a day goes from {start} to {end} ms"),
+        reason: format!("range {start} to {end} ms is neither a 2h window nor a day"),
     })
 }
 
@@ -335,7 +335,7 @@ impl<'r> ArchivedSeries<'r> {
             self.at += 1;
         }
         let Some(ArchivedName { tenant, labels, hash }) = self.names.get(self.next) else {
-            return if columns.is_empty() { Ok(None) } else { Err(corrupt("the names of its series")) };
+            return if columns.is_empty() { Ok(None) } else { Err(corrupt("the series labels")) };
         };
         if series_hash(Fingerprint::of(tenant, labels.as_encoded()), columns) != *hash {
             return Err(corrupt(&format!("the samples of {labels}")));
@@ -361,7 +361,7 @@ impl<'r> ArchivedSeries<'r> {
 pub(crate) fn read_names(row: &[u8]) -> Result<Vec<ArchivedName>, StorageError> {
     let (mut reader, mut names): (_, Vec<ArchivedName>) = (Reader::new(row), Vec::new());
     while !reader.is_empty() {
-        let name = read_name(&mut reader, names.last()).ok_or_else(|| corrupt("the names of its series"))?;
+        let name = read_name(&mut reader, names.last()).ok_or_else(|| corrupt("the series labels"))?;
         names.push(name);
     }
     Ok(names)

@@ -154,13 +154,13 @@ fn pack(kind: u8, payload: &[u8]) -> Vec<u8> {
 
 fn unpack(kind: u8, bytes: &[u8]) -> Result<Vec<u8>, StorageError> {
     if bytes.len() > EXPORT_BYTES_MAX {
-        let reason = format!("a chunk has {} bytes, over the limit of {EXPORT_BYTES_MAX}", bytes.len());
+        let reason = format!("chunk of {} bytes exceeds the limit of {EXPORT_BYTES_MAX}", bytes.len());
         return Err(invalid(reason));
     }
-    let short = || invalid(format!("{} bytes are too few for a chunk", bytes.len()));
+    let short = || invalid(format!("chunk is truncated at {} bytes", bytes.len()));
     let (checked, checksum) = bytes.split_last_chunk().ok_or_else(short)?;
     if crc32c::crc32c(checked) != u32::from_le_bytes(*checksum) {
-        return Err(invalid("the checksum of a chunk is wrong"));
+        return Err(invalid("chunk checksum mismatch"));
     }
     let mut reader = Reader::new(checked);
     let (actual, size) = reader.u8().zip(reader.u32()).ok_or_else(short)?;
@@ -170,7 +170,7 @@ fn unpack(kind: u8, bytes: &[u8]) -> Result<Vec<u8>, StorageError> {
     let size = usize::try_from(size).unwrap_or(usize::MAX);
     if size > PAYLOAD_BYTES_MAX {
         return Err(invalid(format!(
-            "a chunk has {size} bytes after decompression, over the limit of {PAYLOAD_BYTES_MAX}"
+            "chunk of {size} bytes after decompression exceeds the limit of {PAYLOAD_BYTES_MAX}"
         )));
     }
     let payload = lz4_flex::block::decompress(reader.rest(), size);
@@ -380,16 +380,16 @@ mod tests {
         let rejected = |bytes: &[u8]| ExportChunk::from_bytes(bytes).expect_err("refused").to_string();
         assert!(
             rejected(&vec![0; EXPORT_BYTES_MAX + 1])
-                .contains("a chunk has 1048577 bytes, over the limit of 1048576")
+                .contains("chunk of 1048577 bytes exceeds the limit of 1048576")
         );
         let bomb = pack(KIND_SAMPLES, &vec![0; PAYLOAD_BYTES_MAX + 1]);
         assert!(bomb.len() < EXPORT_BYTES_MAX);
         assert!(
-            rejected(&bomb).contains("4194305 bytes after decompression, over the limit of 4194304"),
+            rejected(&bomb).contains("4194305 bytes after decompression exceeds the limit of 4194304"),
             "{}",
             rejected(&bomb)
         );
-        assert!(rejected(&[]).contains("0 bytes are too few for a chunk"));
+        assert!(rejected(&[]).contains("chunk is truncated at 0 bytes"));
     }
 
     #[test]

@@ -179,7 +179,7 @@ impl Importer<'_> {
         store.check_disk()?;
         if let Some(other) = chunks.iter().find(|chunk| chunk.shard != self.shard.id) {
             let reason = format!(
-                "the exemplars and metadata are of shard {}, expected shard {}",
+                "exemplars and metadata belong to shard {}, expected shard {}",
                 other.shard, self.shard.id
             );
             return Err(StorageError::Invalid { reason });
@@ -237,7 +237,7 @@ impl Importer<'_> {
         };
         let series: Vec<(SeriesKey, ExportedSeries)> = archived.names().iter().map(named).collect();
         if !series.is_sorted_by(|a, b| a.0 < b.0) {
-            return Err(invalid("the archived object is damaged: its series are not in their order".into()));
+            return Err(invalid("the archived object is damaged: series are not sorted".into()));
         }
         let known_before = self.ordinals.len();
         let _no_tier_compaction = store.day_imports.read();
@@ -258,7 +258,7 @@ impl Importer<'_> {
             if !is_valid(&columns, start.0..end.0) {
                 let labels = &windows[0].1[position].row.labels;
                 return Err(invalid(format!(
-                    "samples of {labels} are outside the time of the archived object"
+                    "samples of {labels} are outside the time range of the archived object"
                 )));
             }
             let IncomingSeries { ordinal, row, .. } = &windows[0].1[position];
@@ -293,8 +293,7 @@ impl Importer<'_> {
         }
         let shard = self.shard.id;
         let reason = format!(
-            "shard {shard} has applied its deletions up to {local}, but the data to import up to \
-                 {remote}"
+            "deletion sequence mismatch: shard {shard} is at {local}, the data to import at {remote}"
         );
         Err(StorageError::Invalid { reason })
     }
@@ -461,7 +460,7 @@ impl Importer<'_> {
 
 fn too_many(shard: &Shard) -> StorageError {
     StorageError::Invalid {
-        reason: format!("shard {} cannot take new series: all its series numbers are in use", shard.id),
+        reason: format!("shard {} cannot accept new series: all series IDs are in use", shard.id),
     }
 }
 

@@ -213,7 +213,7 @@ impl<'a> ShardSnapshot<'a> {
         let mut windows = self.windows();
         if let ExportScope::Window(start) = scope {
             if start.0.rem_euclid(WINDOW_MS) != 0 {
-                let reason = format!("no 2 h window begins at {start} ms");
+                let reason = format!("timestamp {start} is not the start of a 2h window");
                 return Err(StorageError::Invalid { reason });
             }
             windows.retain(|window| *window == start);

@@ -196,7 +196,7 @@ impl Shard {
             return Ok(Some(ShardAppendResult { unknown, rejected, logged, ..ShardAppendResult::default() }));
         }
         let record = plan.encode().ok_or_else(|| StorageError::Invalid {
-            reason: format!("a batch of {} samples is too large for the log", batch.sample_count()),
+            reason: format!("batch of {} samples is too large for the WAL", batch.sample_count()),
         })?;
         wal.enqueue(record)?;
         let mut appended =

@@ -131,7 +131,7 @@ impl<'a> Scan<'a> {
                 tracing::debug!(
                     error,
                     shard = self.shard.id.0,
-                    "answering with kept samples instead of the archive's"
+                    "archive read failed; using downsampled data instead"
                 );
             }
         }

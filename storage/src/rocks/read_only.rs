@@ -47,8 +47,8 @@ impl Rocks {
         if let Some(missing) = FAMILIES.iter().find(|family| !existing.iter().any(|name| name == *family)) {
             return Err(StorageError::Invalid {
                 reason: format!(
-                    "{} was written by an older version of saturn and has no {missing:?}: start and stop \
-                     a node with it once, which adds that, then try again",
+                    "{} was written by an older version of Saturn and lacks {missing:?}: start and stop a \
+                     node on it once to upgrade it, then retry",
                     path.display()
                 ),
             });

@@ -183,7 +183,7 @@ impl SegmentReader<'_> {
         let day = Span::Day.ms();
         let (from, to) = (range.start().saturating_sub(day), range.end().saturating_add(day));
         self.each_chunk(series, |reader, at| {
-            let corrupt = |reader: &Self| reader.corrupt("kept samples are damaged");
+            let corrupt = |reader: &Self| reader.corrupt("downsampled data is damaged");
             let (first, last) = reader.page.bounds(at).ok_or_else(|| corrupt(reader))?;
             if last < from || to < first {
                 return Ok(());
@@ -201,7 +201,7 @@ impl SegmentReader<'_> {
     ) -> Result<(), StorageError> {
         self.each_chunk(series, |reader, at| {
             let timestamps: Option<Arc<[i64]>> = reader.page.times(at).map(Into::into);
-            let timestamps = timestamps.ok_or_else(|| reader.corrupt("times are damaged"))?;
+            let timestamps = timestamps.ok_or_else(|| reader.corrupt("timestamps are damaged"))?;
             let range = 0..timestamps.len();
             each(DownsampledPart { timestamps, bytes: reader.page.value_bytes(at).into(), range });
             Ok(())
@@ -263,7 +263,7 @@ impl SegmentReader<'_> {
         let times =
             self.page.times(at).map(|times| (times.len(), times.first().copied(), times.last().copied()));
         let Some((samples, Some(first), Some(last))) = times else {
-            return Err(self.corrupt("times are damaged"));
+            return Err(self.corrupt("timestamps are damaged"));
         };
         Ok(ChunkInfo { codec, samples, first_ms: first, last_ms: last, value_bytes })
     }
@@ -279,10 +279,10 @@ impl SegmentReader<'_> {
         match self.page.bounds(at) {
             Some((first, last)) if last < *range.start() || *range.end() < first => return Ok(()),
             Some(_) => {}
-            None => return Err(self.corrupt("times are damaged")),
+            None => return Err(self.corrupt("timestamps are damaged")),
         }
         let Some(times) = self.page.times(at) else {
-            return Err(self.corrupt("times are damaged"));
+            return Err(self.corrupt("timestamps are damaged"));
         };
         let from = times.partition_point(|t| t < range.start());
         let to = times.partition_point(|t| t <= range.end()).max(from);

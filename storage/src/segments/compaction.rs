@@ -221,7 +221,7 @@ fn compact_next(store: &Store, trigger: CompactionTrigger) -> Result<CompactionO
                 error = &error as &dyn std::error::Error,
                 shard = shard.0,
                 start_ms = job.scope.window.start(),
-                "cannot merge damaged data of a shard; keeping it as it is, repair it from another replica"
+                "cannot compact damaged data; leaving it unchanged, repair it from another replica"
             );
             store.metrics.corrupt_reads.inc();
             store.quarantine.lock().insert((shard, job.scope));
@@ -231,7 +231,7 @@ fn compact_next(store: &Store, trigger: CompactionTrigger) -> Result<CompactionO
                 shard = shard.0,
                 start_ms = job.scope.window.start(),
                 samples_max = SERIES_SAMPLES_MAX,
-                "keeping smaller segments: a series has too many samples for one segment of this time range"
+                "skipping compaction: a series has too many samples for one segment of this time range"
             );
             store.quarantine.lock().insert((shard, job.scope));
         }

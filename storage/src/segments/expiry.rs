@@ -81,7 +81,7 @@ fn drop_expired(store: &Store, now_ms: i64, pending: &mut PendingChecks) -> Resu
     }
     let dropped = expired?;
     if dropped > 0 {
-        tracing::info!(segments = dropped, "retention dropped old samples");
+        tracing::info!(segments = dropped, "retention deleted expired samples");
     }
     remove_obsolete_files(store)
 }

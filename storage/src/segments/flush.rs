@@ -47,7 +47,7 @@ pub(crate) fn run_guarded(store: &Store) {
                 }
                 Err(StorageError::Failed { .. } | StorageError::Closed) => return,
                 Err(error) => {
-                    tracing::error!(error = &error as &dyn std::error::Error, "flush failed; trying again");
+                    tracing::error!(error = &error as &dyn std::error::Error, "flush failed; retrying");
                     store.flush_signal.wait_to_retry();
                 }
             }
@@ -78,7 +78,7 @@ pub(crate) fn flush_locked(store: &Store, next_segment: &mut u64) -> Result<(), 
         // The samples are now stored twice; the next flush or startup removes the files.
         tracing::warn!(
             error = &error as &dyn std::error::Error,
-            "cannot remove old WAL files; the next flush tries again"
+            "cannot remove old WAL files; retrying at the next flush"
         );
     }
     Ok(())

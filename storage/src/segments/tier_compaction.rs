@@ -135,7 +135,7 @@ pub(crate) fn compact_next_span(
                     error = &error as &dyn std::error::Error,
                     shard = input.shard.id.0,
                     start_ms = job.window.start(),
-                    "cannot join damaged kept samples of a shard; keeping them as they are"
+                    "cannot compact damaged downsampled data; leaving it unchanged"
                 );
                 store.metrics.corrupt_reads.inc();
                 let scope = CompactionScope { span: Span::Days32, window: job.window };

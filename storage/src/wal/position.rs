@@ -82,7 +82,7 @@ pub(crate) fn check_position(
     let Some((log_file, offset)) = decode(&bytes) else {
         tracing::warn!(
             file = %path.display(),
-            "the saved durable position of the log is damaged; ignoring it"
+            "the saved durable position of the WAL is damaged; ignoring it"
         );
         return Ok(());
     };
@@ -92,7 +92,8 @@ pub(crate) fn check_position(
     }
     let reason = match found {
         Some(found) => format!(
-            "the log ends here, but was durable up to byte {offset}: {} bytes of acknowledged samples are lost",
+            "the WAL ends here, but was durable up to byte {offset}: {} bytes of acknowledged samples are \
+             lost",
             offset - found
         ),
         None => format!("the WAL file is missing, but was durable up to byte {offset}"),

@@ -207,8 +207,7 @@ fn replay_log_file(
     };
     if let FilePosition::Inner { end: Some(end) } = position {
         if bytes.len() < end {
-            let reason =
-                format!("the WAL file is truncated: the next one says that {end} bytes were durable");
+            let reason = format!("the WAL file is truncated: the next file records {end} durable bytes");
             return Err(corrupt(&path, bytes.len(), reason));
         }
         // The rest belongs to a failed write. If it was acknowledged, it is in the next WAL file.
@@ -237,7 +236,7 @@ fn replay_log_file(
                     cut(dir, &path, at)?;
                     tracing::info!(
                         file = %path.display(), offset = at, bytes = bytes.len() - at,
-                        "removed an incomplete, unacknowledged write from the end of the log"
+                        "removed an incomplete, unacknowledged write from the end of the WAL"
                     );
                 }
                 replayed.torn_bytes += (bytes.len() - at) as u64;
@@ -269,7 +268,9 @@ fn check_torn_tail(
     }
     match find_mark(bytes, at, salt) {
         Some(mark) => {
-            let reason = format!("a WAL record is damaged, and a mark at byte {mark} proves it was durable");
+            let reason = format!(
+                "a WAL record is damaged, although the sync marker at byte {mark} shows that it was durable"
+            );
             Err(corrupt(path, at, reason))
         }
         None => Ok(()),
@@ -288,7 +289,7 @@ fn find_mark(bytes: &[u8], at: usize, salt: u64) -> Option<usize> {
 }
 
 fn cut(dir: &Path, path: &Path, len: usize) -> Result<(), StorageError> {
-    let io = |e| StorageError::io("cut the torn tail of", path, e);
+    let io = |e| StorageError::io("truncate the incomplete last record of", path, e);
     let file = OpenOptions::new().write(true).open(path).map_err(io)?;
     file.set_len(len as u64).map_err(io)?;
     file.sync_all().map_err(io)?;

@@ -116,7 +116,7 @@ impl Wal {
         replayed: ReplayResult,
         metrics: Arc<Metrics>,
     ) -> Result<Self, StorageError> {
-        let starting = |e| StorageError::io("start the log in", &options.dir.clone(), e);
+        let starting = |e| StorageError::io("start the WAL in", &options.dir.clone(), e);
         let permit = options.queue_bytes_max.clamp(1, Semaphore::MAX_PERMITS.min(1 << 31));
         let shared = Arc::new(Shared {
             queue: Mutex::new(Queue { items: VecDeque::new(), requests: 0, state: State::Open }),
@@ -247,7 +247,7 @@ impl Wal {
         let error = self.shared.queue.lock().state.error();
         // The WAL is still open but the reply channel was dropped, so the thread has panicked.
         let dying = || StorageError::Failed {
-            source: Arc::new(io::Error::other("the thread that writes the log has stopped")),
+            source: Arc::new(io::Error::other("the WAL writer thread has stopped")),
         };
         error.unwrap_or_else(dying)
     }
@@ -283,7 +283,7 @@ impl Shared {
     fn fail(&self, error: io::Error) {
         let mut queue = self.queue.lock();
         if !matches!(queue.state, State::Failed(_)) {
-            tracing::error!(%error, "the storage stops accepting writes until this node restarts");
+            tracing::error!(%error, "storage rejects writes until this node restarts");
             queue.state = State::Failed(Arc::new(error));
         }
         // Dropping the waiters notifies them.
@@ -453,7 +453,7 @@ impl Writer {
     fn run_guarded(mut self) {
         let shared = Arc::clone(&self.shared);
         if std::panic::catch_unwind(AssertUnwindSafe(|| self.run())).is_err() {
-            shared.fail(io::Error::other("the thread that writes the log panicked"));
+            shared.fail(io::Error::other("the WAL writer thread panicked"));
         }
     }
 
@@ -594,7 +594,7 @@ impl Writer {
     fn warn_on_error(&self, saved: io::Result<()>) {
         if let Err(error) = saved {
             let file = self.shared.options.position.display();
-            tracing::warn!(%file, %error, "cannot save the durable position of the log");
+            tracing::warn!(%file, %error, "cannot save the durable position of the WAL");
         }
     }
 

@@ -67,7 +67,7 @@ fn deleted_samples_are_not_imported_from_a_lagging_replica() {
     let deletion = agreed(SHARD, 4, vec![within(&tenant("demo"), 0, 49_999)]);
     to.delete_agreed(deletion.clone()).expect("deleted");
     let refused = importer.ingest(&chunks_before).expect_err("it is from before the deletion");
-    assert!(matches!(&refused, StorageError::Invalid { reason } if reason.contains("up to 4")), "{refused}");
+    assert!(matches!(&refused, StorageError::Invalid { reason } if reason.contains("is at 4")), "{refused}");
     importer.ingest_auxiliary(&[]).expect_err("nor are notes taken");
     assert_eq!(samples(&to, SHARD), 50);
 

@@ -166,7 +166,7 @@ fn directory_of_an_earlier_version_is_read_or_names_what_is_missing() {
     ] {
         let text = error.to_string();
         assert!(matches!(error, StorageError::Invalid { .. }), "{text}");
-        assert!(text.contains("\"notes\"") && text.contains("start and stop a node with it once"), "{text}");
+        assert!(text.contains("\"notes\"") && text.contains("start and stop a node on it once"), "{text}");
     }
     Engine::open(options, &mut Registry::default()).expect("opened").close().expect("closed");
     assert!(OfflineInspector::verify(dir.path()).expect("verified").is_clean());

@@ -80,7 +80,7 @@ impl<'o> Source<'o> {
             let names = self.raw.names();
             self.next_raw = names.get(at + 1).map(ArchivedName::key);
             if self.next_raw.is_some_and(|next| next <= key) {
-                return Err(corrupt("its series in their order"));
+                return Err(corrupt("the series in sorted order"));
             }
             columns.labels = names[at].labels.clone();
             let tier_data = series.map(|series| series.tier_data).unwrap_or_default();

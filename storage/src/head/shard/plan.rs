@@ -99,6 +99,6 @@ impl Head {
 
 fn too_many_series(batch: &ShardBatch) -> StorageError {
     StorageError::Invalid {
-        reason: format!("shard {} cannot take new series: all its series numbers are in use", batch.shard),
+        reason: format!("shard {} cannot accept new series: all series IDs are in use", batch.shard),
     }
 }

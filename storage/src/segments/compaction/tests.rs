@@ -617,5 +617,5 @@ fn data_of_the_previous_version_is_opened_and_upgraded() {
     drop(engine);
     let options = EngineOptions::new(dir.path());
     let error = Engine::open(options, &mut Registry::default()).expect_err("too old").to_string();
-    assert!(error.contains("version 2, but this version of saturn reads only versions 3 to 6"), "{error}");
+    assert!(error.contains("version 2: this version of Saturn reads versions 3 to 6"), "{error}");
 }
