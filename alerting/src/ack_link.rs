@@ -51,7 +51,7 @@ impl AckLinks {
         let target = verify_token(PURPOSE, link, &self.state.cluster()?.cookie_keys());
         target.ok_or_else(|| {
             ApiError::forbidden(
-                "this link is not complete, or older than 7 days: use the newest message about the alert",
+                "link is incomplete or more than 7 days old: use the link in the latest notification",
             )
         })
     }

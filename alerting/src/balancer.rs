@@ -109,15 +109,18 @@ impl Balancer {
             ShardLoad { shard, busy: *busy, others: cluster.followers(shard) }
         });
         for (shard, node) in plan(busy, shards.collect(), loads.collect()) {
-            tracing::info!(%shard, %node, "the rules of this node take {:.0} % of its time for rules: another node \
-                takes over those in a shard", busy * 100.0);
+            tracing::info!(
+                %shard, %node,
+                "rule evaluation uses {:.0}% of this node's capacity; moving a shard's rules to another node",
+                busy * 100.0
+            );
             // This can take long if many rules are waiting to be evaluated.
             leaders[&shard].stop_gracefully().await;
             self.handed_over.lock().insert(shard, Instant::now());
             self.led_shards.unload(shard);
             if let Err(error) = cluster.call_member(node, encode_json(&AlertingRequest::Lead(shard.0))).await
             {
-                tracing::info!(%shard, %error, "cannot pass on the rules in a shard");
+                tracing::info!(%shard, %error, "cannot move the rules of a shard to another node");
                 self.handed_over.lock().remove(&shard);
             }
         }
@@ -126,7 +129,7 @@ impl Balancer {
     /// Takes over a shard that another node hands over.
     pub(crate) fn lead(&self, shard: ShardId) -> Result<(), NotReady> {
         let cluster = self.state.cluster()?;
-        tasks::spawn("take-over of a shard's Raft group", async move {
+        tasks::spawn("shard leadership transfer", async move {
             tokio::time::sleep(ELECTION_DELAY).await;
             cluster.campaign(shard).await;
         });

@@ -24,7 +24,10 @@ pub(crate) async fn clean_up(old: Arc<Evaluator>, next: Option<GroupState>) {
         let interval_ms = old.schedule.interval_ms.unsigned_abs();
         tokio::time::sleep(Duration::from_millis(2 * interval_ms)).await;
         if let Err(error) = mark_series_stale(&old).await {
-            tracing::info!(group = old.group.name, %error, "cannot end the series of deleted rules");
+            tracing::info!(
+                group = old.group.name, %error,
+                "cannot mark the series of deleted rules as stale"
+            );
         }
     }
 }
@@ -47,7 +50,7 @@ async fn resolve(old: &Evaluator, next: Option<&GroupState>) {
     {
         tracing::warn!(
             group = old.group.name, %error,
-            "cannot pass on that the alerts of removed rules are over"
+            "cannot resolve the alerts of deleted rules"
         );
     }
 }

@@ -18,9 +18,9 @@ pub(crate) enum AlertingError {
     Append(#[from] AppendError),
     #[error("this node is taking over shard {0}")]
     Loading(ShardId),
-    #[error("a stored key has an invalid tenant name: {0:?}")]
+    #[error("invalid tenant name in a stored key: {0:?}")]
     InvalidTenant(String),
-    #[error("a newer version of saturn may have stored it: {0:?}")]
+    #[error("invalid stored rule group, possibly written by a newer version of Saturn: {0:?}")]
     InvalidGroup(Vec<RuleFileError>),
     #[error("query results are incomplete")]
     IncompleteResults,
@@ -29,9 +29,9 @@ pub(crate) enum AlertingError {
     /// The built-in Alertmanager responded with this body.
     #[error("{0}")]
     AlertsRejected(serde_json::Value),
-    #[error("there is no Alertmanager")]
+    #[error("no Alertmanager is configured")]
     NoAlertmanager,
-    #[error("{url} answers {status}")]
+    #[error("{url} returned status {status}")]
     AlertmanagerStatus { url: String, status: StatusCode },
     #[error("{url}: {reason}")]
     AlertmanagerUnreachable { url: String, reason: String },

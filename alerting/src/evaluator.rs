@@ -155,7 +155,10 @@ impl Evaluator {
             let missed = self.schedule.missed(last, TimestampMs(context.now().0 - wait_ms));
             if let Some((from, to)) = missed.gap {
                 let (tenant, group) = (self.tenant(), &self.group.name);
-                tracing::warn!(%tenant, group, %from, %to, "rules were not evaluated for too long: these slots are lost");
+                tracing::warn!(
+                    %tenant, group, %from, %to,
+                    "missed rule evaluations are too old to catch up; skipping them"
+                );
             }
             let times = missed.times.len();
             context.metrics.record_catch_up(self.tenant(), times.saturating_sub(1));
@@ -168,7 +171,7 @@ impl Evaluator {
                     Ok(Err(error)) => {
                         tracing::debug!(
                             group = self.group.name, %error,
-                            "cannot evaluate a group of rules yet"
+                            "cannot evaluate rule group; retrying"
                         );
                         tokio::time::sleep(RETRY_INTERVAL).await;
                         break;
@@ -176,7 +179,10 @@ impl Evaluator {
                     // One rule must not crash the node repeatedly.
                     Err(_) => {
                         let (tenant, group) = (self.tenant(), &self.group.name);
-                        tracing::error!(%tenant, group, slot = %at, "a defect of Saturn: the rules are not evaluated at this time");
+                        tracing::error!(
+                            %tenant, group, slot = %at,
+                            "internal error: rule group evaluation panicked; skipping this evaluation"
+                        );
                     }
                 }
                 last = at;
@@ -188,7 +194,10 @@ impl Evaluator {
                     && times > 0
                 {
                     let (tenant, group) = (self.tenant(), &self.group.name);
-                    tracing::warn!(%tenant, group, %error, "cannot pass alerts on yet; trying again every second");
+                    tracing::warn!(
+                        %tenant, group, %error,
+                        "cannot send alerts to the Alertmanager; retrying every second"
+                    );
                 }
             }
             let next = self.schedule.next_after(last).0 + wait_ms - context.now().0;

@@ -188,7 +188,7 @@ impl ShardLeader {
             Arc::clone(&self.store),
             tenant.clone(),
         )?);
-        let task = TaskGuard::spawn("alerts of a tenant", Arc::clone(&tenant_store).run());
+        let task = TaskGuard::spawn("tenant Alertmanager", Arc::clone(&tenant_store).run());
         tenant_stores.insert(tenant.clone(), (Arc::clone(&tenant_store), task));
         Ok(tenant_store)
     }
@@ -228,7 +228,10 @@ impl ShardLeader {
             Ok(read) => read,
             Err(error) => {
                 // The version of Saturn that stored it accepted it. The other groups must keep running.
-                tracing::error!(tenant = %name.tenant, group = name.group, error, "cannot read a stored group of rules");
+                tracing::error!(
+                    tenant = %name.tenant, group = name.group, error,
+                    "cannot read a stored rule group"
+                );
                 self.groups.lock().insert(name, AssignedGroup { version, work: None });
                 return;
             }
@@ -236,7 +239,7 @@ impl ShardLeader {
         let (context, store, busy) =
             (Arc::clone(&self.evaluation), Arc::clone(&self.store), Arc::clone(&self.busy));
         let evaluator = Arc::new(Evaluator::new(context, store, busy, stored, group, state));
-        let task = TaskGuard::spawn("evaluation of rules", Arc::clone(&evaluator).run());
+        let task = TaskGuard::spawn("rule evaluation", Arc::clone(&evaluator).run());
         self.groups.lock().insert(name, AssignedGroup { version, work: Some((evaluator, task)) });
     }
 
@@ -284,7 +287,7 @@ impl ShardLeader {
         let text = put(format!("{prefix}text"), &stored);
         self.store.commit(entries.into_values().chain([text]).collect()).await?;
         if let Some(old) = old {
-            tasks::spawn("end of old rules", cleanup::clean_up(old, next));
+            tasks::spawn("rule cleanup", cleanup::clean_up(old, next));
         }
         self.start_group(stored, &state);
         Ok(())
@@ -320,7 +323,10 @@ impl ShardLeader {
         if !old.is_empty()
             && let Err(error) = self.store.commit(old).await
         {
-            tracing::info!(shard = %self.store.shard(), %error, "cannot remove old events of alerts yet");
+            tracing::info!(
+                shard = %self.store.shard(), %error,
+                "cannot delete old alert history; will retry"
+            );
         }
     }
 }

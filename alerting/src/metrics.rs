@@ -64,12 +64,8 @@ impl AlertingMetrics {
         let mut register = |name: &str, help: &str, counter: &Family<TenantLabel, Counter>| {
             registry.register(name, help, counter.clone());
         };
-        register("prometheus_rule_evaluations", "Evaluations of rules", &metrics.evaluations);
-        register(
-            "prometheus_rule_evaluation_failures",
-            "Evaluations of rules that failed",
-            &metrics.failures,
-        );
+        register("prometheus_rule_evaluations", "Rule evaluations", &metrics.evaluations);
+        register("prometheus_rule_evaluation_failures", "Failed rule evaluations", &metrics.failures);
         register(
             "saturn_rule_slots_incomplete",
             "Rule evaluations whose result was discarded because some shards did not respond",
@@ -80,17 +76,17 @@ impl AlertingMetrics {
             "Missed rule group evaluations that were caught up after an interruption",
             &metrics.caught_up,
         );
-        let help = "Duration of the evaluations of groups of rules";
+        let help = "Duration of rule group evaluations";
         registry.register("prometheus_rule_group_duration_seconds", help, metrics.groups.clone());
-        let help =
-            "How far the evaluation of rules is behind, of the group of the tenant that is behind most";
+        let help = "Evaluation lag of the tenant's most delayed rule group";
         registry.register("saturn_rule_lag_seconds", help, metrics.lag_seconds.clone());
-        let help = "Attempts to notify a receiver, by its kind and by result";
+        let help = "Notification attempts, by integration and result";
         registry.register("saturn_notifications", help, metrics.notifications.clone());
-        let help = "Time from the slot at which an alert fired until its first notification had arrived";
+        let help =
+            "Time from the evaluation at which an alert fired to the delivery of its first notification";
         registry.register("saturn_alert_latency_seconds", help, metrics.latency_seconds.clone());
         let help =
-            "Share of the time for the evaluation of rules that this node uses; from 0.7, it passes rules on";
+            "Fraction of this node's rule evaluation capacity in use; from 0.7, rules move to other nodes";
         registry.register("saturn_rule_busy_ratio", help, metrics.busy.clone());
         metrics
     }

@@ -42,18 +42,20 @@ pub struct AllowedNetworks(pub Vec<IpNet>);
 /// The reason why a notification cannot be sent to an address.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AddressError {
-    #[error("invalid address of a receiver: {0}")]
+    #[error("invalid receiver address: {0}")]
     InvalidUrl(String),
     #[error("cannot resolve {host}: {reason}")]
     Lookup { host: String, reason: std::io::Error },
-    #[error("{0} has no address")]
+    #[error("{0} does not resolve to any address")]
     NoAddress(String),
     #[error(
-        "{host} is {address}, a private address: --alerting.private-networks lists those to which notifications may go"
+        "{host} resolves to private address {address}: allow it with --alerting.private-networks \
+         (err-saturn-receiver-private-address)"
     )]
     PrivateHost { host: String, address: IpAddr },
     #[error(
-        "{0} is a private address: --alerting.private-networks lists those to which notifications may go"
+        "{0} is a private address: allow it with --alerting.private-networks \
+         (err-saturn-receiver-private-address)"
     )]
     Private(IpAddr),
 }
@@ -135,7 +137,7 @@ mod tests {
     async fn names_are_checked_by_their_addresses() {
         let error =
             AllowedNetworks::default().resolve("localhost", 80).await.expect_err("private").to_string();
-        assert!(error.contains("a private address: --alerting.private-networks"), "{error}");
+        assert!(error.contains(": allow it with --alerting.private-networks"), "{error}");
         let all =
             AllowedNetworks(vec!["127.0.0.0/8".parse().expect("valid"), "::1/128".parse().expect("valid")]);
         assert!(!all.resolve("localhost", 80).await.expect("allowed").is_empty());

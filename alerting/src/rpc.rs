@@ -178,7 +178,7 @@ impl AlertingClient {
         for (node, response) in self.state.cluster()?.call_members_json(request).await? {
             match response {
                 Ok(response) => responses.push(response),
-                Err(error) => missing.push(format!("no answer from {node}: {error}")),
+                Err(error) => missing.push(format!("no response from {node}: {error}")),
             }
         }
         Ok((responses, missing))

@@ -10,7 +10,7 @@ use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, AsyncSmtpTransport, AsyncTransport as _, Tokio1Executor};
 use reqwest::header::RETRY_AFTER;
 use reqwest::{Certificate, Client, ClientBuilder, Identity, Method, Proxy, redirect};
-use saturn_model::TenantId;
+use saturn_model::{TenantId, format_duration};
 use saturn_ruler::alertmanager::config::{Channel, Email, HttpClientConfig, Integration, OAuth2, TlsConfig};
 use saturn_ruler::alertmanager::notifier::DeliveryOutcome;
 use saturn_ruler::alertmanager::payloads::{
@@ -71,9 +71,9 @@ impl From<SendError> for ResponseVerdict {
 
 impl NotificationSender {
     pub(crate) fn new(networks: AllowedNetworks) -> anyhow::Result<Self> {
-        let client = builder(&networks).build().context("cannot make an HTTP client for notifications")?;
+        let client = builder(&networks).build().context("cannot create an HTTP client for notifications")?;
         let unrestricted_client =
-            Client::builder().timeout(DEFAULT_TIMEOUT).build().context("cannot make an HTTP client")?;
+            Client::builder().timeout(DEFAULT_TIMEOUT).build().context("cannot create an HTTP client")?;
         Ok(Self { networks, client, unrestricted_client })
     }
 
@@ -96,7 +96,7 @@ impl NotificationSender {
                 }
             }
             (Ok(NotificationPayload::Mail(_)), _) => {
-                SendError::permanent("only mail receivers get mails").into()
+                SendError::permanent("cannot send an email to a receiver of another type").into()
             }
             (Ok(NotificationPayload::Http(requests)), _) => {
                 let mut last =
@@ -170,15 +170,17 @@ impl NotificationSender {
         let token = serde_json::from_str::<serde_json::Value>(&body).ok();
         let token = token.and_then(|token| token["access_token"].as_str().map(str::to_owned));
         token.ok_or_else(|| {
-            SendError::retryable(format!("{} gave no token: status {status}", oauth2.token_url))
+            SendError::retryable(format!(
+                "no OAuth 2.0 token in the response from {}: status {status}",
+                oauth2.token_url
+            ))
         })
     }
 
     async fn mail(&self, email: &Email, mail: &Mail) -> Result<(), SendError> {
         let (host, port) = email.smarthost.rsplit_once(':').unwrap_or((&email.smarthost, "25"));
-        let port: u16 = port
-            .parse()
-            .map_err(|_| SendError::permanent(format!("{port:?} is no port of a mail server")))?;
+        let port: u16 =
+            port.parse().map_err(|_| SendError::permanent(format!("invalid SMTP port {port:?}")))?;
         let server = self.networks.resolve(host, port).await.map_err(SendError::permanent)?[0];
         let tls = mail_tls(email, host, port)?;
         let mut transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(server.ip().to_string())
@@ -202,7 +204,8 @@ impl NotificationSender {
         let sent =
             tokio::time::timeout(MAIL_TIMEOUT, transport.send_raw(&envelope, message.as_bytes())).await;
         let sent = sent.map_err(|_| {
-            SendError::retryable(format!("{host}:{port} did not respond within {MAIL_TIMEOUT:?}"))
+            let timeout = format_duration(MAIL_TIMEOUT);
+            SendError::retryable(format!("{host}:{port} did not respond within {timeout}"))
         })?;
         sent.map(drop)
             .map_err(|error| SendError { is_retryable: !error.is_permanent(), error: chain(&error) })
@@ -254,7 +257,7 @@ fn builder(networks: &AllowedNetworks) -> ClientBuilder {
 fn with_tls(mut builder: ClientBuilder, tls: &TlsConfig) -> Result<ClientBuilder, SendError> {
     if !tls.server_name.is_empty() {
         return Err(SendError::permanent(
-            "tls_config.server_name is not supported: use an address with the certificate's name",
+            "tls_config.server_name is not supported: use an address that matches the certificate's name",
         ));
     }
     if !tls.ca.is_empty() {

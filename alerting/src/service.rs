@@ -143,7 +143,7 @@ impl Alerting {
                 if may_load && self.led_shards.get(shard).is_none() && loading.lock().insert(leadership) {
                     let (alerting, loading) = (Arc::clone(self), Arc::clone(&loading));
                     let cluster = serving.cluster.clone();
-                    tasks::spawn("take-over of rules and alerts", async move {
+                    tasks::spawn("load rules and alerts", async move {
                         alerting.load_shard(cluster, leadership).await;
                         loading.lock().remove(&leadership);
                     });
@@ -168,7 +168,10 @@ impl Alerting {
         match ShardLeader::load(cluster, leadership, evaluation, notification).await {
             Ok(leader) => self.led_shards.insert(leader),
             Err(error) => {
-                tracing::debug!(shard = %leadership.shard, %error, "cannot take over the rules and alerts of a shard yet");
+                tracing::debug!(
+                    shard = %leadership.shard, %error,
+                    "cannot load the rules and alerts of a shard; retrying"
+                );
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }

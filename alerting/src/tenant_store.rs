@@ -17,7 +17,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use saturn_cluster::documents::{Document, Documents, RequestError, encode_reply};
 use saturn_cluster::store::{ShardStore, StoreError, key, parts, put, read, remove};
 use saturn_cluster::{encode_json, failpoints, tasks};
-use saturn_model::{ShardId, TenantId, TimestampMs};
+use saturn_model::{ShardId, TenantId, TimestampMs, format_bytes};
 use saturn_ruler::alertmanager::api::{self, ServerInfo, WriteResponse};
 use saturn_ruler::alertmanager::check::timeline;
 use saturn_ruler::alertmanager::config::AlertmanagerConfig;
@@ -270,13 +270,16 @@ impl TenantStore {
             }
         };
         if let Some(other) = group.source_tenants.iter().find(|tenant| **tenant != *self.tenant.as_str()) {
-            let text =
-                format!("source_tenants names {other:?}: rules can only read the data of their own tenant");
+            let text = format!("source_tenants contains {other:?}: rules can only query their own tenant");
             return Err(RequestError::rejected(400, text));
         }
         if text.len() > GROUP_BYTES_MAX {
-            let text =
-                format!("the group has {} bytes, over the limit of {GROUP_BYTES_MAX}: divide it", text.len());
+            let text = format!(
+                "rule group of {} exceeds the limit of {}: split it into smaller groups \
+                 (err-saturn-rule-group-limit)",
+                format_bytes(text.len() as u64),
+                format_bytes(GROUP_BYTES_MAX as u64)
+            );
             return Err(RequestError::rejected(400, text));
         }
         let group_key = (namespace, group.name);
@@ -285,7 +288,10 @@ impl TenantStore {
         if old.is_none() && live >= GROUPS_MAX {
             return Err(RequestError::rejected(
                 400,
-                format!("the tenant has {live} groups of rules, which is the limit"),
+                format!(
+                    "tenant has reached the limit of {live} rule groups: merge or delete groups \
+                     (err-saturn-rule-group-limit)"
+                ),
             ));
         }
         self.documents().check_space()?;
@@ -349,7 +355,8 @@ impl TenantStore {
         let bytes = acknowledgement.by.len() + acknowledgement.comment.len();
         if bytes > ACKNOWLEDGEMENT_BYTES_MAX {
             let text = format!(
-                "name and comment have {bytes} bytes, over the limit of {ACKNOWLEDGEMENT_BYTES_MAX}: shorten them"
+                "name and comment total {bytes} bytes, exceeding the limit of {ACKNOWLEDGEMENT_BYTES_MAX}: \
+                 shorten them"
             );
             return Err(RequestError::rejected(400, text));
         }
@@ -374,8 +381,8 @@ impl TenantStore {
         let count = events.len();
         if count == 0 {
             let text = match acknowledgement.alerts {
-                AlertSelection::Selected(selector) => format!("no alert fires that {selector} selects"),
-                AlertSelection::Group(_) => "these alerts are over".to_owned(),
+                AlertSelection::Selected(selector) => format!("no firing alert matches {selector}"),
+                AlertSelection::Group(_) => "these alerts are already resolved".to_owned(),
             };
             return Err(RequestError::rejected(404, text));
         }
@@ -443,7 +450,10 @@ impl TenantStore {
                 () = self.notifier_changed.notified() => {}
             }
             if let Err(error) = self.flush().await {
-                tracing::debug!(tenant = %self.tenant, %error, "this node does not notify for a tenant any more");
+                tracing::debug!(
+                    tenant = %self.tenant, %error,
+                    "this node stopped sending notifications for a tenant"
+                );
                 return;
             }
         }
@@ -486,7 +496,7 @@ impl TenantStore {
                 let sending = AssertUnwindSafe(sender.send(integration, delivery, context));
                 sending.catch_unwind().await.unwrap_or_else(|_| ResponseVerdict {
                     outcome: DeliveryOutcome::Failed,
-                    error: Some("a defect of Saturn; the log has more".into()),
+                    error: Some("internal error: see the node's log".into()),
                 })
             }
             None => ResponseVerdict {
@@ -499,7 +509,7 @@ impl TenantStore {
         metrics.record_notification(&target.kind, &verdict, || latency_ms(delivery, now));
         if let Some(error) = &verdict.error {
             let (tenant, receiver) = (&self.tenant, &target.receiver);
-            tracing::warn!(%tenant, receiver, kind = target.kind, error, "a notification did not arrive");
+            tracing::warn!(%tenant, receiver, kind = target.kind, error, "notification delivery failed");
         }
         let mut state = self.state.lock().await;
         let changes = state.notifier.record_outcome(now, &delivery.id, &verdict.outcome);
@@ -508,7 +518,8 @@ impl TenantStore {
         {
             tracing::info!(
                 tenant = %self.tenant, %error,
-                "the result of a notification could not be stored: the next owner may send it again, with the same key"
+                "cannot store the result of a notification; the next shard leader may resend it with the \
+                 same idempotency key"
             );
         }
         failpoints::hit("notification: settled");
@@ -538,7 +549,10 @@ impl TenantStore {
                 match self.context.client.assign(shard, groups.clone()).await {
                     Ok(()) => groups,
                     Err(error) => {
-                        tracing::info!(tenant = %self.tenant, %error, "cannot hand out new rules yet; trying again");
+                        tracing::info!(
+                            tenant = %self.tenant, %error,
+                            "cannot assign new rule groups to their shards; retrying"
+                        );
                         Vec::new()
                     }
                 }
@@ -598,7 +612,10 @@ fn active_config(
         Ok(config) => Arc::new(config),
         Err(error) => {
             // The version of Saturn that stored it accepted it.
-            tracing::error!(%tenant, %error, "cannot read the stored Alertmanager configuration: using the default");
+            tracing::error!(
+                %tenant, %error,
+                "cannot read the stored Alertmanager configuration: using the default"
+            );
             Arc::clone(&context.fallback)
         }
     }

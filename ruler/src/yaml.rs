@@ -146,8 +146,10 @@ impl Builder {
                 return self.add(node, anchor);
             }
             Event::Alias { anchor_id, .. } => {
-                let unknown =
-                    || YamlError { at, text: "an alias cannot be inside of what it repeats".into() };
+                let unknown = || YamlError {
+                    at,
+                    text: "recursive alias: an anchor cannot contain an alias to itself".into(),
+                };
                 let node = self.anchors.get(anchor_id).cloned().ok_or_else(unknown)?;
                 self.count(&node, at)?;
                 return self.add(node, 0);
@@ -169,7 +171,7 @@ impl Builder {
         let (bytes, depth) = node.size();
         self.bytes += bytes;
         let text = if self.bytes > self.bytes_max {
-            format!("the document holds more than {} MiB, aliases written out", self.bytes_max >> 20)
+            format!("document is larger than {} MiB with aliases expanded", self.bytes_max >> 20)
         } else if self.open.len() + depth > DEPTH_MAX {
             format!("more than {DEPTH_MAX} levels of nesting")
         } else {

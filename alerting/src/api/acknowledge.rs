@@ -20,7 +20,7 @@ const POLICY: &str =
     "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; frame-ancestors 'none'";
 
 fn link(params: &Params) -> Result<&str, ApiError> {
-    params.get("link").ok_or_else(|| ApiError::parameter("link", "it is missing"))
+    params.get("link").ok_or_else(|| ApiError::parameter("link", "a value is required"))
 }
 
 /// `GET /-/acknowledge`: the alerts of the link, and a form.
@@ -52,11 +52,11 @@ pub(crate) async fn submit(
     params: Params,
 ) -> Result<Response, ApiError> {
     let target = alerting.notification.links.target(link(&params)?)?;
-    let by = params.get("by").ok_or_else(|| ApiError::parameter("by", "your name is missing"))?;
+    let by = params.get("by").ok_or_else(|| ApiError::parameter("by", "a name is required"))?;
     let until = acknowledgement_end(&alerting, &params)?;
     let acknowledgement = AcknowledgeRequest {
         alerts: AlertSelection::Group(target.group),
-        by: format!("{by} (by a link)"),
+        by: format!("{by} (via link)"),
         comment: params.get("comment").unwrap_or_default().to_owned(),
         until,
     };
@@ -66,7 +66,8 @@ pub(crate) async fn submit(
     }
     let until = clock::rfc3339(until.0);
     let text = format!(
-        "Thank you, {by}. Saturn repeats no message about these alerts until {until}. It tells when they are over.\n"
+        "Acknowledged by {by}. Repeat notifications for these alerts are paused until {until}. Resolved \
+         notifications are still sent.\n"
     );
     Ok(text.into_response())
 }

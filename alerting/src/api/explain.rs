@@ -30,7 +30,7 @@ pub(crate) async fn explain_alert(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let required = |name| params.get(name).ok_or_else(|| ApiError::parameter(name, "it is missing"));
+    let required = |name| params.get(name).ok_or_else(|| ApiError::parameter(name, "a value is required"));
     let (namespace, group_name, name) = (required("namespace")?, required("group")?, required("rule")?);
     let end = params.time("end")?.unwrap_or(alerting.now());
     let start = params.time("start")?.unwrap_or(TimestampMs(end.0 - DEFAULT_RANGE_MS));
@@ -38,8 +38,11 @@ pub(crate) async fn explain_alert(
     let mut found = groups
         .into_iter()
         .filter(|(stored, group)| stored.name.namespace == namespace && group.name == group_name);
-    let missing =
-        || ApiError::not_found(format!("there is no alert {name} in group {group_name} of {namespace}"));
+    let missing = || {
+        ApiError::not_found(format!(
+            "alerting rule {name} not found in group {group_name} of namespace {namespace}"
+        ))
+    };
     let (_, mut group) = found.next().ok_or_else(missing)?;
     group.rules.retain(|rule| rule.name == name && matches!(rule.kind, RuleKind::Alerting(_)));
     group.rules.truncate(1);
@@ -52,7 +55,7 @@ pub(crate) async fn explain_alert(
     let first = schedule.at_or_before(TimestampMs(start.0 - alert.for_ms - alert.keep_firing_for_ms));
     if (end.0 - first.0) / schedule.interval_ms > EVALUATIONS_MAX {
         let text = format!(
-            "the range has more than {EVALUATIONS_MAX} evaluations of this rule: choose a shorter one"
+            "time range covers more than {EVALUATIONS_MAX} evaluations of this rule: select a shorter range"
         );
         return Err(ApiError::bad_data(text));
     }

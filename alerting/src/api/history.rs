@@ -53,13 +53,13 @@ pub(crate) async fn annotate(
     caller: Caller,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let text = params.get("text").ok_or_else(|| ApiError::parameter("text", "it is missing"))?;
+    let text = params.get("text").ok_or_else(|| ApiError::parameter("text", "a value is required"))?;
     let labels = labels(&params)?;
     let bytes: usize =
         text.len() + labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
     if bytes > ANNOTATION_BYTES_MAX {
         let text = format!(
-            "text and labels have {bytes} bytes, over the limit of {ANNOTATION_BYTES_MAX}: shorten them"
+            "text and labels total {bytes} bytes, exceeding the limit of {ANNOTATION_BYTES_MAX}: shorten them"
         );
         return Err(ApiError::bad_data(text));
     }
@@ -74,7 +74,7 @@ fn labels(params: &Params) -> Result<BTreeMap<String, String>, ApiError> {
         let (name, value) = text.split_once('=')?;
         Some((name.to_owned(), value.to_owned()))
     };
-    let wrong = |text| ApiError::parameter("label", &format!("expected NAME=VALUE, not {text:?}"));
+    let wrong = |text| ApiError::parameter("label", &format!("expected NAME=VALUE, found {text:?}"));
     params.all("label").map(|text| pair(text).ok_or_else(|| wrong(text))).collect()
 }
 
@@ -135,7 +135,7 @@ pub(crate) async fn acknowledge(
     params: Params,
 ) -> Result<Response, ApiError> {
     let selector = params.get("match").ok_or_else(|| {
-        ApiError::parameter("match", "expected a selector of alerts, such as {alertname=\"Down\"}")
+        ApiError::parameter("match", "expected an alert selector, such as {alertname=\"Down\"}")
     })?;
     let acknowledgement = AcknowledgeRequest {
         alerts: AlertSelection::Selected(selector.to_owned()),

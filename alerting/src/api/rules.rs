@@ -103,8 +103,8 @@ fn late_samples_warning(counts: &DelayHistogram) -> Option<String> {
     let percent = late_percent(counts);
     (percent >= LATE_PERCENT_MAX).then(|| {
         format!(
-            "{percent:.0} % of the latest write requests held samples that were 30 seconds old or more, which rules do not \
-             wait for: look at the clocks and the queues of the senders, or set query_offset for these rules"
+            "{percent:.0}% of recent write requests contained samples at least 30s old, which rule \
+             evaluations miss: check the clients' clocks and queues, or set query_offset for these rules"
         )
     })
 }

@@ -42,7 +42,7 @@ impl UnhealthyRules {
                     ("rule_group", &name.group),
                     ("namespace", &name.namespace),
                 ];
-                let summary = format!("Nobody knows whether {} holds: its rule has no result", rule.name);
+                let summary = format!("Rule {} cannot be evaluated, so its state is unknown", rule.name);
                 let annotations = [("summary", summary.as_str()), ("description", reason)];
                 OutgoingAlert::new(labels, annotations, unhealthy.since, TimestampMs(ends_at))
             };
@@ -58,9 +58,9 @@ impl UnhealthyRules {
                 }
                 RuleHealth::New | RuleHealth::Ok => {
                     let unhealthy = self.0.remove(&index).filter(|unhealthy| unhealthy.last_sent.is_some());
-                    alerts.extend(
-                        unhealthy.map(|unhealthy| alert(&unhealthy, at.0, "The rule has results again.")),
-                    );
+                    alerts.extend(unhealthy.map(|unhealthy| {
+                        alert(&unhealthy, at.0, "The rule is evaluating successfully again.")
+                    }));
                 }
             }
         }
@@ -94,7 +94,7 @@ mod tests {
         assert_eq!(sent(5, failed()), ["many-to-many"]);
         assert!(sent(6, failed()).is_empty());
         assert_eq!(sent(20, failed()), ["many-to-many"]);
-        assert_eq!(sent(21, RuleHealth::Ok), ["The rule has results again."]);
+        assert_eq!(sent(21, RuleHealth::Ok), ["The rule is evaluating successfully again."]);
         assert!(sent(22, RuleHealth::Ok).is_empty() && sent(23, failed()).is_empty());
     }
 }

@@ -33,7 +33,7 @@ pub fn warnings(config: &AlertmanagerConfig) -> Vec<String> {
         warnings.push(format!("no route uses receiver {:?}", receiver.name));
     }
     for receiver in config.receivers.iter().filter(|receiver| receiver.integrations.is_empty()) {
-        warnings.push(format!("receiver {:?} notifies nobody", receiver.name));
+        warnings.push(format!("receiver {:?} has no integrations and sends no notifications", receiver.name));
     }
     let mut intervals = BTreeSet::new();
     for route in tree.routes() {
@@ -44,8 +44,8 @@ pub fn warnings(config: &AlertmanagerConfig) -> Vec<String> {
     let waits: BTreeSet<i64> = tree.routes().iter().map(|route| route.group_wait_ms).collect();
     if let Some(wait) = waits.last().filter(|wait| **wait > GROUP_WAIT_MS_SHORT) {
         warnings.push(format!(
-            "group_wait {}: a first notification can leave {} after the sample that breaks a threshold; with group_wait {} it \
-             is {}",
+            "group_wait {}: the first notification can be sent up to {} after the sample that crosses a \
+             threshold; group_wait {} reduces this to {}",
             format_duration(*wait),
             format_duration(DETECTION_DELAY_MS + wait),
             format_duration(GROUP_WAIT_MS_SHORT),
@@ -56,8 +56,9 @@ pub fn warnings(config: &AlertmanagerConfig) -> Vec<String> {
         if rule.source_matchers.is_empty() || rule.target_matchers.is_empty() {
             let name =
                 if rule.name.is_empty() { format!("{}", index + 1) } else { format!("{:?}", rule.name) };
-            warnings
-                .push(format!("inhibit rule {name} has no matchers on one side: every alert matches there"));
+            warnings.push(format!(
+                "inhibit rule {name} has no source or no target matchers, so that side matches every alert"
+            ));
         }
     }
     warnings
@@ -71,7 +72,7 @@ fn repeat_warning(route: &RouteNode) -> Option<String> {
     let is_far = (real - repeat) * 10 >= repeat;
     (repeat % interval != 0 || is_far).then(|| {
         format!(
-            "repeat_interval {} is looked at every group_interval {} only: repeats come every {}",
+            "repeat_interval {} is only checked every group_interval ({}), so notifications repeat every {}",
             format_duration(repeat),
             format_duration(interval),
             format_duration(real),

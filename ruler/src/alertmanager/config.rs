@@ -9,10 +9,11 @@
 
 use std::collections::BTreeSet;
 
+use saturn_model::format_bytes;
 use saturn_promql::quote;
 
 use super::intervals::NamedInterval;
-use super::yaml::{self, Decoder, KeyStatus};
+use super::yaml::{self, Decoder, KeyStatus, Step};
 use crate::yaml::Node;
 
 mod common;
@@ -21,7 +22,7 @@ mod receivers;
 mod route;
 mod unsupported;
 
-pub use super::yaml::InvalidConfig;
+pub use super::yaml::{ErrorLocation, InvalidConfig};
 pub use common::{BasicAuth, Credential, HttpClientConfig, OAuth2, Secret, TlsConfig};
 pub use global::GlobalConfig;
 pub use receivers::{
@@ -73,10 +74,8 @@ impl AlertmanagerConfig {
     /// Parses and validates a configuration as Alertmanager does.
     pub fn parse(text: &str) -> Result<Self, InvalidConfig> {
         if text.len() > CONFIG_BYTES_MAX {
-            let size = text.len();
-            return Err(InvalidConfig(format!(
-                "the configuration has {size} bytes: expected {CONFIG_BYTES_MAX} at most"
-            )));
+            let (size, limit) = (format_bytes(text.len() as u64), format_bytes(CONFIG_BYTES_MAX as u64));
+            return Err(InvalidConfig(format!("configuration of {size} exceeds the limit of {limit}")));
         }
         let root = yaml::parse(text).map_err(InvalidConfig)?;
         let root = root.filter(|root| !root.is_null());
@@ -85,15 +84,30 @@ impl AlertmanagerConfig {
         Self::decode(&mut decoder, &root).map_err(InvalidConfig)
     }
 
+    /// Finds the line and the key of the error that [`parse`](Self::parse) returns for `text`, because most
+    /// of Alertmanager's messages have neither. Returns `None` if there is no error, or if it is a syntax
+    /// error or concerns the whole document.
+    pub fn locate_error(text: &str) -> Option<ErrorLocation> {
+        if text.len() > CONFIG_BYTES_MAX {
+            return None;
+        }
+        let root = yaml::parse(text).ok()??;
+        let mut decoder = Decoder::default();
+        Self::decode(&mut decoder, &root).err()?;
+        decoder.location(&root)
+    }
+
     fn decode(decoder: &mut Decoder, root: &Node) -> Result<Self, String> {
         let document = Document::decode(decoder, root)?;
         decoder.finish()?;
         let Document { global, route, inhibit_rules, mut receivers, mute_intervals, intervals, templates } =
             document;
         let global = global.unwrap_or_default();
+        decoder.path = vec![Step::key("global")];
         global.check()?;
         let mut names = BTreeSet::new();
-        for receiver in &mut receivers {
+        for (index, receiver) in receivers.iter_mut().enumerate() {
+            decoder.path = vec![Step::key("receivers"), Step::Index(index)];
             if !names.insert(receiver.name.clone()) {
                 return Err(format!("notification config name {} is not unique", quote(&receiver.name)));
             }
@@ -101,18 +115,24 @@ impl AlertmanagerConfig {
                 integration.inherit(&global)?;
             }
         }
+        decoder.path = vec![Step::key("route")];
         let route = route.ok_or("no routes provided")?;
         route.check_root()?;
-        route.check_receivers(&names)?;
+        route.check_receivers(&names, &mut decoder.path)?;
         let mut interval_names = BTreeSet::new();
-        for (kind, list) in [("mute time interval", &mute_intervals), ("time interval", &intervals)] {
-            for interval in list {
+        for (kind, key, list) in [
+            ("mute time interval", "mute_time_intervals", &mute_intervals),
+            ("time interval", "time_intervals", &intervals),
+        ] {
+            for (index, interval) in list.iter().enumerate() {
+                decoder.path = vec![Step::key(key), Step::Index(index)];
                 if !interval_names.insert(interval.name.clone()) {
                     return Err(format!("{kind} {} is not unique", quote(&interval.name)));
                 }
             }
         }
-        route.check_intervals(&interval_names)?;
+        decoder.path = vec![Step::key("route")];
+        route.check_intervals(&interval_names, &mut decoder.path)?;
         if route.continues {
             return Err("cannot have continue in root route".to_owned());
         }
@@ -130,9 +150,10 @@ impl AlertmanagerConfig {
             for integration in &receiver.integrations {
                 if let Channel::Unsupported(UnsupportedChannel { kind, .. }) = &integration.channel {
                     errors.push(format!(
-                        "receiver {:?} uses {kind}_configs, which Saturn does not deliver: use webhook_configs, email_configs, \
-                         slack_configs, pagerduty_configs, opsgenie_configs, msteams_configs, msteamsv2_configs, \
-                         telegram_configs or discord_configs",
+                        "receiver {:?} uses {kind}_configs, which Saturn does not support: use \
+                         webhook_configs, email_configs, slack_configs, pagerduty_configs, \
+                         opsgenie_configs, msteams_configs, msteamsv2_configs, telegram_configs or \
+                         discord_configs",
                         receiver.name
                     ));
                 }
@@ -140,7 +161,7 @@ impl AlertmanagerConfig {
         }
         for (key, line) in &self.files {
             errors.push(format!(
-                "line {line}: {key} names a file: write the value itself into the configuration"
+                "line {line}: {key} refers to a file, which is not supported: set the value inline"
             ));
         }
         errors

@@ -106,7 +106,7 @@ pub fn render(
         Channel::Telegram(telegram) => vec![chats::telegram(telegram, &render)?],
         Channel::Discord(discord) => vec![chats::discord(discord, &render)?],
         Channel::Unsupported(other) => {
-            return Err(PayloadError::Invalid(format!("Saturn does not deliver to {}_configs", other.kind)));
+            return Err(PayloadError::Invalid(format!("{}_configs is not supported", other.kind)));
         }
     };
     Ok(NotificationPayload::Http(
@@ -135,8 +135,10 @@ fn template_data(delivery: &Delivery, context: RenderContext<'_>) -> TemplateDat
         data.route_labels.retain(|name, value| notification.route_labels.get(name) == Some(value));
     }
     if delivery.notifications.len() > 1 {
-        data.notification_reason =
-            format!("{} groups in one message: too many for one each", delivery.notifications.len());
+        data.notification_reason = format!(
+            "{} groups combined into one notification to limit the number of notifications",
+            delivery.notifications.len()
+        );
     }
     data
 }
@@ -178,7 +180,7 @@ impl Renderer<'_> {
     /// Expands a secret template. Errors reveal nothing of its content.
     fn secret(&self, field: &'static str, credential: &Credential) -> Result<Secret, PayloadError> {
         let text = self.text(field, credential.value.reveal()).map_err(|_| {
-            PayloadError::Invalid(format!("cannot expand the template of {field}, which is secret"))
+            PayloadError::Invalid(format!("cannot expand the template of secret field {field}"))
         })?;
         if text.trim().is_empty() {
             return Err(PayloadError::Invalid(format!("{field} cannot be empty")));
@@ -224,7 +226,7 @@ impl Renderer<'_> {
 impl HttpRequest {
     fn post(url: Secret, body: &impl Serialize) -> Result<Self, PayloadError> {
         let body = to_go_json(body)
-            .map_err(|error| PayloadError::Invalid(format!("cannot write the body: {error}")))?;
+            .map_err(|error| PayloadError::Invalid(format!("cannot encode the request body: {error}")))?;
         Ok(Self {
             method: "POST",
             url,

@@ -5,6 +5,7 @@
 //! collected and reported together, and any other error stops decoding immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use saturn_promql::{parse_duration, quote};
 
@@ -17,6 +18,34 @@ const BYTES_MAX: usize = 16 << 20;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidConfig(pub String);
+
+/// The location of an error in a configuration, displayed as `line 7 (receivers[0].name)`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ErrorLocation {
+    /// The one-based line number.
+    pub line: usize,
+    /// The path of the key, such as `receivers[0].webhook_configs[0].url`.
+    pub key: String,
+}
+
+impl fmt::Display for ErrorLocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {} ({})", self.line, self.key.escape_debug())
+    }
+}
+
+/// One element of the path from the root of a document to a node.
+#[derive(Clone, Debug)]
+pub(crate) enum Step {
+    Key(String),
+    Index(usize),
+}
+
+impl Step {
+    pub(crate) fn key(name: &str) -> Self {
+        Self::Key(name.to_owned())
+    }
+}
 
 /// The value of a scalar under the type resolution of YAML 1.1.
 #[derive(Clone, Debug, PartialEq)]
@@ -122,6 +151,10 @@ pub(crate) enum KeyStatus {
 #[derive(Debug, Default)]
 pub(crate) struct Decoder {
     errors: Vec<String>,
+    /// The path of the first of `errors`.
+    first_error: Option<Vec<Step>>,
+    /// The path of the node that is being decoded or validated. An error leaves it at the invalid node.
+    pub(crate) path: Vec<Step>,
     /// The ids of the nodes that hold secrets.
     pub(crate) secrets: BTreeSet<usize>,
     /// Keys that refer to files, with their line numbers.
@@ -132,11 +165,41 @@ pub(crate) struct Decoder {
 
 impl Decoder {
     /// Fails with all collected errors as one message, if there are any.
-    pub(crate) fn finish(&self) -> Result<(), String> {
+    pub(crate) fn finish(&mut self) -> Result<(), String> {
         if self.errors.is_empty() {
             return Ok(());
         }
+        self.path = self.first_error.take().unwrap_or_default();
         Err(format!("yaml: unmarshal errors:\n  {}", self.errors.join("\n  ")))
+    }
+
+    /// Follows the path of the last error as far as it exists in the document.
+    pub(crate) fn location(&self, root: &Node) -> Option<ErrorLocation> {
+        let (mut node, mut line, mut key) = (root, None, String::new());
+        for step in &self.path {
+            let child = match (step, &node.value) {
+                (Step::Key(name), Value::Map(entries)) => {
+                    let entry = entries.iter().find(|(found, _)| found.text() == name.as_str());
+                    entry.map(|(found, value)| (value, found.at.line, format!(".{name}")))
+                }
+                (Step::Index(index), Value::List(items)) => {
+                    items.get(*index).map(|item| (item, item.at.line, format!("[{index}]")))
+                }
+                _ => None,
+            };
+            let Some((child, child_line, segment)) = child else { break };
+            (node, line) = (child, Some(child_line));
+            key.push_str(&segment);
+        }
+        Some(ErrorLocation { line: line?, key: key.trim_start_matches('.').to_owned() })
+    }
+
+    /// Records an error that does not stop decoding.
+    fn record(&mut self, message: String) {
+        if self.errors.is_empty() {
+            self.first_error = Some(self.path.clone());
+        }
+        self.errors.push(message);
     }
 
     /// Records a type error for a node.
@@ -159,7 +222,7 @@ impl Decoder {
             Value::Scalar { .. } => format!(" `{text}`"),
             _ => String::new(),
         };
-        self.errors.push(format!("line {}: cannot unmarshal {tag}{displayed} into {expected}", node.at.line));
+        self.record(format!("line {}: cannot unmarshal {tag}{displayed} into {expected}", node.at.line));
     }
 
     /// Calls `read` for each key and value of a map, in document order. Returns `true` if the map is present
@@ -177,15 +240,16 @@ impl Decoder {
             }
             return Ok(false);
         };
-        let mut seen = BTreeSet::new();
+        let (mut seen, depth) = (BTreeSet::new(), self.path.len());
         for (key, value) in entries {
             let name = key.text();
+            self.path.push(Step::key(name));
             if !seen.insert(name) {
-                self.errors
-                    .push(format!("line {}: field {name} already set in type {type_name}", key.at.line));
+                self.record(format!("line {}: field {name} already set in type {type_name}", key.at.line));
             } else if read(self, name, value)? == KeyStatus::Unknown {
-                self.errors.push(format!("line {}: field {name} not found in type {type_name}", key.at.line));
+                self.record(format!("line {}: field {name} not found in type {type_name}", key.at.line));
             }
+            self.path.truncate(depth);
         }
         Ok(self.errors.len() == before)
     }
@@ -198,7 +262,15 @@ impl Decoder {
         mut read: impl FnMut(&mut Self, &Node) -> Result<T, String>,
     ) -> Result<Vec<T>, String> {
         match &node.value {
-            Value::List(items) => items.iter().map(|item| read(self, item)).collect(),
+            Value::List(items) => {
+                let (mut values, depth) = (Vec::new(), self.path.len());
+                for (index, item) in items.iter().enumerate() {
+                    self.path.push(Step::Index(index));
+                    values.push(read(self, item)?);
+                    self.path.truncate(depth);
+                }
+                Ok(values)
+            }
             _ => {
                 if !node.is_null() {
                     self.wrong_type(node, type_name);

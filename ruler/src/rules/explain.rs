@@ -116,9 +116,9 @@ impl AlertCondition {
         rule: &AlertingOptions,
     ) -> String {
         match &state.health {
-            RuleHealth::Failed(reason) => return format!("the rule failed, so nothing changes: {reason}"),
+            RuleHealth::Failed(reason) => return format!("evaluation failed, state unchanged: {reason}"),
             RuleHealth::Incomplete { missing, .. } => {
-                return format!("data is missing, so nothing changes: {missing}");
+                return format!("data is incomplete, state unchanged: {missing}");
             }
             RuleHealth::New | RuleHealth::Ok => {}
         }

@@ -92,8 +92,8 @@ impl<'a> RuleLinter<'a> {
             let (range, interval) = (format_duration(range_ms), format_duration(self.interval_ms));
             let wanted = format_duration(4 * self.interval_ms);
             format!(
-                "{name} over {range} needs two samples, but with one every {interval} there is often only one; \
-                 use {wanted} or more"
+                "{name} over {range} needs two samples, but at an interval of {interval} the range often \
+                 contains only one; use {wanted} or more"
             )
         })
     }
@@ -103,9 +103,10 @@ fn check_alert(group: &RuleGroup, rule: &Rule, interval_ms: i64) -> Vec<String> 
     let RuleKind::Alerting(alerting) = &rule.kind else { return Vec::new() };
     let mut found = Vec::new();
     for (name, _) in group.labels_of(rule).into_iter().filter(|(_, text)| prints_value(text)) {
-        let harm = if alerting.for_ms > 0 { ", which begins to wait for `for` again" } else { "" };
+        let harm = if alerting.for_ms > 0 { " and restarts the `for` duration" } else { "" };
         found.push(format!(
-            "label {name:?} contains the value, so each new value is a new alert{harm}; use an annotation"
+            "label {name:?} contains the sample value, so each new value creates a new alert{harm}; use an \
+             annotation"
         ));
     }
     if alerting.for_ms > 0 && alerting.for_ms < interval_ms {
@@ -137,8 +138,8 @@ fn check_forecast(call: &Call) -> Option<String> {
     is_short.then(|| {
         let range = format_duration(range_ms);
         format!(
-            "predict_linear looks further ahead than twice the {range} it has seen, which gives many false alerts; \
-             use a range of at least half the horizon"
+            "predict_linear extrapolates more than twice its range of {range}, which causes false alerts; \
+             use a range of at least half the prediction horizon"
         )
     })
 }
@@ -197,7 +198,10 @@ mod tests {
     #[test]
     fn warns_about_values_in_labels() {
         assert_warns("alert: A, expr: up, labels: {v: '{{ $value | humanize }}'}", "annotation");
-        assert_warns("alert: A, expr: up, for: 5m, labels: {v: '{{- .Value }}'}", "wait for `for` again");
+        assert_warns(
+            "alert: A, expr: up, for: 5m, labels: {v: '{{- .Value }}'}",
+            "restarts the `for` duration",
+        );
         let harmless = "alert: A, expr: up, labels: {v: '{{ if gt $value 5.0 }}page{{ end }}', w: $value}";
         assert_eq!(warnings(harmless), [""; 0]);
     }
@@ -223,7 +227,10 @@ mod tests {
 
     #[test]
     fn warns_about_forecasts_from_short_ranges() {
-        assert_warns("alert: A, expr: 'predict_linear(x[1h], 4 * 3600) < 0'", "at least half the horizon");
+        assert_warns(
+            "alert: A, expr: 'predict_linear(x[1h], 4 * 3600) < 0'",
+            "at least half the prediction horizon",
+        );
         assert_eq!(warnings("alert: A, expr: 'predict_linear(x[2h], 4 * 3600) < 0'"), [""; 0]);
     }
 }

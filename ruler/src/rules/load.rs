@@ -157,7 +157,7 @@ impl Decoder {
     fn any_mapping<'a>(&mut self, node: &'a Node) -> Vec<Entry<'a>> {
         let Value::Map(pairs) = &node.value else {
             if !node.is_null() {
-                self.add_error(node.at, "expected keys with values");
+                self.add_error(node.at, "expected a mapping (key: value)");
             }
             return Vec::new();
         };
@@ -165,7 +165,7 @@ impl Decoder {
         for (key, value) in pairs {
             let (at, name) = (key.at, if key.is_null() { "" } else { key.text() });
             if !matches!(key.value, Value::Scalar { .. }) {
-                self.add_error(at, "a key must be a text");
+                self.add_error(at, "key must be a string");
             } else if let Some(line) = seen.get(name) {
                 self.add_error(at, format!("key {name:?} is already set at line {line}"));
             } else {
@@ -192,7 +192,7 @@ impl Decoder {
             _ if node.is_null() => String::new(),
             Value::Scalar { text, .. } => text.clone(),
             _ => {
-                self.add_error(node.at, "expected a text");
+                self.add_error(node.at, "expected a string");
                 String::new()
             }
         }
@@ -233,7 +233,7 @@ impl Decoder {
         match text.parse::<i64>() {
             Ok(number) => usize::try_from(number).unwrap_or(0),
             Err(_) => {
-                self.add_error(at, format!("expected a whole number, found {text:?}"));
+                self.add_error(at, format!("expected an integer, found {text:?}"));
                 0
             }
         }

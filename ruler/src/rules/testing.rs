@@ -112,7 +112,7 @@ pub fn parse_test_file(text: &str) -> Result<TestFile, String> {
     }
     let options = serde_saphyr::options! { with_snippet: false };
     let file = serde_saphyr::from_str_with_options(text, options);
-    let mut file: TestFile = file.map_err(|error| error.to_string())?;
+    let mut file: TestFile = file.map_err(|error| describe_yaml_error(&error))?;
     if file.evaluation_interval_ms == 0 {
         file.evaluation_interval_ms = MINUTE_MS;
     }
@@ -128,6 +128,29 @@ pub fn parse_test_file(text: &str) -> Result<TestFile, String> {
     }
 }
 
+/// Words a deserialization error like the errors of rule files.
+fn describe_yaml_error(error: &serde_saphyr::Error) -> String {
+    use serde_saphyr::{Error, MessageFormatter as _, UserMessageFormatter};
+
+    let message = match error.original_error() {
+        Error::NullIntoString { .. } => "expected a string, found no value".to_owned(),
+        Error::Unexpected { expected: "mapping start", .. } => "expected a mapping (key: value)".to_owned(),
+        Error::Unexpected { expected: "sequence start", .. } => "expected a list".to_owned(),
+        Error::Unexpected { expected: "string scalar", .. } => "expected a single value".to_owned(),
+        Error::InvalidScalar { ty: "boolean", .. } => "expected true or false".to_owned(),
+        Error::InvalidScalar { .. } => "expected a number".to_owned(),
+        Error::SerdeUnknownField { field, expected, .. } => {
+            format!("unknown key {field:?}: expected one of {}", expected.join(", "))
+        }
+        Error::SerdeMissingField { field, .. } => format!("missing required key {field:?}"),
+        other => UserMessageFormatter.format_message(other).into_owned(),
+    };
+    match error.location() {
+        Some(location) => format!("line {}: {message}", location.line()),
+        None => message,
+    }
+}
+
 fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
     parse_duration(&String::deserialize(from)?).map_err(serde::de::Error::custom)
 }
@@ -140,7 +163,7 @@ fn timestamp<'de, D: Deserializer<'de>>(from: D) -> Result<TimestampMs, D::Error
     }
     let seconds = text.parse::<f64>().ok().filter(|seconds| seconds.abs() < 1e12);
     let seconds = seconds.ok_or_else(|| {
-        let text = format!("start_timestamp {text:?} is neither RFC 3339 nor a number of seconds");
+        let text = format!("invalid start_timestamp {text:?}: expected RFC 3339 or Unix seconds");
         serde::de::Error::custom(text)
     })?;
     #[expect(clippy::cast_possible_truncation, reason = "the range was checked above")]

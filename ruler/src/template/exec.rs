@@ -61,7 +61,7 @@ impl Output {
             Self::Text(buffer) => buffer,
             Self::Html(writer) => writer.buffer(),
         };
-        if buffer.is_full() { Err("writes too much text".into()) } else { Ok(()) }
+        if buffer.is_full() { Err("template output exceeds the size limit".into()) } else { Ok(()) }
     }
 }
 

@@ -128,7 +128,11 @@ impl Meter {
     /// Charges steps to the budget. Fails if the budget is exhausted.
     pub(super) fn charge(&self, steps: usize) -> Result<(), String> {
         self.steps.set(self.steps.get().saturating_add(steps as u64));
-        if self.steps.get() > STEPS_MAX { Err(format!("takes more than {STEPS_MAX} steps")) } else { Ok(()) }
+        if self.steps.get() > STEPS_MAX {
+            Err(format!("template exceeds the limit of {STEPS_MAX} execution steps"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Enters one nesting level. Fails if that exceeds the depth limit. The caller must call `leave`

@@ -124,7 +124,7 @@ impl Environment for NotificationEnvironment<'_> {
     }
 
     fn query(&self, _: &str) -> Result<Value, String> {
-        Err("notifications run no queries".into())
+        Err("queries are not supported in notification templates".into())
     }
 
     fn route_label(&self, name: &str) -> Result<String, String> {

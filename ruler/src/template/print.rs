@@ -6,6 +6,8 @@ mod verbs;
 
 use std::rc::Rc;
 
+use saturn_model::format_bytes;
+
 use super::limits::OUTPUT_BYTES_MAX;
 use super::time::{format_duration, month_name, weekday_name};
 use super::value::{IntegerKind, ListKind, Map, MapKind, Struct, StructKind, Value};
@@ -45,7 +47,7 @@ impl Buffer {
     /// Returns the string, or an error if the limit was exceeded.
     pub(super) fn finish(self) -> Result<String, String> {
         if self.is_full {
-            Err(format!("a text has more than {OUTPUT_BYTES_MAX} bytes"))
+            Err(format!("string exceeds the limit of {}", format_bytes(OUTPUT_BYTES_MAX as u64)))
         } else {
             Ok(self.text)
         }

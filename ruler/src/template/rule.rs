@@ -123,7 +123,7 @@ impl Environment for RuleEnvironment<'_> {
     }
 
     fn route_label(&self, _: &str) -> Result<String, String> {
-        Err("rules have no routes".into())
+        Err("route labels are not available in rule templates".into())
     }
 }
 

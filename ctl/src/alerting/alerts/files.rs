@@ -8,11 +8,13 @@ use clap::Args;
 use saturn_ruler::alertmanager::config::AlertmanagerConfig;
 use serde::{Deserialize, Serialize};
 
+use crate::terminal::output::print_stderr;
+
 #[derive(Args)]
 pub(crate) struct ConfigFiles {
-    /// Configuration file of Alertmanager, or what `config get` or Mimir gives.
+    /// Alertmanager configuration file, or the output of `config get` or Mimir's configuration API.
     pub(super) file: PathBuf,
-    /// File with templates, besides those that the key `templates` names. Repeat it for further ones.
+    /// Template file, in addition to those listed under `templates`. Can be repeated.
     #[arg(long, value_name = "FILE")]
     template: Vec<PathBuf>,
 }
@@ -27,7 +29,7 @@ pub(super) struct ConfigBundle {
 }
 
 fn read_string(path: &Path) -> anyhow::Result<String> {
-    String::from_utf8(crate::read(path)?).with_context(|| format!("{} is no text", path.display()))
+    String::from_utf8(crate::read(path)?).with_context(|| format!("{} is not valid UTF-8", path.display()))
 }
 
 impl ConfigFiles {
@@ -37,19 +39,32 @@ impl ConfigFiles {
         let has_templates = bundle.is_some();
         let mut texts =
             bundle.unwrap_or(ConfigBundle { alertmanager_config: text, template_files: BTreeMap::new() });
-        let config = AlertmanagerConfig::parse(&texts.alertmanager_config)
-            .with_context(|| format!("{} is invalid", self.file.display()))?;
+        let config = AlertmanagerConfig::parse(&texts.alertmanager_config).with_context(|| {
+            let file = self.file.display();
+            match AlertmanagerConfig::locate_error(&texts.alertmanager_config) {
+                Some(location) if has_templates => {
+                    format!("alertmanager_config in {file} is invalid at {location}")
+                }
+                Some(location) => format!("{file} is invalid at {location}"),
+                None => format!("{file} is invalid"),
+            }
+        })?;
         let mut paths = self.template.clone();
         for pattern in config.templates.iter().filter(|_| !has_templates) {
             let pattern = self.file.with_file_name(pattern).display().to_string();
-            for path in glob::glob(&pattern).with_context(|| format!("templates: {pattern}"))? {
-                paths.push(path?);
+            let matches =
+                glob::glob(&pattern).with_context(|| format!("invalid templates path {pattern}"))?;
+            let matches = matches.collect::<Result<Vec<_>, _>>()?;
+            // Alertmanager accepts such a path too, so it is not an error.
+            if matches.is_empty() {
+                print_stderr(&format!("warning: templates path {pattern} matches no file\n"));
             }
+            paths.extend(matches);
         }
         for path in paths {
             let (name, text) = (path.file_name().unwrap_or_default().to_string_lossy(), read_string(&path)?);
             let known = texts.template_files.entry(name.to_string()).or_insert_with(|| text.clone());
-            ensure!(*known == text, "two files with templates have the name {name}: rename one");
+            ensure!(*known == text, "two template files are named {name}: rename one");
         }
         Ok((config, texts))
     }

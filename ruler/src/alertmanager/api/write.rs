@@ -97,7 +97,7 @@ pub fn post_alerts(notifier: &Notifier, body: &Value, now: TimestampMs) -> Write
     let items = match body {
         Value::Array(items) if items.len() <= ALERTS_MAX => items,
         Value::Array(items) => {
-            let text = format!("the request has {} alerts: expected {ALERTS_MAX} at most", items.len());
+            let text = format!("request has {} alerts, exceeding the limit of {ALERTS_MAX}", items.len());
             return ApiResponse::bad_request(text).into();
         }
         _ => {

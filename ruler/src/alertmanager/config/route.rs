@@ -7,7 +7,7 @@ use saturn_promql::quote;
 
 use super::super::go_compat::compile_anchored;
 use super::super::matchers::{LabelSet, Matcher, MatcherSyntax, parse_matchers};
-use super::super::yaml::{Decoder, KeyStatus};
+use super::super::yaml::{Decoder, KeyStatus, Step};
 use crate::yaml::Node;
 
 /// A route as configured. Unset values are inherited from the parent route.
@@ -121,16 +121,40 @@ impl Route {
         Ok(())
     }
 
-    pub(super) fn check_receivers(&self, names: &BTreeSet<String>) -> Result<(), String> {
-        self.routes.iter().try_for_each(|route| route.check_receivers(names))?;
+    /// Runs `check` on each child route. After an error, `path` leads to the invalid route.
+    fn check_children(
+        &self,
+        path: &mut Vec<Step>,
+        check: impl Fn(&Self, &mut Vec<Step>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let depth = path.len();
+        for (index, route) in self.routes.iter().enumerate() {
+            path.extend([Step::key("routes"), Step::Index(index)]);
+            check(route, path)?;
+            path.truncate(depth);
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_receivers(
+        &self,
+        names: &BTreeSet<String>,
+        path: &mut Vec<Step>,
+    ) -> Result<(), String> {
+        self.check_children(path, |route, path| route.check_receivers(names, path))?;
         if self.receiver.is_empty() || names.contains(&self.receiver) {
             return Ok(());
         }
+        path.push(Step::key("receiver"));
         Err(format!("undefined receiver {} used in route", quote(&self.receiver)))
     }
 
-    pub(super) fn check_intervals(&self, names: &BTreeSet<String>) -> Result<(), String> {
-        self.routes.iter().try_for_each(|route| route.check_intervals(names))?;
+    pub(super) fn check_intervals(
+        &self,
+        names: &BTreeSet<String>,
+        path: &mut Vec<Step>,
+    ) -> Result<(), String> {
+        self.check_children(path, |route, path| route.check_intervals(names, path))?;
         let mut used = self.active_time_intervals.iter().chain(&self.mute_time_intervals);
         match used.find(|name| !names.contains(*name)) {
             Some(name) => Err(format!("undefined time interval {} used in route", quote(name))),
@@ -200,7 +224,7 @@ fn matchers(decoder: &mut Decoder, node: &Node) -> Result<Vec<Matcher>, String> 
         if parse_matchers(&line, MatcherSyntax::Utf8).as_ref() != Ok(&read) {
             let suggested: Vec<String> = read.iter().map(Matcher::to_string).collect();
             let warning = format!(
-                "line {}: matcher {line:?} has the old form: write {}",
+                "line {}: matcher {line:?} uses deprecated syntax: write {}",
                 node.at.line,
                 suggested.join(",")
             );

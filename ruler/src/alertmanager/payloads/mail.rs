@@ -36,11 +36,11 @@ pub(super) fn render(email: &Email, render: &Renderer<'_>) -> Result<Mail, Paylo
     let (from, to) = (render.text("from", &email.from)?, render.text("to", &email.to)?);
     let sender = addresses(&from);
     let [sender] = sender.as_slice() else {
-        return Err(PayloadError::Invalid(format!("from must be exactly one address, not {from:?}")));
+        return Err(PayloadError::Invalid(format!("from must be exactly one address, found {from:?}")));
     };
     let recipients = addresses(&to);
     if recipients.is_empty() {
-        return Err(PayloadError::Invalid(format!("to has no address: {to:?}")));
+        return Err(PayloadError::Invalid(format!("to contains no address: {to:?}")));
     }
     let mut headers = vec![("From".to_owned(), from), ("To".to_owned(), to)];
     let mut subject = render.text("subject", r#"{{ template "email.default.subject" . }}"#);

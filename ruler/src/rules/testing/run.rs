@@ -175,7 +175,7 @@ impl<'a> Runner<'a> {
             for (rule, state) in group.rules.iter().zip(&state.rules) {
                 if let RuleHealth::Failed(reason) = &state.health {
                     let time = format_duration(self.now.0 - self.test.start.0);
-                    errors.push(TestFailure::of(format!("rule {} fails at {time}: {reason}", rule.name)));
+                    errors.push(TestFailure::of(format!("rule {} failed at {time}: {reason}", rule.name)));
                 }
             }
             if self.explain == Explain::Yes {

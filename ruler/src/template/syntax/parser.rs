@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use saturn_model::format_bytes;
+
 use super::lexer::{Lexer, Token, TokenKind};
 use super::literal;
 use super::node::{Branch, Command, Definition, Keyword, Node, Operand, Pipe, Source, Term};
@@ -19,8 +21,9 @@ pub(in crate::template) fn parse(
 ) -> Result<Vec<Definition>, String> {
     if text.len() > SOURCE_BYTES_MAX {
         return Err(format!(
-            "template: {name}: the text has {} bytes: at most {SOURCE_BYTES_MAX}",
-            text.len()
+            "template: {name}: source of {} exceeds the limit of {}",
+            format_bytes(text.len() as u64),
+            format_bytes(SOURCE_BYTES_MAX as u64)
         ));
     }
     let source = Arc::new(Source { name: name.into(), text: text.into() });

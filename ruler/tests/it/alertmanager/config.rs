@@ -104,9 +104,27 @@ receivers:
 ";
     let config = AlertmanagerConfig::parse(text).expect("Alertmanager reads it");
     let refusals = config.unsupported_features();
-    assert!(refusals[0].starts_with("receiver \"a\" uses pushover_configs, which Saturn does not deliver"));
-    assert_eq!(refusals[1], "line 5: url_file names a file: write the value itself into the configuration");
+    assert!(refusals[0].starts_with("receiver \"a\" uses pushover_configs, which Saturn does not support"));
+    assert_eq!(
+        refusals[1],
+        "line 5: url_file refers to a file, which is not supported: set the value inline"
+    );
     assert!(!format!("{config:?}").contains("secret-path"), "{config:?}");
     assert!(config.to_yaml().contains("- url: \"<secret>\""), "{}", config.to_yaml());
     AlertmanagerConfig::parse(config.to_yaml()).expect("what is shown can be read again");
+}
+
+#[test]
+fn errors_are_located_by_line_and_key() {
+    let locate = |text: &str| AlertmanagerConfig::locate_error(text).map(|location| location.to_string());
+    let valid = "receivers:\n- name: a\nroute:\n  receiver: a\n";
+    assert_eq!(locate(valid), None);
+    for (more, expected) in [
+        ("  routes:\n  - receiver: a\n  - receiver: b\n", "line 7 (route.routes[1].receiver)"),
+        ("  group_wait: soon\n", "line 5 (route.group_wait)"),
+        ("  group_wiat: 1s\n", "line 5 (route.group_wiat)"),
+        ("global:\n  slack_api_url: example\n", "line 6 (global.slack_api_url)"),
+    ] {
+        assert_eq!(locate(&format!("{valid}{more}")).as_deref(), Some(expected));
+    }
 }

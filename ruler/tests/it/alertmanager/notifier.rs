@@ -208,7 +208,7 @@ fn config_check_shows_the_notification_timeline() {
     let warnings = warnings(&config);
     assert_eq!(
         warnings,
-        ["repeat_interval 15s is looked at every group_interval 6s only: repeats come every 18s"]
+        ["repeat_interval 15s is only checked every group_interval (6s), so notifications repeat every 18s"]
     );
 }
 

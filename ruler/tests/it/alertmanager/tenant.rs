@@ -39,7 +39,7 @@ alertmanager_config: |
         "pushover_configs: [{user_key: k, token: t}]",
     );
     let error = TenantAlertmanagerConfig::parse(&refused, TimestampMs(0))
-        .expect_err("Saturn does not deliver it")
+        .expect_err("Saturn does not support it")
         .to_string();
-    assert!(error.contains("receiver \"a\" uses pushover_configs, which Saturn does not deliver"), "{error}");
+    assert!(error.contains("receiver \"a\" uses pushover_configs, which Saturn does not support"), "{error}");
 }
