@@ -17,7 +17,7 @@ use crate::{read, time};
 
 #[derive(Args)]
 pub(crate) struct AgentsArgs {
-    /// Tenant to ask for; without one, the node's default tenant.
+    /// Tenant to use. Defaults to the node's default tenant.
     #[arg(long, env = "SATURN_TENANT", value_name = "NAME", global = true)]
     tenant: Option<String>,
     #[command(subcommand)]
@@ -26,69 +26,71 @@ pub(crate) struct AgentsArgs {
 
 #[derive(Default, Args)]
 struct AgentFilter {
-    /// Only agents with this tag, label or fact, as NAME=VALUE. Repeat it for further ones.
-    #[arg(long = "label", value_name = "TEXT")]
+    /// Select only agents with this tag, label or host fact. Repeatable.
+    #[arg(long = "label", value_name = "NAME=VALUE")]
     labels: Vec<String>,
 }
 
 #[derive(Subcommand)]
 enum AgentsCommand {
-    /// List the agents, those with trouble first. This is the default.
+    /// List the agents, unhealthy ones first. This is the default command.
     #[command(alias = "list")]
     Ls(AgentFilter),
     /// List the agents that have missed two heartbeats.
     Silent(AgentFilter),
-    /// Show all that is known about an agent.
+    /// Show the details of an agent.
     Show {
-        /// Name of the agent: the label instance of its host.
+        /// Name of the agent, which is the `instance` label of its host.
         name: String,
     },
-    /// Set tags, which select remote configurations and become labels of alerts about silent hosts.
+    /// Set tags on an agent. Tags select remote configurations and are added as labels to alerts about silent
+    /// hosts.
     Tag {
         /// Name of the agent.
         name: String,
-        /// NAME=VALUE; NAME= removes a tag.
+        /// Tags as NAME=VALUE. An empty value (NAME=) removes the tag.
         #[arg(required = true)]
         tags: Vec<String>,
     },
-    /// Forget a host that is gone for good, so that it does not count as silent.
+    /// Remove a decommissioned host from the inventory, so that it is not reported as silent.
     Retire {
         /// Name of the agent.
         name: String,
     },
-    /// Configure agents from here.
+    /// Manage the remote configurations of agents.
     #[command(subcommand)]
     Config(ConfigCommand),
 }
 
 #[derive(Subcommand)]
 enum ConfigCommand {
-    /// List the remote configurations, and how far each has come.
+    /// List the remote configurations and their rollout progress.
     Ls,
     /// Print the latest version of a remote configuration.
     Get {
         /// Name of the configuration.
         name: String,
     },
-    /// Roll out a configuration: to one agent, then to 1 %, 10 % and all. It stops by itself if agents refuse it.
+    /// Roll out a configuration in stages: one agent, 1%, 10%, then all. The rollout stops if agents reject
+    /// it.
     #[command(after_help = "\
 Example:
   saturnctl agents config set databases postgres.yml --label role=db")]
     Set {
         /// Name of the configuration.
         name: String,
-        /// File with the keys and jobs that replace those of the agents.
+        /// YAML file with the settings and scrape jobs that override those of the agents.
         file: PathBuf,
         #[command(flatten)]
         filter: AgentFilter,
-        /// How long each step lasts at least.
+        /// Minimum duration of each rollout stage.
         #[arg(long, value_name = "DURATION", default_value = "10m")]
         step: String,
-        /// Offer it to all agents at once. Each still goes back by itself.
+        /// Roll out to all agents at once. Each agent still rolls back automatically on failure.
         #[arg(long)]
         at_once: bool,
     },
-    /// Delete a remote configuration. Its agents go back to their own files.
+    /// Delete a remote configuration. Its agents revert to their local configuration.
     Delete {
         /// Name of the configuration.
         name: String,
@@ -123,15 +125,15 @@ fn problems(agent: &AgentReport) -> impl Iterator<Item = String> {
         .heartbeat
         .refused
         .iter()
-        .map(|rejected| format!("refused {}: {}", rejected.id, rejected.reason));
+        .map(|rejected| format!("rejected {}: {}", rejected.id, rejected.reason));
     agent.heartbeat.problems.iter().cloned().chain(rejected)
 }
 
 const COLUMNS: [&str; 7] =
-    ["NAME", "LAST SEEN", "TARGETS UP", "WAITING SAMPLES", "CLOCK", "CONFIGURATION", "TAGS"];
+    ["NAME", "LAST SEEN", "TARGETS UP", "PENDING SAMPLES", "CLOCK OFFSET", "CONFIGURATION", "TAGS"];
 
 fn row(agent @ AgentReport { heartbeat, .. }: &AgentReport) -> Vec<String> {
-    let seen = format!("{} s ago", (time::now_ms() - agent.last_seen_ms).max(0) / 1000);
+    let seen = format!("{}s ago", (time::now_ms() - agent.last_seen_ms).max(0) / 1000);
     vec![
         heartbeat.name.clone(),
         if agent.is_silent {
@@ -145,10 +147,10 @@ fn row(agent @ AgentReport { heartbeat, .. }: &AgentReport) -> Vec<String> {
             heartbeat.targets_up.saturating_add(heartbeat.targets_down)
         ),
         heartbeat.waiting_samples.to_string(),
-        format!("{:+} ms", heartbeat.clock_offset_ms),
+        format!("{:+}ms", heartbeat.clock_offset_ms),
         [
             heartbeat.running.as_deref().unwrap_or("local"),
-            if heartbeat.is_on_probation { " on probation" } else { "" },
+            if heartbeat.is_on_probation { " (trial period)" } else { "" },
         ]
         .concat(),
         pairs(&agent.tags),
@@ -162,7 +164,7 @@ fn list(FleetReport { agents, total, silent, .. }: &FleetReport) -> String {
         .flat_map(|agent| problems(agent).map(|text| format!("{}: {text}\n", agent.heartbeat.name)))
         .collect();
     let cut = if agents.len() < *total {
-        format!("; {} are shown, choose others with --label", agents.len())
+        format!("; showing {}, filter with --label", agents.len())
     } else {
         String::new()
     };
@@ -196,11 +198,11 @@ fn configs(all: &[ConfigReport]) -> String {
     };
     let reasons: String = all
         .iter()
-        .filter_map(|one| Some(format!("\n{} stopped because of {}\n", one.id, one.reason.as_ref()?)))
+        .filter_map(|one| Some(format!("\nrollout of {} stopped: {}\n", one.id, one.reason.as_ref()?)))
         .collect();
     printable(
         format_table(
-            &["CONFIGURATION", "FOR", "ROLLOUT", "RUNNING", "FAILED", "BY"],
+            &["CONFIGURATION", "SELECTOR", "ROLLOUT", "RUNNING", "FAILED", "BY"],
             &all.iter().map(row).collect::<Vec<_>>(),
         ) + &reasons,
     )
@@ -223,7 +225,7 @@ pub(crate) async fn run(api: &ApiClient, args: &AgentsArgs, output: Output) -> a
         }
         AgentsCommand::Show { name } => {
             let found = report(&[("label", format!("instance={name}"))]).await?.agents.pop();
-            output.print(&found.with_context(|| format!("there is no agent {name:?}"))?, show)?;
+            output.print(&found.with_context(|| format!("agent {name:?} not found"))?, show)?;
         }
         AgentsCommand::Tag { name, tags } => {
             send(
@@ -249,8 +251,8 @@ pub(crate) async fn run(api: &ApiClient, args: &AgentsArgs, output: Output) -> a
             )?;
         }
         AgentsCommand::Config(ConfigCommand::Set { name, file, filter, step, at_once }) => {
-            let text =
-                String::from_utf8(read(file)?).with_context(|| format!("{} is no text", file.display()))?;
+            let text = String::from_utf8(read(file)?)
+                .with_context(|| format!("{} is not valid UTF-8 text", file.display()))?;
             let stored = send(
                 Method::POST,
                 path("configs", name, &filter.with(&[("step", step), ("at_once", &at_once.to_string())])),

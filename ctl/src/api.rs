@@ -21,10 +21,10 @@ const TIMEOUT: Duration = Duration::from_secs(130);
 /// Timeout of a connection attempt. It includes the TLS handshake, which can take seconds on a busy host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// Whose data a command is about.
+/// The tenant that a command applies to.
 #[derive(Args)]
 pub(crate) struct TenantArg {
-    /// Tenant to ask for; without one, the node's default tenant.
+    /// Tenant to use. Defaults to the node's default tenant.
     #[arg(long, value_name = "NAME", env = "SATURN_TENANT")]
     tenant: Option<String>,
 }
@@ -135,7 +135,8 @@ impl ApiClient {
             authorization.unwrap_or_else(|| operator::authorization(operator::LOOPBACK_SECRET));
         let mut headers = credentials.headers.clone();
         if let Some(reader) = reader {
-            let mut value = HeaderValue::from_str(&reader).context("the user and password cannot be sent")?;
+            let mut value = HeaderValue::from_str(&reader)
+                .context("the credentials contain characters that are not valid in an HTTP header")?;
             value.set_sensitive(true);
             headers.insert(AUTHORIZATION, value);
         }
@@ -265,8 +266,10 @@ impl ApiClient {
             .body(snappy::compress(message));
         let response = self.with_tenant(request, tenant).send().await.map_err(|e| self.unreachable(e))?;
         let (status, headers) = (response.status(), response.headers().clone());
-        let body =
-            response.bytes().await.with_context(|| format!("the answer of {} broke off", self.address))?;
+        let body = response
+            .bytes()
+            .await
+            .with_context(|| format!("the response from {} was interrupted", self.address))?;
         Ok((status, headers, body.to_vec()))
     }
 
@@ -331,7 +334,8 @@ impl ApiClient {
     }
 
     fn parsed<T: DeserializeOwned>(&self, envelope: Envelope) -> anyhow::Result<T> {
-        let unexpected = || format!("unexpected answer from {}: is it a Saturn node?", self.address);
+        let unexpected =
+            || format!("unexpected response from {}: check that it is a Saturn node", self.address);
         serde_json::from_value(envelope.data).with_context(unexpected)
     }
 
@@ -339,10 +343,10 @@ impl ApiClient {
         // Show only the root cause; the layers between "cannot reach" and "connection refused" add nothing.
         let mut cause = anyhow::Error::new(error).root_cause().to_string();
         if cause.contains("UnknownIssuer") {
-            cause.push_str(": give the file of its authority with --ca-file");
+            cause.push_str(": pass the CA certificate with --ca-file");
         }
         let address = &self.address;
-        let hint = if self.is_own { " (--address or SATURN_ADDRESS names the node to ask)" } else { "" };
+        let hint = if self.is_own { " (set the address with --address or SATURN_ADDRESS)" } else { "" };
         anyhow::Error::msg(cause).context(format!("cannot reach {address}{hint}"))
     }
 
@@ -351,8 +355,10 @@ impl ApiClient {
         let response = request.send().await.map_err(|e| self.unreachable(e))?;
         let status = response.status();
         let is_incomplete = response.headers().get(CACHE_CONTROL).is_some_and(|value| value == "no-store");
-        let text =
-            response.text().await.with_context(|| format!("the answer of {} broke off", self.address))?;
+        let text = response
+            .text()
+            .await
+            .with_context(|| format!("the response from {} was interrupted", self.address))?;
         Ok((status, is_incomplete, text))
     }
 
@@ -360,7 +366,7 @@ impl ApiClient {
         let (status, is_incomplete, text) = self.send(request).await?;
         let envelope: Envelope = serde_json::from_str(&text).with_context(|| {
             let start: String = text.chars().take(200).collect();
-            format!("{} answered {status} without JSON: {start:?}", self.address)
+            format!("{} returned {status} with a body that is not JSON: {start:?}", self.address)
         })?;
         if envelope.status != "success" {
             return Err(ApiError { status, text: with_hint(status, envelope.error) }.into());
@@ -379,7 +385,7 @@ fn without_password(address: &str) -> String {
 /// Adds a hint to errors about credentials or the disabled admin API.
 fn with_hint(status: StatusCode, mut text: String) -> String {
     if status == StatusCode::UNAUTHORIZED {
-        text.push_str(" (--secret-file, --key-file, or --user with --password-file)");
+        text.push_str("; pass credentials with --secret-file, --key-file, or --user and --password-file");
     } else if text == "admin APIs disabled" {
         text.push_str(": start the node with --web.enable-admin-api");
     }

@@ -18,39 +18,40 @@ const PATH: &str = "/api/v1/dashboards";
 
 #[derive(Subcommand)]
 pub(crate) enum DashboardCommand {
-    /// List the dashboards of a tenant, and those that come with Saturn.
+    /// List the tenant's dashboards and the built-in ones.
     Ls(TenantArg),
-    /// Print a dashboard as JSON, as Grafana takes it.
+    /// Print a dashboard as Grafana JSON.
     Get {
-        /// Uid of the dashboard, as `saturnctl dashboard ls` shows it.
+        /// Dashboard UID, as shown by `saturnctl dashboard ls`.
         uid: String,
-        /// An older version instead of the current one.
+        /// Print this version instead of the current one.
         #[arg(long, value_name = "NUMBER")]
         version: Option<u64>,
         #[command(flatten)]
         tenant: TenantArg,
     },
-    /// Store dashboards that Grafana has exported. One with the same uid is replaced. Warns of queries that are not PromQL.
+    /// Upload Grafana dashboard JSON files, replacing dashboards with the same UID. Warns about queries that
+    /// are not valid PromQL.
     #[command(after_help = "\
 Example:
   saturnctl dashboard load dashboards/*.json --tenant payments")]
     Load {
-        /// File with a dashboard.
+        /// Dashboard JSON file.
         #[arg(required = true)]
         files: Vec<PathBuf>,
         #[command(flatten)]
         tenant: TenantArg,
     },
-    /// Delete a dashboard. Its versions stay.
+    /// Delete a dashboard. Its version history is kept.
     Delete {
-        /// Uid of the dashboard.
+        /// Dashboard UID, as shown by `saturnctl dashboard ls`.
         uid: String,
         #[command(flatten)]
         tenant: TenantArg,
     },
-    /// Show who changed a dashboard, and when.
+    /// Show the versions of a dashboard with author and time.
     History {
-        /// Uid of the dashboard.
+        /// Dashboard UID, as shown by `saturnctl dashboard ls`.
         uid: String,
         #[command(flatten)]
         tenant: TenantArg,
@@ -65,12 +66,12 @@ Example:
 
 #[derive(Args)]
 pub(crate) struct AnnotationArgs {
-    /// What happened.
+    /// Text of the annotation.
     text: String,
-    /// NAME=VALUE that says what it is about. Repeat it for further ones.
-    #[arg(long = "label", value_name = "TEXT")]
+    /// Label of the annotation. Repeatable.
+    #[arg(long = "label", value_name = "NAME=VALUE")]
     labels: Vec<String>,
-    /// When, if it was not just now: -5m, Unix seconds or 2026-01-01T00:00:00Z.
+    /// Time of the annotation: -5m, Unix seconds or 2026-01-01T00:00:00Z. Defaults to now.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     time: Option<Time>,
     #[command(flatten)]
@@ -94,7 +95,7 @@ fn query_errors(part: &Value) -> Vec<String> {
     let own = targets.filter(|target| !is_of_logs(part) && !is_of_logs(target)).filter_map(|target| {
         let query = target["expr"].as_str().filter(|query| !query.trim().is_empty())?;
         let error = saturn_promql::parse(&with_durations(query)?).err()?;
-        Some(format!("panel {:?} cannot show `{query}`: {error}", text(&part["title"])))
+        Some(format!("panel {:?} has an invalid query `{query}`: {error}", text(&part["title"])))
     });
     let lists = ["panels", "rows"].into_iter().filter_map(|key| part[key].as_array()).flatten();
     own.chain(lists.chain(part.get("dashboard")).flat_map(query_errors)).collect()
@@ -133,7 +134,7 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
             output.print(&response.data["dashboards"], |dashboards| {
                 let row = |one: &Value| {
                     let version = one["version"].as_u64().unwrap_or(0);
-                    let by = if version == 0 { "comes with Saturn".to_owned() } else { text(&one["by"]) };
+                    let by = if version == 0 { "built-in".to_owned() } else { text(&one["by"]) };
                     vec![text(&one["uid"]), text(&one["title"]), version.to_string(), text(&one["time"]), by]
                 };
                 let rows: Vec<_> = dashboards.as_array().into_iter().flatten().map(row).collect();
@@ -150,7 +151,7 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
         DashboardCommand::Load { files, tenant } => {
             for file in files {
                 let body = String::from_utf8(read(file)?)
-                    .with_context(|| format!("{} is no text", file.display()))?;
+                    .with_context(|| format!("{} is not valid UTF-8 text", file.display()))?;
                 // If the file is not a dashboard, the node reports the error.
                 let errors = query_errors(&serde_json::from_str(&body).unwrap_or_default());
                 let stored = api.request_plain((Method::POST, PATH), tenant.name(), body).await;
@@ -164,7 +165,7 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
                 ));
                 for query_error in errors {
                     output::print_stderr(&format!(
-                        "warning: {}: {query_error}. Write the query in PromQL and load the file again\n",
+                        "warning: {}: {query_error}. Rewrite the query in PromQL and load the file again\n",
                         file.display()
                     ));
                 }
@@ -182,7 +183,7 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
                     vec![one["version"].to_string(), text(&one["time"]), what.to_owned(), text(&one["by"])]
                 };
                 let rows: Vec<_> = versions.as_array().into_iter().flatten().map(row).collect();
-                format_table(&["VERSION", "TIME", "WHAT", "BY"], &rows)
+                format_table(&["VERSION", "TIME", "ACTION", "BY"], &rows)
             })?;
         }
         DashboardCommand::Annotate(args) => {
@@ -190,7 +191,7 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
             form.extend(args.labels.iter().map(|label| ("label", label.clone())));
             form.extend(args.time.map(|time| ("time", time::unix_seconds(time.unix_ms(time::now_ms())))));
             let response = api.query("/api/v1/marks", args.tenant.name(), &form).await?;
-            output.print(&response.data, |data| format!("marked {}\n", text(&data["time"])))?;
+            output.print(&response.data, |data| format!("added annotation at {}\n", text(&data["time"])))?;
         }
     }
     Ok(Exit::Success)
@@ -213,7 +214,7 @@ mod tests {
             {"type": "row", "panels": [panel("Orders", r#"sum(rate(a{b="$c"}[$d])) default 0"#)]},
         ]}}));
         assert!(
-            matches!(&errors[..], [only] if only.starts_with("panel \"Orders\" cannot show")),
+            matches!(&errors[..], [only] if only.starts_with("panel \"Orders\" has an invalid query")),
             "{errors:?}"
         );
     }

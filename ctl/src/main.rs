@@ -51,7 +51,7 @@ Examples:
 #[derive(Parser)]
 #[command(name = "saturnctl", version, after_help = format!("{EXAMPLES}\n{}", exit::CODES))]
 struct Cli {
-    /// HTTP address of any node; without it, http://127.0.0.1:9090.
+    /// HTTP address of any node. Defaults to http://127.0.0.1:9090.
     #[arg(
         long,
         global = true,
@@ -60,29 +60,29 @@ struct Cli {
         env = "SATURN_ADDRESS"
     )]
     address: Option<String>,
-    /// File with the cluster's secret, which changes need if the cluster has one.
+    /// File with the cluster secret, which authorizes administrative commands.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "SATURN_CLUSTER_SECRET_FILE")]
     secret_file: Option<PathBuf>,
     /// File with an API key.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "SATURN_KEY_FILE")]
     key_file: Option<PathBuf>,
-    /// User of the HTTP API, if the nodes have users.
+    /// User name for basic authentication.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "NAME", env = "SATURN_USER")]
     #[arg(requires = "password_file")]
     user: Option<String>,
     /// File with the password of --user.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "SATURN_PASSWORD_FILE")]
     password_file: Option<PathBuf>,
-    /// PEM file with the authority that signed the certificates of the nodes, if this system does not know it.
+    /// PEM file with the CA certificate of the nodes, if the system does not trust it.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "SATURN_CA_FILE")]
     ca_file: Option<PathBuf>,
-    /// `Name: value` to send with each request, for a proxy in front of the nodes.
+    /// Extra `Name: value` header to send with each request, for example for a proxy. Repeatable.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "HEADER", value_parser = api::parse_header)]
     header: Vec<(HeaderName, HeaderValue)>,
-    /// Take what no flag and no environment variable says from this profile of saturnctl.yaml.
+    /// Profile in saturnctl.yaml to use. Flags and environment variables override it.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "NAME", env = "SATURN_PROFILE")]
     profile: Option<String>,
-    /// Format of the result.
+    /// Output format.
     #[arg(short, long, global = true, help_heading = GLOBAL, value_name = "FORMAT", value_enum)]
     #[arg(default_value_t = Output::Table)]
     output: Output,
@@ -92,72 +92,72 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Run PromQL queries, and show and end those that run.
+    /// Run PromQL queries, and list or cancel running queries.
     #[command(subcommand)]
     Query(query::QueryCommand),
-    /// List the series that match selectors, by default those of the last hour.
+    /// List the series that match selectors. Covers the last hour by default.
     Series(series::SeriesArgs),
-    /// List label names, or the values of one label, by default those of the last hour.
+    /// List label names or the values of one label. Covers the last hour by default.
     Labels(series::LabelsArgs),
-    /// Show the nodes of the cluster; add, drain, replace and remove them.
+    /// Show cluster membership, and add, drain, replace or remove nodes.
     #[command(subcommand)]
     Ring(ring::RingCommand),
-    /// Show the shards that the data is divided into.
+    /// Show shards and their replicas.
     #[command(subcommand)]
     Shard(shard::ShardCommand),
-    /// Show which metrics have too many series, and why.
+    /// Analyze cardinality, series churn and unused metrics.
     #[command(subcommand)]
     Metrics(metrics::MetricsCommand),
-    /// Create and delete tenants; show their usage; change their retention, durability, shards and limits.
+    /// Manage tenants and their settings and limits, and show their usage.
     #[command(subcommand)]
     Tenant(tenant::TenantCommand),
-    /// Create, list, rotate and revoke the API keys of programs.
+    /// Create, list, rotate and revoke API keys.
     #[command(subcommand)]
     Key(key::KeyCommand),
-    /// Check all nodes: reachability, clocks, disks and replication.
+    /// Check the health of all nodes: reachability, clocks, disks and replication.
     Doctor,
     /// Compare the shards on the node at --address with their other replicas, and copy missing samples to it.
     Repair(shard::RepairArgs),
-    /// Write the samples in the memory of the node at --address to disk.
+    /// Flush the in-memory samples of the node at --address to disk.
     Flush(maintenance::MaintenanceArgs),
     /// Apply retention and run all due compactions on the node at --address now.
     Compact(maintenance::MaintenanceArgs),
-    /// Have the node at --address read its settings again.
+    /// Reload the configuration of the node at --address.
     Reload,
-    /// Confirm clocks that jumped.
+    /// Confirm node clocks after a clock jump.
     #[command(subcommand)]
     Clock(clock::ClockCommand),
-    /// Create certificates for the nodes of a cluster.
+    /// Create TLS certificates for the nodes of a cluster.
     #[command(subcommand)]
     Certificate(certificate::CertificateCommand),
-    /// Check the audit log of a node.
+    /// Verify the audit log of a node.
     #[command(subcommand)]
     Audit(audit::AuditCommand),
-    /// Inspect and check the data directory of a stopped node.
+    /// Inspect and verify the data directory of a stopped node.
     #[command(subcommand)]
     Storage(storage::StorageCommand),
-    /// Show alerts and their history, silence them, and say who is notified.
+    /// List, acknowledge and silence alerts, and manage the Alertmanager configuration.
     #[command(subcommand)]
     Alerts(alerts::AlertsCommand),
-    /// List the hosts that run saturn-agent, tag them, and configure them.
+    /// List, tag and configure the hosts that run saturn-agent.
     #[command(alias = "agent")]
     Agents(agents::AgentsArgs),
-    /// Store and print dashboards, and mark their graphs.
+    /// Manage dashboards and add annotations.
     #[command(subcommand)]
     Dashboard(dashboard::DashboardCommand),
     /// Check and test rule files, and manage the rules of a cluster.
     #[command(subcommand)]
     Rules(rules::RulesCommand),
-    /// See what the archive has, check it, and bring a cluster back from it.
+    /// Show, verify and restore the archive (the backup in object storage).
     #[command(subcommand)]
     Archive(archive::ArchiveCommand),
-    /// Write samples to a file that other systems read.
+    /// Export samples to an OpenMetrics or Parquet file.
     #[command(subcommand)]
     Export(transfer::ExportCommand),
-    /// Bring in the history of another system.
+    /// Import historical samples from another system.
     #[command(subcommand)]
     Import(transfer::ImportCommand),
-    /// Compare PromQL answers of two servers, run PromQL test scripts, or write out a query.
+    /// Compare query results between two servers, run PromQL test scripts, or expand a query.
     #[command(subcommand)]
     Promql(promql::PromqlCommand),
 }
@@ -186,13 +186,14 @@ fn credentials(cli: &Cli, profile: &Profile) -> anyhow::Result<Credentials> {
         profile.clone()
     };
     let text = |file: &Path| {
-        String::from_utf8(read_secret(file)?).with_context(|| format!("{} is no text", file.display()))
+        String::from_utf8(read_secret(file)?)
+            .with_context(|| format!("{} is not valid UTF-8 text", file.display()))
     };
     let password = password_file.as_deref().map(text).transpose()?;
     let ca_file = cli.ca_file.as_deref().or(profile.ca_file.as_deref());
     let authorities = ca_file.map(|file| {
         let found = Certificate::from_pem_bundle(&read(file)?).ok().filter(|found| !found.is_empty());
-        found.with_context(|| format!("{} has no certificate in PEM", file.display()))
+        found.with_context(|| format!("{} contains no PEM certificate", file.display()))
     });
     Ok(Credentials {
         secret: secret_file.as_deref().map(read_secret).transpose()?,
@@ -262,8 +263,8 @@ async fn reload(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
             [] => String::new(),
             flags => format!("{what}: {}\n", flags.join(", ")),
         };
-        let text = line("in force", &report.applied) + &line("needs a restart", &report.needs_restart);
-        if text.is_empty() { "no setting has changed\n".to_owned() } else { text }
+        let text = line("applied", &report.applied) + &line("requires a restart", &report.needs_restart);
+        if text.is_empty() { "no settings changed\n".to_owned() } else { text }
     })?;
     Ok(Exit::Success)
 }
@@ -343,7 +344,9 @@ mod tests {
 
     #[test]
     fn the_reference_has_every_command() {
-        let head = "<!-- Written by `make reference`. -->\n# Commands of saturnctl\n\n[By task, with examples](../saturnctl.md).\n";
+        let head = "<!-- Generated by `make reference`. Do not edit. -->\n# saturnctl command reference\n\n\
+                    This page lists the help of every command. For connection flags, profiles, time formats \
+                    and exit codes, see [saturnctl](commands.md).\n";
         expect_test::expect_file!["../../docs/reference/saturnctl.md"]
             .assert_eq(&(head.to_owned() + &help("saturnctl", &Cli::command())));
     }
@@ -362,8 +365,20 @@ mod tests {
     /// A value's name says what to type, and the same name has the same meaning everywhere.
     #[test]
     fn flag_values_use_known_names() {
-        const KNOWN: [&str; 12] = [
-            "DURATION", "FILE", "FORMAT", "HEADER", "N", "NAME", "NUMBER", "SELECTOR", "TEXT", "TIME", "URL",
+        const KNOWN: [&str; 14] = [
+            "DURATION",
+            "FILE",
+            "FORMAT",
+            "HEADER",
+            "N",
+            "NAME",
+            "NAME=VALUE",
+            "NUMBER",
+            "SCOPE",
+            "SELECTOR",
+            "TEXT",
+            "TIME",
+            "URL",
             "WHEN",
         ];
         for (path, command) in all_commands() {

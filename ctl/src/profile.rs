@@ -48,14 +48,12 @@ impl Profile {
 
     fn find(text: &str, path: &Path, name: Option<&str>) -> anyhow::Result<Self> {
         let file = path.display();
-        let profiles: Profiles = serde_saphyr::from_str(text)
-            .map_err(|error| anyhow::anyhow!("{}", error.without_snippet()))
-            .with_context(|| format!("the profiles in {file} are invalid"))?;
+        let profiles: Profiles =
+            saturn_formats::yaml::from_str(text).with_context(|| format!("invalid profiles file {file}"))?;
         let Some(name) = name.or(profiles.default.as_deref()) else { return Ok(Self::default()) };
         let Some(profile) = profiles.profiles.get(name) else {
             let known: Vec<&str> = profiles.profiles.keys().map(String::as_str).collect();
-            let text =
-                format!("there is no profile {name:?} in {file}: expected one of {}", known.join(", "));
+            let text = format!("no profile {name:?} in {file}: expected one of {}", known.join(", "));
             return Err(UsageError(text).into());
         };
         let dir = path.parent().unwrap_or(Path::new("."));
@@ -85,7 +83,8 @@ mod tests {
 
     #[test]
     fn profile_is_found_by_name_and_its_paths_are_relative_to_the_file() {
-        let text = "default: test\nprofiles:\n  test: {address: 'http://a'}\n  live: {address: 'https://b', key-file: live.key}\n";
+        let text = "default: test\n\
+             profiles:\n  test: {address: 'http://a'}\n  live: {address: 'https://b', key-file: live.key}\n";
         let find = |name| Profile::find(text, Path::new("/etc/x/saturnctl.yaml"), name);
         assert_eq!(find(None).expect("the default").address.as_deref(), Some("http://a"));
         assert_eq!(find(Some("live")).expect("there").key_file, Some("/etc/x/live.key".into()));

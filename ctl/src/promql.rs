@@ -31,15 +31,18 @@ const DEFAULT_RANGE: DefaultRange =
 
 #[derive(Subcommand)]
 pub(crate) enum PromqlCommand {
-    /// Compare the answers of two servers to the queries of a file, by default over 10 minutes until 2 minutes ago.
+    /// Run a list of queries on two servers and compare the results. By default, covers the 10 minutes that
+    /// ended 2 minutes ago.
     #[command(after_help = "\
+Labels and timestamps must be equal. Values may differ by a relative error of 0.00001.
+
 Example:
   saturnctl promql diff --reference http://prometheus:9090 \\
-      --queries queries.json --ignore-label replica --last 1h")]
+    --queries queries.json --ignore-label replica --last 1h")]
     Diff(DiffArgs),
-    /// Run test scripts in the language of Prometheus's promqltest. Needs no server.
+    /// Run test scripts in Prometheus's promqltest format. Needs no server.
     Test(TestArgs),
-    /// Write out functions that stand for longer queries, such as anomaly_score. Needs no server.
+    /// Print a query with functions such as anomaly_score expanded to standard PromQL. Needs no server.
     #[command(after_help = "\
 Example:
   saturnctl promql expand 'anomaly_score(sum by (job) (rate(http_requests_total[5m]))) > 1'")]
@@ -48,24 +51,24 @@ Example:
 
 #[derive(Args)]
 pub(crate) struct DiffArgs {
-    /// HTTP address of the server whose answers count as right.
+    /// HTTP address of the reference server.
     #[arg(long, value_name = "URL")]
     reference: String,
-    /// Header for that server, such as 'X-Scope-OrgID: payments'. Repeat it for further headers.
+    /// Header to send to the reference server, such as 'X-Scope-OrgID: payments'. Repeatable.
     #[arg(long, value_name = "HEADER", value_parser = parse_header)]
     reference_header: Vec<(HeaderName, HeaderValue)>,
-    /// HTTP address of the server to test; without it, the node at --address, with your credentials.
+    /// HTTP address of the server to test. Defaults to the node at --address, with your credentials.
     #[arg(long, value_name = "URL")]
     test: Option<String>,
     /// JSON file with a list of queries: [{"expr": "up"}, {"expr": "sum(", "fail": true}].
     #[arg(long, value_name = "FILE")]
     queries: PathBuf,
-    /// Ignore this label in both answers, such as replica. Repeat it for further labels.
+    /// Label to ignore in both results, such as replica. Repeatable.
     #[arg(long = "ignore-label", value_name = "NAME")]
     ignored_labels: Vec<String>,
     #[command(flatten)]
     range: RangeArgs,
-    /// Time between two points: 15s, 1m, or a number of seconds.
+    /// Query resolution step: 15s, 1m, or a number of seconds.
     #[arg(long, value_name = "DURATION", value_parser = time::step, default_value = "10s")]
     step: Duration,
     #[command(flatten)]
@@ -126,7 +129,9 @@ async fn diff(api: &ApiClient, args: &DiffArgs, output: Output) -> anyhow::Resul
             .iter()
             .all(|response| response.as_ref().is_ok_and(|response| response.data["result"][0].is_null()));
         let difference = match (expected, got) {
-            (Ok(_), Ok(_)) if query.fail => Some("both servers answer, but the query should fail".to_owned()),
+            (Ok(_), Ok(_)) if query.fail => {
+                Some("the query succeeds on both servers, but is expected to fail".to_owned())
+            }
             (Ok(expected), Ok(got)) => {
                 compare(&expected.data["result"], &got.data["result"], &args.ignored_labels)
             }

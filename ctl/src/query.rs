@@ -18,9 +18,9 @@ use crate::time::{self, DefaultRange, RangeArgs, Time};
 
 #[derive(Subcommand)]
 pub(crate) enum QueryCommand {
-    /// Evaluate a query at one time, by default now.
+    /// Run an instant query, by default at the current time.
     Instant(InstantQuery),
-    /// Evaluate a query over a range of time, by default the last hour.
+    /// Run a range query, by default over the last hour.
     #[command(after_help = "\
 Examples:
   saturnctl query range 'rate(http_requests_total[5m])' --last 6h
@@ -31,16 +31,16 @@ Examples:
 Example:
   saturnctl query explain 'sum by (job) (rate(http_requests_total[5m]))' --last 7d")]
     Explain(explain::ExplainArgs),
-    /// List the queries that run now on any node, the longest first.
+    /// List the running queries on all nodes, longest-running first.
     Running,
-    /// List the latest queries of all nodes, or the slowest or heaviest of them.
+    /// List recent queries on all nodes, sorted by time, duration or samples read.
     #[command(after_help = "\
 Example:
   saturnctl query log --sort samples --limit 5")]
     Log(running::LogArgs),
-    /// End a query that runs.
+    /// Cancel a running query.
     Kill {
-        /// Id of the query, as `saturnctl query running` shows it.
+        /// Query ID, as shown by `saturnctl query running`.
         #[arg(value_name = "ID")]
         id: String,
     },
@@ -50,10 +50,10 @@ Example:
 pub(crate) struct InstantQuery {
     /// PromQL expression.
     query: String,
-    /// Time of the evaluation: -5m, now-5m, 1767225600 (Unix seconds) or 2026-01-01T00:00:00Z.
+    /// Evaluation time: -5m, now-5m, 1767225600 (Unix seconds) or 2026-01-01T00:00:00Z.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     time: Option<Time>,
-    /// Show on standard error where the time went, on all nodes.
+    /// Print a trace of the query across all nodes to standard error. Spans can overlap in time.
     #[arg(long)]
     trace: bool,
     #[command(flatten)]
@@ -66,20 +66,20 @@ pub(crate) struct RangeQuery {
     query: String,
     #[command(flatten)]
     range: RangeArgs,
-    /// Time between two points: 15s, 1m, or a number of seconds; by default one that gives up to 250 points.
+    /// Query resolution step: 15s, 1m, or a number of seconds. The default gives up to 250 points.
     #[arg(long, value_name = "DURATION", value_parser = time::step)]
     step: Option<Duration>,
-    /// Draw a graph, or list the values; by default a graph on a terminal, and values elsewhere.
+    /// Draw a graph or list the values. Defaults to a graph on a terminal, and to values otherwise.
     #[arg(long = "as", value_name = "FORMAT", value_enum)]
     form: Option<RangeFormat>,
-    /// Show on standard error where the time went, on all nodes.
+    /// Print a trace of the query across all nodes to standard error. Spans can overlap in time.
     #[arg(long)]
     trace: bool,
     #[command(flatten)]
     tenant: TenantArg,
 }
 
-/// What becomes of the answer to a range query.
+/// How the result of a range query is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum RangeFormat {
     Graph,
@@ -149,10 +149,10 @@ pub(crate) fn show(
     let text = describe(&response.data);
     if text.is_empty() {
         let tenant_name = tenant.name().map_or_else(
-            || "the node's default tenant; --tenant asks for another".to_owned(),
+            || "the node's default tenant; select another with --tenant".to_owned(),
             |name| format!("tenant {name}"),
         );
-        print_stderr(&format!("nothing found for {tenant_name}\n"));
+        print_stderr(&format!("no data for {tenant_name}\n"));
     }
     output.print(&response.data, |_| text)?;
     Ok(if response.is_incomplete { Exit::Incomplete } else { Exit::Success })

@@ -26,19 +26,19 @@ pub(crate) enum TenantCommand {
 Example:
   saturnctl tenant create payments retention=90d series_max=200000 > payments.key")]
     Create(lifecycle::CreateArgs),
-    /// Show what tenants used: samples, active series, hosts, queries.
+    /// Show tenant usage: samples, active series, hosts and queries.
     #[command(after_help = "\
 Examples:
   saturnctl tenant usage payments
   saturnctl tenant usage --last 31d --step 1d -o json")]
     Usage(usage::UsageArgs),
-    /// Refuse the writes, queries and rules of a tenant. Its samples are kept.
+    /// Suspend a tenant: reject its writes and queries, and stop its rules. Its samples are kept.
     Suspend {
         /// Name of the tenant.
         #[arg(value_name = "TENANT")]
         name: String,
     },
-    /// Let a suspended tenant write and query again.
+    /// Resume a suspended tenant.
     Resume {
         /// Name of the tenant.
         #[arg(value_name = "TENANT")]
@@ -46,15 +46,15 @@ Examples:
     },
     /// Delete all samples, rules and keys of a tenant. The node needs --web.enable-admin-api.
     Delete(lifecycle::DeleteArgs),
-    /// List the settings for all tenants, and the tenants with settings of their own.
+    /// List the default settings and the per-tenant overrides.
     Ls,
     /// Show every setting of a tenant, and where its value comes from.
     Show {
-        /// Name of the tenant; without it, the settings for tenants that have none of their own.
+        /// Name of the tenant. If omitted, shows the defaults for all tenants.
         #[arg(value_name = "TENANT")]
         name: Option<String>,
     },
-    /// Change settings. They are in force on all running nodes when the command returns.
+    /// Change tenant settings. They are in effect on all running nodes when the command returns.
     #[command(after_help = "\
 Examples:
   saturnctl tenant set --tenant payments retention=1y shards=8
@@ -65,14 +65,14 @@ Examples:
         settings: Vec<String>,
         #[command(flatten)]
         whose: TenantTarget,
-        /// Change nothing, and compare the new values with what the tenant used within the last day.
+        /// Change nothing, and compare the new limits with the tenant's usage in the last day.
         #[arg(long, conflicts_with = "all")]
         dry_run: bool,
-        /// On a terminal, do not ask before a shorter retention deletes samples.
+        /// Do not ask for confirmation before shortening retention, which deletes samples.
         #[arg(long)]
         yes: bool,
     },
-    /// Remove a tenant's own values, so that those for all tenants apply again.
+    /// Remove a tenant's overrides, so that the defaults apply again.
     Unset {
         /// Name of a setting, such as retention.
         #[arg(required = true, value_name = "NAME")]
@@ -80,7 +80,8 @@ Examples:
         #[command(flatten)]
         whose: TenantTarget,
     },
-    /// Show or replace what is done to samples on their way in: relabel rules, HA pairs, deltas, names of OpenTelemetry.
+    /// Show or replace ingest settings: relabeling, HA deduplication, delta conversion and OpenTelemetry
+    /// naming.
     #[command(after_help = "\
 Examples:
   saturnctl tenant ingest --tenant payments > ingest.yml
@@ -88,10 +89,10 @@ Examples:
     Ingest {
         #[command(flatten)]
         whose: TenantTarget,
-        /// YAML file with the new settings. They are in force on all running nodes when the command returns.
+        /// YAML file with the new settings. They are in effect on all running nodes when the command returns.
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Remove the settings, so that those for all tenants apply again.
+        /// Remove the ingest settings, so that the defaults apply again.
         #[arg(long, conflicts_with = "file")]
         reset: bool,
     },
@@ -103,14 +104,14 @@ Examples:
     },
 }
 
-/// Whose settings are changed.
+/// The tenant whose settings are changed.
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct TenantTarget {
     /// Change the settings of this tenant.
     #[arg(long, short, value_name = "NAME")]
     tenant: Option<String>,
-    /// Change the settings for all tenants that have no value of their own.
+    /// Change the defaults for all tenants. Per-tenant overrides still apply.
     #[arg(long)]
     all: bool,
 }
@@ -183,7 +184,7 @@ async fn settings_of(api: &ApiClient, tenant: Option<&str>) -> anyhow::Result<Te
     let all: Vec<TenantReport> = api.admin_report(TENANTS, &[]).await?;
     all.into_iter()
         .find(|report| report.tenant.is_none())
-        .context("the node did not send the settings for all tenants")
+        .context("the node did not return the default tenant settings")
 }
 
 /// Asks for confirmation if a change would shorten a retention and so delete samples. Returns whether to
@@ -196,7 +197,7 @@ async fn confirm_shorter_retention(
     let current = settings_of(api, target.tenant.as_deref()).await?;
     let proposed = change(api, target, &[form, &[("dry_run", "true".to_owned())]].concat()).await?;
     let shorter = shortened(&current, &proposed);
-    Ok(shorter.is_empty() || confirm(&format!("{shorter}Nodes then delete what is older. Go on?"))?)
+    Ok(shorter.is_empty() || confirm(&format!("{shorter}Older samples will be deleted. Continue?"))?)
 }
 
 /// A line for each retention that gets shorter. One setting can change several.
@@ -260,7 +261,7 @@ fn describe_settings(report: &TenantReport) -> String {
         vec![name, value, origin, help]
     };
     let rows: Vec<Vec<String>> = report.settings.iter().map(row).collect();
-    format_table(&["SETTING", "VALUE", "SET FOR", "DESCRIPTION"], &rows)
+    format_table(&["SETTING", "VALUE", "SOURCE", "DESCRIPTION"], &rows)
 }
 
 async fn shards(api: &ApiClient, name: &str, output: Output) -> anyhow::Result<Exit> {
@@ -290,7 +291,7 @@ fn describe(report: &TenantShardsReport) -> String {
         })
         .collect();
     let mut text = format!(
-        "tenant {}: writes go to {} shards, queries ask {}\n\n",
+        "tenant {}: writes go to {} shards, queries read {}\n\n",
         report.tenant,
         of_all(written),
         of_all(report.placement.len())
@@ -322,9 +323,9 @@ mod tests {
         );
         assert_eq!(
             describe_settings(&one),
-            "SETTING    VALUE  SET FOR  DESCRIPTION\n\
-             retention  30d    tenant   What it is.\n\
-             shards     8      tenant   What it is.\n"
+            "SETTING    VALUE  SOURCE  DESCRIPTION\n\
+             retention  30d    tenant  What it is.\n\
+             shards     8      tenant  What it is.\n"
         );
     }
 
@@ -359,7 +360,7 @@ mod tests {
         };
         assert_eq!(
             describe(&report),
-            "tenant demo: writes go to 1 of 64 shards, queries ask 2 of 64\n\n\
+            "tenant demo: writes go to 1 of 64 shards, queries read 2 of 64\n\n\
              SHARD  USED BY          NODES\n\
              3      writes, queries  n1, n2\n\
              40     queries          n1, n2\n"

@@ -57,7 +57,8 @@ impl FromStr for Time {
         }
         let time: Result<jiff::Timestamp, _> = text.parse();
         time.map(|time| Self::At(time.as_millisecond())).map_err(|_| {
-            "expected now, -1h or now-1h for an hour ago, Unix seconds, or RFC 3339 such as 2026-01-31T12:00:00Z"
+            "expected now, a relative time such as -1h or now-1h, Unix seconds, or RFC 3339 such as \
+             2026-01-31T12:00:00Z"
                 .to_owned()
         })
     }
@@ -78,16 +79,16 @@ pub(crate) fn step(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A range of time.
+/// A time range.
 #[derive(Args)]
 pub(crate) struct RangeArgs {
-    /// Length of the range, which ends at --end: 30m, 1h, 7d.
+    /// Length of the range, such as 30m, 1h or 7d. The range ends at --end, or now.
     #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with = "start")]
     last: Option<Duration>,
     /// Start of the range: -1h, now-1h, 1767225600 (Unix seconds) or 2026-01-01T00:00:00Z.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     start: Option<Time>,
-    /// End of the range, in the same forms.
+    /// End of the range, in the same formats as --start.
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     end: Option<Time>,
 }

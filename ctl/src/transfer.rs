@@ -31,13 +31,14 @@ use writer::RemoteWriter;
 
 #[derive(Subcommand)]
 pub(crate) enum ExportCommand {
-    /// Write samples as OpenMetrics text, by default those of the last 30 days.
+    /// Export samples as OpenMetrics text, by default the last 30 days. Native histograms are skipped.
     #[command(after_help = "\
 Example, for Prometheus:
   saturnctl export openmetrics --last 7d --match '{job=\"node\"}' --file week.txt
   promtool tsdb create-blocks-from openmetrics week.txt DATA_DIRECTORY")]
     Openmetrics(FileExportArgs),
-    /// Write samples as a Parquet file, for DuckDB, Spark and pandas; by default those of the last 30 days.
+    /// Export samples as a Parquet file for DuckDB, Spark or pandas, by default the last 30 days. Native
+    /// histograms are skipped.
     #[command(after_help = "\
 Example:
   saturnctl export parquet --last 7d --match 'node_load1' --file week.parquet
@@ -49,7 +50,7 @@ Example:
 pub(crate) struct ParquetExportArgs {
     #[command(flatten)]
     what: SampleSelection,
-    /// File to write.
+    /// Output file.
     #[arg(long, value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -60,7 +61,7 @@ pub(crate) struct ParquetExportArgs {
 pub(crate) struct FileExportArgs {
     #[command(flatten)]
     what: SampleSelection,
-    /// File to write; without it, standard output.
+    /// Output file. Defaults to standard output.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -69,37 +70,48 @@ pub(crate) struct FileExportArgs {
 
 #[derive(Subcommand)]
 pub(crate) enum ImportCommand {
-    /// Copy samples of a Prometheus server, by default those of the last 30 days.
+    /// Import samples and native histograms over remote read, by default the last 30 days.
     #[command(after_help = "\
 Examples:
   saturnctl import prometheus http://old:9090 --last 1y --tenant payments
-  saturnctl import prometheus http://name:password@mimir:8080/prometheus --source-header 'X-Scope-OrgID: payments'
+  saturnctl import prometheus http://name:password@mimir:8080/prometheus \\
+    --source-header 'X-Scope-OrgID: payments'
 
-Any server that answers remote-read will do, at URL/api/v1/read.")]
+The source can be any server with a remote read endpoint at URL/api/v1/read, such as Prometheus, Mimir,
+Thanos or Saturn. The tenant's limits apply. An interrupted import is safe to repeat.")]
     Prometheus(ServerImportArgs),
-    /// Read a folder with blocks of Prometheus, Thanos, Mimir or Cortex, by default all of it.
+    /// Import TSDB blocks of Prometheus, Thanos, Mimir or Cortex from a directory, by default all of them.
     #[command(after_help = "\
 Example:
-  saturnctl import prometheus-blocks /var/lib/prometheus/metrics2 --tenant payments")]
+  saturnctl import prometheus-blocks /var/lib/prometheus/metrics2 --tenant payments
+
+Native histograms are imported, tombstones are applied, and Thanos external labels are added to the
+series. Downsampled blocks and the write-ahead log are skipped. Prometheus's optional encodings (XOR2,
+histograms with start timestamps) are not supported: use `saturnctl import prometheus` for those.
+The tenant's limits apply. An interrupted import is safe to repeat.")]
     PrometheusBlocks(BlocksImportArgs),
-    /// Copy samples of VictoriaMetrics, by default those of the last 30 days.
+    /// Import samples from a VictoriaMetrics server, by default the last 30 days.
     #[command(after_help = "\
 Example:
-  saturnctl import victoriametrics http://old:8428 --last 1y --tenant payments")]
+  saturnctl import victoriametrics http://old:8428 --last 1y --tenant payments
+
+The tenant's limits apply. An interrupted import is safe to repeat.")]
     Victoriametrics(ServerImportArgs),
-    /// Read OpenMetrics text in which each sample has its time.
+    /// Import an OpenMetrics text file. Every sample must have a timestamp.
     #[command(after_help = "\
 Example:
-  saturnctl import openmetrics week.txt --tenant payments")]
+  saturnctl import openmetrics week.txt --tenant payments
+
+The tenant's limits apply. An interrupted import is safe to repeat.")]
     Openmetrics(FileImportArgs),
 }
 
 #[derive(Args)]
 pub(crate) struct ServerImportArgs {
-    /// Address of the server, with its path.
+    /// URL of the source server, including any path prefix.
     #[arg(value_name = "URL")]
     url: String,
-    /// Header for that server, such as 'X-Scope-OrgID: payments'. Repeat it for further headers.
+    /// Header to send to the source server, such as 'X-Scope-OrgID: payments'. Repeatable.
     #[arg(long, value_name = "HEADER", value_parser = parse_header)]
     source_header: Vec<(HeaderName, HeaderValue)>,
     #[command(flatten)]
@@ -110,7 +122,7 @@ pub(crate) struct ServerImportArgs {
 
 #[derive(Args)]
 pub(crate) struct FileImportArgs {
-    /// File to read; `-` is standard input.
+    /// Input file, or `-` for standard input.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
@@ -119,8 +131,8 @@ pub(crate) struct FileImportArgs {
 
 #[derive(Args)]
 pub(crate) struct BlocksImportArgs {
-    /// A data directory, a snapshot, or one block.
-    #[arg(value_name = "FOLDER")]
+    /// A Prometheus data directory, a snapshot, a directory of blocks copied from a bucket, or one block.
+    #[arg(value_name = "DIR")]
     folder: PathBuf,
     #[command(flatten)]
     what: SampleSelection,
@@ -128,28 +140,28 @@ pub(crate) struct BlocksImportArgs {
     into: ImportTarget,
 }
 
-/// Who gets the samples.
+/// The destination of an import.
 #[derive(Args)]
 struct ImportTarget {
     #[command(flatten)]
     tenant: TenantArg,
-    /// Add this label to series that lack it, such as the external label site=eu. Repeat it for further labels.
-    #[arg(long, value_name = "TEXT", value_parser = parse_label)]
+    /// Add this label to series that lack it, such as the external label site=eu. Repeatable.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_label)]
     label: Vec<(String, String)>,
-    /// Import samples even if the tenant does not keep them for so long.
+    /// Import even if some samples are older than the tenant's retention.
     #[arg(long)]
     force: bool,
 }
 
-/// Which samples.
+/// The samples to transfer.
 #[derive(Args)]
 struct SampleSelection {
-    /// Only series that match, such as 'up{job="a"}'; may be given several times.
+    /// Include only matching series, such as 'up{job="a"}'. Repeatable.
     #[arg(long = "match", value_name = "SELECTOR")]
     selectors: Vec<String>,
     #[command(flatten)]
     range: RangeArgs,
-    /// If the source is a Saturn that has lost its quorum: take what its remaining nodes have.
+    /// If the source is a Saturn cluster without a quorum, read the data that its remaining nodes have.
     #[arg(long)]
     partial: bool,
 }
@@ -281,7 +293,8 @@ impl RetentionCheck {
         };
         let (name, retention) = lookup.await.unwrap_or_else(|error| {
             print_stderr(&format!(
-                "cannot see how long the tenant's samples are kept ({error:#}): make sure that its retention is longer than the import\n"
+                "cannot read the tenant's retention ({error:#}): make sure that it covers the imported time \
+                 range\n"
             ));
             Default::default()
         });
@@ -296,8 +309,9 @@ impl RetentionCheck {
             _ => format!("unset --tenant {name} retention"),
         };
         let advice = format!(
-            "the tenant keeps samples for {}: run `saturnctl tenant set --tenant {name} retention=forever` before the import \
-             and `saturnctl tenant {revert}` after it, or lose what is older with --force",
+            "the tenant's retention is {}: run `saturnctl tenant set --tenant {name} retention=forever` \
+             before the import and `saturnctl tenant {revert}` after it, or pass --force and lose the \
+             older samples",
             retention.value
         );
         // Retention drops whole days.

@@ -14,14 +14,16 @@ use crate::terminal::table::pluralize;
 
 #[derive(Subcommand)]
 pub(crate) enum AuditCommand {
-    /// Check that no line of a node's audit log was changed, removed or added later. The node may be running.
-    #[command(after_help = "\
-Exit codes: 0 the log is as the node wrote it, 3 it is not, 1 the log could not be read.")]
+    /// Verify that no line of a node's audit log was changed, removed or inserted. The node may be running.
+    #[command(
+        after_help = "Exit codes: 0 the log is intact, 3 the log was modified, 1 the log could not be read."
+    )]
     Verify {
-        /// Data directory of the node, or a copy of the folder `audit` in it.
+        /// Data directory of the node, or a copy of its `audit` directory.
         #[arg(value_name = "DIR")]
         dir: PathBuf,
-        /// The last hash of an earlier check. Only this shows that the end of the log was cut off, or that all was written anew.
+        /// Last hash printed by an earlier check. Without it, a truncated or completely rewritten log is not
+        /// detected.
         #[arg(long, value_name = "TEXT")]
         expect: Option<String>,
     },
@@ -86,7 +88,7 @@ fn verify(dir: &Path, mut expected: Option<&str>) -> anyhow::Result<AuditReport>
         }
     }
     if report.lines == 0 {
-        report.broken.push("the log has no valid line".to_owned());
+        report.broken.push("the log has no valid lines".to_owned());
     }
     report.broken.extend(expected.map(|hash| format!("no line has the hash {hash}")));
     report.last_hash = chain.last.filter(|hash| !hash.is_empty());
@@ -99,11 +101,7 @@ fn describe(report: &AuditReport) -> String {
     if let (Some(first), Some(last)) = (&report.first, &report.last) {
         text += &format!(" from {first} to {last}");
     }
-    text += if report.broken.is_empty() {
-        ": as the node wrote them\n"
-    } else {
-        ": NOT as the node wrote them\n"
-    };
+    text += if report.broken.is_empty() { ": intact\n" } else { ": MODIFIED\n" };
     if let Some(hash) = &report.last_hash {
         text += &format!("last hash: {hash}\n");
     }

@@ -25,20 +25,21 @@ const AUTHORITY_YEARS: i32 = 20;
 
 #[derive(Subcommand)]
 pub(crate) enum CertificateCommand {
-    /// Create a certificate for all nodes, for their TLS among each other and with clients.
+    /// Create one TLS certificate for all nodes, for connections between nodes and from clients.
     ///
-    /// Writes ca.crt, ca.key, tls.crt and tls.key. If ca.crt and ca.key are there, they stay, and sign a new certificate.
+    /// Writes ca.crt, ca.key, tls.crt and tls.key. If ca.crt and ca.key exist, they are kept and sign the new
+    /// certificate.
     #[command(after_help = "\
 Example:
   saturnctl certificate create certificates --host saturn.example.com --host 10.0.0.1 --host 10.0.0.2")]
     Create {
-        /// Folder for the files. It is created if it does not exist.
+        /// Output directory. It is created if it does not exist.
         #[arg(value_name = "DIR")]
         dir: PathBuf,
-        /// Name or address by which clients reach a node. Repeat the flag for several.
+        /// DNS name or IP address that clients use to reach a node. Repeatable.
         #[arg(long, value_name = "NAME")]
         host: Vec<String>,
-        /// How long the certificate is valid.
+        /// Validity period of the certificate.
         #[arg(long, value_name = "DURATION", default_value = "825d", value_parser = duration)]
         expires: Duration,
     },
@@ -68,7 +69,8 @@ pub(crate) fn run(command: &CertificateCommand, output: Output) -> anyhow::Resul
     })?;
     if created.new_authority {
         print_stderr(&format!(
-            "Nodes need all files but {}: whoever has that one can pass for a node.\n",
+            "Copy all files except {} to the nodes. Keep that file secret: it can be used to impersonate a \
+             node.\n",
             dir.join("ca.key").display()
         ));
     }
@@ -90,7 +92,7 @@ fn create(dir: &Path, hosts: &[String], expires: Duration) -> anyhow::Result<Cre
         let mut params = CertificateParams::new(Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        params.distinguished_name.push(DnType::CommonName, "the authority of a Saturn cluster");
+        params.distinguished_name.push(DnType::CommonName, "Saturn cluster CA");
         params.not_before = day(&yesterday);
         params.not_after = rcgen::date_time_ymd(i32::from(today.year()) + AUTHORITY_YEARS, 1, 1);
         let authority = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
@@ -107,8 +109,8 @@ fn create(dir: &Path, hosts: &[String], expires: Duration) -> anyhow::Result<Cre
     let always = [NODE_NAME, "localhost", "127.0.0.1"];
     let others = hosts.iter().map(String::as_str).filter(|host| !always.contains(host));
     let names: Vec<String> = always.into_iter().chain(others).map(str::to_owned).collect();
-    let mut params =
-        CertificateParams::new(names.clone()).context("--host takes a DNS name or an IP address")?;
+    let mut params = CertificateParams::new(names.clone())
+        .context("invalid --host: expected a DNS name or an IP address")?;
     params.distinguished_name.push(DnType::CommonName, NODE_NAME);
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];

@@ -13,69 +13,69 @@ use crate::terminal::table::format_table;
 
 #[derive(Subcommand)]
 pub(crate) enum KeyCommand {
-    /// Create a key and print it. Nobody can see it again.
+    /// Create an API key and print it. The key is shown only once.
     #[command(after_help = "\
 Examples:
-  saturnctl key create 'Prometheus of payments' --scope write --tenant payments
+  saturnctl key create 'Payments Prometheus' --scope write --tenant payments
   saturnctl key create Grafana --scope read --all-tenants --expires 365d")]
     Create {
-        /// What the key is for, in your words.
+        /// Descriptive name of the key.
         #[arg(value_name = "NAME")]
         name: String,
-        /// What it allows: read, write, rules or admin. Can be given several times.
-        #[arg(long, required = true, value_name = "NAME")]
+        /// Scope of the key: read, write, rules or admin. Repeatable.
+        #[arg(long, required = true, value_name = "SCOPE")]
         scope: Vec<String>,
-        /// Tenant whose data it is for. Can be given several times.
+        /// Tenant that the key can access. Repeatable.
         #[arg(long, required_unless_present = "all_tenants", value_name = "NAME")]
         tenant: Vec<String>,
-        /// Allow the data of all tenants.
+        /// Allow access to all tenants.
         #[arg(long, conflicts_with = "tenant")]
         all_tenants: bool,
-        /// How long it is valid; without this, until it is revoked.
+        /// Lifetime of the key. By default, the key is valid until it is revoked.
         #[arg(long, value_name = "DURATION")]
         expires: Option<String>,
     },
-    /// List all keys, and when each was used last.
+    /// List all API keys and when each was last used.
     Ls,
-    /// Give a key a new secret and print it.
+    /// Generate a new secret for a key and print it.
     Rotate {
-        /// Id of the key, as `saturnctl key ls` shows it.
+        /// Key ID, as shown by `saturnctl key ls`.
         #[arg(value_name = "ID")]
         id: String,
-        /// How long the old secret is still accepted, so that its holders can change to the new one.
+        /// How long the old secret stays valid, so that clients can switch to the new one.
         #[arg(long, value_name = "DURATION", default_value = "24h")]
         overlap: String,
     },
-    /// Set limits for a key, or say that its requests come first when there are too many.
+    /// Set the rate limits or the priority of a key.
     #[command(after_help = "\
 Settings:
-  critical         yes: requests with this key are let in first when a node has too much to do
-  write_rate_max   samples per second
-  write_burst_max  samples above that rate, if there were fewer before
-  query_rate_max   queries per second
+  critical         yes: give requests with this key priority when a node is overloaded
+  write_rate_max   ingestion rate limit, in samples per second
+  write_burst_max  ingestion burst size, in samples
+  query_rate_max   query rate limit, in queries per second
 
 Example:
   saturnctl key set 3f2a9c41 write_rate_max=50000")]
     Set {
-        /// Id of the key, as `saturnctl key ls` shows it.
+        /// Key ID, as shown by `saturnctl key ls`.
         #[arg(value_name = "ID")]
         id: String,
         /// Setting and value, such as write_rate_max=50000.
         #[arg(required = true, value_name = "NAME=VALUE")]
         settings: Vec<String>,
     },
-    /// Remove settings of a key.
+    /// Remove settings from a key.
     Unset {
-        /// Id of the key, as `saturnctl key ls` shows it.
+        /// Key ID, as shown by `saturnctl key ls`.
         #[arg(value_name = "ID")]
         id: String,
         /// Name of a setting, such as write_rate_max.
         #[arg(required = true, value_name = "NAME")]
         settings: Vec<String>,
     },
-    /// End a key, on all nodes at once.
+    /// Revoke a key on all nodes.
     Revoke {
-        /// Id of the key, as `saturnctl key ls` shows it.
+        /// Key ID, as shown by `saturnctl key ls`.
         #[arg(value_name = "ID")]
         id: String,
     },
@@ -107,7 +107,8 @@ pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -
                 return Ok(Exit::Success);
             }
             print_error(&format!(
-                "{} did not confirm it: they accept the key until they hear of it from another node",
+                "{} did not confirm the change and will accept the key until another node delivers the \
+                 update",
                 revoked.unaware.join(", ")
             ));
             Ok(Exit::Incomplete)
@@ -132,7 +133,7 @@ async fn change(
 /// Prints a new key. Only the key goes to standard output, so that it can be redirected to a file.
 fn show_new(new: &NewKeyReport, output: Output) -> anyhow::Result<Exit> {
     output.print(new, |new| format!("{}\n", new.key))?;
-    print_stderr(&format!("This is key {}. Keep it now: nobody can see it again.\n", new.id));
+    print_stderr(&format!("This is key {}. Save it now: it is shown only once.\n", new.id));
     Ok(Exit::Success)
 }
 
@@ -151,7 +152,7 @@ async fn list(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
                 }
             }
             Err(error) => {
-                print_error(&format!("LAST USED leaves out {}: {:#}", member.id, error.root_cause()));
+                print_error(&format!("LAST USED does not include {}: {:#}", member.id, error.root_cause()));
                 exit = Exit::Incomplete;
             }
         }
@@ -165,7 +166,8 @@ async fn last_uses(
     api: &ApiClient,
     member: &MemberReport,
 ) -> anyhow::Result<BTreeMap<String, Option<String>>> {
-    let address = member.http_address.as_ref().ok_or_else(|| anyhow::anyhow!("its address is not known"))?;
+    let address =
+        member.http_address.as_ref().ok_or_else(|| anyhow::anyhow!("the node's address is unknown"))?;
     let keys: Vec<KeyReport> = api.at(address).admin_report(KEYS, &[]).await?;
     Ok(keys.into_iter().map(|key| (key.id, key.last_used)).collect())
 }

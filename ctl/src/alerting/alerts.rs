@@ -26,16 +26,17 @@ use files::ConfigFiles;
 pub(crate) enum AlertsCommand {
     #[command(flatten)]
     Live(live::LiveCommand),
-    /// Check a configuration of Alertmanager, show what it does with an alert, and store it.
+    /// Check, test and manage the Alertmanager configuration.
     #[command(subcommand)]
     Config(ConfigCommand),
 }
 
 #[derive(Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Name the mistakes of a configuration, and what works otherwise than one might think.
+    /// Check an Alertmanager configuration file for errors, failing templates and surprising settings. Needs
+    /// no server.
     Check(ConfigFiles),
-    /// Show who is told of an alert with these labels, and when.
+    /// Show which receivers are notified of an alert with the given labels, and when. Needs no server.
     #[command(after_help = "\
 Example:
   saturnctl alerts config route alertmanager.yml severity=critical team=db")]
@@ -48,7 +49,7 @@ Example:
 pub(crate) struct RouteArgs {
     #[command(flatten)]
     files: ConfigFiles,
-    /// Labels of the alert: NAME=VALUE.
+    /// Labels of the alert, as NAME=VALUE.
     #[arg(required = true, value_parser = parse_label)]
     labels: Vec<(String, String)>,
 }
@@ -95,12 +96,12 @@ fn check(files: &ConfigFiles, output: Output) -> anyhow::Result<Exit> {
         let line = |kind: &str, text: &String| format!("{kind}: {text}\n");
         let errors = errors.iter().map(|text| line("error", text));
         let text: String = errors.chain(warnings.iter().map(|text| line("warning", text))).collect();
-        if text.is_empty() { "no mistakes\n".to_owned() } else { text }
+        if text.is_empty() { "no errors\n".to_owned() } else { text }
     })?;
     if report.errors.is_empty() {
         return Ok(Exit::Success);
     }
-    print_error(&format!("{} would fail to notify", files.file.display()));
+    print_error(&format!("{} has errors that would make notifications fail", files.file.display()));
     Ok(Exit::Failure)
 }
 

@@ -23,14 +23,27 @@ use test::TestArgs;
 
 #[derive(Subcommand)]
 pub(crate) enum RulesCommand {
-    /// Check rule files as a server loads them, and name every mistake with its line.
+    /// Validate rule files and report each error with its line. Needs no server.
+    #[command(after_help = "Exits with code 1 if a file has errors, as promtool does.")]
     Check(RuleFiles),
-    /// Run rule tests in promtool's format.
+    /// Run rule unit tests in promtool's format. Needs no server.
     #[command(after_help = "\
+Exits with code 1 if a test fails, as promtool does.
+
 Example:
   saturnctl rules test alerts.test.yml --explain")]
     Test(TestArgs),
-    /// Find rules that load, but hardly do what their author wants.
+    /// Find valid rules that are unlikely to work as intended. Needs no server.
+    #[command(after_help = "\
+Warns about:
+  - a label that contains the alert's value: each new value starts a new alert
+  - a `for` that is shorter than the evaluation interval
+  - a metric name with colons that is nearly the name of a recording rule
+  - rate() and similar functions over less than two scrape intervals
+  - predict_linear() over a range shorter than half of the prediction time
+
+Pass all rule files at once, so that all recording rule names are known.
+Exits with code 3 if there are warnings.")]
     Lint(LintArgs),
     #[command(flatten)]
     Live(live::LiveCommand),
@@ -47,7 +60,7 @@ pub(crate) struct RuleFiles {
 pub(crate) struct LintArgs {
     #[command(flatten)]
     files: RuleFiles,
-    /// Time between two scrapes, and between two evaluations of groups that do not set it.
+    /// Scrape interval, and the evaluation interval of groups that do not set one.
     #[arg(long, value_name = "DURATION", value_parser = time::step, default_value = "15s")]
     interval: Duration,
 }
@@ -108,11 +121,7 @@ fn report_errors(files: &[CheckedRuleFile]) -> Exit {
         return Exit::Success;
     }
     let invalid = files.iter().filter(|file| !file.mistakes.is_empty()).count();
-    output::print_error(&format!(
-        "{} in {}",
-        pluralize(mistakes, "mistake"),
-        pluralize(invalid, "rule file")
-    ));
+    output::print_error(&format!("{} in {}", pluralize(mistakes, "error"), pluralize(invalid, "rule file")));
     Exit::Failure
 }
 
@@ -123,12 +132,12 @@ fn describe(checked: &CheckedRuleFile) -> String {
         return mistakes.iter().map(|error| format!("{file}:{}: {}\n", error.at, error.text)).collect();
     }
     let ignored = ignored_from_line.map(|line| {
-        format!("{file}:{line}: warning: a second YAML document begins here, which has no effect\n")
+        format!("{file}:{line}: warning: the second YAML document, which starts here, is ignored\n")
     });
     let summary = format!("{file}: {} in {}\n", pluralize(rules, "rule"), pluralize(groups.len(), "group"));
     let federated = groups.iter().filter(|group| !group.source_tenants.is_empty()).map(|group| {
         format!(
-            "{file}: warning: group {:?} has source_tenants, but rules read only their own tenant\n",
+            "{file}: warning: group {:?} sets source_tenants, but rules can query only their own tenant\n",
             group.name
         )
     });

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand};
 use saturn_archive::{Bucket, Cipher, ObjectReader, ObjectSummary};
-use saturn_model::{ShardId, TimestampMs};
+use saturn_model::{ShardId, TimestampMs, format_bytes};
 use saturn_proto::report::{ArchiveNodeReport, ArchiveReport};
 use saturn_ring::{ArchiveCatalogue, ArchivedObject};
 use saturn_storage::{ArchivedRow, StorageError, check_archived};
@@ -30,50 +30,52 @@ const HOUR_MS: i64 = 3_600_000;
 
 #[derive(Subcommand)]
 pub(crate) enum ArchiveCommand {
-    /// Show what the archive has, and what waits to be archived.
+    /// Show the contents of the archive and the pending uploads.
     Status,
-    /// Archive now what would be archived within the next minutes, and wait until it is: before an upgrade, say.
+    /// Upload all data that is due for archiving now and wait for completion, for example before an upgrade.
     Save {
-        /// Replace objects that the store has lost or damaged by what the nodes still have, even if that is less.
+        /// Replace lost or damaged objects with the data that the nodes still have, even if it is incomplete.
         #[arg(long)]
         accept_loss: bool,
     },
-    /// Read everything in an archive and compare it with its checksums. No cluster is needed.
+    /// Read the whole archive and verify its checksums. Needs no cluster if you pass the URL.
     #[command(after_help = "\
 Example:
   saturnctl archive verify s3://backups/saturn --archive-key-file archive.key
 
-Credentials come from the environment, as for the nodes: AWS_ACCESS_KEY_ID and the like.
-Exit codes: 0 everything is intact, 3 something is damaged, 1 the archive could not be read.")]
+Object store credentials come from the same environment variables as on the nodes,
+such as AWS_ACCESS_KEY_ID.
+Exit codes: 0 the archive is intact, 3 it is damaged, 1 it could not be read.")]
     Verify(VerifyArgs),
-    /// Bring back a cluster from its archive: samples, tenants, keys, rules, alerts, silences and dashboards.
+    /// Restore a cluster from its archive: samples, tenants, keys, rules, alerts, silences and dashboards.
     #[command(after_help = "\
-Form a new cluster with the same --cluster.shards and --archive.url first. If the cluster that wrote the archive still works, only samples come
-back that it has lost or deleted since.
+First form a new cluster with the same --cluster.shards and --archive.url. If you run this command on
+the cluster that wrote the archive, it restores only samples that were lost or deleted since.
 
 Example:
   saturnctl archive restore --at 2026-12-20")]
     Restore(RestoreArgs),
-    /// As restore, but samples stay in the archive, where queries read them: a few of each half-hour and quarter-day come back.
+    /// Like restore, but copy only downsampled data to the nodes. Queries read raw samples from the archive.
     Attach(RestoreOptions),
 }
 
 #[derive(Args)]
 pub(crate) struct VerifyArgs {
-    /// Where the archive is, as in --archive.url; without it, where that of the cluster is.
+    /// Archive URL, as in --archive.url. Defaults to the cluster's archive.
     #[arg(value_name = "URL")]
     url: Option<String>,
-    /// File with the secret of the archive, as in --archive.key-file.
+    /// File with the archive's encryption secret, as in --archive.key-file.
     #[arg(long, value_name = "FILE")]
     archive_key_file: Option<PathBuf>,
-    /// Also read objects from before the archive got its key.
+    /// Also read objects that were written before encryption was enabled.
     #[arg(long = "archive.allow-unencrypted")]
     allows_unencrypted: bool,
 }
 
 #[derive(Args)]
 pub(crate) struct RestoreArgs {
-    /// How old samples may be that come back as a whole. Of older days a few samples come back; the others are read in the archive.
+    /// Restore raw samples up to this age. For older days, only downsampled data is restored, and queries
+    /// read raw samples from the archive.
     #[arg(long, value_name = "DURATION", default_value = "30d", value_parser = duration)]
     samples: Duration,
     #[command(flatten)]
@@ -82,13 +84,15 @@ pub(crate) struct RestoreArgs {
 
 #[derive(Args)]
 pub(crate) struct RestoreOptions {
-    /// As it was at the end of this day, or at this time; at most seven days ago. Without it, the latest.
+    /// Restore the state at this time or at the end of this day, at most seven days ago. Defaults to the
+    /// latest state.
     #[arg(long, value_name = "TIME", value_parser = day_or_time, allow_hyphen_values = true)]
     at: Option<Time>,
-    /// For a drill: never write to the archive, so that its cluster keeps it, and leave out the notification settings.
+    /// For restore drills: never write to the archive, and do not restore the notification settings.
     #[arg(long, conflicts_with = "with_settings")]
     read_only: bool,
-    /// In the cluster that owns the archive, also replace rules, silences and dashboards, and bring back tenant settings and keys.
+    /// On the cluster that owns the archive, also restore rules, silences, dashboards, tenant settings and
+    /// keys.
     #[arg(long)]
     with_settings: bool,
     /// Do not ask for confirmation.
@@ -100,7 +104,7 @@ fn day_or_time(text: &str) -> Result<Time, String> {
     let day: Result<jiff::Timestamp, _> = format!("{text}T00:00:00Z").parse();
     match day {
         Ok(day) => Ok(Time::At(day.as_millisecond() + DAY_MS - 1)),
-        Err(_) => text.parse().map_err(|error| format!("{error}, or a day such as 2026-01-31")),
+        Err(_) => text.parse().map_err(|error| format!("{error}, or a date such as 2026-01-31")),
     }
 }
 
@@ -137,7 +141,7 @@ fn describe(report: &ArchiveReport) -> String {
         report.url,
         pluralize(all(|node| node.samples), "sample"),
         pluralize(all(|node| node.objects), "object"),
-        size(all(|node| node.bytes)),
+        format_bytes(all(|node| node.bytes)),
     );
     let row = |node: &ArchiveNodeReport| {
         vec![
@@ -149,23 +153,23 @@ fn describe(report: &ArchiveReport) -> String {
         ]
     };
     let rows: Vec<Vec<String>> = report.nodes.iter().map(row).collect();
-    text += &format!("\n{}", format_table(&["NODE", "SHARDS", "WAITING", "UP TO DATE", "ERROR"], &rows));
+    text += &format!("\n{}", format_table(&["NODE", "SHARDS", "PENDING", "LAST SYNC", "ERROR"], &rows));
     let pending = report.nodes.iter().flat_map(|node| &node.pending);
     let pending: Vec<Vec<String>> = pending
         .map(|object| vec![object.shard.to_string(), object.key.clone(), object.reason.clone()])
         .collect();
     if !pending.is_empty() {
-        text += &format!("\n{}", format_table(&["SHARD", "PENDING", "REASON"], &pending));
+        text += &format!("\n{}", format_table(&["SHARD", "PENDING OBJECT", "REASON"], &pending));
     }
     for node in &report.nodes {
         let Some(restore) = &node.restore else { continue };
         let state = match (&restore.error, restore.is_running) {
             (Some(error), _) => format!("failed: {error}"),
-            (None, true) => "goes on".to_owned(),
-            (None, false) => "is done".to_owned(),
+            (None, true) => "in progress".to_owned(),
+            (None, false) => "finished".to_owned(),
         };
         text += &format!(
-            "\nThe restore of {} {state}: {} of {}, {}\n",
+            "\nRestore on {} {state}: {} of {}, {}\n",
             node.node,
             restore.done,
             pluralize(restore.objects, "object"),
@@ -173,15 +177,6 @@ fn describe(report: &ArchiveReport) -> String {
         );
     }
     text
-}
-
-fn size(bytes: u64) -> String {
-    match bytes {
-        0..1024 => format!("{bytes} B"),
-        1024..1_048_576 => format!("{} KiB", bytes >> 10),
-        1_048_576..10_737_418_240 => format!("{} MiB", bytes >> 20),
-        _ => format!("{} GiB", bytes >> 30),
-    }
 }
 
 async fn save(api: &ApiClient, accept_loss: bool, output: Output) -> anyhow::Result<Exit> {
@@ -204,7 +199,7 @@ async fn save(api: &ApiClient, accept_loss: bool, output: Output) -> anyhow::Res
             return Ok(if has_failed { Exit::Failure } else { Exit::Success });
         }
         let waiting: u64 = report.nodes.iter().map(|node| node.waiting).sum();
-        progress.show(done, report.nodes.len(), &format!("{} to write", pluralize(waiting, "object")));
+        progress.show(done, report.nodes.len(), &format!("{} to upload", pluralize(waiting, "object")));
     }
 }
 
@@ -217,9 +212,9 @@ async fn restore(
     let report: ArchiveReport = api.report(STATUS).await?;
     let at_ms = args.at.map(|at| at.unix_ms(now_ms()));
     let when =
-        at_ms.map_or("the latest state".to_owned(), |at_ms| format!("the state of {}", rfc3339(at_ms)));
-    print_stderr(&format!("This brings back {when} from {}, to all nodes.\n", report.url));
-    if !args.yes && !confirm("Restore it?")? {
+        at_ms.map_or("the latest state".to_owned(), |at_ms| format!("the state at {}", rfc3339(at_ms)));
+    print_stderr(&format!("This restores {when} from {} to all nodes.\n", report.url));
+    if !args.yes && !confirm("Start the restore?")? {
         return Ok(Exit::Refused);
     }
     let mut parameters = vec![("samples", format!("{}ms", samples.as_millis()))];
@@ -248,7 +243,8 @@ async fn restore(
         progress.clear();
         if restores.len() < nodes {
             print_stderr(
-                "A node stopped during the restore. It continues when it starts again: see `saturnctl archive status`.\n",
+                "A node stopped during the restore and will resume it when it restarts: see `saturnctl \
+                 archive status`.\n",
             );
         }
         let has_failed = restores.len() < nodes || restores.iter().any(|restore| restore.error.is_some());
@@ -276,7 +272,7 @@ async fn verify(api: &ApiClient, args: &VerifyArgs, output: Output) -> anyhow::R
         None => {
             api.report::<ArchiveReport>(STATUS)
                 .await
-                .context("cannot ask where the archive is: name its URL")?
+                .context("cannot get the archive URL from the cluster: pass it as an argument")?
                 .url
         }
     };
@@ -288,7 +284,7 @@ async fn verify(api: &ApiClient, args: &VerifyArgs, output: Output) -> anyhow::R
     let mut shards: Vec<ShardId> = shards.iter().filter_map(|found| shard_of(&found.name)).collect();
     shards.dedup();
     if shards.is_empty() {
-        bail!("there is no archive at {url}");
+        bail!("no archive found at {url}");
     }
     let reader = Arc::new(ObjectReader::without_cache(bucket)?);
     let (mut progress, mut summary_report) = (Progress::start(), VerifyReport::default());
@@ -366,10 +362,10 @@ fn describe_check(summary_report: &VerifyReport) -> String {
         pluralize(summary_report.objects, "object"),
         pluralize(summary_report.shards, "shard"),
         pluralize(summary_report.samples, "sample"),
-        size(summary_report.bytes)
+        format_bytes(summary_report.bytes)
     );
     match &summary_report.damage[..] {
-        [] => text += "everything is intact\n",
+        [] => text += "the archive is intact\n",
         damage => damage.iter().for_each(|what| text += &format!("DAMAGED: {what}\n")),
     }
     text

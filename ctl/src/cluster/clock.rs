@@ -10,7 +10,7 @@ use crate::terminal::output::{Output, print_error};
 
 #[derive(Subcommand)]
 pub(crate) enum ClockCommand {
-    /// Confirm that the clocks of all members are right although they jumped. Retention starts again.
+    /// Confirm that the clocks of all nodes are correct after a clock jump. This resumes retention.
     Confirm,
 }
 
@@ -29,7 +29,7 @@ pub(crate) async fn run(api: &ApiClient, command: &ClockCommand, output: Output)
     for member in &report.members {
         match confirm(api, member).await {
             Ok(time) => confirmed.push(ConfirmedClock { node: member.id.clone(), time }),
-            Err(e) => print_error(&format!("the clock of {} is not confirmed: {e:#}", member.id)),
+            Err(e) => print_error(&format!("cannot confirm the clock of {}: {e:#}", member.id)),
         }
     }
     let exit = if confirmed.len() == report.members.len() { Exit::Success } else { Exit::Incomplete };
@@ -40,6 +40,6 @@ pub(crate) async fn run(api: &ApiClient, command: &ClockCommand, output: Output)
 
 async fn confirm(api: &ApiClient, member: &MemberReport) -> anyhow::Result<String> {
     let address = member.http_address.as_ref();
-    let address = address.ok_or_else(|| anyhow::anyhow!("its address is not known"))?;
+    let address = address.ok_or_else(|| anyhow::anyhow!("the node's address is unknown"))?;
     api.at(address).admin_post("/api/v1/admin/clock/confirm", &[]).await
 }

@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use saturn_model::format_duration;
 use saturn_proto::report::{ArchiveNodeReport, ArchiveReport, MemberReport, NodeReport, RingReport};
 use serde::Serialize;
 
@@ -50,7 +51,7 @@ fn finding(verdict: Severity, subject: &str, check: &'static str, detail: impl I
 
 pub(crate) async fn run(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
     let report: RingReport = api.report(ring::STATUS).await?;
-    let mut findings = vec![finding(Severity::Ok, api.address(), "reachable", "answers")];
+    let mut findings = vec![finding(Severity::Ok, api.address(), "reachable", "responds")];
     for member in &report.members {
         findings.extend(check_member(api, member, &report.members).await);
     }
@@ -71,7 +72,7 @@ fn archive_findings(node: &ArchiveNodeReport) -> Vec<Finding> {
     let upload = node
         .error
         .iter()
-        .map(|error| finding(verdict, &node.node, "archive", format!("is not up to date: {error}")));
+        .map(|error| finding(verdict, &node.node, "archive", format!("not up to date: {error}")));
     let restore = node.restore.iter().filter_map(|restore| match &restore.error {
         Some(error) => Some(finding(Severity::Fail, &node.node, "restore", format!("failed: {error}"))),
         None => restore.is_running.then(|| {
@@ -79,7 +80,7 @@ fn archive_findings(node: &ArchiveNodeReport) -> Vec<Finding> {
                 Severity::Warn,
                 &node.node,
                 "restore",
-                format!("has done {} of {} objects", restore.done, restore.objects),
+                format!("in progress: {} of {} objects restored", restore.done, restore.objects),
             )
         }),
     });
@@ -88,7 +89,7 @@ fn archive_findings(node: &ArchiveNodeReport) -> Vec<Finding> {
 
 async fn check_member(api: &ApiClient, member: &MemberReport, members: &[MemberReport]) -> Vec<Finding> {
     let Some(address) = &member.http_address else {
-        let detail = "not seen since the asked node started";
+        let detail = "not seen since the node at --address started";
         return vec![finding(Severity::Fail, &member.id, "reachable", detail)];
     };
     let sent_at = Instant::now();
@@ -97,12 +98,15 @@ async fn check_member(api: &ApiClient, member: &MemberReport, members: &[MemberR
     let mut report = match tokio::time::timeout(MEMBER_TIMEOUT, call).await {
         Ok(Ok(report)) => report,
         Ok(Err(e)) => {
-            let detail = format!("no answer from {address} (gossip: {}): {}", member.state, e.root_cause());
+            let detail = format!("no response from {address} (gossip: {}): {}", member.state, e.root_cause());
             return vec![finding(Severity::Fail, &member.id, "reachable", detail)];
         }
         Err(_) => {
-            let detail =
-                format!("no answer from {address} within {MEMBER_TIMEOUT:?} (gossip: {})", member.state);
+            let detail = format!(
+                "no response from {address} within {} (gossip: {})",
+                format_duration(MEMBER_TIMEOUT),
+                member.state
+            );
             return vec![finding(Severity::Fail, &member.id, "reachable", detail)];
         }
     };
@@ -124,22 +128,22 @@ fn evaluate_report(
     let reachable = if report.ready {
         finding(Severity::Ok, id, "reachable", format!("ready at {address}"))
     } else {
-        finding(Severity::Fail, id, "reachable", format!("answers at {address}, but is not ready"))
+        finding(Severity::Fail, id, "reachable", format!("responds at {address}, but is not ready"))
     };
     let before = (sent_unix_ms - report.unix_ms).max(0);
     let after = (report.unix_ms - (sent_unix_ms + round_trip_ms)).max(0);
     let offset = after - before;
     let clock = if offset.abs() > CLOCK_OFFSET_MS_MAX { Severity::Warn } else { Severity::Ok };
-    let uncertainty = format!("{offset} ms from this host's clock, give or take {round_trip_ms} ms");
+    let uncertainty = format!("offset from this host's clock is {offset}ms (round trip {round_trip_ms}ms)");
     let disk = match report.fsync_ms {
         Some(ms) if ms <= FSYNC_MS_MAX => {
-            finding(Severity::Ok, id, "disk", format!("fdatasync took {ms:.1} ms"))
+            finding(Severity::Ok, id, "disk", format!("fdatasync took {ms:.1}ms"))
         }
         Some(ms) => {
-            let detail = format!("slow: fdatasync took {ms:.1} ms, and every write waits for one");
+            let detail = format!("slow: fdatasync took {ms:.1}ms, which delays every write");
             finding(Severity::Warn, id, "disk", detail)
         }
-        None => finding(Severity::Fail, id, "disk", "a small durable write failed: see the log of the node"),
+        None => finding(Severity::Fail, id, "disk", "a test write to disk failed: see the node's log"),
     };
     let mut findings = vec![reachable, finding(clock, id, "clock", uncertainty), disk];
     findings.extend(reported_problems(id, report));
@@ -151,44 +155,56 @@ fn reported_problems(id: &str, report: &NodeReport) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut add = |verdict, check, detail: String| findings.push(finding(verdict, id, check, detail));
     if let Some(problem) = &report.storage_problem {
-        let detail =
-            format!("takes no writes: {problem}. It recovers by itself once the disk works and has room");
+        let detail = format!(
+            "rejects writes: {problem}. The node recovers automatically once the disk works and has free \
+             space"
+        );
         add(Severity::Fail, "storage", detail);
     }
     if let Some(jump_ms) = report.clock_jump_ms {
         let hours = jump_ms as f64 / 3_600_000.0;
         let detail = format!(
-            "jumped by {hours:+.1} h, so retention is paused. Correct the clock, or run `saturnctl clock confirm` if it is right"
+            "jumped by {hours:+.1}h, so retention is paused. Fix the clock, or run `saturnctl clock \
+             confirm` if it is correct"
         );
         add(Severity::Fail, "clock", detail);
     }
     for (expires, consequence, files) in [
-        (report.web_certificate_expires, "clients refuse", "that --web.config.file names"),
-        (report.node_certificate_expires, "other nodes refuse", "in --cluster.tls-dir"),
+        (report.web_certificate_expires, "clients", "set in --web.config.file"),
+        (report.node_certificate_expires, "other nodes", "in --cluster.tls-dir"),
     ] {
         let Some(seconds) = expires.map(|end| end - report.unix_ms / 1000) else { continue };
         let (verdict, when) = match seconds / 86_400 {
             _ if seconds >= CERTIFICATE_SECONDS_MIN => continue,
-            _ if seconds <= 0 => (Severity::Fail, format!("has expired, so {consequence} this node")),
-            days => (Severity::Warn, format!("expires in {days} days; then {consequence} this node")),
+            _ if seconds <= 0 => {
+                (Severity::Fail, format!("has expired, so {consequence} cannot connect to this node"))
+            }
+            days => (
+                Severity::Warn,
+                format!("expires in {days} days, after which {consequence} cannot connect to this node"),
+            ),
         };
         let detail = format!("{when}. Replace the files {files}; no restart is needed");
         add(verdict, "certificate", detail);
     }
     for (member, reason) in &report.unreachable {
-        let advice = format!("If this lasts while {member} runs, check firewalls and routes between the two");
+        let advice = format!(
+            "If this persists while {member} is running, check firewalls and routes between the two nodes"
+        );
         add(Severity::Fail, "network", format!("cannot reach {member} {reason}. {advice}"));
     }
     if let Some(ratio) = report.resent_segments_ratio {
         let detail = format!(
-            "the network loses packets: its host sent {:.1} % of its TCP segments again. Check the errors of its interfaces (ip -s link)",
+            "packet loss: the host retransmitted {:.1}% of its TCP segments. Check its interfaces for \
+             errors (ip -s link)",
             100.0 * ratio
         );
         add(Severity::Warn, "network", detail);
     }
     if report.lost_shards > 0 {
         let detail = format!(
-            "its disk lost data: {} shards are not read from it until they are copied from the other replicas",
+            "the disk lost data: {} shards are not read from this node until they are repaired from the \
+             other replicas",
             report.lost_shards
         );
         add(Severity::Warn, "replica", detail);
@@ -197,7 +213,7 @@ fn reported_problems(id: &str, report: &NodeReport) -> Vec<Finding> {
         add(
             Severity::Warn,
             "replica",
-            format!("may miss writes since {since}; it is catching up from the other replicas"),
+            format!("may be missing writes since {since}; it is catching up from the other replicas"),
         );
     }
     findings
@@ -220,7 +236,8 @@ fn replication(report: &RingReport) -> Finding {
         }
         (none, _) => {
             let detail = format!(
-                "{none} of {all} shards have no quorum: writes to them fail, and answers are incomplete"
+                "{none} of {all} shards have no quorum: writes to them fail, and query results are \
+                 incomplete"
             );
             finding(Severity::Fail, subject, "replication", detail)
         }
@@ -242,7 +259,7 @@ fn describe(findings: &[Finding]) -> String {
     let failed = findings.iter().filter(|f| f.verdict == Severity::Fail).count();
     let warned = findings.iter().filter(|f| f.verdict == Severity::Warn).count();
     let summary = match (failed, warned) {
-        (0, 0) => "All is well.".to_owned(),
+        (0, 0) => "All checks passed.".to_owned(),
         _ => format!("{failed} failed, {warned} warnings."),
     };
     format!("{}\n{summary}\n", format_table(&["", "SUBJECT", "CHECK", "FINDING"], &rows))
@@ -305,12 +322,12 @@ mod tests {
         let text = describe(&findings);
         let parts = [
             "no space",
-            "-1.0 h",
-            "expires in 3 days; then clients refuse",
-            "has expired, so other nodes refuse",
+            "-1.0h",
+            "expires in 3 days, after which clients cannot connect",
+            "has expired, so other nodes cannot connect",
             "clock confirm",
-            "cannot reach n2 since noon: timed out. If this lasts while n2 runs, check firewalls",
-            "5.0 % of its TCP segments",
+            "cannot reach n2 since noon: timed out. If this persists while n2 is running, check firewalls",
+            "5.0% of its TCP segments",
             "since noon; it is catching up",
         ];
         for part in parts {

@@ -20,9 +20,9 @@ pub(crate) const STATUS: &str = "/api/v1/status/ring";
 
 #[derive(Subcommand)]
 pub(crate) enum RingCommand {
-    /// Show the nodes, their health, the shards that they hold, and moves under way.
+    /// Show the nodes with their health and shard counts, and the shard moves in progress.
     Status {
-        /// Keep showing it until interrupted. Without a terminal, print it whenever it changes.
+        /// Refresh until interrupted. If the output is not a terminal, print the status whenever it changes.
         #[arg(long)]
         watch: bool,
     },
@@ -33,14 +33,14 @@ pub(crate) enum RingCommand {
         #[command(flatten)]
         tenant: TenantArg,
     },
-    /// Show which shards will move; with a change, which ones it would move. Nothing is changed.
+    /// Show the pending shard moves, or the moves that a change would cause. Changes nothing.
     Plan {
         #[command(subcommand)]
         change: Option<PlannedChange>,
     },
-    /// Check that a new node is a member; with --wait, wait until it holds its share of the shards.
+    /// Check that a new node has joined. With --wait, wait until it holds its share of the shards.
     #[command(
-        after_help = "A node that is started with --cluster.join and the cluster's secret registers itself."
+        after_help = "A node registers itself when it starts with --cluster.join and the cluster secret."
     )]
     Join {
         /// ID of the node.
@@ -54,37 +54,38 @@ pub(crate) enum RingCommand {
         #[arg(long, hide = true)]
         force: bool,
     },
-    /// Move all shards away from a node, for example before it is removed.
+    /// Move all shards off a node, for example before you remove it.
     Drain {
         /// ID of the node.
         node: String,
         #[command(flatten)]
         how: ChangeOptions,
     },
-    /// Cancel or undo `ring drain`: the node takes its share of the shards again.
+    /// Cancel or undo `ring drain`, so that the node receives its share of the shards again.
     Undrain {
         /// ID of the node.
         node: String,
         #[command(flatten)]
         how: ChangeOptions,
     },
-    /// Move all shards of one node to another. The old node may be dead.
+    /// Move all shards from one node to another. The old node may be down.
     #[command(after_help = "\
-The new node must be a member already.
+The new node must already be a member.
 
-A node that lost its disk comes back by itself with an empty data directory. If other replicas
-are missing, it waits, and its log says for what: saturnctl ring replace NODE NODE lets it in.")]
+A node that lost its disk rejoins automatically with an empty data directory. If other replicas are
+also missing, it waits and logs the reason. To admit it anyway, run `saturnctl ring replace NODE NODE`,
+which needs a majority of the nodes to be up.")]
     Replace {
         /// ID of the node to remove.
         old: String,
-        /// ID of the node that takes its place.
+        /// ID of the replacement node.
         new: String,
         #[command(flatten)]
         how: ChangeOptions,
     },
-    /// Keep another number of replicas of each sample: 1, 3 or 5. Shards follow one by one.
+    /// Change the replication factor to 1, 3 or 5. Shards are converted one at a time.
     Replication {
-        /// Number of replicas.
+        /// New replication factor.
         factor: u8,
         #[command(flatten)]
         how: ChangeOptions,
@@ -96,35 +97,35 @@ are missing, it waits, and its log says for what: saturnctl ring replace NODE NO
         #[command(flatten)]
         how: ChangeOptions,
     },
-    /// Form a new cluster from the surviving nodes after a majority of the disks is lost for good.
+    /// Form a new cluster from the surviving nodes after a majority of the disks is permanently lost.
     #[command(after_help = "\
-The survivors keep their samples, rules, silences, dashboards, tenants and keys. The command first
-says what may be missing. If one of the lost nodes can still start with its data, start it instead.")]
+The surviving nodes keep their samples, rules, silences, dashboards, tenants and keys. The command first
+lists the data that may be missing. If a lost node can still start with its data, start it instead.")]
     Recover {
-        /// Only show the survivors, the lost nodes, and what may be missing.
+        /// Only list the surviving nodes, the lost nodes and the data that may be missing.
         #[arg(long, conflicts_with = "yes")]
         dry_run: bool,
-        /// Do not ask for confirmation. Needed where there is no terminal.
+        /// Do not ask for confirmation. Required if there is no terminal.
         #[arg(long)]
         yes: bool,
     },
-    /// Pause or resume the moving of shards between nodes.
+    /// Pause or resume shard rebalancing.
     #[command(group = ArgGroup::new("action").required(true).args(["pause", "resume"]))]
     Rebalance {
-        /// Let the moves under way finish and start no further ones.
+        /// Let moves in progress finish, and start no new ones.
         #[arg(long)]
         pause: bool,
-        /// Start moves again.
+        /// Resume rebalancing.
         #[arg(long)]
         resume: bool,
         #[command(flatten)]
         how: ChangeOptions,
     },
-    /// Show past changes of members and of tenants' settings, the latest last.
+    /// Show the history of membership and tenant setting changes, oldest first.
     History,
 }
 
-/// A change that is only looked at.
+/// A change to preview.
 #[derive(Subcommand)]
 pub(crate) enum PlannedChange {
     /// Show what `ring drain` would move.
@@ -141,12 +142,12 @@ pub(crate) enum PlannedChange {
     Replace {
         /// ID of the node to remove.
         old: String,
-        /// ID of the node that takes its place.
+        /// ID of the replacement node.
         new: String,
     },
     /// Show what `ring replication` would move.
     Replication {
-        /// Number of replicas.
+        /// New replication factor.
         factor: u8,
     },
     /// Show what `ring forget` would do.

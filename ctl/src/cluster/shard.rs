@@ -13,14 +13,14 @@ use crate::terminal::table::{format_table, pluralize};
 
 #[derive(Subcommand)]
 pub(crate) enum ShardCommand {
-    /// List all shards with the nodes that hold them, and moves under way.
+    /// List all shards with their replicas and the moves in progress.
     Ls {
         #[command(flatten)]
         digest: DigestArg,
     },
     /// Show one shard with its history.
     Show {
-        /// Number of the shard.
+        /// Shard number.
         #[arg(value_name = "NUMBER")]
         shard: u16,
         #[command(flatten)]
@@ -30,14 +30,15 @@ pub(crate) enum ShardCommand {
 
 #[derive(Args)]
 pub(crate) struct DigestArg {
-    /// Add a digest of the samples on the node at --address, to compare replicas. Reads all of them; needs the secret.
+    /// Include a digest of the samples on the node at --address, for comparing replicas. Reads all samples
+    /// and requires the cluster secret.
     #[arg(long)]
     digest: bool,
 }
 
 #[derive(Args)]
 pub(crate) struct RepairArgs {
-    /// Repair only the shard with this number.
+    /// Repair only this shard.
     #[arg(long, value_name = "NUMBER")]
     shard: Option<u16>,
 }
@@ -61,9 +62,9 @@ pub(crate) async fn run(api: &ApiClient, command: &ShardCommand, output: Output)
 fn describe_one(reports: &[ShardReport]) -> String {
     let mut text = table(reports);
     for shard in reports {
-        text += &format!("\n{} windows of two hours are the same on all replicas\n", shard.sealed_windows);
+        text += &format!("\n{} two-hour windows are identical on all replicas\n", shard.sealed_windows);
         if shard.deletions > 0 {
-            text += &format!("{} deletions wait for a replica that is down\n", shard.deletions);
+            text += &format!("{} deletions are waiting for a replica that is down\n", shard.deletions);
         }
         if !shard.history.is_empty() {
             text += &format!("\n{}", describe_history(&shard.history, "EPOCH"));

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use saturn_model::TenantId;
+use saturn_model::{TenantId, format_bytes};
 use saturn_promql::parse_selector;
 use saturn_storage::{
     CheckReport, Corruption, OfflineInspector, OfflineStats, SegmentInfo, SeriesInfo, WalRecordInfo,
@@ -19,13 +19,15 @@ use crate::time::rfc3339;
 
 #[derive(Subcommand)]
 pub(crate) enum StorageCommand {
-    /// List what a data directory holds: segments, series with their chunks, or records of the write-ahead log.
+    /// List the contents of a data directory: segments, series and their chunks, or write-ahead log records.
+    /// Changes no files.
     Inspect(InspectArgs),
-    /// Check a data directory: read everything through its checksums, and list what is damaged.
-    #[command(after_help = "\
-Exit codes: 0 everything is intact, 3 something is damaged, 1 the directory could not be read.")]
+    /// Verify all checksums in a data directory and list any corruption. Changes no files.
+    #[command(
+        after_help = "Exit codes: 0 the data is intact, 3 it is damaged, 1 the directory could not be read."
+    )]
     Verify(DirArg),
-    /// Count series and samples, and bytes per sample by kind of file.
+    /// Show the number of series and samples, and the bytes per sample for each file type. Changes no files.
     Stats(DirArg),
 }
 
@@ -41,13 +43,13 @@ pub(crate) struct InspectArgs {
     /// Data directory of a stopped node.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
-    /// List the series that match, such as 'up{job="a"}', with their chunks.
+    /// List matching series with their chunks, such as 'up{job="a"}'.
     #[arg(long, value_name = "SELECTOR", conflicts_with = "wal")]
     series: Option<String>,
-    /// List only series of this tenant; without it, of all tenants.
+    /// List only the series of this tenant. Defaults to all tenants.
     #[arg(long, value_name = "NAME", requires = "series")]
     tenant: Option<String>,
-    /// List at most this many series.
+    /// Maximum number of series to list.
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: usize,
     /// List the records of the write-ahead log.
@@ -225,11 +227,12 @@ fn describe_report(report: &CheckReport) -> String {
     let mut text: String =
         report.corruptions.iter().map(|corruption| format!("DAMAGED  {corruption}\n")).collect();
     if report.unlisted_corruptions > 0 {
-        text += &format!("and {} more damaged places\n", report.unlisted_corruptions);
+        text += &format!("and {} more corruptions\n", report.unlisted_corruptions);
     }
     let verdict = if report.is_clean() { "no damage" } else { "DAMAGED" };
     let CheckReport { segments, samples, rows, bytes, .. } = report;
-    text + &format!("{segments} segments, {samples} samples, {rows} rows, {bytes} bytes read: {verdict}\n")
+    let size = format_bytes(*bytes);
+    text + &format!("{segments} segments, {samples} samples, {rows} rows, {size} read: {verdict}\n")
 }
 
 fn stats(args: &DirArg, output: Output) -> anyhow::Result<Exit> {

@@ -18,7 +18,7 @@ pub(crate) struct TestArgs {
     /// Script to run.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// When functions remove metric names.
+    /// When functions drop the metric name.
     #[arg(long, value_name = "WHEN", value_enum, default_value_t = NameRemovalArg::Delayed)]
     name_removal: NameRemovalArg,
 }
@@ -26,9 +26,9 @@ pub(crate) struct TestArgs {
 /// When functions drop metric names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum NameRemovalArg {
-    /// At the end of the query, as Prometheus's own test suite expects it.
+    /// At the end of the query, as Prometheus's test suite expects.
     Delayed,
-    /// At once, as servers do.
+    /// Immediately, as servers do.
     Immediate,
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn run(args: &TestArgs, output: Output) -> anyhow::Result<Exit> {
     let run = |file: &PathBuf| match std::fs::read_to_string(file) {
         Ok(text) => run_script(&text, name_removal),
         Err(e) => ScriptReport {
-            failures: vec![ScriptFailure { line: 0, text: format!("cannot read it: {e}") }],
+            failures: vec![ScriptFailure { line: 0, text: format!("cannot read the file: {e}") }],
             ..ScriptReport::default()
         },
     };

@@ -1,6 +1,9 @@
 //! `saturnctl query explain`: estimates the cost of a query without running it.
 
+use std::time::Duration;
+
 use clap::Args;
+use saturn_model::{format_bytes, format_duration};
 use saturn_proto::report::{QueryPlanReport, ReadReport};
 
 use crate::api::{ApiClient, TenantArg};
@@ -33,7 +36,6 @@ pub(super) async fn run(api: &ApiClient, args: &ExplainArgs, output: Output) -> 
 }
 
 fn describe(plan: &QueryPlanReport) -> String {
-    let mib = |bytes: u64| bytes.div_ceil(1 << 20).to_string();
     let row = |read: &ReadReport| {
         let ReadReport { start, end, series, samples, selector, bytes } = read;
         vec![
@@ -41,17 +43,17 @@ fn describe(plan: &QueryPlanReport) -> String {
             end.clone(),
             series.to_string(),
             samples.to_string(),
-            mib(*bytes),
+            format_bytes(*bytes),
             selector.clone(),
         ]
     };
     let table = format_table(
-        &["FROM", "TO", "SERIES", "SAMPLES", "MIB", "SELECTOR"],
+        &["FROM", "TO", "SERIES", "SAMPLES", "MEMORY", "SELECTOR"],
         &plan.reads.iter().map(row).collect::<Vec<_>>(),
     );
-    let took = match plan.seconds {
-        Some(seconds) => format!("about {seconds:.3} s, at the pace of the latest queries\n"),
-        None => "no query has run yet that says how long this takes\n".to_owned(),
+    let took = match plan.seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()) {
+        Some(time) => format!("estimated duration: {}, based on recent queries\n", format_duration(time)),
+        None => "estimated duration: unknown, because no query has run yet\n".to_owned(),
     };
     table + &took
 }
@@ -72,9 +74,9 @@ mod tests {
         };
         let text = describe(&QueryPlanReport { reads: vec![read], seconds: Some(0.0021) });
         let expected = "\
-FROM                  TO                    SERIES  SAMPLES  MIB  SELECTOR
-2026-12-22T10:00:00Z  2026-12-22T11:00:00Z  7       1680     1    {__name__=\"up\"}
-about 0.002 s, at the pace of the latest queries
+FROM                  TO                    SERIES  SAMPLES  MEMORY  SELECTOR
+2026-12-22T10:00:00Z  2026-12-22T11:00:00Z  7       1680     29 KiB  {__name__=\"up\"}
+estimated duration: 2ms, based on recent queries
 ";
         assert_eq!(text, expected);
     }

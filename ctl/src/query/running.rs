@@ -14,24 +14,24 @@ const QUERY_CHARS_MAX: usize = 80;
 
 #[derive(Args)]
 pub(crate) struct LogArgs {
-    /// Which queries come first.
+    /// Sort order.
     #[arg(long, value_name = "NAME", value_enum, default_value_t = SortOrder::Time)]
     sort: SortOrder,
     /// Show only queries of this tenant.
     #[arg(long, value_name = "NAME")]
     tenant: Option<String>,
-    /// Show so many queries.
+    /// Maximum number of queries to show.
     #[arg(long, value_name = "N", default_value = "20")]
     limit: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum SortOrder {
-    /// The latest.
+    /// Newest first.
     Time,
-    /// The slowest.
+    /// Slowest first.
     Duration,
-    /// Those that read the most samples.
+    /// Most samples read first.
     Samples,
 }
 
@@ -42,12 +42,12 @@ async fn all_queries(api: &ApiClient) -> anyhow::Result<(Vec<QueryReport>, Exit)
     for member in &ring.members {
         let found = match &member.http_address {
             Some(address) => api.at(address).report::<Vec<QueryReport>>("/api/v1/status/queries").await,
-            None => Err(anyhow::anyhow!("its address is not known")),
+            None => Err(anyhow::anyhow!("the node's address is unknown")),
         };
         match found {
             Ok(found) => queries.extend(found),
             Err(error) => {
-                print_error(&format!("the queries of {} are missing: {:#}", member.id, error.root_cause()));
+                print_error(&format!("cannot list the queries on {}: {:#}", member.id, error.root_cause()));
                 exit = Exit::Incomplete;
             }
         }
@@ -83,10 +83,10 @@ pub(super) async fn kill(api: &ApiClient, id: &str) -> anyhow::Result<Exit> {
     let member = ring.members.iter().find(|member| member.id == node);
     let address = member.and_then(|member| member.http_address.as_ref());
     let address = address.ok_or_else(|| {
-        anyhow::anyhow!("no node runs query {id}: `saturnctl query running` shows those that run")
+        anyhow::anyhow!("query {id} is not running: list running queries with `saturnctl query running`")
     })?;
     let _: String = api.at(address).admin_post(&format!("/api/v1/admin/queries/{id}/kill"), &[]).await?;
-    print_stderr(&format!("ended query {id}\n"));
+    print_stderr(&format!("canceled query {id}\n"));
     Ok(Exit::Success)
 }
 
@@ -113,7 +113,7 @@ fn describe(queries: &[QueryReport]) -> String {
             text,
         ]
     };
-    let header = ["ID", "BEGAN", "SECONDS", "SAMPLES", "STATE", "TENANT", "BY", "QUERY"];
+    let header = ["ID", "STARTED", "SECONDS", "SAMPLES", "STATE", "TENANT", "BY", "QUERY"];
     format_table(&header, &queries.iter().map(row).collect::<Vec<_>>())
 }
 

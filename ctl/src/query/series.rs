@@ -10,12 +10,12 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 use crate::time::{DefaultRange, RangeArgs, unix_seconds};
 
-/// Which part of the data is looked at.
+/// The tenant, time range and size limit of a listing.
 #[derive(Args)]
 struct ListScope {
     #[command(flatten)]
     range: RangeArgs,
-    /// List at most this many.
+    /// Maximum number of results.
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
     #[command(flatten)]
@@ -33,13 +33,13 @@ pub(crate) struct SeriesArgs {
 
 #[derive(Args)]
 pub(crate) struct LabelsArgs {
-    /// List the values of this label; without it, the names of all labels.
+    /// Label whose values to list. If omitted, lists all label names.
     #[arg(value_name = "NAME")]
     name: Option<String>,
-    /// Look only at series that match, such as 'up{job="api"}'. Repeat it for further series.
+    /// Consider only matching series, such as 'up{job="api"}'. Repeatable.
     #[arg(long = "match", value_name = "SELECTOR")]
     selectors: Vec<String>,
-    /// Only those that contain this text, or its characters in this order; the best matches first.
+    /// Show only results that contain this text or match it fuzzily, best matches first.
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
     #[command(flatten)]

@@ -22,7 +22,7 @@ pub(crate) struct CreateArgs {
     /// Name of the new tenant.
     #[arg(value_name = "TENANT")]
     name: String,
-    /// Settings that differ from those for all tenants, such as series_max=200000.
+    /// Settings that override the defaults, such as series_max=200000.
     #[arg(value_name = "NAME=VALUE")]
     settings: Vec<String>,
 }
@@ -32,7 +32,7 @@ pub(crate) struct DeleteArgs {
     /// Name of the tenant.
     #[arg(value_name = "TENANT")]
     name: String,
-    /// Do not ask for confirmation. Needed where there is no terminal.
+    /// Do not ask for confirmation. Required if there is no terminal.
     #[arg(long)]
     yes: bool,
     /// Show what would be deleted, and delete nothing.
@@ -46,7 +46,7 @@ pub(super) async fn create(api: &ApiClient, args: &CreateArgs, output: Output) -
     let path = path_of(name)?;
     let known: Vec<TenantReport> = api.admin_report(TENANTS, &[]).await?;
     let is_known = known.iter().any(|known| known.tenant.as_ref() == Some(name));
-    ensure!(!is_known, "tenant {name} is there already: saturnctl tenant show {name}");
+    ensure!(!is_known, "tenant {name} already exists: see `saturnctl tenant show {name}`");
     // A tenant only appears in lists if it has a setting of its own.
     let mut form = vec![("set", "suspended=no".to_owned())];
     form.extend(args.settings.iter().map(|setting| ("set", setting.clone())));
@@ -56,8 +56,8 @@ pub(super) async fn create(api: &ApiClient, args: &CreateArgs, output: Output) -
     let new: NewKeyReport = api.admin_post(KEYS, &form).await?;
     output.print(&new, |new| format!("{}\n", new.key))?;
     print_stderr(&format!(
-        "Tenant {name} has this key (id {id}) to write, read and manage rules. Keep it now: nobody can see it \
-         again.\n\n\
+        "Tenant {name} can write, query and manage rules with this key (id {id}). Save it now: it is shown \
+         only once.\n\n\
          In prometheus.yml:\n\
          remote_write:\n\
          \x20 - url: {address}/api/v1/write\n\
@@ -81,8 +81,9 @@ pub(super) async fn suspend(
     output.print(&report, |_| {
         if is_suspended {
             format!(
-                "{name} is suspended: its writes, queries and rules are refused, its samples are kept.\n\
-                 saturnctl tenant resume {name}\n"
+                "{name} is suspended: its writes and queries are rejected and its rules are stopped. Its \
+                 samples are kept.\n\
+                 To resume it, run: saturnctl tenant resume {name}\n"
             )
         } else {
             format!("{name} can write and query again\n")
@@ -121,14 +122,15 @@ pub(super) async fn delete(api: &ApiClient, args: &DeleteArgs) -> anyhow::Result
     let (name, path, operator) = (&args.name, path_of(&args.name)?, api.as_operator());
     let TenantResources { series, namespaces, keys } = TenantResources::find(&operator, name).await?;
     print_stderr(&format!(
-        "tenant {name}: all samples ({series} active series), {}, {}, its inventory of agents, and its notification settings\n",
+        "tenant {name}: all samples ({series} active series), {}, {}, the agent inventory and the \
+         notification settings\n",
         pluralize(namespaces.len(), "rule namespace"),
         pluralize(keys.len(), "API key"),
     ));
     if args.dry_run {
         return Ok(Exit::Success);
     }
-    if !args.yes && !confirm("Delete all this for good?")? {
+    if !args.yes && !confirm("Permanently delete this data?")? {
         return Ok(Exit::Refused);
     }
     // Suspend the tenant first, so that no new data arrives.
@@ -145,10 +147,9 @@ pub(super) async fn delete(api: &ApiClient, args: &DeleteArgs) -> anyhow::Result
     let mut url = Url::parse("http://node/api/v1/admin/tsdb/delete_series")?;
     url.query_pairs_mut().append_pair("match[]", r#"{__name__=~".+"}"#);
     let path_and_query = format!("{}?{}", url.path(), url.query().unwrap_or_default());
-    operator
-        .request_plain((Method::POST, &path_and_query), Some(name), String::new())
-        .await
-        .context("the samples are still there: repeat the command (the node needs --web.enable-admin-api)")?;
+    operator.request_plain((Method::POST, &path_and_query), Some(name), String::new()).await.context(
+        "the samples were not deleted: repeat the command (the node needs --web.enable-admin-api)",
+    )?;
     let report: TenantReport = api.admin_report(&path, &[]).await?;
     let own = report.settings.iter().filter(|setting| setting.origin == "tenant");
     let others = own.filter(|setting| setting.name != "suspended");
@@ -157,6 +158,9 @@ pub(super) async fn delete(api: &ApiClient, args: &DeleteArgs) -> anyhow::Result
         let _: TenantReport = api.admin_post(&path, &unset).await?;
     }
     super::ingest(api, Some(name), Some(String::new())).await?;
-    print_stderr(&format!("{name} has nothing left. It stays suspended: saturnctl tenant resume {name}\n"));
+    print_stderr(&format!(
+        "Deleted all data of {name}. The tenant stays suspended until you run: saturnctl tenant resume \
+         {name}\n"
+    ));
     Ok(Exit::Success)
 }

@@ -19,20 +19,21 @@ const SUGGESTION_SERIES_MIN: u64 = 1000;
 
 #[derive(Subcommand)]
 pub(crate) enum MetricsCommand {
-    /// Show the metrics with the most active series, the label that makes them so many, and a rule that drops it.
+    /// Show the metrics with the most active series, the label responsible, and a relabeling rule that drops
+    /// it.
     Cardinality(CardinalityArgs),
     /// Show the metrics with the most new series.
     Churn(ChurnArgs),
-    /// Show the metrics that no query and no rule has read, and a rule that drops them.
+    /// Show the metrics that no query or rule has read, and a relabeling rule that drops them.
     Unused(UnusedArgs),
 }
 
 #[derive(Args)]
 pub(crate) struct CardinalityArgs {
-    /// Count only series that match, such as '{job="api"}'.
+    /// Count only matching series, such as '{job="api"}'.
     #[arg(long = "match", value_name = "SELECTOR")]
     selector: Option<String>,
-    /// Show so many metrics.
+    /// Maximum number of metrics to show.
     #[arg(long, value_name = "N", default_value = "10")]
     limit: usize,
     #[command(flatten)]
@@ -41,7 +42,7 @@ pub(crate) struct CardinalityArgs {
 
 #[derive(Args)]
 pub(crate) struct ChurnArgs {
-    /// Series that came within this time are new; at most a day.
+    /// Count series created within this period as new. At most 1d.
     #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "1h")]
     last: Duration,
     #[command(flatten)]
@@ -50,10 +51,10 @@ pub(crate) struct ChurnArgs {
 
 #[derive(Args)]
 pub(crate) struct UnusedArgs {
-    /// Nobody has read them within this time.
+    /// Count a metric as unused if it was not read within this period.
     #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "30d")]
     last: Duration,
-    /// Show so many metrics.
+    /// Maximum number of metrics to show.
     #[arg(long, value_name = "N", default_value = "20")]
     limit: usize,
     #[command(flatten)]
@@ -72,7 +73,7 @@ fn describe_unused(report: &UnusedReport, limit: usize) -> String {
     let series: u64 = report.metrics.iter().map(|metric| metric.count).sum();
     let since = report.since.as_ref().map_or_else(String::new, |since| format!(" since {since}"));
     let mut text = format!(
-        "{} with {series} of {} active series: no query and no rule has read them{since}\n",
+        "{} with {series} of {} active series: not read by any query or rule{since}\n",
         pluralize(report.metrics.len(), "metric"),
         report.series
     );
@@ -84,7 +85,7 @@ fn describe_unused(report: &UnusedReport, limit: usize) -> String {
     text += &format!("\n{}", format_table(&["METRIC", "SERIES"], &shown.iter().map(row).collect::<Vec<_>>()));
     let names: Vec<&str> = shown.iter().map(|metric| metric.name.as_str()).collect();
     text += &format!(
-        "\nTo drop these before they are sent, in prometheus.yml:\n\n\
+        "\nTo drop these metrics, add this to the scrape configuration in prometheus.yml:\n\n\
          metric_relabel_configs:\n\
          \x20 - action: drop\n\
          \x20   source_labels: [__name__]\n\
@@ -139,7 +140,8 @@ fn describe(report: &CardinalityReport, is_churn: bool) -> String {
             format!("; their label {} has {} values", label.name, label.count)
         });
         text += &format!(
-            "\nA limit refused about {rejected} new series within the last hour, {} of {}{label}.\n",
+            "\nSeries limits rejected about {rejected} new series in the last hour, including {} of \
+             {}{label}.\n",
             metric.count, metric.name
         );
     }
@@ -154,12 +156,12 @@ fn describe(report: &CardinalityReport, is_churn: bool) -> String {
     };
     if let Some((label, series, metric)) = known.or_else(rejected) {
         text += &format!(
-            "\n{label} makes {series} of {metric} differ. If nobody needs it, drop it before it is sent, in the scrape \
-             configuration of prometheus.yml:\n\n\
+            "\nLabel {label} accounts for {series} series of {metric}. If you do not need it, drop it in \
+             the scrape configuration in prometheus.yml:\n\n\
              metric_relabel_configs:\n\
              \x20 - action: labeldrop\n\
              \x20   regex: {label}\n\n\
-             If series then have the same labels, drop the metric instead:\n\n\
+             If that would give several series the same labels, drop the metric instead:\n\n\
              metric_relabel_configs:\n\
              \x20 - action: drop\n\
              \x20   source_labels: [__name__]\n\
@@ -214,11 +216,11 @@ mod tests {
             labels: vec![label("request_id", 690)],
         };
         let full = CardinalityReport { refused: rejected.clone(), ..harmless };
-        assert!(describe(&full, false).contains("request_id makes 700 of requests differ."));
+        assert!(describe(&full, false).contains("request_id accounts for 700 series of requests."));
         let text = describe(&CardinalityReport { refused: rejected, ..report }, true);
         assert!(text.contains("60100 new series that are still active"), "{text}");
         assert!(
-            text.contains("refused about 700 new series") && text.contains("request_id has 690 values"),
+            text.contains("rejected about 700 new series") && text.contains("request_id has 690 values"),
             "{text}"
         );
     }

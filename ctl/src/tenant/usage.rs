@@ -16,12 +16,12 @@ const LAST_DAY: DefaultRange = DefaultRange { length: Duration::from_secs(24 * 3
 
 #[derive(Args)]
 pub(crate) struct UsageArgs {
-    /// Name of the tenant; without one, all tenants.
+    /// Name of the tenant. Defaults to all tenants.
     #[arg(value_name = "TENANT")]
     name: Option<String>,
     #[command(flatten)]
     range: RangeArgs,
-    /// Length of each line's time.
+    /// Period that each row covers.
     #[arg(long, value_name = "DURATION", value_parser = time::duration, default_value = "1h")]
     step: Duration,
 }
@@ -61,8 +61,8 @@ fn describe(usage: &[UsageReport]) -> String {
         "HOSTS",
         "QUERIES",
         "SAMPLES READ",
-        "SAMPLES REFUSED",
-        "REQUESTS REFUSED",
+        "SAMPLES REJECTED",
+        "REQUESTS REJECTED",
     ];
     format_table(&header, &usage.iter().map(row).collect::<Vec<_>>())
 }
@@ -101,15 +101,15 @@ fn describe_comparison(usage: &[UsageReport], current: &TenantReport, proposed: 
         }
         let used = used(&after.name);
         let is_over = used.zip(after.value.parse().ok()).is_some_and(|(used, max): (u64, u64)| used > max);
-        let note = if is_over { "the tenant needs more: a part would be refused" } else { "" };
+        let note = if is_over { "usage exceeds the new limit" } else { "" };
         let used = used.map_or_else(|| "-".to_owned(), |used| used.to_string());
         rows.push(vec![after.name.clone(), before.value.clone(), after.value.clone(), used, note.to_owned()]);
     }
     if rows.is_empty() {
         return "nothing would change\n".to_owned();
     }
-    format_table(&["SETTING", "NOW", "THEN", "USED", ""], &rows)
-        + "\nUSED is the most of an hour within the last day.\n"
+    format_table(&["SETTING", "CURRENT", "NEW", "USED", ""], &rows)
+        + "\nUSED is the peak hourly value in the last day.\n"
 }
 
 #[cfg(test)]
@@ -134,8 +134,8 @@ mod tests {
         let usage = [UsageReport { series: 500, ..UsageReport::default() }];
         let (current, proposed) = (report("unlimited", "15d"), report("100", "30d"));
         let text = describe_comparison(&usage, &current, &proposed);
-        assert!(text.contains("series_max  unlimited  100   500   the tenant needs more"), "{text}");
-        assert!(text.contains("retention   15d        30d   -\n") && !text.contains("shards"), "{text}");
+        assert!(text.contains("series_max  unlimited  100  500   usage exceeds the new limit"), "{text}");
+        assert!(text.contains("retention   15d        30d  -\n") && !text.contains("shards"), "{text}");
         assert_eq!(describe_comparison(&usage, &current, &current), "nothing would change\n");
     }
 }

@@ -28,12 +28,12 @@ pub(crate) enum Exit {
 pub(crate) const CODES: &str = "\
 Exit codes:
   0  success
-  1  the command failed; standard error says why
-  2  the command line is wrong
-  3  a check found a problem (doctor, storage verify, archive verify, audit verify, promql diff, promql test, rules lint)
-  4  nothing was changed: it would lose data, or it was not confirmed
-  5  --wait gave up; the moves go on
-  6  the result is incomplete: a part of the cluster did not answer";
+  1  the command failed; see standard error
+  2  invalid command line
+  3  a check found a problem (doctor, verify commands, promql diff, promql test, rules lint)
+  4  nothing was changed: the change would lose data or was not confirmed
+  5  --wait timed out; shard moves continue in the background
+  6  the result is incomplete: some nodes did not respond";
 
 /// Prints the warnings of a response. With any warning, the result counts as incomplete.
 pub(crate) fn report_warnings(warnings: &[String]) -> Exit {

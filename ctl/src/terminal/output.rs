@@ -63,12 +63,12 @@ pub(crate) fn print_error(text: &str) {
 /// Asks the user for confirmation before a change.
 pub(crate) fn confirm(prompt: &str) -> anyhow::Result<bool> {
     if !io::stdin().is_terminal() {
-        print_error("nothing was changed: there is no terminal to ask for confirmation; add --yes");
+        print_error("nothing was changed: cannot ask for confirmation without a terminal; pass --yes");
         return Ok(false);
     }
     print_stderr(&format!("{prompt} [y/N] "));
     let mut input = String::new();
-    io::stdin().read_line(&mut input).context("cannot read the answer")?;
+    io::stdin().read_line(&mut input).context("cannot read the confirmation")?;
     let is_yes = matches!(input.trim().to_lowercase().as_str(), "y" | "yes");
     if !is_yes {
         print_error("nothing was changed");

@@ -90,7 +90,7 @@ fn draw_in(lines: &[Line], width: usize, zone: &TimeZone) -> Option<String> {
     if lines.len() > DRAWN_MAX {
         let _ = writeln!(
             text,
-            "{:MARGIN$} and {} more series: topk(10, ...) finds the largest",
+            "{:MARGIN$} and {} more series: use topk(10, ...) to show the largest",
             "",
             lines.len() - DRAWN_MAX
         );

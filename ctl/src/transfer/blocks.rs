@@ -59,7 +59,7 @@ pub(super) async fn import(
         wanted.partition(|block| block.thanos.downsample.resolution == 0);
     if !coarse.is_empty() {
         print_stderr(&format!(
-            "leaving out {} that Thanos has downsampled\n",
+            "skipping {} downsampled by Thanos\n",
             pluralize(coarse.len() as u64, "block")
         ));
     }
@@ -75,7 +75,8 @@ pub(super) async fn import(
         blocks.iter().map(|block| block.max_time).max().filter(|_| args.folder.join("wal").exists())
     {
         print_stderr(&format!(
-            "the blocks end at {}: get later samples from a snapshot, or with `saturnctl import prometheus`\n",
+            "the blocks end at {}: import later samples from a snapshot, or with `saturnctl import \
+             prometheus`\n",
             rfc3339(last)
         ));
     }
@@ -104,7 +105,8 @@ fn find(dir: &Path) -> anyhow::Result<Vec<Block>> {
     }
     ensure!(
         !blocks.is_empty(),
-        "there are no blocks in {}: name the data directory of a Prometheus, a snapshot, the folder of a tenant in a bucket, or one block",
+        "no blocks found in {}: pass a Prometheus data directory, a snapshot, a tenant's directory from a \
+         bucket, or one block",
         dir.display()
     );
     blocks.sort_by_key(|block| block.min_time);
@@ -121,7 +123,8 @@ impl Block {
         let open = |path: PathBuf| {
             File::open(&path).map(BufReader::new).with_context(|| format!("cannot read {}", path.display()))
         };
-        let mut index = IndexReader::open(open(self.dir.join("index"))?).context("cannot read its index")?;
+        let mut index =
+            IndexReader::open(open(self.dir.join("index"))?).context("cannot read the block index")?;
         let mut files: HashMap<usize, BufReader<File>> = HashMap::new();
         let deleted = match std::fs::read(self.dir.join("tombstones")) {
             Err(error) if error.kind() == ErrorKind::NotFound => HashMap::new(),

@@ -61,7 +61,7 @@ pub(super) async fn export(api: &ApiClient, args: &FileExportArgs) -> anyhow::Re
     print_stderr(&format!("exported {}\n", pluralize(samples, "sample")));
     if histograms > 0 {
         print_stderr(&format!(
-            "left out {}: OpenMetrics has none\n",
+            "skipped {}: not supported by OpenMetrics\n",
             pluralize(histograms, "native histogram")
         ));
         return Ok(Exit::Problem);
@@ -84,16 +84,16 @@ pub(super) async fn import(
         let line = line.with_context(|| format!("cannot read {name}"))?;
         let line = line.trim();
         if ended && !line.is_empty() {
-            bail!("{name}, line {number}: the text goes on after # EOF");
+            bail!("{name}, line {number}: unexpected text after # EOF");
         }
         ended |= line == "# EOF";
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
         let parsed = SampleLine::parse(line).and_then(|line| {
-            let seconds = line.time.ok_or("it has no time, and only samples with times can be imported")?;
+            let seconds = line.time.ok_or("the sample has no timestamp")?;
             Ok((
-                line.series(&[]).map_err(|_| "its labels are invalid")?,
+                line.series(&[]).map_err(|_| "invalid labels")?,
                 line.value,
                 (seconds * 1000.0).round() as i64,
             ))
@@ -110,7 +110,8 @@ pub(super) async fn import(
     }
     if !ended {
         bail!(
-            "{name} does not end with # EOF: a part may be missing. Samples before its end may have been imported"
+            "{name} does not end with # EOF and may be truncated; some of its samples may already have been \
+             imported"
         );
     }
     write(&mut collected, writer).await

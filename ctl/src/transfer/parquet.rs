@@ -42,7 +42,7 @@ pub(super) async fn export(api: &ApiClient, args: &ParquetExportArgs) -> anyhow:
     print_stderr(&format!("exported {}\n", pluralize(samples, "sample")));
     if histograms > 0 {
         print_stderr(&format!(
-            "left out {}: the table has none\n",
+            "skipped {}: not supported by the Parquet export\n",
             pluralize(histograms, "native histogram")
         ));
         return Ok(Exit::Problem);

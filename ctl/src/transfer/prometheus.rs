@@ -51,10 +51,10 @@ pub(super) async fn read_slice(
             if text.contains("limit") && slices.shorten() {
                 continue;
             }
-            bail!("{}/api/v1/read answers {status}: {}", server.address(), text.trim());
+            bail!("{}/api/v1/read returned {status}: {}", server.address(), text.trim());
         }
         let invalid_response =
-            || format!("{}/api/v1/read does not answer as remote-read does", server.address());
+            || format!("{}/api/v1/read returned an invalid remote read response", server.address());
         let body = snappy::decompress(&body, RESPONSE_BYTES_MAX).with_context(invalid_response)?;
         let response = ReadResponse::decode(body.as_slice()).with_context(invalid_response)?;
         let series: Vec<TimeSeries> =

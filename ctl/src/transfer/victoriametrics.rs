@@ -48,12 +48,12 @@ pub(super) async fn import(args: &ServerImportArgs, writer: &mut RemoteWriter<'_
 
 fn parse(line: &str) -> anyhow::Result<TimeSeries> {
     // Parse the values separately, because they are not valid JSON: some versions write +Inf without quotes.
-    let (before, rest) = line.rsplit_once(r#","values":["#).context("it has no values")?;
-    let (values, after) = rest.split_once(']').context("it is cut")?;
+    let (before, rest) = line.rsplit_once(r#","values":["#).context("missing \"values\" field")?;
+    let (values, after) = rest.split_once(']').context("truncated line")?;
     let ExportLine { metric, timestamps } = serde_json::from_str(&[before, after].concat())?;
     let sample = |(text, timestamp): (&str, i64)| {
         let value = if text == "null" { Ok(f64::NAN) } else { text.trim_matches('"').parse() };
-        Ok(PbSample { value: value.with_context(|| format!("{text} is no value"))?, timestamp })
+        Ok(PbSample { value: value.with_context(|| format!("invalid sample value {text}"))?, timestamp })
     };
     let samples = values.split(',').zip(timestamps).map(sample).collect::<anyhow::Result<_>>()?;
     let labels = metric.into_iter().map(|(name, value)| Label { name, value }).collect();

@@ -97,15 +97,15 @@ impl<'a> RemoteWriter<'a> {
             } else if status.as_u16() == 400 {
                 // The node has stored the other samples of the request.
                 if self.summary.refused_requests == 0 {
-                    print_error(&format!("the node refuses some samples: {}", text.trim()));
+                    print_error(&format!("the node rejected some samples: {}", text.trim()));
                 }
                 self.summary.refused_requests += 1;
                 return Ok(());
             } else {
-                bail!("{} answers {status}: {}", self.api.address(), text.trim());
+                bail!("{} returned {status}: {}", self.api.address(), text.trim());
             }
         }
-        bail!("{} takes no samples at the moment: try again later", self.api.address())
+        bail!("{} is not accepting samples: try again later", self.api.address())
     }
 
     /// Sends the remaining series, and prints a summary.
@@ -116,14 +116,13 @@ impl<'a> RemoteWriter<'a> {
             .print(&self.summary, |summary| format!("imported {}\n", pluralize(summary.samples, "sample")))?;
         if self.summary.dropped_samples > 0 {
             print_error(&format!(
-                "the node dropped {}, by relabel rules or because another server of their HA pair is elected: \
-                 see `saturnctl tenant ingest`",
+                "the node dropped {} by relabeling or HA deduplication: see `saturnctl tenant ingest`",
                 pluralize(self.summary.dropped_samples, "sample")
             ));
         }
         if self.summary.refused_requests > 0 {
             print_stderr(&format!(
-                "some samples of {} were refused\n",
+                "samples were rejected in {}\n",
                 pluralize(self.summary.refused_requests, "request")
             ));
             return Ok(Exit::Problem);

@@ -21,28 +21,28 @@ pub(crate) const CONFIGURATION: &str = "/am/api/v1/alerts";
 
 #[derive(Subcommand)]
 pub(crate) enum LiveCommand {
-    /// List the alerts of rules that are pending or firing.
+    /// List pending and firing alerts.
     Ls(TenantArg),
-    /// Show what happened: alerts, notifications, silences and who takes care, the newest first.
+    /// Show the history of alerts, notifications, silences and acknowledgements, newest first.
     History(HistoryArgs),
-    /// Explain, evaluation by evaluation, why an alert fired or not.
+    /// Show the value, state and reason of each evaluation of an alerting rule.
     #[command(after_help = "\
 Example:
   saturnctl alerts why web latency HighLatency --last 30m")]
     Why(WhyArgs),
-    /// Take care of alerts: repeats stop until they are over.
+    /// Acknowledge alerts, which stops repeat notifications until they resolve.
     #[command(after_help = "\
 Example:
   saturnctl alerts ack '{alertname=\"DiskFull\", instance=\"db-1\"}' --comment 'adding a disk'")]
     Ack(AckArgs),
-    /// Silence alerts, and list and end silences.
+    /// Add, list and expire silences.
     #[command(subcommand)]
     Silence(SilenceCommand),
 }
 
 #[derive(Args)]
 pub(crate) struct HistoryArgs {
-    /// Only what is about alerts that match, such as '{severity="page"}'.
+    /// Show only events of matching alerts, such as '{severity="page"}'.
     #[arg(long = "match", value_name = "SELECTOR")]
     selectors: Vec<String>,
     #[command(flatten)]
@@ -53,9 +53,9 @@ pub(crate) struct HistoryArgs {
 
 #[derive(Args)]
 pub(crate) struct WhyArgs {
-    /// Namespace of the rule, as `saturnctl rules ls` shows it.
+    /// Rule namespace, as shown by `saturnctl rules ls`.
     namespace: String,
-    /// Its group.
+    /// Name of the rule group.
     group: String,
     /// Name of the alert.
     alert: String,
@@ -67,13 +67,13 @@ pub(crate) struct WhyArgs {
 
 #[derive(Args)]
 pub(crate) struct AckArgs {
-    /// The alerts, such as '{alertname="DiskFull"}'.
+    /// Selector for the alerts, such as '{alertname="DiskFull"}'.
     #[arg(value_name = "SELECTOR")]
     selector: String,
-    /// What others should know.
-    #[arg(long, value_name = "NAME", default_value = "")]
+    /// Comment to store with the acknowledgement.
+    #[arg(long, value_name = "TEXT", default_value = "")]
     comment: String,
-    /// How long repeats stay away at most.
+    /// Maximum duration of the acknowledgement.
     #[arg(long = "for", value_name = "DURATION", value_parser = time::duration, default_value = "1d")]
     duration: Duration,
     #[command(flatten)]
@@ -82,16 +82,16 @@ pub(crate) struct AckArgs {
 
 #[derive(Subcommand)]
 pub(crate) enum SilenceCommand {
-    /// Silence alerts that match all of these.
+    /// Silence the alerts that match all given matchers.
     #[command(after_help = "\
 Example:
   saturnctl alerts silence add alertname=DiskFull 'instance=~db.*' --for 2h --comment 'known, #123'")]
     Add(SilenceArgs),
-    /// List the silences that are active or will be.
+    /// List active and pending silences.
     Ls(TenantArg),
-    /// End a silence.
+    /// Expire a silence.
     Expire {
-        /// Its id, as `saturnctl alerts silence ls` shows it.
+        /// Silence ID, as shown by `saturnctl alerts silence ls`.
         id: String,
         #[command(flatten)]
         tenant: TenantArg,
@@ -103,38 +103,39 @@ pub(crate) struct SilenceArgs {
     /// Label matcher: NAME=VALUE, NAME!=VALUE, NAME=~REGEX or NAME!~REGEX.
     #[arg(required = true, value_name = "MATCHER")]
     matchers: Vec<String>,
-    /// Why.
-    #[arg(long, value_name = "NAME")]
+    /// Reason for the silence.
+    #[arg(long, value_name = "TEXT")]
     comment: String,
-    /// How long.
+    /// Duration of the silence.
     #[arg(long = "for", value_name = "DURATION", value_parser = time::duration, default_value = "1h")]
     duration: Duration,
-    /// Who silences them; without a name, the user of this system.
+    /// Author of the silence. Defaults to the current user.
     #[arg(long, value_name = "NAME", env = "USER", default_value = "saturnctl")]
     author: String,
     #[command(flatten)]
     tenant: TenantArg,
 }
 
-/// The configuration that the cluster has.
+/// Commands for the stored Alertmanager configuration.
 #[derive(Subcommand)]
 pub(crate) enum ConfigurationCommand {
-    /// Print the configuration that is in force, as it was stored.
+    /// Print the tenant's current Alertmanager configuration.
     Get(ReadSource),
-    /// Store a configuration file of Alertmanager. It is in force at once.
+    /// Upload an Alertmanager configuration file. It takes effect immediately.
     Load {
         #[command(flatten)]
         files: ConfigFiles,
         #[command(flatten)]
         tenant: TenantArg,
     },
-    /// Delete the configuration: nobody is notified, or whom the cluster's default names.
+    /// Delete the tenant's configuration. The cluster's default (--alerting.config-file) then applies, if
+    /// there is one.
     Delete(TenantArg),
-    /// Show who changed the configuration, when, and what.
+    /// Show the versions of the configuration with author, time and diff.
     History(TenantArg),
-    /// Bring back an older version.
+    /// Restore an earlier version of the configuration.
     Restore {
-        /// Version, as `saturnctl alerts config history` shows it.
+        /// Version to restore, as shown by `saturnctl alerts config history`.
         #[arg(long, value_name = "NUMBER")]
         version: u64,
         #[command(flatten)]
@@ -281,7 +282,7 @@ async fn silence(api: &ApiClient, command: &SilenceCommand, output: Output) -> a
         SilenceCommand::Expire { id, tenant } => {
             let path = format!("/api/v2/silence/{id}");
             api.request_plain((Method::DELETE, &path), tenant.name(), String::new()).await?;
-            output::print_stderr(&format!("ended silence {id}\n"));
+            output::print_stderr(&format!("expired silence {id}\n"));
         }
     }
     Ok(Exit::Success)
@@ -317,14 +318,15 @@ pub(crate) async fn configure(
                 text.as_ref().is_err_and(|error| error.downcast_ref().is_some_and(ApiError::is_not_found));
             anyhow::ensure!(
                 !is_missing,
-                "the tenant has no configuration: store one with `saturnctl alerts config load`"
+                "the tenant has no Alertmanager configuration: upload one with `saturnctl alerts config \
+                 load`"
             );
             output::print(&text?)?;
         }
         ConfigurationCommand::Load { files, tenant } => {
             let body = serde_saphyr::to_string(&files.read()?.1)?;
             api.request_plain((Method::POST, CONFIGURATION), tenant.name(), body).await?;
-            output::print_stderr("the configuration is in force\n");
+            output::print_stderr("loaded the configuration\n");
         }
         ConfigurationCommand::Delete(tenant) => {
             api.request_plain((Method::DELETE, CONFIGURATION), tenant.name(), String::new()).await?;

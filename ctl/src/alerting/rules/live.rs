@@ -19,37 +19,37 @@ use crate::terminal::table::{format_table, pluralize};
 
 #[derive(Subcommand)]
 pub(crate) enum LiveCommand {
-    /// List the rules with their states.
+    /// List rules with their state, health and last error.
     Ls(TenantArg),
-    /// Print groups of rules as YAML: all, one, or those of a namespace as a rule file.
+    /// Print rule groups as YAML: all groups, one namespace as a rule file, or one group.
     Get(GetArgs),
-    /// Store the groups of rule files. Each replaces the group of its name.
+    /// Upload the groups in rule files. Each replaces the existing group with the same name.
     #[command(after_help = "\
 Example:
   saturnctl rules load alerts.yml --namespace web")]
     Load(LoadArgs),
-    /// Delete a group, or all groups of a namespace.
+    /// Delete a rule group, or all groups in a namespace.
     Delete(GroupArgs),
-    /// Show who changed a group, when, and what.
+    /// Show the versions of a rule group with author, time and diff.
     History(GroupArgs),
-    /// Bring back an older version of a group.
+    /// Restore an earlier version of a rule group.
     Restore(RestoreArgs),
 }
 
 #[derive(Args)]
 pub(crate) struct GetArgs {
-    /// Namespace, as `saturnctl rules ls` shows it.
+    /// Rule namespace, as shown by `saturnctl rules ls`.
     namespace: Option<String>,
-    /// Group in it.
+    /// Name of the rule group.
     group: Option<String>,
     #[command(flatten)]
     source: ReadSource,
 }
 
-/// Whose text is printed, and from where.
+/// The tenant to read, and whether a quorum is required.
 #[derive(Args)]
 pub(crate) struct ReadSource {
-    /// If the cluster has lost its quorum: take what this node has. It may lack the last changes.
+    /// If the cluster has lost its quorum, read this node's copy. It may lack the latest changes.
     #[arg(long)]
     partial: bool,
     #[command(flatten)]
@@ -67,9 +67,9 @@ impl ReadSource {
 
 #[derive(Args)]
 pub(crate) struct GroupArgs {
-    /// Namespace, as `saturnctl rules ls` shows it.
+    /// Rule namespace, as shown by `saturnctl rules ls`.
     namespace: String,
-    /// Group in it.
+    /// Name of the rule group.
     group: Option<String>,
     #[command(flatten)]
     tenant: TenantArg,
@@ -80,11 +80,12 @@ pub(crate) struct LoadArgs {
     /// Rule file.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Namespace of the groups; without one, the key `namespace` of each file, or its name without the ending.
+    /// Namespace for the groups. Defaults to each file's `namespace` key, or else its name without the
+    /// extension.
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
-    /// Add this label to all groups, such as the external label site=eu. Repeat it for further labels.
-    #[arg(long, value_name = "TEXT", value_parser = parse_label)]
+    /// Add this label to all groups, such as the external label site=eu. Repeatable.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_label)]
     label: Vec<(String, String)>,
     #[command(flatten)]
     tenant: TenantArg,
@@ -94,7 +95,7 @@ pub(crate) struct LoadArgs {
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
     group: GroupArgs,
-    /// Version, as `saturnctl rules history` shows it.
+    /// Version to restore, as shown by `saturnctl rules history`.
     #[arg(long, value_name = "NUMBER")]
     version: u64,
 }
@@ -118,7 +119,7 @@ struct VersionList {
 /// The path of a namespace, or of a group in it.
 pub(crate) fn path(namespace: &str, group: Option<&str>) -> anyhow::Result<String> {
     let mut url = Url::parse("http://host/config/v1/rules")?;
-    let mut segments = url.path_segments_mut().ok().context("it has a path")?;
+    let mut segments = url.path_segments_mut().ok().context("cannot build the request URL")?;
     segments.push(namespace).extend(group);
     drop(segments);
     Ok(url.path().to_owned())
@@ -182,7 +183,9 @@ pub(crate) async fn versions(
 /// The content of the version with this number.
 pub(crate) fn content_of(versions: Vec<DocumentVersion>, wanted: u64) -> anyhow::Result<String> {
     let found = versions.into_iter().find(|version| version.version == wanted);
-    found.and_then(|version| version.text).with_context(|| format!("there is no text of version {wanted}"))
+    found
+        .and_then(|version| version.text)
+        .with_context(|| format!("version {wanted} does not exist or records a deletion"))
 }
 
 /// Formats each version with its diff from the previous one.
@@ -194,7 +197,7 @@ pub(crate) fn describe_changes(versions: &[DocumentVersion]) -> String {
     let describe = |(key, version): (usize, &DocumentVersion)| {
         let (old, new) = (text(versions.get(key + 1)), text(Some(version)));
         let diff = TextDiff::from_lines(&old, &new).unified_diff().context_radius(3).to_string();
-        let what = if version.text.is_some() { &empty } else { &" deleted it".to_owned() };
+        let what = if version.text.is_some() { &empty } else { &" (deleted)".to_owned() };
         format!("version {}, {}, {}{what}\n{diff}\n", version.version, version.time, version.by)
     };
     versions.iter().enumerate().map(describe).collect()
@@ -244,7 +247,8 @@ async fn store(api: &ApiClient, args: &LoadArgs, output: Output) -> anyhow::Resu
         for group in file.groups.iter().filter(|group| !group.rules.is_empty()) {
             if let Some(other) = origins.insert((namespace, &group.name), &file.file) {
                 anyhow::bail!(
-                    "{other} and {} both have the group {namespace}/{}: load each with its own --namespace",
+                    "{other} and {} both define the group {namespace}/{}: load each file with its own \
+                     --namespace",
                     file.file,
                     group.name
                 );
@@ -287,7 +291,7 @@ mod tests {
         };
         let text =
             describe_changes(&[version(3, None), version(2, Some("a\nc\n")), version(1, Some("a\nb\n"))]);
-        assert!(text.starts_with("version 3, 2026-01-01T00:00:00Z, ann deleted it\n"), "{text}");
+        assert!(text.starts_with("version 3, 2026-01-01T00:00:00Z, ann (deleted)\n"), "{text}");
         assert!(
             text.contains("version 2, 2026-01-01T00:00:00Z, ann\n@@ -1,2 +1,2 @@\n a\n-b\n+c\n"),
             "{text}"

@@ -23,7 +23,7 @@ pub(crate) struct TestArgs {
     /// File with rule tests.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Show why an alert is missing or unexpected: value, state and reason at each evaluation.
+    /// For each missing or unexpected alert, show the value, state and reason at every evaluation.
     #[arg(long)]
     explain: bool,
 }
@@ -64,7 +64,7 @@ impl FileResult {
 }
 
 fn run_file(path: &Path, explain: Explain) -> anyhow::Result<Vec<TestReport>> {
-    let text = String::from_utf8(read(path)?).context("the file is no text")?;
+    let text = String::from_utf8(read(path)?).context("the file is not valid UTF-8 text")?;
     let file = parse_test_file(&text).map_err(anyhow::Error::msg)?;
     let dir = path.parent().unwrap_or(Path::new(""));
     let mut groups: Vec<RuleGroup> = Vec::new();
@@ -78,7 +78,7 @@ fn run_file(path: &Path, explain: Explain) -> anyhow::Result<Vec<TestReport>> {
         for rules in found {
             let checked = load(&rules)?;
             if !checked.mistakes.is_empty() {
-                bail!("a rule file has mistakes:\n{}", describe_rules(&checked).trim_end());
+                bail!("a rule file has errors:\n{}", describe_rules(&checked).trim_end());
             }
             groups.extend(checked.groups);
         }

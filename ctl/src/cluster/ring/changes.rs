@@ -24,10 +24,11 @@ pub(super) enum MembershipChange {
 
 #[derive(Args)]
 pub(crate) struct ChangeOptions {
-    /// Do not ask for confirmation. Needed where there is no terminal.
+    /// Do not ask for confirmation. Required if there is no terminal.
     #[arg(long)]
     yes: bool,
-    /// Make the change although data or a quorum would be lost. Without it, the refusal says what.
+    /// Apply the change even if it would lose data or a quorum. Without this flag, the command lists the
+    /// losses and stops.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -63,14 +64,14 @@ impl MembershipChange {
 
     fn prompt(&self) -> String {
         match self {
-            Self::Drain(node) => format!("Move all shards away from {node}?"),
+            Self::Drain(node) => format!("Move all shards off {node}?"),
             Self::Undrain(node) => format!("Give {node} its share of the shards again?"),
             Self::Replace { old, new } if old == new => {
                 format!("Accept the new data directory of {new} in place of the lost one?")
             }
             Self::Replace { old, new } => format!("Replace {old} with {new}?"),
             Self::Forget(node) => format!("Remove {node} from the cluster?"),
-            Self::Replication(factor) => format!("Keep {} of each sample?", pluralize(factor, "replica")),
+            Self::Replication(factor) => format!("Store {} of each sample?", pluralize(factor, "replica")),
             Self::Pause => "Pause rebalancing?".to_owned(),
             Self::Resume => "Resume rebalancing?".to_owned(),
         }
@@ -80,17 +81,17 @@ impl MembershipChange {
     fn accepted_message(&self) -> String {
         match self {
             Self::Drain(node) => format!("{node} is draining."),
-            Self::Undrain(node) => format!("{node} takes shards again."),
+            Self::Undrain(node) => format!("{node} accepts shards again."),
             Self::Replace { old, new } if old == new => {
                 format!("The cluster accepts the new data directory of {new}.")
             }
             Self::Replace { old, new } => format!("{new} takes over the shards of {old}."),
             Self::Forget(node) => format!("{node} is no longer a member."),
             Self::Replication(factor) => {
-                format!("The cluster keeps {} of each sample.", pluralize(factor, "replica"))
+                format!("The cluster now stores {} of each sample.", pluralize(factor, "replica"))
             }
             Self::Pause => "Rebalancing is paused.".to_owned(),
-            Self::Resume => "Rebalancing is resumed.".to_owned(),
+            Self::Resume => "Rebalancing has resumed.".to_owned(),
         }
     }
 }
@@ -125,7 +126,7 @@ pub(super) async fn apply(
         print_stderr(&describe(&planned));
     }
     if !planned.losses.is_empty() && !options.force {
-        print_error("nothing was changed, because of the losses above; --force accepts them");
+        print_error("nothing was changed because of the losses listed above; pass --force to accept them");
         return Ok(Exit::Refused);
     }
     if !options.yes && !confirm(&change.prompt())? {
@@ -169,7 +170,7 @@ fn describe(plan: &PlanReport) -> String {
     pairs.sort();
     let rows: Vec<Vec<String>> =
         pairs.into_iter().map(|(from, to, count)| vec![from, to, count.to_string()]).collect();
-    let mut text = "No shards have to move.\n".to_owned();
+    let mut text = "No shards need to move.\n".to_owned();
     if !rows.is_empty() {
         text = format_table(&["FROM", "TO", "SHARDS"], &rows);
         let size = match plan.bytes >> 20 {

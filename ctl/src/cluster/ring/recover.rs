@@ -23,7 +23,7 @@ pub(super) async fn run(api: &ApiClient, dry_run: bool, yes: bool, output: Outpu
         return Ok(Exit::Success);
     }
     print_stderr(&describe(&plan));
-    if !yes && !confirm(&format!("Are the disks of {} lost for good?", plan.lost.join(", ")))? {
+    if !yes && !confirm(&format!("Are the disks of {} permanently lost?", plan.lost.join(", ")))? {
         return Ok(Exit::Refused);
     }
     let done: RecoveryReport = api.admin_post(PATH, &[("lost", plan.lost.join(","))]).await?;
@@ -65,5 +65,5 @@ fn next_steps(done: &RecoveryReport) -> String {
             done.former_replication_factor
         );
     }
-    text + "If the cluster has an archive, continue it with: saturnctl archive restore\n"
+    text + "If the cluster has an archive, resume archiving with: saturnctl archive restore\n"
 }

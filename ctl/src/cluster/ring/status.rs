@@ -47,7 +47,7 @@ async fn next(api: &ApiClient, shown: &RingReport) -> Option<RingReport> {
         match api.report::<RingReport>(STATUS).await {
             Ok(report) if is_unreachable || report != *shown => return Some(report),
             Err(e) if !is_unreachable => {
-                print_error(&format!("{e:#}; trying again"));
+                print_error(&format!("{e:#}; retrying"));
                 is_unreachable = true;
             }
             _ => {}
@@ -71,9 +71,11 @@ pub(super) fn describe(report: &RingReport) -> String {
     text.push('\n');
     text += &match (report.shards_without_quorum, report.under_replicated_shards) {
         (0, 0) => "All replicas of all shards are up.\n".to_owned(),
-        (0, fewer) => format!("{fewer} shards have a replica down; reads and writes go on.\n"),
+        (0, fewer) => format!("{fewer} shards have a replica down; reads and writes still succeed.\n"),
         (none, _) => {
-            format!("{none} shards have no quorum: writes to them fail, and answers may be incomplete.\n")
+            format!(
+                "{none} shards have no quorum: writes to them fail, and query results may be incomplete.\n"
+            )
         }
     };
     for member in &report.members {
@@ -81,11 +83,11 @@ pub(super) fn describe(report: &RingReport) -> String {
     }
     text += &match (report.moves_planned, report.moves_under_way) {
         (Some(0), 0) => String::new(),
-        (Some(planned), under_way) => format!("Moves of shards: {under_way} under way, {planned} waiting.\n"),
-        (None, _) => "No shards move: fewer nodes can hold shards than there are replicas.\n".to_owned(),
+        (Some(planned), under_way) => format!("Shard moves: {under_way} in progress, {planned} pending.\n"),
+        (None, _) => "Shards cannot move: there are fewer eligible nodes than replicas.\n".to_owned(),
     };
     if report.is_paused {
-        text += "Rebalancing is paused: no move starts until saturnctl ring rebalance --resume.\n";
+        text += "Rebalancing is paused. To resume it, run: saturnctl ring rebalance --resume\n";
     }
     text
 }
@@ -157,7 +159,7 @@ mod tests {
              NODE  ZONE  HEALTH  SINCE                 MEMBERSHIP  SHARDS  HTTP ADDRESS\n\
              n1    a     alive   2026-01-01T00:00:00Z  active      64      127.0.0.1:9090\n\
              n2    a     down    2026-01-01T00:00:00Z  active      64      127.0.0.1:9090\n\n\
-             64 shards have a replica down; reads and writes go on.\nn2: its clock is wrong.\n"
+             64 shards have a replica down; reads and writes still succeed.\nn2: its clock is wrong.\n"
         );
     }
 
@@ -168,6 +170,6 @@ mod tests {
         (report.moves_under_way, report.moves_planned, report.is_paused) = (2, Some(7), true);
         let text = describe(&report);
         assert!(text.contains("64 (+2 -0)"), "{text}");
-        assert!(text.contains("2 under way, 7 waiting.\nRebalancing is paused"), "{text}");
+        assert!(text.contains("2 in progress, 7 pending.\nRebalancing is paused"), "{text}");
     }
 }

@@ -26,13 +26,13 @@ const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 pub(crate) struct WaitArgs {
-    /// Return when all shards have moved. Interrupting the command does not stop the moves.
+    /// Wait until all shards have moved. Interrupting the command does not stop the moves.
     #[arg(long)]
     pub(super) wait: bool,
-    /// Give up --wait after this time: 30m, 2h.
+    /// Timeout for --wait, such as 30m or 2h.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "1d", requires = "wait")]
     timeout: Duration,
-    /// Deprecated: --timeout in seconds. Unlike that, it is accepted without --wait.
+    /// Deprecated: use --timeout. The timeout in seconds, which is also accepted without --wait.
     #[arg(long, value_name = "N", hide = true, conflicts_with = "timeout")]
     wait_seconds: Option<u64>,
 }
@@ -68,11 +68,11 @@ impl WaitGoal<'_> {
     fn describe(self, report: &RingReport) -> String {
         match (self.moves_left(report), self) {
             (None, Self::Joined(node)) if !is_member(report, node) => format!("{node} is not a member yet"),
-            (None, _) => "fewer nodes can hold shards than there are replicas".to_owned(),
+            (None, _) => "there are fewer eligible nodes than replicas".to_owned(),
             (Some(0), Self::NoMoves) => "no shard is moving".to_owned(),
             (Some(0), _) => "all shards are in place".to_owned(),
             (Some(left), _) => {
-                format!("{} left, {} under way", pluralize(left, "move"), report.moves_under_way)
+                format!("{} left, {} in progress", pluralize(left, "move"), report.moves_under_way)
             }
         }
     }
@@ -82,7 +82,8 @@ impl WaitGoal<'_> {
         let waits = !matches!(self, Self::NoMoves) && report.moves_planned != Some(0);
         let is_stuck = report.is_paused && report.moves_under_way == 0 && waits;
         is_stuck.then_some(
-            "rebalancing is paused, so the remaining moves do not start: run saturnctl ring rebalance --resume",
+            "rebalancing is paused, so the remaining moves cannot start: run `saturnctl ring rebalance \
+             --resume`",
         )
     }
 }
@@ -110,7 +111,8 @@ pub(super) async fn join(
     }
     if !is_member(&report, node) {
         bail!(
-            "{node} is not a member: start it with --node.id={node}, --cluster.join and --cluster.secret-file"
+            "{node} is not a member: start it with --node.id={node}, --cluster.join and \
+             --cluster.secret-file"
         );
     }
     output.print(&report, |_| format!("{node} is a member.\n"))?;
@@ -146,13 +148,13 @@ pub(super) async fn wait_until(
                 progress.show(most - left.unwrap_or(most), most, &state);
             }
             Err(e) if last_response.elapsed() > UNREACHABLE_MAX => return Err(e),
-            Err(_) => progress.show(0, 0, &format!("{} does not answer, trying again", api.address())),
+            Err(_) => progress.show(0, 0, &format!("{} is not responding, retrying", api.address())),
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     drop(progress);
     let waited = format_duration(i64::try_from(waiting.timeout().as_millis()).unwrap_or(i64::MAX));
-    print_error(&format!("gave up waiting after {waited} ({state}); the moves go on in the background"));
+    print_error(&format!("timed out after {waited} ({state}); the moves continue in the background"));
     Ok(Exit::TimedOut)
 }
 
@@ -196,7 +198,7 @@ mod tests {
     #[test]
     fn progress_is_reported_in_moves() {
         let described = |planned, under_way| WaitGoal::Placed.describe(&report(planned, under_way, false));
-        assert_eq!(described(Some(9), 1), "10 moves left, 1 under way");
+        assert_eq!(described(Some(9), 1), "10 moves left, 1 in progress");
         assert_eq!(described(Some(0), 0), "all shards are in place");
         assert_eq!(WaitGoal::NoMoves.describe(&report(Some(9), 0, true)), "no shard is moving");
         let text = WaitGoal::Joined("n9").describe(&report(Some(0), 0, false));
