@@ -188,7 +188,8 @@ impl Archiver {
                     return true;
                 }
                 let advice = if worst.is_loss {
-                    ": put it back, or give it up with `saturnctl archive save --accept-loss`"
+                    ": restore the object, or accept the loss with `saturnctl archive save --accept-loss` \
+                     (err-saturn-archive-object-lost)"
                 } else {
                     ""
                 };
@@ -200,7 +201,8 @@ impl Archiver {
         if progress.error.as_ref() != Some(&error) {
             tracing::warn!(
                 error,
-                "cannot archive samples; trying again every minute, old samples stay until then"
+                "cannot archive samples; retrying every minute and keeping old samples until it succeeds \
+                 (err-saturn-archive-upload-failed)"
             );
         }
         progress.error = Some(error);
@@ -272,8 +274,9 @@ impl Archiver {
             (_, true) => Ok(()),
             (0, false) => self.claim(cluster, 1).await,
             (_, false) => bail!(
-                "another cluster writes to this archive: choose another prefix with --archive.url, or take it over with \
-                 `saturnctl archive restore`, which changes nothing in a cluster that has written to it before"
+                "another cluster writes to this archive: choose another prefix with --archive.url, or take \
+                 over the archive with `saturnctl archive restore`, which changes no data in a cluster \
+                 that has written to it before (err-saturn-archive-in-use)"
             ),
         }
     }

@@ -47,9 +47,9 @@ impl Canary {
             drop(checks.get_or_create(&OutcomeLabel { outcome }));
         }
         let visible_seconds = Histogram::new(exponential_buckets(0.001, 2.0, 14));
-        let help = "Samples that this node wrote for another node to find, by result";
+        let help = "Canary checks, in which this node writes a sample and another node reads it, by result";
         registry.register("saturn_canary_checks", help, checks.clone());
-        let help = "Time from the write of a sample through this node until another node answers with it";
+        let help = "Time from writing a canary sample on this node until another node returns it";
         registry.register("saturn_canary_visible_seconds", help, visible_seconds.clone());
         Self { tenant, state, appender, checks, visible_seconds }
     }
@@ -66,11 +66,11 @@ impl Canary {
                     "visible"
                 }
                 Ok(Some(false)) => {
-                    tracing::error!("another node did not find a sample whose write was acknowledged");
+                    tracing::error!("canary check failed: another node did not find an acknowledged sample");
                     "missing"
                 }
                 Err(error) => {
-                    tracing::info!(%error, "a test sample could not be written or looked for");
+                    tracing::info!(%error, "cannot write or query the canary sample");
                     "failed"
                 }
             };

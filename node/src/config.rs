@@ -29,7 +29,7 @@ use saturn_alerting::AlertingConfig;
 use saturn_api::{AdminApi, WebConfig};
 use saturn_cluster::{NodeRole, NodeTls, SecretFile};
 use saturn_ingest::SourcesConfig;
-use saturn_model::TenantId;
+use saturn_model::{TenantId, format_bytes};
 use saturn_ring::REPLICATION_FACTORS;
 
 use settings::{SETTINGS, Setting};
@@ -297,7 +297,7 @@ impl Config {
     fn check_addresses(&self) -> Result<(), ConfigError> {
         if self.http_listen == self.grpc_listen {
             let text = format!(
-                "--{} and --{} are both {}: give each its own address",
+                "--{} and --{} are both {}: use a different address for each",
                 settings::HTTP_LISTEN,
                 settings::GRPC_LISTEN,
                 self.http_listen
@@ -322,15 +322,16 @@ impl Config {
             let secret = SecretFile::read_or_create(path.clone());
             self.secret = Some(secret.map_err(|problem| {
                 ConfigError::Conflict(format!(
-                    "the cluster secret {} {problem} (--{setting} names another)",
+                    "the cluster secret {} {problem} (set --{setting} to use another file)",
                     path.display()
                 ))
             })?);
             return Ok(());
         }
         Err(ConfigError::Conflict(format!(
-            "--{flag} is {address}, which other hosts can reach, but the cluster has no secret: set --{setting} to a file \
-             with a secret (the same on every node), or listen only on 127.0.0.1"
+            "--{flag} is {address}, which other hosts can reach, but the cluster has no secret: set \
+             --{setting} to a file with the same secret on every node, or listen only on 127.0.0.1 \
+             (err-saturn-secret-required)"
         )))
     }
 
@@ -366,10 +367,9 @@ fn replication_factor(raw: &RawSettings, alone: bool) -> Result<u8, ConfigError>
         return Ok(if alone { 1 } else { 3 });
     };
     match value.integer()? {
-        factor if !REPLICATION_FACTORS.contains(&factor) => {
-            Err(value
-                .invalid("1, 3 or 5: an even number tolerates no more failures than the odd one below it"))
-        }
+        factor if !REPLICATION_FACTORS.contains(&factor) => Err(value.invalid(
+            "1, 3 or 5: an even replication factor tolerates no more failures than the next lower odd one",
+        )),
         factor if alone && factor > 1 => Err(value.invalid(format!(
             "1, because this node runs alone: set --{} to have more replicas",
             settings::CLUSTER_JOIN
@@ -395,13 +395,13 @@ fn read_tls(raw: &RawSettings) -> Result<Option<NodeTls>, ConfigError> {
     };
     let tls = NodeTls::read(value.path()?, is_optional);
     let refused =
-        |problem| value.invalid(format!("a folder with ca.crt, tls.crt and tls.key, but {problem}"));
+        |problem| value.invalid(format!("a directory with ca.crt, tls.crt and tls.key, but {problem}"));
     tls.map(Some).map_err(refused)
 }
 
 fn read_web_config(value: &Value) -> Result<WebConfig, ConfigError> {
     WebConfig::read(value.path()?)
-        .map_err(|problem| value.invalid(format!("a file of users and certificates, but {problem}")))
+        .map_err(|problem| value.invalid(format!("a valid web configuration file, but {problem}")))
 }
 
 /// The settings that were set explicitly, each from its origin with the highest precedence.
@@ -438,7 +438,8 @@ impl RawSettings {
         let problem = |line, text| ConfigError::Yaml { path: path.to_owned(), line, text };
         let text = read_file(settings::CONFIG_FILE, path)?;
         if text.len() as u64 > yaml::CONFIG_FILE_BYTES_MAX {
-            let text = format!("the file is larger than the limit of {} bytes", yaml::CONFIG_FILE_BYTES_MAX);
+            let text =
+                format!("the file is larger than the limit of {}", format_bytes(yaml::CONFIG_FILE_BYTES_MAX));
             return Err(problem(1, text));
         }
         let mut lines = HashMap::new();
@@ -448,7 +449,7 @@ impl RawSettings {
             if let Some(line) = lines.insert(setting.flag, entry.line) {
                 return Err(problem(
                     entry.line,
-                    format!("{} is already set under another name in line {line}", entry.path),
+                    format!("{} is already set under another name on line {line}", entry.path),
                 ));
             }
             let origin = Origin::File { path: path.to_owned(), line: entry.line };

@@ -48,9 +48,9 @@ impl Reloader {
         registry: &mut Registry,
     ) -> Self {
         let (is_valid, last_success) = (Gauge::default(), Gauge::default());
-        let help = "Whether the settings were valid when they were last read";
+        let help = "Whether the last configuration reload succeeded";
         registry.register("saturn_node_config_last_reload_successful", help, is_valid.clone());
-        let help = "When valid settings were last read, in Unix seconds";
+        let help = "Unix time of the last successful configuration reload";
         let name = "saturn_node_config_last_reload_success_timestamp_seconds";
         registry.register(name, help, last_success.clone());
         let memory_bytes_max = Arc::new(AtomicU64::new(current.memory_bytes_max.unwrap_or_default()));
@@ -153,7 +153,7 @@ impl Reloader {
         tracing::info!(
             applied = report.applied.join(" "),
             needs_restart = report.needs_restart.join(" "),
-            "read the settings again"
+            "reloaded the configuration"
         );
         Ok(report)
     }
@@ -166,7 +166,10 @@ impl Reloader {
             let reloaded = tokio::task::spawn_blocking(move || reloader.reload()).await;
             if let Ok(Err(error)) = reloaded {
                 let error = format!("{:#}", anyhow::Error::new(error));
-                tracing::warn!(error, "the settings are invalid; those before stay in force");
+                tracing::warn!(
+                    error,
+                    "invalid configuration, keeping the previous settings (err-saturn-reload-failed)"
+                );
             }
         }
     }

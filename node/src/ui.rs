@@ -55,7 +55,7 @@ async fn index(headers: HeaderMap) -> Response {
 /// A script, style sheet or image.
 async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Result<Response, ApiError> {
     let path = format!("ui/{name}");
-    let file = Assets::get(&path).ok_or_else(|| ApiError::not_found(format!("there is no file {path}")))?;
+    let file = Assets::get(&path).ok_or_else(|| ApiError::not_found(format!("file {path} not found")))?;
     Ok(respond(&path, file, &headers, IMMUTABLE))
 }
 

@@ -81,7 +81,7 @@ impl UsageRecorder {
             match self.appender.append(&tenant, &unwritten).await {
                 Ok(()) => unwritten.clear(),
                 Err(error) => {
-                    tracing::info!(%error, "cannot record the usage of tenants; trying again in a minute");
+                    tracing::info!(%error, "cannot record tenant usage; retrying in 1m");
                 }
             }
             let settings = serving.coordinator.tenants();
@@ -121,7 +121,10 @@ impl UsageRecorder {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::info!(%tenant, error = error.into_plain().1, "cannot find out how much a tenant has stored")
+                    tracing::info!(
+                        %tenant, error = error.into_plain().1,
+                        "cannot determine the stored size of a tenant"
+                    )
                 }
             }
         }

@@ -14,7 +14,11 @@ use crate::archiver::{ArchiveRequest, Archiver, RestoreOptions};
 const DEFAULT_RAW_AGE_MS: i64 = 30 * 86_400_000;
 
 fn archiver(admin: &AdminState) -> Result<&Archiver, ApiError> {
-    let missing = || ApiError::bad_data("there is no archive: set --archive.url on all nodes");
+    let missing = || {
+        ApiError::bad_data(
+            "no archive is configured: set --archive.url on all nodes (err-saturn-archive-not-configured)",
+        )
+    };
     admin.archiver.as_deref().ok_or_else(missing)
 }
 
@@ -58,7 +62,7 @@ pub(crate) async fn restore(State(admin): State<AdminState>, params: Params) -> 
     let plan = plan.map_err(|error| ApiError::unavailable(format!("cannot restore: {error:#}")))?;
     for (node, response) in serving.cluster.call_members_json::<()>(&ArchiveRequest::Restore(plan)).await? {
         if let Err(error) = response {
-            return Err(ApiError::unavailable(format!("{node} does not restore: {error}")));
+            return Err(ApiError::unavailable(format!("cannot start the restore on {node}: {error}")));
         }
     }
     Ok(success_of(&(), &Warnings::default()))

@@ -43,7 +43,7 @@ pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, Ap
 pub(crate) async fn create(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
     let name = params.get("name").map(str::trim).unwrap_or_default();
     if name.is_empty() || name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
-        let text = format!("expected up to {NAME_CHARS_MAX} characters that say what the key is for");
+        let text = format!("expected a descriptive name of up to {NAME_CHARS_MAX} characters");
         return Err(ApiError::parameter("name", &text));
     }
     let grant = Grant { scopes: scopes(&params)?, tenants: tenants(&params)? };
@@ -97,7 +97,7 @@ fn scopes(params: &Params) -> Result<BTreeSet<AccessScope>, ApiError> {
     };
     let scopes: BTreeSet<AccessScope> = params.all("scope").map(named).collect::<Result<_, _>>()?;
     if scopes.is_empty() {
-        return Err(ApiError::parameter("scope", "missing: without one, the key allows nothing"));
+        return Err(ApiError::parameter("scope", "missing, expected at least one scope"));
     }
     Ok(scopes)
 }
@@ -109,12 +109,12 @@ fn tenants(params: &Params) -> Result<Option<BTreeSet<TenantId>>, ApiError> {
     match (params.get("all_tenants"), tenants.is_empty()) {
         (Some("true"), true) => Ok(None),
         (None | Some("false"), false) => Ok(Some(tenants)),
-        _ => Err(ApiError::bad_data("whose data is the key for? Expected tenant=NAME or all_tenants=true")),
+        _ => Err(ApiError::bad_data("missing, expected tenant=NAME or all_tenants=true")),
     }
 }
 
 fn duration_parameter(params: &Params, name: &'static str) -> Result<Option<Duration>, ApiError> {
     let Some(ms) = params.duration_ms(name)? else { return Ok(None) };
-    let ms = u64::try_from(ms).map_err(|_| ApiError::parameter(name, "expected a duration above 0"))?;
+    let ms = u64::try_from(ms).map_err(|_| ApiError::parameter(name, "expected a positive duration"))?;
     Ok(Some(Duration::from_millis(ms)))
 }

@@ -42,7 +42,9 @@ pub(crate) async fn kill(
     let number = id.rsplit_once('.').filter(|(node, _)| *node == serving.cluster.id().as_str());
     let number = number.and_then(|(_, number)| number.parse().ok());
     if !number.is_some_and(|number| admin.frontend.kill(number)) {
-        return Err(ApiError::not_found(format!("query {id} does not run on this node: it may have ended")));
+        return Err(ApiError::not_found(format!(
+            "query {id} is not running on this node; it may have finished"
+        )));
     }
     Ok(success_of(&id, &Warnings::default()))
 }

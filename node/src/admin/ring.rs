@@ -23,7 +23,7 @@ pub(crate) async fn change(
     let change = change_from(action, &params)?;
     let force = if params.get("force") == Some("true") { Force::Yes } else { Force::No };
     let report = admin.state.cluster()?.change_members(change, force).await?;
-    tracing::info!(action, "the operator changed the member list");
+    tracing::info!(action, "changed the cluster membership on operator request");
     Ok(success_of(&report, &Warnings::default()))
 }
 
@@ -37,7 +37,7 @@ pub(crate) async fn recover(State(admin): State<AdminState>, params: Params) -> 
     let lost: Vec<&str> =
         params.get("lost").unwrap_or_default().split(',').filter(|id| !id.is_empty()).collect();
     let report = cluster.recover(&lost).await?;
-    tracing::warn!(?lost, "the operator formed a new cluster from the surviving nodes");
+    tracing::warn!(?lost, "formed a new cluster from the surviving nodes on operator request");
     Ok(success_of(&report, &Warnings::default()))
 }
 
@@ -55,8 +55,7 @@ pub(crate) async fn confirm_clock(State(admin): State<AdminState>) -> Result<Res
 }
 
 fn node(params: &Params, name: &'static str) -> Result<NodeId, ApiError> {
-    let text =
-        params.get(name).ok_or_else(|| ApiError::parameter(name, "missing, expected the name of a node"))?;
+    let text = params.get(name).ok_or_else(|| ApiError::parameter(name, "missing, expected a node ID"))?;
     NodeId::new(text).map_err(|e| ApiError::parameter(name, &e.to_string()))
 }
 
@@ -68,14 +67,15 @@ fn change_from(action: &str, params: &Params) -> Result<MemberChange, ApiError> 
         "replace" => MemberChange::Replace { old: node(params, "old")?, new: node(params, "new")? },
         "replication" => {
             let factor = params.get("factor").and_then(|factor| factor.parse().ok());
-            let wrong = || ApiError::parameter("factor", "expected the number of replicas: 1, 3 or 5");
+            let wrong = || ApiError::parameter("factor", "expected a replication factor of 1, 3 or 5");
             MemberChange::SetReplicationFactor(factor.ok_or_else(wrong)?)
         }
         "pause" => MemberChange::Pause(true),
         "resume" => MemberChange::Pause(false),
         other => {
             return Err(ApiError::not_found(format!(
-                "unknown action {other:?}: expected drain, undrain, forget, replace, replication, pause or resume"
+                "unknown action {other:?}: expected drain, undrain, forget, replace, replication, pause or \
+                 resume"
             )));
         }
     })
@@ -117,7 +117,7 @@ pub(crate) async fn shards(
 /// The parameter `shard`, if given.
 fn shard_in(params: &Params) -> Result<Option<u16>, ApiError> {
     let shard = params.get("shard").map(str::parse::<u16>).transpose();
-    shard.map_err(|_| ApiError::parameter("shard", "expected the number of a shard"))
+    shard.map_err(|_| ApiError::parameter("shard", "expected a shard number"))
 }
 
 /// `GET /api/v1/status/ring/owners`: the nodes that hold the series whose labels `match[]` gives.

@@ -87,7 +87,10 @@ pub(crate) async fn reload(State(admin): State<AdminState>) -> Result<Response, 
     let reloaded = tokio::task::spawn_blocking(move || admin.reloader.reload()).await;
     let reloaded = reloaded.map_err(|e| ApiError::internal(e.to_string()))?;
     let why = |error| {
-        format!("the settings are invalid; those before stay in force: {:#}", anyhow::Error::new(error))
+        format!(
+            "invalid configuration, keeping the previous settings (err-saturn-reload-failed): {:#}",
+            anyhow::Error::new(error)
+        )
     };
     Ok(success_of(&reloaded.map_err(|error| ApiError::internal(why(error)))?, &Warnings::default()))
 }

@@ -34,7 +34,8 @@ pub(crate) async fn delete_series(
     Ok((StatusCode::NO_CONTENT, warning, ()).into_response())
 }
 
-const WIDENED: &str = "299 saturn \"the range ends in a downsampled day; downsampled series lose whole periods of their finest resolution\"";
+const WIDENED: &str = "299 saturn \"the range ends in a downsampled day; downsampled series lose whole \
+     periods of their finest resolution\"";
 
 /// Whether an end of a deletion cuts a period of a day that this node has downsampled.
 fn is_widened(admin: &AdminState, start: TimestampMs, end: TimestampMs) -> bool {
@@ -57,7 +58,7 @@ pub(crate) async fn clean_tombstones(State(admin): State<AdminState>) -> Result<
     }
     let named: Vec<String> = missing.iter().map(|(node, why)| format!("{node} ({why})")).collect();
     Err(ApiError::unavailable(format!(
-        "failed on {} nodes, done on all others; repeat the request: {}",
+        "failed on {} nodes and succeeded on all others; repeat the request: {}",
         named.len(),
         named.join(", ")
     )))

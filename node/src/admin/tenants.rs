@@ -55,8 +55,8 @@ pub(crate) async fn set_ingest(
     params: Params,
 ) -> Result<Response, ApiError> {
     let text = params.get("text").or((params.get("reset") == Some("true")).then_some(""));
-    let text = text
-        .ok_or_else(|| ApiError::bad_data("the request changes nothing: expected text=YAML or reset=true"))?;
+    let text =
+        text.ok_or_else(|| ApiError::bad_data("no change requested: expected text=YAML or reset=true"))?;
     parse_settings(text).map_err(|error| ApiError::bad_data(error.to_string()))?;
     admin.state.cluster()?.set_ingest(tenant_in(&path)?, text).await?;
     ingest(State(admin), path).await
@@ -81,7 +81,7 @@ pub(super) fn changes(
     }
     changes.extend(params.all("unset").map(|name| (TenantSetting::resolve_alias(name), None)));
     if changes.is_empty() {
-        return Err(ApiError::bad_data("the request changes nothing: expected set=NAME=VALUE or unset=NAME"));
+        return Err(ApiError::bad_data("no change requested: expected set=NAME=VALUE or unset=NAME"));
     }
     Ok(changes)
 }

@@ -48,7 +48,8 @@ impl Archiver {
         tracing::warn!(
             used_percent,
             day = day.key(),
-            "the disk is fuller than --archive.release-above; leaving the samples of the oldest day to the archive"
+            "disk usage is above --archive.release-above; evicting the oldest archived day from local \
+             storage"
         );
         self.metrics.evicted_days.inc();
         self.progress.lock().last_eviction = Some(Instant::now());

@@ -31,43 +31,43 @@ impl ArchiveMetrics {
         let metrics = Self::default();
         registry.register_with_unit(
             "saturn_archive_uploaded",
-            "Samples written to the archive, as bytes of their objects",
+            "Bytes of sample objects uploaded to the archive",
             Unit::Bytes,
             metrics.uploaded_bytes.clone(),
         );
         registry.register(
             "saturn_archive_uploaded_samples",
-            "Samples written to the archive",
+            "Samples uploaded to the archive",
             metrics.uploaded_samples.clone(),
         );
         registry.register(
             "saturn_archive_failures",
-            "Rounds of archiving that failed; they are repeated",
+            "Archiving rounds that failed and will be retried",
             metrics.failures.clone(),
         );
         registry.register(
             "saturn_archive_early_releases",
-            "Days whose samples were left to the archive early, because this node's disk was nearly full",
+            "Archived days evicted from local storage early because the disk was nearly full",
             metrics.evicted_days.clone(),
         );
         registry.register(
             "saturn_archive_waiting_objects",
-            "Days and 2 h windows that are to be archived by this node",
+            "Days and 2h windows that this node has yet to upload to the archive",
             metrics.waiting.clone(),
         );
         registry.register(
             "saturn_archive_lost_objects",
-            "Objects that the store has lost or damaged, and whose samples the nodes no longer have",
+            "Archive objects that are lost or damaged and cannot be rebuilt from the nodes",
             metrics.lost.clone(),
         );
         registry.register(
             "saturn_archive_restoring",
-            "1 while this node has not finished a restore from the archive",
+            "1 while this node has an unfinished restore from the archive",
             metrics.restoring.clone(),
         );
         registry.register_with_unit(
             "saturn_archive_done_timestamp",
-            "When this node had archived everything last, or when it started",
+            "Unix time at which this node last had no pending uploads, or its start time",
             Unit::Seconds,
             metrics.done.clone(),
         );

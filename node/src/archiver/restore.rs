@@ -105,12 +105,13 @@ impl Archiver {
         let (own, at_ms) = (serving.cluster.settings()?, options.at_ms);
         let stored = Catalogue::read(&self.view, ShardId(0), at_ms).await?.settings(&self.view).await?;
         let settings: ClusterSettings = serde_json::from_slice(&stored.context(match at_ms {
-            Some(_) => "the archive has no state of that time: name a later one with --at",
+            Some(_) => "the archive has no state for that time: pass a later time with --at",
             None => "the archive is empty: check --archive.url",
         })?)?;
         if settings.shards != own.shards {
             bail!(
-                "the archive is of a cluster with {} shards, and this one has {}: form a new cluster with --cluster.shards {}",
+                "the archive was written by a cluster with {} shards, but this cluster has {}: form a new \
+                 cluster with --cluster.shards {} (err-saturn-archive-shard-count)",
                 settings.shards,
                 own.shards,
                 settings.shards
@@ -121,7 +122,7 @@ impl Archiver {
         let has_written = is_recovered || self.was_owner(own.cluster).await?;
         ensure!(
             !(options.is_read_only && has_written),
-            "--read-only is for another cluster than the one that wrote the archive"
+            "--read-only cannot be used on the cluster that wrote the archive"
         );
         let action = match (has_written, is_own) {
             _ if is_recovered => Some(EntriesAction::Continue),
@@ -187,13 +188,13 @@ impl Archiver {
         {
             let mut progress = self.progress.lock();
             if progress.restore.as_ref().is_some_and(|restore| restore.is_running) {
-                bail!("this node is restoring already: see `saturnctl archive status`");
+                bail!("a restore is already running on this node: see `saturnctl archive status`");
             }
             self.save_progress(&serving, &unfinished)?;
             progress.restore = Some(RestoreReport { is_running: true, ..RestoreReport::default() });
         }
         let archiver = Arc::clone(self);
-        saturn_cluster::tasks::spawn("restore from the archive", async move {
+        saturn_cluster::tasks::spawn("archive restore", async move {
             let restored = archiver.restore(&serving, unfinished).await;
             archiver.report(|report| {
                 report.is_running = false;
@@ -218,7 +219,7 @@ impl Archiver {
     }
 
     async fn restore(&self, serving: &Serving, mut unfinished: UnfinishedRestore) -> Result<()> {
-        let continued = "it continues by itself";
+        let continued = "the restore will resume automatically";
         let (shards, plan) = (serving.cluster.held_shards()?, unfinished.plan.clone());
         if let Some(entries) = plan.entries() {
             let restoring = tokio::time::timeout(
@@ -242,10 +243,9 @@ impl Archiver {
         }
         match &unfinished.lost[..] {
             [] => Ok(()),
-            [first, ..] => bail!(
-                "everything is restored but for {} lost or damaged objects: {first}",
-                unfinished.lost.len()
-            ),
+            [first, ..] => {
+                bail!("restored everything except {} lost or damaged objects: {first}", unfinished.lost.len())
+            }
         }
     }
 

@@ -33,7 +33,12 @@ pub(crate) struct ArchiveService(pub(crate) Option<Arc<Archiver>>);
 impl Service for ArchiveService {
     fn handle(self: Arc<Self>, request: ServiceRequest) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
         Box::pin(async move {
-            let missing = || ServiceError::failed("this node has no archive: set --archive.url on all nodes");
+            let missing = || {
+                ServiceError::failed(
+                    "no archive is configured on this node: set --archive.url on all nodes \
+                     (err-saturn-archive-not-configured)",
+                )
+            };
             let archiver = self.0.as_ref().ok_or_else(missing)?;
             match request.json()? {
                 ArchiveRequest::Report(false) => {}

@@ -66,6 +66,6 @@ impl ArchiveConfig {
 fn read_secrets(value: &Value) -> Result<Secrets, ConfigError> {
     let read = SecretFile::read(value.path()?);
     read.map(|file| file.secrets).map_err(|problem| {
-        value.invalid(format!("a file with a secret for the archive, but this file {problem}"))
+        value.invalid(format!("a file with the archive encryption secret, but this file {problem}"))
     })
 }

@@ -5,48 +5,60 @@ use clap::{ArgMatches, Command};
 
 /// Prometheus flags and the hint for each. A name that ends with a dot is a prefix. The first match applies.
 const HINTS: &[(&str, &str)] = &[
+    ("web.listen-address", "use --http.listen, for example 127.0.0.1:9090"),
+    ("web.max-connections", "use --http.max-connections"),
+    ("web.external-url", "use --alerting.external-url"),
     (
-        "web.listen-address",
-        "Saturn calls it --http.listen, and wants an IP address and a port: 127.0.0.1:9090",
+        "web.route-prefix",
+        "Saturn serves its API at / and /prometheus; strip any other prefix in a reverse proxy",
     ),
-    ("web.max-connections", "Saturn calls it --http.max-connections"),
-    ("web.external-url", "Saturn calls it --alerting.external-url"),
-    ("web.route-prefix", "Saturn answers at / and /prometheus; let a reverse proxy remove any other prefix"),
-    ("web.enable-lifecycle", "there is no /-/reload or /-/quit; restart Saturn to change its flags"),
-    ("web.enable-remote-write-receiver", "Saturn always receives remote write; leave the flag out"),
-    ("web.enable-otlp-receiver", "Saturn does not speak OTLP; send metrics by remote write"),
-    ("web.read-timeout", "Saturn closes slow connections by fixed rules; leave the flag out"),
-    ("web.cors.origin", "Saturn sends no CORS headers; let a reverse proxy add them"),
-    ("web.", "Saturn has no web interface; use Grafana with a Prometheus data source"),
-    ("storage.tsdb.path", "Saturn calls it --data-dir"),
-    ("storage.tsdb.retention", "Saturn calls it --storage.tsdb.retention.time"),
+    ("web.enable-lifecycle", "/-/reload is always enabled, and there is no /-/quit; remove the flag"),
+    ("web.enable-remote-write-receiver", "the remote write receiver is always enabled; remove the flag"),
+    (
+        "web.enable-otlp-receiver",
+        "the OTLP receiver is always enabled, at /api/v1/otlp/v1/metrics; remove the flag",
+    ),
+    ("web.read-timeout", "Saturn uses fixed timeouts for slow connections; remove the flag"),
+    ("web.cors.origin", "Saturn does not send CORS headers; add them in a reverse proxy"),
+    ("web.", "Saturn's web server has no such setting; remove the flag"),
+    ("storage.tsdb.path", "use --data-dir"),
+    ("storage.tsdb.retention", "use --storage.tsdb.retention.time"),
     (
         "storage.tsdb.retention.size",
         "Saturn limits retention by time only; set --storage.tsdb.retention.time",
     ),
-    ("storage.tsdb.", "Saturn has a storage engine of its own, without this setting; leave it out"),
-    ("storage.remote.", "Saturn has fixed limits for remote read, and does not send remote write"),
-    ("storage.agent.", "Saturn does not scrape; run Prometheus as the agent and send remote write to Saturn"),
-    ("agent", "Saturn does not scrape; run Prometheus as the agent and send remote write to Saturn"),
-    ("scrape.", "Saturn does not scrape; let Prometheus scrape and send remote write to Saturn"),
-    ("rules.", "Saturn has fixed rules for that; leave it out"),
+    ("storage.tsdb.", "Saturn's storage engine has no such setting; remove the flag"),
+    (
+        "storage.remote.",
+        "Saturn has fixed limits for remote read and does not send remote write; remove the flag",
+    ),
+    (
+        "storage.agent.",
+        "the Saturn server does not scrape; use saturn-agent, or Prometheus with remote write",
+    ),
+    ("agent", "the Saturn server does not scrape; use saturn-agent, or Prometheus with remote write"),
+    ("scrape.", "the Saturn server does not scrape; use saturn-agent, or Prometheus with remote write"),
+    ("rules.", "Saturn's rule evaluation has no such setting; remove the flag"),
     (
         "alertmanager.",
-        "Saturn calls the list of Alertmanagers --alerting.alertmanagers, and has no other settings for them",
+        "use --alerting.alertmanagers to list external Alertmanagers; there are no other settings for them",
     ),
-    ("query.timeout", "it is a setting of tenants: saturnctl tenant set --all query_timeout=2m"),
+    ("query.timeout", "this is a tenant setting: saturnctl tenant set --all query_timeout=2m"),
+    ("query.max-samples", "this is a tenant setting: saturnctl tenant set --all query_samples_max=50000000"),
     (
-        "query.max-samples",
-        "it is a setting of tenants: saturnctl tenant set --all query_samples_max=50000000",
+        "query.max-concurrency",
+        "query concurrency is limited per tenant: saturnctl tenant set --all queries_running_max=10",
     ),
-    ("query.max-concurrency", "Saturn runs up to 20 queries at a time on each node; leave the flag out"),
-    ("query.lookback-delta", "it is 5m; a request can set another one with the parameter lookback_delta"),
-    ("enable-feature", "Saturn has no feature flags; leave it out"),
+    (
+        "query.lookback-delta",
+        "the lookback delta is 5m; a request can override it with the lookback_delta parameter",
+    ),
+    ("enable-feature", "Saturn has no feature flags; remove the flag"),
     (
         "auto-gomemlimit",
-        "Saturn respects the limits of its container by itself; --memory.max sets another one",
+        "Saturn detects its container's memory limit automatically; override it with --memory.max",
     ),
-    ("auto-gomaxprocs", "Saturn uses the processors that its container may use; leave the flag out"),
+    ("auto-gomaxprocs", "Saturn detects its container's CPU limit automatically; remove the flag"),
 ];
 
 /// Parses the command line. Exits if it is invalid, or asks for help or the version.
@@ -83,13 +95,10 @@ mod tests {
     #[test]
     fn prometheus_flags_get_a_hint() {
         for (arg, want) in [
-            (
-                "--web.listen-address=:9090",
-                "unknown flag --web.listen-address: Saturn calls it --http.listen",
-            ),
-            ("--storage.tsdb.path=/data", "unknown flag --storage.tsdb.path: Saturn calls it --data-dir"),
+            ("--web.listen-address=:9090", "unknown flag --web.listen-address: use --http.listen"),
+            ("--storage.tsdb.path=/data", "unknown flag --storage.tsdb.path: use --data-dir"),
             ("--storage.tsdb.retention.size=1GB", "limits retention by time only"),
-            ("--storage.tsdb.wal-compression", "leave it out"),
+            ("--storage.tsdb.wal-compression", "has no such setting"),
             ("--enable-feature=otlp", "no feature flags"),
         ] {
             assert!(error_for(arg).contains(want), "{}", error_for(arg));

@@ -101,7 +101,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "",
-        help: "YAML file with any of the settings below. Unset: no file is read.",
+        help: "YAML configuration file, which can contain any other setting. Unset: no file is read.",
     },
     Setting {
         flag: DATA_DIR,
@@ -110,7 +110,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "./data",
-        help: "Data directory of this node. Never start another node with it.",
+        help: "Data directory of this node. Each node needs its own.",
     },
     Setting {
         flag: ROLES,
@@ -119,8 +119,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "all",
-        help: "What this node does. all: store samples, take writes and answer queries. frontend: take \
-             writes and answer queries, but store nothing.",
+        help: "Role of this node. all: store samples, accept writes and serve queries. frontend: accept \
+               writes and serve queries without storing data.",
     },
     Setting {
         flag: NODE_ID,
@@ -138,8 +138,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 63,
         default: "default",
-        help: "Failure domain of this node, such as a rack. Replicas go to different zones if there are \
-             enough zones.",
+        help: "Failure domain of this node, such as a rack or availability zone. Replicas are placed in \
+               different zones if there are enough zones.",
     },
     Setting {
         flag: HTTP_LISTEN,
@@ -148,7 +148,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "127.0.0.1:9090",
-        help: "HOST:PORT of the HTTP API: remote write, queries, metrics, health. Without a host: all addresses.",
+        help: "Listen address of the HTTP API and the web UI. Omit the host to listen on all interfaces.",
     },
     Setting {
         flag: CONNECTIONS_MAX,
@@ -157,7 +157,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 1_000_000,
         default: "50000",
-        help: "Maximum number of open HTTP connections. Further ones are closed at once.",
+        help: "Maximum number of open HTTP connections. Additional connections are closed immediately.",
     },
     Setting {
         flag: ALLOW_ANONYMOUS,
@@ -166,8 +166,9 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "",
-        help: "Let everybody who reaches --http.listen read and write all tenants, unless --web.config.file has \
-             users. Unset: only if that is a loopback address; elsewhere, callers need an API key.",
+        help: "Allow unauthenticated clients to read and write all tenants, unless --web.config.file \
+               defines users. Unset: true if --http.listen is a loopback address; otherwise clients must \
+               authenticate.",
     },
     Setting {
         flag: GRPC_LISTEN,
@@ -176,7 +177,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "127.0.0.1:9095",
-        help: "HOST:PORT (TCP) for calls from the other nodes.",
+        help: "Listen address (TCP) for gRPC requests from other nodes.",
     },
     Setting {
         flag: GOSSIP_LISTEN,
@@ -185,7 +186,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "127.0.0.1:7946",
-        help: "HOST:PORT (UDP) for membership gossip.",
+        help: "Listen address (UDP) for membership gossip.",
     },
     Setting {
         flag: CLUSTER_JOIN,
@@ -194,8 +195,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: JOIN_ENTRIES_MAX,
         default: "",
-        help: "HOST:PORT,... of the members' gossip addresses, in any order. A name may resolve to several \
-             addresses. Unset: this node runs alone.",
+        help: "Comma-separated gossip addresses (HOST:PORT) of the cluster's nodes, in any order. A name \
+               may resolve to several addresses. Unset: this node runs alone.",
     },
     Setting {
         flag: CLUSTER_ADVERTISE,
@@ -204,8 +205,9 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "",
-        help: "Name or IP address at which the other nodes reach this one, if it is another than this one listens on. \
-             Unset: a node that listens on all addresses uses the one from which it reaches --cluster.join.",
+        help: "Host name or IP address that other nodes use to reach this node, if it differs from the \
+               listen address. Unset: a node that listens on all interfaces advertises the address from \
+               which it reaches --cluster.join.",
     },
     Setting {
         flag: CLUSTER_EXPECT,
@@ -214,8 +216,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 10_000,
         default: "0",
-        help: "Number of nodes that must be up to form a new cluster. 0: most of the nodes in \
-             --cluster.join, after a short wait for the rest.",
+        help: "Number of nodes that must be up to form a new cluster. 0: a majority of the nodes in \
+               --cluster.join, after a short wait for the rest.",
     },
     Setting {
         flag: CLUSTER_REPLICATION_FACTOR,
@@ -224,8 +226,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 5,
         default: "",
-        help: "Number of replicas of each sample when the cluster forms: 1, 3 or 5. Later, `saturnctl ring \
-             replication` changes it. Unset: 3, or 1 without --cluster.join.",
+        help: "Replication factor of a new cluster: 1, 3 or 5. Change it later with `saturnctl ring \
+               replication`. Unset: 3, or 1 without --cluster.join.",
     },
     Setting {
         flag: CLUSTER_SHARDS,
@@ -234,7 +236,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 4096,
         default: "64",
-        help: "Number of shards that the data is divided into. Cannot be changed after the cluster is formed.",
+        help: "Number of shards that the data is divided into. Cannot be changed after the cluster is \
+               formed.",
     },
     Setting {
         flag: CLUSTER_WEIGHT,
@@ -243,8 +246,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 10_000,
         default: "100",
-        help: "Share of its zone's data that this node stores, relative to the other nodes in the zone. 0: \
-             it stores no samples.",
+        help: "Relative share of its zone's data that this node stores. 0: the node stores no samples.",
     },
     Setting {
         flag: CLUSTER_SECRET_FILE,
@@ -253,9 +255,9 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "",
-        help: "File with the cluster secret: one line of 16 to 4096 bytes, readable only by its owner. \
-             During a rotation it has two lines. Unset: a node that runs alone makes one in its data directory if \
-             other hosts can reach it; nodes that join others must listen on loopback addresses.",
+        help: "File with the cluster secret: one line of 16 to 4096 bytes (two lines during a rotation), \
+               readable only by its owner. Unset: a single node that other hosts can reach generates a \
+               secret in its data directory; nodes with --cluster.join must listen on loopback addresses.",
     },
     Setting {
         flag: CLUSTER_TLS_DIR,
@@ -264,8 +266,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "",
-        help: "Folder with ca.crt, tls.crt and tls.key, by which nodes recognise each other. `saturnctl certificate \
-             create` makes them. Unset: calls between nodes have no TLS.",
+        help: "Directory with ca.crt, tls.crt and tls.key for mutual TLS between nodes. Create the files \
+               with `saturnctl certificate create`. Unset: traffic between nodes does not use TLS.",
     },
     Setting {
         flag: CLUSTER_TLS_OPTIONAL,
@@ -274,8 +276,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "false",
-        help: "Also talk to nodes without --cluster.tls-dir, while a running cluster gets its certificates node by \
-             node.",
+        help: "Also allow connections with nodes that have no --cluster.tls-dir. Use this while you enable \
+               TLS with a rolling restart.",
     },
     Setting {
         flag: MEMORY_MAX,
@@ -284,8 +286,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 100_000_000,
         default: "0",
-        help: "Memory that this node may use. Requests that need more are refused. 0: the limit of its \
-             container or service, or else the memory of the host.",
+        help: "Memory limit of this node. Requests that would exceed it are rejected. 0: the limit of the \
+               container or service, or else the host's memory.",
     },
     Setting {
         flag: RETENTION_TIME,
@@ -294,7 +296,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 2,
         max: 876_000,
         default: "30d",
-        help: "How long samples are kept, in whole days: a duration such as 15d or 1y, or forever.",
+        help: "Retention of raw samples, applied in whole days: a duration such as 15d or 1y, or forever.",
     },
     Setting {
         flag: RETENTION_30M_TIME,
@@ -303,8 +305,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 2,
         max: 876_000,
         default: "90d",
-        help: "How long the edges of each half-hour are kept, for graphs of months. If only \
-             --storage.tsdb.retention.time is set: as long as all samples.",
+        help: "Retention of the 30m downsampling tier. If only --storage.tsdb.retention.time is set, that \
+               value also applies to this tier.",
     },
     Setting {
         flag: RETENTION_6H_TIME,
@@ -313,8 +315,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 2,
         max: 876_000,
         default: "2y",
-        help: "How long the edges of each quarter of a day are kept, for graphs of years. If only \
-             --storage.tsdb.retention.time is set: as long as all samples.",
+        help: "Retention of the 6h downsampling tier. If only --storage.tsdb.retention.time is set, that \
+               value also applies to this tier.",
     },
     Setting {
         flag: RETENTION_CLASSES,
@@ -323,8 +325,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: PAIRS_MAX,
         default: "",
-        help: "NAME=DURATION,... of named retention times, for use in --storage.retention.tenants. Unset: \
-             none.",
+        help: "Named retention periods for use in --storage.retention.tenants, as NAME=DURATION pairs. \
+               Unset: none.",
     },
     Setting {
         flag: RETENTION_TENANTS,
@@ -333,8 +335,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: PAIRS_MAX,
         default: "",
-        help: "TENANT=DURATION,... or TENANT=CLASS,... of tenants with their own retention time. Unset: all \
-             tenants use --storage.tsdb.retention.time.",
+        help: "Per-tenant retention, as TENANT=DURATION or TENANT=CLASS pairs. Unset: all tenants use \
+               --storage.tsdb.retention.time.",
     },
     Setting {
         flag: DURABILITY_MODE,
@@ -343,8 +345,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "fsync",
-        help: "When a replica acknowledges a write. fsync: after it has synced its log to disk. interval: \
-             after it has written to its log, which it syncs every --storage.durability.interval.",
+        help: "When a replica acknowledges a write. fsync: after syncing the write-ahead log to disk. \
+               interval: after writing to the log, which is synced every --storage.durability.interval.",
     },
     Setting {
         flag: DURABILITY_TENANTS,
@@ -353,8 +355,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: PAIRS_MAX,
         default: "",
-        help: "TENANT=fsync,... or TENANT=interval,... of tenants with their own durability mode. Unset: \
-             all tenants use --storage.durability.mode.",
+        help: "Per-tenant durability mode, as TENANT=fsync or TENANT=interval pairs. Unset: all tenants use \
+               --storage.durability.mode.",
     },
     Setting {
         flag: DURABILITY_INTERVAL,
@@ -363,8 +365,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 10,
         max: 10_000,
         default: "200ms",
-        help: "Longest time until a written sample is synced to disk, for tenants with durability mode \
-             interval.",
+        help: "Maximum time until a written sample is synced to disk, for tenants with the durability mode \
+               interval.",
     },
     Setting {
         flag: SERIES_IDLE,
@@ -382,8 +384,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 1_000_000_000,
         default: "0",
-        help: "Maximum number of series in memory. Beyond it, new series are refused; known series still \
-             take samples. 0: one series per KiB of memory that this node may use.",
+        help: "Maximum number of in-memory series on this node. At the limit, new series are rejected; \
+               existing series still accept samples. 0: one series per KiB of the node's memory limit.",
     },
     Setting {
         flag: INDEX_CACHE,
@@ -392,7 +394,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 65_536,
         default: "32",
-        help: "Cache for label lookups of series that have left memory.",
+        help: "Size of the cache for label lookups of series that are no longer in memory.",
     },
     Setting {
         flag: SCRUB_INTERVAL,
@@ -430,8 +432,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 1_000_000,
         default: "50000",
-        help: "Maximum number of metrics per tenant whose metadata is stored, divided evenly among the \
-             shards. Metadata of further metrics is dropped.",
+        help: "Maximum number of metrics per tenant with stored metadata, divided evenly among the shards. \
+               Metadata of additional metrics is dropped.",
     },
     Setting {
         flag: SHARDS_PER_TENANT,
@@ -440,8 +442,9 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 4096,
         default: "0",
-        help: "Number of shards that hold a tenant's series. 0: all shards. N/M: writes use N shards and \
-             queries read M, which must be the largest N ever used. N alone: queries read all shards.",
+        help: "Shuffle shard size: the number of shards that hold a tenant's series. 0: all shards. N: \
+               writes use N shards and queries read all shards. N/M: writes use N shards and queries read \
+               M, which must be the largest N ever used.",
     },
     Setting {
         flag: SHARDS_OF_TENANTS,
@@ -450,8 +453,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: PAIRS_MAX,
         default: "",
-        help: "TENANT=N,... or TENANT=N/M,... of tenants with their own number of shards. Unset: all \
-             tenants use --shuffle-sharding.shards-per-tenant.",
+        help: "Per-tenant shuffle shard size, as TENANT=N or TENANT=N/M pairs. Unset: all tenants use \
+               --shuffle-sharding.shards-per-tenant.",
     },
     Setting {
         flag: MOVES_RATE,
@@ -460,8 +463,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 100_000_000_000,
         default: "50000000",
-        help: "Maximum rate at which this node receives the data of shards that move to it, for all of them \
-             together. 0: unlimited.",
+        help: "Maximum total rate at which this node receives shards during rebalancing, in bytes per \
+               second. 0: unlimited.",
     },
     Setting {
         flag: WEB_CONFIG_FILE,
@@ -470,8 +473,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "",
-        help: "YAML file with the users and the TLS certificate of the HTTP API, in Prometheus's format. Changes \
-             are in force within seconds. Unset: plain HTTP without users.",
+        help: "Web configuration file in Prometheus's format, with the users and the TLS certificate of the \
+               HTTP API. Changes take effect within seconds. Unset: plain HTTP without users.",
     },
     Setting {
         flag: ENABLE_ADMIN_API,
@@ -480,7 +483,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "false",
-        help: "Enables the endpoints under /api/v1/admin/tsdb, which delete series and start flushes, compactions and scrubs.",
+        help: "Enable the endpoints under /api/v1/admin/tsdb, which delete series and start flushes, \
+               compactions and scrubs.",
     },
     Setting {
         flag: SHUTDOWN_DELAY,
@@ -489,8 +493,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 3_600_000,
         default: "0s",
-        help: "How long a node that is told to stop still takes requests. Its /-/ready already answers 503 then, so \
-             that load balancers go elsewhere in time.",
+        help: "How long a node keeps accepting requests after it is told to stop. During this time, \
+               /-/ready returns 503 so that load balancers can remove the node.",
     },
     Setting {
         flag: CANARY_TENANT,
@@ -499,8 +503,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "",
-        help: "Tenant for test samples: every 10 seconds, the node writes one and has another node look for it, and its \
-             metrics tell the result. Unset: no such test.",
+        help: "Tenant for canary checks. Every 10s, the node writes a sample, reads it through another \
+               node, and reports the result in its metrics. Unset: the canary is disabled.",
     },
     Setting {
         flag: ALERTING_CONFIG_FILE,
@@ -509,8 +513,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "",
-        help: "Alertmanager configuration file for tenants that have no configuration of their own. Unset: nobody is \
-             notified of their alerts.",
+        help: "Default Alertmanager configuration file, for tenants that have no configuration of their \
+               own. Unset: those tenants get no notifications.",
     },
     Setting {
         flag: ALERTING_ALERTMANAGERS,
@@ -519,8 +523,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 16,
         default: "",
-        help: "http://HOST:PORT,... of Alertmanagers that get the alerts of all tenants instead of the built-in one. \
-             Unset: the built-in Alertmanager notifies.",
+        help: "Comma-separated URLs of external Alertmanagers that receive the alerts of all tenants. \
+               Unset: the built-in Alertmanager sends notifications.",
     },
     Setting {
         flag: ALERTING_EXTERNAL_LABELS,
@@ -529,7 +533,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 32,
         default: "",
-        help: "NAME=VALUE,... labels that all alerts get, such as cluster=eu. Unset: none.",
+        help: "Labels to add to all alerts, as NAME=VALUE pairs such as cluster=eu. Unset: none.",
     },
     Setting {
         flag: ALERTING_EXTERNAL_URL,
@@ -538,7 +542,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 1,
         default: "",
-        help: "Address at which users reach the cluster, for links in notifications. Unset: http:// and --http.listen.",
+        help: "External URL of the cluster, used for links in notifications. Unset: derived from \
+               --http.listen.",
     },
     Setting {
         flag: ALERTING_CONCURRENCY,
@@ -547,8 +552,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 1000,
         default: "8",
-        help: "Groups of rules that this node evaluates at the same time. A node that uses over 70 % of that time passes \
-             rules on to others.",
+        help: "Maximum number of rule groups that this node evaluates concurrently. A node that uses over \
+               70% of this capacity hands rules over to other nodes.",
     },
     Setting {
         flag: ALERTING_PRIVATE_NETWORKS,
@@ -557,8 +562,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 64,
         default: "",
-        help: "ADDRESS/BITS,... of the private networks to which notifications may go: tenants write the addresses. \
-             Unset: all if --http.listen is a loopback address, otherwise none.",
+        help: "Comma-separated private networks, in CIDR notation, that tenants may send notifications to. \
+               Unset: all if --http.listen is a loopback address, otherwise none.",
     },
     Setting {
         flag: SOURCES_FILE,
@@ -567,7 +572,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "",
-        help: "YAML file with listeners for StatsD, Graphite, Influx and OTLP, and with topics of Kafka to read. Unset: there are none.",
+        help: "YAML file that defines StatsD, Graphite, Influx and OTLP listeners, and Kafka topics to \
+               consume. Unset: none.",
     },
     Setting {
         flag: ARCHIVE_URL,
@@ -576,8 +582,9 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "",
-        help: "Where the archive is: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or a folder that all nodes share. \
-             It is the backup, and keeps samples after their retention. Unset: there is none.",
+        help: "Location of the archive, which is the backup and keeps samples beyond their retention: \
+               s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or a directory that all \
+               nodes share. Unset: archiving is disabled.",
     },
     Setting {
         flag: ARCHIVE_KEY_FILE,
@@ -586,8 +593,9 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "",
-        help: "File with a secret from which the key for the archive follows, the same on every node. A second line is the secret \
-             before. Unset: the archive is not encrypted.",
+        help: "File with the secret from which the archive's encryption key is derived. It must be the same \
+               on every node. An optional second line holds the previous secret. Unset: the archive is not \
+               encrypted.",
     },
     Setting {
         flag: ARCHIVE_ALLOW_UNENCRYPTED,
@@ -596,7 +604,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "false",
-        help: "Also read objects from before the archive got its key. Whoever can write to the store can forge those.",
+        help: "Also read objects that were written before encryption was enabled. Anyone with write access \
+               to the object store can forge such objects.",
     },
     Setting {
         flag: ARCHIVE_RETENTION,
@@ -605,7 +614,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 48,
         max: 876_000,
         default: "forever",
-        help: "How long the archive keeps samples.",
+        help: "Retention of samples in the archive.",
     },
     Setting {
         flag: ARCHIVE_CACHE,
@@ -614,7 +623,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 16_777_216,
         default: "1024",
-        help: "Disk space for samples that queries have read from the archive.",
+        help: "Size of the disk cache for samples that queries read from the archive.",
     },
     Setting {
         flag: ARCHIVE_RELEASE_ABOVE,
@@ -623,7 +632,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 100,
         default: "85",
-        help: "If a node's disk is fuller than this, the oldest archived days leave the nodes before their retention is over. 100: never.",
+        help: "Disk usage above which the oldest archived days are evicted from the nodes before their \
+               retention ends. 100: never evict early.",
     },
     Setting {
         flag: LOG_LEVEL,
@@ -632,7 +642,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "info",
-        help: "Only messages of this level or above are logged.",
+        help: "Log only messages of this level or above.",
     },
     Setting {
         flag: LOG_FORMAT,
@@ -650,7 +660,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 1,
         default: "",
-        help: "http://HOST:PORT of an OpenTelemetry collector that gets spans by OTLP over gRPC. Unset: nodes keep the latest in memory.",
+        help: "OTLP/gRPC endpoint (http://HOST:PORT) of an OpenTelemetry collector that receives spans. \
+               Unset: nodes keep recent spans in memory.",
     },
     Setting {
         flag: TRACING_ONE_IN,
@@ -659,7 +670,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 1_000_000_000,
         default: "0",
-        help: "One HTTP request in so many is traced, besides those whose header `traceparent` says so. 0: no others.",
+        help: "Trace one in this many HTTP requests, in addition to those sampled by their `traceparent` \
+               header. 0: trace only those.",
     },
     Setting {
         flag: TENANT_DEFAULT,
@@ -668,7 +680,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 0,
         default: "anonymous",
-        help: "Tenant of requests that do not name one.",
+        help: "Tenant for requests that do not specify one.",
     },
 ];
 

@@ -13,5 +13,5 @@ pub(super) fn read(raw: &RawSettings) -> Result<SourcesConfig, ConfigError> {
         ConfigError::Conflict(format!("cannot use {} (--{SOURCES_FILE}): {reason}", path.display()))
     };
     let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
-    serde_saphyr::from_str(&text).map_err(|error| invalid(error.without_snippet().to_string()))
+    saturn_formats::yaml::from_str(&text).map_err(|error| invalid(error.to_string()))
 }

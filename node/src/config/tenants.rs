@@ -108,7 +108,7 @@ impl<'a> Reader<'a> {
         }
         for (tenant, text, value) in self.pairs(RETENTION_TENANTS)? {
             let retention = classes.get(&text).copied().or_else(|| parse(&text)).ok_or_else(|| {
-                let wants = format!("a class of --{RETENTION_CLASSES} or {}", time.expected());
+                let wants = format!("a class defined in --{RETENTION_CLASSES} or {}", time.expected());
                 value.invalid(format!("{wants}, but tenant {:?} has {text:?}", tenant.as_str()))
             })?;
             self.put(RETENTION_TENANTS, Some(tenant), RETENTION, ms(retention));

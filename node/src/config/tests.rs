@@ -108,7 +108,8 @@ fn a_wrong_value_names_setting_value_bounds_and_origin() {
     let file = yaml_file("cluster:\n  shards: 70000\n");
     let text = error_of(&["--config.file", path_of(&file)]);
     let expected = format!(
-        "invalid value \"70000\" for --cluster.shards (from {}, line 2): expected a whole number from 1 to 4096",
+        "invalid value \"70000\" for --cluster.shards (from {}, line 2): expected a whole number from 1 to \
+         4096",
         path_of(&file)
     );
     assert_eq!(text, expected);
@@ -200,15 +201,16 @@ fn value_for(args: &[&str], tenant: &str, name: &str) -> String {
 fn retention_has_a_default_classes_and_tenants() {
     assert_eq!(value_for(&[], "other", "retention"), "30d");
     let file = yaml_file(
-        "storage:\n  tsdb:\n    retention: {time: 30d}\n  retention:\n    classes: [short=3d, long=1y]\n    tenants:\n      - team-a=short\n      - team-b=90d\n      - team-c=forever\n",
+        "storage:\n  tsdb:\n    retention: {time: 30d}\n  retention:\n    classes: [short=3d, long=1y]\n    \
+         tenants:\n      - team-a=short\n      - team-b=90d\n      - team-c=forever\n",
     );
     let of = |name| value_for(&["--config.file", path_of(&file)], name, "retention");
     assert_eq!([of("team-a"), of("team-b"), of("team-c"), of("other")], ["3d", "90d", "forever", "30d"]);
     assert_eq!(value_for(&["--storage.tsdb.retention.time=forever"], "other", "retention"), "forever");
     for (flag, text, named) in [
-        ("storage.tsdb.retention.time", "0", "from 2 to 876000 hours, or forever"),
-        ("storage.tsdb.retention.time", "1h", "from 2 to 876000 hours"),
-        ("storage.retention.classes", "a", "\"a\" is not one"),
+        ("storage.tsdb.retention.time", "0", "from 2h to 100y, or forever"),
+        ("storage.tsdb.retention.time", "1h", "from 2h to 100y"),
+        ("storage.retention.classes", "a", "\"a\" is invalid"),
         ("storage.retention.classes", "a=1d,a=2d", "\"a\" appears twice"),
         ("storage.retention.classes", "a=ten", "class \"a\" has \"ten\""),
         ("storage.retention.tenants", "team=nowhere", "tenant \"team\" has \"nowhere\""),
@@ -251,7 +253,7 @@ fn settings_of_storage_reach_the_engine() {
     assert_eq!((other.series_idle.as_secs(), other.index_cache_bytes), (600, 1 << 20));
     assert_eq!((other.scrub_interval, other.scrub_bytes_per_second), (None, None));
     for (wrong, wants) in [
-        ("--storage.series-idle=1s", "from 60000 to 604800000 milliseconds"),
+        ("--storage.series-idle=1s", "from 1m to 1w"),
         ("--storage.series-idle=long", "a duration such as 1m30s"),
         ("--storage.index-cache=0", "from 1 to 65536"),
     ] {
@@ -279,7 +281,7 @@ fn durability_has_a_default_and_tenant_overrides() {
         ("--storage.durability.mode=never", "one of fsync, interval"),
         ("--storage.durability.tenants=a=maybe", "tenant \"a\" has \"maybe\""),
         ("--storage.durability.tenants=A B=fsync", "\"A B\" is not a tenant name"),
-        ("--storage.durability.interval=1ms", "from 10 to 10000 milliseconds"),
+        ("--storage.durability.interval=1ms", "from 10ms to 10s"),
     ] {
         let text = error_of(&[wrong]);
         assert!(text.contains(wants), "{wrong}: {text}");
@@ -318,6 +320,6 @@ fn aliases_work_as_flags_variables_and_yaml_keys() {
 
     let both = yaml_file("alerting:\n  evaluations: 2\n  max_concurrent_groups: 3\n");
     assert!(
-        error_of(&["--config.file", path_of(&both)]).contains("already set under another name in line 2")
+        error_of(&["--config.file", path_of(&both)]).contains("already set under another name on line 2")
     );
 }

@@ -103,7 +103,7 @@ impl Value {
         let addresses = (host, 0).to_socket_addrs();
         let address = addresses.ok().and_then(|found| found.map(|one| one.ip()).min_by_key(IpAddr::is_ipv6));
         address.ok_or_else(|| {
-            self.invalid(format!("{}, but the name {host:?} has no address", self.setting.expected()))
+            self.invalid(format!("{}, but the name {host:?} does not resolve", self.setting.expected()))
         })
     }
 
@@ -114,7 +114,7 @@ impl Value {
         }
         match entries.iter().find(|entry| !is_host_and_port(entry)) {
             Some(wrong) => {
-                Err(self.invalid(format!("{}, but {wrong:?} is not one", self.setting.expected())))
+                Err(self.invalid(format!("{}, but {wrong:?} is invalid", self.setting.expected())))
             }
             None => Ok(entries),
         }
@@ -154,7 +154,7 @@ impl Value {
         let mut pairs: Vec<(String, String)> = Vec::new();
         for entry in self.text.split(',') {
             let Some((name, value)) = entry.split_once('=') else {
-                return Err(self.invalid(format!("{}, but {entry:?} is not one", self.setting.expected())));
+                return Err(self.invalid(format!("{}, but {entry:?} is invalid", self.setting.expected())));
             };
             let (name, value) = (name.trim().to_owned(), value.trim().to_owned());
             if pairs.iter().any(|(other, _)| *other == name) {
@@ -232,7 +232,8 @@ mod tests {
         for wrong in ["0", "4097", "-1", "64.0", "x", "", "99999999999999999999"] {
             let error = shards(wrong).expect_err(wrong).to_string();
             let expected = format!(
-                "invalid value {wrong:?} for --cluster.shards (from the command line): expected a whole number from 1 to 4096"
+                "invalid value {wrong:?} for --cluster.shards (from the command line): expected a whole \
+                 number from 1 to 4096"
             );
             assert_eq!(error, expected);
         }
@@ -254,7 +255,7 @@ mod tests {
             assert!(listen(wrong).expect_err(wrong).to_string().contains("HOST:PORT"), "{wrong}");
         }
         let unknown = listen("nowhere.invalid:9090").expect_err("no such name").to_string();
-        assert!(unknown.contains("the name \"nowhere.invalid\" has no address"), "{unknown}");
+        assert!(unknown.contains("the name \"nowhere.invalid\" does not resolve"), "{unknown}");
     }
 
     #[test]

@@ -14,6 +14,10 @@ pub(super) const CONFIG_FILE_BYTES_MAX: u64 = 1 << 20;
 /// Maximum nesting depth. It is above that of any known key, so that an unknown key can still be named.
 const DEPTH_MAX: usize = 8;
 
+/// Top-level keys of `prometheus.yml` that Saturn does not have.
+const PROMETHEUS_KEYS: [&str; 6] =
+    ["global", "scrape_configs", "scrape_config_files", "rule_files", "remote_write", "remote_read"];
+
 /// A setting in the file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Entry {
@@ -32,6 +36,22 @@ pub(super) struct YamlError {
 
 /// Parses the file. All returned keys are known settings.
 pub(super) fn read(text: &str) -> Result<Vec<Entry>, YamlError> {
+    read_entries(text).map_err(|error| prometheus_error(text).unwrap_or(error))
+}
+
+/// The error for a Prometheus configuration. It scans the lines, because parsing may fail before such a key.
+fn prometheus_error(text: &str) -> Option<YamlError> {
+    text.lines().zip(1..).find_map(|(content, line)| {
+        let (key, _) = content.split_once(':').filter(|(key, _)| PROMETHEUS_KEYS.contains(key))?;
+        let text = format!(
+            "unknown key {key:?}: this looks like a Prometheus configuration. The Saturn server does not \
+             scrape targets: pass this file to saturn-agent instead (err-saturn-prometheus-config)"
+        );
+        Some(YamlError { line, text })
+    })
+}
+
+fn read_entries(text: &str) -> Result<Vec<Entry>, YamlError> {
     let mut reader = Reader::default();
     for next in Parser::new_from_str(text) {
         let (event, span) =
@@ -164,7 +184,7 @@ impl Reader {
     fn entry(&mut self, line: usize, value: String) -> Result<(), YamlError> {
         let path = self.path();
         if !is_setting(&path) {
-            return Err(YamlError { line, text: format!("{path:?} needs keys below it, not a value") });
+            return Err(YamlError { line, text: format!("{path:?} needs nested keys, not a value") });
         }
         self.entries.push(Entry { path, line, value });
         Ok(())
@@ -274,10 +294,23 @@ mod tests {
     }
 
     #[test]
+    fn a_prometheus_configuration_points_to_the_agent() {
+        for (text, key_line) in [
+            ("global:\n  scrape_interval: 15s\n", 1),
+            ("alerting:\n  alertmanagers:\n  - static_configs: []\nscrape_configs: []\n", 4),
+        ] {
+            let (line, message) = problem(text);
+            assert_eq!(line, key_line);
+            assert!(message.contains("looks like a Prometheus configuration"), "{message}");
+            assert!(message.contains("saturn-agent"), "{message}");
+        }
+    }
+
+    #[test]
     fn invalid_structures_are_rejected_with_their_line() {
         assert_eq!(problem("node:\n  id: a\n  id: b\n"), (3, "key \"node.id\" is set twice".to_owned()));
-        assert_eq!(problem("node: a\n").1, "\"node\" needs keys below it, not a value");
-        assert_eq!(problem("node: [a]\n").1, "\"node\" needs keys below it, not a value");
+        assert_eq!(problem("node: a\n").1, "\"node\" needs nested keys, not a value");
+        assert_eq!(problem("node: [a]\n").1, "\"node\" needs nested keys, not a value");
         assert_eq!(problem("data_dir: {a: b}\n").1, "\"data_dir\" needs a value, not a mapping");
         assert_eq!(problem("[a, b]\n").1, "a list can only be the value of a key");
         assert_eq!(problem("word\n").1, "expected settings, one `key: value` per line");

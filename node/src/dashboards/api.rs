@@ -91,7 +91,7 @@ async fn show(
 
 fn version_parameter(params: &Params, name: &'static str) -> Result<Option<u64>, ApiError> {
     let number = params.get(name).map(str::parse).transpose();
-    number.map_err(|_| ApiError::parameter(name, "expected the number of a version"))
+    number.map_err(|_| ApiError::parameter(name, "expected a version number"))
 }
 
 /// `POST /api/v1/dashboards`: Grafana's JSON, bare or wrapped in `{"dashboard": ...}` as in Grafana's API.
@@ -105,7 +105,7 @@ async fn set(
 ) -> Result<Response, ApiError> {
     let params: Params = form_urlencoded::parse(query.unwrap_or_default().as_bytes()).into_owned().collect();
     let mut json: Value = serde_json::from_str(&body)
-        .map_err(|error| ApiError::bad_data(format!("the dashboard is no valid JSON: {error}")))?;
+        .map_err(|error| ApiError::bad_data(format!("the dashboard is not valid JSON: {error}")))?;
     if json["dashboard"].is_object() {
         json = json["dashboard"].take();
     }

@@ -56,7 +56,7 @@ fn required_series(dashboard: &Value) -> Option<String> {
 pub(super) fn summary(dashboard: &Value) -> Result<(Option<String>, String, Vec<String>), ApiError> {
     let text = |name: &str| dashboard[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
     let title = text("title").ok_or_else(|| {
-        ApiError::bad_data("this is no dashboard: expected Grafana's JSON, an object with a title and panels")
+        ApiError::bad_data("invalid dashboard: expected a Grafana JSON object with a title and panels")
     })?;
     let tags = dashboard["tags"].as_array().into_iter().flatten();
     let tags = tags.filter_map(Value::as_str).map(str::to_owned).collect();

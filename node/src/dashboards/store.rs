@@ -50,7 +50,7 @@ fn path(uid: &str) -> String {
 }
 
 fn not_found(uid: &str) -> RequestError {
-    RequestError::rejected(404, format!("there is no dashboard {uid}"))
+    RequestError::rejected(404, format!("dashboard {uid} not found"))
 }
 
 impl DashboardStore<'_> {
@@ -82,8 +82,7 @@ impl DashboardStore<'_> {
         if let Some(version) = version.filter(|version| *version != dashboard.document.version) {
             let earlier =
                 self.0.history(&path(uid))?.into_iter().find(|document| document.version == version);
-            dashboard.document =
-                earlier.ok_or_else(|| not_found(&format!("{uid} with version {version}")))?;
+            dashboard.document = earlier.ok_or_else(|| not_found(&format!("{uid} version {version}")))?;
         }
         if dashboard.document.text.is_some() { Ok(dashboard) } else { Err(not_found(uid)) }
     }
@@ -110,7 +109,8 @@ impl DashboardStore<'_> {
             && current.version != based_on
         {
             let text = format!(
-                "{} has changed the dashboard meanwhile: yours is based on version {based_on}, and it has version {} now",
+                "the dashboard was changed by {}: your edit is based on version {based_on}, but the current \
+                 version is {}; reload it and try again",
                 current.by, current.version
             );
             return Err(RequestError::rejected(409, text));
@@ -120,7 +120,7 @@ impl DashboardStore<'_> {
             if count >= DASHBOARDS_MAX {
                 return Err(RequestError::rejected(
                     400,
-                    format!("the tenant has {count} dashboards, which is the limit"),
+                    format!("the tenant has reached the limit of {count} dashboards: delete unused ones"),
                 ));
             }
         }

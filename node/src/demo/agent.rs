@@ -39,7 +39,8 @@ pub(super) async fn start(demo: &Demo, address: SocketAddr, dir: &Path) -> anyho
         .stdin(Stdio::null())
         .stdout(Stdio::null());
     let child = command.stderr(std::fs::File::create(&log)?).process_group(0).kill_on_drop(true).spawn();
-    *demo.agent.lock() = Some(child.context("cannot start saturn-agent: install it beside this program")?);
+    *demo.agent.lock() =
+        Some(child.context("cannot start saturn-agent: install it in the same directory as saturn")?);
     let began = Instant::now();
     loop {
         let response = demo
@@ -56,7 +57,7 @@ pub(super) async fn start(demo: &Demo, address: SocketAddr, dir: &Path) -> anyho
         }
         ensure!(
             began.elapsed() < FIRST_SAMPLES_TIMEOUT,
-            "the agent delivers no samples: see its log, {}",
+            "the agent is not sending samples: see {}",
             log.display()
         );
         tokio::time::sleep(Duration::from_millis(200)).await;

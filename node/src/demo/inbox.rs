@@ -20,14 +20,14 @@ rules:
 - alert: NodeDown
   expr: up{job="saturn"} == 0
   labels: {severity: warning}
-  annotations: {summary: '{{ $labels.instance }} in {{ $labels.zone }} does not answer'}
+  annotations: {summary: '{{ $labels.instance }} in {{ $labels.zone }} is down'}
 - alert: CheckoutsFail
   expr: >-
     sum(rate(http_requests_total{job="shop", service="checkout", code="500"}[1m]))
     / sum(rate(http_requests_total{job="shop", service="checkout"}[1m])) > 0.05
   for: 10s
   labels: {severity: critical, service: checkout}
-  annotations: {summary: '{{ $value | humanizePercentage }} of the checkouts fail'}
+  annotations: {summary: '{{ $value | humanizePercentage }} of checkouts are failing'}
 "#;
 
 /// The received messages, oldest first.

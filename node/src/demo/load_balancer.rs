@@ -49,7 +49,7 @@ async fn reject_cross_site(request: Request, next: Next) -> Response {
     if matches!(site, None | Some(b"same-origin" | b"none")) {
         return next.run(request).await;
     }
-    (StatusCode::FORBIDDEN, "a page of another site asked for this\n").into_response()
+    (StatusCode::FORBIDDEN, "cross-site request rejected\n").into_response()
 }
 
 async fn state(State(demo): State<Arc<Demo>>) -> Json<Value> {
@@ -60,7 +60,7 @@ async fn state(State(demo): State<Arc<Demo>>) -> Json<Value> {
 async fn stop(State(demo): State<Arc<Demo>>, Path(id): Path<String>) -> Response {
     match demo.nodes.lock().kill(&id) {
         Ok(true) => StatusCode::NO_CONTENT.into_response(),
-        Ok(false) => (StatusCode::NOT_FOUND, format!("there is no node {id}\n")).into_response(),
+        Ok(false) => (StatusCode::NOT_FOUND, format!("node {id} not found\n")).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error:#}\n")).into_response(),
     }
 }
@@ -100,7 +100,7 @@ async fn forward(State(demo): State<Arc<Demo>>, request: Request) -> Response {
         unavailable = Some(response);
     }
     let no_node =
-        || (StatusCode::BAD_GATEWAY, "no node answers: wait until one has started again\n").into_response();
+        || (StatusCode::BAD_GATEWAY, "no node is available: wait for one to restart\n").into_response();
     unavailable.unwrap_or_else(no_node)
 }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use saturn_cluster::Intervals;
+use saturn_model::format_duration;
 use serde_json::{Value, json};
 use tokio::process::Child;
 
@@ -28,7 +29,7 @@ pub(crate) fn die_with_parent_if_child() {
         if let Err(e) = result {
             tracing::info!(
                 error = %e,
-                "cannot bind this node's life to the demo: it keeps running if the demo is killed"
+                "cannot set the parent death signal; this node keeps running if the demo is killed"
             );
         }
     }
@@ -96,10 +97,7 @@ impl Node {
         (self.child, self.died) = (None, Instant::now());
         let NodeConfig { id, log, .. } = &self.config;
         let seconds = Intervals::get().demo_restart.as_secs();
-        print_line(&format!(
-            "{id} stopped ({status}). It starts again in {seconds} seconds. Its log: {}",
-            log.display()
-        ));
+        print_line(&format!("{id} stopped ({status}). Restarting it in {seconds}s. Log: {}", log.display()));
         Ok(())
     }
 }
@@ -129,7 +127,7 @@ impl Nodes {
             node.check_exit()?;
             if node.child.is_none() && node.died.elapsed() >= Intervals::get().demo_restart {
                 node.start()?;
-                print_line(&format!("{} starts again.", node.config.id));
+                print_line(&format!("Restarting {}.", node.config.id));
             }
         }
         Ok(())
@@ -174,10 +172,10 @@ pub(super) async fn wait_until_ready(demo: &Demo) -> anyhow::Result<()> {
             let log = config.log.display();
             demo.nodes.lock().0.iter_mut().try_for_each(Node::check_exit)?;
             if demo.nodes.lock().0.iter().any(|node| node.child.is_none()) {
-                bail!("a node stopped during its start: see the logs beside {log}");
+                bail!("a node exited during startup: see the logs in the same directory as {log}");
             }
             if tokio::time::Instant::now() > deadline {
-                bail!("{} is not ready after {READY_TIMEOUT:?}: see its log, {log}", config.id);
+                bail!("{} is not ready after {}: see {log}", config.id, format_duration(READY_TIMEOUT));
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -190,7 +188,7 @@ pub(super) async fn send(
     demo: &Demo,
     request: impl Fn(&reqwest::Client, &str) -> reqwest::RequestBuilder,
 ) -> anyhow::Result<()> {
-    let node = demo.nodes.lock().configs().next().context("there are nodes")?.http;
+    let node = demo.nodes.lock().configs().next().context("the demo has no nodes")?.http;
     let deadline = Instant::now() + SETUP_TIMEOUT;
     loop {
         let request = request(&demo.http, &format!("http://{node}"));
@@ -205,7 +203,7 @@ pub(super) async fn send(
         if status.is_success() {
             return Ok(());
         }
-        bail!("cannot set up the demo: {url} answers {status}: {}", response.text().await?);
+        bail!("cannot set up the demo: {url} returned {status}: {}", response.text().await?);
     }
 }
 

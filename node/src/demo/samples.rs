@@ -71,7 +71,7 @@ pub(super) async fn shop_metrics(State(demo): State<Arc<Demo>>) -> String {
 async fn write(demo: &Demo, request: &[u8]) -> anyhow::Result<()> {
     let body = snappy::compress(request);
     let configs: Vec<NodeConfig> = demo.nodes.lock().configs().cloned().collect();
-    let mut last_error = anyhow::anyhow!("no node answers");
+    let mut last_error = anyhow::anyhow!("no node is available");
     for node in configs {
         let reply = demo
             .http
@@ -86,7 +86,7 @@ async fn write(demo: &Demo, request: &[u8]) -> anyhow::Result<()> {
             Ok(reply) if reply.status().is_success() => return Ok(()),
             Ok(reply) => {
                 let status = reply.status();
-                last_error = anyhow::anyhow!("{} answers {status}: {}", node.id, reply.text().await?);
+                last_error = anyhow::anyhow!("{} returned {status}: {}", node.id, reply.text().await?);
             }
             Err(e) => last_error = e.into(),
         }

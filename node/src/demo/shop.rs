@@ -126,13 +126,9 @@ impl Shop {
             unit: String::new(),
         };
         [
-            about(
-                "http_requests_total",
-                MetricType::Counter,
-                "Requests that the shop's services have answered",
-            ),
-            about("http_request_duration_seconds", MetricType::Histogram, "How long answers took"),
-            about("orders_waiting", MetricType::Gauge, "Orders that are paid and not processed yet"),
+            about("http_requests_total", MetricType::Counter, "HTTP requests handled by the shop's services"),
+            about("http_request_duration_seconds", MetricType::Histogram, "HTTP request latency in seconds"),
+            about("orders_waiting", MetricType::Gauge, "Paid orders that are waiting to be processed"),
         ]
     }
 }

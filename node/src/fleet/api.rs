@@ -11,6 +11,7 @@ use axum::routing::{delete, get, post};
 use saturn_api::{ApiError, Caller, Filtering, Params, Permission, RouteGroup, Tenant, Warnings, success_of};
 use saturn_formats::fleet::{HEARTBEAT_PATH, Heartbeat};
 use saturn_formats::prometheus::exposition::is_legacy_name;
+use saturn_model::format_bytes;
 use saturn_ring::AccessScope;
 use serde::Deserialize;
 
@@ -91,7 +92,7 @@ fn pairs(params: &Params, parameter: &str) -> Result<BTreeMap<String, String>, A
         }
         _ => Err(ApiError::parameter(
             parameter,
-            &format!("expected up to 20 times NAME=VALUE, got {text:.80}"),
+            &format!("expected up to 20 NAME=VALUE pairs, got {text:.80}"),
         )),
     });
     pairs.collect()
@@ -102,7 +103,7 @@ async fn heartbeat(fleet: State<Arc<Fleet>>, tenant: Tenant, body: String) -> Ap
         .map_err(|error| ApiError::bad_data(format!("invalid heartbeat: {error}")))?;
     if !(1..=NAME_BYTES_MAX).contains(&heartbeat.name.len()) {
         return Err(ApiError::bad_data(format!(
-            "invalid heartbeat: its name must have 1 to {NAME_BYTES_MAX} bytes"
+            "invalid heartbeat: the agent name must be 1 to {NAME_BYTES_MAX} bytes long"
         )));
     }
     forward(fleet, tenant, FleetRequest::Heartbeat(Box::new(heartbeat))).await
@@ -145,12 +146,13 @@ async fn set_config(
     }
     if text.len() > CONFIG_BYTES_MAX {
         return Err(ApiError::bad_data(format!(
-            "a configuration of {} bytes is over the limit of {CONFIG_BYTES_MAX}",
-            text.len()
+            "the configuration is {}, over the limit of {}",
+            format_bytes(text.len() as u64),
+            format_bytes(CONFIG_BYTES_MAX as u64)
         )));
     }
-    serde_saphyr::from_str::<BTreeMap<String, serde::de::IgnoredAny>>(&text)
-        .map_err(|error| ApiError::bad_data(format!("invalid configuration: {}", error.without_snippet())))?;
+    saturn_formats::yaml::from_str::<BTreeMap<String, serde::de::IgnoredAny>>(&text)
+        .map_err(|error| ApiError::bad_data(format!("invalid configuration: {error}")))?;
     let params = Params::from_iter(params);
     let (selector, step_ms) =
         (pairs(&params, "label")?, params.duration_ms("step")?.unwrap_or(DEFAULT_STEP_MS));

@@ -140,8 +140,7 @@ impl Inventory {
         agents_max: u64,
         now_ms: i64,
     ) -> Result<FleetResponse, InventoryError> {
-        let missing =
-            |what: &str, name: &str| InventoryError::NotFound(format!("there is no {what} {name:?}"));
+        let missing = |what: &str, name: &str| InventoryError::NotFound(format!("{what} {name:?} not found"));
         match request {
             FleetRequest::Heartbeat(heartbeat) => {
                 return Ok(FleetResponse::Heartbeat(self.heartbeat(*heartbeat, agents_max, now_ms)?));
@@ -171,7 +170,8 @@ impl Inventory {
                 if self.configs.len() >= CONFIGS_MAX && !self.configs.contains_key(&name) =>
             {
                 return Err(InventoryError::OverLimit(format!(
-                    "the tenant has {CONFIGS_MAX} configurations for agents: delete one first"
+                    "the tenant has reached the limit of {CONFIGS_MAX} agent configurations: delete one \
+                     first"
                 )));
             }
             FleetRequest::SetConfig(name, spec) => {
@@ -205,7 +205,7 @@ impl Inventory {
         // Known agents have room to grow, so that new agents cannot make them look silent.
         if all_bytes > if before.is_some() { BYTES_MAX } else { BYTES_MAX / 8 * 7 } {
             return Err(InventoryError::OverLimit(
-                "the inventory of this tenant is full: retire agents, or give them fewer labels".into(),
+                "the tenant's agent inventory is full: retire agents, or reduce their labels".into(),
             ));
         }
         self.changed.extend(before.is_none_or(|before| encode_agent(&before.report) != entry).then_some(key));
@@ -236,11 +236,12 @@ impl Inventory {
         let known = self.agents.get(&heartbeat.name);
         if known.is_none() && self.agents.len() as u64 >= agents_max {
             return Err(InventoryError::OverLimit(format!(
-                "the tenant has {agents_max} agents (tenant setting hosts_max): retire some"
+                "the tenant has reached the limit of {agents_max} agents: retire unused agents, or raise \
+                 the tenant setting hosts_max (err-saturn-agent-limit)"
             )));
         }
         if known.is_some_and(|known| known.former_boot_id.as_ref() == Some(&heartbeat.boot_id)) {
-            heartbeat.problems.push("two hosts have this name: set agent.instance on one of them".into());
+            heartbeat.problems.push("two hosts use this name: set agent.instance on one of them".into());
         }
         let tags = known.map(|known| known.report.tags.clone()).unwrap_or_default();
         let mut report =

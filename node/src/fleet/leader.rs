@@ -151,7 +151,7 @@ impl Fleet {
             let (fleet, serving) = (&self, &serving);
             let tick = |(tenant, leadership)| async move {
                 if let Err(error) = fleet.tick(serving, &tenant, leadership).await {
-                    tracing::info!(%tenant, %error, "cannot record the state of the agents; trying again");
+                    tracing::info!(%tenant, %error, "cannot store the state of the agents; retrying");
                 }
             };
             futures::stream::iter(led).for_each_concurrent(FLEET_CONCURRENCY, tick).await;

@@ -72,7 +72,8 @@ impl Version {
         let rejection = agent.heartbeat.refused.as_ref().filter(|refused| refused.id == self.id);
         rejection
             .map(|refused| &refused.reason[..])
-            .or((agent.is_silent && agent.offered.as_ref() == Some(&self.id)).then_some("it fell silent"))
+            .or((agent.is_silent && agent.offered.as_ref() == Some(&self.id))
+                .then_some("the agent stopped sending heartbeats"))
     }
 
     pub(crate) fn offer(&self, agent: &AgentReport) -> ConfigOffer {

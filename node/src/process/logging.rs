@@ -66,7 +66,7 @@ pub(crate) fn start(config: &Config) -> anyhow::Result<(LogLevel, SdkTracerProvi
         LogFormat::Json => tracing_subscriber::fmt::layer().json().with_writer(std::io::stderr).boxed(),
     };
     let subscriber = tracing_subscriber::registry().with(lines.with_filter(filter)).with(spans);
-    subscriber.try_init().context("logging was started twice")?;
+    subscriber.try_init().context("logging is already initialized")?;
     Ok((level, tracer))
 }
 
@@ -105,11 +105,11 @@ fn tracer(config: &Config) -> anyhow::Result<SdkTracerProvider> {
     let Some(endpoint) = &config.tracing.endpoint else { return Ok(provider.build()) };
     ensure!(
         endpoint.starts_with("http://"),
-        "--tracing.endpoint is {endpoint}: it must begin with http://. A collector on this host can send spans on by TLS"
+        "--tracing.endpoint is {endpoint}, but must start with http://: to use TLS, forward spans through a \
+         local collector"
     );
     let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint).build();
-    let exporter =
-        exporter.with_context(|| format!("--tracing.endpoint is {endpoint}, which cannot be used"))?;
+    let exporter = exporter.with_context(|| format!("cannot use --tracing.endpoint {endpoint}"))?;
     Ok(provider.with_batch_exporter(exporter).build())
 }
 

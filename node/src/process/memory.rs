@@ -67,11 +67,11 @@ pub(crate) struct MemoryMetrics(pub(crate) MemoryPool);
 impl Collector for MemoryMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let memory = &self.0;
-        let help = "Bytes of memory held by requests: queries, bodies, answers, connections";
+        let help = "Bytes of memory held by queries, request bodies, responses and connections";
         encode_gauge(&mut encoder, "saturn_node_request_memory_bytes", help, memory.reserved() as u64)?;
-        let help = "Maximum bytes of memory that requests may hold at present";
+        let help = "Current limit on the bytes of memory that requests may hold";
         encode_gauge(&mut encoder, "saturn_node_request_memory_max_bytes", help, memory.bytes_max() as u64)?;
-        let help = "Refused attempts of requests to take more memory";
+        let help = "Memory reservations by requests that were rejected";
         let name = "saturn_node_request_memory_refused";
         let counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         ConstCounter::new(memory.rejections()).encode(counter)

@@ -18,17 +18,22 @@ impl Collector for ProcessMetrics {
         let cpu = ConstCounter::new((stat.utime + stat.stime) as f64 / ticks);
         let descriptor = encoder.encode_descriptor(
             "process_cpu",
-            "User and system CPU time",
+            "Total user and system CPU time in seconds",
             Some(&Unit::Seconds),
             prometheus_client::metrics::MetricType::Counter,
         )?;
         cpu.encode(descriptor)?;
         let resident = stat.rss.saturating_mul(procfs::page_size());
-        encode_gauge(&mut encoder, "process_resident_memory_bytes", "Resident memory", resident)?;
+        encode_gauge(
+            &mut encoder,
+            "process_resident_memory_bytes",
+            "Resident memory size in bytes",
+            resident,
+        )?;
         let descriptors = process.fd_count().unwrap_or_default() as u64;
         let started =
             procfs::boot_time_secs().map_or(0, |boot| boot + stat.starttime / procfs::ticks_per_second());
-        let help = "When the process started, in Unix seconds";
+        let help = "Start time of the process in Unix seconds";
         encode_gauge(&mut encoder, "process_start_time_seconds", help, started)?;
         encode_gauge(&mut encoder, "process_open_fds", "Open file descriptors", descriptors)?;
         encode_allocator(&mut encoder)
@@ -46,7 +51,7 @@ fn encode_allocator(encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt:
         ("allocated", "Bytes allocated by the program and not yet freed", stats::allocated::read()),
         (
             "active",
-            "Bytes in pages that hold allocations; the part above the allocated bytes is fragmentation",
+            "Bytes in active allocator pages; the excess over the allocated bytes is fragmentation",
             stats::active::read(),
         ),
         (

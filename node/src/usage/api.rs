@@ -73,7 +73,10 @@ async fn show_usage(
         return Err(ApiError::parameter("end", "end timestamp must be after start time"));
     }
     if step < USAGE_STEP_MS_MIN {
-        return Err(ApiError::parameter("step", "usage is written down every minute: expected at least 1m"));
+        return Err(ApiError::parameter(
+            "step",
+            "expected at least 1m, which is the resolution of usage data",
+        ));
     }
     let found = recorder.report(tenants, start..end, step).await?;
     Ok(success_of(&found, &Warnings::default()))

@@ -1,6 +1,8 @@
 //! The definition of one setting, and the names and help texts that are derived from it.
 
-use saturn_model::TenantId;
+use std::time::Duration;
+
+use saturn_model::{TenantId, format_bytes, format_duration};
 
 pub(crate) const CONFIG_FILE: &str = "config.file";
 
@@ -96,20 +98,38 @@ impl Setting {
         std::iter::once(self.flag).chain(self.alias()).map(env)
     }
 
+    /// The accepted range in readable units, such as `2h to 100y`. `None` if the value has no range.
+    pub(crate) fn range(&self) -> Option<String> {
+        let Self { unit, min, max, .. } = *self;
+        let between = |format: fn(u64) -> String| format!("{} to {}", format(min), format(max));
+        Some(match unit {
+            "" => return None,
+            "entries" if max == 1 => return None,
+            "entries" => format!("up to {max} entries"),
+            "hours" => between(|hours| format_duration(Duration::from_secs(hours * 3600))),
+            "milliseconds" => between(|ms| format_duration(Duration::from_millis(ms))),
+            "MiB" => between(|mib| format_bytes(mib << 20)) + ", given in MiB",
+            "MiB/s" => between(|mib| format_bytes(mib << 20) + "/s") + ", given in MiB/s",
+            "bytes/s" => between(|bytes| format_bytes(bytes) + "/s"),
+            _ => format!("{min} to {max} {unit}"),
+        })
+    }
+
     /// A description of the accepted values, for error messages.
     pub(crate) fn expected(&self) -> String {
         let Self { min, max, .. } = self;
+        let range = self.range().unwrap_or_default();
         match self.kind {
             Kind::Path => "a path".to_owned(),
             Kind::Name => format!("a name of {min} to {max} letters, digits, '.', '_' and '-'"),
             Kind::Tenant => format!("a tenant name: {}", TenantId::EXPECTED),
             Kind::Address => "an address HOST:PORT or :PORT".to_owned(),
-            Kind::Host => "a name or an IP address".to_owned(),
+            Kind::Host => "a host name or an IP address".to_owned(),
             Kind::AddressList => format!("{min} to {max} addresses HOST:PORT"),
             Kind::Integer => format!("a whole number from {min} to {max}"),
             Kind::Choice(words) => format!("one of {}", words.join(", ")),
-            Kind::Retention => format!("a duration such as 15d, from {min} to {max} hours, or forever"),
-            Kind::Duration => format!("a duration such as 1m30s, from {min} to {max} milliseconds"),
+            Kind::Retention => format!("a duration such as 15d, from {range}, or forever"),
+            Kind::Duration => format!("a duration such as 1m30s, from {range}"),
             Kind::ShuffleShardSize => {
                 format!("a number of shards N up to {max}, or N/M with M at least N; 0 stands for all shards")
             }
@@ -119,7 +139,7 @@ impl Setting {
             Kind::Urls => format!("{min} to {max} addresses http://HOST:PORT"),
             Kind::Networks => format!("{min} to {max} networks such as 10.0.0.0/8"),
             Kind::Bucket => {
-                "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or the path of a folder"
+                "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or the path of a directory"
                     .to_owned()
             }
         }
@@ -129,10 +149,11 @@ impl Setting {
     pub(crate) fn help_text(&self) -> String {
         let mut text = self.help.to_owned();
         let mut note = |note: String| text.push_str(&format!(" [{note}]"));
-        match self.kind {
-            Kind::Choice(words) => note(words.join(", ")),
-            _ if !self.unit.is_empty() => note(format!("{} to {} {}", self.min, self.max, self.unit)),
-            _ => {}
+        if let Kind::Choice(words) = self.kind {
+            note(words.join(", "));
+        }
+        if let Some(range) = self.range() {
+            note(range);
         }
         if !self.default.is_empty() {
             note(format!("default: {}", self.default));
