@@ -189,10 +189,10 @@ impl ClusterInner {
         let (resolver, seeds, seeds_now) = resolver;
         let _resolver =
             TaskGuard::spawn("join list lookup", resolver.run(seeds, self.view.clone(), self.gossip.clone()));
-        let _waiting = TaskGuard::spawn("log of the start", Arc::clone(&self).log_waiting());
+        let _waiting = TaskGuard::spawn("startup progress log", Arc::clone(&self).log_waiting());
         let tls = self.options.tls.clone();
         let _tls = tls.map(|tls| {
-            TaskGuard::spawn("certificate for other nodes", tls.watch_files(Arc::clone(&self.node.registry)))
+            TaskGuard::spawn("node certificate reload", tls.watch_files(Arc::clone(&self.node.registry)))
         });
         let secrets =
             secrets::watch_file(self.options.secret.clone(), hangup, self.token.clone(), self.gossip.clone());
@@ -261,8 +261,8 @@ impl ClusterInner {
     fn membership(&self, seeds: &Seeds) -> anyhow::Result<Membership> {
         let mut boot_nonce = [0; saturn_ring::BOOT_NONCE_BYTES];
         let mut seed = [0; 8];
-        getrandom::fill(&mut boot_nonce).context("cannot draw random bytes")?;
-        getrandom::fill(&mut seed).context("cannot draw random bytes")?;
+        getrandom::fill(&mut boot_nonce).context("cannot generate random bytes")?;
+        getrandom::fill(&mut seed).context("cannot generate random bytes")?;
         let secrets = self.options.secret.as_ref();
         let secrets = secrets.map_or(vec![operator::LOOPBACK_SECRET], |file| file.secrets.expose());
         let placement = self.node.data.load_placement()?;
@@ -335,8 +335,8 @@ impl ClusterInner {
                 tracing::info!(
                     wanted,
                     kept,
-                    "the cluster keeps another number of replicas than this node's settings name, which count only \
-                     when a cluster forms: `saturnctl ring replication` changes it"
+                    "the cluster's replication factor differs from --cluster.replication-factor, which \
+                     applies only to a new cluster: change it with `saturnctl ring replication`"
                 );
             }
             let ServingState { handles, mover, .. } = &*self.start_serving(&leader_client, &peers);
@@ -397,7 +397,7 @@ impl ClusterInner {
     async fn open_raft_groups(&self, placement: &Arc<PlacementHandle>) -> anyhow::Result<LeaderClient> {
         let path = self.node.data.raft_path();
         let log = tokio::task::spawn_blocking(move || GroupLog::open(&path)).await?;
-        let log = log.context("cannot open the log of the cluster metadata")?;
+        let log = log.context("cannot open the cluster metadata log")?;
         let (id, voter) = (self.node.me.id.clone(), Voter::from(self.node.me.generation));
         let (cluster, view) = (placement.load().cluster, self.view.clone());
         let metadata_version = self.peer_health.metadata_version().clone();

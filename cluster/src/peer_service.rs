@@ -247,7 +247,7 @@ impl Peer for PeerService {
         let responding = async move {
             // The caller notices that shards are missing.
             if let Err(error) = replica.labels(request, replies).await {
-                tracing::warn!(%error, "cannot answer a label query of another node");
+                tracing::warn!(%error, "cannot serve a label query from another node");
             }
         };
         tokio::spawn(responding.in_current_span());
@@ -455,8 +455,7 @@ impl Peer for PeerService {
         let query = request.into_inner();
         self.replica(&query.cluster)?;
         let response = self.services.dispatch_query(query).await;
-        let response =
-            response.ok_or_else(|| Status::unavailable("this node cannot answer the query now"))?;
+        let response = response.ok_or_else(|| Status::unavailable("this node cannot serve the query now"))?;
         Ok(Response::new(response.into_stream()))
     }
 

@@ -65,8 +65,8 @@ fn check_shard_count(placement: &Placement, context: &JoinContext) -> anyhow::Re
     let (wanted, formed) = (context.shards, placement.shard_count());
     ensure!(
         wanted == formed,
-        "--cluster.shards is {wanted}, but cluster {} was formed with {formed}, which cannot be changed: set it to \
-         {formed}",
+        "--cluster.shards is {wanted}, but cluster {} was formed with {formed}, which cannot be changed: \
+         set it to {formed} (err-saturn-shard-count-mismatch)",
         placement.cluster
     );
     Ok(())
@@ -117,7 +117,7 @@ async fn step(context: &JoinContext, seeds: &Seeds, view: &GossipView) -> anyhow
             let members = match propose_formation(context, &alive, view).await {
                 Ok(members) => members,
                 Err(objection) => {
-                    let why = "waiting for all members to agree on the node that forms the cluster";
+                    let why = "waiting for all members to agree on the bootstrap node";
                     return wait(format!("{why}: {objection}"));
                 }
             };
@@ -153,10 +153,10 @@ async fn propose_formation(
         if *id == context.me.id {
             return Ok((context.role == NodeRole::Member).then_some(member));
         }
-        let address = view.member(id).ok_or_else(|| format!("{id} is not known any more"))?.member.grpc_addr;
+        let address = view.member(id).ok_or_else(|| format!("{id} is no longer known"))?.member.grpc_addr;
         let mut client = context.connections.control(address);
         let reply = tokio::time::timeout(PROPOSAL_TIMEOUT, client.agree_on_founder(request.clone())).await;
-        let reply = reply.map_err(|_| format!("{id} does not answer at {address}"))?;
+        let reply = reply.map_err(|_| format!("{id} is not responding at {address}"))?;
         let reply = reply.map_err(|status| format!("{id}: {}", status.message()))?.into_inner();
         if reply.objection.is_empty() {
             Ok((!reply.stores_nothing).then_some(member))
@@ -203,7 +203,7 @@ async fn pull(context: &JoinContext, holders: &[Member]) -> Option<Placement> {
                 continue;
             }
             Err(_) => {
-                tracing::info!(from = %holder.id, "cannot fetch the placement from a member: no answer");
+                tracing::info!(from = %holder.id, "cannot fetch the placement from a member: no response");
                 continue;
             }
         };
@@ -216,7 +216,7 @@ async fn pull(context: &JoinContext, holders: &[Member]) -> Option<Placement> {
             Err(e) => {
                 tracing::warn!(
                     from = %holder.id, error = format!("{e:#}"),
-                    "cannot store the placement that a member sent"
+                    "cannot store the placement received from a member"
                 )
             }
         }
@@ -246,8 +246,8 @@ pub(crate) async fn watch_for_foreign_cluster(
                 if !data.was_member() {
                     tracing::warn!(
                         mine = %placement.cluster, theirs = %foreign.cluster,
-                        "no other member joined the cluster that this node formed; joining the cluster of \
-                         the others"
+                        "no other member joined the cluster that this node formed; joining their cluster \
+                         instead"
                     );
                     data.remove_placement()?;
                     return Err(RestartRequired.into());
@@ -255,7 +255,7 @@ pub(crate) async fn watch_for_foreign_cluster(
                 bail!(
                     "the data directory belongs to cluster {}, but the node at {} belongs to cluster {}: \
                      check --cluster.join and --data-dir; to join that cluster, start this node with an \
-                     empty --data-dir",
+                     empty --data-dir (err-saturn-wrong-cluster)",
                     placement.cluster,
                     foreign.address,
                     foreign.cluster

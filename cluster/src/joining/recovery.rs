@@ -119,7 +119,10 @@ pub(crate) fn apply(LocalNode { me, data, engine, .. }: &LocalNode) -> anyhow::R
     data.save_placement(placement)?;
     remove(&file)?;
     remove(&written)?;
-    tracing::warn!(former = %recovery.former, cluster = %placement.cluster, "this node continues in a recovered cluster");
+    tracing::warn!(
+        former = %recovery.former, cluster = %placement.cluster,
+        "this node is now a member of a recovered cluster"
+    );
     Ok(())
 }
 

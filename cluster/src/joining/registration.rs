@@ -49,10 +49,10 @@ pub(crate) async fn check_for_data_loss(placement: &Placement, context: &JoinCon
     };
     tracing::error!(
         %remembered, found = %recovered,
-        "the disk lost acknowledged data: other members remember a later durable position of this node's \
-         log than the one found. Either the disk does not keep what it reports as synced, or an older \
-         copy replaced the data directory. This node restarts and copies the missing data from the other \
-         replicas before it answers reads"
+        "the disk lost acknowledged data: the write-ahead log ends before the position that other members \
+         recorded. Either the disk does not honor fsync, or the data directory was replaced with an older \
+         copy. This node restarts and copies the missing data from the other replicas before it serves \
+         reads (err-saturn-disk-lost-data)"
     );
     context.waiting_for.send_replace("the disk lost acknowledged data; restarting to repair it".to_owned());
     tokio::time::sleep(RENEWAL_DELAY).await;
@@ -84,7 +84,8 @@ async fn remembered_position(placement: &Placement, context: &JoinContext) -> Op
         }
         if !pending.is_empty() {
             context.waiting_for.send_replace(
-                "waiting for the other members to report the last durable position of this node's log"
+                "waiting for the other members to report the last durable position of this node's \
+                 write-ahead log"
                     .to_owned(),
             );
             tokio::time::sleep(POLL_EVERY).await;
@@ -107,7 +108,7 @@ async fn call_confirm(
         speaks: SUPPORTED_VERSION,
     };
     let reply = tokio::time::timeout(POSITION_TIMEOUT, client.confirm(message)).await;
-    let reply = reply.map_err(|_| tonic::Status::deadline_exceeded("no answer"))??;
+    let reply = reply.map_err(|_| tonic::Status::deadline_exceeded("no response"))??;
     Ok(reply.into_inner())
 }
 
@@ -150,7 +151,7 @@ pub(crate) async fn become_member(
                 let (id, generation) = (listed.id.clone(), wanted.generation);
                 let renew = MemberChange::Renew { id, former: listed.generation, generation };
                 match leader_client.change_members(renew).await {
-                    Ok(()) => "its data directory was just registered again".to_owned(),
+                    Ok(()) => "its data directory was just re-registered".to_owned(),
                     Err(ProposeError::Rejected(reason)) => bail!(reason),
                     Err(error) => error.to_string(),
                 }
@@ -200,20 +201,21 @@ async fn replace_lost_directory(
         "it held the only replica of some samples".to_owned()
     } else if !others.is_empty() {
         let others: Vec<&str> = others.into_iter().map(NodeId::as_str).collect();
-        format!("{} must be up and complete first", others.join(", "))
+        format!("{} must first be up and have all data", others.join(", "))
     } else if vouched_since.get_or_insert_with(Instant::now).elapsed() < VOUCHED_FOR {
-        return Ok("its data directory will take the place of the lost one in a moment".to_owned());
+        return Ok("the new data directory is about to replace the lost one".to_owned());
     } else {
         let renew = MemberChange::Renew { id: me.clone(), former, generation: context.me.generation };
         return match leader_client.change_members(renew).await {
-            Ok(()) => Ok("its data directory was just registered in place of the lost one".to_owned()),
+            Ok(()) => Ok("the new data directory has just replaced the lost one".to_owned()),
             Err(ProposeError::Rejected(reason)) => bail!(reason),
             Err(error) => Ok(error.to_string()),
         };
     };
     Ok(format!(
-        "the cluster knows {me} with another data directory, and {why}: start {me} with that directory; if it is lost, run \
-         `saturnctl ring replace {me} {me}`, which needs a majority of the nodes, or else `saturnctl ring recover`"
+        "{me} is registered with another data directory, and {why}: start {me} with that directory; if it \
+         is lost, run `saturnctl ring replace {me} {me}`, which needs a majority of the nodes, or else \
+         `saturnctl ring recover` (err-saturn-data-dir-changed)"
     ))
 }
 
@@ -225,8 +227,8 @@ pub(crate) async fn become_frontend(
     let me = &context.me.id;
     if context.data.was_member() {
         bail!(
-            "the data directory holds samples of a member, but --roles=frontend stores none: start this \
-             node with an empty --data-dir and another --node.id"
+            "the data directory contains samples, but --roles=frontend stores none: start this node with an \
+             empty --data-dir and another --node.id"
         );
     }
     loop {
@@ -238,12 +240,12 @@ pub(crate) async fn become_frontend(
                 }
             }
             Ok(_) => {
-                bail!("node {me} is a member that stores samples: start this node with another --node.id")
+                bail!("node {me} is a member that stores samples: start this frontend with another --node.id")
             }
             Err(ConfirmError::Rejected(reason)) => bail!(reason),
             Err(ConfirmError::Unavailable(why)) => why,
         };
-        context.waiting_for.send_replace(format!("waiting for the cluster to answer this node: {why}"));
+        context.waiting_for.send_replace(format!("waiting for a response from the cluster: {why}"));
         tokio::time::sleep(CONFIRM_EVERY).await;
     }
 }
@@ -309,15 +311,15 @@ async fn request_verdict(leader_client: &LeaderClient) -> Result<ConfirmReply, C
                     continue;
                 }
                 Err(_) => {
-                    last = format!("{}: no answer", member.id);
+                    last = format!("{}: no response", member.id);
                     continue;
                 }
             }
         };
         if reply.spoken > SUPPORTED_VERSION {
             return Err(ConfirmError::Rejected(format!(
-                "the cluster uses metadata level {}, but this version of saturn supports only level \
-                 {SUPPORTED_VERSION}: upgrade this node",
+                "the cluster uses metadata version {}, but this version of saturn supports only up to \
+                 {SUPPORTED_VERSION}: upgrade this node (err-saturn-metadata-version)",
                 reply.spoken
             )));
         }
@@ -344,7 +346,7 @@ pub(crate) async fn check_member(
     if speaks < meta.metadata_version {
         tracing::warn!(
             %node, speaks, cluster = meta.metadata_version,
-            "refused a node that runs an older version of saturn: upgrade it"
+            "rejected a node that runs an older version of saturn: upgrade it"
         );
         return ConfirmReply { spoken: meta.metadata_version, ..ConfirmReply::default() };
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use saturn_model::format_duration;
 use saturn_ring::{Liveness, Member, MemberState};
 use tokio::sync::{mpsc, watch};
 
@@ -54,7 +55,7 @@ impl SeedResolver {
                     continue;
                 }
                 Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("no answer within {RESOLVE_WITHIN:?}"),
+                Err(_) => format!("no response within {}", format_duration(RESOLVE_WITHIN)),
             };
             tracing::info!(entry, error, "cannot resolve an entry of --cluster.join");
         }

@@ -24,7 +24,7 @@ pub(crate) struct CatchUpState {
 impl CatchUpState {
     pub(crate) fn new(registry: &mut Registry) -> Self {
         let catch_up = Self::default();
-        let help = "1 while this node is catching up on writes that the other replicas have";
+        let help = "1 while this node is catching up on missed writes from the other replicas";
         registry.register("saturn_node_behind", help, catch_up.gauge.clone());
         catch_up
     }

@@ -78,8 +78,8 @@ impl DataDir {
         };
         if node.node_id != id.as_str() {
             bail!(
-                "the data directory {} belongs to node {:?}, but this node is called {:?}: \
-                 start it with --node.id={} or give it another --data-dir",
+                "the data directory {} belongs to node {:?}, but this node is called {:?}: start it with \
+                 --node.id={} or use another --data-dir (err-saturn-node-id-mismatch)",
                 path.display(),
                 node.node_id,
                 id.as_str(),
@@ -234,7 +234,8 @@ fn read_node_file(file: &Path) -> anyhow::Result<NodeFile> {
 /// Returns the error message for a node that was removed from the cluster.
 pub(crate) fn removed_error(me: &NodeId) -> String {
     format!(
-        "node {me} was removed from the cluster: to join it again, start the node with an empty --data-dir"
+        "node {me} was removed from the cluster: to rejoin, start the node with an empty --data-dir \
+         (err-saturn-node-removed)"
     )
 }
 

@@ -177,12 +177,12 @@ impl LostShards {
             lost_shards.add_all();
         }
         let registry = registry.sub_registry_with_prefix("saturn_node");
-        let help = "Starts at which this node found that its disk had lost acknowledged data";
+        let help = "Startups at which this node detected that its disk had lost acknowledged data";
         registry.register("disk_losses", help, lost_shards.losses.clone());
-        let help = "Shards that lost data on more replicas than can be repaired";
+        let help = "Shards that lost data on too many replicas to be repaired";
         registry.register("possible_losses", help, lost_shards.possible.clone());
-        let help = "Shards that this node answers no reads for until lost data is copied back from the other \
-             replicas";
+        let help = "Shards that this node does not serve reads for until their lost data is repaired from \
+             the other replicas";
         registry.register("lost_shards", help, lost_shards.left.clone());
         registry.register(
             "lacking_shards",

@@ -127,14 +127,15 @@ fn duplicate_id_error(me: &Member, duplicate: &Member) -> String {
     let Member { id, gossip_addr, .. } = duplicate;
     if me.generation == duplicate.generation {
         return format!(
-            "node {id} already runs at {gossip_addr}, and this data directory is a copy of its data \
-             directory. A copy misses all later writes and must not replace the original: start this node \
-             with an empty --data-dir and another --node.id, or stop that process first"
+            "node {id} already runs at {gossip_addr}, and this data directory is a copy of that node's. A \
+             copy lacks later writes and must not replace the original: start this node with an empty \
+             --data-dir and another --node.id, or stop that process first (err-saturn-duplicate-node-id)"
         );
     }
     format!(
         "node {id} already runs at {gossip_addr}, with another data directory (generation {}, this one is \
-         {}): start this node with another --node.id, or stop that process first",
+         {}): start this node with another --node.id, or stop that process first \
+         (err-saturn-duplicate-node-id)",
         duplicate.generation, me.generation
     )
 }
@@ -213,7 +214,7 @@ fn log_event(event: &MembershipEvent) {
         MembershipEvent::ForeignCluster { from, cluster } => {
             tracing::warn!(
                 %from, %cluster,
-                "dropped a gossip packet of another cluster; check --cluster.join on both nodes"
+                "dropped a gossip packet from another cluster; check --cluster.join on both nodes"
             );
         }
         MembershipEvent::PacketDropped { from, reason } => log_drop(*from, *reason),
@@ -246,10 +247,10 @@ fn log_drop(from: SocketAddr, reason: DropReason) {
         }
         DropReason::Tampered => "it was altered in transit, or its sender does not know the cluster secret",
         DropReason::Version => "it comes from an incompatible version of saturn",
-        DropReason::Replayed => "it repeats an earlier packet",
+        DropReason::Replayed => "it is a replay of an earlier packet",
         DropReason::Length | DropReason::Malformed => "it is not a valid gossip packet",
         DropReason::ForeignCluster | DropReason::NameConflict | DropReason::FromMyself => {
-            "it is not meant for this node"
+            "it is addressed to another node"
         }
     };
     let reason_text = reason.as_str();

@@ -47,7 +47,7 @@ pub(crate) struct PacketLoss {
 impl PacketLoss {
     pub(crate) fn new(registry: &mut Registry) -> Self {
         let packets = Self::default();
-        let help = "Share of recent TCP segments that this host had to send again because packets were lost";
+        let help = "Fraction of recent TCP segments that this host retransmitted";
         registry.register("saturn_node_resent_segments_ratio", help, packets.ratio.clone());
         packets
     }

@@ -113,7 +113,7 @@ impl PeerHealth {
             unreachable: Gauge::default(),
         };
         let registry = registry.sub_registry_with_prefix("saturn_node");
-        let help = "Members that are alive according to gossip but do not answer this node";
+        let help = "Members that are alive according to gossip but do not respond to this node";
         registry.register("unreachable_members", help, health.unreachable.clone());
         health
     }
@@ -238,10 +238,10 @@ impl PeerHealth {
         let mut problems = Vec::new();
         if let Some(HeartbeatFailures { since_ms, reason: why, count: 2.. }) = &peer_state.unreachable {
             let since = clock::rfc3339(*since_ms);
-            problems.push(format!("{} cannot reach it since {since}: {why}", self.me));
+            problems.push(format!("unreachable from {} since {since}: {why}", self.me));
         }
         if let Some(problem) = &peer_state.storage_problem {
-            problems.push(format!("its storage takes no writes: {problem}"));
+            problems.push(format!("its storage rejects writes: {problem}"));
         }
         if let Some(clock) = peer_state.clock.filter(|clock| clock.ahead_ms.abs() > clock::SKEW_MAX_MS) {
             let ahead = clock::describe_ms(clock.ahead_ms);
@@ -347,7 +347,7 @@ impl PeerHealth {
         if failures.count == 2 {
             tracing::warn!(
                 %node, why,
-                "a member is alive according to gossip but does not answer this node; check the network \
+                "a member is alive according to gossip but does not respond to this node; check the network \
                  between them"
             );
         }
@@ -358,7 +358,7 @@ impl PeerHealth {
         let mut peers = self.peers.write();
         let failures = peers.get_mut(node).and_then(|peer_state| peer_state.unreachable.take());
         if failures.is_some_and(|failures| failures.count >= 2) {
-            tracing::info!(%node, "the member answers this node again");
+            tracing::info!(%node, "the member responds to this node again");
         }
     }
 }

@@ -101,7 +101,7 @@ impl LeaderClient {
         let command = ShardCommand::Delete { id, selections };
         let record = self.propose(shard.into(), MetaCommand::Shard(command)).await?;
         record.ok_or_else(|| {
-            ProposeError::Unavailable("the leader's answer has no new record of the shard".to_owned())
+            ProposeError::Unavailable("the leader's response has no new shard record".to_owned())
         })
     }
 

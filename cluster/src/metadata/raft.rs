@@ -29,7 +29,7 @@ use anyhow::Context as _;
 use openraft::error::{ClientWriteError, InitializeError, RaftError};
 use openraft::{ChangeMembers, EmptyNode, Raft, ServerState, SnapshotPolicy};
 use parking_lot::RwLock;
-use saturn_model::ShardId;
+use saturn_model::{ShardId, format_duration};
 use saturn_ring::{ClusterCommand, ClusterMeta, MemberChange, NodeId, ShardMeta, ShardRecord};
 use saturn_storage::{GroupLog, KeyValue, StorageError};
 
@@ -107,7 +107,7 @@ impl RaftGroups {
             enable_elect: false,
             ..openraft::Config::default()
         };
-        let known = log.groups().context("cannot read the log of the Raft groups")?;
+        let known = log.groups().context("cannot read the Raft log")?;
         let groups = Arc::new(Self {
             me,
             log: Arc::new(log),
@@ -268,10 +268,7 @@ impl RaftGroups {
             let bootstrapping = some.iter().map(|(id, voters)| self.bootstrap_group(*id, voters.clone()));
             for result in futures::future::join_all(bootstrapping).await {
                 if let Err(error) = result {
-                    tracing::info!(
-                        error = format!("{error:#}"),
-                        "cannot create a Raft group yet; trying again"
-                    );
+                    tracing::info!(error = format!("{error:#}"), "cannot create a Raft group yet; retrying");
                 }
             }
         }
@@ -404,8 +401,12 @@ impl RaftGroups {
 }
 
 async fn timeout<T>(work: impl Future<Output = Result<T, ProposeError>>) -> Result<T, ProposeError> {
-    let unavailable =
-        || ProposeError::Unavailable(format!("no majority answered within {PROPOSE_TIMEOUT:?}"));
+    let unavailable = || {
+        ProposeError::Unavailable(format!(
+            "no response from a majority within {}",
+            format_duration(PROPOSE_TIMEOUT)
+        ))
+    };
     tokio::time::timeout(PROPOSE_TIMEOUT, work).await.unwrap_or_else(|_| Err(unavailable()))
 }
 

@@ -221,7 +221,7 @@ impl Reconciler {
         let (groups, busy) = (Arc::clone(&self.leader_client.groups), Arc::clone(&self.busy));
         tasks::spawn("leadership check", async move {
             if let Err(error) = groups.linearize(id).await {
-                tracing::debug!(group = %id, %error, "this node does not lead a Raft group any more");
+                tracing::debug!(group = %id, %error, "this node no longer leads a Raft group");
             }
             busy.lock().remove(&id);
         });
@@ -242,7 +242,7 @@ impl Reconciler {
             if let Err(error) = done {
                 tracing::info!(
                     group = %id, %error,
-                    "cannot update a Raft group that this node leads; trying again"
+                    "cannot update a Raft group that this node leads; retrying"
                 );
             }
             busy.lock().remove(&id);
@@ -326,7 +326,7 @@ async fn settle(leader_client: &LeaderClient, shards: Vec<(ShardId, ShardRecord)
         if let Err(error) = settled.await {
             tracing::debug!(
                 %shard, error = format!("{error:#}"),
-                "cannot finish the deletions of a shard yet; trying again"
+                "cannot finish the deletions of a shard yet; retrying"
             );
         }
     });
@@ -368,19 +368,19 @@ pub(crate) async fn sync_placement(
                 let placement = Arc::clone(&leader_client.placement);
                 let adopt =
                     tokio::task::spawn_blocking(move || placement.adopt_all(&records, members.as_ref()));
-                match adopt.await.context("cannot apply a committed change of the metadata")? {
+                match adopt.await.context("cannot apply a committed metadata change")? {
                     // The others continue without this node. It follows once the disk has space again.
                     Err(error @ AdoptError::Persist(_)) => {
                         let error = format!("{:#}", anyhow::Error::from(error));
                         tracing::error!(
                             error,
-                            "cannot apply a committed change of the metadata; trying again"
+                            "cannot apply a committed metadata change; retrying"
                         );
                         changed.into_iter().for_each(|id| leader_client.groups.changes().add(id));
                         tokio::time::sleep(ADOPT_RETRY).await;
                         Adoption::AlreadyKnown
                     }
-                    adopted => adopted.context("cannot apply a committed change of the metadata")?,
+                    adopted => adopted.context("cannot apply a committed metadata change")?,
                 }
             }
             _ = compare.tick() => {
@@ -405,7 +405,7 @@ fn check_membership(placement: &Placement, me: &NodeId, voter: Voter) -> anyhow:
     match placement.members.iter().find(|member| member.id == *me) {
         Some(member) if Voter::from(member) == voter => Ok(()),
         Some(_) => bail!(
-            "the cluster has replaced this data directory of node {me} by another one: to use this node \
+            "the cluster has replaced this data directory of node {me} with another one: to use this node \
              again, start it with an empty --data-dir and another --node.id"
         ),
         None => bail!(removed_error(me)),

@@ -69,8 +69,8 @@ pub(crate) fn log_ignored_flags(flags: &[TenantFlag], tenants: &TenantConfigs) {
                 tenant = name(tenant),
                 here,
                 cluster,
-                "ignoring a flag, because the cluster has another value: remove the flag, or change the \
-                 cluster's value with saturnctl tenant set"
+                "ignoring a flag that differs from the cluster's tenant setting: remove the flag, or change \
+                 the setting with `saturnctl tenant set` (err-saturn-flag-ignored)"
             );
         }
     }
@@ -265,7 +265,7 @@ impl TenantSync {
             let is_leader =
                 self.leader_client.groups.status(GroupId::CLUSTER).is_some_and(|status| status.is_leader);
             if is_leader && let Err(error) = self.lead(&placement).await {
-                tracing::info!(error, "cannot apply the tenant settings everywhere yet; trying again");
+                tracing::info!(error, "cannot apply the tenant settings on all nodes yet; retrying");
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
             tokio::time::sleep(if is_decided { POLL_EVERY } else { POLL_FAST }).await;
@@ -282,7 +282,7 @@ impl TenantSync {
                 return Ok(());
             }
             self.commit(clock::unix_ms(), MemberChange::SetMetadataVersion(SUPPORTED_VERSION)).await?;
-            tracing::info!(level = SUPPORTED_VERSION, "all members now use this level of metadata");
+            tracing::info!(version = SUPPORTED_VERSION, "upgraded the cluster metadata version");
             return Ok(());
         }
         if !tenants.is_initialized() {

@@ -138,7 +138,8 @@ impl Cluster {
             return Ok(());
         }
         if self.0.peer_health.metadata_version().get() < KEY_SETTINGS_VERSION {
-            let text = "keys can have no settings until all members run this version of saturn";
+            let text = "API key settings cannot be changed until all members run this version of saturn \
+                 (err-saturn-upgrade-incomplete)";
             return Err(ClusterError::Unavailable(text.into()));
         }
         self.change_key(id, KeyChange::Set(changes)).await.map(drop)
@@ -146,7 +147,7 @@ impl Cluster {
 
     fn ensure_key_exists(&self, id: &str) -> Result<(), ClusterError> {
         let is_known = self.keys()?.contains_key(id);
-        let unknown = || ClusterError::NotFound(format!("there is no key {id}: see `saturnctl key ls`"));
+        let unknown = || ClusterError::NotFound(format!("API key {id} not found: see `saturnctl key ls`"));
         is_known.then_some(()).ok_or_else(unknown)
     }
 
@@ -155,7 +156,8 @@ impl Cluster {
     async fn change_key(&self, id: &str, change: KeyChange) -> Result<Vec<NodeId>, ClusterError> {
         let leader_client = self.leader_client()?;
         if self.0.peer_health.metadata_version().get() < API_KEYS_VERSION {
-            let text = "there can be no API keys until all members run this version of saturn";
+            let text = "API keys cannot be used until all members run this version of saturn \
+                 (err-saturn-upgrade-incomplete)";
             return Err(ClusterError::Unavailable(text.into()));
         }
         let before = leader_client.placement.load();
@@ -169,7 +171,7 @@ impl Cluster {
             Ok(()) => leader_client.placement.load(),
             Err(_) => {
                 let text =
-                    "the change is committed, but has not come back to this node yet: see `saturnctl key ls`";
+                    "the change is committed, but this node has not applied it yet: check `saturnctl key ls`";
                 return Err(ClusterError::Unavailable(text.into()));
             }
         };
@@ -192,7 +194,7 @@ fn digest(secret: &str) -> SecretDigest {
 fn random_hex<const BYTES: usize>() -> Result<String, ClusterError> {
     let mut bytes = [0; BYTES];
     getrandom::fill(&mut bytes)
-        .map_err(|error| ClusterError::Unavailable(format!("cannot draw random bytes: {error}")))?;
+        .map_err(|error| ClusterError::Unavailable(format!("cannot generate random bytes: {error}")))?;
     Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
 }
 

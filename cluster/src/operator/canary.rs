@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use saturn_model::{MemoryPool, SampleBudget, Selection};
+use saturn_model::{MemoryPool, SampleBudget, Selection, format_duration};
 use saturn_proto::{convert, peer};
 use saturn_replication::{Completeness, Freshness};
 use saturn_ring::NodeId;
@@ -71,7 +71,7 @@ impl Cluster {
             Ok(Ok(reply)) => Ok(Some(reply.into_inner().found)),
             Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(None),
             Ok(Err(status)) => Err(format!("{other}: {}", status.message())),
-            Err(_) => Err(format!("{other} gave no answer within {RESPONSE_TIMEOUT:?}")),
+            Err(_) => Err(format!("{other} did not respond within {}", format_duration(RESPONSE_TIMEOUT))),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The operator command that deletes series in the whole cluster.
 
 use prost::Message as _;
-use saturn_model::Selection;
+use saturn_model::{Selection, format_bytes};
 use saturn_proto::convert;
 
 use crate::handle::{Cluster, ClusterError};
@@ -19,8 +19,9 @@ impl Cluster {
         let length_max = selectors_bytes_max(leader_client.placement.load().shard_count());
         if length > length_max {
             return Err(ClusterError::Invalid(format!(
-                "the selectors take {length} bytes, over the limit of {length_max}: split them into \
-                 several requests"
+                "the selectors total {}, over the limit of {}: split them into several requests",
+                format_bytes(length as u64),
+                format_bytes(length_max as u64)
             )));
         }
         let (records, undecided) = commit(leader_client, selections).await;
@@ -35,17 +36,17 @@ impl Cluster {
         if undecided.is_empty() && late.is_empty() {
             return Ok(());
         }
-        let mut text = "the series are not deleted everywhere yet; repeat the request".to_owned();
+        let mut text = "the series are not yet deleted on all replicas; repeat the request".to_owned();
         if let Some((shard, why)) = undecided.first() {
             text += &format!(
-                ": {} shards could not decide on the deletion, for example shard {shard}: {why}",
+                ": {} shards could not commit the deletion, for example shard {shard}: {why}",
                 undecided.len()
             );
         }
         if let Some(shard) = late.first() {
             let named: Vec<String> = missing.iter().map(|(node, why)| format!("{node} ({why})")).collect();
             text += &format!(
-                ": {} shards, for example shard {shard}, wait for nodes that will delete the series \
+                ": {} shards, for example shard {shard}, are waiting for nodes that will delete the series \
                  later: {}",
                 late.len(),
                 named.join(", ")

@@ -55,15 +55,15 @@ impl Cluster {
         self.serving()?;
         if !self.0.ring.reaches_a_quorum() {
             return Err(ClusterError::Unavailable(
-                "too few members are reachable: this node refuses writes and gives incomplete answers to \
-                 queries"
+                "too few members are reachable: this node rejects writes and returns incomplete query \
+                 results (err-saturn-members-unreachable)"
                     .into(),
             ));
         }
         let (peer_health, health) = (&self.0.peer_health, self.health());
         let mut warnings = Vec::new();
         if let Some(problem) = health.storage_problem {
-            let problem = format!("this node's storage takes no writes: {problem}");
+            let problem = format!("this node's storage rejects writes: {problem}");
             // If the others have the same problem, this node should still get queries.
             if peer_health.has_healthy() && peer_health.has_storage_stopped() {
                 return Err(ClusterError::Unavailable(problem));
@@ -71,7 +71,9 @@ impl Cluster {
             warnings.push(problem);
         }
         let lagging = |since| {
-            format!("This node may miss writes since {since}; it copies them from the other replicas.")
+            format!(
+                "This node may be missing writes since {since}; it is catching up from the other replicas."
+            )
         };
         warnings.extend(health.lagging_since.map(lagging));
         Ok(warnings)

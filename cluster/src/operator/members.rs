@@ -37,14 +37,16 @@ impl Cluster {
         let change = resolve_change(leader_client, change)?;
         let changes_replication = matches!(change, MemberChange::SetReplicationFactor(_));
         if changes_replication && self.0.peer_health.metadata_version().get() < REPLICATION_CHANGE_VERSION {
-            let text = "the replication factor cannot change until all members run this version of saturn";
+            let text = "the replication factor cannot change until all members run this version of saturn \
+                 (err-saturn-upgrade-incomplete)";
             return Err(ClusterError::Unavailable(text.into()));
         }
         let report = self.plan_of(leader_client, Some(&change)).await?;
         if !report.losses.is_empty() && force == Force::No {
             let losses = report.losses.join("; ");
             return Err(ClusterError::Unsafe(format!(
-                "refused, because data would be lost: {losses}; add force=true (saturnctl: --force) to do it anyway"
+                "the change was rejected because data would be lost: {losses}; add force=true (saturnctl: \
+                 --force) to apply it anyway (err-saturn-unsafe-change)"
             )));
         }
         if let MemberChange::Remove(id) = &change
@@ -100,7 +102,7 @@ impl Cluster {
     /// If this node is not in the member list's Raft group.
     pub fn history(&self) -> Result<Vec<HistoryEntry>, ClusterError> {
         let Some(meta) = self.leader_client()?.groups.cluster_meta() else {
-            let text = "this node does not store the history of the member list: ask another member";
+            let text = "this node does not store the membership history: send the request to another member";
             return Err(ClusterError::Unavailable(text.into()));
         };
         let entry = |change: &saturn_ring::ClusterChange| HistoryEntry {
@@ -132,8 +134,8 @@ fn renewal(leader_client: &LeaderClient, id: NodeId) -> Result<MemberChange, Clu
     match reported.filter(|generation| *generation != former) {
         Some(generation) => Ok(MemberChange::Renew { id, former, generation }),
         None => Err(ClusterError::Unsafe(format!(
-            "no other data directory of {id} is known: start {id} with an empty --data-dir, then repeat this \
-             command"
+            "{id} has not registered a new data directory: start {id} with an empty --data-dir, then repeat \
+             this command"
         ))),
     }
 }
@@ -217,8 +219,7 @@ fn risks_of(
     let mut risks = Vec::new();
     if planned_placement.replication_factor == 1 && placement.replication_factor > 1 {
         risks.push(
-            "with one replica, a lost disk loses its samples, and a node that is down makes queries fail"
-                .into(),
+            "with one replica, a disk failure loses samples, and queries fail while any node is down".into(),
         );
     }
     let is_degraded =
@@ -226,13 +227,13 @@ fn risks_of(
     let degraded = moves.iter().filter(is_degraded).count();
     if degraded > 0 {
         risks.push(format!(
-            "{degraded} moves are of shards with a replica down: these shards take no writes if another \
+            "{degraded} moves affect shards with a replica down: these shards reject writes if another \
              replica fails before the moves finish"
         ));
     }
     let absent = moves.iter().filter(|planned| is_down(&planned.to)).count();
     if absent > 0 {
-        risks.push(format!("{absent} moves wait for nodes that are down"));
+        risks.push(format!("{absent} moves are waiting for nodes that are down"));
     }
     risks
 }

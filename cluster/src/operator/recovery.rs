@@ -85,10 +85,12 @@ impl Cluster {
             others.map(|state| state.member.id.clone()).chain([leader_client.me.clone()]).collect();
         let states = self.run_recovery_step(leader_client, &nodes, RecoveryStep::Report).await?;
         let survivors: Vec<Survivor> = states.iter().filter_map(|state| state.survivor.clone()).collect();
-        let no_survivor = || ClusterError::Invalid("no node that is up has a member's data directory".into());
+        let no_survivor =
+            || ClusterError::Invalid("no running node has the data directory of a cluster member".into());
         let recovery = RecoveryPlan::plan(ClusterId(Uuid::new_v4()), &survivors).ok_or_else(no_survivor)?;
         if !recovery.is_needed() {
-            let text = "the cluster has a majority and needs no recovery: replace a lost node with `saturnctl ring replace`";
+            let text = "the cluster has a majority and needs no recovery: replace a lost node with \
+                 `saturnctl ring replace`";
             return Err(ClusterError::Unsafe(text.into()));
         }
         let report = RecoveryReport {
@@ -133,7 +135,7 @@ async fn call_step(
     let cluster = Bytes::copy_from_slice(leader_client.placement.load().cluster.0.as_bytes());
     let call = client.recover(RecoverRequest { cluster, step: serde_json::to_vec(step)?.into() });
     let reply =
-        tokio::time::timeout(STEP_TIMEOUT, call).await.context("no answer")?.map_err(
+        tokio::time::timeout(STEP_TIMEOUT, call).await.context("no response")?.map_err(
             |status| match status.code() {
                 tonic::Code::Unimplemented => {
                     anyhow::anyhow!("it runs an older version of saturn: upgrade it")
@@ -150,17 +152,22 @@ fn losses(recovery: &RecoveryPlan, states: &[RecoveryStatus]) -> Vec<String> {
     let mut losses = Vec::new();
     if lost > 0 {
         losses.push(format!(
-            "{lost} of {shards} shards have no surviving replica: their samples, rules, silences and dashboards are lost, unless an archive has them"
+            "{lost} of {shards} shards have no surviving replica: their samples, rules, silences and \
+             dashboards are lost, unless an archive has them"
         ));
     }
     if recovery.shards_without_quorum > lost {
         losses.push(format!(
-            "{} of {shards} shards may miss the last samples, deletions and changes of rules that only the lost nodes acknowledged",
+            "{} of {shards} shards may lack recent samples, deletions and rule changes that only the lost \
+             nodes acknowledged",
             recovery.shards_without_quorum - lost
         ));
     }
     if recovery.member_list_lacks_quorum {
-        losses.push("the last changes of tenants and API keys may be missing, so a key that was just revoked may work again".into());
+        losses.push(
+            "recent changes to tenants and API keys may be missing, so a recently revoked key may work again"
+                .into(),
+        );
     }
     for state in states {
         let Some(Survivor { id, .. }) = &state.survivor else { continue };

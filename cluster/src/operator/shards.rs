@@ -129,7 +129,9 @@ fn check_shard(only: Option<u16>, placement: &Placement) -> Result<Option<ShardI
     match only {
         Some(shard) if shard >= placement.shard_count() => {
             let count = placement.shard_count();
-            Err(ClusterError::NotFound(format!("there is no shard {shard}: the cluster has {count} shards")))
+            Err(ClusterError::NotFound(format!(
+                "shard {shard} does not exist: the cluster has {count} shards"
+            )))
         }
         only => Ok(only.map(ShardId)),
     }

@@ -43,7 +43,8 @@ impl Cluster {
         let leader_client = self.leader_client()?;
         self.validate_changes(tenant.as_ref(), &changes)?;
         if !leader_client.placement.load().tenants.is_initialized() {
-            let text = "tenant settings cannot be changed until all members run this version of saturn";
+            let text = "tenant settings cannot be changed until all members run this version of saturn \
+                 (err-saturn-upgrade-incomplete)";
             return Err(ClusterError::Unavailable(text.into()));
         }
         let change = MemberChange::SetTenant { tenant: tenant.clone(), changes: changes.clone() };
@@ -63,7 +64,9 @@ impl Cluster {
     pub async fn set_ingest(&self, tenant: Option<TenantId>, text: &str) -> Result<(), ClusterError> {
         if self.0.peer_health.metadata_version().get() < INGEST_SETTINGS_VERSION {
             return Err(ClusterError::Unavailable(
-                "ingest settings cannot be changed until all members run this version of saturn".into(),
+                "ingest settings cannot be changed until all members run this version of saturn \
+                 (err-saturn-upgrade-incomplete)"
+                    .into(),
             ));
         }
         self.commit_and_wait(MemberChange::SetIngest(tenant.clone(), text.to_owned()), |tenants| {
@@ -96,8 +99,9 @@ impl Cluster {
             tokio::time::sleep(POLL_FAST).await;
         }
         Err(ClusterError::Unavailable(
-            "the change is committed, but not yet in force: too few members are reachable, or their disks are full. \
-             It takes effect by itself once `saturnctl doctor` finds neither"
+            "the change is committed, but not yet in effect: too few members are reachable, or their disks \
+             are full. It takes effect automatically once they recover; see `saturnctl doctor` \
+             (err-saturn-change-pending)"
                 .into(),
         ))
     }
@@ -156,7 +160,9 @@ impl Cluster {
         for name in changes.keys() {
             let Some((setting, selector)) = split_selector(name) else { continue };
             if tenant.is_none() {
-                let text = format!("invalid setting {name}: {setting} of some series belongs to one tenant");
+                let text = format!(
+                    "invalid setting {name}: {setting} with a selector can be set only for a single tenant"
+                );
                 return Err(ClusterError::Invalid(text));
             }
             (self.0.options.parse_selector)(selector)

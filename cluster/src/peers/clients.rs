@@ -138,7 +138,7 @@ impl NodePeers {
         let is_known =
             registered.map_or(kind == ConnectionKind::Control, |r| r.generation == member.generation);
         if !is_known {
-            let text = format!("{node} runs with another data directory than the one in the member list");
+            let text = format!("{node} runs with a different data directory from the one in the member list");
             return Err(PeerError::Unreachable(text));
         }
         Ok(self.connections.client(member.grpc_addr, kind))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
+use saturn_model::format_duration;
 use saturn_ring::{ClusterId, NodeId};
 
 use crate::membership::data_dir::NodeRole;
@@ -63,7 +64,9 @@ impl HeartbeatSender {
             client.greet(heartbeat).await.map_err(|status| status.message().to_owned())
         };
         let response = tokio::time::timeout(HEARTBEAT_TIMEOUT, response).await;
-        match response.unwrap_or_else(|_| Err(format!("no answer within {HEARTBEAT_TIMEOUT:?}"))) {
+        match response
+            .unwrap_or_else(|_| Err(format!("no response within {}", format_duration(HEARTBEAT_TIMEOUT))))
+        {
             Ok(response) => {
                 let response = response.into_inner();
                 let half_way = i64::try_from(sent_at.0.elapsed().as_millis() / 2).unwrap_or_default();
@@ -87,8 +90,8 @@ impl HeartbeatSender {
             if late > SUSPENDED_AFTER {
                 tracing::warn!(
                     seconds = late.as_secs(),
-                    "this process was suspended for a while and may have missed writes; copying them from \
-                     the other replicas"
+                    "this process was suspended and may have missed writes; catching up from the other \
+                     replicas"
                 );
                 self.peer_health.record_missed_writes();
             }

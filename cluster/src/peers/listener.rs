@@ -69,7 +69,7 @@ pub async fn accept(listener: &TcpListener) -> TcpStream {
                     ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted
                 ) => {}
             Err(error) => {
-                tracing::warn!(%error, "cannot accept connections from other nodes; trying again");
+                tracing::warn!(%error, "cannot accept connections from other nodes; retrying");
                 sleep(ACCEPT_AGAIN_AFTER).await;
             }
         }

@@ -92,8 +92,8 @@ impl Replica {
         let required = self.placement.load().tenants.required_version;
         if members_version < required {
             return Err(ShardRejection::Failed(format!(
-                "the asking node has version {members_version} of the member list, but {required} is needed: it \
-                 gets that within seconds"
+                "the requesting node has version {members_version} of the member list, but {required} is \
+                 required; it updates within seconds"
             )));
         }
         Ok(())
@@ -207,23 +207,25 @@ impl Replica {
     fn describe_limit(&self, tenant: &TenantId, limit: SeriesLimit) -> (&'static str, String) {
         let (name, what) = match limit {
             SeriesLimit::Node => {
-                let text =
-                    "has the maximum number of series in memory (--storage.max-series): add nodes or memory";
+                let text = "has reached its limit of in-memory series (--storage.max-series): add nodes or \
+                     memory (err-saturn-node-series-limit)";
                 return ("storage.max-series", format!("{} {text}", self.id));
             }
             SeriesLimit::Downsampled => {
-                let text = "samples lie between those of a day that is already downsampled, so they may be duplicates";
+                let text = "the samples fall within a day that is already downsampled, so they may be \
+                     duplicates (err-saturn-sample-downsampled)";
                 return (RejectedNewSeries::DOWNSAMPLED, text.to_owned());
             }
             SeriesLimit::Tenant => ("series_max", "active series"),
-            SeriesLimit::Metric => ("series_per_metric_max", "active series with the same name"),
+            SeriesLimit::Metric => ("series_per_metric_max", "active series per metric"),
             SeriesLimit::Hosts => ("hosts_max", "hosts"),
         };
         let setting = TenantSetting::by_name(name).expect("it is in the table");
         let max = setting.format_value(self.placement.load().tenants.value(Some(tenant), setting));
         let text = format!(
-            "tenant {tenant} has the maximum of {max} {what} (tenant setting {name}): \
-             `saturnctl metrics cardinality` shows which label makes so many"
+            "tenant {tenant} has reached its limit of {max} {what} (tenant setting {name}): raise the \
+             limit, or find the label responsible with `saturnctl metrics cardinality` \
+             (err-saturn-series-limit)"
         );
         (name, text)
     }
@@ -505,9 +507,9 @@ async fn read_in_parallel<W: FnOnce() -> Result<(), PeerError> + Send + 'static>
 
 fn rejection_of(error: StorageError) -> ShardRejection {
     match error {
-        StorageError::TooManySeries { .. } => {
-            ShardRejection::TooManySeries(format!("{error} (tenant setting query_series_max)"))
-        }
+        StorageError::TooManySeries { .. } => ShardRejection::TooManySeries(format!(
+            "{error} (tenant setting query_series_max) (err-saturn-query-series-limit)"
+        )),
         StorageError::TooManyBytes { .. } => ShardRejection::TooManySeries(error.to_string()),
         other => ShardRejection::Failed(other.to_string()),
     }

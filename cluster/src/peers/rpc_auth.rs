@@ -56,7 +56,8 @@ impl ClusterToken {
             Ok(request)
         } else {
             Err(Status::unauthenticated(
-                "the caller does not have this cluster's secret: compare the secret files of the nodes",
+                "the caller does not have this cluster's secret: compare the secret files of the nodes \
+                 (err-saturn-secret-mismatch)",
             ))
         }
     }

@@ -107,7 +107,7 @@ impl NodeTls {
     /// Reloads the files whenever they change, forever.
     pub(crate) async fn watch_files(self, registry: Arc<Mutex<Registry>>) {
         let expires = Gauge::<i64>::default();
-        let help = "When the certificate for connections with other nodes expires, in Unix seconds";
+        let help = "Unix time at which the certificate for connections between nodes expires";
         registry.lock().register("saturn_node_certificate_expiry_timestamp_seconds", help, expires.clone());
         let mut last_error = String::new();
         loop {
@@ -118,10 +118,7 @@ impl NodeTls {
             let problem = renewed.expect("reading files does not panic").err();
             let problem = problem.map(|problem| problem.to_string()).unwrap_or_default();
             if !problem.is_empty() && problem != last_error {
-                tracing::error!(
-                    problem,
-                    "the certificate for other nodes is invalid; the last valid one stays in force"
-                );
+                tracing::error!(problem, "the node certificate is invalid; keeping the last valid one");
             }
             last_error = problem;
         }
@@ -132,7 +129,7 @@ impl NodeTls {
         if files != self.current().files {
             let renewed = Certificates::load(&self.0.dir, files)?;
             *self.0.current.write() = Arc::new(renewed);
-            tracing::info!("the changed certificate for other nodes is in force");
+            tracing::info!("reloaded the node certificate");
         }
         Ok(())
     }
@@ -165,7 +162,10 @@ impl NodeTls {
         if last.is_none_or(|last| last.elapsed() > WARN_EVERY) {
             *last = Some(Instant::now());
             let address = address.ip();
-            tracing::warn!(%address, "refusing a node that connects without TLS: give it --cluster.tls-dir, too");
+            tracing::warn!(
+                %address,
+                "rejected a node that connected without TLS: set --cluster.tls-dir on that node"
+            );
         }
     }
 }
@@ -211,7 +211,7 @@ impl Certificates {
         let own = certificates(certificate).map_err(|text| problem(FILES[1], text))?;
         let parsed = ParsedCertificate::try_from(&own[0]);
         if !parsed.is_ok_and(|parsed| verify_server_name(&parsed, &node_name()).is_ok()) {
-            let text = format!("is not for nodes: it must have the DNS name {NODE_NAME} among its others");
+            let text = format!("is not a node certificate: its DNS names must include {NODE_NAME}");
             return Err(problem(FILES[1], text));
         }
         let (_, dates) = x509_parser::parse_x509_certificate(&own[0])
@@ -225,7 +225,7 @@ impl Certificates {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
         let verifier = verifier.build().map_err(|error| problem(FILES[0], error.to_string()))?;
         let mismatch =
-            |error: rustls::Error| problem(FILES[2], format!("does not fit the certificate: {error}"));
+            |error: rustls::Error| problem(FILES[2], format!("does not match the certificate: {error}"));
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])
             .expect("the provider has it")
@@ -247,7 +247,7 @@ impl Certificates {
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
         Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err("has no certificate in PEM".to_owned()),
+        Ok(_) => Err("contains no PEM certificate".to_owned()),
         Err(error) => Err(format!("has an invalid certificate: {error}")),
     }
 }
@@ -406,7 +406,7 @@ mod tests {
         let tls = node(&first, false);
         write(&tls.0.dir, &first, "web.example.com");
         let problem = tls.reload().expect_err("another name").to_string();
-        assert!(problem.contains("must have the DNS name saturn-node"), "{problem}");
+        assert!(problem.contains("DNS names must include saturn-node"), "{problem}");
         assert!(can_connect(Some(tls.clone()), Some(node(&first, false))).await, "the last valid one stays");
         write(&tls.0.dir, &second, NODE_NAME);
         tls.reload().expect("valid");

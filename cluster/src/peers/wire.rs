@@ -48,7 +48,7 @@ fn invalid_response(error: &WireError) -> PeerError {
 }
 
 fn mismatch(what: &str) -> PeerError {
-    PeerError::Failed(format!("the response of the peer does not match the request: {what}"))
+    PeerError::Failed(format!("the peer's response does not match the request: {what}"))
 }
 
 /// A placement as it is sent and stored: JSON.
@@ -395,7 +395,7 @@ pub(crate) fn labels_request_from(message: &peer::LabelsRequest) -> Result<Label
         Some(What::Same(_)) => {
             LabelsQuery::CompareHashes(message.known.iter().map(hashes_from).collect::<Result<_, _>>()?)
         }
-        None => return Err(WireError::Invalid("a labels request without a question".into())),
+        None => return Err(WireError::Invalid("a labels request without a query".into())),
     };
     let selection = selection_from(message.selection.as_ref())?;
     let limit = usize::try_from(message.limit).unwrap_or(usize::MAX);
@@ -414,8 +414,8 @@ pub(crate) fn shard_labels_message(reply: ShardReply<LabelsResponse>) -> peer::S
                 return message;
             }
             ShardRejection::TooManySeries(format!(
-                "the labels of shard {} take {} MiB, over the limit of {} MiB: select fewer series, or \
-                 set a limit",
+                "the labels of shard {} total {} MiB, over the limit of {} MiB: select fewer series, or set \
+                 a limit",
                 reply.shard,
                 bytes >> 20,
                 MESSAGE_BYTES_MAX >> 20
@@ -507,7 +507,7 @@ fn label_items(query: &LabelsQuery, message: peer::ShardLabels) -> Result<LabelI
         }
         LabelsQuery::Digests(_) | LabelsQuery::CompareHashes(_) => {
             let (digests, []) = message.digests.as_chunks::<DIGEST_BYTES>() else {
-                return Err(WireError::Invalid("digests are cut off".into()));
+                return Err(WireError::Invalid("truncated digests".into()));
             };
             let digest = |bytes: &[u8; DIGEST_BYTES]| {
                 let (series, digest) = bytes.split_first_chunk().expect("24 bytes");

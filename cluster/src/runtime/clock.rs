@@ -132,8 +132,7 @@ impl Clock {
         let help = "1 while this node's clock has jumped and the new time is not confirmed; retention uses the \
              last trusted time";
         registry.register("clock_doubted", help, clock.untrusted.clone());
-        let help = "How far the clocks of most members are ahead of this node's clock; 0 if the difference is \
-             below a minute";
+        let help = "Offset of the majority's clocks from this node's clock; 0 if it is below one minute";
         registry.register("clock_majority_ahead_seconds", help, clock.ahead.clone());
         clock.observe();
         clock
@@ -169,8 +168,8 @@ impl Clock {
         let state = self.observe().1;
         let jump = state.jump.filter(|jump| !jump.was_off && state.majority_ahead_ms == 0)?;
         Some(format!(
-            "this node's clock jumped by {}, so \"now\" may be wrong: set the time of the query, or run \
-             `saturnctl clock confirm` if the clock is right",
+            "this node's clock jumped by {}, so \"now\" may be wrong: set the query time explicitly, or run \
+             `saturnctl clock confirm` if the clock is correct (err-saturn-clock-jump)",
             describe_ms(jump.by_ms)
         ))
     }
@@ -189,7 +188,7 @@ impl Clock {
         let (now, _) = self.observe();
         let mut state = self.state.lock();
         if state.jump.is_some() && is_confirmed(members, others) {
-            tracing::info!("the clocks of most members confirm this node's clock; trusting it again");
+            tracing::info!("a majority of the members confirms this node's clock; trusting it again");
             state.trust(now);
         }
         let ahead = majority_ahead(state.jump.is_some(), others);
@@ -197,10 +196,10 @@ impl Clock {
             (0, 0) => {}
             (0, _) => tracing::warn!(
                 ahead = describe_ms(ahead),
-                "this node's clock differs from the clocks of most members; using their time until this \
+                "this node's clock differs from the majority of the members; using their time until this \
                  clock is corrected"
             ),
-            (_, 0) => tracing::info!("this node's clock agrees with the clocks of most members again"),
+            (_, 0) => tracing::info!("this node's clock agrees with the majority of the members again"),
             _ => {}
         }
         state.majority_ahead_ms = ahead;
@@ -241,8 +240,9 @@ impl ClockState {
             let by_ms = now.unix_ms - trusted.unix_ms;
             tracing::warn!(
                 days = by_ms / DAY_MS,
-                "this node was down for long, or its clock is wrong; retention uses the last trusted time \
-                 until most members confirm the clock, or the operator does (saturnctl clock confirm)"
+                "this node was down for a long time, or its clock is wrong; retention uses the last trusted \
+                 time until a majority of the members or `saturnctl clock confirm` confirms the clock \
+                 (err-saturn-clock-jump)"
             );
             state.jump = Some(ClockJump { by_ms, was_off: true, seen_up_ms: now.up_ms });
         }
@@ -273,8 +273,8 @@ impl ClockState {
             _ => {
                 tracing::warn!(
                     jump = describe_ms(by_ms),
-                    "this node's clock jumped; retention uses the last trusted time until most members \
-                     confirm the clock, or the operator does (saturnctl clock confirm)"
+                    "this node's clock jumped; retention uses the last trusted time until a majority of the \
+                     members or `saturnctl clock confirm` confirms the clock (err-saturn-clock-jump)"
                 );
                 self.jump = Some(ClockJump { by_ms, was_off: false, seen_up_ms: now.up_ms });
             }

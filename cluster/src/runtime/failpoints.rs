@@ -22,8 +22,8 @@ const ENV_VAR: &str = "SATURN_DIE_AT";
 /// If there is no such failpoint, or this binary has none at all.
 pub fn arm() -> anyhow::Result<()> {
     let Ok(step) = std::env::var(ENV_VAR) else { return Ok(()) };
-    ensure!(fail::has_failpoints(), "{ENV_VAR} is set, but this binary was built without steps to die at");
-    ensure!(is_known(&step), "{ENV_VAR} is {step:?}, which is no step");
+    ensure!(fail::has_failpoints(), "{ENV_VAR} is set, but this binary was built without failpoints");
+    ensure!(is_known(&step), "{ENV_VAR} is {step:?}, which is not a known failpoint");
     let name = step.clone();
     fail::cfg_callback(step, move || die(&name)).map_err(anyhow::Error::msg)
 }

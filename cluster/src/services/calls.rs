@@ -20,7 +20,10 @@ pub enum CallError {
     #[error(transparent)]
     Cluster(#[from] ClusterError),
     /// No leader of the shard handled the request.
-    #[error("the leader of shard {shard} does not answer: {reason}. See `saturnctl ring status`")]
+    #[error(
+        "the leader of shard {shard} is not responding: {reason}; see `saturnctl ring status` \
+         (err-saturn-shard-leader-unavailable)"
+    )]
     LeaderUnavailable {
         /// The shard.
         shard: ShardId,
@@ -28,7 +31,7 @@ pub enum CallError {
         reason: String,
     },
     /// The response cannot be decoded.
-    #[error("another node gave an answer that this one cannot read: {0}")]
+    #[error("cannot decode the response from another node: {0}")]
     InvalidResponse(#[from] serde_json::Error),
 }
 

@@ -104,7 +104,8 @@ impl Documents<'_> {
         Err(RequestError::rejected(
             400,
             format!(
-                "the shard of this tenant holds {} MiB of rules, dashboards and alerts, over the limit of {} MiB: delete some",
+                "the tenant's shard holds {} MiB of rules, dashboards and alerts, over the limit of {} MiB: \
+                 delete unused rules or dashboards",
                 bytes >> 20,
                 SHARD_BYTES_MAX >> 20
             ),

@@ -100,7 +100,8 @@ impl Cluster {
     ) -> Result<(), ClusterError> {
         let leader_client = self.leader_client()?;
         if leader_client.groups.control().metadata_version().get() < SHARD_STORE_VERSION {
-            let text = "rules and alerts cannot be changed until all members run this version of saturn";
+            let text = "rules and alerts cannot be changed until all members run this version of saturn \
+                 (err-saturn-upgrade-incomplete)";
             return Err(ClusterError::Unavailable(text.into()));
         }
         let command = MetaCommand::Store(StoreCommand { term: leadership.term, entries });

@@ -77,7 +77,7 @@ pub enum ServiceError {
     #[error("this node does not run the service {0}")]
     UnknownService(&'static str),
     /// A request for a shard leader was sent without a shard.
-    #[error("the request is for the leader of a shard")]
+    #[error("the request must be sent to the shard leader")]
     NoShard,
     /// This node has lost the leadership of the shard.
     #[error("another node leads the shard now")]

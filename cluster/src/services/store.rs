@@ -62,7 +62,7 @@ impl ShardStore {
     /// warning for the user.
     pub fn without_quorum(cluster: &Cluster, shard: ShardId) -> Option<(Self, String)> {
         let leadership = cluster.read_only_access(shard)?;
-        let warning = format!("shard {shard} has no quorum: the answer may lack the last changes");
+        let warning = format!("shard {shard} has no quorum: the response may lack the latest changes");
         Some((Self { cluster: cluster.clone(), leadership, is_stale: AtomicBool::new(false) }, warning))
     }
 

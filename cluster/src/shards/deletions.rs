@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::StreamExt as _;
-use saturn_model::{Selection, ShardId};
+use saturn_model::{Selection, ShardId, format_duration};
 use saturn_ring::{
     ArchiveDeletion, ArchiveIndex, DELETIONS_MAX, Epoch, NodeId, PendingDeletions, Placement, ShardRecord,
 };
@@ -39,7 +39,12 @@ pub(crate) async fn commit(
 ) -> (Vec<(ShardId, ShardRecord)>, Vec<(ShardId, String)>) {
     let id = Uuid::new_v4();
     let end = tokio::time::Instant::now() + COMMIT_TIMEOUT;
-    let late = |_| Err(ProposeError::Unavailable(format!("no majority answered within {COMMIT_TIMEOUT:?}")));
+    let late = |_| {
+        Err(ProposeError::Unavailable(format!(
+            "no response from a majority within {}",
+            format_duration(COMMIT_TIMEOUT)
+        )))
+    };
     let shards = (0..leader_client.placement.load().shard_count()).map(ShardId);
     let commits = futures::stream::iter(shards).map(|shard| async move {
         let deleted =
@@ -134,8 +139,8 @@ pub(crate) fn apply(
         if has_missed && record.slots.contains(me) && !lost_shards.contains(shard) {
             tracing::error!(
                 %shard, done, settled,
-                "the disk of this node is an older copy that missed deletions, and no other node \
-                 remembers them: deleted samples may reappear"
+                "this node's data directory is an older copy that missed deletions, and no other node has a \
+                 record of them: deleted samples may reappear"
             );
         } else if has_missed {
             tracing::info!(
@@ -152,7 +157,7 @@ pub(crate) fn apply(
     }
     let shards = agreed.len();
     let series = engine.delete_agreed(agreed)?;
-    tracing::info!(shards, series, "applied the deletions that the replicas agreed on");
+    tracing::info!(shards, series, "applied committed deletions");
     Ok(())
 }
 

@@ -70,7 +70,7 @@ impl RepairMarkers {
         let Some(path) = &self.path else { return };
         let bytes = serde_json::to_vec(&*self.file.lock()).expect("plain data can be written");
         if let Err(error) = replace_file(path, &bytes) {
-            tracing::debug!(error = format!("{error:#}"), "cannot store how far repair has come");
+            tracing::debug!(error = format!("{error:#}"), "cannot store the repair progress");
         }
     }
 }

@@ -165,7 +165,7 @@ impl Mover {
                 }
                 Err(error) => {
                     let error = format!("{error:#}");
-                    tracing::info!(%shard, %from, error, "cannot continue a shard move yet; trying again");
+                    tracing::info!(%shard, %from, error, "cannot continue a shard move yet; retrying");
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(PAUSE_MAX);
                 }
@@ -312,7 +312,7 @@ impl Mover {
             Ok(()) => ready.iter().for_each(|(shard, _)| _ = backoffs.remove(shard)),
             Err(error) => {
                 let error = format!("{error:#}");
-                tracing::warn!(error, "cannot delete the old copies of shards that moved away; trying again");
+                tracing::warn!(error, "cannot delete the old copies of shards that moved away; retrying");
             }
         }
     }

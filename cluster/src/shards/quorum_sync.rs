@@ -43,7 +43,7 @@ impl ReplicaAgreement for QuorumChecker {
         let task = self.runtime.spawn(async move {
             let Some(cluster) = inner.upgrade().map(Cluster) else { return };
             let agreed = tokio::time::timeout(COMPARE_TIMEOUT, cluster.check_day_on_quorum(shard, day)).await;
-            let agreed = agreed.context("the comparison takes too long").flatten();
+            let agreed = agreed.context("the comparison timed out").flatten();
             if let Err(error) = &agreed {
                 tracing::debug!(%shard, day = day.0, error = format!("{error:#}"), "a day is not downsampled yet");
             }
@@ -84,7 +84,7 @@ impl QuorumProgress {
 impl Cluster {
     fn quorum_progress(&self, shard: ShardId) -> anyhow::Result<QuorumProgress> {
         let placement = self.leader_client()?.placement.load();
-        let record = placement.record(shard).context("there is no such shard")?.clone();
+        let record = placement.record(shard).context("the shard does not exist")?.clone();
         ensure!(record.slots.contains(self.id()), "this node has no complete replica of the shard");
         ensure!(!self.0.lost_shards.contains(shard), "this node's disk lost data and is being repaired");
         let view = self.0.view.borrow();
@@ -115,7 +115,7 @@ impl Cluster {
         if quorum.missing == 0 {
             return Ok(());
         }
-        ensure!(has_differed, "too few replicas answer");
+        ensure!(has_differed, "too few replicas responded");
         self.sync_windows(shard, windows_of_day(day).collect()).await?;
         bail!("the replicas differ")
     }
@@ -164,7 +164,7 @@ impl Cluster {
                 quorum.count(&node);
             }
         }
-        ensure!(quorum.missing == 0, "too few replicas answer");
+        ensure!(quorum.missing == 0, "too few replicas responded");
         if changed.is_empty() {
             Ok(())
         } else {

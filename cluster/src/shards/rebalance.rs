@@ -113,7 +113,7 @@ async fn commit_action(
         }
         Err(error) => {
             let error = format!("{error:#}");
-            tracing::debug!(%shard, error, "cannot commit a step of a shard move; trying again");
+            tracing::debug!(%shard, error, "cannot commit a step of a shard move; retrying");
         }
     }
 }

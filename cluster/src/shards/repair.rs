@@ -159,7 +159,7 @@ impl Repairer {
                     let error = format!("{error:#}");
                     tracing::error!(
                         error,
-                        "cannot record that the disk is repaired; the next start repairs it again"
+                        "cannot record that the disk is repaired; the repair runs again at the next startup"
                     );
                 }
             }
@@ -209,7 +209,7 @@ impl Repairer {
                     Err(error) => {
                         tracing::info!(
                             %shard, error = format!("{error:#}"),
-                            "cannot repair a shard yet; trying again"
+                            "cannot repair a shard yet; retrying"
                         );
                     }
                 }
@@ -224,7 +224,7 @@ impl Repairer {
             tracing::error!(
                 shards = ?lost,
                 "data loss: too many replicas of these shards lost data; some acknowledged samples cannot \
-                 be recovered"
+                 be recovered (err-saturn-data-loss)"
             );
         }
     }
@@ -232,7 +232,7 @@ impl Repairer {
     /// Returns whether everything could be repaired: the shard's other nodes may have lost data as well.
     async fn recover_shard(&self, shard: ShardId) -> anyhow::Result<bool> {
         let (placement, me) = (self.leader_client.placement.load(), &self.leader_client.me);
-        let record = placement.record(shard).context("there is no such shard")?;
+        let record = placement.record(shard).context("the shard does not exist")?;
         // A shard that is moving here is fetched as a whole anyway, and one that has moved away is no loss.
         if !record.is_writer(me) || record.is_fetching(me) {
             return Ok(true);
@@ -266,7 +266,7 @@ impl Repairer {
                 stats.failed += 1;
                 tracing::debug!(
                     %shard, error = format!("{error:#}"),
-                    "cannot compare a shard with its other replicas; trying again"
+                    "cannot compare a shard with its other replicas; retrying"
                 );
             }
         }

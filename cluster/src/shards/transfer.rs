@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
-use saturn_model::{ShardId, TimestampMs};
+use saturn_model::{ShardId, TimestampMs, format_duration};
 use saturn_proto::peer;
 use saturn_proto::peer::shard_frame::Part;
 use saturn_replication::{PeerError, ShardRejection};
@@ -95,7 +95,7 @@ pub(crate) enum TransferError {
     #[error("the source holds an older record of the shard")]
     Behind,
     /// This node's record has changed. The caller must start again with the current one.
-    #[error("this node has another record of the shard by now")]
+    #[error("the shard's record has changed on this node")]
     Changed,
     /// The source does not hold the shard. Another node may.
     #[error("the source does not hold the shard")]
@@ -104,7 +104,7 @@ pub(crate) enum TransferError {
     #[error("the source cannot send the shard: {0}")]
     Source(String),
     /// The connection kept failing. The caller can retry later, or use another node.
-    #[error("gave up after {attempts} attempts in a row without any data: {last}")]
+    #[error("gave up after {attempts} consecutive attempts without any data: {last}")]
     Interrupted {
         /// Number of attempts.
         attempts: u32,
@@ -180,13 +180,17 @@ impl Transfers {
         let registry = registry.sub_registry_with_prefix("saturn_node_transfer");
         let mut counter =
             |name: &str, help: &str, counter: &Counter| registry.register(name, help, counter.clone());
-        counter("received_bytes", "Bytes of shards received from other nodes", &transfers.received_bytes);
+        counter(
+            "received_bytes",
+            "Bytes received from other nodes in shard transfers",
+            &transfers.received_bytes,
+        );
         counter(
             "received_samples",
-            "Samples of shards received from other nodes",
+            "Samples received from other nodes in shard transfers",
             &transfers.received_samples,
         );
-        counter("retries", "Transfers of shards that were interrupted and resumed", &transfers.retries);
+        counter("retries", "Shard transfers that were interrupted and resumed", &transfers.retries);
         transfers
     }
 
@@ -356,7 +360,7 @@ impl Pull<'_> {
             from_ms: self.scope.times.as_ref().map_or(0, |times| times.start),
             until_ms: self.scope.times.as_ref().map_or(0, |times| times.end),
         };
-        let timed_out = |_| StreamError::Retryable(format!("no data for {FRAME_TIMEOUT:?}"));
+        let timed_out = |_| StreamError::Retryable(format!("no data for {}", format_duration(FRAME_TIMEOUT)));
         let stream = tokio::time::timeout(FRAME_TIMEOUT, client.stream_shard(request)).await;
         let frames = stream.map_err(timed_out)?.map_err(|status| StreamError::from(&status))?.into_inner();
         self.receive_frames(frames).await
@@ -366,7 +370,7 @@ impl Pull<'_> {
         &mut self,
         mut frames: impl Stream<Item = Result<peer::ShardFrame, Status>> + Unpin,
     ) -> Result<(), StreamError> {
-        let timed_out = |_| StreamError::Retryable(format!("no data for {FRAME_TIMEOUT:?}"));
+        let timed_out = |_| StreamError::Retryable(format!("no data for {}", format_duration(FRAME_TIMEOUT)));
         let retryable = |text: &str| StreamError::Retryable(text.to_owned());
         let (mut windows, mut received_totals) = (Vec::new(), peer::ShardEnd::default());
         loop {
@@ -418,9 +422,7 @@ impl Pull<'_> {
         let size = bytes.len();
         let chunk = decode(move || ExportChunk::from_bytes(&bytes)).await?;
         if chunk.shard != self.shard || self.cursor.is_some_and(|cursor| chunk.next <= cursor) {
-            return Err(StreamError::Retryable(
-                "a frame has another position than the requested one".to_owned(),
-            ));
+            return Err(StreamError::Retryable("a frame is not at the requested position".to_owned()));
         }
         let (next, start) = (chunk.next, chunk.window_start.0);
         let (series, samples) = (chunk.series.len() as u64, samples_of(&chunk));

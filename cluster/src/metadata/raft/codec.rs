@@ -129,7 +129,7 @@ impl ProtoCodec for Entry<Types> {
             Some(Payload::Command(command)) => EntryPayload::Normal(MetaCommand::from_message(command)?),
             Some(Payload::Membership(members)) => EntryPayload::Membership(membership(&members)?),
         };
-        Ok(Self { log_id: log_id(&message.log_id.ok_or_else(|| missing("an entry's place"))?)?, payload })
+        Ok(Self { log_id: log_id(&message.log_id.ok_or_else(|| missing("an entry's log ID"))?)?, payload })
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) fn encode<T: ProtoCodec>(value: &T, metadata_version: &MetadataVersio
 pub(super) fn decode<T: ProtoCodec>(bytes: &[u8]) -> Result<T> {
     let Some(marked) = bytes.strip_prefix(&MAGIC) else {
         return postcard::from_bytes(bytes)
-            .map_err(|error| invalid(format!("invalid metadata of level 0: {error}")));
+            .map_err(|error| invalid(format!("invalid metadata of version 0: {error}")));
     };
     match marked.split_first() {
         Some((&PROTOBUF, message)) => {

@@ -14,7 +14,7 @@ use openraft::raft::{
 };
 use openraft::{AnyError, EmptyNode, OptionalSend, Snapshot, Vote};
 use parking_lot::Mutex;
-use saturn_model::ShardId;
+use saturn_model::{ShardId, format_duration};
 use saturn_proto::peer;
 use saturn_proto::peer::propose_reply::Outcome;
 use saturn_ring::{ClusterId, Liveness, MemberState, NodeId, Placement, ShardRecord};
@@ -117,7 +117,8 @@ impl ControlClient {
             payload: encode(request, &self.metadata_version).into(),
         };
         let call = tokio::time::timeout(timeout, client.raft(message)).await;
-        let reply = call.map_err(|_| CallError::Failed(format!("no answer within {timeout:?}")))?;
+        let reply =
+            call.map_err(|_| CallError::Failed(format!("no response within {}", format_duration(timeout))))?;
         let reply = reply.map_err(|status| CallError::Failed(status.message().to_owned()))?;
         decode(&reply.into_inner().payload).map_err(|e| CallError::Failed(e.to_string()))
     }
@@ -132,8 +133,12 @@ impl ControlClient {
         let mut client = self.client(node).map_err(ProposeError::Unavailable)?;
         let command = encode(command, &self.metadata_version).into();
         let message = peer::ProposeRequest { cluster: self.cluster_bytes(), group: group.0, command };
-        let timed_out =
-            |_| ProposeError::Unavailable(format!("{node}: no answer within {PROPOSE_TIMEOUT:?}"));
+        let timed_out = |_| {
+            ProposeError::Unavailable(format!(
+                "{node}: no response within {}",
+                format_duration(PROPOSE_TIMEOUT)
+            ))
+        };
         let reply =
             tokio::time::timeout(PROPOSE_TIMEOUT, client.propose(message)).await.map_err(timed_out)?;
         let reply = reply.map_err(|s| ProposeError::Unavailable(format!("{node}: {}", s.message())))?;
@@ -162,12 +167,13 @@ impl ControlClient {
         let shard = shard.map(|shard| u32::from(shard.0));
         let message = peer::AskRequest { cluster: self.cluster_bytes(), shard, question: request };
         let reply = tokio::time::timeout(SERVICE_TIMEOUT, client.ask(message)).await;
-        let reply = reply.map_err(|_| unavailable(&format!("no answer within {SERVICE_TIMEOUT:?}")))?;
+        let reply = reply
+            .map_err(|_| unavailable(&format!("no response within {}", format_duration(SERVICE_TIMEOUT))))?;
         match reply.map_err(|status| unavailable(status.message()))?.into_inner().outcome {
             Some(Outcome::Answer(response)) => Ok(response),
             Some(Outcome::Leader(leader)) => Err(ProposeError::NotLeader(NodeId::new(&leader).ok())),
             Some(Outcome::Unavailable(text)) => Err(unavailable(&text)),
-            None => Err(unavailable("an answer of a kind that this version does not know")),
+            None => Err(unavailable("unknown response type; a newer version of saturn may have sent it")),
         }
     }
 
@@ -177,7 +183,8 @@ impl ControlClient {
         let placement = wire::placement_to_bytes(placement);
         let message = peer::PushPlacementRequest { cluster: self.cluster_bytes(), placement };
         let call = tokio::time::timeout(PUSH_ALL_TIMEOUT, client.push_placement(message)).await;
-        let reply = call.map_err(|_| format!("{node}: no answer within {PUSH_ALL_TIMEOUT:?}"))?;
+        let reply =
+            call.map_err(|_| format!("{node}: no response within {}", format_duration(PUSH_ALL_TIMEOUT)))?;
         reply.map(drop).map_err(|status| format!("{node}: {}", status.message()))
     }
 
@@ -195,7 +202,8 @@ impl ControlClient {
             record: Some(wire::record_message(record)),
         };
         let call = tokio::time::timeout(PUSH_TIMEOUT, client.push_record(message)).await;
-        let reply = call.map_err(|_| format!("{node}: no answer within {PUSH_TIMEOUT:?}"))?;
+        let reply =
+            call.map_err(|_| format!("{node}: no response within {}", format_duration(PUSH_TIMEOUT)))?;
         reply.map(drop).map_err(|status| format!("{node}: {}", status.message()))
     }
 }

@@ -167,7 +167,7 @@ impl StateMachine {
 /// entry.
 fn apply_store_command(command: StoreCommand, term: u64, changes: &mut Vec<GroupLogChange>) -> CommandResult {
     if command.term != term {
-        let rejection = Some("another node has led the Raft group meanwhile".to_owned());
+        let rejection = Some("the leader of the Raft group has changed".to_owned());
         return CommandResult { rejection, record: None };
     }
     changes.extend(command.entries.into_iter().map(|row| GroupLogChange::StoreEntry(row.key, row.value)));

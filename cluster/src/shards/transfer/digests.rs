@@ -139,7 +139,7 @@ impl Transfers {
         };
         let windows: Option<WindowDigests> = reply.windows.into_iter().map(digest).collect();
         let windows =
-            windows.ok_or_else(|| broken("a digest in the answer is not 32 bytes long".to_owned()))?;
+            windows.ok_or_else(|| broken("a digest in the response is not 32 bytes long".to_owned()))?;
         let day = |peer::DayDigest { start_ms, counts, downsampled, raw }| {
             (TimestampMs(start_ms), DayDigest { counts, downsampled, raw })
         };

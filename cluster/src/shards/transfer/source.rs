@@ -147,7 +147,8 @@ impl TransferSource {
     }
 
     fn permit(&self) -> Result<Permit, Status> {
-        let busy = || format!("this node already sends or compares {STREAMS_MAX} shards: try again later");
+        let busy =
+            || format!("this node is already sending or comparing {STREAMS_MAX} shards: try again later");
         let concurrency = Arc::clone(&self.permits).try_acquire_owned();
         let concurrency = concurrency.map_err(|_| Status::resource_exhausted(busy()))?;
         let memory = self.memory.reserve(STREAM_BYTES);

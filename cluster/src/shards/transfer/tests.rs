@@ -496,7 +496,7 @@ async fn a_pull_can_be_cancelled_and_gives_up_on_a_source_that_is_gone() {
     let nobody = TcpListener::bind("127.0.0.1:0").await.expect("bound").local_addr().expect("bound");
     let gone = pull(&transfers(b, nobody, None)).await.expect_err("nobody is there");
     let text = gone.to_string();
-    assert!(text.starts_with("gave up after 8 attempts in a row without any data: "), "{text}");
+    assert!(text.starts_with("gave up after 8 consecutive attempts without any data: "), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -519,10 +519,10 @@ async fn damaged_oversized_or_missing_frames_are_rejected() {
             "a chunk has 1048577 bytes, over the limit of 1048576",
         ),
         (vec![Part::Notes(bytes::Bytes::from_static(b"?"))], "1 bytes are too few for a chunk"),
-        (vec![samples(of_another.to_bytes())], "a frame has another position than the requested one"),
+        (vec![samples(of_another.to_bytes())], "a frame is not at the requested position"),
         (
             vec![samples(good.to_bytes()), samples(good.to_bytes())],
-            "a frame has another position than the requested one",
+            "a frame is not at the requested position",
         ),
         (vec![samples(good.to_bytes())], "the stream ended before its last frame"),
         (vec![samples(good.to_bytes()), Part::End(peer::ShardEnd::default())], "the source reports"),

@@ -34,7 +34,7 @@ pub(super) fn change(message: ChangeKey) -> Result<(String, KeyChange)> {
         Some(Change::Revoke(_)) => KeyChange::Revoke,
         Some(Change::Set(set)) => KeyChange::Set(settings(set.values, set.unset)),
         None => {
-            return Err(invalid("unknown change of a key; a newer version of saturn may have written it"));
+            return Err(invalid("unknown API key change; a newer version of saturn may have written it"));
         }
     };
     Ok((message.id, change))

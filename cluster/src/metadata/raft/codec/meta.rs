@@ -196,9 +196,7 @@ fn cluster_command(message: ClusterMessage) -> Result<ClusterCommand> {
             MemberChange::SetReplicationFactor(narrow_number(factor, "replication factor")?)
         }
         None => {
-            return Err(invalid(
-                "unknown change of the member list; a newer version of saturn may have written it",
-            ));
+            return Err(invalid("unknown membership change; a newer version of saturn may have written it"));
         }
     };
     Ok(ClusterCommand { at_ms: message.at_ms, change })
@@ -245,7 +243,7 @@ fn shard_command(message: ShardMessage) -> Result<ShardCommand> {
             digest: digest(&message.digest)?,
         },
         None => {
-            return Err(invalid("unknown command to a shard; a newer version of saturn may have written it"));
+            return Err(invalid("unknown shard command; a newer version of saturn may have written it"));
         }
     })
 }
