@@ -85,8 +85,8 @@ impl fmt::Display for WaitReason {
             Self::ForBootstrapNode(id) => write!(f, "waiting for {id} to form the cluster"),
             Self::ForMembers { alive, wanted } => write!(
                 f,
-                "waiting for members: {alive} of {wanted} are alive (check --cluster.join, --cluster.expect, \
-                 --cluster.secret-file and the network)"
+                "waiting for members: {alive} of {wanted} are alive; check --cluster.join, \
+                 --cluster.expect, --cluster.secret-file and the network (err-saturn-waiting-for-members)"
             ),
             Self::ForStragglers => write!(f, "waiting a few seconds for the other nodes of --cluster.join"),
             Self::ForGossip(member) => write!(f, "waiting for gossip from {}", member.id),
@@ -147,14 +147,14 @@ pub fn check_formation_proposal(
     }
     let alive = || view.members.iter().filter(|state| state.liveness == Liveness::Alive);
     if let Some(holder) = alive().find(|state| state.placement_version > Some(0)) {
-        return Err(format!("{me} knows that {} already belongs to a cluster", holder.member.id));
+        return Err(format!("{me} reports that {} already belongs to a cluster", holder.member.id));
     }
     if let Some(unknown) = alive().find(|state| !members.contains(&state.member.id)) {
-        return Err(format!("{me} also knows {}", unknown.member.id));
+        return Err(format!("{me} also sees the member {}", unknown.member.id));
     }
     match bootstrap_node(view) {
         Some(bootstrap) if bootstrap == candidate => Ok(()),
-        _ => Err(format!("{me} does not know {candidate} as the first of the live members")),
+        _ => Err(format!("{me} does not accept {candidate} as the bootstrap node")),
     }
 }
 

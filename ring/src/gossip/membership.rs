@@ -242,7 +242,7 @@ impl Membership {
         }
         self.left = true;
         if let Err(error) = self.foca.leave_cluster(&mut self.runtime) {
-            tracing::debug!(%error, "cannot tell the cluster that this node leaves");
+            tracing::debug!(%error, "cannot notify the cluster that this node is leaving");
         }
         self.drain_runtime(now, out);
     }
@@ -492,7 +492,7 @@ impl Membership {
         self.rejoined_at = Some(now);
         let identity = Identity { boot, member: self.foca.identity().member.clone() };
         if let Err(error) = self.foca.change_identity(identity, &mut self.runtime) {
-            tracing::debug!(%error, "cannot tell the members this node's new identity");
+            tracing::debug!(%error, "cannot announce this node's new identity");
         }
         self.connected = false;
         self.hello_at = now;

@@ -121,7 +121,7 @@ mod shared {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     /// There are fewer nodes than replicas.
-    #[error("{nodes} nodes are too few for {replication_factor} replicas on different nodes")]
+    #[error("cannot place {replication_factor} replicas on only {nodes} nodes")]
     TooFewNodes {
         /// Number of nodes that can hold shards.
         nodes: usize,
@@ -132,7 +132,7 @@ pub enum PlacementError {
     #[error("a placement needs at least one shard and one replica")]
     Empty,
     /// Two members have the same id.
-    #[error("two nodes are called {id}")]
+    #[error("two nodes have the ID {id}")]
     DuplicateMember {
         /// The duplicate id.
         id: NodeId,
@@ -242,7 +242,7 @@ fn check_record(record: &ShardRecord) -> Result<(), &'static str> {
         return Err("it has no slots, or too many");
     }
     if record.moving.as_ref().is_some_and(|moving| usize::from(moving.slot) >= record.slots.len()) {
-        return Err("the slot that moves does not exist");
+        return Err("the moving slot does not exist");
     }
     Ok(())
 }

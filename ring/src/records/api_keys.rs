@@ -132,10 +132,10 @@ pub enum KeyChange {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum KeyError {
     /// No key has this id.
-    #[error("there is no key {0}: it may be revoked")]
+    #[error("API key {0} not found; it may have been revoked")]
     NoSuchKey(String),
     /// The cluster has the maximum number of keys.
-    #[error("the cluster has {KEYS_MAX} keys, which is the most: revoke those that nobody uses")]
+    #[error("the cluster has reached the limit of {KEYS_MAX} API keys: revoke unused keys")]
     TooMany,
 }
 

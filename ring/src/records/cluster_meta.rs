@@ -136,16 +136,16 @@ pub const REPLICATION_FACTORS: [u8; 3] = [1, 3, 5];
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum MemberError {
     /// The node is not a member.
-    #[error("there is no member {0}")]
+    #[error("{0} is not a member of the cluster")]
     NoSuchMember(NodeId),
     /// The node's data directory is not the one in the member list.
     #[error(
-        "the cluster knows {0} with a data directory of another generation: start {0} with that directory, or with an empty \
-         one if it is lost"
+        "{0} is registered with a data directory of another generation: start {0} with that directory, or \
+         with an empty one if it is lost"
     )]
     OtherGeneration(NodeId),
     /// The shards would have fewer nodes than replicas.
-    #[error("only {left} nodes would hold shards, too few for {replication_factor} replicas of each")]
+    #[error("only {left} nodes would hold shards, too few for a replication factor of {replication_factor}")]
     TooFewNodes {
         /// Number of nodes that would hold shards.
         left: usize,

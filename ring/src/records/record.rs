@@ -142,8 +142,8 @@ pub enum MoveError {
     NotCovered,
     /// Too many deletions are waiting for a replica, which must come back or be replaced.
     #[error(
-        "{DELETIONS_MAX} deletions already wait for a replica that has not applied them: bring that \
-             node back, or replace it"
+        "{DELETIONS_MAX} deletions are already waiting for a replica that has not applied them: bring that \
+         node back, or replace it"
     )]
     TooManyDeletions,
     /// A node that has not carried out a deletion would bring its samples back.
