@@ -36,7 +36,7 @@ pub(crate) async fn count<P: Peers>(
     let pending = |(shard, record)| {
         let candidates = preference_order(shard, record, &core.me, |node| core.peers.is_alive(node));
         let candidates = candidates.into_iter().rev().map(|(node, _)| node).collect();
-        (shard, PendingShard { epoch: record.epoch, candidates, reason: "was not asked".into() })
+        (shard, PendingShard { epoch: record.epoch, candidates, reason: "not queried".into() })
     };
     let read = core.tenant(tenant).0.read_shards.clone();
     let shards = (0..).map(ShardId).zip(&placement.shards).filter(|(shard, _)| read.contains(*shard));

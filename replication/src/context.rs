@@ -90,8 +90,8 @@ impl<P: Peers> CoordinatorContext<P> {
                 tracing::info!(%shard, ?adoption, "a replica holds a newer record of a shard");
                 Ok(adoption)
             }
-            Ok(Err(error)) => Err(format!("cannot adopt its newer record: {error}")),
-            Err(error) => Err(format!("cannot adopt its newer record: {error}")),
+            Ok(Err(error)) => Err(format!("cannot adopt the replica's newer record: {error}")),
+            Err(error) => Err(format!("cannot adopt the replica's newer record: {error}")),
         }
     }
 

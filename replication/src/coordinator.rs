@@ -107,7 +107,8 @@ impl<P: Peers> Coordinator<P> {
         let result = compare::select(&self.core, (selection, series_max), budget, freshness).await?;
         if result.value.len() > series_max {
             let reason = format!(
-                "the selection matches {} series, over the limit of {series_max} (tenant setting query_series_max)",
+                "the selection matches {} series, over the limit of {series_max} (tenant setting \
+                 query_series_max) (err-saturn-query-series-limit)",
                 result.value.len()
             );
             return Err(ReadError::TooManySeries { reason });

@@ -77,26 +77,27 @@ impl Metrics {
         let metrics = Self::default();
         let name = |name: &str| format!("saturn_replication_{name}");
         registry.register(name("writes"), "Writes by result", metrics.writes.clone());
-        let help = "Series sent again to a replica that did not know their labels";
+        let help = "Series resent to a replica that did not have their labels";
         registry.register(name("resent_series"), help, metrics.resent_series.clone());
-        let help = "Batches that a replica refused, and requests that failed, by reason";
+        let help = "Batches that a replica rejected and replica requests that failed, by reason";
         registry.register(name("append_errors"), help, metrics.append_errors.clone());
-        let help = "Requests to slow replicas abandoned after the write was answered";
+        let help = "Requests to slow replicas that were abandoned after the write completed";
         registry.register(name("background_drops"), help, metrics.background_drops.clone());
-        let help = "Writes that waited for a replica that was busy with writes of its own clients";
+        let help = "Writes that waited for a replica that was busy with writes from its own clients";
         registry.register(name("held_writes"), help, metrics.held_writes.clone());
-        registry.register(name("reads"), "Reads over all shards", metrics.reads.clone());
-        let help = "Reads that asked more replicas because the first ones were slow";
+        registry.register(name("reads"), "Reads across all shards", metrics.reads.clone());
+        let help = "Hedged reads, which queried additional replicas because the first ones were slow";
         registry.register(name("hedged_reads"), help, metrics.hedged_reads.clone());
         let help = "Reads with at least one shard without a quorum";
         registry.register(name("incomplete_reads"), help, metrics.incomplete_reads.clone());
-        let help = "Series that were read from several replicas because these had different samples";
+        let help = "Series read from several replicas because their samples differed";
         registry.register(name("differing_series"), help, metrics.differing_series.clone());
-        let help = "Shards of which another replica had the same samples by the hashes of its windows, and read none";
+        let help =
+            "Shard reads that a replica skipped because its window hashes matched those of another replica";
         registry.register(name("unread_shards"), help, metrics.unread_shards.clone());
-        let help = "Duration of writes, until they reached a quorum or failed";
+        let help = "Duration of writes until they reached a quorum or failed";
         registry.register(name("write_duration_seconds"), help, metrics.write_duration.0.clone());
-        let help = "Duration of reads, until the replicas answered; without merging";
+        let help = "Duration of reads until the replicas responded, excluding the merge";
         registry.register(name("read_duration_seconds"), help, metrics.read_duration.0.clone());
         // `increase` misses the first event of a counter that was not 0 before.
         for (family, label, values) in [

@@ -65,7 +65,7 @@ pub enum AdoptError {
     #[error("the newer placement is invalid")]
     Invalid(#[from] PlacementError),
     /// There is no such shard.
-    #[error("there is no shard {0}")]
+    #[error("shard {0} does not exist")]
     NoSuchShard(ShardId),
     /// The placement could not be stored.
     #[error("cannot store the newer placement")]

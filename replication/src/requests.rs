@@ -261,7 +261,7 @@ pub enum PeerError {
     #[error("{0}")]
     Failed(String),
     /// Reading the response was stopped, because the query would exceed its budget.
-    #[error("stopped reading the answer: {0}")]
+    #[error("stopped reading the response: {0}")]
     OverBudget(OverBudget),
 }
 

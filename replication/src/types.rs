@@ -70,7 +70,7 @@ pub struct ListBounds<'a> {
 pub enum WriteError {
     /// Some shards have no quorum, so it is unknown whether their series are stored. The client should retry.
     #[error(
-        "{} shards of the request have no quorum; send the request again (shard {}: {})",
+        "{} shards of the request have no quorum; retry the request (shard {}: {}) (err-saturn-write-quorum)",
         missing.len(),
         missing.first().map_or(ShardId(0), |first| first.shard),
         missing.first().map_or("", |first| first.reason.as_str())

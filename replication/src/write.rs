@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use saturn_model::{ShardBatch, ShardId};
+use saturn_model::{ShardBatch, ShardId, format_duration};
 use saturn_ring::{Epoch, NodeId, ShardRecord};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -120,7 +120,7 @@ async fn write_shards<P: Peers>(
     for write in &*shards {
         let shard = write.batch.shard;
         let Some(record) = placement.record(shard) else {
-            let missing = unstored(shard, "there is no such shard".into());
+            let missing = unstored(shard, "the shard does not exist".into());
             return Err(WriteError::NoQuorum { missing: vec![missing] });
         };
         records.push(record);
@@ -132,7 +132,7 @@ async fn write_shards<P: Peers>(
     let shared = WriteContext { core: Arc::clone(core), shards, labels, reports, completed };
     shared.send(records.into_iter().enumerate());
     let mut restarts = vec![0; shared.shards.len()];
-    let mut no_response = "has not answered yet".to_owned();
+    let mut no_response = "has not responded yet".to_owned();
     let mut backpressure_until = None;
     loop {
         let until = match tracker.state() {
@@ -150,7 +150,7 @@ async fn write_shards<P: Peers>(
             () = tokio::time::sleep_until(until) => None,
         };
         let Some(ReplicaReport { node, batches }) = report else {
-            no_response = format!("no answer within {:?}", core.settings.write_timeout);
+            no_response = format!("no response within {}", format_duration(core.settings.write_timeout));
             break;
         };
         for BatchResult { index, epoch, outcome } in batches {
@@ -237,7 +237,7 @@ impl<P: Peers> WriteContext<P> {
             let replies = match self.core.peers.append(node, request).await {
                 Ok(replies) if replies.len() == items.len() => replies,
                 Ok(_) => {
-                    let error = PeerError::Failed("its answer does not match the request".into());
+                    let error = PeerError::Failed("its response does not match the request".into());
                     return self.fail(node, items, &error).await;
                 }
                 Err(error) => return self.fail(node, items, &error).await,
@@ -321,7 +321,7 @@ impl<P: Peers> WriteContext<P> {
         let series = item.batch.series_count();
         let ascending = unknown.windows(2).all(|pair| pair[0] < pair[1]);
         if !ascending || unknown.last().is_some_and(|last| *last as usize >= series) {
-            return Err((item, "asks for labels of series that are not in the batch".to_owned()));
+            return Err((item, "requested labels of series that are not in the batch".to_owned()));
         }
         self.core.metrics.resent_series.inc_by(unknown.len() as u64);
         let (batch, index) = (Arc::clone(&item.batch), item.index);
@@ -331,7 +331,7 @@ impl<P: Peers> WriteContext<P> {
         });
         match subset.await {
             Ok(batch) => Ok(PendingBatch { batch: Arc::new(batch), labelled: true, ..item }),
-            Err(error) => Err((item, format!("cannot read the labels that it asks for: {error}"))),
+            Err(error) => Err((item, format!("cannot read the labels that it requested: {error}"))),
         }
     }
 

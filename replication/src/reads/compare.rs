@@ -381,7 +381,7 @@ fn build_read<P: Peers>(
                     let digests = Digests { from_ms, series: series.into_iter().collect() };
                     Ok(copy(shard, ReplicaData::Digests(node.clone(), digests)))
                 }
-                _ => Err(ShardRejection::Failed("answered something else than digests".into())),
+                _ => Err(ShardRejection::Failed("unexpected response: expected digests".into())),
             };
             let (sent, compared, (), ()) = tokio::join!(
                 sending,
@@ -496,7 +496,7 @@ async fn fetch_differing<P: Peers>(
     let count = differing.0.values().map(|(_, only)| only.len() as u64).sum();
     core.metrics.differing_series.inc_by(count);
     let calls = differing.0.into_iter().map(|(node, (shards, only))| {
-        let span = tracing::info_span!("read what differs", %node, series = only.len());
+        let span = tracing::info_span!("read differing series", %node, series = only.len());
         let (shards, only) = (shards.into_iter().collect(), Some(Arc::new(only)));
         let request =
             SelectRequest { selection: selection.clone(), shards, members_version, series_max, only };

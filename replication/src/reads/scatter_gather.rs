@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use saturn_model::{Footprint, LimitedList, OverBudget, Selection, SeriesColumns, ShardId};
+use saturn_model::{Footprint, LimitedList, OverBudget, Selection, SeriesColumns, ShardId, format_duration};
 use saturn_ring::{Epoch, NodeId};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -285,7 +285,7 @@ pub(super) async fn gather<P: Peers, T: Send + 'static>(
     if let Some(position) = query.position {
         position.record_nodes(progress.responders().clone());
     }
-    Ok(progress.finish(&format!("no answer within {:?}", settings.read_timeout)))
+    Ok(progress.finish(&format!("no response within {}", format_duration(settings.read_timeout))))
 }
 
 /// Calls one replica. If its placement is older, it receives this node's placement and is called once more.
@@ -357,9 +357,12 @@ async fn handle_event<P: Peers, T: Send + 'static>(
         CallEvent::Ended { error: Some(PeerError::OverBudget(over)), .. } => return Err(over.into()),
         CallEvent::Ended { node, unanswered, error } => {
             if let Some(error) = &error {
-                tracing::debug!(%node, %error, shards = unanswered.len(), "a replica did not answer a read");
+                tracing::debug!(
+                    %node, %error, shards = unanswered.len(),
+                    "a replica did not respond to a read"
+                );
             }
-            let omitted = || "left the shard out of its answer".to_owned();
+            let omitted = || "omitted the shard from its response".to_owned();
             let reason = error.map_or_else(omitted, |error| error.to_string());
             unanswered
                 .into_iter()

@@ -133,7 +133,7 @@ async fn unresponsive_replicas_time_out() {
     let result = select(&env).await;
     assert_eq!((missing_shards(&result), start.elapsed().as_secs()), (usize::from(SHARDS), 30));
     let Completeness::Partial { missing } = &result.completeness else { panic!("complete") };
-    assert_eq!(missing[0].reason, "2 of its replicas: no answer within 30s");
+    assert_eq!(missing[0].reason, "2 of its replicas: no response within 30s");
 }
 
 #[tokio::test(start_paused = true)]
@@ -305,7 +305,8 @@ async fn too_many_series_are_an_error() {
         .select(&everything(), 99, &unlimited(), Freshness::default())
         .await
         .expect_err("over the limit");
-    let text = "the selection matches 100 series, over the limit of 99 (tenant setting query_series_max)";
+    let text = "the selection matches 100 series, over the limit of 99 (tenant setting query_series_max) \
+                (err-saturn-query-series-limit)";
     assert_eq!(error.to_string(), text);
     env.cluster.with("b", |replica| replica.too_many = true);
     let error = env

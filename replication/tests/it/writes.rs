@@ -73,7 +73,7 @@ async fn unresponsive_majority_times_out() {
     }
     let start = Instant::now();
     let error = env.write(SERIES, 1, 1.0).await.expect_err("no quorum");
-    assert!(error.contains("no answer within 9s"), "{error}");
+    assert!(error.contains("no response within 9s"), "{error}");
     assert_eq!(start.elapsed().as_secs(), 9);
 }
 
@@ -174,7 +174,7 @@ async fn invalid_reply_counts_as_failure() {
     env.write(SERIES, 1, 1.0).await.expect("the others suffice");
     env.cluster.kill("c");
     let error = env.write(SERIES, 2, 1.0).await.expect_err("no quorum");
-    assert!(error.contains("asks for labels of series that are not in the batch"), "{error}");
+    assert!(error.contains("requested labels of series that are not in the batch"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
