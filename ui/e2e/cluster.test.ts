@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { newSession, type BrowserSession } from './browser';
 
 async function signIn({ page }: BrowserSession, key: string): Promise<void> {
-  await page.getByLabel('API key, or password').fill(key);
+  await page.getByLabel('API key or password').fill(key);
   await page.getByRole('button', { name: 'Sign in', exact: true }).click();
   await page.getByRole('link', { name: 'Explore' }).waitFor();
 }
@@ -13,20 +13,20 @@ test('a read-only key shows data and hides the controls that need other scopes',
   const { page, open, close } = session;
   await open('');
   await signIn(session, 'saturn_00000000_wrong');
-  await page.getByText('Saturn does not know this key').waitFor();
+  await page.getByText('Invalid API key').waitFor();
   await signIn(session, process.env.READ_KEY ?? '');
   await open('explore?q=up');
   await page.getByRole('img', { name: /Graph of/ }).waitFor();
-  expect(await page.getByRole('button', { name: 'Make an alert' }).count()).toBe(0);
+  expect(await page.getByRole('button', { name: 'Create alert rule' }).count()).toBe(0);
   await open('alerts/rules');
   await page.getByRole('textbox', { name: 'Filter the rules' }).waitFor();
   expect(await page.getByRole('button', { name: 'New group' }).count()).toBe(0);
   await open('dashboards');
   expect(await page.getByRole('button', { name: 'New', exact: true }).count()).toBe(0);
   await open('tenants');
-  expect(await page.getByRole('link', { name: 'Keys' }).count()).toBe(0);
+  expect(await page.getByRole('link', { name: 'API keys' }).count()).toBe(0);
   await open('cluster');
-  await page.getByText('Whoever may read all tenants sees the cluster').waitFor();
+  await page.getByText('Viewing the cluster requires read access to all tenants').waitFor();
   await close();
 });
 
@@ -36,10 +36,10 @@ test('an operator reviews the plan and drains a node', async () => {
   await open('');
   await signIn(session, process.env.ADMIN_KEY ?? '');
   await open('cluster');
-  await page.getByRole('button', { name: 'Change node-4' }).click();
+  await page.getByRole('button', { name: 'Actions for node-4' }).click();
   await page.getByRole('button', { name: /^Drain/ }).click();
   const dialog = page.getByRole('dialog', { name: 'Drain node-4' });
-  await dialog.getByText(/replicas of shards move/).waitFor();
+  await dialog.getByText(/shard replicas will move/).waitFor();
   await dialog.getByRole('button', { name: 'Drain node-4' }).click();
   await page.getByRole('row', { name: /node-4.*draining.* 0 / }).waitFor({ timeout: 90_000 });
   await close();

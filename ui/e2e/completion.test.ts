@@ -25,7 +25,7 @@ test('autocompletion stays fast with a million metric names', async () => {
     times.push(Date.now() - typedAt);
     await page.keyboard.press('Escape');
   }
-  console.log(`the page was there after ${loadMs} ms; completions after ${times.join(', ')} ms`);
+  console.log(`the page loaded in ${loadMs} ms; completions after ${times.join(', ')} ms`);
   expect(Math.max(...times)).toBeLessThan(1500);
   await close();
 });

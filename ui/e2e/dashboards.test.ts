@@ -11,7 +11,7 @@ test('a dashboard is created, arranged by keyboard, saved, edited and restored',
     ['Requests', 'sum(rate(http_requests_total[1m]))'],
     ['Nodes', 'sum(up)'],
   ] as const) {
-    await page.getByRole('button', { name: 'Panel', exact: true }).click();
+    await page.getByRole('button', { name: 'Add panel', exact: true }).click();
     const dialog = page.getByRole('dialog', { name: 'New panel' });
     await dialog.getByLabel('Title').fill(title);
     await dialog.getByRole('textbox', { name: 'Query 1', exact: true }).click();
@@ -40,7 +40,7 @@ test('a dashboard is created, arranged by keyboard, saved, edited and restored',
   await page.getByRole('textbox', { name: 'Title' }).press('Tab');
   await page.getByRole('button', { name: 'Save' }).click();
   await page.getByRole('heading', { name: 'Something else' }).waitFor();
-  await page.getByRole('button', { name: 'More about this dashboard' }).click();
+  await page.getByRole('button', { name: 'More dashboard actions' }).click();
   await page.getByRole('button', { name: 'Versions …' }).click();
   await page.getByRole('button', { name: / by / }).nth(1).click();
   await page.getByRole('button', { name: 'Save' }).click();

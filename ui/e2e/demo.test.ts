@@ -8,22 +8,22 @@ test(
   async () => {
     const { page, open } = await newSession();
     await open('');
-    await page.getByRole('heading', { name: 'A small shop, watched by three nodes' }).waitFor();
-    const slow = page.getByRole('button', { name: 'Make payments slow' });
-    await slow.or(page.getByRole('button', { name: 'Repair the payments' })).waitFor();
+    await page.getByRole('heading', { name: 'Demo: a web shop monitored by three nodes' }).waitFor();
+    const slow = page.getByRole('button', { name: 'Slow down payments' });
+    await slow.or(page.getByRole('button', { name: 'Fix payments' })).waitFor();
     if (await slow.isVisible()) await slow.click();
-    await page.getByRole('button', { name: 'Repair the payments' }).waitFor({ timeout: 90_000 });
+    await page.getByRole('button', { name: 'Fix payments' }).waitFor({ timeout: 90_000 });
     await page.getByRole('log').getByText('CheckoutsFail').first().waitFor({ timeout: 90_000 });
 
     await page.getByRole('button', { name: 'Stop demo-1' }).click();
-    await page.getByText(/starts again in \d+ s/).waitFor();
+    await page.getByText(/restarts in \d+ s/).waitFor();
     // The demo's URL keeps working, and query results stay complete.
     for (let attempt = 0; attempt < 5; attempt += 1) {
       await page.waitForTimeout(1000);
-      expect(await page.getByText('answers are complete').count()).toBeGreaterThan(0);
+      expect(await page.getByText('query results are complete').count()).toBeGreaterThan(0);
     }
 
-    await page.getByRole('link', { name: 'See who is told' }).click();
+    await page.getByRole('link', { name: 'View alerts' }).click();
     const row = page.getByRole('row', { name: /firing.*CheckoutsFail/ });
     await row.waitFor();
     // The explanation runs two queries for each evaluation in the time range.
@@ -35,7 +35,7 @@ test(
       await page.waitForResponse(/api\/v1\/rules/, { timeout: 60_000 });
       await route.continue();
     });
-    await row.getByRole('button', { name: 'Why?' }).click();
+    await row.getByRole('button', { name: 'Explain' }).click();
     await page
       .getByRole('dialog')
       .getByText(/is > 0.05|> 0.05/)
@@ -49,14 +49,14 @@ test(
     await page.getByRole('row', { name: /Ada.*CheckoutsFail/ }).waitFor();
     await row.getByRole('button', { name: 'Silence' }).click();
     const dialog = page.getByRole('dialog', { name: 'Silence' });
-    await dialog.getByText('1 alert that fires now is meant').waitFor();
-    await dialog.getByLabel('Why').fill('We know');
+    await dialog.getByText('Matches 1 firing alert').waitFor();
+    await dialog.getByLabel('Comment').fill('We know');
     await dialog.getByRole('button', { name: 'Silence' }).click();
     await page.getByRole('row', { name: /silenced.*CheckoutsFail/ }).waitFor();
     await open('alerts/silences');
     await page
       .getByRole('row', { name: /active.*We know/ })
-      .getByRole('button', { name: 'End' })
+      .getByRole('button', { name: 'Expire' })
       .click();
     await page.getByRole('row', { name: /expired.*We know/ }).waitFor();
     await open('alerts/history');
@@ -70,15 +70,15 @@ test(
 test('an alert is created from a graph after a preview of the last week', async () => {
   const { page, open, close } = await newSession();
   await open('explore?q=sum by (service) (rate(http_requests_total[1m]))&from=now-3h');
-  await page.getByRole('button', { name: 'Make an alert' }).click();
-  const dialog = page.getByRole('dialog', { name: 'Make an alert' });
-  await dialog.getByLabel('the limit').fill('1');
+  await page.getByRole('button', { name: 'Create alert rule' }).click();
+  const dialog = page.getByRole('dialog', { name: 'Create alert rule' });
+  await dialog.getByLabel('Threshold').fill('1');
   await dialog.getByText(/It would have fired \d+ times/).waitFor();
   await dialog.getByLabel('Name', { exact: true }).fill('Busy');
-  await dialog.getByRole('button', { name: 'Make the alert' }).click();
+  await dialog.getByRole('button', { name: 'Create rule' }).click();
   const group = page.locator('section', { has: page.getByRole('heading', { name: 'alerts / Busy' }) });
-  await group.getByRole('button', { name: 'Change' }).click();
-  const text = page.getByLabel('Rules, as in a rule file');
+  await group.getByRole('button', { name: 'Edit' }).click();
+  const text = page.getByLabel('Rule group (YAML)');
   await expect.poll(() => text.inputValue()).toContain('alert: Busy');
   await text.fill((await text.inputValue()).replace('alert: Busy', 'alert: VeryBusy'));
   await page.getByRole('button', { name: 'Save' }).click();

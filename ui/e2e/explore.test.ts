@@ -35,15 +35,12 @@ test('a user graphs a query, zooms in and shares the link', async () => {
   await rangeResponse;
   await page.getByText('…').waitFor({ state: 'detached' });
 
-  const [shared, values] = [
-    page.url(),
-    await page.getByRole('group', { name: 'Values of the series' }).innerText(),
-  ];
+  const [shared, values] = [page.url(), await page.getByRole('group', { name: 'Series values' }).innerText()];
   await page.goto('about:blank');
   await page.goto(shared);
   await graph.waitFor();
   await page.getByText('…').waitFor({ state: 'detached' });
-  expect(await page.getByRole('group', { name: 'Values of the series' }).innerText()).toBe(values);
+  expect(await page.getByRole('group', { name: 'Series values' }).innerText()).toBe(values);
   await close();
 });
 
@@ -72,11 +69,11 @@ test('a query is shown as a heatmap, a table and statistics', async () => {
   const { page, open, close } = await newSession();
   await open('explore?q=sum by (le) (rate(http_request_duration_seconds_bucket[1m]))');
   await page.getByRole('button', { name: 'Heatmap' }).click();
-  await page.getByRole('img', { name: /Heatmap of \d+ ranges/ }).waitFor();
+  await page.getByRole('img', { name: /Heatmap of \d+ buckets/ }).waitFor();
   await page.getByRole('button', { name: 'Table' }).click();
   await page.getByRole('cell', { name: '{le="+Inf"}' }).waitFor();
-  await page.getByRole('button', { name: 'What it read' }).click();
-  await page.getByText('Where the time went').waitFor();
+  await page.getByRole('button', { name: 'Query stats' }).click();
+  await page.getByText('Query trace').waitFor();
   await close();
 });
 
@@ -107,7 +104,7 @@ test('a keyboard user finds a metric and graphs it', async () => {
   await page.keyboard.press('c');
   await page.getByRole('heading', { name: 'Cluster' }).waitFor();
   await page.keyboard.press('?');
-  await page.getByRole('dialog', { name: 'Keys' }).waitFor();
+  await page.getByRole('dialog', { name: 'Keyboard shortcuts' }).waitFor();
   await page.keyboard.press('Escape');
   await close();
 });

@@ -40,7 +40,7 @@ test(
     for (const { title } of dashboards) {
       const imported = page.getByRole('region', { name: title, exact: true });
       await imported.getByRole('button', { name: 'Save' }).click();
-      await imported.getByRole('link', { name: 'Open it' }).waitFor();
+      await imported.getByRole('link', { name: 'Open' }).waitFor();
     }
     for (const { title } of dashboards) {
       await open('dashboards');
@@ -61,7 +61,7 @@ test(
       for (let index = 0; index < count; index += 1) {
         const { label, alerts, text } = await panels.nth(index).evaluate(readLoadedPanel, ACTION_TIMEOUT_MS);
         expect(alerts, `${title}: ${label}`).toEqual([]);
-        expect(text).not.toContain('Saturn has no panel');
+        expect(text).not.toContain('Unsupported panel type');
       }
       const drawn = await page.locator('.grid .uplot').count();
       console.log(`${title}: ${count} panels, ${drawn} graphs`);

@@ -53,13 +53,13 @@
 <svelte:window onkeydown={handleKeydown} />
 
 <div class="frame">
-  <nav aria-label="Pages">
+  <nav aria-label="Main navigation">
     <a
       class="skip"
       href={location.hash}
       onclick={(event) => (event.preventDefault(), document.querySelector('main')?.focus())}
     >
-      Skip to the page
+      Skip to content
     </a>
     <a class="brand" href={link('')}><img src={icon} alt="" width="26" height="26" /> <span>Saturn</span></a>
     {#each PAGES as { path, name, icon: Icon } (path)}
@@ -89,8 +89,8 @@
             {#key `${currentTenant()} ${session.credential}`}<Content />{/key}
           {:catch error}
             <Notice kind="bad">
-              This page did not load: {describeError(error)}. Saturn may have been updated: load the page
-              again.
+              Failed to load this page: {describeError(error)}. Saturn may have been upgraded. Reload the
+              page.
             </Notice>
           {/await}
         {/key}

@@ -30,12 +30,12 @@
 <Dialog title="Acknowledge {alert.labels.alertname}" {onclose}>
   <form class="stack" onsubmit={submit}>
     <p>
-      Everybody sees that you take care. Saturn does not repeat its messages meanwhile, and tells when it is
-      over.
+      Acknowledging shows others that you are handling the alert and pauses repeat notifications. The resolved
+      notification is still sent.
     </p>
     <label class="field">Your name <input bind:value={by} autocomplete="name" /></label>
-    <label class="field">What you do <input bind:value={comment} /></label>
-    <label class="field">For <input bind:value={duration} required /></label>
+    <label class="field">Comment <input bind:value={comment} /></label>
+    <label class="field">Duration <input bind:value={duration} required /></label>
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <button class="primary">Acknowledge</button>
   </form>

@@ -17,7 +17,7 @@
     notified: ['notified', 'accent'],
     notification_failed: ['notification failed', 'bad'],
     silenced: ['silenced', ''],
-    silence_ended: ['silence ended', ''],
+    silence_ended: ['silence expired', ''],
     acknowledged: ['acknowledged', 'accent'],
   };
   const ROWS_MAX = 500;
@@ -57,9 +57,9 @@
       </table>
     </ScrollArea>
     {#if events.length > ROWS_MAX}<p class="quiet">
-        and {events.length - ROWS_MAX} more: choose a shorter time, or a filter
+        and {events.length - ROWS_MAX} more. Narrow the time range or use the filter.
       </p>{/if}
-  {:else}<Notice>Nothing happened in this time.</Notice>{/if}
+  {:else}<Notice>No alert events in this time range.</Notice>{/if}
 {:catch error}
   <Notice kind="bad">{describeError(error)}</Notice>
 {/await}

@@ -173,7 +173,7 @@
                     class="small"
                     onclick={() => (dialog = { kind: 'explain', alert })}
                   >
-                    Why?
+                    Explain
                   </button>{/if}
                 {#if hasScope('rules') && state !== 'pending'}
                   <button class="small" onclick={() => (dialog = { kind: 'acknowledge', alert })}>
@@ -192,14 +192,14 @@
   </ScrollArea>
 {:else if rows}
   <Notice kind="good">
-    No alert fires. {rules.length
+    No alerts are firing. {rules.length
       ? ''
-      : 'There are no rules yet: make one from any graph of the page Explore, or load a rule file with saturnctl rules load.'}
+      : 'There are no rules yet. Create one from a graph in Explore, or load a rule file with saturnctl rules load.'}
   </Notice>
 {/if}
 {#if timeline.length}
-  <section class="card stack when" aria-label="When alerts were active">
-    <h2>When</h2>
+  <section class="card stack when" aria-label="Alert timeline">
+    <h2>Timeline</h2>
     <StateTimeline rows={timeline} range={time.range} />
   </section>
 {/if}

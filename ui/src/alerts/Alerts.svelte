@@ -9,11 +9,11 @@
   import Silences from './Silences.svelte';
 
   const TABS = [
-    { path: '', name: 'Now', content: AlertTable },
+    { path: '', name: 'Active', content: AlertTable },
     { path: 'rules', name: 'Rules', content: Rules },
     { path: 'silences', name: 'Silences', content: Silences },
     { path: 'history', name: 'History', content: AlertHistory },
-    { path: 'routes', name: 'Who is told', content: Routes },
+    { path: 'routes', name: 'Routing', content: Routes },
   ];
   const tab = $derived(currentTab(TABS));
 </script>

@@ -57,7 +57,7 @@
       const series = response.data.result;
       const names = shortNames(
         series.map(({ metric }) => metric),
-        'the alert',
+        'alert',
       );
       preview = {
         range,
@@ -98,7 +98,7 @@
     try {
       const { data } = await get<{ groups: RuleGroup[] }>('api/v1/rules');
       if (data.groups.some((group) => group.file === 'alerts' && group.name === name)) {
-        errorMessage = `There is an alert ${name} already: choose another name, or change it on the page Alerts.`;
+        errorMessage = `An alert rule named ${name} already exists. Choose another name, or edit the rule under Alerts > Rules.`;
         return;
       }
       const annotations = summary ? { summary } : {};
@@ -118,28 +118,28 @@
   }
 </script>
 
-<Dialog title="Make an alert" isWide {onclose}>
+<Dialog title="Create alert rule" isWide {onclose}>
   <form class="stack" onsubmit={save}>
     <pre class="card query">{operand}</pre>
     <div class="row">
       <label class="field">
-        is <select bind:value={operator}>
+        Condition <select bind:value={operator}>
           {#each ['>', '>=', '<', '<=', '==', '!='] as option (option)}<option>{option}</option>{/each}
         </select>
       </label>
       <label class="field">
-        the limit <input bind:value={threshold} inputmode="decimal" required size="10" />
+        Threshold <input bind:value={threshold} inputmode="decimal" required size="10" />
       </label>
-      <label class="field">for <input bind:value={duration} size="6" required /></label>
+      <label class="field">Pending period <input bind:value={duration} size="6" required /></label>
       <label class="field">
         Severity <select bind:value={severity}>
           <option>info</option><option>warning</option><option>critical</option>
         </select>
       </label>
     </div>
-    <section class="preview" aria-label="The last week">
-      {#if threshold === ''}<p class="quiet">With a limit, you see here when the alert would have fired.</p>
-      {:else if !preview}<p class="quiet">Looking at the last week …</p>
+    <section class="preview" aria-label="Preview of the last week">
+      {#if threshold === ''}<p class="quiet">Enter a threshold to preview when the alert would have fired.</p>
+      {:else if !preview}<p class="quiet">Evaluating the last week …</p>
       {:else}
         <p role="status">
           {#if preview.times}It would have fired {preview.times === 1 ? 'once' : `${preview.times} times`} in the
@@ -153,16 +153,13 @@
       {/if}
     </section>
     <label class="field">
-      Name <input bind:value={name} required placeholder="CheckoutsFail" pattern="\S.*" />
+      Name <input bind:value={name} required placeholder="HighErrorRate" pattern="\S.*" />
     </label>
     <label class="field">
-      What the message says <input
-        bind:value={summary}
-        placeholder={'{{ $labels.instance }} is slow: {{ $value }}'}
-      />
+      Summary <input bind:value={summary} placeholder={'{{ $labels.instance }} is slow: {{ $value }}'} />
     </label>
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-    <button class="primary">Make the alert</button>
+    <button class="primary">Create rule</button>
   </form>
 </Dialog>
 

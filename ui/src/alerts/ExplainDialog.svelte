@@ -57,9 +57,9 @@
   const formatClock = (ms: number) => localTime(ms / 1000).slice(11);
 </script>
 
-<Dialog title="Why {rule} fired, or not" isWide {onclose}>
+<Dialog title="Evaluations of {rule}" isWide {onclose}>
   {#await request}
-    <p class="quiet">Evaluating the rule again …</p>
+    <p class="quiet">Re-evaluating the rule …</p>
   {:then rows}
     <div class="scroll lines">
       <table>
@@ -74,7 +74,7 @@
               <td class="mono">{row.series}</td>
               <td>{row.reason}</td>
             </tr>
-          {:else}<tr><td colspan="4">The rule had no series to look at in this time.</td></tr>{/each}
+          {:else}<tr><td colspan="4">The rule matched no series in this time range.</td></tr>{/each}
         </tbody>
       </table>
     </div>

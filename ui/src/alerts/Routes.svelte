@@ -20,9 +20,9 @@
   }}
 >
   <label class="row">
-    An alert with the labels <input bind:value={input} size="44" placeholder="severity=critical team=db" />
+    Alert labels <input bind:value={input} size="44" placeholder="severity=critical team=db" />
   </label>
-  <button class="primary">Who is told?</button>
+  <button class="primary">Test routing</button>
 </form>
 {#await request}
   <p class="quiet">…</p>
@@ -32,7 +32,9 @@
       {#each data.receivers as receiver (receiver)}<span class="tag accent">{receiver}</span>
       {/each}
     </p>
-    <p class="quiet">If two such alerts fire, one after the other, and end four hours later:</p>
+    <p class="quiet">
+      Simulated notifications for two such alerts that fire one after the other and resolve four hours later:
+    </p>
     <pre>{data.timeline.join('\n')}</pre>
   </section>
 {:catch error}

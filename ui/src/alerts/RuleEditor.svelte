@@ -16,7 +16,7 @@ rules:
     labels:
       severity: warning
     annotations:
-      summary: '{{ $labels.instance }} does not answer'
+      summary: '{{ $labels.instance }} is down'
 `;
   interface Version {
     version: number;
@@ -58,7 +58,7 @@ rules:
   }
 
   async function remove(): Promise<void> {
-    if (!confirm(`Delete the group ${group}? Its alerts end.`)) return;
+    if (!confirm(`Delete the rule group ${group}? Its alerts will be resolved.`)) return;
     try {
       await send(path(group), { method: 'DELETE' });
       onclose();
@@ -68,12 +68,11 @@ rules:
   }
 </script>
 
-<Dialog title={group ? `${namespace} / ${group}` : 'New group of rules'} isWide {onclose}>
+<Dialog title={group ? `${namespace} / ${group}` : 'New rule group'} isWide {onclose}>
   <div class="stack">
     {#if !group}<label class="field">Namespace <input bind:value={targetNamespace} /></label>{/if}
     <label class="field">
-      Rules, as in a rule file <textarea class="mono" rows="18" spellcheck="false" bind:value={text}
-      ></textarea>
+      Rule group (YAML) <textarea class="mono" rows="18" spellcheck="false" bind:value={text}></textarea>
     </label>
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <div class="row spread">

@@ -50,7 +50,7 @@
         <h2>{group.file} / {group.name} <span class="quiet">every {formatDuration(group.interval)}</span></h2>
         {#if hasScope('rules')}
           <button class="small" onclick={() => (edited = { namespace: group.file, group: group.name })}>
-            <Pencil size={13} /> Change
+            <Pencil size={13} /> Edit
           </button>
         {/if}
       </header>
@@ -58,8 +58,8 @@
         <table>
           <thead>
             <tr>
-              <th>State</th><th>Rule</th><th>Query</th><th class="number">Took</th><th class="number">
-                Last
+              <th>State</th><th>Rule</th><th>Query</th><th class="number">Duration</th><th class="number">
+                Last evaluation
               </th><th><span class="hidden">Actions</span></th>
             </tr>
           </thead>
@@ -92,7 +92,7 @@
                       class="small"
                       onclick={() => (explained = { group, rule: rule.name })}
                     >
-                      Why?
+                      Explain
                     </button>{/if}
                 </td>
               </tr>
@@ -103,8 +103,8 @@
     </section>
   {:else}
     <Notice>
-      No rules{filter ? ' with this in their names' : ' yet'}. <code>saturnctl rules load FILE</code> takes rule
-      files of Prometheus as they are.
+      No rules{filter ? ' match the filter' : ' yet'}. Load Prometheus rule files with
+      <code>saturnctl rules load FILE</code>.
     </Notice>
   {/each}
 {:catch error}

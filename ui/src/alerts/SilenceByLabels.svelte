@@ -21,7 +21,7 @@
       }}
     >
       <label class="field">
-        Alerts with these labels <input
+        Matchers <input
           bind:value={text}
           required
           pattern=".*=.*"

@@ -31,7 +31,7 @@
     event.preventDefault();
     const seconds = parseDuration(duration);
     if (!seconds) {
-      errorMessage = `${duration} is no duration: expected something like 30m, 2h or 1d.`;
+      errorMessage = `Invalid duration "${duration}". Use a value such as 30m, 2h or 1d.`;
       return;
     }
     try {
@@ -46,7 +46,7 @@
 <Dialog title="Silence" {onclose}>
   <form class="stack" onsubmit={submit}>
     <fieldset>
-      <legend>Alerts with these labels</legend>
+      <legend>Matchers</legend>
       {#each candidates as matcher (matcher.name)}
         <label class="row">
           <input type="checkbox" bind:checked={matcher.isSelected} />
@@ -54,20 +54,18 @@
         </label>
       {/each}
     </fieldset>
-    <label class="field">For <input bind:value={duration} list="durations" required /></label>
+    <label class="field">Duration <input bind:value={duration} list="durations" required /></label>
     <datalist id="durations">
       <option value="30m"></option><option value="2h"></option><option value="8h"></option><option value="1d"
       ></option><option value="7d"></option>
     </datalist>
     <label class="field">
-      Why <input bind:value={comment} required placeholder="Planned work on the database" />
+      Comment <input bind:value={comment} required placeholder="Planned database maintenance" />
     </label>
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <div>
       <p class="quiet" role="status">
-        {affected.length === 1
-          ? '1 alert that fires now is meant:'
-          : `${affected.length} alerts that fire now are meant:`}
+        {affected.length === 1 ? 'Matches 1 firing alert:' : `Matches ${affected.length} firing alerts:`}
       </p>
       <ul>
         {#each affected.slice(0, 8) as alert (alert.fingerprint)}<li class="mono">

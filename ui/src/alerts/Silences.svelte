@@ -45,7 +45,7 @@
       <table>
         <thead>
           <tr>
-            <th>State</th><th>Alerts with</th><th>Why, and who</th><th>From</th><th>Until</th><th>
+            <th>State</th><th>Matchers</th><th>Comment and author</th><th>Start</th><th>End</th><th>
               <span class="hidden">Actions</span>
             </th>
           </tr>
@@ -66,7 +66,7 @@
                     class="small"
                     onclick={() => expire(id)}
                   >
-                    End
+                    Expire
                   </button>{/if}
               </td>
             </tr>
@@ -74,7 +74,7 @@
         </tbody>
       </table>
     </ScrollArea>
-  {:else}<Notice>Nothing is silenced. The button Silence beside an alert does that.</Notice>{/if}
+  {:else}<Notice>No silences. To create one, click Silence next to an alert.</Notice>{/if}
 {:catch error}
   <Notice kind="bad">{describeError(error)}</Notice>
 {/await}

@@ -54,7 +54,7 @@ export async function send(path: string, options: RequestInit = {}): Promise<Res
     response = await fetch(new URL(path, new URL('.', document.baseURI)), { ...options, headers });
   } catch (error) {
     if (error instanceof DOMException && error.name === 'AbortError') throw error;
-    throw new ApiError(0, 'Saturn does not answer. Is the server still running?');
+    throw new ApiError(0, 'Cannot reach Saturn. Check that the server is running.');
   }
   if (response.ok) return response;
   const text = await response.text();

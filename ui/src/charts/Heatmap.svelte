@@ -114,7 +114,7 @@
     bind:this={container}
     bind:clientHeight={availableHeight}
     role="img"
-    aria-label="Heatmap of {heatmap.bounds.length} ranges. The table has its numbers."
+    aria-label="Heatmap of {heatmap.bounds.length} buckets. The table view lists the values."
   >
     {#if cursor}
       <Tooltip left={cursor.left} {width}><span>{cursor.text}</span></Tooltip>

@@ -28,7 +28,7 @@
   <button
     class={['plain name', { faded: selected.size > 0 && !selected.has(row.index) }]}
     aria-pressed={selected.has(row.index)}
-    title="Show only this series. With Ctrl, several."
+    title="Show only this series. Ctrl-click to select several."
     onclick={(event) => onselect(row.index, event.ctrlKey || event.metaKey)}
   >
     <i style:background={row.style.colour}></i><span>{row.column.name}</span>
@@ -42,7 +42,7 @@
   </div>
 {:else}
   <!-- svelte-ignore a11y_no_noninteractive_tabindex (scrollable regions must be reachable by keyboard) -->
-  <div class="table" tabindex="0" role="group" aria-label="Values of the series">
+  <div class="table" tabindex="0" role="group" aria-label="Series values">
     <table>
       <thead>
         <tr>

@@ -26,7 +26,7 @@
   });
 </script>
 
-{#if errorMessage}<Notice kind="warn">The status of the archive is unknown: {errorMessage}</Notice>{/if}
+{#if errorMessage}<Notice kind="warn">Failed to load the archive status: {errorMessage}</Notice>{/if}
 {#each nodes as { node, error, pending = [], restore } (node)}
   {#if restore?.error}
     <Notice kind="bad">The restore on {node} failed: {restore.error}</Notice>

@@ -47,43 +47,43 @@
 <div class="stack">
   <h1>Cluster</h1>
   {#if !canViewCluster()}
-    <Notice>Whoever may read all tenants sees the cluster. Your credential is for some of them.</Notice>
+    <Notice>Viewing the cluster requires read access to all tenants.</Notice>
   {/if}
   {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
   {#if ring}
     {#if ring.shardsWithoutQuorum}
       <Notice kind="bad">
-        {ring.shardsWithoutQuorum} shards have no quorum: writes to them fail, and answers may be incomplete. If
-        the disks of the missing nodes are lost for good, run <code>saturnctl ring recover</code>.
+        {ring.shardsWithoutQuorum} shards have no quorum. Writes to them fail, and query results may be incomplete.
+        If the disks of the missing nodes are permanently lost, run <code>saturnctl ring recover</code>.
       </Notice>
     {:else if ring.underReplicatedShards}
       <Notice kind="warn">
-        {ring.underReplicatedShards} shards have a replica down. Reads and writes go on.
+        {ring.underReplicatedShards} shards have a replica down. Reads and writes continue.
       </Notice>
     {/if}
     {#if versions.length > 1}<Notice kind="warn">
         The nodes run different versions: {versions.join(', ')}. Finish the upgrade.
       </Notice>{/if}
-    {#if ring.isPaused}<Notice kind="warn">Rebalancing is paused: no move starts.</Notice>{/if}
+    {#if ring.isPaused}<Notice kind="warn">Rebalancing is paused. No new shard moves will start.</Notice>{/if}
     <ArchiveNotices />
     <div class="top">
-      <section class="card" aria-label="The ring"><Ring {ring} /></section>
-      <section class="card facts" aria-label="Figures">
+      <section class="card" aria-label="Ring"><Ring {ring} /></section>
+      <section class="card facts" aria-label="Summary">
         <dl>
           <div>
             <dt>Shards</dt>
             <dd>{ring.shards}</dd>
           </div>
           <div>
-            <dt>Replicas of each</dt>
+            <dt>Replication factor</dt>
             <dd>{ring.replicationFactor}</dd>
           </div>
           <div>
-            <dt>Moves under way</dt>
+            <dt>Moves in progress</dt>
             <dd>{ring.movesUnderWay}</dd>
           </div>
           <div>
-            <dt>Moves waiting</dt>
+            <dt>Moves pending</dt>
             <dd>{ring.movesPlanned ?? '–'}</dd>
           </div>
           <div>
@@ -100,7 +100,7 @@
     <MemberTable {ring} onchange={refresh} />
     {#if shards.length}
       <section class="card moves" aria-label="Moves">
-        <h2>Shards that move</h2>
+        <h2>Shard moves</h2>
         <ScrollArea label="Shards">
           <table>
             <thead>
@@ -143,7 +143,7 @@
       </section>
     {/if}
     <section class="card moves" aria-label="Changes">
-      <h2>What changed</h2>
+      <h2>Recent changes</h2>
       <ol>
         {#each history.slice(0, CHANGES_SHOWN) as { at, version, what } (version)}
           <li><span class="quiet mono">{localTime(Date.parse(at) / 1000)}</span> {what}</li>

@@ -18,7 +18,7 @@
   };
 
   function openPlan(action: string, member: Member): void {
-    const titles: Record<string, string> = { drain: 'Drain', undrain: 'Keep', forget: 'Remove' };
+    const titles: Record<string, string> = { drain: 'Drain', undrain: 'Undrain', forget: 'Remove' };
     pendingAction = { action, title: `${titles[action]} ${member.id}`, parameters: { node: member.id } };
   }
   const candidates = $derived(ring.members.filter(({ standing }) => standing === 'stranger'));
@@ -57,16 +57,16 @@
           <td class="mono">{member.httpAddress ?? '–'}</td>
           <td>
             {#if session.caller?.operates && ['active', 'draining'].includes(member.standing)}
-              <Menu label="Change {member.id}" side="right" kind="plain small icon">
+              <Menu label="Actions for {member.id}" side="right" kind="plain small icon">
                 {#snippet button()}<Ellipsis size={16} />{/snippet}
                 {#snippet children(close)}
                   {#if member.standing === 'active'}
                     <button class="item" onclick={() => (close(), openPlan('drain', member))}>
-                      Drain: move its data to others …
+                      Drain: move its data to other nodes …
                     </button>
                   {:else}
                     <button class="item" onclick={() => (close(), openPlan('undrain', member))}>
-                      Keep: stop draining it …
+                      Undrain: stop draining …
                     </button>
                   {/if}
                   {#each candidates as candidate (candidate.id)}
@@ -77,16 +77,16 @@
                         const parameters = { old: member.id, new: candidate.id };
                         pendingAction = {
                           action: 'replace',
-                          title: `Replace ${member.id} by ${candidate.id}`,
+                          title: `Replace ${member.id} with ${candidate.id}`,
                           parameters,
                         };
                       }}
                     >
-                      Replace by {candidate.id} …
+                      Replace with {candidate.id} …
                     </button>
                   {/each}
                   <button class="item" onclick={() => (close(), openPlan('forget', member))}>
-                    Remove it from the cluster …
+                    Remove from the cluster …
                   </button>
                 {/snippet}
               </Menu>

@@ -46,20 +46,20 @@
     {:then { data }}
       {#if data.moves.length}
         <p>
-          <b>{data.moves.length}</b> replicas of shards move, about {formatValue(
+          <b>{data.moves.length}</b> shard replicas will move, about {formatValue(
             data.bytes,
             'bytes',
-          )}{data.seconds === null ? '' : `, in about ${formatDuration(data.seconds)}`}. Reads and writes go
-          on meanwhile.
+          )}{data.seconds === null ? '' : `, in about ${formatDuration(data.seconds)}`}. Reads and writes
+          continue during the move.
         </p>
         <ul>
-          {#each movesByNode(data) as [node, count] (node)}<li>{node} gets {count}</li>{/each}
+          {#each movesByNode(data) as [node, count] (node)}<li>{node} receives {count}</li>{/each}
         </ul>
-      {:else}<p>No data moves.</p>{/if}
+      {:else}<p>No data will move.</p>{/if}
       {#each data.risks as risk (risk)}<Notice kind="warn">{risk}</Notice>{/each}
       {#each data.losses as loss (loss)}<Notice kind="bad">{loss}</Notice>{/each}
       {#if data.losses.length}<label class="row">
-          <input type="checkbox" bind:checked={isForced} /> Do it in spite of that
+          <input type="checkbox" bind:checked={isForced} /> Proceed anyway
         </label>{/if}
       {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
       <div class="row">

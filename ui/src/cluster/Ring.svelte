@@ -45,7 +45,7 @@
 <svg
   viewBox="-90 0 {SIZE + 180} {SIZE}"
   role="img"
-  aria-label="{ring.members.length} nodes around a ring. The table below has their details."
+  aria-label="Ring of {ring.members.length} nodes. Details are in the table below."
 >
   {#each arcs as { member, path, colour, x, y, anchor } (member.id)}
     <path

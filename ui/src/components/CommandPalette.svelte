@@ -26,9 +26,9 @@
     ...PAGES.map(({ name, path }) => ({ name, kind: 'page', run: () => navigate(path) })),
     { name: 'Alert history', kind: 'page', run: () => navigate('alerts/history') },
     { name: 'Silences', kind: 'page', run: () => navigate('alerts/silences') },
-    { name: 'Import a dashboard of Grafana', kind: 'action', run: () => navigate('dashboards/import') },
+    { name: 'Import a Grafana dashboard', kind: 'action', run: () => navigate('dashboards/import') },
     {
-      name: 'Change between light and dark',
+      name: 'Toggle light or dark theme',
       kind: 'action',
       run: () => selectTheme(isDark() ? 'light' : 'dark'),
     },
@@ -115,7 +115,7 @@
     aria-controls="choices"
     aria-activedescendant={results.length ? `choice-${activeIndex}` : undefined}
   />
-  <div id="choices" role="listbox" aria-label="Found">
+  <div id="choices" role="listbox" aria-label="Search results">
     {#each results as command, index (`${command.kind} ${command.name} ${index}`)}
       <!-- svelte-ignore a11y_click_events_have_key_events (the input above handles the keyboard) -->
       <div
@@ -130,7 +130,7 @@
       </div>
     {/each}
   </div>
-  {#if !results.length}<p class="quiet">Nothing has this name.</p>{/if}
+  {#if !results.length}<p class="quiet">No results.</p>{/if}
 </dialog>
 
 <style>

@@ -16,7 +16,7 @@
   let { onsignin }: { onsignin: () => void } = $props();
 
   const THEMES: [Theme, string][] = [
-    ['system', 'Like the system'],
+    ['system', 'System'],
     ['light', 'Light'],
     ['dark', 'Dark'],
   ];
@@ -69,7 +69,7 @@
       {#if session.credential}
         <button onclick={signOut}>Sign out</button>
       {:else}
-        <button onclick={onsignin}>Sign in with a key</button>
+        <button onclick={onsignin}>Sign in with an API key</button>
         {#if session.caller?.canSignIn}<a class="button" href="-/sign-out">Sign out</a>{/if}
       {/if}
       <p class="quiet">Saturn {session.caller?.version}</p>

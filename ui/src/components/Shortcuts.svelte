@@ -6,16 +6,16 @@
   let { onclose }: { onclose: () => void } = $props();
 
   const KEYS: [string, string][] = [
-    ['Ctrl K, or /', 'Search for pages, dashboards and metrics'],
+    ['Ctrl K or /', 'Search for pages, dashboards and metrics'],
     ...PAGES.map(({ key, name }): [string, string] => [`g, then ${key}`, name]),
-    ['Ctrl Enter', 'Run the query that you write'],
-    ['Ctrl Space', 'Complete what you write'],
-    ['Escape', 'Close a window'],
-    ['?', 'This list'],
+    ['Ctrl Enter', 'Run the query'],
+    ['Ctrl Space', 'Show completions'],
+    ['Escape', 'Close the dialog'],
+    ['?', 'Show keyboard shortcuts'],
   ];
 </script>
 
-<Dialog title="Keys" {onclose}>
+<Dialog title="Keyboard shortcuts" {onclose}>
   <table>
     <tbody>
       {#each KEYS as [keys, description] (keys)}<tr>

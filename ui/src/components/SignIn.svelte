@@ -23,8 +23,8 @@
       if (await signIn(credential)) onclose?.();
       else
         errorMessage = name
-          ? 'The name or the password is wrong.'
-          : 'Saturn does not know this key. It may have ended.';
+          ? 'Invalid username or password.'
+          : 'Invalid API key. It may have expired or been revoked.';
     } catch (error) {
       errorMessage = describeError(error);
     }
@@ -33,22 +33,20 @@
 
 {#snippet form()}
   <form class="stack" onsubmit={submit}>
-    {#if session.caller?.canSignIn}<a class="button primary" href="-/sign-in">
-        Sign in with your company's account
-      </a>{/if}
+    {#if session.caller?.canSignIn}<a class="button primary" href="-/sign-in"> Sign in with SSO </a>{/if}
     <label class="field">
-      API key, or password
+      API key or password
       <input type="password" bind:value={secret} required autocomplete="current-password" />
     </label>
     <label class="field">
-      Name, if it is a password
+      Username (leave empty for an API key)
       <input bind:value={name} autocomplete="username" />
     </label>
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <button class="primary">Sign in</button>
     <p class="quiet">
-      An operator makes keys with <code>saturnctl key create</code>, or on the page Tenants. This tab forgets
-      it when it closes.
+      Administrators create API keys with <code>saturnctl key create</code> or on the Tenants page. Your credentials
+      are kept until you close this tab.
     </p>
   </form>
 {/snippet}

@@ -53,7 +53,7 @@
   function applyCustomRange(close: () => void): void {
     const [start, end] = [parseTime(from), parseTime(to || 'now')];
     if (start === undefined || end === undefined || start >= end) {
-      errorMessage = 'Expected two times such as now-2h, or 2026-12-24 18:00, the earlier one first.';
+      errorMessage = 'Invalid time range. Use times such as now-2h or 2026-12-24 18:00, with From before To.';
       return;
     }
     errorMessage = '';
@@ -102,7 +102,7 @@
           <label class="field">From <input bind:value={from} placeholder="now-2h" /></label>
           <label class="field">To <input bind:value={to} placeholder="now" /></label>
           {#if errorMessage}<p class="error" role="alert">{errorMessage}</p>{/if}
-          <button class="primary">Show</button>
+          <button class="primary">Apply</button>
         </form>
       </div>
     {/snippet}
@@ -114,7 +114,7 @@
   <span class="joined">
     <button class="icon" aria-label="Refresh" title="Refresh" onclick={tick}><RefreshCw size={15} /></button>
     <select
-      aria-label="Refresh every"
+      aria-label="Refresh interval"
       value={selectedRefresh}
       onchange={(event) => updateQuery({ refresh: event.currentTarget.value })}
     >

@@ -168,7 +168,7 @@
     }
   }
   async function confirmDelete(): Promise<void> {
-    if (!confirm(`Delete the dashboard ${dashboard?.title}? Its versions stay.`)) return;
+    if (!confirm(`Delete the dashboard ${dashboard?.title}? Its version history is kept.`)) return;
     try {
       await deleteDashboard(uid);
       navigate('dashboards');
@@ -205,7 +205,7 @@
           onclick={() =>
             (edited = { index: -1, panel: { type: 'timeseries', targets: [{ refId: 'A', expr: '' }] } })}
         >
-          <Plus size={16} /> Panel
+          <Plus size={16} /> Add panel
         </button>
         <button class="primary" onclick={saveDraft}>Save</button>
         <button onclick={() => ((draft = undefined), updateQuery({ edit: undefined }))}>Cancel</button>
@@ -213,14 +213,14 @@
         {#if hasScope('rules')}<button onclick={() => (draft = dashboard)}>
             <Pencil size={15} /> Edit
           </button>{/if}
-        <Menu label="More about this dashboard" side="right">
+        <Menu label="More dashboard actions" side="right">
           {#snippet button()}More <ChevronDown size={14} />{/snippet}
           {#snippet children(close)}
             <button
               class="item"
               onclick={() => (download(`${uid}.json`, JSON.stringify(dashboard, null, 2)), close())}
             >
-              Export, for Grafana
+              Export as Grafana JSON
             </button>
             {#if isStored}
               <button class="item" onclick={async () => (history = await fetchVersions(uid))}>
@@ -244,7 +244,7 @@
   </div>
   {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
   {#if isEditing}<p class="quiet">
-      Drag a panel by its grip, or move it with the arrow keys. With Shift, they change its size.
+      Drag a panel by its handle, or move it with the arrow keys. Hold Shift to resize it.
     </p>{/if}
   <div class="row spread">
     {#if values}<VariableBar {values} />{/if}

@@ -56,7 +56,7 @@
 
 <div class="stack">
   <h1>Import from Grafana</h1>
-  <p class="quiet">In Grafana, choose Export and “JSON model”. Dashboards of grafana.com work, too.</p>
+  <p class="quiet">Export the dashboard from Grafana as JSON, or download one from grafana.com.</p>
   <label
     class={['card drop', { over: isDragOver }]}
     ondragover={(event) => (event.preventDefault(), (isDragOver = true))}
@@ -68,7 +68,7 @@
     )}
   >
     <Upload size={22} />
-    Drop files here, or choose them
+    Drop files here or click to browse
     <input
       type="file"
       accept=".json,application/json"
@@ -77,15 +77,15 @@
     />
   </label>
   <details>
-    <summary>Paste the text instead</summary>
+    <summary>Paste JSON instead</summary>
     <div class="stack paste">
-      <textarea class="mono" rows="8" aria-label="JSON of the dashboard" bind:value={text}></textarea>
+      <textarea class="mono" rows="8" aria-label="Dashboard JSON" bind:value={text}></textarea>
       <div>
         <button
           disabled={!text.trim()}
           onclick={() => ((imports = [...imports, parseImport('Pasted', text)]), (text = ''))}
         >
-          Look at it
+          Load
         </button>
       </div>
     </div>
@@ -97,7 +97,7 @@
         <div class="row spread">
           <h2>{item.dashboard.title} <span class="quiet">{panels} panels</span></h2>
           {#if item.uid}<a class="button primary" href={link(`dashboards/${encodeURIComponent(item.uid)}`)}>
-              Open it
+              Open
             </a>
           {:else}<button class="primary" disabled={!hasScope('rules')} onclick={() => saveImport(item)}>
               Save
@@ -105,8 +105,7 @@
         </div>
         {#if item.issues.length}
           <p>
-            Everything else is drawn as in Grafana. What is not understood stays in the dashboard, and goes
-            back with it.
+            The features below are not supported. They stay in the dashboard JSON and are included in exports.
           </p>
           <ul>
             {#each groupByMessage(item.issues) as [message, locations] (message)}
@@ -120,7 +119,7 @@
               </li>
             {/each}
           </ul>
-        {:else}<p>Saturn understands everything in it.</p>{/if}
+        {:else}<p>All features of this dashboard are supported.</p>{/if}
       {:else}<h2>{item.name}</h2>{/if}
       {#if item.errorMessage}<Notice kind="bad">{item.errorMessage}</Notice>{/if}
     </section>

@@ -86,12 +86,12 @@
   {#await request}
     <p class="quiet">…</p>
   {:then { own, ready, others }}
-    {@render entries('Yours', own)}
-    {@render entries('Ready for your metrics', ready)}
+    {@render entries('Your dashboards', own)}
+    {@render entries('Built-in dashboards', ready)}
     {#if others.length}
       <details>
-        <summary class="quiet">{others.length} more, for metrics that this tenant does not have</summary>
-        {@render entries('For other metrics', others)}
+        <summary class="quiet">{others.length} more built-in dashboards have no data in this tenant</summary>
+        {@render entries('Built-in dashboards without data', others)}
       </details>
     {/if}
   {:catch error}

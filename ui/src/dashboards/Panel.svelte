@@ -113,16 +113,16 @@
     {#if data?.warnings.length}<span class="warned" title={data.warnings.join('\n')}>
         <TriangleAlert size={14} /><span class="hidden">{data.warnings.join(' ')}</span>
       </span>{/if}
-    <Menu label="More about {title || 'this panel'}" side="right" kind="plain small icon more">
+    <Menu label="Actions for {title || 'this panel'}" side="right" kind="plain small icon more">
       {#snippet button()}<Ellipsis size={15} />{/snippet}
       {#snippet children(close)}
         {#if targets.length}
           <button class="item" onclick={explore}>Explore</button>
           {#if hasScope('rules')}<button class="item" onclick={() => (close(), (isCreatingAlert = true))}>
-              Make an alert
+              Create alert rule
             </button>{/if}
           {#if kind !== 'table'}<button class="item" onclick={() => ((isTable = !isTable), close())}>
-              {isTable ? 'Show as before' : 'Show as a table'}
+              {isTable ? 'Show visualization' : 'Show as table'}
             </button>{/if}
         {/if}
         {#if onedit}<button class="item" onclick={() => (close(), onedit())}>Edit</button>{/if}
@@ -135,10 +135,10 @@
     {:else if kind === 'alerts'}<Alerts />
     {:else if kind === 'links'}<a href={link('dashboards')}>All dashboards</a>
     {:else if errorMessage}<p class="error" role="alert">{errorMessage}</p>
-    {:else if kind === 'unknown'}<p class="quiet">Saturn has no panel of the type {panel.type}.</p>
-    {:else if !targets.length}<p class="quiet">This panel asks nothing that Saturn can answer.</p>
+    {:else if kind === 'unknown'}<p class="quiet">Unsupported panel type: {panel.type}</p>
+    {:else if !targets.length}<p class="quiet">This panel has no PromQL queries.</p>
     {:else if !data}<p class="quiet">…</p>
-    {:else if isEmpty}<p class="quiet">No data in this time.</p>
+    {:else if isEmpty}<p class="quiet">No data</p>
     {:else if isTable || kind === 'table'}<Table {data} {panel} {values} />
     {:else if kind === 'stat'}<Stats {data} {panel} />
     {:else if kind === 'gauge'}<Gauges {data} {panel} />
@@ -166,7 +166,9 @@
       />
     {/if}
   </div>
-  {#if !isKnownType(panel) && kind === 'graph'}<p class="quiet note">Not as in Grafana: {panel.type}</p>{/if}
+  {#if !isKnownType(panel) && kind === 'graph'}<p class="quiet note">
+      Panel type {panel.type} is shown as a graph.
+    </p>{/if}
 </section>
 {#if isCreatingAlert}
   {#await import('../alerts/CreateAlertDialog.svelte') then { default: CreateAlertDialog }}

@@ -18,14 +18,14 @@
   let { panel, values, onsave, onclose }: Props = $props();
 
   const TYPES: [string, string][] = [
-    ['timeseries', 'Graph'],
-    ['stat', 'Value'],
+    ['timeseries', 'Time series'],
+    ['stat', 'Stat'],
     ['gauge', 'Gauge'],
-    ['bargauge', 'Bars'],
+    ['bargauge', 'Bar gauge'],
     ['table', 'Table'],
     ['heatmap', 'Heatmap'],
-    ['state-timeline', 'States'],
-    ['piechart', 'Pie'],
+    ['state-timeline', 'State timeline'],
+    ['piechart', 'Pie chart'],
     ['text', 'Text'],
   ];
   const UNITS = [
@@ -65,7 +65,7 @@
       draft = JSON.parse(json) as PanelJson;
       errorMessage = '';
     } catch (error) {
-      errorMessage = `This is no JSON: ${String(error)}`;
+      errorMessage = `Invalid JSON: ${String(error)}`;
     }
   }
 </script>
@@ -81,7 +81,7 @@
         />
       </label>
       <label class="field">
-        Shown as
+        Visualization
         <select
           value={draft.type}
           onchange={(event) => (draft = { ...draft, type: event.currentTarget.value })}
@@ -136,7 +136,7 @@
     </div>
     {#if draft.type === 'text'}
       <label class="field">
-        Text, as Markdown
+        Text (Markdown)
         <textarea
           rows="8"
           value={String(asObject(draft.options).content ?? '')}
@@ -176,15 +176,15 @@
               targets: [...targets, { refId: String.fromCharCode(65 + targets.length), expr: '' }],
             })}
         >
-          <Plus size={14} /> Query
+          <Plus size={14} /> Add query
         </button>
-        <span class="quiet">Enter runs a query.</span>
+        <span class="quiet">Press Enter to run a query.</span>
       </div>
     {/if}
     <details ontoggle={() => (json = JSON.stringify(draft, null, 2))}>
-      <summary>JSON, as in Grafana</summary>
-      <textarea class="mono" rows="14" aria-label="JSON of the panel" bind:value={json}></textarea>
-      <button class="small" onclick={applyJson}>Take it</button>
+      <summary>Edit as JSON</summary>
+      <textarea class="mono" rows="14" aria-label="Panel JSON" bind:value={json}></textarea>
+      <button class="small" onclick={applyJson}>Apply JSON</button>
     </details>
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <div class="row">

@@ -37,7 +37,7 @@
   {/each}
   <div>
     <button onclick={() => updateQuery({ [`q${suffix((panelIndexes.at(-1) ?? 0) + 1)}`]: ' ' })}>
-      <Plus size={16} /> Another question
+      <Plus size={16} /> Add query
     </button>
   </div>
 </div>

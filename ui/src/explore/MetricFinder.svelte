@@ -60,7 +60,7 @@
       ];
     }
     return [
-      ['now', name],
+      ['value', name],
       ['sum', `sum(${name})`],
     ];
   }
@@ -94,8 +94,8 @@
 {:else if names}
   <Notice>
     {input.trim()
-      ? 'No metric of the last hour has this in its name.'
-      : 'This tenant has no samples of the last hour. The page Home says how to send some.'}
+      ? 'No matching metrics in the last hour.'
+      : 'This tenant has no samples from the last hour. The Home page shows how to send metrics.'}
   </Notice>
 {/if}
 

@@ -43,7 +43,7 @@
     ['graph', 'Graph'],
     ['heatmap', 'Heatmap'],
     ['table', 'Table'],
-    ['cost', 'What it read'],
+    ['cost', 'Query stats'],
   ];
   /** More lines make a graph slow and unreadable. */
   const LINES_MAX = 500;
@@ -141,21 +141,21 @@
   }
 </script>
 
-<section class="card panel stack" bind:clientWidth={width} aria-label="Question">
+<section class="card panel stack" bind:clientWidth={width} aria-label="Query panel">
   <div class="row query">
     <QueryField bind:this={field} text={expr} onrun={onquery} />
     <button class="primary" onclick={() => field.run()}><Play size={15} /> Run</button>
-    <Menu label="Earlier questions" side="right" kind="icon">
+    <Menu label="Query history" side="right" kind="icon">
       {#snippet button()}<History size={16} />{/snippet}
       {#snippet children(close)}
         <div class="history">
           {#each queryHistory() as pastQuery (pastQuery)}
             <button class="item mono" onclick={() => (onquery(pastQuery), close())}>{pastQuery}</button>
-          {:else}<p class="quiet">No questions yet.</p>{/each}
+          {:else}<p class="quiet">No queries yet.</p>{/each}
         </div>
       {/snippet}
     </Menu>
-    {#if onremove}<button class="icon" aria-label="Remove this question" onclick={onremove}>
+    {#if onremove}<button class="icon" aria-label="Remove query" onclick={onremove}>
         <Trash2 size={16} />
       </button>{/if}
   </div>
@@ -186,12 +186,12 @@
         </span>
         <button class="small" onclick={format}>Format</button>
         {#if hasScope('rules')}<button class="small" onclick={() => (isCreatingAlert = true)}>
-            <BellPlus size={14} /> Make an alert
+            <BellPlus size={14} /> Create alert rule
           </button>{/if}
         <Menu label="Share" side="right" kind="small">
           {#snippet button()}<Copy size={14} /> Share{/snippet}
           {#snippet children(close)}
-            <button class="item" onclick={() => (copy(location.href), close())}>Copy the link</button>
+            <button class="item" onclick={() => (copy(location.href), close())}>Copy link</button>
             <button class="item" onclick={() => (copy(asCurl(expr, time.range)), close())}>
               Copy as curl
             </button>
@@ -213,7 +213,7 @@
     {:else if shownView === 'table'}
       {#if vector}<ResultTable series={vector} />{/if}
     {:else if matrix && !series.length && !errorMessage}
-      <Notice>Nothing in this time. Choose a longer one, or look at what there is:</Notice>
+      <Notice>No data. Try a longer time range, or search for a metric below.</Notice>
       <MetricFinder
         onselect={onquery}
         text={/[a-zA-Z_:][\w:]{3,}/.exec(expr.replace(/\w+\s*\(/g, ''))?.[0] ?? ''}
@@ -228,14 +228,15 @@
         />
       {:else if matrix}
         <Notice>
-          A heatmap shows histograms: ask for buckets by their bound, such as <code>
+          A heatmap requires histogram buckets, for example <code>
             sum by (le) (rate(http_request_duration_seconds_bucket[5m]))
           </code>.
         </Notice>
       {/if}
     {:else if matrix && series.length}
       {#if series.length > LINES_MAX}<Notice>
-          The graph shows the first {LINES_MAX} of {series.length} series. <code>topk(10, …)</code> finds the largest.
+          The graph shows the first {LINES_MAX} of {series.length} series. Use <code>topk(10, …)</code> to select
+          the largest.
         </Notice>{/if}
       <Graph data={columns} options={graphOptions} height={300} onzoom={zoom} />
     {/if}

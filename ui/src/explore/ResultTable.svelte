@@ -23,7 +23,7 @@
         const { count, sum } = histogram[1];
         return {
           name,
-          value: `histogram: ${count} with the sum ${formatNumber(parseValue(sum))}`,
+          value: `histogram: count ${count}, sum ${formatNumber(parseValue(sum))}`,
           number: parseValue(count),
         };
       }

@@ -55,22 +55,22 @@
 {/snippet}
 
 {#await request}
-  <p class="quiet">Running the query without earlier answers …</p>
+  <p class="quiet">Running the query without the results cache …</p>
 {:then { reads, stats, trace }}
   <p>
-    {formatValue(stats.timings.execTotalTime ?? 0, 's')}, of which it waited {formatValue(
+    Total time: {formatValue(stats.timings.execTotalTime ?? 0, 's')}. Queue time: {formatValue(
       stats.timings.execQueueTime ?? 0,
       's',
-    )} and evaluated
-    {formatValue(stats.timings.innerEvalTime ?? 0, 's')}. {formatValue(stats.samples.totalQueryableSamples)} samples
-    were looked at, and at most
-    {formatValue(stats.samples.peakSamples)} in memory.
+    )}. Evaluation time:
+    {formatValue(stats.timings.innerEvalTime ?? 0, 's')}. Samples processed: {formatValue(
+      stats.samples.totalQueryableSamples,
+    )}. Peak samples in memory: {formatValue(stats.samples.peakSamples)}.
   </p>
-  <ScrollArea label="What is read">
+  <ScrollArea label="Data read by selector">
     <table>
       <thead>
         <tr>
-          <th>Reads</th><th class="number">Series</th><th class="number">Samples</th><th class="number">
+          <th>Selector</th><th class="number">Series</th><th class="number">Samples</th><th class="number">
             Memory
           </th>
         </tr>
@@ -88,7 +88,7 @@
     </table>
   </ScrollArea>
   {#if trace}
-    <h2>Where the time went</h2>
+    <h2>Query trace</h2>
     <ul class="tree">{@render span(trace, trace.duration_msec || 1)}</ul>
   {/if}
 {:catch error}

@@ -46,14 +46,14 @@
     <input
       type="search"
       aria-label="Filter"
-      placeholder="A host, or role=db"
+      placeholder="Host name or role=db"
       onchange={(event) => (filter = event.currentTarget.value)}
     />
   </div>
   {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
   {#if fleet}
     {#if fleet.silent}
-      <Notice kind="bad">Silent: {fleet.silent} of {fleet.total} hosts.</Notice>
+      <Notice kind="bad">{fleet.silent} of {fleet.total} hosts are not reporting.</Notice>
     {/if}
     {#each fleet.configs.filter((config) => config.reason) as config (config.id)}
       <Notice kind="warn">The rollout of {config.id} stopped because of {config.reason}</Notice>
@@ -63,11 +63,11 @@
         <table>
           <thead>
             <tr>
-              <th>Remote configuration</th><th>For</th><th>Rollout</th><th class="number">Running</th><th
+              <th>Remote configuration</th><th>Selector</th><th>Rollout</th><th class="number">Running</th><th
                 class="number"
               >
                 Failed
-              </th><th>By</th>
+              </th><th>Author</th>
             </tr>
           </thead>
           <tbody>
@@ -97,12 +97,10 @@
       <table>
         <thead>
           <tr>
-            <th>Host</th><th>Last seen</th><th>System</th><th class="number">Targets up</th><th
-              class="number"
-            >
-              Waiting samples
+            <th>Host</th><th>Last seen</th><th>OS</th><th class="number">Targets up</th><th class="number">
+              Pending samples
             </th>
-            <th class="number">Clock</th><th>Configuration</th><th>Labels and tags</th>
+            <th class="number">Clock offset</th><th>Configuration</th><th>Labels and tags</th>
           </tr>
         </thead>
         <tbody>
@@ -111,7 +109,7 @@
               <td><a href={link('dashboards/hosts', { 'var-instance': agent.name })}>{agent.name}</a></td>
               <td>
                 <span class={['tag', agent.isSilent ? 'bad' : 'good']}>
-                  {agent.isSilent ? 'silent' : 'up'}
+                  {agent.isSilent ? 'not reporting' : 'up'}
                 </span>
                 {ago(new Date(agent.lastSeenMs).toISOString())}
               </td>
@@ -124,7 +122,7 @@
               <td class="number">{formatValue(agent.clockOffsetMs, 'ms')}</td>
               <td>
                 {agent.running ?? 'local'}
-                {#if agent.isOnProbation}<span class="tag accent">on probation</span>{/if}
+                {#if agent.isOnProbation}<span class="tag accent">in trial period</span>{/if}
               </td>
               <td><LabelTags labels={{ ...agent.labels, ...agent.tags }} /></td>
             </tr>
@@ -138,8 +136,8 @@
       </table>
     </ScrollArea>
     <p class="quiet">
-      {#if fleet.total > fleet.agents.length}These are {fleet.agents.length} of {fleet.total} hosts, those with
-        trouble first.{/if}
+      {#if fleet.total > fleet.agents.length}Showing {fleet.agents.length} of {fleet.total} hosts, unhealthy hosts
+        first.{/if}
       To add a host, run <code>saturn-agent --endpoint {endpoint}</code> on it.
     </p>
   {/if}

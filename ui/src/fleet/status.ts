@@ -38,5 +38,5 @@ export interface FleetStatus {
 
 /** Formats an agent's problems, one on each line. */
 export function formatProblems({ problems, refused }: Agent): string {
-  return [...problems, ...(refused ? [`Refused ${refused.id}: ${refused.reason}`] : [])].join('\n');
+  return [...problems, ...(refused ? [`Rejected ${refused.id}: ${refused.reason}`] : [])].join('\n');
 }

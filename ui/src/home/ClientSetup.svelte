@@ -8,14 +8,14 @@
 </script>
 
 <div class="stack senders">
-  <p>Add this to the configuration of your Prometheus:</p>
+  <p>Add this to your Prometheus configuration:</p>
   <pre class="card">{`remote_write:
   - url: ${target}`}</pre>
-  <p>For the metrics of a host, run <code>saturn-agent --endpoint {tenantUrl}</code> on it.</p>
-  <p>Or start vmagent with <code>-remoteWrite.url={target}</code></p>
+  <p>To collect host metrics, run <code>saturn-agent --endpoint {tenantUrl}</code> on the host.</p>
+  <p>For vmagent, set <code>-remoteWrite.url={target}</code></p>
   <p>
-    In Grafana, add a data source of type Prometheus with the URL <code>{url}</code>. Its rule editor and its
-    alerts work with the same URL.
+    In Grafana, add a Prometheus data source with the URL <code>{url}</code>. Grafana's rule editor and alert
+    list use the same URL.
   </p>
 </div>
 

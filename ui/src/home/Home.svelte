@@ -62,7 +62,7 @@
         <span class="quiet">
           {ring.shardsWithoutQuorum
             ? `${ring.shardsWithoutQuorum} shards without quorum`
-            : 'answers are complete'}
+            : 'all shards have quorum'}
         </span>
       </a>
     {/if}
@@ -70,18 +70,18 @@
       <span class="quiet">Alerts</span>
       <b class={alerts?.length ? 'bad' : ''}>
         {#if !alerts}–{:else if alerts.length}{alerts.length}
-          {alerts.length === 1 ? 'fires' : 'fire'}{:else}none fires{/if}
+          firing{:else}0 firing{/if}
       </b>
       <span class="quiet">
         {alerts
-          ? (alerts[0]?.annotations.summary ?? alerts[0]?.labels.alertname ?? 'all is well')
-          : 'not known now'}
+          ? (alerts[0]?.annotations.summary ?? alerts[0]?.labels.alertname ?? 'no active alerts')
+          : 'status unavailable'}
       </span>
     </a>
     <a class="card" href={link('tenants/series')}>
-      <span class="quiet">Series of {currentTenant()}</span>
+      <span class="quiet">Active series</span>
       <b>{series === undefined ? '–' : formatValue(series)}</b>
-      <span class="quiet">had samples lately</span>
+      <span class="quiet">in tenant {currentTenant()}</span>
     </a>
   </div>
   {#if series === 0}

@@ -59,21 +59,21 @@
 </script>
 
 <div>
-  <h1>A small shop, watched by three nodes</h1>
+  <h1>Demo: a web shop monitored by three nodes</h1>
   <p class="quiet">
-    A minute after the start, its payments become slow. Saturn notices, and sends a message.
+    One minute after startup, the payment service slows down. An alert fires and Saturn sends a notification.
   </p>
 </div>
 {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
 <div class="tour">
-  <section class="card stack shop" aria-label="Failed requests">
+  <section class="card stack shop" aria-label="Error rate">
     <div class="row spread">
-      <h2>Failed requests of the shop, in percent</h2>
+      <h2>Error rate by service</h2>
       {#if demo?.isShopBroken}<button class="small" onclick={() => runAction('demo/shop/repair')}>
-          Repair the payments
+          Fix payments
         </button>
       {:else}<button class="small" onclick={() => runAction('demo/shop/break')}>
-          Make payments slow
+          Slow down payments
         </button>{/if}
     </div>
     {#if errors}<div class="errors">
@@ -84,15 +84,16 @@
         />
       </div>{/if}
     <div class="row">
-      <a href={link('explore', { q: ERROR_RATE_QUERY })}>Ask this question yourself</a>
+      <a href={link('explore', { q: ERROR_RATE_QUERY })}>Run this query</a>
       <a href={link('dashboards/services')}>Open the dashboard</a>
-      <a href={link('alerts')}>See who is told</a>
+      <a href={link('alerts')}>View alerts</a>
     </div>
   </section>
   <section class="card stack" aria-label="Nodes">
     <h2>Stop a node</h2>
     <p class="quiet">
-      The answers stay complete: two of three nodes have every sample. It starts again after 30 seconds.
+      Query results stay complete because every sample is on at least two of the three nodes. The node
+      restarts after 30 seconds.
     </p>
     {#each demo?.nodes ?? [] as { id, zone, startsInSeconds } (id)}
       <div class="row spread">
@@ -104,15 +105,15 @@
           >
             Stop
           </button>
-        {:else}<span class="tag bad">starts again in {startsInSeconds} s</span>{/if}
+        {:else}<span class="tag bad">restarts in {startsInSeconds} s</span>{/if}
       </div>
     {/each}
     <span class="tag whole {isComplete ? 'good' : 'warn'}">
-      {isComplete ? 'answers are complete' : 'samples may be missing'}
+      {isComplete ? 'query results are complete' : 'samples may be missing'}
     </span>
   </section>
-  <section class="card stack" aria-label="Inbox">
-    <h2>Inbox</h2>
+  <section class="card stack" aria-label="Notifications">
+    <h2>Notifications</h2>
     <div class="inbox" role="log">
       {#each demo?.messages.slice(0, 6) ?? [] as { time, status, alert, summary }, index (index)}
         <div>
@@ -120,7 +121,7 @@
           <span class="quiet">{localTime(Date.parse(time) / 1000).slice(11)}</span>
           <div>{summary}</div>
         </div>
-      {:else}<p class="quiet">No message yet.</p>{/each}
+      {:else}<p class="quiet">No notifications yet.</p>{/each}
     </div>
   </section>
 </div>

@@ -47,7 +47,7 @@
         <tr>
           <th>Tenant</th><th class="number">Samples</th><th class="number">Series</th><th class="number">
             Hosts
-          </th><th class="number">Queries</th><th class="number">Samples read</th><th>Refused, by limit</th>
+          </th><th class="number">Queries</th><th class="number">Samples read</th><th>Rejected by limit</th>
         </tr>
       </thead>
       <tbody>
@@ -66,7 +66,7 @@
               {/each}
             </td>
           </tr>
-        {:else}<tr><td colspan="7">No tenant did anything in this time.</td></tr>{/each}
+        {:else}<tr><td colspan="7">No tenant activity in this time range.</td></tr>{/each}
       </tbody>
     </table>
   </ScrollArea>

@@ -48,13 +48,13 @@
   <p class="quiet">…</p>
 {:then { data }}
   <p>
-    <b>{data.series.toLocaleString('en')}</b> active series{#if data.seriesMax}, of {data.seriesMax.toLocaleString(
+    <b>{data.series.toLocaleString('en')}</b> active series{#if data.seriesMax}, out of a limit of {data.seriesMax.toLocaleString(
         'en',
-      )} that the tenant may have{/if}.
+      )}{/if}.
   </p>
   {#if data.refused.metrics.length}
     <Notice kind="bad">
-      A limit refused new series within the last hour, mostly of {data.refused.metrics
+      A limit rejected new series in the last hour, mostly for {data.refused.metrics
         .slice(0, 3)
         .map(({ name }) => name)
         .join(', ')}.
@@ -63,8 +63,8 @@
   {const label = $derived(highCardinalityLabel(data) ?? data.refused.labels[0]?.name)}
   {#if label}
     <Notice kind="warn">
-      The label <code>{label}</code> makes so many series differ. If nobody needs it, drop it before it is
-      sent, in the scrape configuration:
+      The label <code>{label}</code> has high cardinality. If you do not need it, drop it in the scrape
+      configuration:
       <pre>{dropLabel(label)}</pre>
     </Notice>
   {/if}
@@ -104,16 +104,16 @@
 
 {#await unused then { data }}
   {#if data.metrics.length}
-    <section class="card unused stack" aria-label="Metrics that nobody reads">
-      <h2>Nobody reads these</h2>
+    <section class="card unused stack" aria-label="Unused metrics">
+      <h2>Unused metrics</h2>
       <p>
-        No query and no rule has read {data.metrics.length} metrics{data.since
+        {data.metrics.length} metrics have not been read by any query or rule{data.since
           ? ` since ${data.since.slice(0, 16).replace('T', ' ')}`
           : ''}. They have
         {data.metrics.reduce((sum, { count }) => sum + count, 0).toLocaleString('en')} series.
       </p>
       <details>
-        <summary>The rule that drops the largest</summary>
+        <summary>Relabeling rule to drop the largest unused metrics</summary>
         <pre>{dropMetrics(data.metrics.slice(0, 20).map(({ name }) => name))}</pre>
       </details>
     </section>

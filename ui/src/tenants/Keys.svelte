@@ -55,7 +55,7 @@
   }
 
   async function revoke({ id, name }: ApiKey): Promise<void> {
-    if (!confirm(`Revoke the key ${name}? Programs that use it are refused from now on.`)) return;
+    if (!confirm(`Revoke the API key ${name}? Requests that use it will be rejected.`)) return;
     try {
       await post(`api/v1/admin/keys/${id}/revoke`);
       void refresh();
@@ -66,15 +66,15 @@
 </script>
 
 <div>
-  <button onclick={() => ((isCreating = true), (createdKey = ''))}><Plus size={16} /> New key</button>
+  <button onclick={() => ((isCreating = true), (createdKey = ''))}><Plus size={16} /> New API key</button>
 </div>
 {#if errorMessage && !isCreating}<Notice kind="bad">{errorMessage}</Notice>{/if}
 {#if keys.length}
-  <ScrollArea label="Keys" isCard>
+  <ScrollArea label="API keys" isCard>
     <table>
       <thead>
         <tr>
-          <th>Name</th><th>May</th><th>Tenants</th><th>Until</th><th>Last used</th><th>
+          <th>Name</th><th>Scopes</th><th>Tenants</th><th>Expires</th><th>Last used</th><th>
             <span class="hidden">Actions</span>
           </th>
         </tr>
@@ -88,7 +88,7 @@
             </td>
             <td>{key.scopes.join(', ')}</td>
             <td>{key.tenants?.join(', ') ?? 'all'}</td>
-            <td>{key.expires?.slice(0, 10) ?? 'for ever'}</td>
+            <td>{key.expires?.slice(0, 10) ?? 'never'}</td>
             <td>{key.lastUsed ? `${ago(key.lastUsed)} ago` : 'never'}</td>
             <td><button class="small danger" onclick={() => revoke(key)}>Revoke</button></td>
           </tr>
@@ -97,35 +97,35 @@
     </table>
   </ScrollArea>
 {:else}<Notice>
-    There are no keys yet. Prometheus and Grafana need one if they run on another host.
+    No API keys yet. Remote clients such as Prometheus and Grafana need one to authenticate.
   </Notice>{/if}
 
 {#if isCreating}
-  <Dialog title="New key" onclose={() => (isCreating = false)}>
+  <Dialog title="New API key" onclose={() => (isCreating = false)}>
     {#if createdKey}
       <div class="stack">
-        <Notice kind="good">Keep it now: nobody can see it again.</Notice>
+        <Notice kind="good">Copy the key now. It will not be shown again.</Notice>
         <pre class="card created">{createdKey}</pre>
         <button onclick={() => navigator.clipboard.writeText(createdKey)}>Copy</button>
       </div>
     {:else}
       <form class="stack" onsubmit={create}>
         <label class="field">
-          For <input bind:value={name} required placeholder="Prometheus of payments" />
+          Name <input bind:value={name} required placeholder="payments-prometheus" />
         </label>
         <fieldset class="row">
-          <legend>It may</legend>
+          <legend>Scopes</legend>
           {#each SCOPES as scope (scope)}<label class="row">
               <input type="checkbox" bind:group={scopes} value={scope} />
               {scope}
             </label>{/each}
         </fieldset>
-        <label class="field">Tenant, or nothing for all <input bind:value={tenant} /></label>
+        <label class="field">Tenant (empty: all) <input bind:value={tenant} /></label>
         <label class="field">
-          For how long, or nothing for ever <input bind:value={expires} placeholder="365d" />
+          Expires after (empty: never) <input bind:value={expires} placeholder="365d" />
         </label>
         {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-        <button class="primary" disabled={!scopes.length}>Make the key</button>
+        <button class="primary" disabled={!scopes.length}>Create key</button>
       </form>
     {/if}
   </Dialog>

@@ -34,7 +34,7 @@
 <ScrollArea label="Limits" isCard>
   <table>
     <thead>
-      <tr><th>Setting</th><th>Value</th><th>From</th><th><span class="hidden">Actions</span></th></tr>
+      <tr><th>Setting</th><th>Value</th><th>Source</th><th><span class="hidden">Actions</span></th></tr>
     </thead>
     <tbody>
       {#each settings as setting (setting.name)}
@@ -61,10 +61,10 @@
           <td class="row actions">
             <button
               class="small"
-              aria-label="Change {setting.name}"
+              aria-label="Edit {setting.name}"
               onclick={() => ([edited, value] = [setting.name, setting.value])}
             >
-              Change
+              Edit
             </button>
             {#if !['all tenants', 'built in'].includes(setting.origin)}
               <button

@@ -11,12 +11,12 @@
 
   const tabs = $derived([
     { path: '', name: 'Usage', content: Usage },
-    { path: 'series', name: 'Series', content: Cardinality },
+    { path: 'series', name: 'Cardinality', content: Cardinality },
     ...(canViewCluster() ? [{ path: 'all', name: 'All tenants', content: AllTenants }] : []),
     ...(session.caller?.operates
       ? [
           { path: 'limits', name: 'Limits', content: Limits },
-          { path: 'keys', name: 'Keys', content: Keys },
+          { path: 'keys', name: 'API keys', content: Keys },
         ]
       : []),
   ]);

@@ -24,7 +24,7 @@
     { title: 'Active series', name: 'series', metric: ({ series }) => series, isRate: false },
     { title: 'Queries', name: 'queries per second', metric: ({ queries }) => queries, isRate: true },
     {
-      title: 'Samples that queries read',
+      title: 'Samples read by queries',
       name: 'samples per second',
       metric: ({ readSamples }) => readSamples,
       isRate: true,
@@ -51,11 +51,11 @@
   <p class="quiet">…</p>
 {:then result}
   {#if !result.usage.length}
-    <Notice>Nothing in this time. Usage is written down once a minute.</Notice>
+    <Notice>No data in this time range. Usage is recorded once a minute.</Notice>
   {:else}
     {#each Object.entries(sumRejections(result.usage)) as [limit, count] (limit)}
       <Notice kind="warn">
-        The limit <code>{limit}</code> has refused {formatRejections(count)} in this time.
+        The limit <code>{limit}</code> rejected {formatRejections(count)} in this time range.
       </Notice>
     {/each}
     <div class="grid">

@@ -48,25 +48,25 @@ function panelIssues(panel: PanelJson): string[] {
   add(
     libraryPanel !== undefined &&
       !panel.type &&
-      'It is in Grafana’s library. Export the dashboard with its library panels.',
+      'This is a Grafana library panel. Export the dashboard with its library panels.',
   );
   add(
     !isKnownType(panel) &&
       panel.type !== undefined &&
       (targets.some(({ expr }) => expr)
-        ? `Saturn has no panel of the type ${panel.type}: it shows a graph instead.`
-        : `Saturn has no panel of the type ${panel.type}.`),
+        ? `Panel type ${panel.type} is not supported and is shown as a graph.`
+        : `Panel type ${panel.type} is not supported.`),
   );
   for (const target of targets) {
     const source = unsupportedSource(target.datasource) || unsupportedSource(panel.datasource);
     if (source === 'expression')
-      add(`The expression ${target.refId ?? ''} is not computed: write it in PromQL.`);
-    else if (source) add(`The query ${target.refId ?? ''} asks ${source}: Saturn answers PromQL only.`);
+      add(`Grafana expression ${target.refId ?? ''} is not supported. Rewrite it in PromQL.`);
+    else if (source) add(`Query ${target.refId ?? ''} uses ${source}. Only PromQL is supported.`);
     else if (!target.expr && !target.hide && panel.type !== 'text')
-      add(`The query ${target.refId ?? ''} is empty.`);
+      add(`Query ${target.refId ?? ''} is empty.`);
   }
   for (const { id, disabled } of asList(panel.transformations))
-    add(!disabled && !isSupportedTransformation(id) && `The transformation ${id} is left out.`);
+    add(!disabled && !isSupportedTransformation(id) && `Transformation ${id} is not supported.`);
   const { defaults, overrides } = panel.fieldConfig ?? {};
   const units = [
     asObject(defaults).unit,
@@ -77,25 +77,29 @@ function panelIssues(panel: PanelJson): string[] {
     ),
   ];
   for (const unit of units)
-    add(typeof unit === 'string' && !isSupportedUnit(unit) && `The unit ${unit} is shown by its name.`);
+    add(
+      typeof unit === 'string' &&
+        !isSupportedUnit(unit) &&
+        `Unit ${unit} is not supported and is shown as a suffix.`,
+    );
   for (const { matcher, properties } of asList(overrides)) {
-    add(!isSupportedMatcher(matcher.id) && `Settings for fields ${matcher.id} are left out.`);
+    add(!isSupportedMatcher(matcher.id) && `Override matcher ${matcher.id} is not supported.`);
     for (const { id } of asList(properties))
-      add(!DISPLAY_PROPERTIES.test(id) && `The setting ${id} is left out.`);
+      add(!DISPLAY_PROPERTIES.test(id) && `Override property ${id} is not supported.`);
   }
-  add(panel.alert !== undefined && 'Its alert is left out: make one from the graph.');
+  add(panel.alert !== undefined && 'Panel alerts are not imported. Create an alert rule from the graph.');
   return messages;
 }
 
 function variableIssues({ name, type, datasource }: VariableJson): CompatibilityIssue[] {
   const source = type === 'query' && unsupportedSource(datasource);
   if (source)
-    return [{ location: `Variable ${name}`, message: `It asks ${source}: Saturn answers PromQL only.` }];
+    return [
+      { location: `Variable ${name}`, message: `The variable uses ${source}. Only PromQL is supported.` },
+    ];
   if (SUPPORTED_VARIABLE_TYPES.has(type)) return [];
   const message =
-    type === 'adhoc'
-      ? 'Filters that are chosen later are left out.'
-      : `Variables of the type ${type} are left out.`;
+    type === 'adhoc' ? 'Ad hoc filters are not supported.' : `Variable type ${type} is not supported.`;
   return [{ location: `Variable ${name}`, message }];
 }
 
@@ -110,7 +114,7 @@ export function checkCompatibility(dashboard: DashboardJson): CompatibilityIssue
     .filter((annotation) => unsupportedSource(annotation.datasource) || !queryOf(annotation))
     .map(({ name }) => ({
       location: `Annotation ${String(name)}`,
-      message: 'It is left out: Saturn finds annotations by PromQL only.',
+      message: 'Only PromQL annotation queries are supported.',
     }));
   return [...asList(dashboard.templating?.list).flatMap(variableIssues), ...annotationIssues, ...panels];
 }

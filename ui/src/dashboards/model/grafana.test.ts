@@ -179,8 +179,8 @@ describe('dashboards', () => {
   });
 
   it('are rejected with a reason if they are invalid', () => {
-    expect(() => parseDashboard('{')).toThrow(/no JSON/);
-    expect(() => parseDashboard('{"a": 1}')).toThrow(/no dashboard/);
+    expect(() => parseDashboard('{')).toThrow(/Invalid JSON/);
+    expect(() => parseDashboard('{"a": 1}')).toThrow(/Not a Grafana dashboard/);
   });
 });
 

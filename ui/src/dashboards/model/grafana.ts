@@ -171,7 +171,7 @@ export function parseDashboard(text: string): DashboardJson {
   try {
     json = JSON.parse(text);
   } catch (error) {
-    throw new Error(`This is no JSON: ${error instanceof Error ? error.message : 'it cannot be read'}`);
+    throw new Error(`Invalid JSON: ${error instanceof Error ? error.message : 'parse error'}`);
   }
   const outer = asObject(json);
   const dashboard = asObject(
@@ -182,7 +182,7 @@ export function parseDashboard(text: string): DashboardJson {
   );
   if (dashboard.elements) return fromResource(dashboard);
   if (!dashboard.title || !(Array.isArray(dashboard.panels) || Array.isArray(dashboard.rows))) {
-    throw new Error('This is no dashboard: expected Grafana’s JSON, an object with a title and panels.');
+    throw new Error('Not a Grafana dashboard: expected a JSON object with a title and panels.');
   }
   const { panels, ...rest } = fromRows(dashboard as DashboardJson);
   // Grafana also saves the copies of repeated panels. Drop them, because they are generated again.

@@ -21,7 +21,7 @@
         {annotations.summary ?? ''}
         <LabelTags {labels} without={['alertname']} />
       </li>
-    {:else}<li class="quiet">No alert fires.</li>{/each}
+    {:else}<li class="quiet">No alerts are firing.</li>{/each}
   </ul>
 {:catch error}<p class="quiet">{describeError(error)}</p>{/await}
 

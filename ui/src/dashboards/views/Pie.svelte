@@ -25,7 +25,7 @@
 </script>
 
 <div class="pie">
-  <svg viewBox="0 0 100 100" role="img" aria-label="{slices.length} parts of a whole">
+  <svg viewBox="0 0 100 100" role="img" aria-label="Pie chart with {slices.length} slices">
     {#each slices as { share, offset, colour }, index (index)}
       <circle
         cx="50"
