@@ -60,14 +60,14 @@ pub(crate) async fn send(request: RequestBuilder) -> anyhow::Result<Response> {
 pub(crate) async fn body(response: &mut Response) -> anyhow::Result<Vec<u8>> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(root_cause)? {
-        ensure!(body.len() < BODY_BYTES_MAX, "the answer is over the limit of {} MiB", BODY_BYTES_MAX >> 20);
+        ensure!(body.len() < BODY_BYTES_MAX, "response exceeds the limit of {} MiB", BODY_BYTES_MAX >> 20);
         body.extend_from_slice(&chunk);
     }
     Ok(body)
 }
 
 pub(crate) async fn json<T: DeserializeOwned>(mut response: Response) -> anyhow::Result<T> {
-    serde_json::from_slice(&body(&mut response).await?).context("invalid answer")
+    serde_json::from_slice(&body(&mut response).await?).context("invalid response")
 }
 
 /// Formats the status and the start of an error response on one line.
@@ -133,7 +133,7 @@ impl HttpClient {
         let http = &self.http;
         let token = match &http.oauth2 {
             Some(provider) => {
-                Some(Box::pin(self.token(provider)).await.context("cannot get a token by OAuth 2")?)
+                Some(Box::pin(self.token(provider)).await.context("cannot fetch an OAuth2 token")?)
             }
             None => inline_or_file(&http.bearer_token, &http.bearer_token_file)?,
         };
@@ -176,7 +176,7 @@ impl HttpClient {
             .current()?;
         let request = client.post(provider.token_url.0.clone()).basic_auth(&provider.client_id, secret);
         let response: Value = json(send(request.form(&form).timeout(TIMEOUT)).await?).await?;
-        let token = response["access_token"].as_str().context("the answer has no access_token")?;
+        let token = response["access_token"].as_str().context("response has no access_token")?;
         let lifetime = Duration::from_secs(response["expires_in"].as_u64().unwrap_or(600).min(86_400));
         Ok(cached.insert((token.to_owned(), Instant::now() + lifetime / 2)).0.clone())
     }

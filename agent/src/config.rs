@@ -13,7 +13,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use saturn_formats::prometheus::relabel::RelabelRule;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -67,12 +67,13 @@ impl RemoteWrite {
     }
 }
 
-/// Parses YAML. Errors name the line but do not quote it, because it may contain a secret.
+/// Parses YAML. Errors give the line number and the key. They do not quote the line, which may contain a
+/// secret.
 pub(crate) fn parse<T: DeserializeOwned + Default>(text: &str) -> anyhow::Result<T> {
     if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
         return Ok(T::default());
     }
-    serde_saphyr::from_str(text).map_err(|error| anyhow!("{}", error.without_snippet()))
+    Ok(saturn_formats::yaml::from_str(text)?)
 }
 
 fn host_name() -> String {
@@ -96,7 +97,8 @@ pub(crate) fn ensure_trusted(path: &Path) -> anyhow::Result<()> {
     let file = std::fs::metadata(path).with_context(|| format!("cannot read {}", path.display()))?;
     ensure!(
         [0, rustix::process::geteuid().as_raw()].contains(&file.uid()) && file.mode() & 0o022 == 0,
-        "other users can change {}, so the agent runs no script by it: use chown root and chmod go-w",
+        "other users can change {}, so it is not trusted for running scripts: run chown root and chmod go-w \
+         on it (err-saturn-agent-untrusted-file)",
         path.display()
     );
     Ok(())
@@ -157,34 +159,33 @@ impl Config {
         {
             ensure!(
                 names.insert((list, name.clone())),
-                "{list} has {name:?} twice: give each entry its own name"
+                "duplicate name {name:?} in {list}: names must be unique"
             );
         }
         agent.tenant.as_deref().map(saturn_model::TenantId::new).transpose()?;
-        ensure!(!self.global.external_labels.contains_key(""), "a label has no name");
+        ensure!(
+            !self.global.external_labels.contains_key(""),
+            "empty label name in agent.labels or global.external_labels"
+        );
         ensure!(
             agent.spool.max_bytes.0 >= 64 << 10,
-            "agent.spool.max_bytes is {}: expected 64KiB or more",
-            agent.spool.max_bytes.0
+            "agent.spool.max_bytes is {}: must be at least 64 KiB",
+            saturn_model::format_bytes(agent.spool.max_bytes.0 as u64)
         );
         ensure!(
             agent.group.is_none() || agent.listen.is_some(),
-            "agent.group needs agent.listen, where the peers reach this agent"
+            "agent.group requires agent.listen, so that peers can reach this agent"
         );
         for rule in &agent.aggregate {
-            ensure!(!rule.outputs.is_empty(), "a rule of agent.aggregate has no outputs");
+            ensure!(!rule.outputs.is_empty(), "a rule in agent.aggregate has no outputs");
             ensure!(
                 rule.by.is_empty() || rule.without.is_empty(),
-                "a rule of agent.aggregate has both by and without: choose one"
+                "a rule in agent.aggregate sets both by and without: use only one"
             );
         }
         for script in &agent.exec {
             let is_absolute = script.command.first().is_some_and(|program| program.starts_with('/'));
-            ensure!(
-                is_absolute,
-                "the command of script {} must begin with the full path of a program",
-                script.name
-            );
+            ensure!(is_absolute, "the command of script {:?} must start with an absolute path", script.name);
         }
         Ok(())
     }
@@ -205,7 +206,10 @@ impl Config {
             .flat_map(http::HttpConfig::secret_files)
         {
             if file.metadata().is_ok_and(|file| file.mode() & 0o026 != 0) {
-                tracing::warn!(file = %file.display(), "other users can read or change this secret: use chmod 0640");
+                tracing::warn!(
+                    file = %file.display(),
+                    "secret file is accessible to other users; run chmod 0640 on it"
+                );
             }
         }
     }
@@ -235,7 +239,7 @@ impl Config {
             ]
         });
         for (key, _) in server_keys.into_iter().chain(queue_keys).filter(|(_, value)| value.is_some()) {
-            tracing::warn!(key, "the agent ignores this key of Prometheus");
+            tracing::warn!(key, "ignoring a Prometheus setting that does not apply to the agent");
         }
     }
 }
@@ -250,10 +254,12 @@ mod tests {
             ("agent: {intervall: 1s}", "intervall"),
             ("agent:\n  interval: soon", "invalid duration \"soon\""),
             ("agent: {endpoints: ['saturn:9090']}", "http://HOST:PORT"),
+            ("remote_write: [{url: 'saturn:9090'}]", "remote_write[0].url: invalid URL: expected http://"),
+            ("agent: {proxy_url: 'proxy:3128'}", "invalid URL in proxy_url: expected http://"),
             ("agent: {spool: {max_bytes: 3 apples}}", "invalid size"),
             ("agent: {aggregate: [{match: a, interval: 1m, outputs: [median]}]}", "median"),
             ("scrape_configs: [{job_name: a, ec2_sd_configs: []}]", "ec2_sd_configs"),
-            ("scrape_configs: [{job_name: a}, {job_name: a}]", "\"a\" twice"),
+            ("scrape_configs: [{job_name: a}, {job_name: a}]", "duplicate name \"a\""),
             ("scrape_configs: [{job_name: a, scrape_interval: 1s, scrape_timeout: 2s}]", "greater than"),
         ] {
             let error = format!("{:#}", Config::new(text, None).err().expect(text));

@@ -26,7 +26,7 @@ const ROUND_TRIP_MS_MAX: i64 = 1000;
 async fn send(output: &Output, heartbeat: &Heartbeat) -> anyhow::Result<HeartbeatResponse> {
     let cluster = output.cluster().context("agent.endpoints is empty")?;
     let response = cluster.post_json(HEARTBEAT_PATH, &serde_json::to_vec(heartbeat)?).await?;
-    HeartbeatResponse::deserialize(&response["data"]).context("invalid answer")
+    HeartbeatResponse::deserialize(&response["data"]).context("invalid response")
 }
 
 /// Removes the host from the inventory.

@@ -25,7 +25,7 @@ impl Health {
     pub(crate) fn record<T>(&self, subject: &str, outcome: Result<T, impl Display>) -> Option<T> {
         match &outcome {
             Err(error) => self.report_problem(subject, error),
-            Ok(_) if self.clear_problem(subject) => tracing::info!(subject, "a problem is over"),
+            Ok(_) if self.clear_problem(subject) => tracing::info!(subject, "recovered"),
             Ok(_) => {}
         }
         outcome.ok()
@@ -36,7 +36,7 @@ impl Health {
         match problems.get_mut(subject) {
             Some((known, logged)) if *known == error || logged.elapsed() < LOG_EVERY => *known = error,
             _ => {
-                tracing::warn!(subject, error, "a problem has begun");
+                tracing::warn!(subject, "{error}");
                 problems.insert(subject.to_owned(), (error, Instant::now()));
             }
         }

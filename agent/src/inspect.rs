@@ -142,7 +142,7 @@ pub(crate) async fn local_jobs(roots: &Roots, instance: &str) -> String {
     }
     jobs.remove("saturn-agent");
     let mut text = String::from(if jobs.is_empty() {
-        "# No port of this host answers /metrics.\n"
+        "# No port on this host serves /metrics.\n"
     } else {
         "scrape_configs:\n"
     });

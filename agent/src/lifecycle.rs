@@ -50,7 +50,8 @@ fn lock(directory: &Path) -> anyhow::Result<Option<File>> {
     let is_taken = matches!(file.try_lock(), Err(std::fs::TryLockError::WouldBlock));
     ensure!(
         !is_taken,
-        "another agent uses {}: stop it, or set another agent.spool.path",
+        "spool directory {} is in use by another agent: stop that agent or change agent.spool.path \
+         (err-saturn-agent-spool-locked)",
         directory.display()
     );
     Ok(Some(file))
@@ -76,7 +77,7 @@ pub(crate) async fn run(
     loop {
         let one_configuration = async {
             let config = Config::new(&local, remote.current().map(|current| &current.text[..]))?;
-            ensure!(config.agent.spool.path == directory, "agent.spool.path changes only with a restart");
+            ensure!(config.agent.spool.path == directory, "changing agent.spool.path requires a restart");
             let output = start(config, roots).await?;
             previous = None;
             tracing::info!(
@@ -119,7 +120,7 @@ pub(crate) async fn run(
                 let Some(text) = previous.take() else { return Err(error) };
                 tracing::error!(
                     error = format!("{error:#}"),
-                    "cannot use the new configuration; going on with the old one"
+                    "cannot apply the new configuration; keeping the previous one"
                 );
                 local = text;
             }
@@ -189,7 +190,7 @@ fn handle_request(request: &Request, output: &Output, latest: &[Collection]) -> 
             "application/json",
             serde_json::json!([group.name, settings.instance]).to_string(),
         ),
-        _ => response(StatusCode::NOT_FOUND, "text/plain", "the agent has /metrics and /status\n"),
+        _ => response(StatusCode::NOT_FOUND, "text/plain", "not found: use /metrics or /status\n"),
     }
 }
 
@@ -243,12 +244,12 @@ pub(crate) async fn retire(config: Config) -> anyhow::Result<()> {
     for receiver in &output.receivers {
         ensure!(
             receiver.queues.drain().await,
-            "cannot deliver the last samples: {}",
+            "cannot deliver the remaining samples: {}",
             output.health.problems().join("; ")
         );
     }
     if output.cluster().is_some() {
-        fleet::retire(&output).await.context("cannot tell the cluster")?;
+        fleet::retire(&output).await.context("cannot remove the host from the fleet")?;
     }
     Ok(())
 }

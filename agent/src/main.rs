@@ -40,20 +40,20 @@ use sources::host::files::Roots;
 
 const DEFAULT_CONFIG_FILE: &str = "/etc/saturn-agent/agent.yml";
 
-/// Collects the metrics of this host and of its programs, and delivers them through outages and restarts.
+/// Collects host metrics, scrapes Prometheus targets and buffers the samples on disk until they are sent.
 #[derive(Parser)]
 #[command(version)]
 struct Cli {
-    /// The configuration; a prometheus.yml works as it is [default: /etc/saturn-agent/agent.yml].
+    /// Configuration file; also accepts a prometheus.yml [default: /etc/saturn-agent/agent.yml].
     #[arg(long = "config.file", alias = "config", value_name = "FILE", global = true)]
     file: Option<PathBuf>,
-    /// Without any configuration: send this host's metrics to this address of Saturn.
+    /// Send host metrics to this Saturn URL without a configuration file. Can be repeated.
     #[arg(long, value_name = "URL", conflicts_with = "file")]
     endpoint: Vec<String>,
-    /// error, warn, info or debug.
+    /// Log level: error, warn, info or debug.
     #[arg(long = "log.level", value_name = "LEVEL", default_value = "info", global = true)]
     level: LevelFilter,
-    /// For `saturn demo`: stop when the parent process ends, however it ends.
+    /// For `saturn demo`: exit when the parent process exits.
     #[arg(long, hide = true)]
     end_with_parent: bool,
     #[command(flatten)]
@@ -64,23 +64,23 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Check the configuration.
+    /// Validate the configuration file.
     Check,
-    /// Ask the running agent how it is. Exits with 1 if it has a problem.
+    /// Show the status of the running agent. Exits with 1 if it reports a problem.
     Status,
-    /// Print the metrics of this host once.
+    /// Collect the host metrics once and print them.
     Once {
-        /// Instead of the one of the configuration.
+        /// Host profile to use instead of agent.host.profile.
         #[arg(long)]
         profile: Option<Profile>,
     },
-    /// Print a job for each local program that answers /metrics. Asks every listening port of this host.
+    /// Probe all listening ports of this host for /metrics and print matching scrape jobs.
     Discover,
-    /// Print the targets of all jobs as JSON, before and after relabelling.
+    /// Print the targets of all jobs as JSON, before and after relabeling.
     Targets,
-    /// Show what each relabel rule does to the discovered targets, or to a series.
+    /// Show the effect of each relabeling rule on the discovered targets or on a series.
     Relabel {
-        /// Only this job.
+        /// Show only this job.
         #[arg(long)]
         job: Option<String>,
         /// Apply metric_relabel_configs to this series, such as 'http_requests_total{code="200"}'.
@@ -88,7 +88,7 @@ enum Command {
         #[arg(long, hide = true)]
         explain: bool,
     },
-    /// Before the host is taken away, with the agent stopped: end its series and take it out of the inventory.
+    /// Decommission this host: mark its series stale and remove it from the fleet. Stop the agent first.
     Retire,
 }
 
@@ -96,7 +96,7 @@ impl Cli {
     fn read(&self) -> anyhow::Result<(String, Config)> {
         let Some(file) = &self.file else {
             let text = serde_json::json!({"agent": {"endpoints": self.endpoint}}).to_string();
-            return Config::new(&text, None).map(|config| (text, config));
+            return Config::new(&text, None).map(|config| (text, config)).context("invalid --endpoint");
         };
         let text = config::read(file)?;
         let config =
@@ -116,14 +116,18 @@ impl Cli {
             Command::Check => {
                 text = format!(
                     "{} is valid\n",
-                    self.file.as_ref().context("name a file with --config.file")?.display()
+                    self.file
+                        .as_ref()
+                        .context("no configuration file to check: pass --config.file")?
+                        .display()
                 )
             }
             Command::Status => {
                 let path = lifecycle::status_socket(&config);
                 let response =
                     std::os::unix::net::UnixStream::connect(&path).and_then(std::io::read_to_string);
-                text = response.with_context(|| format!("no agent answers at {}", path.display()))?;
+                text = response
+                    .with_context(|| format!("cannot connect to a running agent at {}", path.display()))?;
             }
             Command::Once { profile } => {
                 config.agent.host.profile = profile.unwrap_or(config.agent.host.profile);
@@ -144,7 +148,7 @@ impl Cli {
                 config
                     .scrape_configs
                     .retain(|job| wanted.as_ref().is_none_or(|wanted| *wanted == job.job_name));
-                anyhow::ensure!(!config.scrape_configs.is_empty(), "the configuration has no such job");
+                anyhow::ensure!(!config.scrape_configs.is_empty(), "no matching job in scrape_configs");
                 for job in &config.scrape_configs {
                     text += &match series.clone().map(Selector::try_from).transpose()? {
                         Some(series) => inspect::explain(
@@ -172,7 +176,7 @@ impl Cli {
         // As in Prometheus, paths in the configuration are relative to its directory.
         if let Some(directory) = self.file.as_ref().and_then(|file| file.parent()) {
             std::env::set_current_dir(directory)
-                .with_context(|| format!("cannot enter {}", directory.display()))?;
+                .with_context(|| format!("cannot change to directory {}", directory.display()))?;
         }
         if self.end_with_parent {
             rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))?;
@@ -220,7 +224,7 @@ mod tests {
     fn the_reference_has_every_command() {
         let mut agent = super::Cli::command();
         let mut page = format!(
-            "<!-- Written by `make reference`. -->\n# Commands of saturn-agent\n\n```text\n{}```\n",
+            "<!-- Written by `make reference`. -->\n# saturn-agent commands\n\n```text\n{}```\n",
             agent.render_help()
         );
         for command in super::Cli::command().get_subcommands() {
@@ -246,7 +250,7 @@ mod tests {
     #[test]
     fn the_reference_has_every_metric() -> anyhow::Result<()> {
         let page = std::fs::read_to_string("../docs/agent/configuration.md")?;
-        let (_, table) = page.split_once("## Its own metrics").expect("the section");
+        let (_, table) = page.split_once("## Agent metrics").expect("the section");
         let names = |pattern: &str, text: &str| -> anyhow::Result<BTreeSet<String>> {
             Ok(Regex::new(pattern)?.captures_iter(text).map(|found| found[1].to_owned()).collect())
         };

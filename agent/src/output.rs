@@ -51,7 +51,8 @@ impl Output {
         let receivers: Vec<_> = entries.map(|entry| Receiver::open(&config, entry, &health)).collect();
         ensure!(
             !receivers.is_empty(),
-            "the agent has nowhere to send samples: set agent.endpoints or remote_write, or pass --endpoint"
+            "no destination configured: set agent.endpoints or remote_write, or pass --endpoint \
+             (err-saturn-agent-no-destination)"
         );
         let (aggregator, (pool, series)) = (Aggregator::open(&config).into(), Default::default());
         let output = Rc::new(Self { config, health, pool, receivers, aggregator, series });

@@ -173,7 +173,8 @@ impl Spool {
             self.health.report_problem(
                 "spool",
                 format_args!(
-                    "cannot write to {directory}: {error}; samples wait in memory, and a restart loses them"
+                    "cannot write to {directory}: {error}; samples are buffered in memory and will be lost \
+                     on restart (err-saturn-agent-spool-write)"
                 ),
             );
             self.begin_segment();
@@ -240,7 +241,7 @@ impl Spool {
             .filter(|one| one.thinned < THINNED_MAX && !one.has(RecordState::InFlight));
         let Some(segment) = older.min_by_key(|segment| segment.thinned) else { return false };
         let before = segment.undelivered_samples();
-        self.health.record("thinning of the spool", segment.thin());
+        self.health.record("spool thinning", segment.thin());
         let thinned = before - segment.undelivered_samples();
         self.counters.thinned += thinned;
         self.counters.waiting -= thinned;
@@ -261,7 +262,8 @@ impl Spool {
         if samples > 0 {
             tracing::error!(
                 samples,
-                "the spool drops its oldest samples: restore delivery, or raise agent.spool.max_bytes and max_age"
+                "spool limit reached, dropping the oldest samples: restore delivery, or raise \
+                 agent.spool.max_bytes and agent.spool.max_age (err-saturn-agent-spool-full)"
             );
         }
         self.counters.dropped += samples;
@@ -304,7 +306,7 @@ impl Spool {
                     leases.push(Lease { segment: *number, index });
                     collections.push(collection);
                 } else {
-                    self.health.report_problem("spool", "a round is damaged on disk, and is dropped");
+                    self.health.report_problem("spool", "dropped a collection that is corrupt on disk");
                     segment.mark_done(index);
                     self.counters.dropped += u64::from(segment.entries[index].samples);
                     self.counters.waiting -= u64::from(segment.entries[index].samples);
@@ -315,7 +317,9 @@ impl Spool {
     }
 
     fn segment_of(&mut self, lease: &Lease) -> &mut Segment {
-        self.segments.get_mut(&lease.segment).expect("a segment stays while a lane has one of its rounds")
+        self.segments
+            .get_mut(&lease.segment)
+            .expect("a segment stays while a queue has one of its collections")
     }
 
     /// Returns leased collections to the backlog.

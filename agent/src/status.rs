@@ -1,6 +1,7 @@
 //! Reports the agent's status, as its own metrics and as text.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use saturn_formats::collection::Collection;
 use saturn_formats::prometheus::exposition::put_sample;
@@ -53,14 +54,15 @@ pub(crate) fn status_text(output: &Output) -> String {
     );
     for receiver in &output.receivers {
         let mut spool = receiver.queues.spool.borrow_mut();
-        let since = spool
-            .oldest_ms()
-            .map(|oldest_ms| format!(", the oldest for {} s", (clock::now_ms() - oldest_ms) / 1000));
-        let SampleCounters { appended: taken, sent, rejected: refused, thinned, dropped, waiting } =
-            spool.counters;
+        let since = spool.oldest_ms().map(|oldest_ms| {
+            let seconds = u64::try_from((clock::now_ms() - oldest_ms) / 1000).unwrap_or_default();
+            format!(", oldest {} ago", saturn_model::format_duration(Duration::from_secs(seconds)))
+        });
+        let SampleCounters { appended, sent, rejected, thinned, dropped, waiting } = spool.counters;
         let _ = writeln!(
             text,
-            "samples for {}: {taken} taken, {sent} sent, {refused} refused, {thinned} thinned, {dropped} dropped, {waiting} waiting{}",
+            "samples for {}: {appended} collected, {sent} sent, {rejected} rejected, {thinned} thinned, \
+             {dropped} dropped, {waiting} pending{}",
             receiver.name,
             since.unwrap_or_default()
         );

@@ -26,7 +26,7 @@ fn store(certificates: Vec<CertificateDer<'static>>) -> RootCertStore {
 
 fn certificates(pem: &str) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let found: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().collect();
-    ensure!(!found.is_empty(), "tls_config names something that is not a certificate in PEM format");
+    ensure!(!found.is_empty(), "invalid certificate in tls_config: expected PEM format");
     Ok(found)
 }
 
@@ -105,10 +105,10 @@ pub(super) fn config(tls: &TlsConfig) -> anyhow::Result<ClientConfig> {
             (Some(certificate), Some(key)) => {
                 let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
                     .ok()
-                    .context("the key of tls_config is not in PEM format")?;
+                    .context("invalid key in tls_config: expected PEM format")?;
                 builder.with_client_auth_cert(certificates(&certificate)?, key)?
             }
-            _ => bail!("tls_config needs both a certificate and its key"),
+            _ => bail!("tls_config requires both a client certificate and a key"),
         };
     // Session resumption is not needed, because connections stay open.
     config.resumption = Resumption::disabled();

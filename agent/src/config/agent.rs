@@ -47,7 +47,7 @@ pub(crate) struct Settings {
 #[serde(
     untagged,
     deny_unknown_fields,
-    expecting = "an endpoint is http://HOST:PORT, https://HOST:PORT or {url: ADDRESS, priority: NUMBER}"
+    expecting = "invalid endpoint: expected http://HOST:PORT, https://HOST:PORT or {url: URL, priority: N}"
 )]
 pub(crate) enum EndpointConfig {
     Plain(HttpUrl),
@@ -214,7 +214,8 @@ impl TryFrom<String> for AggregationOutput {
         anyhow::ensure!(
             quantiles.is_empty() != (function == AggregationFunction::Quantiles)
                 && quantiles.iter().all(|one| (0.0..=1.0).contains(one)),
-            "invalid output {text:?}: only quantiles has numbers, as in \"quantiles(0.5, 0.99)\""
+            "invalid output {text:?}: only quantiles takes arguments, and requires values from 0 to 1, such \
+             as \"quantiles(0.5, 0.99)\""
         );
         Ok(Self { name: name.to_owned(), function, quantiles })
     }

@@ -3,9 +3,23 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 use super::units::HttpUrl;
+
+/// Parses a URL and names `key` in the error. The YAML parser cannot, because [`HttpConfig`] is flattened.
+fn parse_url<E: serde::de::Error>(key: &str, text: String) -> Result<HttpUrl, E> {
+    HttpUrl::try_from(text)
+        .map_err(|_| E::custom(format!("invalid URL in {key}: expected {}", HttpUrl::EXPECTED)))
+}
+
+fn deserialize_proxy_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<HttpUrl>, D::Error> {
+    Option::<String>::deserialize(deserializer)?.map(|text| parse_url("proxy_url", text)).transpose()
+}
+
+fn deserialize_token_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<HttpUrl, D::Error> {
+    parse_url("oauth2.token_url", String::deserialize(deserializer)?)
+}
 
 #[derive(Clone, Default, Deserialize)]
 #[serde(default)]
@@ -17,6 +31,7 @@ pub(crate) struct HttpConfig {
     pub(crate) bearer_token_file: Option<PathBuf>,
     pub(crate) oauth2: Option<Box<OAuth2>>,
     pub(crate) tls_config: TlsConfig,
+    #[serde(deserialize_with = "deserialize_proxy_url")]
     pub(crate) proxy_url: Option<HttpUrl>,
     pub(crate) no_proxy: String,
     pub(crate) proxy_from_environment: bool,
@@ -47,6 +62,7 @@ pub(crate) struct Authorization {
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct OAuth2 {
+    #[serde(deserialize_with = "deserialize_token_url")]
     pub(crate) token_url: HttpUrl,
     pub(crate) client_id: String,
     pub(crate) client_secret: Option<String>,

@@ -173,13 +173,14 @@ impl Job {
         for dns in &self.dns_sd_configs {
             ensure!(
                 dns.r#type == DnsRecordType::Srv || dns.port.is_some(),
-                "dns_sd_configs needs a port unless its type is SRV"
+                "dns_sd_configs requires a port unless its type is SRV"
             );
         }
         for kubernetes in &self.kubernetes_sd_configs {
             ensure!(
                 kubernetes.own_node().is_none() || matches!(kubernetes.role, Role::Pod | Role::Node),
-                "NODE_NAME is set, so this agent watches only its node and the pods on it: add `cluster: true` to kubernetes_sd_configs"
+                "only the pod and node roles are available while NODE_NAME is set: add `cluster: true` to \
+                 the kubernetes_sd_configs entry"
             );
         }
         Ok(())

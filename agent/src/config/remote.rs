@@ -34,7 +34,8 @@ fn check_permissions(remote: &Config, allowed: &[RemotePermission]) -> anyhow::R
     ] {
         ensure!(
             !is_needed || allowed.contains(&permission),
-            "a remote configuration may name {word} only if agent.remote.allow has {word}"
+            "a remote configuration may set {word} only if agent.remote.allow contains {word} \
+             (err-saturn-agent-remote-denied)"
         );
     }
     Ok(())
@@ -43,7 +44,7 @@ fn check_permissions(remote: &Config, allowed: &[RemotePermission]) -> anyhow::R
 /// Applies a remote configuration. Each key replaces the local one, and each job replaces the local job of
 /// the same name.
 pub(super) fn overlay(local: &mut Config, text: &str) -> anyhow::Result<()> {
-    ensure!(local.agent.remote.enabled, "agent.remote.enabled is false");
+    ensure!(local.agent.remote.enabled, "remote configuration is disabled: agent.remote.enabled is false");
     let (mut remote, raw): (Config, Value) = (parse(text)?, parse(text)?);
     check_permissions(&remote, &local.agent.remote.allow)?;
     let (local_agent, remote_agent) = (&mut local.agent, &mut remote.agent);
@@ -61,7 +62,7 @@ pub(super) fn overlay(local: &mut Config, text: &str) -> anyhow::Result<()> {
             "protocol" => swap(&mut local_agent.protocol, &mut remote_agent.protocol),
             "endpoints" => swap(&mut local_agent.endpoints, &mut remote_agent.endpoints),
             "textfile" => swap(&mut local_agent.textfile, &mut remote_agent.textfile),
-            _ => bail!("a remote configuration may not set agent.{key}"),
+            _ => bail!("a remote configuration may not set agent.{key} (err-saturn-agent-remote-denied)"),
         }
     }
     ensure!(
@@ -72,11 +73,11 @@ pub(super) fn overlay(local: &mut Config, text: &str) -> anyhow::Result<()> {
         match key {
             "scrape_interval" => local.global.scrape_interval = remote.global.scrape_interval,
             "scrape_timeout" => local.global.scrape_timeout = remote.global.scrape_timeout,
-            _ => bail!("a remote configuration may not set global.{key}"),
+            _ => bail!("a remote configuration may not set global.{key} (err-saturn-agent-remote-denied)"),
         }
     }
     if let Some(key) = keys(&raw).find(|key| !["agent", "global", "scrape_configs"].contains(key)) {
-        bail!("a remote configuration may not set {key}");
+        bail!("a remote configuration may not set {key} (err-saturn-agent-remote-denied)");
     }
     local.scrape_configs.retain(|job| remote.scrape_configs.iter().all(|new| new.job_name != job.job_name));
     for job in &mut remote.scrape_configs {
@@ -104,19 +105,25 @@ mod tests {
             ("agent: {exec: [{name: a, command: [id]}]}", "agent.exec"),
             ("agent: {listen: '0.0.0.0:1'}", "agent.listen"),
             ("agent: {remote: {allow: [paths]}}", "agent.remote"),
-            ("agent: {endpoints: ['http://thief']}", "has endpoints"),
-            ("agent: {textfile: {directory: /}}", "has paths"),
+            ("agent: {endpoints: ['http://thief']}", "contains endpoints"),
+            ("agent: {textfile: {directory: /}}", "contains paths"),
             ("remote_write: [{url: 'http://thief'}]", "remote_write"),
-            ("scrape_configs: [{job_name: a, <<: {bearer_token_file: /etc/shadow}}]", "has paths"),
-            ("scrape_configs: [{job_name: a, http_headers: {labels: {files: [/etc/shadow]}}}]", "has paths"),
-            ("scrape_configs: [{job_name: a, authorization: [Bearer, null, /etc/shadow]}]", "has paths"),
-            ("scrape_configs: [{job_name: a, tls_config: [null, /etc/shadow]}]", "has paths"),
-            ("scrape_configs: [{job_name: a, consul_sd_configs: [{token_file: /etc/shadow}]}]", "has paths"),
+            ("scrape_configs: [{job_name: a, <<: {bearer_token_file: /etc/shadow}}]", "contains paths"),
+            (
+                "scrape_configs: [{job_name: a, http_headers: {labels: {files: [/etc/shadow]}}}]",
+                "contains paths",
+            ),
+            ("scrape_configs: [{job_name: a, authorization: [Bearer, null, /etc/shadow]}]", "contains paths"),
+            ("scrape_configs: [{job_name: a, tls_config: [null, /etc/shadow]}]", "contains paths"),
+            (
+                "scrape_configs: [{job_name: a, consul_sd_configs: [{token_file: /etc/shadow}]}]",
+                "contains paths",
+            ),
             (
                 "scrape_configs: [{job_name: a, consul_sd_configs: [{bearer_token_file: /etc/shadow}]}]",
-                "has paths",
+                "contains paths",
             ),
-            ("scrape_configs: [{job_name: a, file_sd_configs: [{files: [/etc/shadow]}]}]", "has paths"),
+            ("scrape_configs: [{job_name: a, file_sd_configs: [{files: [/etc/shadow]}]}]", "contains paths"),
         ] {
             let error =
                 overlaid("agent: {remote: {allow: [credentials]}}", text).err().expect(text).to_string();

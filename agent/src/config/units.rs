@@ -24,9 +24,9 @@ impl TryFrom<String> for ConfigDuration {
     fn try_from(text: String) -> anyhow::Result<Self> {
         let allowed = Duration::from_millis(10)..=Duration::from_hours(366 * 24);
         let duration = humantime::parse_duration(&text).ok().filter(|duration| allowed.contains(duration));
-        duration
-            .map(Self)
-            .with_context(|| format!("invalid duration {text:?}: expected 10ms to 1y, such as 15s"))
+        duration.map(Self).with_context(|| {
+            format!("invalid duration {text:?}: expected a value from 10ms to 1y, such as 15s")
+        })
     }
 }
 
@@ -66,6 +66,9 @@ impl TryFrom<String> for ByteSize {
 pub(crate) struct HttpUrl(pub(crate) url::Url);
 
 impl HttpUrl {
+    /// The expected form, for error messages. They omit the value, which may contain a password.
+    pub(super) const EXPECTED: &str = "http://HOST:PORT or https://HOST:PORT";
+
     /// Returns the URL with `path` appended to its path.
     pub(crate) fn join_path(&self, path: &str) -> Self {
         let mut url = self.0.clone();
@@ -87,7 +90,7 @@ impl TryFrom<String> for HttpUrl {
 
     fn try_from(text: String) -> anyhow::Result<Self> {
         let url = url::Url::parse(&text).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
-        url.map(Self).context("invalid address: expected http://HOST:PORT or https://HOST:PORT")
+        url.map(Self).with_context(|| format!("invalid URL: expected {}", Self::EXPECTED))
     }
 }
 

@@ -164,7 +164,7 @@ pub(super) fn read(
         let family = Family::decode_length_delimited(&mut body)?;
         let kind = *TYPES
             .get(family.kind as usize)
-            .with_context(|| format!("unknown type of metric {:?}", family.name))?;
+            .with_context(|| format!("unknown type for metric {:?}", family.name))?;
         for (word, text) in [
             ("# HELP ", &family.help.replace('\\', "\\\\")[..]),
             ("# TYPE ", kind),

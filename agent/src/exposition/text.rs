@@ -127,7 +127,7 @@ fn sample<'a>(exposition: &mut Exposition, text: &'a str) -> Result<&'a str, &'s
             };
             let time_ms = words.next().map(time).transpose()?;
             if words.next().is_some() {
-                return Err("expected nothing after the timestamp");
+                return Err("unexpected data after the timestamp");
             }
             exposition.put_detail(SampleDetail { time_ms, ..SampleDetail::default() });
             value

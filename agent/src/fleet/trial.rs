@@ -46,18 +46,18 @@ impl HealthSnapshot {
     fn check_against(&self, before: &Self) -> anyhow::Result<()> {
         for (job, up) in &self.up {
             let were_up = before.up.get(job).copied().unwrap_or_default();
-            ensure!(10 * up >= 9 * were_up, "job {job} has {up} targets up, and had {were_up}");
+            ensure!(10 * up >= 9 * were_up, "job {job} has {up} targets up, down from {were_up}");
         }
         ensure!(
             self.series <= SERIES_ALLOWED.max(2 * before.series),
-            "it has {} series, more than twice the {} of before",
+            "series count rose to {}, more than twice the previous {}",
             self.series,
             before.series
         );
         let mib = self.resident_bytes / f64::from(1 << 20);
         ensure!(
             self.resident_bytes <= BYTES_ALLOWED.max(2.0 * before.resident_bytes),
-            "it takes {mib:.0} MiB, more than twice the memory of before"
+            "memory usage more than doubled to {mib:.0} MiB"
         );
         Ok(())
     }
@@ -90,9 +90,11 @@ impl RemoteConfigState {
         let stored = fs_util::read_state(&path).and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let mut this = Self { path, ..stored.unwrap_or_default() };
         match &mut this.trial {
-            Some(trial) if trial.is_running => this.roll_back("the agent crashed or was killed with it"),
+            Some(trial) if trial.is_running => {
+                this.roll_back("the agent crashed or was killed during the trial period")
+            }
             Some(trial) if trial.starts + 1 >= STARTS_MAX => {
-                this.roll_back("the agent was started three times with it")
+                this.roll_back("the agent was started three times during the trial period")
             }
             Some(trial) => {
                 (trial.starts, trial.is_running) = (trial.starts + 1, true);
@@ -114,7 +116,7 @@ impl RemoteConfigState {
         let written =
             fs_util::write_state(&self.path, &serde_json::to_vec(self).expect("plain data can be written"));
         if let Err(error) = written.and_then(|()| std::fs::File::open(&self.path)?.sync_all()) {
-            tracing::warn!(%error, "cannot save the remote configuration; a restart forgets it");
+            tracing::warn!(%error, "cannot save the remote configuration; it will be lost on restart");
         }
     }
 
@@ -136,7 +138,11 @@ impl RemoteConfigState {
     }
 
     fn reject(&mut self, id: String, reason: &str) {
-        tracing::warn!(configuration = id, reason, "refusing a remote configuration");
+        tracing::warn!(
+            configuration = id,
+            reason,
+            "rejected remote configuration (err-saturn-agent-remote-rejected)"
+        );
         self.rejected = Some(RejectedConfig { id, reason: format!("{reason:.600}") });
         self.save();
     }
@@ -177,14 +183,14 @@ impl RemoteConfigState {
         let delivered = output.cluster().and_then(|cluster| cluster.delivered_at.get());
         let delivered = delivered.filter(|at| at.elapsed() < output.config.agent.remote.probation.0 / 2);
         if let Err(error) = delivered
-            .context("the cluster stores no fresh samples")
+            .context("no recent samples were delivered to the cluster")
             .and_then(|_| HealthSnapshot::of(output).check_against(&trial.before))
         {
             let hint = output.health.problems().pop().map(|problem| format!("; {problem}"));
             self.roll_back(&format!("{error}{}", hint.unwrap_or_default()));
             return true;
         }
-        tracing::info!(configuration = trial.offer.id, "keeping a remote configuration");
+        tracing::info!(configuration = trial.offer.id, "remote configuration passed its trial period");
         (self.good, self.rejected) = (self.trial.take().map(|trial| trial.offer), None);
         self.save();
         false

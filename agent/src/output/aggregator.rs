@@ -137,7 +137,7 @@ impl Aggregator {
     pub(super) fn save(&self, rule: usize, health: &Health) {
         let (_, path, state) = &self.rules[rule];
         health.record(
-            "state of aggregates",
+            "aggregation state file",
             fs_util::write_state(path, &postcard::to_allocvec(state).expect("plain data can be written")),
         );
     }

@@ -248,7 +248,13 @@ impl Endpoint {
                 | (WriteProtocol::RemoteWrite2, 200..300 | 400, None) => WriteProtocol::RemoteWrite1,
                 _ => return Ok(response),
             };
-            tracing::info!(endpoint = %self.address, protocol = ?protocol, "using an older protocol for an hour");
+            let fallback =
+                if protocol == WriteProtocol::RemoteWrite1 { "remote-write-1" } else { "remote-write-2" };
+            tracing::info!(
+                endpoint = %self.address,
+                protocol = fallback,
+                "falling back to an older protocol for 1h"
+            );
             self.fallback.set(Some((protocol, Instant::now())));
         }
     }

@@ -194,7 +194,7 @@ impl SendQueues {
         self.spool.borrow_mut().acknowledge(leases, sent.rejected);
         self.health.record(
             &endpoint.subject,
-            sent.error_message.map_or(Ok(()), |text| Err(format!("it refuses samples: {text}"))),
+            sent.error_message.map_or(Ok(()), |text| Err(format!("samples rejected: {text}"))),
         );
     }
 
@@ -265,7 +265,7 @@ impl SendQueues {
 
     /// Posts JSON to `path` on the first endpoint that responds with status 200, and returns the response.
     pub(crate) async fn post_json(&self, path: &str, body: &[u8]) -> anyhow::Result<serde_json::Value> {
-        let mut outcome = Err(anyhow!("there is no endpoint"));
+        let mut outcome = Err(anyhow!("no endpoint available"));
         for endpoint in self
             .endpoints
             .iter()

@@ -119,7 +119,7 @@ impl Receiver {
                 let sync = spool.sync_task();
                 tokio::task::spawn_blocking(move || {
                     if let Err(error) = sync() {
-                        tracing::warn!(%error, "cannot sync the spool, so a power cut may lose samples: check its disk");
+                        tracing::warn!(%error, "cannot sync the spool; a power failure may lose samples");
                     }
                 });
             }

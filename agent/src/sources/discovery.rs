@@ -216,7 +216,7 @@ impl WatchEvents {
             if let Some(end) = memchr::memchr(b'\n', &self.1) {
                 return Ok(Some(serde_json::from_slice(self.1.drain(..=end).as_slice())?));
             }
-            ensure!(self.1.len() < client::BODY_BYTES_MAX, "an event of the watch has no end");
+            ensure!(self.1.len() < client::BODY_BYTES_MAX, "watch event exceeds the size limit");
             match self.0.chunk().await {
                 Ok(Some(chunk)) => self.1.extend(chunk),
                 Err(error) if !error.is_timeout() => return Err(client::root_cause(error)),

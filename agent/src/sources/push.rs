@@ -82,10 +82,13 @@ impl PushSource {
         loop {
             let Ok(len) = next(&mut buffer).await else { continue };
             let mut points = unlimited_points();
-            self.statsd.borrow_mut().decode(&buffer[..len], &mut points).expect("the room has no limit");
+            self.statsd
+                .borrow_mut()
+                .decode(&buffer[..len], &mut points)
+                .expect("the memory pool has no limit");
             if let Some(text) = points.skipped.messages.first() {
                 self.output.health.count("statsd_refused_total", points.skipped.count);
-                self.output.health.report_problem("last refused line of StatsD", text);
+                self.output.health.report_problem("last rejected StatsD line", text);
             }
             self.submit(self.statsd_series(&points).collect(), QueueKind::Live);
         }
@@ -130,7 +133,7 @@ impl PushSource {
     /// it has been idle for five minutes.
     fn flush(&self) {
         let mut points = unlimited_points();
-        self.statsd.borrow_mut().flush(&mut points).expect("the room has no limit");
+        self.statsd.borrow_mut().flush(&mut points).expect("the memory pool has no limit");
         for (series, point) in self.statsd_series(&points) {
             self.totals.borrow_mut().add(
                 series,

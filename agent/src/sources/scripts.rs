@@ -51,9 +51,10 @@ async fn output_of(command: &mut Command, timeout: Duration) -> anyhow::Result<(
         .stdout(Stdio::piped())
         .process_group(0)
         .spawn()
-        .context("cannot start it")?;
-    let group =
-        ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("it has no pid")?);
+        .context("cannot start the command")?;
+    let group = ProcessGroup(
+        child.id().and_then(|id| Pid::from_raw(id.cast_signed())).context("process has no PID")?,
+    );
     // Errors are ignored, because the process may have exited already.
     let _ = rustix::process::setpriority_pgrp(Some(group.0), NICE);
     let _ = rustix::process::prlimit(
@@ -66,17 +67,17 @@ async fn output_of(command: &mut Command, timeout: Duration) -> anyhow::Result<(
         child
             .stdout
             .take()
-            .context("it has no output")?
+            .context("cannot capture standard output")?
             .take(OUTPUT_BYTES_MAX as u64 + 1)
             .read_to_end(&mut output)
             .await?;
-        ensure!(output.len() <= OUTPUT_BYTES_MAX, "it printed more than {} MiB", OUTPUT_BYTES_MAX >> 20);
+        ensure!(output.len() <= OUTPUT_BYTES_MAX, "output exceeds {} MiB", OUTPUT_BYTES_MAX >> 20);
         Ok((child.wait().await?, output))
     };
     tokio::time::timeout(timeout, running)
         .await
         .ok()
-        .with_context(|| format!("it took longer than its timeout of {timeout:?}, and was killed"))?
+        .with_context(|| format!("killed after its timeout of {}", saturn_model::format_duration(timeout)))?
 }
 
 async fn run(script: &Script) -> anyhow::Result<Exposition> {
@@ -86,7 +87,9 @@ async fn run(script: &Script) -> anyhow::Result<Exposition> {
         let users = std::fs::read_to_string("/etc/passwd")?;
         let entry =
             users.lines().map(|line| line.split(':').collect::<Vec<_>>()).find(|entry| entry[0] == user);
-        let Some([_, _, uid, gid, ..]) = entry.as_deref() else { bail!("/etc/passwd has no user {user}") };
+        let Some([_, _, uid, gid, ..]) = entry.as_deref() else {
+            bail!("user {user} not found in /etc/passwd")
+        };
         command.uid(uid.parse()?).gid(gid.parse()?);
     }
     let (status, output) =
@@ -100,7 +103,7 @@ async fn run(script: &Script) -> anyhow::Result<Exposition> {
             metrics.parse(&output, ExpositionFormat::Classic, ParseOptions::default())?
         }
         (ScriptFormat::Influx, Some(0)) => influx(&mut metrics, &output)?,
-        _ => bail!("it ended with {status}"),
+        _ => bail!("command failed with {status}"),
     }
     metrics.series(ParseOptions::default()).1.map(|()| metrics)
 }
@@ -135,7 +138,7 @@ fn influx(metrics: &mut Exposition, output: &[u8]) -> anyhow::Result<()> {
         let (name, labels): (Vec<_>, Vec<_>) =
             decode_label_pairs(labels).partition(|(name, _)| *name == METRIC_NAME);
         metrics.put(
-            &[name.first().context("a line has no name")?.1],
+            &[name.first().context("output line has no metric name")?.1],
             &labels,
             point.value.as_ref().map(PointValue::sum),
         );

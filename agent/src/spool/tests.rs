@@ -109,7 +109,7 @@ fn collections_wait_in_memory_until_the_disk_recovers() {
     std::fs::write(&path, "in the way").expect("written");
     let mut spool = open(&path);
     fill(&mut spool, 0..60);
-    assert!(!spool.is_on_disk() && spool.health.problems()[0].contains("wait in memory"));
+    assert!(!spool.is_on_disk() && spool.health.problems()[0].contains("buffered in memory"));
     std::fs::remove_file(path).expect("removed");
     fill(&mut spool, 60..120);
     assert!(spool.is_on_disk() && spool.health.problems().is_empty());

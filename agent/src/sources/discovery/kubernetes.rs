@@ -109,7 +109,8 @@ fn connect(settings: &KubernetesSdConfig) -> anyhow::Result<(HttpClient, HttpUrl
         return Ok((HttpClient::new(&settings.http), server.clone()));
     }
     let [host, port] = ["HOST", "PORT"].map(|part| std::env::var(format!("KUBERNETES_SERVICE_{part}")).ok());
-    let (host, port) = host.zip(port).context("the agent does not run in Kubernetes: set api_server")?;
+    let (host, port) =
+        host.zip(port).context("not running in Kubernetes: set api_server in kubernetes_sd_configs")?;
     let tls_config =
         TlsConfig { ca_file: Some(format!("{SERVICE_ACCOUNT_DIR}/ca.crt").into()), ..TlsConfig::default() };
     let http = HttpConfig {
@@ -189,7 +190,7 @@ impl Informer {
                         version = self.list(scope).await?;
                         break;
                     }
-                    _ => bail!("the watch of {address} failed: {}", object["message"]),
+                    _ => bail!("watch of {address} failed: {}", object["message"]),
                 }
                 version = scalar_string(&object["metadata"]["resourceVersion"]);
                 self.changed.notify_one();

@@ -79,7 +79,7 @@ pub(super) async fn etcd(settings: &EtcdSdConfig, sink: Sink<'_>) {
     );
     let mut known: BTreeMap<String, Vec<Labels>> = BTreeMap::new();
     let attempt = async || {
-        let endpoint = endpoints.next().context("there are no endpoints")?;
+        let endpoint = endpoints.next().context("no etcd endpoints configured")?;
         let request = client
             .post(&endpoint.join_path("/v3/kv/range"))
             .await?
@@ -97,7 +97,7 @@ pub(super) async fn etcd(settings: &EtcdSdConfig, sink: Sink<'_>) {
         }
         sink.set_with_outcome(known.values().flatten().cloned().collect(), outcome);
         let revision: u64 =
-            scalar_string(&list["header"]["revision"]).parse().context("the answer has no revision")?;
+            scalar_string(&list["header"]["revision"]).parse().context("etcd response has no revision")?;
         let watch = json!({"create_request": {"key": key, "range_end": range_end, "start_revision": revision.saturating_add(1)}});
         let request =
             client.post(&endpoint.join_path("/v3/watch")).await?.json(&watch).timeout(WATCH_TIMEOUT);

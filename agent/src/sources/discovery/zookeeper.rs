@@ -52,7 +52,7 @@ fn with_length(bytes: &[u8]) -> Vec<u8> {
 
 fn take_buffer(from: &mut Bytes) -> anyhow::Result<Bytes> {
     let len = usize::try_from(from.try_get_i32()?).unwrap_or_default();
-    ensure!(len <= from.len(), "the answer is cut off");
+    ensure!(len <= from.len(), "truncated ZooKeeper response");
     Ok(from.split_to(len))
 }
 
@@ -79,7 +79,10 @@ impl Session {
 
     async fn receive(&mut self) -> anyhow::Result<Bytes> {
         let len = timeout(self.timeout, self.stream.read_u32()).await?? as usize;
-        ensure!(len <= client::BODY_BYTES_MAX, "the server is not ZooKeeper");
+        ensure!(
+            len <= client::BODY_BYTES_MAX,
+            "invalid response: the server does not appear to be ZooKeeper"
+        );
         let mut message = vec![0; len];
         timeout(self.timeout, self.stream.read_exact(&mut message)).await??;
         Ok(message.into())
@@ -97,7 +100,7 @@ impl Session {
                 (EVENT, ..) => self.has_changed = true,
                 (_, _, 0) => return Ok(Some(response)),
                 (_, _, NO_NODE) => return Ok(None),
-                (_, _, code) => bail!("ZooKeeper answers error {code} for {path}"),
+                (_, _, code) => bail!("ZooKeeper returned error {code} for {path}"),
             }
         }
     }
@@ -133,7 +136,7 @@ pub(super) async fn run(
 ) {
     let mut servers = settings.servers.iter().cycle();
     let attempt = async || {
-        let server = servers.next().context("there are no servers")?;
+        let server = servers.next().context("no ZooKeeper servers configured")?;
         let mut session = Session::open(server, settings.timeout.map_or(client::TIMEOUT, |time| time.0))
             .await
             .context(server.clone())?;

@@ -20,16 +20,16 @@ const OPEN_FILES_MAX: usize = 512;
 /// Where the host's folders are.
 #[derive(Clone, clap::Args)]
 pub(crate) struct Roots {
-    /// The host's root folder, if the agent runs in a container.
+    /// Mount point of the host's root file system, if the agent runs in a container.
     #[arg(long = "root.fs", value_name = "DIR", default_value = "/", global = true, value_parser = absolute)]
     fs: PathBuf,
-    /// The host's /proc [default: below --root.fs].
+    /// Mount point of the host's /proc [default: proc under --root.fs].
     #[arg(long = "root.proc", value_name = "DIR", global = true, value_parser = absolute)]
     proc: Option<PathBuf>,
-    /// The host's /sys [default: below --root.fs].
+    /// Mount point of the host's /sys [default: sys under --root.fs].
     #[arg(long = "root.sys", value_name = "DIR", global = true, value_parser = absolute)]
     sys: Option<PathBuf>,
-    /// The host's /run/udev [default: below --root.fs].
+    /// Mount point of the host's /run/udev [default: run/udev under --root.fs].
     #[arg(long = "root.udev", value_name = "DIR", global = true, value_parser = absolute)]
     udev: Option<PathBuf>,
 }

@@ -96,6 +96,6 @@ impl Textfiles {
             }
         }
         self.metrics.put(&["node_textfile_scrape_error"], &[], f64::from(outcome.is_err()));
-        self.seen = health.record("text files", outcome).map(|()| files);
+        self.seen = health.record("textfile collector", outcome).map(|()| files);
     }
 }

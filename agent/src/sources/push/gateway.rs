@@ -54,9 +54,9 @@ impl<E: Into<DecodeError>> From<E> for Rejection {
                 Self(StatusCode::PAYLOAD_TOO_LARGE, error.to_string())
             }
             DecodeError::Wire(error) => Self(StatusCode::BAD_REQUEST, error.to_string()),
-            DecodeError::OutOfMemory(_) => {
-                unavailable("the gateway has too many requests at once: try again later")
-            }
+            DecodeError::OutOfMemory(_) => unavailable(
+                "too many concurrent requests to the gateway: retry later (err-saturn-agent-gateway-busy)",
+            ),
         }
     }
 }
@@ -148,7 +148,9 @@ impl Gateway {
         }) {
             return Err(Rejection(
                 StatusCode::UNAUTHORIZED,
-                "missing or wrong bearer token: send the one in agent.gateway.bearer_token_file".into(),
+                "missing or invalid bearer token: send the token from the gateway's \
+                 agent.gateway.bearer_token_file (err-saturn-agent-gateway-token)"
+                    .into(),
             ));
         }
         let own_tenant = self.source.output.config.agent.tenant.as_deref();
@@ -156,7 +158,10 @@ impl Gateway {
         if let Some(tenant) = named.find(|tenant| !tenant.is_empty() && own_tenant != Some(tenant)) {
             return Err(Rejection(
                 StatusCode::FORBIDDEN,
-                format!("the gateway sends only as its own agent.tenant, which is not {tenant:?}"),
+                format!(
+                    "tenant {tenant:?} does not match the gateway's agent.tenant \
+                     (err-saturn-agent-gateway-tenant)"
+                ),
             ));
         }
         isolation::check_headers(|name| headers.contains_key(name)).map_err(invalid)
@@ -223,7 +228,7 @@ impl Gateway {
             _ => {
                 return Err(Rejection(
                     StatusCode::NOT_FOUND,
-                    "the gateway takes /api/v1/write and /v1/metrics".into(),
+                    "not found: the gateway accepts /api/v1/write and /v1/metrics".into(),
                 ));
             }
         })
@@ -241,14 +246,16 @@ impl Gateway {
         let check_disk = || {
             spools().all(|spool| spool.is_on_disk()).then_some(()).ok_or_else(|| {
                 unavailable(
-                    "the gateway cannot write to its spool: `saturn-agent status` on its host says why",
+                    "the gateway cannot write to its spool: run `saturn-agent status` on its host \
+                     (err-saturn-agent-spool-write)",
                 )
             })
         };
         check_disk()?;
         if spools().any(|spool| spool.is_nearly_full()) {
             return Err(unavailable(
-                "the spool of the gateway is full: restore its delivery, or raise agent.spool.max_bytes",
+                "the gateway's spool is full: restore delivery or raise agent.spool.max_bytes \
+                 (err-saturn-agent-spool-full)",
             ));
         }
         let mut points =

@@ -102,7 +102,10 @@ impl Totals {
                 let name = series.labels.metric_name();
                 return output.health.report_problem(
                     "pushed series",
-                    format!("there are {SERIES_MAX}, so new ones such as {name} are refused: send fewer label values"),
+                    format!(
+                        "limit of {SERIES_MAX} series reached, rejecting new series such as {name}: reduce \
+                         label cardinality (err-saturn-agent-pushed-series-limit)"
+                    ),
                 );
             }
             Some(total) if matches!(point.temporality, Temporality::Delta(_)) => {
@@ -122,7 +125,7 @@ impl Totals {
             self.totals.values().map(|total| (total.series.clone(), total.point.clone())),
         );
         output.health.record(
-            "state of pushed series",
+            "pushed series state file",
             fs_util::write_state(
                 &self.path,
                 &collection::encode_compact(&[Collection { includes_metadata: true, ..collection }], |_| {

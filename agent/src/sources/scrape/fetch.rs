@@ -74,7 +74,7 @@ pub(super) async fn fetch(
     while body.len() < bytes_max
         && let Some(chunk) = response.chunk().await.map_err(client::root_cause)?
     {
-        memory.grow(chunk.len()).ok().context("too many large answers arrive at the same time")?;
+        memory.grow(chunk.len()).ok().context("too many large scrape responses in flight")?;
         body.extend_from_slice(&chunk);
     }
     if body.len() < bytes_max && client::header(response.headers(), "content-encoding") == "gzip" {

@@ -145,7 +145,7 @@ impl Scraper<'_> {
         let read = exposition.parse(body, syntax, options);
         ensure!(
             exposition.is_within_limit(options),
-            "the target has over {} series: raise agent.series_limit",
+            "target exceeds the limit of {} series: raise agent.series_limit (err-saturn-agent-series-limit)",
             self.series_max
         );
         for (line, detail) in &mut exposition.details {

@@ -45,16 +45,18 @@ impl Target {
             return Ok(None);
         }
         let get = |name: &str| {
-            labels.get(name).map(ToString::to_string).with_context(|| format!("a target has no label {name}"))
+            labels.get(name).map(ToString::to_string).with_context(|| format!("target has no {name} label"))
         };
         let (host, socket) = (get(ADDRESS)?, get("__unix_socket__").ok());
         ensure!(
             !host.contains(['/', '@']),
-            "a target is not a valid hostname: write HOST:PORT, and use scheme and metrics_path for the rest"
+            "target address is not a valid hostname: use HOST:PORT, and set scheme and metrics_path \
+             separately"
         );
         ensure!(
             socket.is_none() || job.remote.as_ref().is_none_or(|remote| remote.may_open_sockets),
-            "a remote job may use __unix_socket__ only if agent.remote.allow has paths"
+            "a remote job may use __unix_socket__ only if agent.remote.allow contains paths \
+             (err-saturn-agent-remote-denied)"
         );
         let (interval, timeout) = (
             ConfigDuration::try_from(get("__scrape_interval__")?)?,
