@@ -66,7 +66,7 @@ async fn audit_log_records_actions_and_detects_tampering() -> Result<()> {
         Ok((verdict.status.code(), String::from_utf8(verdict.stdout)?))
     };
     let (code, text) = forged(log.replace("retention=1y", "retention=2y"))?;
-    let place = format!("2026-12.jsonl:{} was changed", FAILURES_MAX + 2);
+    let place = format!("2026-12.jsonl:{} was modified", FAILURES_MAX + 2);
     ensure!(code == Some(3) && text.contains(&place), "{text}");
     let (code, text) =
         forged(lines[..3].iter().chain(&lines[4..]).map(|line| format!("{line}\n")).collect())?;
@@ -101,6 +101,6 @@ async fn audit_log_records_tenants_and_denied_requests_but_no_secret() -> Result
     let file = fs::read_dir(cluster.nodes()[0].data_dir.join("audit"))?.next().context("no file")??.path();
     let log = fs::read_to_string(file)?;
     ensure!(log.contains("sign-in refused") && !log.contains(&key), "{log}");
-    ensure!(log.matches("does not cover tenant b").count() == 1 && log.contains(r#""tenant":"c""#), "{log}");
+    ensure!(log.matches("not valid for tenant b").count() == 1 && log.contains(r#""tenant":"c""#), "{log}");
     cluster.finish().await
 }

@@ -114,7 +114,7 @@ async fn no_endpoint_shows_series_that_a_filter_excludes() -> Result<()> {
     for path in ["/api/v1/rules", "/api/v2/alerts", "/api/v1/cardinality/unused"] {
         let response = endpoint.get(path, filters[0]).await?;
         ensure!(
-            response.status == 400 && response.text.contains("cannot apply the parameter extra_label"),
+            response.status == 400 && response.text.contains("parameter extra_label is not supported"),
             "{response:?}"
         );
     }
@@ -225,7 +225,7 @@ async fn thanos_tenant_header_is_honoured_and_unsupported_headers_are_rejected()
     for (endpoint, header, value, status, text) in [
         (&plain, "THANOS-TENANT", "shop", 200, "\"up\""),
         (&shop, "THANOS-TENANT", "shop", 200, "\"up\""),
-        (&shop, "THANOS-TENANT", "other", 400, "names two tenants"),
+        (&shop, "THANOS-TENANT", "other", 400, "conflicting tenants"),
         (&shop, "X-Prom-Label-Policy", "shop:%7Ba%3D%22b%22%7D", 400, "X-Prom-Label-Policy is not supported"),
         (&shop, "M3-Restrict-By-Tags-JSON", "{}", 400, "M3-Restrict-By-Tags-JSON is not supported"),
         (&plain, "AccountID", "7", 400, "AccountID is not supported"),

@@ -61,7 +61,7 @@ async fn rolling_restart_enables_tls_and_rejects_untrusted_nodes() -> Result<()>
     cluster.spawn(stranger)?;
     eventually("a member says why", LIMIT, async || {
         let logs = [0, 1, 2].map(|member| cluster.log_text(member));
-        let is_said = logs.into_iter().any(|log| log.is_ok_and(|log| log.contains("connects without TLS")));
+        let is_said = logs.into_iter().any(|log| log.is_ok_and(|log| log.contains("connected without TLS")));
         Ok(is_said.then_some(()))
     })
     .await?;

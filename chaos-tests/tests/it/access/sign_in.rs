@@ -144,7 +144,7 @@ async fn signed_in_users_get_the_roles_of_their_groups() -> Result<()> {
     }
     let (_, eve) = sign_in(&node, "3").await?;
     let (is_refused, text) = (eve.status() == 403, eve.text().await?);
-    ensure!(is_refused && text.contains("you are eve@example.com, but none of your groups"), "{text}");
+    ensure!(is_refused && text.contains("user eve@example.com has no role"), "{text}");
     bob.open(&node.url("/-/sign-out"), None).await?;
     ensure!(location(&bob.open(&node.url("/metrics"), None).await?)?.starts_with("/-/sign-in"));
 

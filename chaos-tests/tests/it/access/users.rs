@@ -178,7 +178,7 @@ async fn prometheus_writes_over_tls_and_reads_need_a_password() -> Result<()> {
     ensure!(!is_good("correct horse").await?, "the old password still counts");
     let refused =
         saturnctl(&node, &["ring", "status"]).expect_err("the file has the old password").to_string();
-    ensure!(refused.contains("--user with --password-file"), "{refused}");
+    ensure!(refused.contains("--user and --password-file"), "{refused}");
     node.cluster.tolerate(LogTolerance::Errors);
     let says = async |expected: &str| {
         eventually(expected, LIMIT, async || {

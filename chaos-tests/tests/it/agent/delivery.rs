@@ -122,7 +122,7 @@ async fn hour_long_outage_with_two_kills_loses_nothing_and_live_samples_come_fir
         agent.restart()?;
         ends.push(after_ticks(&listen, TICKS_PER_RUN).await?);
     }
-    status_has(&agent, "waiting, the oldest for").await.and(status_has(&agent, "502 Bad Gateway").await)?;
+    status_has(&agent, "pending, oldest").await.and(status_has(&agent, "502 Bad Gateway").await)?;
 
     to_saturn.replays.lock().clear();
     to_prometheus.is_blocked.store(false, Ordering::SeqCst);
@@ -170,9 +170,9 @@ async fn only_samples_rejected_as_invalid_are_dropped_and_counted() -> Result<()
         )
     })
     .await?;
-    status_has(&agent, " 0 refused, 0 thinned, 0 dropped").await?;
+    status_has(&agent, " 0 rejected, 0 thinned, 0 dropped").await?;
     to_reject.store(1, Ordering::SeqCst);
-    status_has(&agent, " 3 refused, 0 thinned, 0 dropped").await
+    status_has(&agent, " 3 rejected, 0 thinned, 0 dropped").await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -142,7 +142,7 @@ mod timing {
         ensure!(began.elapsed() < ROLLED_BACK_WITHIN / time_scale());
         wait_for_fleet(&cluster, "all targets are up again", all_keep_the_good_one).await?;
         let listed = cluster.saturnctl(0, &["agents", "config", "ls"])?;
-        ensure!(listed.contains("job web has 0 targets up, and had 1"), "{listed}");
+        ensure!(listed.contains("job web has 0 targets up, down from 1"), "{listed}");
         run_browser_tests("fleet", &cluster.url(0), &[]).await?;
         drop(agents);
         cluster.finish().await

@@ -176,7 +176,7 @@ async fn scripts_run_in_three_formats_and_within_their_limits() -> Result<()> {
     ] {
         receiver.ends_with(series, value).await?;
     }
-    status_has(&agent, "script loud: it printed more than 1 MiB").await?;
+    status_has(&agent, "script loud: output exceeds 1 MiB").await?;
     agent.process()?.terminate().await?;
     until("no child is left", async || {
         let is_gone = |pid| std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default().is_empty();

@@ -46,9 +46,9 @@ async fn link_acknowledges_alerts_only_after_confirmation() -> Result<()> {
     let rejected = anonymous.post_form(path, &long).await?;
     ensure!(rejected.status == 400 && rejected.text.contains("limit of 1000"), "{rejected:?}");
     let taken = anonymous.post_form(path, &form).await?;
-    ensure!(taken.status == 200 && taken.text.contains("Thank you, Ann"), "{taken:?}");
+    ensure!(taken.status == 200 && taken.text.contains("Acknowledged by Ann"), "{taken:?}");
     let history = endpoint.data("/api/v1/alerts/history", &[]).await?.to_string();
-    ensure!(history.contains("Ann (by a link)") && history.contains("a new disk"), "{history}");
+    ensure!(history.contains("Ann (via link)") && history.contains("a new disk"), "{history}");
     // A notification that was in flight when the link was used may still arrive.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let received = webhook.received().len();

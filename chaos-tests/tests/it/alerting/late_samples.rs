@@ -65,9 +65,6 @@ async fn late_samples_are_reported_to_users() -> Result<()> {
     let late = endpoint.write(&[Series::new(&[("__name__", "up")], &[(now_ms() - 50_000, 1.0)])]).await?;
     ensure!(late.status == 204, "{late:?}");
     let text = rules().await?;
-    ensure!(
-        text.contains("100 % of the latest write requests held samples that were 30 seconds old"),
-        "{text}"
-    );
+    ensure!(text.contains("100% of recent write requests contained samples at least 30s old"), "{text}");
     cluster.finish().await
 }

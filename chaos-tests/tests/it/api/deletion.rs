@@ -163,7 +163,7 @@ async fn deletion_fails_without_a_quorum_and_succeeds_on_retry() -> Result<()> {
     cluster.kill9(2)?;
     let response = delete(&cluster.endpoint(0, "one"), &[("match[]", "gone")]).await?;
     ensure!(response.status == 503 && response.text.contains("repeat the request"), "{response:?}");
-    ensure!(response.text.contains("could not decide"), "{response:?}");
+    ensure!(response.text.contains("could not commit the deletion"), "{response:?}");
     cluster.restart(1).await?;
     cluster.restart(2).await?;
     eventually("the repetition reaches all", LIMIT, async || {
@@ -230,7 +230,7 @@ async fn invalid_requests_are_explained_and_admin_api_is_disabled_by_default() -
     // applied the deletion.
     let many = format!("m{{{}}}", vec!["a!=\"b\""; 1000].join(","));
     let wrong: [(&[(&str, &str)], &str); 5] = [
-        (&[("match[]", &many)], "the selectors take"),
+        (&[("match[]", &many)], "the selectors total"),
         (&[], "no match[] parameter provided"),
         (&[("match[]", "{")], "match[]"),
         (&[("match[]", "a"), ("start", "x")], "start"),

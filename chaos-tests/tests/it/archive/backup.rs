@@ -124,7 +124,7 @@ async fn archived_samples_are_queried_and_a_lost_cluster_is_restored() -> Result
                 let odd = first_day() + day * DAY + 617 * MINUTE + 123;
                 let result = endpoint.query("max_over_time(load[5m])", odd).await?;
                 ensure!(
-                    result.warnings.iter().any(|warning| warning.contains("resolution of 30m")),
+                    result.warnings.iter().any(|warning| warning.contains("30m resolution")),
                     "day {day}"
                 );
             }
@@ -141,15 +141,15 @@ async fn archived_samples_are_queried_and_a_lost_cluster_is_restored() -> Result
     cluster.saturnctl(0, &["archive", "save"])?;
     let verify = ["archive", "verify", &archive.url, "--archive-key-file", &archive.key];
     let text = cluster.saturnctl(0, &verify)?;
-    ensure!(text.contains(&format!("{samples} samples")) && text.contains("everything is intact"), "{text}");
+    ensure!(text.contains(&format!("{samples} samples")) && text.contains("the archive is intact"), "{text}");
     // Finishing the cluster deletes its data directories.
     cluster.finish().await?;
     let cluster = archive.cluster().await?;
     let early = cluster.saturnctl(2, &["archive", "restore", "--yes", "--at", "2020-01-01T00:00:00Z"]);
-    ensure!(format!("{early:?}").contains("no state of that time"), "{early:?}");
+    ensure!(format!("{early:?}").contains("no state for that time"), "{early:?}");
     // The first day is not downloaded, but can be queried in the archive immediately.
     let text = cluster.saturnctl(2, &["archive", "restore", "--yes", "--samples", "5d"])?;
-    ensure!(text.contains("The restore of node-1 is done"), "{text}");
+    ensure!(text.contains("Restore on node-1 finished"), "{text}");
     expect(&cluster, &before).await.context("after the restore")?;
     cluster.saturnctl(2, &["archive", "restore", "--yes"])?;
     expect(&cluster, &before).await.context("after a second restore")?;

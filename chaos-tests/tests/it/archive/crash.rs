@@ -45,14 +45,14 @@ async fn archive_stays_consistent_whenever_its_writer_dies() -> Result<()> {
     }
     wait_archived(&cluster, 0, samples).await?;
     let text = cluster.saturnctl(0, &["archive", "verify", &bucket.url(), "--archive-key-file", &key])?;
-    ensure!(text.contains(&format!("{samples} samples")) && text.contains("everything is intact"), "{text}");
+    ensure!(text.contains(&format!("{samples} samples")) && text.contains("the archive is intact"), "{text}");
 
     // The node's disk counts as full, so the first day is evicted early. All following queries read that day
     // from the archive.
     cluster.saturnctl(0, &["archive", "save"])?;
     eventually("the oldest day is released", Duration::from_secs(150), async || {
         let answer = old.query("max_over_time(load[5m])", first_day() + DAY / 2 + 1_000_123).await?;
-        Ok(answer.warnings.iter().any(|warning| warning.contains("resolution of 30m")).then_some(()))
+        Ok(answer.warnings.iter().any(|warning| warning.contains("30m resolution")).then_some(()))
     })
     .await?;
 

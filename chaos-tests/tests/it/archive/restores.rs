@@ -108,6 +108,6 @@ async fn a_recovered_cluster_gets_what_was_archived_while_its_last_node_was_down
     ensure!(count(&cluster).await? == samples);
     wait_archived(&cluster, 0, samples).await?;
     let text = cluster.saturnctl(0, &["archive", "verify", &bucket.url()])?;
-    ensure!(text.contains(&format!("{samples} samples")) && text.contains("everything is intact"), "{text}");
+    ensure!(text.contains(&format!("{samples} samples")) && text.contains("the archive is intact"), "{text}");
     cluster.finish().await
 }

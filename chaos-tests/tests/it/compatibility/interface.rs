@@ -179,7 +179,7 @@ async fn scripts_with_deprecated_ring_flags_still_run() -> Result<()> {
         .args(["--address", &cluster.url(0), "ring", "join", "absent", "--wait", "--wait-seconds", "1"])
         .output()?;
     let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.code() == Some(5) && said.contains("gave up waiting after 1s"), "{output:?}");
+    ensure!(output.status.code() == Some(5) && said.contains("timed out after 1s"), "{output:?}");
     let help = cluster.saturnctl(0, &["ring", "join", "--help"])?;
     ensure!(!["--wait-seconds", "--yes", "--force"].iter().any(|flag| help.contains(flag)), "{help}");
     cluster.finish().await

@@ -32,12 +32,12 @@ fn fixtures() -> Result<Vec<(PathBuf, TempDir, FixtureContents)>> {
     Ok(all)
 }
 
-/// Whether a response contains everything that the recorded response did. Objects may have gained fields.
+/// Whether a response contains everything that the recorded response did. Fields may be added and help reworded.
 fn includes(now: &Value, then: &Value) -> bool {
     match (now, then) {
-        (Value::Object(now), Value::Object(then)) => {
-            then.iter().all(|(key, then)| now.get(key).is_some_and(|now| includes(now, then)))
-        }
+        (Value::Object(now), Value::Object(then)) => then
+            .iter()
+            .all(|(key, then)| now.get(key).is_some_and(|now| key == "help" || includes(now, then))),
         (Value::Array(now), Value::Array(then)) => {
             now.len() == then.len() && now.iter().zip(then).all(|(now, then)| includes(now, then))
         }
@@ -110,7 +110,7 @@ async fn restore_archive(dir: &Path, contents: &FixtureContents) -> Result<()> {
     cluster.tolerate(LogTolerance::Warnings);
     let [archive, key] = ["archive", "archive.key"].map(|name| dir.join(name).display().to_string());
     let verified = cluster.saturnctl(0, &["archive", "verify", &archive, "--archive-key-file", &key])?;
-    ensure!(verified.contains("everything is intact"), "{verified}");
+    ensure!(verified.contains("the archive is intact"), "{verified}");
     cluster.saturnctl(0, &["archive", "restore", "--yes"])?;
     compare(&cluster, &contents.recorded.iter().filter(|one| one.is_archived).collect::<Vec<_>>()).await?;
     check_in_effect(&cluster, dir, contents).await?;

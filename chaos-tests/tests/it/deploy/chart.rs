@@ -142,11 +142,11 @@ fn invalid_values_are_rejected_with_clear_errors() -> Result<()> {
         ("replicas=0", "/replicas': minimum: got 0, want 1"),
         (
             "replicas=2",
-            "replicas is 2, but replicationFactor is 3: each copy of a sample needs a node of its own",
+            "replicas is 2, but replicationFactor is 3: replicas must be at least replicationFactor",
         ),
         ("replica=4", "'replica' not allowed"),
         ("storage.size=50", "/storage/size'"),
-        ("zones=true", "needs Kubernetes 1.35, which tells pods their zone; this is v1.30.0"),
+        ("zones=true", "requires Kubernetes 1.35 or later, but the cluster runs v1.30.0"),
     ] {
         let args = ["template", "--kube-version=1.30.0", "--set", set];
         let (is_good, text) = helm("1.35", &args)?;

@@ -51,7 +51,7 @@ fn the_commands_of_the_installation_work() -> Result<()> {
         // A human reader would also take a moment here.
         hosts.iter().try_for_each(|host| host.run("systemctl start saturn").map(drop))?;
         let said = hosts[2].run(check)?;
-        ensure!(said.contains("All is well.") && said.contains("zone-b"), "{said}");
+        ensure!(said.contains("All checks passed.") && said.contains("zone-b"), "{said}");
 
         let _prometheus = prometheus(&hosts[0], remote_write)?;
         let ask = "until saturnctl query instant up | grep 'job=\"own\"'; do sleep 1; done";

@@ -441,7 +441,9 @@ fn an_installation_survives_its_lifecycle_without_data_loss() -> Result<()> {
         let notes = client.upgrade(&["shutdownDelaySeconds=1", "shards=16"])?;
         ensure!(notes.contains("saturnctl key create"), "{notes}");
         kubelet.reconcile().await.context("install with three")?;
-        ensure!(kubelet.pods.len() == 3 && kubelet.pods[0].execute(&["doctor"])?.contains("All is well."));
+        ensure!(
+            kubelet.pods.len() == 3 && kubelet.pods[0].execute(&["doctor"])?.contains("All checks passed.")
+        );
         let stranger = kubelet.pods[0].endpoint().get("/api/v1/query", &[("query", "1")]).await?;
         ensure!(stranger.status == 401, "{stranger:?}");
         let scopes = ["--scope", "write", "--scope", "read", "--tenant", "a"];
@@ -475,7 +477,7 @@ fn an_installation_survives_its_lifecycle_without_data_loss() -> Result<()> {
         kubelet.reconcile().await.context("lose a volume")?;
         eventually("the samples are on the new volume", LIMIT, async || {
             let metrics = kubelet.pods[0].execute(&["doctor"]);
-            ensure!(metrics?.contains("All is well."));
+            ensure!(metrics?.contains("All checks passed."));
             Ok(Some(()))
         })
         .await?;

@@ -33,8 +33,8 @@ async fn storage_recovers_after_a_temporary_disk_failure() -> Result<()> {
     eventually("the node says that its storage has stopped", LIMIT, async || {
         let ready = cluster.endpoint(1, TENANT).get("/-/ready", &[]).await?;
         let doctor = cluster.doctor(0)?;
-        ensure!(ready.status == 503 && ready.text.contains("takes no writes"), "{ready:?}");
-        ensure!(doctor.contains("FAIL  node-2") && doctor.contains("takes no writes"), "{doctor}");
+        ensure!(ready.status == 503 && ready.text.contains("rejects writes"), "{ready:?}");
+        ensure!(doctor.contains("FAIL  node-2") && doctor.contains("rejects writes"), "{doctor}");
         Ok(Some(()))
     })
     .await?;
@@ -112,7 +112,7 @@ async fn a_node_that_starts_while_its_disk_fails_waits_for_it() -> Result<()> {
 async fn wait_healthy(cluster: &Cluster) -> Result<()> {
     eventually("all is well", LIMIT + LIMIT, async || {
         let doctor = cluster.doctor(0)?;
-        ensure!(doctor.contains("All is well."), "{doctor}");
+        ensure!(doctor.contains("All checks passed."), "{doctor}");
         Ok(Some(()))
     })
     .await

@@ -150,7 +150,7 @@ async fn empty_data_directory_replaces_a_lost_one() -> Result<()> {
     let (id, data_dir) = (cluster.nodes()[2].id.clone(), cluster.nodes()[2].data_dir.clone());
     let replace = ["ring", "replace", &id, &id, "--yes"];
     let refused = cluster.saturnctl(0, &replace).expect_err("nobody heard of another one");
-    ensure!(format!("{refused:#}").contains("no other data directory"), "{refused:#}");
+    ensure!(format!("{refused:#}").contains("has not registered a new data directory"), "{refused:#}");
 
     let lost = cluster.dir().join("lost");
     std::fs::rename(&data_dir, &lost)?;

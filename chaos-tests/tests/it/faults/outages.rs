@@ -53,7 +53,7 @@ async fn one_replica_serves_queries_with_a_warning() -> Result<()> {
     let [query, time] = form;
     let complete = [query, time, ("partial_response", "false".to_owned())];
     let refused = endpoint.post_form("/api/v1/query", &complete).await?;
-    ensure!(refused.status == 503 && refused.text.contains("incomplete answer"), "{refused:?}");
+    ensure!(refused.status == 503 && refused.text.contains("incomplete result"), "{refused:?}");
     let refused = endpoint.get("/api/v1/labels", &[("partial_response", "false")]).await?;
     ensure!(refused.status == 503, "{refused:?}");
     cluster.finish().await
@@ -77,7 +77,7 @@ fn partial_partition_keeps_queries_fast_and_is_reported() -> Result<()> {
                 ensure!(text.contains(finding), "{text}");
             }
             let status = cluster.saturnctl(0, &["ring", "status"])?;
-            ensure!(status.contains("node-3: node-1 cannot reach it"), "{status}");
+            ensure!(status.contains("node-3: unreachable from node-1"), "{status}");
             Ok(Some(()))
         })
         .await?;
@@ -93,7 +93,7 @@ fn partial_partition_keeps_queries_fast_and_is_reported() -> Result<()> {
         network.heal()?;
         eventually("all is well again", LIMIT + LIMIT, async || {
             let text = cluster.doctor(1)?;
-            ensure!(text.contains("All is well."), "{text}");
+            ensure!(text.contains("All checks passed."), "{text}");
             Ok(Some(()))
         })
         .await?;
@@ -134,13 +134,13 @@ fn isolated_node_catches_up_automatically() -> Result<()> {
         network.heal()?;
         eventually("the node may miss writes, and says so", LIMIT, async || {
             let text = cluster.doctor(0)?;
-            ensure!(text.contains("may miss writes since"), "{text}");
+            ensure!(text.contains("may be missing writes since"), "{text}");
             Ok(Some(()))
         })
         .await?;
         eventually("all is well again", LIMIT + LIMIT, async || {
             let text = cluster.doctor(0)?;
-            ensure!(text.contains("All is well."), "{text}");
+            ensure!(text.contains("All checks passed."), "{text}");
             Ok(Some(()))
         })
         .await?;

@@ -34,7 +34,7 @@ async fn conflicting_tenant_names_are_rejected() -> Result<()> {
     let endpoint = cluster.endpoint(0, "b");
     let query = [("query", "up")];
     let refused = endpoint.get("/t/a/api/v1/query", &query).await?;
-    ensure!(refused.status == 400 && refused.text.contains("two tenants"), "{refused:?}");
+    ensure!(refused.status == 400 && refused.text.contains("conflicting tenants"), "{refused:?}");
     ensure!(endpoint.get("/t/b/api/v1/query", &query).await?.status == 200);
     cluster.finish().await
 }

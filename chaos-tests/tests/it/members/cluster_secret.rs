@@ -130,8 +130,8 @@ async fn packets_from_non_members_are_dropped_and_logged_once() -> Result<()> {
     let mut corrupted = foreign.clone();
     *corrupted.last_mut().context("not empty")? ^= 1;
     let cases = [
-        ("foreign_cluster", foreign.clone(), "dropped a gossip packet of another cluster"),
-        ("replayed", foreign, "it repeats an earlier packet"),
+        ("foreign_cluster", foreign.clone(), "dropped a gossip packet from another cluster"),
+        ("replayed", foreign, "it is a replay of an earlier packet"),
         ("tampered", corrupted, "it was altered in transit"),
         ("unknown_key", hello(OTHER_SECRET, 5)?, "a secret that this node does not have"),
         ("length", b"hello".to_vec(), "it is not a valid gossip packet"),

@@ -90,7 +90,7 @@ async fn the_last_node_keeps_samples_rules_silences_tenants_and_keys() -> Result
     })
     .await?;
     let plan = plan_without(&cluster, "node-2, node-3").await?;
-    ensure!(plan.contains("may miss the last samples") && !plan.contains("no surviving replica"), "{plan}");
+    ensure!(plan.contains("may lack recent samples") && !plan.contains("no surviving replica"), "{plan}");
     let done = cluster.saturnctl(0, &["ring", "recover", "--yes"])?;
     ensure!(done.contains("saturnctl ring replication 3"), "{done}");
     write(&cluster, 0, "later", at_ms).await?;

@@ -86,10 +86,10 @@ async fn a_member_does_not_become_a_frontend_by_a_flag() -> Result<()> {
     cluster.terminate(2).await?;
     cluster.add_arg(2, FRONTEND.to_owned());
     let reason = cluster.expect_start_failure(2).await?;
-    ensure!(reason.contains("holds samples of a member"), "{reason}");
+    ensure!(reason.contains("the data directory contains samples"), "{reason}");
     let namesake = cluster.dir().join("node-3");
     std::fs::remove_dir_all(namesake)?;
     let reason = cluster.expect_start_failure(2).await?;
-    ensure!(reason.contains("start this node with another --node.id"), "{reason}");
+    ensure!(reason.contains("start this frontend with another --node.id"), "{reason}");
     cluster.finish().await
 }

@@ -96,11 +96,11 @@ async fn reload_applies_changed_settings_or_reports_them() -> Result<()> {
         let flags = endpoint.data("/api/v1/status/flags", &[]).await?;
         anyhow::Ok(flags["log.level"].as_str().unwrap_or_default().to_owned())
     };
-    ensure!(cluster.saturnctl(0, &["reload"])? == "no setting has changed\n");
+    ensure!(cluster.saturnctl(0, &["reload"])? == "no settings changed\n");
 
     std::fs::write(&file, "log: {level: debug}\nstorage: {max_series: 5000}\n")?;
     let said = cluster.saturnctl(0, &["reload"])?;
-    ensure!(said == "in force: log.level\nneeds a restart: storage.max-series\n", "{said}");
+    ensure!(said == "applied: log.level\nrequires a restart: storage.max-series\n", "{said}");
     ensure!(level().await? == "debug" && is_reloaded(&cluster).await?);
 
     std::fs::write(&file, "log: {level: loud}\n")?;
@@ -112,7 +112,7 @@ async fn reload_applies_changed_settings_or_reports_them() -> Result<()> {
     cluster.process(0)?.signal(Signal::Hangup)?;
     eventually("SIGHUP does the same", LIMIT, async || Ok((level().await? == "warn").then_some(()))).await?;
     ensure!(is_reloaded(&cluster).await?);
-    let told = cluster.log_text(0)?.matches("read the settings again").count();
+    let told = cluster.log_text(0)?.matches("reloaded the configuration").count();
     ensure!(told == 2, "the last time was below the new level, but it was logged {told} times");
     cluster.finish().await
 }

@@ -17,7 +17,7 @@ fn mixed() -> [(&'static str, String, u16, &'static str, &'static str); 8] {
     let collectd = json!([7, {"values": [1], "dstypes": ["gauge"], "dsnames": ["value"], "host": "h", "plugin": "a", "type": "a"}]);
     let plain = json!({"host_id": "h", "metrics": [{"name": "x", "value": "high"}, {"name": "cpu.usage", "value": 1, "tags": {"core": 0}}]});
     [
-        ("/otlp/v1/metrics", otlp.to_string(), 200, "no usable character", "otlp"),
+        ("/otlp/v1/metrics", otlp.to_string(), 200, "no valid characters", "otlp"),
         (
             "/write",
             "bad\none value=1".into(),
@@ -42,13 +42,7 @@ fn mixed() -> [(&'static str, String, u16, &'static str, &'static str); 8] {
             "series[0]",
             "dog",
         ),
-        (
-            "/api/v1/metrics",
-            plain.to_string(),
-            202,
-            "metrics[0]: the value",
-            "cpu_usage{host_id='h', core='0'}",
-        ),
+        ("/api/v1/metrics", plain.to_string(), 202, "metrics[0]: value", "cpu_usage{host_id='h', core='0'}"),
     ]
 }
 
@@ -97,7 +91,7 @@ async fn settings_change_the_samples_of_their_tenant_only() -> Result<()> {
         "{:?}",
         set_ingest(&cluster, "shop", "metric_relabel_configs:\n  - {action: hashmod, target_label: a}")
     );
-    ensure!(rejected.contains("hashmod needs a modulus"), "{rejected}");
+    ensure!(rejected.contains("hashmod requires a modulus"), "{rejected}");
     let settings = r"created_timestamp_zero_ingestion: true
 influx: {db_label: db}
 metric_relabel_configs:
@@ -158,12 +152,7 @@ mod timing {
         let nested = r#"{"resourceMetrics":{"resource":{"attributes":{"value":"#.to_owned()
             + &r#"{"arrayValue":{"values":"#.repeat(100_000);
         let mut bombs = vec![
-            (
-                "/write",
-                format!("m,t={} {}", "x".repeat(1 << 20), fields.join(",")),
-                413,
-                "all labels written out",
-            ),
+            ("/write", format!("m,t={} {}", "x".repeat(1 << 20), fields.join(",")), 413, "decoded request"),
             ("/write", "x\n".repeat(10 << 20), 400, "giving up after"),
             (
                 "/api/v1/import/prometheus",

@@ -74,7 +74,7 @@ async fn downsampled_days_give_the_same_results_on_new_nodes_too() -> Result<()>
     eventually("all samples are too old", EXPIRED_WITHIN, async || {
         cluster.flush_and_compact().await?;
         let result = between().await?;
-        Ok(result.warnings.iter().any(|warning| warning.contains("resolution of 30m")).then_some(()))
+        Ok(result.warnings.iter().any(|warning| warning.contains("30m resolution")).then_some(()))
     })
     .await?;
     // The counter grows by three per minute, as it did in the last half-hour.

@@ -32,7 +32,7 @@ async fn existing_series_are_accepted_and_the_exploding_label_is_named() -> Resu
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "demo", &format!("series_max={SERIES_MAX}")])?;
     for round in 1..=5 {
         let new = endpoint.write(&requests(round * KNOWN..(round + 1) * KNOWN)).await?;
-        let names_it = new.text.contains("the maximum of 5000 active series (tenant setting series_max)")
+        let names_it = new.text.contains("its limit of 5000 active series (tenant setting series_max)")
             && new.text.contains("such as requests{instance=");
         ensure!(new.status == 204 || names_it, "{new:?}");
         let again = endpoint.write(&requests(0..KNOWN)).await?;
@@ -45,7 +45,8 @@ async fn existing_series_are_accepted_and_the_exploding_label_is_named() -> Resu
     ensure!(twice.complete()?.single()? == KNOWN.to_string(), "known series lost samples");
 
     let text = cluster.saturnctl(1, &["metrics", "cardinality", "--tenant", "demo"])?;
-    for part in ["of 5000 active series", "request_id=", "regex: request_id", "A limit refused about"] {
+    for part in ["of 5000 active series", "request_id=", "regex: request_id", "Series limits rejected about"]
+    {
         ensure!(text.contains(part), "{part} is not in\n{text}");
     }
     let text = cluster.saturnctl(1, &["metrics", "churn", "--tenant", "demo"])?;

@@ -90,7 +90,7 @@ async fn slow_query_is_listed_and_cancelled() -> Result<()> {
     .await?;
     cluster.saturnctl(0, &["query", "kill", &id])?;
     let error = query.await?.err().context("the query has an answer")?;
-    ensure!(format!("{error:#}").contains("an operator has ended the query"), "{error:#}");
+    ensure!(format!("{error:#}").contains("query was canceled by an operator"), "{error:#}");
     ensure!(cluster.saturnctl(0, &["query", "kill", &id]).is_err(), "it runs no more");
     cluster.finish().await
 }

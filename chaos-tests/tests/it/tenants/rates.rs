@@ -88,7 +88,7 @@ async fn a_key_can_have_a_limit_of_its_own() -> Result<()> {
     }
     let waits = last.headers().get("retry-after").is_some();
     let (status, text) = (last.status(), last.text().await?);
-    let names_it = text.contains(&format!("key {id} is over its limit of 1 queries per second"));
+    let names_it = text.contains(&format!("key {id} exceeded its rate limit of 1 queries per second"));
     ensure!(status == 429 && waits && names_it, "{status} {text}");
     cluster.saturnctl(0, &["key", "unset", id, "query_rate_max"])?;
     ensure!(ask().await?.status() == 200);

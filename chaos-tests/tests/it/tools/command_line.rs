@@ -61,7 +61,7 @@ fn check_times(cluster: &Cluster) -> Result<()> {
     let instant = run(cluster, &["query", "instant", "sum(up)", "--time", "-5m"])?;
     ensure!(instant.out.starts_with("{} => 2 @["), "{instant:?}");
     let old = run(cluster, &["query", "instant", "up", "--time", "now-3h"])?;
-    ensure!(old.out.is_empty() && old.err == "nothing found for tenant scripts\n", "{old:?}");
+    ensure!(old.out.is_empty() && old.err == "no data for tenant scripts\n", "{old:?}");
     for wrong in [&["--last", "30"][..], &["--start", "1h"], &["--start", "now", "--end", "-1h"]] {
         let outcome = run(cluster, &[&["query", "range", "up"], wrong].concat())?;
         ensure!(outcome.code == Some(2) && !outcome.err.is_empty(), "{wrong:?}: {outcome:?}");
@@ -89,7 +89,7 @@ fn check_series(cluster: &Cluster) -> Result<()> {
 /// Without a terminal, commands that change the cluster neither prompt nor proceed unconfirmed.
 fn check_codes(cluster: &Cluster) -> Result<()> {
     let rejected = run(cluster, &["ring", "drain", "node-4"])?;
-    ensure!(rejected.code == Some(4) && rejected.err.contains("add --yes"), "{rejected:?}");
+    ensure!(rejected.code == Some(4) && rejected.err.contains("pass --yes"), "{rejected:?}");
     let status = run(cluster, &["ring", "status"])?;
     ensure!(!status.out.contains("draining"), "it was drained without an answer: {status:?}");
     let wrong = run(cluster, &["query", "instant", "sum("])?;
@@ -139,7 +139,7 @@ async fn scripts_can_rely_on_the_command_line() -> Result<()> {
     }
     let partial = run(&cluster, &["query", "instant", "sum(up)"])?;
     ensure!(partial.code == Some(6) && partial.out.starts_with("{} => 2 @["), "{partial:?}");
-    ensure!(partial.err.starts_with("warning: incomplete answer"), "{partial:?}");
+    ensure!(partial.err.starts_with("warning: incomplete result"), "{partial:?}");
     let sick = run(&cluster, &["doctor"])?;
     ensure!(sick.code == Some(3), "{sick:?}");
     cluster.finish().await
@@ -150,6 +150,6 @@ async fn scripts_can_rely_on_the_command_line() -> Result<()> {
 fn prometheus_flags_suggest_their_equivalents() -> Result<()> {
     let output = Command::new(&SaturnBinaries::locate().saturn).arg("--web.listen-address=:9090").output()?;
     let text = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.code() == Some(2) && text.contains("Saturn calls it --http.listen"), "{text}");
+    ensure!(output.status.code() == Some(2) && text.contains("use --http.listen"), "{text}");
     Ok(())
 }

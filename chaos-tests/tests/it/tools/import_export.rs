@@ -129,9 +129,9 @@ async fn invalid_files_are_rejected_with_clear_errors() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let file = cluster.dir().join("samples.txt").display().to_string();
     for (text, reason) in [
-        ("a 1\n# EOF\n", "line 1: it has no time"),
+        ("a 1\n# EOF\n", "line 1: the sample has no timestamp"),
         ("a 1 1767225600.000\n", "does not end with # EOF"),
-        ("a{x=1} 1 5\n# EOF\n", "line 1: the value of a label is not in quotes"),
+        ("a{x=1} 1 5\n# EOF\n", "line 1: label value must be quoted"),
         ("a 1 99999999999\nb 1 5\n# EOF\n", "retention=forever"),
     ] {
         std::fs::write(&file, text)?;

@@ -206,7 +206,7 @@ fn scripts_are_run() -> Result<()> {
     let text = String::from_utf8_lossy(&failed.stdout);
     ensure!(failed.status.code() == Some(3) && text.ends_with(" passed, 2 failed\n"), "{text}");
     ensure!(text.contains(&format!("FAILED  {wrong}:4: m + 1: {{}}: got Float(3.0)")), "{text}");
-    ensure!(text.contains("FAILED  no-such-file:0: cannot read it"), "{text}");
+    ensure!(text.contains("FAILED  no-such-file:0: cannot read the file"), "{text}");
 
     let json = run(&["promql", "test", "-o", "json", wrong])?;
     let report: Value = serde_json::from_slice(&json.stdout)?;

@@ -25,7 +25,7 @@ ip link set lo up
 make() {
     test "$*" = run
     ./bin/saturn demo &> demo.log &
-    until grep -s 'Ctrl-C stops everything' demo.log; do kill -0 $!; sleep 0.1; done
+    until grep -s 'Press Ctrl-C to stop the demo' demo.log; do kill -0 $!; sleep 0.1; done
     cat demo.log
 }
 "#;
@@ -39,8 +39,8 @@ until ./bin/saturnctl query instant 'up{job="own"}' | grep ' => 1 '; do sleep 1;
 
 /// Returns the documentation whose commands a reader of the README runs, in order.
 fn pages() -> Result<String> {
-    let (readme, operating) = (page("README.md")?, page("docs/operate/scaling.md")?);
-    let mut sections = operating.split("\n## ");
+    let (readme, scaling) = (page("README.md")?, page("docs/operate/scaling.md")?);
+    let mut sections = scaling.split("\n## ");
     let demo =
         sections.find(|section| section.starts_with("Try it on the demo")).context("no such section")?;
     Ok(readme + &page("docs/start.md")? + demo)

@@ -513,12 +513,9 @@ async fn damaged_oversized_or_missing_frames_are_rejected() {
     damaged[middle] ^= 1;
     let samples = |bytes: Vec<u8>| Part::Samples(bytes.into());
     let cases = [
-        (vec![samples(damaged)], "the checksum of a chunk is wrong"),
-        (
-            vec![samples(vec![0; EXPORT_BYTES_MAX + 1])],
-            "a chunk has 1048577 bytes, over the limit of 1048576",
-        ),
-        (vec![Part::Notes(bytes::Bytes::from_static(b"?"))], "1 bytes are too few for a chunk"),
+        (vec![samples(damaged)], "chunk checksum mismatch"),
+        (vec![samples(vec![0; EXPORT_BYTES_MAX + 1])], "chunk of 1048577 bytes exceeds the limit of 1048576"),
+        (vec![Part::Notes(bytes::Bytes::from_static(b"?"))], "chunk is truncated at 1 bytes"),
         (vec![samples(of_another.to_bytes())], "a frame is not at the requested position"),
         (
             vec![samples(good.to_bytes()), samples(good.to_bytes())],

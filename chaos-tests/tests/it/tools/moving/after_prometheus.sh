@@ -10,9 +10,9 @@ saturnctl alerts config load stored.yml --tenant other
 saturnctl alerts config get --tenant other | cmp - stored.yml
 sed 's/api_url: /api_url_file: /' alertmanager.yml > with-file.yml
 refuses 'api_url_file names a file' saturnctl alerts config check with-file.yml
-refuses 'has no configuration' saturnctl alerts config get --tenant nobody
+refuses 'has no Alertmanager configuration' saturnctl alerts config get --tenant nobody
 
-refuses 'both have the group web/web' saturnctl rules load web.yml rules/web.yml
+refuses 'both define the group web/web' saturnctl rules load web.yml rules/web.yml
 echo 'namespace: shop' >> web.yml
 saturnctl rules load web.yml rules/web.yml | grep shop/web
 
