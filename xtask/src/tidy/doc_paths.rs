@@ -1,7 +1,7 @@
 //! Checks that the paths in documents exist, and so do the headings that links point to.
 //!
 //! Two things count as a path: the target of a relative link, and a span in backticks that looks like a file
-//! or directory of the repository. Placeholders (`docs/adr/NNNN-*.md`), things outside the repository
+//! or directory of the repository. Placeholders (`docs/*.md`), things outside the repository
 //! (`./bin/saturn`, `data/LOCK`) and code blocks do not count.
 //!
 //! `docs/` is also published as a site: its table of contents must list each page, and no link may leave it.
