@@ -1,4 +1,4 @@
-//! Converts deltas to cumulative totals, counting each exactly once (ADR 35).
+//! Converts deltas to cumulative totals, counting each exactly once.
 //!
 //! The series of one target have one leader, which adds their deltas and writes the totals like any other
 //! samples. These samples are the only state: a leader reads an unknown total from a quorum. It responds only
