@@ -159,9 +159,12 @@ impl QuorumTracker {
     }
 
     /// Returns the shards without a quorum, by index, each with the errors of its replicas. `no_response`
-    /// describes replicas that have not responded.
+    /// describes replicas that have not responded. Shards that can no longer reach a quorum come first, because
+    /// error messages show only the first.
     pub fn missing(&self, no_response: &str) -> Vec<(usize, String)> {
-        let unacked = self.shards.iter().enumerate().filter(|(_, shard)| shard.state() != QuorumState::Acked);
+        let in_state =
+            |state| self.shards.iter().enumerate().filter(move |(_, shard)| shard.state() == state);
+        let unacked = in_state(QuorumState::Impossible).chain(in_state(QuorumState::Pending));
         let describe = |shard: &ShardProgress| {
             let mut reasons = Vec::new();
             for (node, _, state) in &shard.nodes {
@@ -222,6 +225,13 @@ mod tests {
         tracker.failed(0, &node("c"), "full".into());
         assert_eq!(tracker.state(), QuorumState::Impossible);
         assert_eq!(tracker.missing("silent"), [(0, "a: down; b: silent; c: full".to_owned())]);
+    }
+
+    #[test]
+    fn the_shard_that_failed_the_write_is_listed_first() {
+        let mut tracker = QuorumTracker::new(&[record(1, &["a"]), record(1, &["b"])]);
+        tracker.failed(1, &node("b"), "down".into());
+        assert_eq!(tracker.missing("silent"), [(1, "b: down".to_owned()), (0, "a: silent".to_owned())]);
     }
 
     #[test]
