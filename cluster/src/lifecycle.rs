@@ -36,6 +36,7 @@ use crate::peers::replica::{AppendLocks, Replica};
 use crate::peers::rpc_auth::ClusterToken;
 use crate::peers::secrets;
 use crate::runtime::clock;
+use crate::runtime::intervals::Intervals;
 use crate::runtime::tasks::{TaskGuard, until_ended, until_true};
 use crate::shards::markers::RepairMarkers;
 use crate::shards::moves::Mover;
@@ -339,6 +340,7 @@ impl ClusterInner {
                      applies only to a new cluster: change it with `saturnctl ring replication`"
                 );
             }
+            tokio::time::sleep(Intervals::get().serving_delay).await;
             let ServingState { handles, mover, .. } = &*self.start_serving(&leader_client, &peers);
             tracing::info!(
                 cluster = %placement.load().cluster,

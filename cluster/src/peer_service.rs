@@ -4,6 +4,7 @@ use crate::services::registry::{ServiceRequest, Services};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::StreamExt as _;
@@ -42,6 +43,8 @@ const FRAME_BYTES: usize = 1 << 20;
 const FRAMES_WAITING_MAX: usize = 2;
 /// Maximum number of queued batches of label responses.
 const LABELS_WAITING_MAX: usize = 16;
+/// How long an append waits for a new member to start serving. Well below the timeout of a write.
+const NEW_MEMBER_WAIT: Duration = Duration::from_secs(5);
 
 /// Handles the RPCs of other nodes.
 pub(crate) struct PeerService {
@@ -71,6 +74,25 @@ impl PeerService {
         let replica = replica.ok_or_else(not_joined)?;
         check_cluster(cluster, &replica.placement)?;
         Ok(replica)
+    }
+
+    /// Waits for this node to serve, if it is registering and holds no shard yet.
+    ///
+    /// A shard can start moving to a new member as soon as it is in the member list, shortly before it serves.
+    /// With one replica, writes to that shard need the new member, so rejecting them would fail them.
+    async fn wait_if_new_member(&self) {
+        let is_new_member = |stage: &JoinStage| match stage {
+            JoinStage::Registering(client) => {
+                !client.placement.load().shards.iter().any(|record| record.slots.contains(&self.me.id))
+            }
+            JoinStage::Joining | JoinStage::Placed(_) | JoinStage::Serving(_) => false,
+        };
+        if is_new_member(&self.stage.borrow()) {
+            let mut stage = self.stage.clone();
+            // After a timeout, the caller rejects the append.
+            let _ =
+                tokio::time::timeout(NEW_MEMBER_WAIT, stage.wait_for(|stage| !is_new_member(stage))).await;
+        }
     }
 }
 
@@ -192,9 +214,10 @@ impl Peer for PeerService {
         request: Request<peer::AppendRequest>,
     ) -> Result<Response<peer::AppendReply>, Status> {
         let message = request.into_inner();
-        let replica = self.replica(&message.cluster)?;
         // The message is already in memory, and its batches take about as much again.
         let held = self.memory.reserve(2 * message.encoded_len()).map_err(out_of_memory)?;
+        self.wait_if_new_member().await;
+        let replica = self.replica(&message.cluster)?;
         let request = wire::append_request_from(&message).map_err(invalid)?;
         drop(message);
         // The append runs in its own task, so that it is completed even if the caller hangs up.

@@ -29,6 +29,8 @@ pub struct Intervals {
     pub demo_failure: Duration,
     /// The demo restarts a killed node after this time.
     pub demo_restart: Duration,
+    /// Between a node's registration and the moment that it serves. Tests widen this gap.
+    pub serving_delay: Duration,
 }
 
 impl Intervals {
@@ -40,6 +42,7 @@ impl Intervals {
         rule_balancing: Duration::from_secs(30),
         demo_failure: Duration::from_secs(60),
         demo_restart: Duration::from_secs(30),
+        serving_delay: Duration::ZERO,
     };
 
     /// The intervals of this process.
@@ -72,6 +75,7 @@ impl Intervals {
                 "rule_balancing" => &mut intervals.rule_balancing,
                 "demo_failure" => &mut intervals.demo_failure,
                 "demo_restart" => &mut intervals.demo_restart,
+                "serving_delay" => &mut intervals.serving_delay,
                 _ => bail!("unknown interval {name:?}"),
             };
             *interval =

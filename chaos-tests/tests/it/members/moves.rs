@@ -103,3 +103,20 @@ async fn nodes_join_drain_die_and_are_replaced_under_load() -> Result<()> {
     ensure!(!doctor.contains("node-5"), "{doctor}");
     cluster.finish().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_write_fails_while_a_node_joins_a_cluster_with_one_replica() -> Result<()> {
+    let intervals = vec![("serving_delay", Duration::from_millis(1500))];
+    let mut cluster =
+        Cluster::start_with(ClusterOptions { nodes: 1, intervals, ..ClusterOptions::default() }).await?;
+    let targets = vec![cluster.endpoint(0, TENANT)];
+    let writer =
+        Writer::start(WriterOptions { number: 1, lanes: 40, targets, retries: 0, pause: Writer::PAUSE });
+    writer.wait_acked(40, ACK_LIMIT).await?;
+    let second = cluster.add("zone-1");
+    cluster.restart(second).await?;
+    cluster.saturnctl(0, &["ring", "join", "node-2", "--wait"])?;
+    let failed = writer.stop().await?.count(WriteOutcome::Unknown);
+    ensure!(failed == 0, "{failed} samples were not acknowledged");
+    cluster.finish().await
+}
