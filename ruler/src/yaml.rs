@@ -238,7 +238,7 @@ mod tests {
     #[test]
     fn aliases_count_against_the_size_limit() {
         let text = format!("- &a {}\n{}", "x".repeat(100_000), "- *a\n".repeat(20));
-        assert!(error_message(&text).contains("more than 1 MiB"));
+        assert!(error_message(&text).contains("larger than 1 MiB"));
     }
 
     #[test]

@@ -204,7 +204,7 @@ mod tests {
         for part in [
             "60100 of 100000 active series\n",
             "requests  60000   request_id=59000 job=2\n",
-            "request_id makes 60000 of requests differ.",
+            "Label request_id accounts for 60000 series of requests.",
             "    regex: request_id\n",
         ] {
             assert!(text.contains(part), "{part} is not in\n{text}");

@@ -390,7 +390,8 @@ fn stream_continues_through_flushes_and_ends_at_its_byte_limit() {
     let mut stream = engine.select_stream(SHARD, &all, limits(10)).expect("selected");
     let error = stream.next().expect("an answer").expect_err("too many bytes");
     assert!(
-        matches!(error, StorageError::TooManyBytes { max: 10 }) && error.to_string().contains("10 bytes")
+        matches!(error, StorageError::TooManyBytes { max: 10 })
+            && error.to_string().contains("limit of 10 B:")
     );
     let few = ReadLimits { series_max: 199, bytes_max: u64::MAX };
     let refused = engine.select_stream(SHARD, &all, few).expect_err("too many series");

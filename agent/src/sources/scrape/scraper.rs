@@ -305,9 +305,12 @@ mod tests {
             series_max: 3,
             cached: None,
         };
-        for (series, samples, error) in
-            [(2, 2, ""), (3, 0, "sample limit exceeded"), (9, 0, "agent.series_limit"), (2, 2, "")]
-        {
+        for (series, samples, error) in [
+            (2, 2, ""),
+            (3, 0, "sample limit exceeded"),
+            (9, 0, "agent.series_limit (err-saturn-agent-series-limit)"),
+            (2, 2, ""),
+        ] {
             let body: String = (0..series).map(|number| format!("m{number} 1\n")).collect();
             let (collection, outcome) =
                 scraper.collection(Ok((body.into(), ExpositionFormat::Classic)), 0, 0.0);

@@ -41,7 +41,7 @@ async fn tenant_is_created_suspended_resumed_and_deleted() -> Result<()> {
     ensure!(log.contains("count(orders)") && log.contains("key "), "{log}");
     let compared =
         cluster.saturnctl(0, &["tenant", "set", "--tenant", "payments", "--dry-run", "series_max=7"])?;
-    ensure!(compared.contains("series_max  1000  7"), "{compared}");
+    ensure!(compared.contains("series_max  1000     7"), "{compared}");
     ensure!(write(300).await? == 204, "nothing was changed");
 
     let usage = eventually("usage is written down", USAGE_WITHIN, async || {
