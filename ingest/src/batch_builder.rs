@@ -494,7 +494,10 @@ impl Rejections {
 
     /// The body of the 400 response.
     pub(crate) fn describe(&self) -> String {
-        let mut text = format!("{} samples of {} series were rejected:\n", self.samples, self.series);
+        let mut text = match self.samples {
+            1 => "1 sample was rejected:\n".to_owned(),
+            samples => format!("{samples} samples of {} series were rejected:\n", self.series),
+        };
         for reject in &self.messages {
             text.push_str(reject);
             text.push('\n');

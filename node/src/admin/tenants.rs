@@ -74,9 +74,8 @@ pub(super) fn changes(
             return Err(ApiError::parameter("set", &format!("expected NAME=VALUE, not {pair:?}")));
         };
         let name = TenantSetting::resolve_alias(name);
-        // Unknown names are rejected later, together with values that are out of bounds.
-        let unit = named(&name).map_or(SettingUnit::Count, |setting| setting.unit);
-        let value = value(&name, text, unit)?;
+        // The cluster rejects an unknown name and lists the valid ones, so its value does not matter.
+        let value = named(&name).map_or(Ok(0), |setting| value(&name, text, setting.unit))?;
         changes.insert(name, Some(value));
     }
     changes.extend(params.all("unset").map(|name| (TenantSetting::resolve_alias(name), None)));

@@ -43,6 +43,8 @@ async fn tenant_is_created_suspended_resumed_and_deleted() -> Result<()> {
         cluster.saturnctl(0, &["tenant", "set", "--tenant", "payments", "--dry-run", "series_max=7"])?;
     ensure!(compared.contains("series_max  1000     7"), "{compared}");
     ensure!(write(300).await? == 204, "nothing was changed");
+    let typo = cluster.saturnctl(0, &["tenant", "set", "--tenant", "payments", "retenton=1d"]);
+    ensure!(format!("{typo:?}").contains("unknown setting"), "{typo:?}");
 
     let usage = eventually("usage is written down", USAGE_WITHIN, async || {
         let usage = cluster.saturnctl(0, &["tenant", "usage", "payments", "--step", "1d", "-o", "json"])?;
