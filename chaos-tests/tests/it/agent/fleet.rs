@@ -61,7 +61,7 @@ async fn configuration_that_breaks_delivery_reaches_one_agent_and_is_rolled_back
     let agents = (0..3).map(|number| start(&cluster, number)).collect::<Result<Vec<_>>>()?;
     wait_for_fleet(&cluster, "all are known", |fleet| fleet.total == 3).await?;
     for (settings, reason) in [
-        (json!({"endpoints": [format!("http://{}", free_address())]}), "the cluster stores no fresh samples"),
+        (json!({"endpoints": [format!("http://{}", free_address())]}), "no recent samples were delivered"),
         (json!({"exec": [{"name": "a", "command": ["/bin/true"]}]}), "may not set agent.exec"),
     ] {
         roll_out(&cluster, &json!({"agent": settings}), &[])?;
