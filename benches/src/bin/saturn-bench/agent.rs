@@ -23,9 +23,9 @@ use clap::Args;
 use saturn_benches::describe_machine;
 use saturn_chaos_tests::{Agent, NodeExporter, Process, external_binary, free_ports, now_ms, resident_bytes};
 use saturn_formats::collection::{Dictionary, DictionaryStore, decode_compact};
-use saturn_formats::decoders::{IngestFormat, Points};
+use saturn_formats::decoders::{ContentEncoding, IngestFormat, Points};
 use saturn_formats::prometheus::remote_write2::WRITTEN_HEADERS;
-use saturn_formats::snappy;
+
 use saturn_model::{Labels, MemoryPool};
 use serde_json::{Value, json};
 
@@ -86,10 +86,12 @@ async fn receive(
     if path.ends_with("heartbeat") {
         return Json(json!({"data": {"nowMs": now_ms()}})).into_response();
     }
-    let (body, mut points) = (
-        snappy::decompress(&body, usize::MAX).expect("snappy"),
-        Points::new(Arc::default(), 0, (usize::MAX, MemoryPool::unlimited().empty_reservation())),
-    );
+    // vmagent sends zstd unless the receiver rejects it.
+    let zstd = headers.get("content-encoding").is_some_and(|name| name == "zstd");
+    let encoding = if zstd { ContentEncoding::Zstd } else { ContentEncoding::Snappy };
+    let memory = MemoryPool::unlimited().empty_reservation();
+    let body = encoding.decompress(&body, usize::MAX, &memory).expect("a compressed body");
+    let mut points = Points::new(Arc::default(), 0, (usize::MAX, memory));
     if !path.ends_with("rows") {
         let format = if headers["content-type"] == "application/x-protobuf" {
             IngestFormat::RemoteWrite
