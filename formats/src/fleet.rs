@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub const HEARTBEAT_PATH: &str = "/api/v1/agents/heartbeat";
 /// The header that has the value `replay` in requests from the replay queue. A busy node rejects these first.
 pub const QUEUE_HEADER: &str = "x-saturn-lane";
+/// The header in which an agent sends its name, escaped to ASCII, for the rate limit per agent.
+pub const AGENT_HEADER: &str = "x-saturn-agent";
 /// A response header of writes. It says that the receiver accepts out-of-order samples, and gives the allowed
 /// replay rate as a multiple of real time.
 pub const REPLAY_RATE_HEADER: &str = "x-saturn-replay-rate";

@@ -12,6 +12,7 @@
 //! - [`MemoryPool`]: the memory limit of all requests together; [`SampleBudget`]: the limit of one query
 //!   while it reads.
 //! - [`Limits`]: the limits of a tenant's writes and queries.
+//! - [`work`]: the budget for parsing, regular expressions and templates.
 //! - [`BoundedCache`]: a cache with a size limit in bytes.
 //! - [`format_bytes`], [`format_duration`]: sizes and durations in messages for users.
 //! - [`varint`]: the integer encoding that all formats use.
@@ -35,6 +36,7 @@ mod tenant;
 mod units;
 pub mod varint;
 mod wire_error;
+pub mod work;
 
 pub use batch::{BatchHistograms, ShardBatch};
 pub use cardinality::{
@@ -51,7 +53,10 @@ pub use histogram::{
 pub use labels::{InvalidLabels, Labels, LabelsBuilder, METRIC_NAME, append_label_pair, decode_label_pairs};
 pub use limited_list::LimitedList;
 pub use limits::{Limit, Limits};
-pub use matcher::{MatchOp, Matcher, MatcherError, compile_anchored_regex, translate_re2};
+pub use matcher::{
+    CompileError, MatchOp, Matcher, MatcherError, REGEX_SIZE_BYTES_MAX, compile_anchored_regex,
+    compile_regex, translate_re2,
+};
 pub use memory::budget::{Footprint, OverBudget, SampleBudget};
 pub use memory::cache::BoundedCache;
 pub use memory::{MemoryPool, MemoryReservation, OutOfMemory};
@@ -64,5 +69,5 @@ pub use series::{
     union_pieces,
 };
 pub use tenant::{InvalidTenant, TenantId};
-pub use units::{format_bytes, format_duration};
+pub use units::{format_bytes, format_duration, shorten_message};
 pub use wire_error::WireError;

@@ -1,6 +1,8 @@
-//! Per-tenant limits for writes and queries.
+//! Per-tenant limits for writes, queries, rules and stored state.
 
 use std::time::Duration;
+
+use crate::work::WorkLimits;
 
 /// The limits of one tenant. Sizes are in bytes. The maximum value of a type means no limit.
 #[derive(Clone, Debug, PartialEq)]
@@ -47,6 +49,35 @@ pub struct Limits {
     pub query_timeout: Duration,
     /// Maximum number of series that one selector may match.
     pub query_series_max: usize,
+    /// Ingestion rate limit of each agent or client address, in samples per second.
+    pub agent_write_rate_max: u64,
+    /// Maximum memory for the regular expressions, syntax trees, generated labels and template output of one
+    /// request or rule evaluation.
+    pub work_memory_max: usize,
+    /// Maximum parsing, compilation and template steps of one request or rule evaluation.
+    pub work_steps_max: u64,
+    /// Maximum memory for the alerts and recorded series of the tenant's rules, per node.
+    pub rule_memory_max: usize,
+    /// Minimum evaluation interval of a rule group that is saved.
+    pub rule_interval_min: Duration,
+    /// Maximum size of the stored rule groups and Alertmanager configuration.
+    pub rules_bytes_max: u64,
+    /// Maximum size of the stored dashboards, after compression.
+    pub dashboards_bytes_max: u64,
+    /// Maximum size of the earlier versions of rules, dashboards and the Alertmanager configuration. The
+    /// oldest are deleted.
+    pub versions_bytes_max: u64,
+    /// Maximum size of the Alertmanager's alerts and notification log. The tenant's own rules may use twice
+    /// as much.
+    pub alerts_bytes_max: u64,
+    /// Maximum size of the stored silences. Expired silences are deleted to make room.
+    pub silences_bytes_max: u64,
+    /// Maximum size of the stored graph annotations.
+    pub annotations_bytes_max: u64,
+    /// Maximum size of the alert history per shard. The oldest events are deleted.
+    pub history_bytes_max: u64,
+    /// Maximum size of the agent inventory, remote configurations and HA elections, per shard.
+    pub agents_bytes_max: u64,
 }
 
 /// Numeric access to a limit of any type. Durations are in milliseconds.
@@ -90,7 +121,7 @@ impl Limit for Duration {
 
 impl Limits {
     /// Every limit with the name of its setting.
-    pub fn by_name(&mut self) -> [(&'static str, &mut dyn Limit); 21] {
+    pub fn by_name(&mut self) -> [(&'static str, &mut dyn Limit); 34] {
         [
             ("write_rate_max", &mut self.write_rate_max),
             ("write_burst_max", &mut self.write_burst_max),
@@ -113,7 +144,25 @@ impl Limits {
             ("query_memory_max", &mut self.query_memory_max),
             ("query_timeout", &mut self.query_timeout),
             ("query_series_max", &mut self.query_series_max),
+            ("agent_write_rate_max", &mut self.agent_write_rate_max),
+            ("work_memory_max", &mut self.work_memory_max),
+            ("work_steps_max", &mut self.work_steps_max),
+            ("rule_memory_max", &mut self.rule_memory_max),
+            ("rule_interval_min", &mut self.rule_interval_min),
+            ("rules_bytes_max", &mut self.rules_bytes_max),
+            ("dashboards_bytes_max", &mut self.dashboards_bytes_max),
+            ("versions_bytes_max", &mut self.versions_bytes_max),
+            ("alerts_bytes_max", &mut self.alerts_bytes_max),
+            ("silences_bytes_max", &mut self.silences_bytes_max),
+            ("annotations_bytes_max", &mut self.annotations_bytes_max),
+            ("history_bytes_max", &mut self.history_bytes_max),
+            ("agents_bytes_max", &mut self.agents_bytes_max),
         ]
+    }
+
+    /// The limits of the work budget of one request or rule evaluation.
+    pub fn work(&self) -> WorkLimits {
+        WorkLimits { bytes_max: self.work_memory_max, steps_max: self.work_steps_max }
     }
 
     /// Returns the smaller of each limit. These limits apply to a query over the data of two tenants.
@@ -151,6 +200,19 @@ impl Default for Limits {
             query_memory_max: 2 << 30,
             query_timeout: Duration::from_secs(120),
             query_series_max: 1_000_000,
+            agent_write_rate_max: u64::MAX,
+            work_memory_max: 64 << 20,
+            work_steps_max: 10_000_000,
+            rule_memory_max: 128 << 20,
+            rule_interval_min: Duration::from_secs(1),
+            rules_bytes_max: 24 << 20,
+            dashboards_bytes_max: 24 << 20,
+            versions_bytes_max: 24 << 20,
+            alerts_bytes_max: 24 << 20,
+            silences_bytes_max: 8 << 20,
+            annotations_bytes_max: 8 << 20,
+            history_bytes_max: 24 << 20,
+            agents_bytes_max: 128 << 20,
         }
     }
 }

@@ -7,16 +7,22 @@
 use std::fmt;
 use std::sync::Arc;
 
-use regex::{Regex, RegexBuilder};
 use regex_syntax::hir::{Class, Hir, HirKind};
 use serde::{Deserialize, Serialize};
 
+use crate::work::{self, CompiledRegex};
+
+mod compile;
 mod re2;
 
-/// Largest compiled regular expression, in bytes of automaton.
-const REGEX_SIZE_BYTES_MAX: usize = 10 << 20;
+pub use compile::{CompileError, REGEX_SIZE_BYTES_MAX, compile_regex};
+
 /// Maximum number of literal values that a regular expression is expanded to.
 const LITERAL_VALUES_MAX: usize = 4096;
+/// Maximum size of all these values together.
+const LITERAL_BYTES_MAX: usize = 512 << 10;
+/// Memory of a matcher besides its name and values.
+const MATCHER_BYTES: usize = 256;
 
 /// The comparison operator of a matcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -49,7 +55,7 @@ enum Pattern {
     /// A prefix followed by arbitrary characters: `foo.*`, `foo.+`.
     Prefix { prefix: String, rest: Wildcard },
     /// Any other expression, with the literal prefix of all its matches, if there is one.
-    Regex { regex: Regex, prefix: String },
+    Regex { regex: Arc<CompiledRegex>, prefix: String },
 }
 
 /// The wildcard that follows a prefix.
@@ -83,10 +89,8 @@ pub fn translate_re2(pattern: &str) -> Result<String, MatcherError> {
 }
 
 /// Compiles `pattern` as Prometheus does: `^(?s:pattern)$`.
-pub fn compile_anchored_regex(pattern: &str) -> Result<Regex, MatcherError> {
-    RegexBuilder::new(&format!("^(?s:{})$", translate_re2(pattern)?))
-        .size_limit(REGEX_SIZE_BYTES_MAX)
-        .build()
+pub fn compile_anchored_regex(pattern: &str) -> Result<Arc<CompiledRegex>, MatcherError> {
+    compile_regex(&format!("^(?s:{})$", translate_re2(pattern)?), REGEX_SIZE_BYTES_MAX)
         .map_err(|error| MatcherError::new(pattern, error))
 }
 
@@ -94,6 +98,9 @@ impl Pattern {
     /// Parses a regular expression, and compiles it unless it is a list of values or a prefix.
     fn parse(pattern: &str) -> Result<Self, MatcherError> {
         let translated = translate_re2(pattern)?;
+        let over_budget = |error| MatcherError::new(pattern, error);
+        work::charge_steps(2 * compile::parse_steps(&translated).map_err(over_budget)?)
+            .map_err(over_budget)?;
         // Parentheses that are balanced only within `(?s:...)` would escape the group. Such a pattern is
         // compiled as a whole, as invalid patterns are.
         let balanced = regex_syntax::parse(&translated).is_ok();
@@ -101,6 +108,7 @@ impl Pattern {
         if let Some(mut values) = hir.as_ref().and_then(literal_values) {
             values.sort();
             values.dedup();
+            work::charge_bytes(total_bytes(&values) + 2 * size_of_val(&values[..])).map_err(over_budget)?;
             return Ok(Pattern::Values(values));
         }
         let (prefix, rest) = hir.as_ref().map(split_prefix).unwrap_or_default();
@@ -125,6 +133,10 @@ impl Pattern {
     }
 }
 
+fn total_bytes(values: &[String]) -> usize {
+    values.iter().map(String::len).sum()
+}
+
 /// Returns all strings that an expression matches, if there are few.
 fn literal_values(hir: &Hir) -> Option<Vec<String>> {
     match hir.kind() {
@@ -133,7 +145,8 @@ fn literal_values(hir: &Hir) -> Option<Vec<String>> {
         HirKind::Class(Class::Unicode(class)) => {
             let count: usize = class.iter().map(|range| range.len()).sum();
             let chars = || class.iter().flat_map(|range| range.start()..=range.end());
-            (count <= LITERAL_VALUES_MAX).then(|| chars().map(String::from).collect())
+            (count <= LITERAL_VALUES_MAX && work::charge_steps(count).is_ok())
+                .then(|| chars().map(String::from).collect())
         }
         HirKind::Class(Class::Bytes(_)) | HirKind::Look(_) => None,
         HirKind::Capture(capture) => literal_values(&capture.sub),
@@ -147,15 +160,20 @@ fn literal_values(hir: &Hir) -> Option<Vec<String>> {
         },
         HirKind::Concat(parts) => parts.iter().try_fold(vec![String::new()], |heads, part| {
             let tails = literal_values(part)?;
-            (heads.len() * tails.len() <= LITERAL_VALUES_MAX).then(|| {
+            let count = heads.len() * tails.len();
+            let bytes = total_bytes(&heads) * tails.len() + total_bytes(&tails) * heads.len();
+            let fits = count <= LITERAL_VALUES_MAX && bytes <= LITERAL_BYTES_MAX;
+            (fits && work::charge_steps(2 * count + bytes / 256).is_ok()).then(|| {
                 heads.iter().flat_map(|head| tails.iter().map(move |tail| format!("{head}{tail}"))).collect()
             })
         }),
         HirKind::Alternation(parts) => {
-            let mut values = Vec::new();
+            let (mut values, mut bytes) = (Vec::new(), 0);
             for part in parts {
-                values.extend(literal_values(part)?);
-                if values.len() > LITERAL_VALUES_MAX {
+                let more = literal_values(part)?;
+                bytes += total_bytes(&more);
+                values.extend(more);
+                if values.len() > LITERAL_VALUES_MAX || bytes > LITERAL_BYTES_MAX {
                     return None;
                 }
             }
@@ -226,11 +244,19 @@ impl From<Matcher> for SerializedMatcher {
 impl Matcher {
     /// Creates a matcher. For the regex operators, parses `value` as a pattern.
     pub fn new(name: &str, op: MatchOp, value: &str) -> Result<Self, MatcherError> {
+        // An equality matcher never fails. The next check of the budget does.
+        let _ = work::charge_bytes(MATCHER_BYTES + name.len() + 2 * value.len());
         let pattern = match op {
             MatchOp::Equal | MatchOp::NotEqual => Pattern::Values(vec![value.into()]),
             MatchOp::Regex | MatchOp::NotRegex => Pattern::parse(value)?,
         };
         Ok(Self { name: name.into(), op, value: value.into(), pattern: Arc::new(pattern) })
+    }
+
+    /// Returns the same condition on another label.
+    #[must_use]
+    pub fn renamed(&self, name: &str) -> Self {
+        Self { name: name.into(), ..self.clone() }
     }
 
     /// The label name.
@@ -251,6 +277,16 @@ impl Matcher {
     /// Whether a label of this value satisfies the condition.
     pub fn matches(&self, value: &str) -> bool {
         self.pattern.matches(value) != self.is_negative()
+    }
+
+    /// Like [`Matcher::matches`], for values whose length no limit bounds. Returns false if the match would
+    /// exceed the work budget, whose owner then discards the result.
+    pub fn matches_within_budget(&self, value: &str) -> bool {
+        let steps = match &*self.pattern {
+            Pattern::Regex { regex, .. } => regex.check_match(value).map(|()| regex.typical_steps(value)),
+            Pattern::Values(_) | Pattern::Prefix { .. } => Ok(0),
+        };
+        steps.and_then(|steps| work::charge_steps(1 + steps)).is_ok() && self.matches(value)
     }
 
     /// Whether a series without the label satisfies the condition.
@@ -398,5 +434,13 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn long_values_are_not_expanded() {
+        let matcher =
+            Matcher::new("a", MatchOp::Regex, &format!("[a-p][a-p][a-p]{}", "x".repeat(15_000))).unwrap();
+        assert_eq!(matcher.literal_values(), None);
+        assert!(matcher.matches(&format!("abc{}", "x".repeat(15_000))));
     }
 }

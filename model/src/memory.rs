@@ -130,6 +130,12 @@ impl MemoryReservation {
         }
     }
 
+    /// Sets the size of the reservation to memory that is already in use, even if that exceeds the limit.
+    pub fn resize(&self, bytes: usize) {
+        let before = self.bytes.swap(bytes, Ordering::Relaxed);
+        self.memory.shared.reserved.fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+    }
+
     /// Moves the bytes of `other` into this reservation.
     pub fn absorb(&self, other: &Self) {
         self.bytes.fetch_add(other.bytes.swap(0, Ordering::Relaxed), Ordering::Relaxed);

@@ -381,6 +381,25 @@ fn remove<T>(column: &mut Vec<T>, positions: &[usize]) {
     });
 }
 
+impl Selection {
+    /// Selects all series of a tenant at all times. No selector gives this selection, because each has a
+    /// matcher. Deleting it also deletes the tenant's metric metadata.
+    pub fn whole_tenant(tenant: TenantId) -> Self {
+        Self {
+            tenant,
+            matchers: Vec::new(),
+            start: TimestampMs(i64::MIN),
+            end: TimestampMs(i64::MAX),
+            windows: None,
+        }
+    }
+
+    /// Whether this is [`Selection::whole_tenant`].
+    pub fn is_whole_tenant(&self) -> bool {
+        self.matchers.is_empty() && (self.start.0, self.end.0) == (i64::MIN, i64::MAX)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -52,6 +52,19 @@ pub fn format_duration(duration: Duration) -> String {
     text
 }
 
+/// Limits an error message, which may quote a tenant's input, to a few kilobytes. The end is kept, because it
+/// has the reason and the error ID.
+pub fn shorten_message(mut message: String) -> String {
+    const KEPT_BYTES: usize = 4 << 10;
+    if message.len() > 2 * KEPT_BYTES + 100 {
+        let cut =
+            message.floor_char_boundary(KEPT_BYTES)..message.floor_char_boundary(message.len() - KEPT_BYTES);
+        message.replace_range(cut.clone(), &format!(" [{} bytes omitted] ", cut.len()));
+        message.shrink_to_fit();
+    }
+    message
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

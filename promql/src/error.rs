@@ -1,6 +1,7 @@
 //! Error types for parsing and evaluation, classified by how the caller can handle them.
 
 use saturn_model::OutOfMemory;
+use saturn_model::work::OverWork;
 
 use crate::span::LineColumn;
 use crate::{SourceError, Span};
@@ -54,4 +55,14 @@ pub enum EvalError {
     /// The data could not be read.
     #[error(transparent)]
     Source(#[from] SourceError),
+}
+
+impl From<OverWork> for EvalError {
+    fn from(error: OverWork) -> Self {
+        match error {
+            OverWork::Memory(error) => Self::OutOfMemory(error),
+            OverWork::Cancelled => Self::Cancelled,
+            OverWork::Bytes(_) | OverWork::Steps(_) => Self::Execution(error.to_string()),
+        }
+    }
 }

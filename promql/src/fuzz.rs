@@ -1,5 +1,5 @@
-//! Fuzz targets for the parser and the evaluator. They accept arbitrary bytes and check properties that must
-//! hold for every input.
+//! Fuzz targets for the parser, the evaluator and regular expressions. They accept arbitrary bytes and check
+//! properties that must hold for every input.
 //!
 //! A regular test runs them over a corpus and random inputs, and a fuzzer can call them directly. A violated
 //! property causes a panic, which is what fuzzers detect.
@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use saturn_model::{Labels, TimestampMs};
+use saturn_model::{Labels, MatchOp, Matcher, TimestampMs, compile_anchored_regex, work};
 
 use crate::ast::Expr;
 use crate::promqltest::{CheckedSource, PushdownSource, TestStore};
@@ -40,6 +40,21 @@ pub fn parser(data: &[u8]) {
             let span = error.span;
             assert!(span.start <= span.end && span.start <= text.len(), "{text:?}: {error} is at {span:?}");
         }
+    }
+}
+
+/// Compiles the first line of `data` as a label matcher's regular expression, and matches the other lines.
+/// The matcher's shortcuts for literals and prefixes must agree with the compiled expression.
+pub fn regex(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    let (pattern, values) = text.split_once('\n').unwrap_or((&text, ""));
+    let (matcher, regex) = (Matcher::new("a", MatchOp::Regex, pattern), compile_anchored_regex(pattern));
+    let (Ok(matcher), Ok(regex), Ok(())) = (matcher, regex, work::check()) else { return };
+    let literals = matcher.literal_values().unwrap_or_default().iter().take(10).map(String::as_str);
+    for value in values.lines().take(10).chain(literals).chain([""]) {
+        let is_match = regex.is_match(value);
+        assert_eq!(matcher.matches(value), is_match, "{pattern:?} and {value:?}");
+        assert!(!is_match || value.starts_with(matcher.prefix().unwrap_or("")), "{pattern:?} and {value:?}");
     }
 }
 

@@ -9,14 +9,16 @@ pub const TENANT_HEADERS: [&str; 2] = ["X-Scope-OrgID", "THANOS-TENANT"];
 pub const EXTRA_LABEL: &str = "extra_label";
 /// Both spellings of VictoriaMetrics's parameter with a series selector.
 pub const EXTRA_FILTERS: [&str; 2] = ["extra_filters[]", "extra_filters"];
-/// The label-based access control of Grafana Enterprise Metrics and of M3.
-const UNSUPPORTED_HEADERS: [&str; 2] = ["X-Prom-Label-Policy", "M3-Restrict-By-Tags-JSON"];
+/// Mimir's header for label-based access control.
+pub const LABEL_POLICY_HEADER: &str = "X-Prom-Label-Policy";
+/// The headers that restrict a request by labels: Mimir's, which only reads of series apply, and M3's.
+const UNSUPPORTED_HEADERS: [&str; 2] = [LABEL_POLICY_HEADER, "M3-Restrict-By-Tags-JSON"];
 
 /// Why a request is rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IsolationError {
-    /// A header restricts access in a way that Saturn does not implement.
-    #[error("header {0} is not supported: restrict reads with the extra_filters[] parameter, or use tenants")]
+    /// The endpoint cannot apply a header that restricts access.
+    #[error("header {0} is not supported on this endpoint")]
     UnsupportedHeader(&'static str),
     /// The endpoint cannot apply a parameter.
     #[error("parameter {0} is not supported on this endpoint")]

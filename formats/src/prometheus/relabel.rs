@@ -2,10 +2,11 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use md5::{Digest as _, Md5};
-use regex::Regex;
 use saturn_model::compile_anchored_regex;
+use saturn_model::work::CompiledRegex;
 use serde::Deserialize;
 
 use super::exposition::is_legacy_name;
@@ -24,7 +25,7 @@ pub type LabelMap<'a> = BTreeMap<Cow<'a, str>, Cow<'a, str>>;
 #[serde(rename = "Rule")]
 pub struct RelabelRule {
     action: Action,
-    regex: Regex,
+    regex: Arc<CompiledRegex>,
     #[serde(rename = "written")]
     config: RelabelConfig,
 }

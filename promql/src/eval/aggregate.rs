@@ -17,6 +17,7 @@ use crate::eval::base::accumulators::{Accumulator, Count, Deviation, Maximum, Mi
 use crate::eval::base::annotator::Annotator;
 use crate::eval::base::block::{Block, Cell, RowMut, SeriesName};
 use crate::eval::base::grid::Grid;
+use crate::eval::base::label_growth::charge_labels;
 use crate::eval::base::names::{BlockBuilder, keep_labels};
 use crate::eval::base::numerics::{KahanSum, Mean, mean, quantile};
 use crate::eval::base::params::SampleValue;
@@ -205,7 +206,11 @@ impl Evaluator<'_> {
                     Cell::Histogram(histogram) => describe(histogram),
                 };
                 let labels = group.to_builder().set(label, &text).build();
+                let (bytes, known) = (labels.as_encoded().len(), builder.block.len());
                 let at = builder.row(labels, drop_name)?;
+                if at == known {
+                    charge_labels(&Labels::empty(), bytes)?;
+                }
                 let mut counts = builder.block.row_mut(at);
                 let count = if counts.present[step] { counts.values[step] } else { 0.0 };
                 counts.set_float(step, count + 1.0);

@@ -5,6 +5,7 @@ pub(crate) mod annotator;
 pub(crate) mod block;
 pub(crate) mod counts;
 pub(crate) mod grid;
+pub(crate) mod label_growth;
 pub(crate) mod label_hash;
 pub(crate) mod names;
 pub(crate) mod numerics;

@@ -2,6 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use saturn_model::work::{self, WorkBudget};
 use saturn_model::{Labels, Resolution, SeriesColumns, TimestampMs};
 
 use crate::annotations::Annotations;
@@ -249,10 +250,11 @@ impl Evaluator<'_> {
         part: impl Fn(&Evaluator<'_>, usize) -> Result<T, EvalError> + Sync,
     ) -> Result<Vec<(T, Annotations)>, EvalError> {
         let done: Vec<Mutex<Option<PartResult<T>>>> = (0..parts).map(|_| Mutex::new(None)).collect();
+        let work_budget = WorkBudget::current();
         self.executor.run(parts, &|at| {
             let annotations = Mutex::default();
             let own = Evaluator { annotations: &annotations, budget: self.budget.clone(), ..*self };
-            let result = part(&own, at);
+            let result = work::within(work_budget.clone(), || part(&own, at));
             let annotations = annotations.into_inner().unwrap_or_else(PoisonError::into_inner);
             *done[at].lock().unwrap_or_else(PoisonError::into_inner) = Some((result, annotations));
         });

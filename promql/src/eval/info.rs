@@ -11,6 +11,7 @@ use crate::ast::{Expr, ExprKind};
 use crate::error::EvalError;
 use crate::eval::base::block::{Block, Cell};
 use crate::eval::base::grid::{Grid, ReferenceTime, unique_matchers};
+use crate::eval::base::label_growth::charge_labels;
 use crate::eval::base::names::BlockBuilder;
 use crate::eval::base::params::{EvalParams, SelectorHints, SelectorRequest};
 use crate::eval::binary::vector_matching::describe;
@@ -48,7 +49,7 @@ impl InfoMatchers {
 
     /// Whether a metric is an info metric itself.
     fn is_info_metric(&self, name: &str) -> bool {
-        self.names.iter().all(|matcher| matcher.matches(name))
+        self.names.iter().all(|matcher| matcher.matches_within_budget(name))
     }
 
     /// Whether a series without a matching info series is dropped.
@@ -145,7 +146,12 @@ impl Evaluator<'_> {
                     }
                 };
                 if let Some(labels) = labels {
+                    let added = labels.as_encoded().len().saturating_sub(name.labels.as_encoded().len());
+                    let known = result.block.len();
                     let row = result.row(labels, name.drop_name)?;
+                    if row == known {
+                        charge_labels(&name.labels, added)?;
+                    }
                     result.set(row, step, cell.into())?;
                 }
             }

@@ -6,7 +6,7 @@
 
 use std::ops::ControlFlow;
 
-use saturn_model::Matcher;
+use saturn_model::{Matcher, work};
 
 use crate::error::{ParseError, ParseErrorKind};
 use crate::functions::function_named;
@@ -94,6 +94,9 @@ impl<'a> Parser<'a> {
                 "query of {length} bytes exceeds the limit of {max} (tenant setting query_bytes_max)"
             );
             return Err(self.error(ParseErrorKind::TooLarge, Span::default(), message));
+        }
+        if let Err(error) = work::charge_steps(4 * self.query.len() + 20) {
+            return Err(self.error(ParseErrorKind::TooLarge, Span::default(), error.to_string()));
         }
         self.tokens = lex(self.query);
         Ok(())

@@ -14,6 +14,7 @@ use crate::ast::{Binary, BinaryOp, Cardinality, VectorMatching};
 use crate::error::EvalError;
 use crate::eval::base::block::{Block, Cell, SeriesName};
 use crate::eval::base::grid::Grid;
+use crate::eval::base::label_growth::charge_growth;
 use crate::eval::base::names::{BlockBuilder, Duplicates, keep_labels, merge_duplicates, without_metadata};
 use crate::eval::base::params::SampleValue;
 use crate::eval::element::{ElementAnnotation, combine};
@@ -259,6 +260,7 @@ impl Pairing<'_> {
         let one = pair.1.map_or(&filled, |index| &self.one.names[index]);
         let arithmetic = self.binary.op.is_arithmetic();
         let mut labels = result_labels(&many.labels, &one.labels, &self.binary.matching, arithmetic);
+        charge_growth(&many.labels, &labels)?;
         let mut drop_name = many.drop_name && !arithmetic;
         if self.binary.return_bool {
             if self.delays_name_removal {

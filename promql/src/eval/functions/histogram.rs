@@ -14,6 +14,7 @@ use crate::error::EvalError;
 use crate::eval::base::annotator::{Annotator, for_metric};
 use crate::eval::base::block::{Block, Cell, SeriesName};
 use crate::eval::base::grid::Grid;
+use crate::eval::base::label_growth::charge_labels;
 use crate::eval::base::names::{BlockBuilder, Duplicates, keep_labels};
 use crate::eval::base::numerics::almost_equal;
 use crate::eval::base::params::SampleValue;
@@ -81,7 +82,11 @@ impl Evaluator<'_> {
                 for (step, value) in row.floats() {
                     let labels =
                         name.labels.to_builder().set(&label, &format_openmetrics(values[step])).build();
+                    let (bytes, known) = (labels.as_encoded().len(), result.block.len());
                     let at = result.row(labels, name.drop_name)?;
+                    if at == known {
+                        charge_labels(&Labels::empty(), bytes)?;
+                    }
                     result.set(at, step, SampleValue::Float(value))?;
                 }
             }

@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 
-use saturn_model::{Labels, METRIC_NAME, compile_anchored_regex};
+use saturn_model::{Labels, METRIC_NAME, compile_anchored_regex, work};
 
 use crate::ast::Expr;
 use crate::error::EvalError;
 use crate::eval::base::block::Block;
 use crate::eval::base::grid::Grid;
+use crate::eval::base::label_growth::charge_labels;
 use crate::eval::base::names::{Duplicates, merge_duplicates};
 use crate::eval::engine::Evaluator;
 
@@ -18,16 +19,23 @@ impl Evaluator<'_> {
         let replacement = self.utf8_argument(&args[2], "replacement", "label_replace", grid)?;
         let source = self.utf8_argument(&args[3], "source label name", "label_replace", grid)?;
         let pattern = self.utf8_argument(&args[4], "regular expression", "label_replace", grid)?;
-        let regex = compile_anchored_regex(&pattern).map_err(|e| {
+        let regex = compile_anchored_regex(&pattern);
+        work::check()?;
+        let regex = regex.map_err(|e| {
             EvalError::Execution(format!("invalid regular expression in label_replace(): {}", e.pattern))
         })?;
         let mut block = self.vector(&args[0], grid)?;
+        let references = replacement.matches('$').count();
         // Many series share a value, so each distinct value is expanded once.
         let mut expanded: HashMap<String, Option<String>> = HashMap::new();
         for name in &mut block.names {
             self.check_cancelled()?;
             let value = name.labels.get(&source).unwrap_or("");
             if !expanded.contains_key(value) {
+                // Each reference in the replacement expands to at most the whole value.
+                work::check_bytes(references.saturating_mul(value.len()))?;
+                regex.check_match(value)?;
+                self.check_cancelled()?;
                 let result = regex.captures(value).map(|captures| {
                     let mut result = String::new();
                     captures.expand(&replacement, &mut result);
@@ -36,6 +44,7 @@ impl Evaluator<'_> {
                 expanded.insert(value.to_owned(), result);
             }
             if let Some(Some(result)) = expanded.get(value) {
+                charge_labels(&name.labels, destination.len() + result.len())?;
                 name.labels = with_label(&name.labels, &destination, result);
                 name.drop_name &= destination != METRIC_NAME;
             }
@@ -56,6 +65,8 @@ impl Evaluator<'_> {
             self.check_cancelled()?;
             let values: Vec<&str> =
                 sources.iter().map(|source| name.labels.get(source).unwrap_or("")).collect();
+            let joined: usize = values.iter().map(|value| value.len() + separator.len()).sum();
+            charge_labels(&name.labels, destination.len() + joined)?;
             name.labels = with_label(&name.labels, &destination, &values.join(&separator));
             name.drop_name &= destination != METRIC_NAME;
         }
