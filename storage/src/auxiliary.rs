@@ -12,17 +12,19 @@
 //! | 0 | 1 | | | |
 //! | fingerprint (16), or the metric's name | n | | | |
 //!
-//! The newest exemplars by timestamp are kept, so their order of arrival does not matter. Metadata is not
-//! deleted: a metric keeps its few most recent distinct entries.
+//! The newest exemplars by timestamp are kept, so their order of arrival does not matter. Metadata is deleted
+//! only with its tenant: a metric keeps its few most recent distinct entries.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use parking_lot::Mutex;
 use saturn_model::varint::put_varint;
 use saturn_model::{
     Exemplar, Fingerprint, Labels, Matcher, MetricMetadata, MetricType, Selection, SeriesExemplars, ShardId,
-    TenantId, TimestampMs,
+    TenantId, TimestampMs, work,
 };
 
+use crate::error::{StorageError, check_cancelled};
 use crate::wire::Reader;
 
 /// Maximum number of exemplars per series, so that a busy series does not displace all others.
@@ -223,8 +225,23 @@ impl AuxiliaryStore {
         chunks
     }
 
+    /// The exemplars of a selection. Appends of all tenants need the lock, so regular expressions are matched
+    /// without it.
+    pub(crate) fn select_exemplars(
+        store: &Mutex<Self>,
+        selection: &Selection,
+    ) -> Result<Vec<SeriesExemplars>, StorageError> {
+        let Selection { tenant, matchers, start, end, windows: _ } = selection;
+        let (literals, others): (Vec<_>, Vec<_>) =
+            matchers.iter().cloned().partition(|matcher| matcher.literal_values().is_some());
+        let mut found = store.lock().exemplars(tenant, &literals, (*start, *end));
+        found.retain(|series| !work::is_cancelled() && satisfies(&series.labels, &others));
+        check_cancelled()?;
+        Ok(found)
+    }
+
     /// The exemplars from `start` to `end`, both inclusive, of the tenant's series that satisfy all matchers.
-    pub(crate) fn exemplars(
+    fn exemplars(
         &self,
         tenant: &TenantId,
         matchers: &[Matcher],
@@ -277,6 +294,15 @@ impl AuxiliaryStore {
         });
         *count -= deleted;
         deleted
+    }
+
+    /// Deletes all metadata of a tenant. Returns the number of metrics that had some.
+    pub(crate) fn delete_metadata(&mut self, tenant: &TenantId) -> usize {
+        let Some(auxiliary) = self.tenants.get_mut(tenant) else { return 0 };
+        let metrics = std::mem::take(&mut auxiliary.metadata).into_keys();
+        let count = metrics.len();
+        self.changed.extend(metrics.map(|metric| AuxiliaryKey::Metadata(tenant.clone(), metric)));
+        count
     }
 
     /// Whether a flush has something to write.

@@ -34,6 +34,7 @@ use saturn_model::{
     TimestampMs,
 };
 
+use crate::auxiliary::AuxiliaryStore;
 use crate::auxiliary::ExportedAuxiliary;
 use crate::check::CheckReport;
 use crate::check::scrub;
@@ -271,13 +272,16 @@ impl Engine {
 
     /// Computes cardinality statistics of the tenant's in-memory series in these shards. Each list holds its
     /// `top` entries. Blocks.
+    ///
+    /// # Errors
+    /// If the read is cancelled.
     pub fn cardinality(
         &self,
         tenant: &TenantId,
         shards: &[ShardId],
         filter: &CardinalityFilter,
         top: usize,
-    ) -> Cardinality {
+    ) -> Result<Cardinality, StorageError> {
         labels::cardinality(&self.inner.store, tenant, shards, filter, top)
     }
 
@@ -294,11 +298,16 @@ impl Engine {
     }
 
     /// The exemplars of one shard's matching series within the selection's range.
-    pub fn exemplars(&self, shard: ShardId, selection: &Selection) -> Vec<SeriesExemplars> {
-        let Some(shard) = self.inner.store.existing_shard(shard) else { return Vec::new() };
-        let Selection { tenant, matchers, start, end, windows: _ } = selection;
-        let auxiliary = shard.auxiliary.lock();
-        auxiliary.exemplars(tenant, matchers, (*start, *end))
+    ///
+    /// # Errors
+    /// If the read is cancelled.
+    pub fn exemplars(
+        &self,
+        shard: ShardId,
+        selection: &Selection,
+    ) -> Result<Vec<SeriesExemplars>, StorageError> {
+        let Some(shard) = self.inner.store.existing_shard(shard) else { return Ok(Vec::new()) };
+        AuxiliaryStore::select_exemplars(&shard.auxiliary, selection)
     }
 
     /// The metadata that one shard has for the tenant's metrics, or for one metric. Covers at most `limit`

@@ -10,6 +10,11 @@ use saturn_model::{Labels, format_bytes};
 /// A cause of a private type (mostly RocksDB's errors).
 pub(crate) type Cause = Box<dyn Error + Send + Sync>;
 
+/// Fails if the read on this thread has been cancelled.
+pub(crate) fn check_cancelled() -> Result<(), StorageError> {
+    if saturn_model::work::is_cancelled() { Err(StorageError::Cancelled) } else { Ok(()) }
+}
+
 /// An error of the storage engine.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
@@ -36,6 +41,9 @@ pub enum StorageError {
         /// The caller's limit.
         max: u64,
     },
+    /// The caller has cancelled the read (see [`saturn_model::work::CancelToken`]).
+    #[error("the read was canceled")]
+    Cancelled,
     /// Appends arrive faster than flushes finish. Try again later.
     #[error(
         "writes arrive faster than they can be flushed: {} of samples in memory exceeds the limit of {}; \

@@ -12,6 +12,7 @@ use saturn_model::{
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
+use crate::head::index::Index;
 use crate::head::shard::Shard;
 use crate::segments::disk_index::{self, DiskSeries};
 
@@ -145,10 +146,10 @@ pub(crate) fn cardinality(
     shards: &[ShardId],
     filter: &CardinalityFilter,
     top: usize,
-) -> Cardinality {
-    store.dictionary.prepare(tenant, &filter.matchers);
+) -> Result<Cardinality, StorageError> {
     let shards = shards.iter().filter_map(|shard| store.existing_shard(*shard));
-    let shards: Vec<CountedShard> = shards.map(|shard| CountedShard::new(shard, tenant, filter)).collect();
+    let shards: Vec<CountedShard> =
+        shards.map(|shard| CountedShard::new(shard, tenant, filter)).collect::<Result<_, _>>()?;
     let mut found =
         Cardinality { rejected: store.rejected.for_tenant(tenant, top), ..Cardinality::default() };
     // Count by hash, because a tenant may have millions of pairs and most of their strings are not needed.
@@ -201,7 +202,7 @@ pub(crate) fn cardinality(
     }
     found.series_by_pair = top_counts(by_pair, top);
     found.series_by_metric = top_counts(by_metric, top);
-    found
+    Ok(found)
 }
 
 /// The series of one shard that a cardinality request counts.
@@ -212,15 +213,14 @@ struct CountedShard {
 }
 
 impl CountedShard {
-    fn new(shard: Arc<Shard>, tenant: &TenantId, filter: &CardinalityFilter) -> Self {
+    fn new(shard: Arc<Shard>, tenant: &TenantId, filter: &CardinalityFilter) -> Result<Self, StorageError> {
         let first = filter.since.map_or(0, |since| shard.first_after(since.0));
-        let is_all = first == 0 && filter.matchers.is_empty();
-        let series = (!is_all).then(|| {
-            let mut series = shard.index.read().matching(tenant, &filter.matchers);
-            series.remove_range(..first);
-            series
-        });
-        Self { shard, series }
+        if first == 0 && filter.matchers.is_empty() {
+            return Ok(Self { shard, series: None });
+        }
+        let mut series = Index::matching(&shard.index, tenant, &filter.matchers)?;
+        series.remove_range(..first);
+        Ok(Self { shard, series: Some(series) })
     }
 
     /// Calls `each` with every label pair of the counted series and its series count. If `labels` is not

@@ -9,9 +9,11 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use parking_lot::RwLock;
 use roaring::RoaringBitmap;
 use saturn_model::{Fingerprint, Labels, Matcher, TenantId};
 
+use crate::error::StorageError;
 use crate::segments::keys::SeriesKey;
 
 mod postings;
@@ -24,6 +26,7 @@ mod tests;
 use records::{Cursor, Record, Records};
 pub(crate) use symbols::{Dictionary, INSTANCE, host_of};
 pub(crate) use tenant::TenantIndex;
+use tenant::is_literal;
 
 /// The in-memory series of one shard.
 #[derive(Debug, Default)]
@@ -205,9 +208,33 @@ impl Index {
         self.position_of(tenant).map(|position| &self.tenants[position as usize])
     }
 
-    /// The tenant's series that satisfy all matchers.
-    pub(crate) fn matching(&self, tenant: &TenantId, matchers: &[Matcher]) -> RoaringBitmap {
-        self.tenant(tenant).map(|found| found.matching(matchers, &self.records)).unwrap_or_default()
+    /// The tenant's series that satisfy all matchers, among those that are in the index throughout the call.
+    ///
+    /// A regular expression can take arbitrarily long, and appends of all tenants need the lock. So it is
+    /// released while values are matched. The candidates are chosen before that, and keep their pair IDs.
+    pub(crate) fn matching(
+        index: &RwLock<Self>,
+        tenant: &TenantId,
+        matchers: &[Matcher],
+    ) -> Result<RoaringBitmap, StorageError> {
+        // Matchers that also accept series without the label come last, because they can only remove series.
+        let mut ordered: Vec<&Matcher> = matchers.iter().collect();
+        ordered.sort_by_key(|matcher| (!is_literal(matcher), matcher.matches_empty()));
+        let (literals, patterns) = ordered.split_at(ordered.partition_point(|matcher| is_literal(matcher)));
+        let (mut found, symbols) = match index.read().tenant(tenant) {
+            Some(own) => (own.matching_literals(literals), Arc::clone(&own.symbols)),
+            None => return Ok(RoaringBitmap::new()),
+        };
+        for matcher in patterns {
+            if found.is_empty() {
+                break;
+            }
+            let (selected, wanted) = (symbols.selected(matcher)?, !matcher.matches_empty());
+            let index = index.read();
+            let Some(own) = index.tenant(tenant) else { return Ok(RoaringBitmap::new()) };
+            own.retain_selected(&mut found, &selected, wanted, &index.records);
+        }
+        Ok(found)
     }
 
     /// Calls `each` for every label pair that occurs on any of `series`, with its tenant and the series that

@@ -67,6 +67,11 @@ impl RejectionTracker {
         tenants.retain(|_, of| of.since.elapsed() < 2 * PERIOD);
     }
 
+    /// Removes the statistics of a tenant.
+    pub(crate) fn forget(&self, tenant: &TenantId) {
+        self.tenants.lock().remove(tenant);
+    }
+
     /// The statistics of a tenant's rejected series, with the `top` entries of each list.
     pub(crate) fn for_tenant(&self, tenant: &TenantId, top: usize) -> RejectedSeries {
         let tenants = self.tenants.lock();

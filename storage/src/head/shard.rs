@@ -1,8 +1,8 @@
 //! The state of one shard: its series, its in-memory samples, and its live segments.
 //!
 //! There are three locks: `head` for the write path and the snapshot of a read, `index` for labels and
-//! postings, and `auxiliary` for exemplars and metadata. A slow regular expression holds `index` for reading
-//! and delays only new series. Lock order: `head`, `index`, `auxiliary`. No lock is ever held across an
+//! postings, and `auxiliary` for exemplars and metadata. Reads match regular expressions without any of
+//! them. Lock order: `head`, `index`, `auxiliary`. No lock is ever held across an
 //! await, and `head` is never held during IO.
 //!
 //! An append builds its WAL record, enqueues it and inserts its samples under one acquisition of `head`.

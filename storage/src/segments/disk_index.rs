@@ -12,10 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
-use saturn_model::{Labels, MatchOp, Matcher, Selection, ShardId, TenantId};
+use saturn_model::{Labels, MatchOp, Matcher, Selection, ShardId, TenantId, work};
 
 use crate::engine::store::Store;
-use crate::error::StorageError;
+use crate::error::{StorageError, check_cancelled};
+use crate::head::index::Index;
 use crate::head::shard::Shard;
 use crate::rocks::{CacheHint, IndexWrite};
 use crate::segments::day_rows::{self, Day, DayRows};
@@ -48,12 +49,9 @@ pub(crate) fn matching(
     shard: &Shard,
     selection: &Selection,
 ) -> Result<RoaringBitmap, StorageError> {
-    // Matching an expression against many values takes long, so do it before locking the index. Otherwise
-    // appends of new series would wait.
-    store.dictionary.prepare(&selection.tenant, &selection.matchers);
     // The order matters: a series that is evicted in between is found twice, and one that was evicted before
     // is found through its rows.
-    let mut found = shard.index.read().matching(&selection.tenant, &selection.matchers);
+    let mut found = Index::matching(&shard.index, &selection.tenant, &selection.matchers)?;
     for on_disk in disk_series(shard, selection.start.0, selection.end.0) {
         found |= on_disk.matching(store, shard.id, &selection.tenant, &selection.matchers)?;
     }
@@ -222,8 +220,9 @@ fn read_matcher(store: &Store, rows: &DayRows, matcher: &Matcher) -> Result<Roar
         if matcher.matches(value) == wanted {
             found |= ordinals()?;
         }
-        Some(true)
+        Some(!work::is_cancelled())
     })?;
+    check_cancelled()?;
     Ok(found)
 }
 
@@ -236,10 +235,14 @@ fn filter(
 ) -> Result<RoaringBitmap, StorageError> {
     let mut found = RoaringBitmap::new();
     store.rocks.series_rows(shard, candidates, CacheHint::ReadAgain, |row| {
-        if row.tenant == *tenant && matcher.matches(row.labels.get(matcher.name()).unwrap_or_default()) {
+        if row.tenant == *tenant
+            && !work::is_cancelled()
+            && matcher.matches(row.labels.get(matcher.name()).unwrap_or_default())
+        {
             found.insert(row.ordinal);
         }
     })?;
+    check_cancelled()?;
     Ok(found)
 }
 

@@ -26,10 +26,9 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
 use crate::rocks::CacheHint;
-use crate::segments::disk_index;
-use crate::segments::flush;
 use crate::segments::keys::{Segment, Tombstone};
 use crate::segments::mask::visible_ordinals;
+use crate::segments::{disk_index, flush};
 
 /// Deletions that the replicas of a shard have agreed on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,6 +80,10 @@ fn apply_deletions(
     for ShardDeletion { shard, selections } in &deletions {
         for selection in selections {
             matches_any |= shard.auxiliary.lock().delete_exemplars(selection) > 0;
+            if selection.is_whole_tenant() {
+                matches_any |= shard.auxiliary.lock().delete_metadata(&selection.tenant) > 0;
+                store.rejected.forget(&selection.tenant);
+            }
             matches_any |= !disk_index::matching(store, shard, selection)?.is_empty();
         }
     }

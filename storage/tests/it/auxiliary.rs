@@ -39,7 +39,7 @@ fn auxiliary_batch(
 }
 
 fn times(engine: &Engine, selection: &Selection) -> Vec<(String, Vec<i64>)> {
-    let mut found = engine.exemplars(SHARD, selection);
+    let mut found = engine.exemplars(SHARD, selection).expect("reads");
     found.sort_by(|a, b| a.labels.cmp(&b.labels));
     let times = |s: &SeriesExemplars| s.exemplars.iter().map(|e| e.timestamp.0).collect();
     found.iter().map(|s| (s.labels.to_string(), times(s))).collect()

@@ -48,7 +48,7 @@ fn counts(engine: &Engine, shard: ShardId, tenant: &TenantId) -> [usize; 6] {
     [
         engine.series(shard, &all, 1000).expect("listed").items.len(),
         found.iter().map(|columns| columns.timestamps.len()).sum(),
-        engine.exemplars(shard, &all).len(),
+        engine.exemplars(shard, &all).expect("reads").len(),
         engine.metadata(shard, tenant, None, 10).items.len(),
         engine.snapshot(shard).windows().len(),
         engine.label_names(&[shard], &all, 10).expect("listed").items.len(),
@@ -93,7 +93,10 @@ fn dropped_shard_is_removed_and_the_wal_does_not_restore_it() {
         assert_eq!(counts(engine, DROPPED, &demo), [0; 6]);
         assert_eq!(counts(engine, RETAINED, &demo), before);
         assert_eq!(engine.digest(DROPPED, TimestampMs(0)).expect("digested"), [0; 256]);
-        assert_eq!(engine.cardinality(&demo, &[DROPPED], &CardinalityFilter::default(), 5).series, 0);
+        assert_eq!(
+            engine.cardinality(&demo, &[DROPPED], &CardinalityFilter::default(), 5).expect("counts").series,
+            0
+        );
         assert!(engine.scrub().expect("scrubbed").is_clean());
     };
     check(&engine);

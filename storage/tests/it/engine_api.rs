@@ -54,7 +54,8 @@ fn beyond_a_limit_new_series_are_rejected_and_existing_ones_continue() {
     assert_eq!(sent(&demo, LabelMode::WithLabels), refused);
     assert_eq!(sent(&demo, LabelMode::WithLabels), refused, "the others are known");
     assert_eq!(sent(&other, LabelMode::WithLabels), AppendOutcome::default());
-    let count = |counted: &CardinalityFilter| engine.cardinality(&demo, &[SHARD], counted, 5);
+    let count =
+        |counted: &CardinalityFilter| engine.cardinality(&demo, &[SHARD], counted, 5).expect("counts");
     let counted = count(&CardinalityFilter::default());
     assert_eq!(counted.series, 2);
     let named = |label: &saturn_model::LabelCardinality| (label.name.clone(), label.values.count());

@@ -2,10 +2,10 @@
 //!
 //! A pair exists for as long as an in-memory series uses it: [`Symbols::intern`] increments its reference
 //! count, [`Symbols::release`] decrements it, and the ID of an unused pair may be reused. So an ID is valid
-//! only while its series cannot be removed: shards hold their index lock from looking pairs up until they
-//! have used them.
+//! only for series that are in an index from the lookup of the pair until its use.
 //!
-//! The table's lock is only held briefly. A scan of many values releases it between batches.
+//! The table's lock is only held briefly. A scan of many values releases it between batches, and no matcher
+//! runs under it: an append that waits for this lock blocks its shard for all tenants.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::ops::Bound;
@@ -15,6 +15,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use parking_lot::{Mutex, RwLock};
 use roaring::RoaringBitmap;
 use saturn_model::{BoundedCache, Labels, METRIC_NAME, Matcher, TenantId, append_label_pair};
+
+use crate::error::{StorageError, check_cancelled};
 
 /// The number of values that are examined per lock acquisition.
 const VALUES_PER_LOCK: usize = 1024;
@@ -38,6 +40,8 @@ pub(crate) fn host_of(instance: &str) -> &str {
 
 /// The ID of a label pair.
 pub(crate) type PairId = u32;
+/// Values of one label, with the IDs of their pairs.
+type Values = Vec<(Arc<str>, PairId)>;
 
 /// The symbol tables of all tenants on this node.
 #[derive(Debug, Default)]
@@ -50,15 +54,6 @@ impl Dictionary {
     pub(crate) fn tenant(&self, tenant: &TenantId) -> Arc<Symbols> {
         let mut tenants = self.tenants.lock();
         Arc::clone(tenants.entry(tenant.clone()).or_default())
-    }
-
-    /// Evaluates matchers on a tenant's pairs in advance, so that the result is ready when a shard's index is
-    /// locked.
-    pub(crate) fn prepare(&self, tenant: &TenantId, matchers: &[Matcher]) {
-        let Some(symbols) = self.tenants.lock().get(tenant).map(Arc::clone) else { return };
-        for matcher in matchers.iter().filter(|matcher| matcher.literal_values().is_none()) {
-            symbols.selected(matcher);
-        }
     }
 
     /// Approximate size of all pairs in bytes.
@@ -274,90 +269,78 @@ impl Symbols {
     }
 
     /// The pairs of the matcher's label whose values satisfy it. For a matcher that accepts series without
-    /// the label, returns the pairs that do not satisfy it. The result is cached.
-    pub(crate) fn selected(&self, matcher: &Matcher) -> Arc<RoaringBitmap> {
-        let wanted = !matcher.matches_empty();
+    /// the label, returns the pairs that do not satisfy it. The result is cached. It is exact for the pairs
+    /// that exist throughout the call. This can take long, so the caller must not hold a lock.
+    pub(crate) fn selected(&self, matcher: &Matcher) -> Result<Arc<RoaringBitmap>, StorageError> {
         let key = MatcherKey(matcher.name().into(), matcher.op(), matcher.value().into());
         let known = self.selected.lock().get(&key).cloned();
-        let (version, updated) = {
+        let (version, outdated) = {
             let state = self.state.read();
-            let Some(name) = state.name(matcher.name()) else { return Arc::default() };
+            let Some(name) = state.name(matcher.name()) else { return Ok(Arc::default()) };
             if let Some(known) = known.as_ref().filter(|known| known.version == name.version) {
-                return Arc::clone(&known.pairs);
+                return Ok(Arc::clone(&known.pairs));
             }
-            let update = |known: &SelectedPairs| {
-                state.update_selection(name, known, |value| matcher.matches(value) == wanted)
-            };
-            (name.version, known.as_ref().and_then(update))
+            (name.version, known.and_then(|known| state.split_changes(name, &known)))
         };
-        let pairs = updated.unwrap_or_else(|| {
-            let mut pairs = RoaringBitmap::new();
-            self.scan(matcher.name(), matcher.prefix(), |pair, value| {
+        let wanted = !matcher.matches_empty();
+        let add_selected = |values: &Values, pairs: &mut RoaringBitmap| {
+            for (value, pair) in values {
+                check_cancelled()?;
                 if matcher.matches(value) == wanted {
-                    pairs.insert(pair);
+                    pairs.insert(*pair);
                 }
-            });
-            pairs.optimize();
-            pairs
+            }
+            Ok::<_, StorageError>(())
+        };
+        let pairs = Arc::new(match outdated {
+            Some((mut pairs, added)) => {
+                add_selected(&added, &mut pairs)?;
+                pairs
+            }
+            None => {
+                let mut pairs = RoaringBitmap::new();
+                for values in self.batches(matcher.name(), matcher.prefix().unwrap_or_default()) {
+                    add_selected(&values, &mut pairs)?;
+                }
+                pairs.optimize();
+                pairs
+            }
         });
-        let pairs = Arc::new(pairs);
         let bytes = pairs.serialized_size() + key.0.len() + key.2.len() + 128;
-        // If values were added or removed meanwhile, this result has an old version and is not used.
+        // If values were added or removed meanwhile, this result has an old version and is updated when used.
         self.selected.lock().insert(key, SelectedPairs { version, pairs: Arc::clone(&pairs) }, bytes);
-        pairs
+        Ok(pairs)
     }
 
-    /// Calls `each` for every value of label `name` that begins with `prefix`, ascending.
-    fn scan(&self, name: &str, prefix: Option<&str>, mut each: impl FnMut(PairId, &str)) {
-        let prefix = prefix.unwrap_or_default();
-        let mut last: Option<Arc<str>> = None;
-        loop {
+    /// The values of label `name` that begin with `prefix`, ascending, in one batch per lock acquisition.
+    fn batches(&self, name: &str, prefix: &str) -> impl Iterator<Item = Values> {
+        let batch = move |from: Bound<&str>| -> Option<Values> {
             let state = self.state.read();
-            let Some(name) = state.name(name) else {
-                return;
-            };
-            let from = last.as_deref().map_or(Bound::Included(prefix), Bound::Excluded);
-            let mut batch = name.values.range::<str, _>((from, Bound::Unbounded)).take(VALUES_PER_LOCK);
-            let mut seen = 0;
-            for (value, pair) in batch.by_ref() {
-                if !value.starts_with(prefix) {
-                    return;
-                }
-                each(*pair, value);
-                seen += 1;
-                if seen == VALUES_PER_LOCK {
-                    last = Some(Arc::clone(value));
-                }
-            }
-            if seen < VALUES_PER_LOCK {
-                return;
-            }
-        }
+            let values = state.name(name)?.values.range::<str, _>((from, Bound::Unbounded));
+            let values = values.take(VALUES_PER_LOCK).take_while(|(value, _)| value.starts_with(prefix));
+            Some(values.map(|(value, pair)| (Arc::clone(value), *pair)).collect())
+        };
+        std::iter::successors(batch(Bound::Included(prefix)), move |before| {
+            batch(Bound::Excluded(&before.get(VALUES_PER_LOCK - 1)?.0))
+        })
     }
 }
 
 impl State {
-    /// Updates a cached selection for the pairs that were added or removed since. Returns `None` if there are
-    /// too many of those.
-    fn update_selection(
-        &self,
-        name: &Name,
-        known: &SelectedPairs,
-        selects: impl Fn(&str) -> bool,
-    ) -> Option<RoaringBitmap> {
+    /// Returns a cached selection without the pairs that have changed since, and the values that were added.
+    /// Returns `None` if there are too many changes.
+    fn split_changes(&self, name: &Name, known: &SelectedPairs) -> Option<(RoaringBitmap, Values)> {
         let changed = name.changed_after(known.version)?;
-        let mut pairs = (*known.pairs).clone();
+        let (mut unchanged, mut added) = ((*known.pairs).clone(), Vec::new());
         for pair in changed {
+            unchanged.remove(pair);
             let value = &self.pairs[pair as usize].value;
             // The ID may have been reused for another pair by now.
-            let is_there = name.values.get(value) == Some(&pair);
-            if is_there && selects(value) {
-                pairs.insert(pair)
-            } else {
-                pairs.remove(pair)
-            };
+            if name.values.get(value) == Some(&pair) {
+                added.push((Arc::clone(value), pair));
+            }
         }
-        Some(pairs)
+        Some((unchanged, added))
     }
 
     fn name(&self, name: &str) -> Option<&Name> {
@@ -503,7 +486,7 @@ mod tests {
         let mut pairs = Vec::new();
         let matcher = Matcher::new("n", MatchOp::Regex, "a.*c").expect("valid");
         let negative = Matcher::new("n", MatchOp::NotRegex, "a.*c").expect("valid");
-        let count = |matcher| symbols.selected(matcher).len();
+        let count = |matcher| symbols.selected(matcher).unwrap().len();
         assert_eq!(count(&matcher), 0);
         for i in 0..3000 {
             symbols.intern(
@@ -525,7 +508,7 @@ mod tests {
         assert_eq!(count(&matcher), 1501);
         symbols.release(&pairs);
         symbols.intern(&labels(&[("other", "azc")]), &mut pairs);
-        assert!(!symbols.selected(&matcher).contains(pairs[0]));
+        assert!(!symbols.selected(&matcher).unwrap().contains(pairs[0]));
         for i in 0..=CHANGES_MAX {
             symbols.intern(&labels(&[("n", &format!("a-{i}-c"))]), &mut pairs);
         }

@@ -70,46 +70,28 @@ impl TenantIndex {
         &self.all
     }
 
-    /// The series that satisfy all matchers.
-    pub(super) fn matching(&self, matchers: &[Matcher], records: &Records) -> RoaringBitmap {
-        // Matchers with known values come first, because they cost least. Matchers that also accept series
-        // without the label come last, because they can only remove series.
-        let mut ordered: Vec<&Matcher> = matchers.iter().collect();
-        ordered.sort_by_key(|matcher| (matcher.matches_empty(), matcher.literal_values().is_none()));
+    /// The series that satisfy all of these matchers, each of which must be [literal](is_literal).
+    pub(super) fn matching_literals(&self, matchers: &[&Matcher]) -> RoaringBitmap {
         let mut found: Option<RoaringBitmap> = None;
-        for matcher in ordered {
-            let candidates = found.as_ref().unwrap_or(&self.all);
-            if candidates.is_empty() {
+        for matcher in matchers {
+            if found.as_ref().unwrap_or(&self.all).is_empty() {
                 break;
             }
-            found = Some(if is_literal(matcher) || candidates.len() > CANDIDATES_MAX {
-                self.narrow(found, matcher)
-            } else {
-                self.filter(candidates, matcher, records)
-            });
+            found = Some(self.narrow(found, matcher));
         }
         found.unwrap_or_else(|| self.all.clone())
     }
 
-    /// Restricts `found` to the series that satisfy the matcher, using postings. `None` means all series.
+    /// Restricts `found` to the series that satisfy a literal matcher. `None` means all series.
     fn narrow(&self, found: Option<RoaringBitmap>, matcher: &Matcher) -> RoaringBitmap {
         let name = matcher.name();
         let posting = |value: &String| self.postings.get(&self.symbols.find(name, value)?);
-        if matcher.matches_empty() {
+        let Some(values) = matcher.literal_values() else {
             let mut left = found.unwrap_or_else(|| self.all.clone());
-            if matcher.op() == MatchOp::NotEqual {
-                if let Some(posting) = posting(&matcher.value().into()) {
-                    posting.remove_from(&mut left);
-                }
-            } else {
-                self.each_selected(matcher, |posting| posting.remove_from(&mut left));
+            if let Some(posting) = posting(&matcher.value().into()) {
+                posting.remove_from(&mut left);
             }
             return left;
-        }
-        let Some(values) = matcher.literal_values() else {
-            let mut with_value = RoaringBitmap::new();
-            self.each_selected(matcher, |posting| posting.add_to(&mut with_value));
-            return intersect(found, with_value);
         };
         let mut postings = values.iter().filter_map(posting);
         let (first, second) = (postings.next(), postings.next());
@@ -129,27 +111,41 @@ impl TenantIndex {
         }
     }
 
-    /// Calls `each` with the posting of every pair that the matcher selects (see [`Symbols::selected`]).
-    fn each_selected(&self, matcher: &Matcher, mut each: impl FnMut(&Posting)) {
-        let selected = self.symbols.selected(matcher);
+    /// Keeps the series in `found` that are still in the index and have one of the `selected` pairs, or none
+    /// of them if `wanted` is false.
+    pub(super) fn retain_selected(
+        &self,
+        found: &mut RoaringBitmap,
+        selected: &RoaringBitmap,
+        wanted: bool,
+        records: &Records,
+    ) {
+        if found.len() <= CANDIDATES_MAX {
+            let mut cursor = records.cursor();
+            let satisfies = |ordinal: &u32| {
+                let record = cursor.find(*ordinal);
+                record
+                    .is_some_and(|record| record.pairs.iter().any(|pair| selected.contains(*pair)) == wanted)
+            };
+            *found = found.iter().filter(satisfies).collect();
+        } else if wanted {
+            let mut with_value = RoaringBitmap::new();
+            self.each_posting(selected, |posting| posting.add_to(&mut with_value));
+            *found &= with_value;
+        } else {
+            *found &= &self.all;
+            self.each_posting(selected, |posting| posting.remove_from(found));
+        }
+    }
+
+    /// Calls `each` with the postings of these pairs.
+    fn each_posting(&self, selected: &RoaringBitmap, mut each: impl FnMut(&Posting)) {
         if selected.len() <= self.postings.len() as u64 {
             selected.iter().filter_map(|pair| self.postings.get(&pair)).for_each(&mut each);
         } else {
             let postings = self.postings.iter().filter(|(pair, _)| selected.contains(**pair));
             postings.for_each(|(_, posting)| each(posting));
         }
-    }
-
-    /// Returns the candidates that satisfy the matcher, using their labels.
-    fn filter(&self, candidates: &RoaringBitmap, matcher: &Matcher, records: &Records) -> RoaringBitmap {
-        let selected = self.symbols.selected(matcher);
-        let wanted = !matcher.matches_empty();
-        let mut cursor = records.cursor();
-        let mut satisfies = |ordinal: &u32| {
-            let record = cursor.find(*ordinal).expect("a series with postings has its record");
-            record.pairs.iter().any(|pair| selected.contains(*pair)) == wanted
-        };
-        candidates.iter().filter(|ordinal| satisfies(ordinal)).collect()
     }
 
     /// Adds the label names of these series.
@@ -227,9 +223,9 @@ impl TenantIndex {
 }
 
 /// Whether a matcher lists the values that it requires or excludes.
-fn is_literal(matcher: &Matcher) -> bool {
+pub(super) fn is_literal(matcher: &Matcher) -> bool {
     matcher.op() == MatchOp::NotEqual && matcher.matches_empty()
-        || !matcher.matches_empty() && matcher.literal_values().is_some()
+        || matcher.literal_values().is_some() && !matcher.matches_empty()
 }
 
 fn intersect(found: Option<RoaringBitmap>, with_value: RoaringBitmap) -> RoaringBitmap {

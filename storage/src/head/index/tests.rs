@@ -56,7 +56,9 @@ proptest! {
                 };
                 let want: Vec<u32> = sets.iter().zip(0..)
                     .filter(|(set, _)| set.as_ref().is_some_and(matches)).map(|(_, ordinal)| ordinal).collect();
-                let got: Vec<u32> = index.matching(&demo(), matchers).into_iter().collect();
+                let locked = RwLock::new(index);
+                let got: Vec<u32> = Index::matching(&locked, &demo(), matchers).unwrap().into_iter().collect();
+                index = locked.into_inner();
                 prop_assert_eq!(got, want, "{:?}", matchers);
             }
             for (set, ordinal) in sets.iter().zip(0..) {

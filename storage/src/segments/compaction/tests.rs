@@ -299,7 +299,8 @@ fn a_series_that_left_memory_and_came_back_is_one_series() {
             assert_eq!(segments(&engine).len(), 1);
         }
     }
-    let counted = engine.cardinality(&tenant(), &[ShardId(1), ShardId(2)], &CardinalityFilter::default(), 1);
+    let counted =
+        engine.cardinality(&tenant(), &[ShardId(1), ShardId(2)], &CardinalityFilter::default(), 1).unwrap();
     assert_eq!((counted.series, counted.label_pairs.count()), (1, 2));
     assert_eq!(counted.series_by_metric, [("metric_1".to_owned(), 1)]);
     engine.delete_series(&everything()).expect("deleted");
