@@ -4,8 +4,10 @@
 //! - `template`: Go templates, as used in rules and notifications.
 //! - `rules`: rule files, the alert lifecycle and rule tests.
 //! - `alertmanager`: configuration, routing, silences, inhibition, grouping and timing of notifications.
+//! - `fuzz`: the fuzz targets.
 
 pub mod alertmanager;
+pub mod fuzz;
 pub mod rules;
 pub mod template;
 mod yaml;

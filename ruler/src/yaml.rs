@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use saturn_model::work;
 use serde::Serialize;
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
@@ -62,7 +63,7 @@ impl Node {
     }
 
     /// Returns the counted size in bytes of the node and its descendants, and its nesting depth.
-    fn size(&self) -> (usize, usize) {
+    pub(crate) fn size(&self) -> (usize, usize) {
         let add = |(bytes, depth): (usize, usize), child: &Self| {
             let (more, below) = child.size();
             (bytes + more, depth.max(below + 1))
@@ -170,7 +171,11 @@ impl Builder {
     fn count(&mut self, node: &Node, at: Position) -> Result<(), YamlError> {
         let (bytes, depth) = node.size();
         self.bytes += bytes;
-        let text = if self.bytes > self.bytes_max {
+        // Decoders copy the strings, and build structures of a similar size as the nodes.
+        let charged = work::charge_bytes(4 * bytes).and_then(|()| work::charge_steps(bytes / 8));
+        let text = if let Err(error) = charged {
+            error.to_string()
+        } else if self.bytes > self.bytes_max {
             format!("document is larger than {} MiB with aliases expanded", self.bytes_max >> 20)
         } else if self.open.len() + depth > DEPTH_MAX {
             format!("more than {DEPTH_MAX} levels of nesting")

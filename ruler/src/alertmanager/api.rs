@@ -4,7 +4,7 @@
 //! changes. `query` has the read handlers, and `write` has the handlers that post alerts and change silences.
 
 use jiff::Timestamp;
-use saturn_model::TimestampMs;
+use saturn_model::{TimestampMs, shorten_message, work};
 use serde_json::{Value, json};
 
 use super::matchers::LabelSet;
@@ -16,7 +16,7 @@ mod query;
 mod write;
 
 pub use query::{get_alerts, get_groups, get_silence, get_silences};
-pub use write::{delete_silence, post_alerts, post_silence};
+pub use write::{delete_silence, post_alerts, post_known_alerts, post_silence};
 
 /// An API response. It must not be cached: send `Cache-Control: no-store`.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,12 +43,12 @@ impl ApiResponse {
 
     /// Status 400, for a request with invalid values.
     fn bad_request(text: impl Into<String>) -> Self {
-        Self { status: 400, body: Some(Value::String(text.into())) }
+        Self { status: 400, body: Some(Value::String(shorten_message(text.into()))) }
     }
 
     /// Status 422, for a request that does not match the API schema.
     fn malformed(code: u16, text: impl Into<String>) -> Self {
-        Self { status: 422, body: Some(json!({"code": code, "message": text.into()})) }
+        Self { status: 422, body: Some(json!({"code": code, "message": shorten_message(text.into())})) }
     }
 
     fn empty(status: u16) -> Self {
@@ -163,6 +163,14 @@ impl Suppression {
 }
 
 fn alert_json(alert: &StoredAlert, suppression: &Suppression, receivers: &[&str]) -> Value {
+    let Suppression { silenced_by, inhibited_by, muted_by } = suppression;
+    let names = receivers
+        .iter()
+        .copied()
+        .chain([silenced_by, inhibited_by, muted_by].into_iter().flatten().map(String::as_str));
+    let names: usize = names.map(|name| name.len() + 64).sum();
+    // Each JSON object takes about a kilobyte, and the response is encoded as well.
+    let _ = work::charge_bytes((4 + receivers.len()) * 1024 + 2 * (alert.bytes() + names));
     let receivers: Vec<Value> = receivers.iter().map(|name| json!({ "name": name })).collect();
     let mut json = json!({
         "annotations": alert.annotations,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use saturn_model::TimestampMs;
+use saturn_model::{TimestampMs, work};
 use saturn_promql::format_duration;
 
 use super::config::{AlertmanagerConfig, Channel};
@@ -23,6 +23,8 @@ const DETECTION_DELAY_MS: i64 = 19_000;
 const GROUP_WAIT_MS_SHORT: i64 = 5_000;
 /// Maximum number of simulation steps while waiting for a notification.
 const STEPS_MAX: usize = 20_000;
+/// Maximum number of reported template errors.
+const ERRORS_MAX: usize = 10;
 
 /// Returns warnings about settings that are valid but may be unintended.
 pub fn warnings(config: &AlertmanagerConfig) -> Vec<String> {
@@ -80,11 +82,11 @@ fn repeat_warning(route: &RouteNode) -> Option<String> {
     })
 }
 
-/// Expands every receiver's templates for an example alert and returns the errors.
+/// Expands every receiver's templates for an example alert and returns the first errors.
 pub fn template_errors(config: &AlertmanagerConfig, context: RenderContext<'_>) -> Vec<String> {
     let mut errors = Vec::new();
     for receiver in &config.receivers {
-        for integration in &receiver.integrations {
+        for integration in receiver.integrations.iter().take_while(|_| work::check().is_ok()) {
             if matches!(integration.channel, Channel::Unsupported(_)) {
                 continue;
             }
@@ -96,12 +98,15 @@ pub fn template_errors(config: &AlertmanagerConfig, context: RenderContext<'_>) 
             };
             for resolved_at in [None, Some(context.now)] {
                 let delivery = example(target.clone(), context.now, resolved_at);
-                if let Err(error) = render(integration, &delivery, context) {
+                if let Err(error) = work::temporarily(|| render(integration, &delivery, context).map(drop)) {
                     errors.push(format!(
                         "receiver {:?}, {kind}_configs {}: {error}",
                         receiver.name,
                         integration.index + 1
                     ));
+                    if errors.len() == ERRORS_MAX {
+                        return errors;
+                    }
                     break;
                 }
             }
@@ -218,7 +223,7 @@ impl Simulation {
 
     /// Advances the clock until a notification is sent for `reason`, or for any reason if it is `None`.
     fn run_until(&mut self, reason: Option<NotificationReason>) {
-        for _ in 0..STEPS_MAX {
+        for _ in (0..STEPS_MAX).take_while(|_| work::charge_steps(10).is_ok()) {
             let Some(wake) = self.notifier.next_wake() else {
                 return;
             };

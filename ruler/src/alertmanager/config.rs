@@ -10,9 +10,11 @@
 use std::collections::BTreeSet;
 
 use saturn_model::format_bytes;
+use saturn_model::work::{self, OverWork};
 use saturn_promql::quote;
 
 use super::intervals::NamedInterval;
+use super::matchers::labels_bytes;
 use super::yaml::{self, Decoder, KeyStatus, Step};
 use crate::yaml::Node;
 
@@ -105,13 +107,14 @@ impl AlertmanagerConfig {
         let global = global.unwrap_or_default();
         decoder.path = vec![Step::key("global")];
         global.check()?;
-        let mut names = BTreeSet::new();
+        let (mut names, inherited_bytes) = (BTreeSet::new(), global_bytes(root) + size_of::<Integration>());
         for (index, receiver) in receivers.iter_mut().enumerate() {
             decoder.path = vec![Step::key("receivers"), Step::Index(index)];
             if !names.insert(receiver.name.clone()) {
                 return Err(format!("notification config name {} is not unique", quote(&receiver.name)));
             }
             for integration in &mut receiver.integrations {
+                work::charge_bytes(inherited_bytes).map_err(|error| error.to_string())?;
                 integration.inherit(&global)?;
             }
         }
@@ -133,11 +136,12 @@ impl AlertmanagerConfig {
         }
         decoder.path = vec![Step::key("route")];
         route.check_intervals(&interval_names, &mut decoder.path)?;
+        charge_routes(&route, 0).map_err(|error| error.to_string())?;
         if route.continues {
             return Err("cannot have continue in root route".to_owned());
         }
         let intervals = mute_intervals.into_iter().chain(intervals).collect();
-        let redacted = yaml::write_redacted(root, &decoder.secrets);
+        let redacted = yaml::write_redacted(root, decoder);
         let (files, warnings) = (std::mem::take(&mut decoder.files), std::mem::take(&mut decoder.warnings));
         Ok(Self { global, route, inhibit_rules, receivers, intervals, templates, files, warnings, redacted })
     }
@@ -181,6 +185,25 @@ impl AlertmanagerConfig {
     pub fn to_yaml(&self) -> &str {
         &self.redacted
     }
+}
+
+/// The size of the section `global`, from which each integration copies its defaults.
+fn global_bytes(root: &Node) -> usize {
+    let crate::yaml::Value::Map(sections) = &root.value else { return 0 };
+    sections.iter().find(|(key, _)| key.text() == "global").map_or(0, |(_, section)| section.size().0)
+}
+
+/// Charges the routing tree, in which each route has a copy of what it inherits.
+fn charge_routes(route: &Route, inherited: usize) -> Result<(), OverWork> {
+    let matchers =
+        route.matchers.iter().map(|matcher| 2 * (matcher.name().len() + matcher.value().len() + 8));
+    let group_by = route.group_by.iter().flatten().map(|name| name.len() + 32);
+    let bytes = inherited
+        + matchers.chain(group_by).sum::<usize>()
+        + labels_bytes(&route.labels)
+        + route.receiver.len();
+    work::charge_bytes(bytes + 512)?;
+    route.routes.iter().try_for_each(|child| charge_routes(child, bytes))
 }
 
 impl Document {

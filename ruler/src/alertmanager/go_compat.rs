@@ -1,12 +1,11 @@
 //! Go-compatible string unquoting and regex errors, for messages and keys that users compare with
 //! Alertmanager's.
 
-use regex::{Regex, RegexBuilder};
-use regex_syntax::ast::ErrorKind;
-use saturn_model::translate_re2;
+use std::sync::Arc;
 
-/// Maximum size of a compiled regular expression, in bytes.
-const REGEX_SIZE_BYTES_MAX: usize = 10 << 20;
+use regex_syntax::ast::ErrorKind;
+use saturn_model::work::CompiledRegex;
+use saturn_model::{CompileError, REGEX_SIZE_BYTES_MAX, translate_re2};
 
 /// Go's `strconv.Unquote` for a double-quoted string. Returns `None` if Go would reject it.
 pub(crate) fn unquote(quoted: &str) -> Option<String> {
@@ -49,15 +48,16 @@ fn unescape(chars: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> 
 }
 
 /// Compiles a regular expression with Go's syntax and error messages.
-pub(crate) fn compile_regex(pattern: &str) -> Result<Regex, String> {
-    let build = |translated: String| {
-        RegexBuilder::new(&translated).size_limit(REGEX_SIZE_BYTES_MAX).build().map_err(|_| ())
-    };
-    translate_re2(pattern).map_err(|_| ()).and_then(build).map_err(|()| regex_error(pattern))
+pub(crate) fn compile_regex(pattern: &str) -> Result<Arc<CompiledRegex>, String> {
+    let translated = translate_re2(pattern).map_err(|_| regex_error(pattern))?;
+    saturn_model::compile_regex(&translated, REGEX_SIZE_BYTES_MAX).map_err(|error| match error {
+        CompileError::Invalid(_) => regex_error(pattern),
+        CompileError::OverWork(error) => error.to_string(),
+    })
 }
 
 /// Compiles `^(?:pattern)$`.
-pub(crate) fn compile_anchored(pattern: &str) -> Result<Regex, String> {
+pub(crate) fn compile_anchored(pattern: &str) -> Result<Arc<CompiledRegex>, String> {
     compile_regex(&format!("^(?:{pattern})$"))
 }
 

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
-use regex::Regex;
 use saturn_model::MatchOp;
+use saturn_model::work::{self, CompiledRegex};
 use saturn_promql::quote;
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +39,8 @@ pub struct Matcher {
     name: String,
     op: MatchOp,
     value: String,
-    regex: Option<Regex>,
+    /// `None` for an equality, and for a list of plain values such as `a|b`.
+    regex: Option<Arc<CompiledRegex>>,
 }
 
 /// The serialized form of a matcher.
@@ -68,6 +70,7 @@ impl Matcher {
     pub fn new(name: String, op: MatchOp, value: String) -> Result<Self, String> {
         let regex = match op {
             MatchOp::Equal | MatchOp::NotEqual => None,
+            MatchOp::Regex | MatchOp::NotRegex if is_plain_list(&value) => None,
             MatchOp::Regex | MatchOp::NotRegex => Some(go_compat::compile_anchored(&value)?),
         };
         Ok(Self { name, op, value, regex })
@@ -90,16 +93,27 @@ impl Matcher {
 
     /// Whether a label value satisfies the matcher.
     pub fn matches_value(&self, value: &str) -> bool {
-        let equal = match &self.regex {
-            Some(regex) => regex.is_match(value),
-            None => self.value == value,
+        let (equal, steps) = match (&self.regex, self.op) {
+            (Some(regex), _) => {
+                (regex.check_match(value).is_ok() && regex.is_match(value), regex.typical_steps(value))
+            }
+            (None, MatchOp::Equal | MatchOp::NotEqual) => (self.value == value, 0),
+            (None, MatchOp::Regex | MatchOp::NotRegex) => {
+                (self.value.split('|').any(|plain| plain == value), self.value.len() / 32)
+            }
         };
+        let _ = work::charge_steps(1 + steps);
         equal != matches!(self.op, MatchOp::NotEqual | MatchOp::NotRegex)
     }
 
     /// Whether a label set satisfies the matcher.
     pub fn matches(&self, labels: &LabelSet) -> bool {
         self.matches_value(labels.get(&self.name).map_or("", String::as_str))
+    }
+
+    /// The memory of the compiled regular expression, in bytes.
+    pub(crate) fn regex_bytes(&self) -> usize {
+        self.regex.as_ref().map_or(0, |regex| regex.bytes())
     }
 
     /// The order in which matchers appear in a group key.
@@ -112,6 +126,11 @@ impl Matcher {
         };
         (&self.name, &self.value, op)
     }
+}
+
+/// Whether a pattern has no special characters except `|`.
+pub(crate) fn is_plain_list(pattern: &str) -> bool {
+    pattern.chars().all(|c| c.is_ascii_alphanumeric() || "|_-:/ ".contains(c))
 }
 
 impl PartialEq for Matcher {
@@ -149,10 +168,11 @@ pub fn parse_matchers(text: &str, syntax: MatcherSyntax) -> Result<Vec<Matcher>,
     match syntax {
         MatcherSyntax::Classic => classic::parse(text),
         MatcherSyntax::Utf8 => utf8::parse(text),
-        MatcherSyntax::Either => match (classic::parse(text), utf8::parse(text)) {
-            (Ok(classic), _) => Ok(classic),
-            (Err(_), Ok(utf8)) => Ok(utf8),
-            (Err(error), Err(_)) => Err(error),
-        },
+        MatcherSyntax::Either => classic::parse(text).or_else(|error| utf8::parse(text).map_err(|_| error)),
     }
+}
+
+/// Approximate memory of a label set.
+pub(crate) fn labels_bytes(labels: &LabelSet) -> usize {
+    labels.iter().map(|(name, value)| name.len() + value.len() + 64).sum()
 }

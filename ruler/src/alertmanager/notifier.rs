@@ -9,13 +9,16 @@
 //! Changes are computed from the current records, so apply the changes of one event before processing the
 //! next.
 //!
+//! If the [work budget](saturn_model::work) is exceeded, an event stops early. The changes of a tick are then
+//! still valid, and the next tick continues. All other changes must be discarded.
+//!
 //! `flush` decides which notifications a group sends, `inhibition` applies inhibition rules, and `silencing`
 //! creates and expires silences.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use saturn_model::TimestampMs;
+use saturn_model::{TimestampMs, work};
 
 use super::config::AlertmanagerConfig;
 use super::matchers::LabelSet;
@@ -212,6 +215,9 @@ impl Notifier {
                 }
                 _ => transaction.delete(key.clone()),
             }
+            if work::check().is_err() {
+                break;
+            }
         }
         transaction.into_changes()
     }
@@ -223,7 +229,7 @@ impl Notifier {
         alerts: impl IntoIterator<Item = PostedAlert>,
     ) -> Vec<StateChange> {
         let mut transaction = StateTransaction::new(&self.state);
-        for posted in alerts {
+        for posted in alerts.into_iter().take_while(|_| work::check().is_ok()) {
             let id = crate::template::fingerprint(&posted.labels);
             let new = self.alert_from_posted(posted, now);
             let old = transaction.alert(id);
@@ -259,7 +265,8 @@ impl Notifier {
     /// Stores an alert and, if it is firing, adds it to its groups.
     fn put_alert(&self, transaction: &mut StateTransaction<'_>, mut alert: StoredAlert, now: TimestampMs) {
         if !alert.is_resolved(now) {
-            for route in self.routes.matching(&alert.labels) {
+            for route in self.routes.matching(&alert.labels).into_iter().take_while(|_| work::check().is_ok())
+            {
                 let group = join_group(transaction, route, &alert, now);
                 alert.groups.insert(group.id.clone());
                 transaction.put(NotifierRecord::Group(group));
@@ -273,13 +280,14 @@ impl Notifier {
     pub fn regroup(&self, now: TimestampMs) -> Vec<StateChange> {
         let mut transaction = StateTransaction::new(&self.state);
         let mut kept = BTreeSet::new();
-        for record in self.state.records() {
+        for record in self.state.records().take_while(|_| work::check().is_ok()) {
             let NotifierRecord::Alert(alert) = record else {
                 continue;
             };
             let mut alert = alert.clone();
             alert.groups.clear();
-            for route in self.routes.matching(&alert.labels) {
+            for route in self.routes.matching(&alert.labels).into_iter().take_while(|_| work::check().is_ok())
+            {
                 let mut group = join_group(&transaction, route, &alert, now);
                 // A new receiver must not wait for the group interval that started with the previous
                 // receiver.

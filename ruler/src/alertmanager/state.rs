@@ -5,11 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use saturn_model::TimestampMs;
+use saturn_model::{TimestampMs, work};
 use serde::{Deserialize, Serialize};
 
-use super::matchers::LabelSet;
+use super::matchers::{LabelSet, labels_bytes};
 use super::silences::Silence;
+
+/// Approximate memory of a record besides its strings.
+const RECORD_BYTES: usize = 512;
 
 /// The id of an alert: the fingerprint of its labels.
 pub type AlertId = u64;
@@ -39,6 +42,12 @@ impl StoredAlert {
     /// Whether the alert is resolved at `now`.
     pub fn is_resolved(&self, now: TimestampMs) -> bool {
         self.ends_at <= now
+    }
+
+    /// Approximate memory of the alert.
+    pub(super) fn bytes(&self) -> usize {
+        let groups: usize = self.groups.iter().map(String::len).sum();
+        labels_bytes(&self.labels) + labels_bytes(&self.annotations) + self.generator_url.len() + groups
     }
 }
 
@@ -160,6 +169,20 @@ pub struct GroupNotification {
     /// The notification log entry to write after a successful delivery.
     #[serde(rename = "notified")]
     pub log_entry: NotificationLogEntry,
+}
+
+impl GroupNotification {
+    /// Approximate memory of the notification.
+    pub(super) fn bytes(&self) -> usize {
+        let alert = |alert: &ReportedAlert| {
+            labels_bytes(&alert.labels) + labels_bytes(&alert.annotations) + alert.generator_url.len()
+        };
+        let own = RECORD_BYTES
+            + 3 * self.group.len()
+            + labels_bytes(&self.group_labels)
+            + labels_bytes(&self.route_labels);
+        own + self.alerts.iter().map(alert).sum::<usize>()
+    }
 }
 
 /// A pending delivery of notifications to a target.
@@ -324,6 +347,27 @@ impl NotifierState {
         self.records.values()
     }
 
+    /// Whether there is an alert with these labels.
+    pub(super) fn has_alert(&self, labels: &LabelSet) -> bool {
+        self.records.contains_key(&NotifierKey::Alert(crate::template::fingerprint(labels)))
+    }
+
+    /// Approximate memory of the notifications that have not been delivered yet.
+    pub fn pending_bytes(&self) -> usize {
+        let transaction = StateTransaction::new(self);
+        transaction
+            .deliveries()
+            .flat_map(|delivery| &delivery.notifications)
+            .map(GroupNotification::bytes)
+            .sum()
+    }
+
+    /// The changes that delete all expired silences before their retention ends.
+    pub fn without_expired_silences(&self, now: TimestampMs) -> Vec<StateChange> {
+        let expired = self.silences().filter(|silence| silence.ends_at <= now);
+        expired.map(|silence| StateChange::Delete(NotifierKey::Silence(silence.id.clone()))).collect()
+    }
+
     /// Applies a committed change.
     pub fn apply(&mut self, change: StateChange) {
         let (key, record) = match change {
@@ -428,7 +472,19 @@ impl<'a> StateTransaction<'a> {
                 self.joined.entry(group.clone()).or_default().insert(*id);
             }
         }
-        self.changed.insert(key, Some(record));
+        let bytes = RECORD_BYTES
+            + match &record {
+                NotifierRecord::Alert(alert) => alert.bytes(),
+                NotifierRecord::Group(group) => {
+                    4 * group.id.len() + labels_bytes(&group.labels) + 16 * group.reporting.len()
+                }
+                NotifierRecord::LogEntry(entry) => 3 * entry.group.len(),
+                _ => 0,
+            };
+        // The caller stops at the next alert or group. Committing a record also encodes it.
+        let is_new = self.changed.insert(key, Some(record)).is_none();
+        let _ = work::charge_steps(bytes / 64)
+            .and_then(|()| work::charge_bytes(if is_new { 2 * bytes } else { 0 }));
     }
 
     pub(super) fn delete(&mut self, key: NotifierKey) {

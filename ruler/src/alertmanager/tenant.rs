@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use saturn_model::TimestampMs;
+use saturn_model::{TimestampMs, work};
 
 use super::check::template_errors;
 use super::config::{AlertmanagerConfig, InvalidConfig};
@@ -25,7 +25,20 @@ impl TenantAlertmanagerConfig {
     /// Parses an upload. In addition to Alertmanager's checks, all receivers must be supported, no key may
     /// refer to a file, and all templates must expand for an example alert.
     pub fn parse(text: &str, now: TimestampMs) -> Result<Self, InvalidConfig> {
-        let invalid = |error: String| InvalidConfig(format!("error validating Alertmanager config: {error}"));
+        let parsed = Self::parse_stored(text)?;
+        let context = RenderContext {
+            templates: &parsed.templates,
+            external_url: "http://saturn.example.com",
+            acknowledge_url: "http://saturn.example.com/link",
+            now,
+        };
+        let errors = template_errors(&parsed.config, context);
+        work::check().map_err(|error| invalid(error.to_string()))?;
+        if errors.is_empty() { Ok(parsed) } else { Err(invalid(errors.join("\n"))) }
+    }
+
+    /// Parses an upload that was accepted before, without expanding its templates.
+    pub fn parse_stored(text: &str) -> Result<Self, InvalidConfig> {
         let (files, config) = decode_upload(text)
             .map_err(|error| InvalidConfig(format!("error unmarshalling Alertmanager config: {error}")))?;
         if config.trim().is_empty() {
@@ -41,18 +54,12 @@ impl TenantAlertmanagerConfig {
         let templates =
             NotificationTemplates::new(files.iter().map(|(name, text)| (name.as_str(), text.as_str())))
                 .map_err(|error| invalid(error.to_string()))?;
-        let context = RenderContext {
-            templates: &templates,
-            external_url: "http://saturn.example.com",
-            acknowledge_url: "http://saturn.example.com/link",
-            now,
-        };
-        let errors = template_errors(&config, context);
-        if !errors.is_empty() {
-            return Err(invalid(errors.join("\n")));
-        }
         Ok(Self { config, templates })
     }
+}
+
+fn invalid(error: String) -> InvalidConfig {
+    InvalidConfig(format!("error validating Alertmanager config: {error}"))
 }
 
 fn decode_upload(text: &str) -> Result<(BTreeMap<String, String>, String), String> {

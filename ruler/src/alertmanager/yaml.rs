@@ -13,6 +13,8 @@ use crate::yaml::{self, Node, Value};
 
 /// Maximum size of a document in bytes, with aliases expanded.
 const BYTES_MAX: usize = 16 << 20;
+/// Maximum number of reported errors.
+const ERRORS_MAX: usize = 10;
 
 /// An invalid configuration. The messages match Alertmanager's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -150,13 +152,17 @@ pub(crate) enum KeyStatus {
 /// Decodes nodes into values, collecting errors, warnings and the locations of secrets.
 #[derive(Debug, Default)]
 pub(crate) struct Decoder {
+    /// The first errors.
     errors: Vec<String>,
+    error_count: usize,
     /// The path of the first of `errors`.
     first_error: Option<Vec<Step>>,
     /// The path of the node that is being decoded or validated. An error leaves it at the invalid node.
     pub(crate) path: Vec<Step>,
     /// The ids of the nodes that hold secrets.
     pub(crate) secrets: BTreeSet<usize>,
+    /// The ids of the nodes that were read as values of known keys. Any other node may hold a secret.
+    pub(crate) known: BTreeSet<usize>,
     /// Keys that refer to files, with their line numbers.
     pub(crate) files: Vec<(String, usize)>,
     /// Warnings about deprecated syntax.
@@ -199,7 +205,10 @@ impl Decoder {
         if self.errors.is_empty() {
             self.first_error = Some(self.path.clone());
         }
-        self.errors.push(message);
+        if self.errors.len() < ERRORS_MAX {
+            self.errors.push(message);
+        }
+        self.error_count += 1;
     }
 
     /// Records a type error for a node.
@@ -233,7 +242,7 @@ impl Decoder {
         type_name: &str,
         mut read: impl FnMut(&mut Self, &str, &Node) -> Result<KeyStatus, String>,
     ) -> Result<bool, String> {
-        let before = self.errors.len();
+        let before = self.error_count;
         let Value::Map(entries) = &node.value else {
             if !node.is_null() {
                 self.wrong_type(node, type_name);
@@ -251,7 +260,7 @@ impl Decoder {
             }
             self.path.truncate(depth);
         }
-        Ok(self.errors.len() == before)
+        Ok(self.error_count == before)
     }
 
     /// Decodes a list with `read`. A null is an empty list.
@@ -282,6 +291,7 @@ impl Decoder {
 
     /// Decodes a string. Numbers and booleans are accepted as strings.
     pub(crate) fn string(&mut self, node: &Node) -> String {
+        self.known.insert(node.id);
         match (&node.value, node.scalar()) {
             (_, Some(Scalar::Null)) => String::new(),
             (Value::Scalar { text, .. }, _) => text.clone(),
@@ -318,6 +328,7 @@ impl Decoder {
 
     /// Decodes an integer. `type_name` is the Go type.
     pub(crate) fn int(&mut self, node: &Node, type_name: &str) -> i64 {
+        self.known.insert(node.id);
         match node.scalar() {
             Some(Scalar::Int(value)) if value >= 0 || !type_name.starts_with('u') => value,
             Some(Scalar::Null) => 0,
@@ -353,10 +364,10 @@ fn duration_error(text: &str, otherwise: &str) -> String {
     otherwise.to_owned()
 }
 
-/// Serializes a document as YAML, with `<secret>` in place of each secret.
-pub(crate) fn write_redacted(node: &Node, secrets: &BTreeSet<usize>) -> String {
+/// Serializes a document as YAML, with `<secret>` in place of each value that is not known to be harmless.
+pub(crate) fn write_redacted(node: &Node, decoder: &Decoder) -> String {
     let mut text = String::new();
-    write_node(node, secrets, 0, &mut text);
+    write_node(node, decoder, 0, &mut text);
     text
 }
 
@@ -369,17 +380,29 @@ fn write_key(key: &str) -> String {
     if is_plain { key.to_owned() } else { serde_json::Value::from(key).to_string() }
 }
 
-fn write_node(node: &Node, secrets: &BTreeSet<usize>, indent: usize, text: &mut String) {
+/// Replaces the user and password in a URL. Returns `None` if the text has none.
+fn without_credentials(text: &str) -> Option<String> {
+    let (scheme, rest) = text.split_once("://")?;
+    let at = rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())].rfind('@')?;
+    Some(format!("{scheme}://xxxxx{}", &rest[at..]))
+}
+
+fn write_node(node: &Node, decoder: &Decoder, indent: usize, text: &mut String) {
     let margin = "  ".repeat(indent);
     match &node.value {
         Value::Scalar { text: value, plain } => {
-            let displayed = if secrets.contains(&node.id) { "<secret>" } else { value };
-            let as_is = *plain && !secrets.contains(&node.id);
-            text.push_str(&if as_is {
-                value.clone()
-            } else {
-                serde_json::Value::from(displayed).to_string()
-            });
+            let is_harmless = decoder.known.contains(&node.id)
+                || !matches!(node.scalar(), Some(Scalar::Text(_) | Scalar::Int(_)));
+            let redacted = match is_harmless && !decoder.secrets.contains(&node.id) {
+                true => without_credentials(value),
+                false => Some("<secret>".to_owned()),
+            };
+            match redacted {
+                None if *plain => text.push_str(value),
+                _ => {
+                    text.push_str(&serde_json::Value::from(redacted.as_deref().unwrap_or(value)).to_string())
+                }
+            }
             text.push('\n');
         }
         Value::List(items) if items.is_empty() => text.push_str("[]\n"),
@@ -388,7 +411,7 @@ fn write_node(node: &Node, secrets: &BTreeSet<usize>, indent: usize, text: &mut 
             text.push('\n');
             for item in items {
                 let mut nested = String::new();
-                write_node(item, secrets, indent + 1, &mut nested);
+                write_node(item, decoder, indent + 1, &mut nested);
                 text.push_str(&format!("{margin}- {}", nested.trim_start()));
             }
         }
@@ -398,7 +421,7 @@ fn write_node(node: &Node, secrets: &BTreeSet<usize>, indent: usize, text: &mut 
             }
             for (key, value) in entries {
                 let mut nested = String::new();
-                write_node(value, secrets, indent + 1, &mut nested);
+                write_node(value, decoder, indent + 1, &mut nested);
                 let space = if nested.starts_with('\n') { "" } else { " " };
                 text.push_str(&format!("{margin}{}:{space}{nested}", write_key(key.text())));
             }

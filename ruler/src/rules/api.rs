@@ -123,7 +123,9 @@ impl RulesFilter {
         };
         let labels = group.labels_of(rule);
         let satisfies = |matchers: &Vec<Matcher>| {
-            matchers.iter().all(|one| one.matches(labels.get(one.name()).copied().unwrap_or_default()))
+            matchers
+                .iter()
+                .all(|one| one.matches_within_budget(labels.get(one.name()).copied().unwrap_or_default()))
         };
         self.rule_type.is_none_or(|requested| requested == rule_type)
             && (self.names.is_empty() || self.names.contains(&rule.name))

@@ -3,17 +3,26 @@
 //! test can respond immediately.
 //!
 //! Rules run sequentially. A rule's samples are written before any later query that may read them.
+//! A rule fails if its templates exceed the current [work budget](saturn_model::work).
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use saturn_model::{Labels, METRIC_NAME, TimestampMs};
+use saturn_model::work::{self, OverWork};
+use saturn_model::{Labels, METRIC_NAME, MemoryReservation, TimestampMs, format_bytes, shorten_message};
 use saturn_promql::{SampleValue, Value, VectorSample};
 
 use super::alert::{AlertSample, RuleAlerts, advance, alert_series};
 use super::group::{AlertingOptions, Rule, RuleGroup, RuleKind};
-use super::state::{GroupChanges, GroupState, RuleHealth, RuleState, stale_marker};
+use super::state::{
+    GroupChanges, GroupState, RuleHealth, RuleState, alert_bytes, alerts_bytes, series_bytes, stale_marker,
+};
 use crate::template::{QueriedSample, RuleTemplates};
+
+/// The steps that are charged for each query of a template.
+const TEMPLATE_QUERY_STEPS: usize = 1000;
+/// The number of copies of an alert that exist while it is committed and sent.
+const ALERT_COPIES: usize = 3;
 
 /// Server settings that alert templates can access.
 #[derive(Clone, Copy, Debug)]
@@ -101,6 +110,8 @@ pub struct GroupEvaluation<'a> {
     stage: Stage,
     /// The results of the queries that the current rule's templates have run.
     template_results: BTreeMap<String, Result<Vec<QueriedSample>, String>>,
+    /// The memory of the group's state, if it is limited.
+    memory: Option<&'a MemoryReservation>,
 }
 
 /// The progress of the current rule.
@@ -120,6 +131,15 @@ enum RuleFailure {
     Incomplete(String),
 }
 
+impl From<OverWork> for RuleFailure {
+    fn from(error: OverWork) -> Self {
+        match error.setting() {
+            Some(_) => Self::Failed(error.to_string()),
+            None => Self::Incomplete(error.to_string()),
+        }
+    }
+}
+
 impl<'a> GroupEvaluation<'a> {
     /// Starts an evaluation from the state of the previous one. `default_offset_ms` is the query offset for
     /// groups that do not set one.
@@ -134,10 +154,27 @@ impl<'a> GroupEvaluation<'a> {
         let mut after = state.clone();
         after.rules.resize(group.rules.len(), RuleState::default());
         let (rule, stage, template_results) = (0, Stage::Query, BTreeMap::new());
-        let mut new =
-            Self { group, server, eval_time, time, before: state, after, rule, stage, template_results };
+        let mut new = Self {
+            group,
+            server,
+            eval_time,
+            time,
+            before: state,
+            after,
+            rule,
+            stage,
+            template_results,
+            memory: None,
+        };
         new.mark_orphaned_series_stale();
         new
+    }
+
+    /// Makes a rule fail if its alerts or series grow by more than `memory` can. The caller resizes the
+    /// reservation to [`GroupState::bytes`] afterwards.
+    #[must_use]
+    pub fn with_memory(self, memory: &'a MemoryReservation) -> Self {
+        Self { memory: Some(memory), ..self }
     }
 
     /// The index of the rule that the next step belongs to, for timing. After the last rule, one more step
@@ -166,7 +203,10 @@ impl<'a> GroupEvaluation<'a> {
                     RuleQueryResult::Complete(value) => vector(value, self.eval_time).map(queried_samples),
                     RuleQueryResult::Incomplete(reason) | RuleQueryResult::Failed(reason) => Err(reason),
                 };
-                self.template_results.insert(text, samples);
+                let bytes: usize = samples.iter().flatten().map(|sample| series_bytes(&sample.labels)).sum();
+                let _ = work::charge_bytes(bytes + text.len())
+                    .and_then(|()| work::charge_steps(TEMPLATE_QUERY_STEPS));
+                self.template_results.insert(text, samples.map_err(shorten_message));
                 self.process_result(rule, result, expanded)
             }
             (_, RuleQueryResult::Failed(reason)) => Err(RuleFailure::Failed(reason)),
@@ -180,7 +220,7 @@ impl<'a> GroupEvaluation<'a> {
             Err(failure) => {
                 let state = &mut self.after.rules[self.rule];
                 state.health = match failure {
-                    RuleFailure::Failed(reason) => RuleHealth::Failed(reason),
+                    RuleFailure::Failed(reason) => RuleHealth::Failed(shorten_message(reason)),
                     RuleFailure::Incomplete(missing) => {
                         let since = match state.health {
                             RuleHealth::Incomplete { since, .. } => since,
@@ -206,7 +246,7 @@ impl<'a> GroupEvaluation<'a> {
     /// Marks a rule as failed because its deferred write failed.
     pub fn fail_write(&mut self, rule: usize, reason: String) {
         if let Some(state) = self.after.rules.get_mut(rule) {
-            state.health = RuleHealth::Failed(reason);
+            state.health = RuleHealth::Failed(shorten_message(reason));
         }
     }
 
@@ -253,7 +293,7 @@ impl<'a> GroupEvaluation<'a> {
                     samples.iter().map(|sample| sample.labels.clone()).collect();
                 samples
             }
-            RuleKind::Alerting(alerting) => match self.expand(rule, alerting, &result, expanded) {
+            RuleKind::Alerting(alerting) => match self.expand(rule, alerting, &result, expanded)? {
                 ExpansionProgress::Complete(alert_samples) => {
                     self.update_alerts(alerting, alert_samples).map_err(RuleFailure::Failed)?
                 }
@@ -272,6 +312,9 @@ impl<'a> GroupEvaluation<'a> {
     /// Builds the samples of a recording rule.
     fn record(&self, rule: &Rule, result: Vec<VectorSample>) -> Result<Vec<VectorSample>, String> {
         let added = self.group.labels_of(rule);
+        let added_bytes =
+            rule.name.len() + added.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+        self.grow_state_to(result.iter().map(|sample| series_bytes(&sample.labels) + added_bytes).sum())?;
         let mut seen = BTreeSet::new();
         let mut samples = Vec::with_capacity(result.len());
         for VectorSample { labels, value, .. } in result {
@@ -307,11 +350,23 @@ impl<'a> GroupEvaluation<'a> {
         }
         let after: RuleAlerts = advance(&self.after.rules[self.rule].alerts, result, self.eval_time, rule);
         self.check_limit(after.values().filter(|alert| alert.state.is_active()).count(), "alerts")?;
+        self.grow_state_to(alerts_bytes(&after))?;
         let sample =
             |(labels, value)| VectorSample { labels, timestamp: self.time, value: SampleValue::Float(value) };
         let samples = alert_series(&after).into_iter().map(sample).collect();
         self.after.rules[self.rule].alerts = after;
         Ok(samples)
+    }
+
+    /// Reserves the memory by which the current rule's new state exceeds its previous one.
+    fn grow_state_to(&self, bytes: usize) -> Result<(), String> {
+        let growth = bytes.saturating_sub(self.after.rules[self.rule].bytes());
+        let Some(memory) = self.memory.filter(|_| growth > 0) else { return Ok(()) };
+        memory.grow(growth).map_err(|error| format!(
+"the alerts and recorded series of the tenant's rules exceed the limit of {} on this node (tenant \
+                 setting rule_memory_max): aggregate the results, or raise the limit \
+                 (err-saturn-rule-memory-limit)",
+format_bytes(error.bytes_max as u64)))
     }
 
     fn check_limit(&self, count: usize, noun: &str) -> Result<(), String> {
@@ -331,7 +386,7 @@ impl<'a> GroupEvaluation<'a> {
         alerting: &AlertingOptions,
         result: &[VectorSample],
         mut expanded: Vec<(Labels, AlertSample)>,
-    ) -> ExpansionProgress {
+    ) -> Result<ExpansionProgress, OverWork> {
         let needed = RefCell::new(None);
         let query = |text: &str| match self.template_results.get(text) {
             Some(query_result) => query_result.clone(),
@@ -345,24 +400,32 @@ impl<'a> GroupEvaluation<'a> {
         let added = self.group.labels_of(rule);
         for sample in &result[expanded.len()..] {
             let value = float(&sample.value);
-            let expand = |text: &str| match templates.expand(&rule.name, text, &sample.labels, value) {
-                Ok(text) => text,
-                Err(error) => format!("<error expanding template: {error}>"),
+            let expand = |text: &str| {
+                let expanded = templates.expand(&rule.name, text, &sample.labels, value);
+                let text = expanded
+                    .unwrap_or_else(|error| shorten_message(format!("<error expanding template: {error}>")));
+                work::charge_bytes(ALERT_COPIES * text.len()).map(|()| text)
             };
             let mut labels = sample.labels.to_builder();
             labels.remove(METRIC_NAME);
-            added.iter().for_each(|(name, text)| {
-                labels.set(name, &expand(text));
-            });
+            for (name, text) in &added {
+                labels.set(name, &expand(text)?);
+            }
             labels.set("alertname", &rule.name);
             let texts = alerting.annotations.iter();
-            let annotations = texts.map(|(name, text)| (name.clone(), expand(text))).collect();
+            let annotations = texts
+                .map(|(name, text)| Ok((name.clone(), expand(text)?)))
+                .collect::<Result<BTreeMap<_, _>, OverWork>>()?;
             if let Some(text) = needed.take() {
-                return ExpansionProgress::NeedsQuery { text, expanded };
+                return Ok(ExpansionProgress::NeedsQuery { text, expanded });
             }
-            expanded.push((labels.build(), AlertSample { value, annotations }));
+            let labels = labels.build();
+            // The annotations' texts have been charged already.
+            let texts: usize = annotations.values().map(String::len).sum();
+            work::charge_bytes(ALERT_COPIES * (alert_bytes(&labels, &annotations) - texts))?;
+            expanded.push((labels, AlertSample { value, annotations }));
         }
-        ExpansionProgress::Complete(expanded)
+        Ok(ExpansionProgress::Complete(expanded))
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use saturn_model::METRIC_NAME;
+use saturn_model::{METRIC_NAME, work};
 use saturn_promql::{parse, parse_duration};
 
 use super::error::RuleFileError;
@@ -15,6 +15,10 @@ use crate::yaml::{self, Document, Node, Position, Value};
 
 /// Maximum size of a file in bytes, with aliases expanded.
 const BYTES_MAX: usize = 64 << 20;
+/// Memory of a rule besides its strings, including its errors.
+const RULE_BYTES: usize = 2 << 10;
+/// Names in errors are shortened to this number of characters, because each error repeats them.
+const NAME_CHARS_MAX: usize = 200;
 
 const GROUP_KEYS: [&str; 9] = [
     "name",
@@ -88,6 +92,9 @@ pub fn parse_group(text: &str) -> Result<RuleGroup, Vec<RuleFileError>> {
     let groups = [node];
     check_groups(&groups, &mut decoder.errors);
     let [node] = groups;
+    if let Err(error) = work::check() {
+        decoder.add_error(node.at, error.to_string());
+    }
     if decoder.errors.is_empty() { Ok(node.group) } else { Err(decoder.errors) }
 }
 
@@ -144,7 +151,11 @@ impl Decoder {
         entries.retain(|entry| {
             let is_known = known.contains(&entry.key);
             if !is_known {
-                let near = known.iter().find(|name| strsim::damerau_levenshtein(name, entry.key) <= 2);
+                let is_near = |name: &&&str| {
+                    name.len().abs_diff(entry.key.len()) <= 8
+                        && strsim::damerau_levenshtein(name, entry.key) <= 2
+                };
+                let near = known.iter().find(is_near);
                 let hint = near.map(|name| format!("; did you mean {name:?}?")).unwrap_or_default();
                 self.add_error(entry.at, format!("unknown key {:?}{hint}", entry.key));
             }
@@ -269,11 +280,20 @@ impl Decoder {
                         self.list(value).iter().map(|tenant| self.string(tenant)).collect();
                 }
                 "align_evaluation_time_on_interval" => group.is_aligned = self.flag(value),
-                _ => read.rules = self.list(value).iter().map(|rule| self.rule(rule)).collect(),
+                _ => {
+                    let rules =
+                        self.list(value).iter().take_while(|_| work::charge_bytes(RULE_BYTES).is_ok());
+                    read.rules = rules.map(|rule| self.rule(rule)).collect();
+                }
             }
         }
         group.query_offset_ms = group.query_offset_ms.or(old_offset);
         group.rules = read.rules.iter().map(RuleNode::rule).collect();
+        // Each rule gets a copy of the group's labels.
+        let labels: usize = group.labels.iter().map(|(name, value)| name.len() + value.len() + 64).sum();
+        if let Err(error) = work::charge_bytes(labels * group.rules.len()) {
+            self.add_error(node.at, error.to_string());
+        }
         read
     }
 
@@ -387,8 +407,12 @@ impl RuleNode {
             [("labels", "label", &self.labels), ("annotations", "annotation", &self.annotations)]
         {
             for (name, text) in texts {
-                if let Err(error) = check_rule_template(&self.alert.1, text) {
-                    found.push((position(key, name), format!("{kind} {name:?}: {error}")));
+                if work::check().is_ok()
+                    && let Err(error) = check_rule_template(&self.alert.1, text)
+                {
+                    let text = format!("{kind} {name:?}: {error}");
+                    let _ = work::charge_bytes(2 * text.len());
+                    found.push((position(key, name), text));
                 }
             }
         }
@@ -426,7 +450,8 @@ fn check_groups(groups: &[GroupNode], errors: &mut Vec<RuleFileError>) {
             ));
         }
         for (number, rule) in (1..).zip(rules) {
-            let head = format!("group {name:?}, rule {number}, {:?}", rule.name());
+            let short = |name: &str| name.chars().take(NAME_CHARS_MAX).collect::<String>();
+            let head = format!("group {:?}, rule {number}, {:?}", short(name), short(rule.name()));
             let found = rule.check().into_iter();
             errors.extend(found.map(|(at, text, printed)| {
                 let position = if at == Position::default() { rule.at } else { at };

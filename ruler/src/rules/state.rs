@@ -101,6 +101,11 @@ pub struct SeriesChange {
 }
 
 impl RuleState {
+    /// Approximate memory of the rule's alerts and series.
+    pub(super) fn bytes(&self) -> usize {
+        alerts_bytes(&self.alerts) + self.series.iter().map(series_bytes).sum::<usize>()
+    }
+
     /// The series that the rule wrote in its last successful evaluation.
     pub(super) fn written_series(&self) -> BTreeSet<Labels> {
         alert_series(&self.alerts).into_keys().chain(self.series.iter().cloned()).collect()
@@ -108,6 +113,11 @@ impl RuleState {
 }
 
 impl GroupState {
+    /// Approximate memory of the group's alerts and series.
+    pub fn bytes(&self) -> usize {
+        self.rules.iter().map(RuleState::bytes).sum()
+    }
+
     /// The state of a group that has never been evaluated.
     pub fn new(group: &RuleGroup) -> Self {
         Self { rules: vec![RuleState::default(); group.rules.len()], ..Self::default() }
@@ -162,6 +172,19 @@ impl GroupChanges {
     pub fn is_empty(&self) -> bool {
         self.alerts.is_empty() && self.series.is_empty() && self.health.is_empty()
     }
+}
+
+pub(super) fn series_bytes(labels: &Labels) -> usize {
+    labels.as_encoded().len() + 64
+}
+
+pub(super) fn alert_bytes(labels: &Labels, annotations: &BTreeMap<String, String>) -> usize {
+    let annotations: usize = annotations.iter().map(|(name, text)| name.len() + text.len() + 128).sum();
+    series_bytes(labels) + annotations + size_of::<RuleAlert>()
+}
+
+pub(super) fn alerts_bytes(alerts: &RuleAlerts) -> usize {
+    alerts.values().map(|alert| alert_bytes(&alert.labels, &alert.annotations)).sum()
 }
 
 fn changed_alerts(rule: usize, before: &RuleAlerts, after: &RuleAlerts) -> Vec<AlertChange> {

@@ -9,6 +9,8 @@ pub(super) mod strings;
 
 use std::cell::Cell;
 
+use saturn_model::work;
+
 use super::limits::{DEPTH_MAX, STEPS_MAX};
 use super::value::{IntegerKind, ListKind, StructKind, TextKind, Value};
 
@@ -125,13 +127,13 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    /// Charges steps to the budget. Fails if the budget is exhausted.
+    /// Charges steps to this expansion and to the work budget. Fails if either is exhausted.
     pub(super) fn charge(&self, steps: usize) -> Result<(), String> {
         self.steps.set(self.steps.get().saturating_add(steps as u64));
         if self.steps.get() > STEPS_MAX {
             Err(format!("template exceeds the limit of {STEPS_MAX} execution steps"))
         } else {
-            Ok(())
+            work::charge_steps(steps).map_err(|error| error.to_string())
         }
     }
 

@@ -2,13 +2,13 @@
 
 use std::cell::RefCell;
 
-use saturn_model::TimestampMs;
+use saturn_model::{TimestampMs, work};
 
 use super::exec::{ExecContext, Output, execute};
 use super::functions::{Environment, Meter, builtins, notifications::FUNCTIONS};
 use super::html::HtmlWriter;
 use super::print::Buffer;
-use super::set::TemplateSet;
+use super::set::{SYNTAX_BYTES, TemplateSet};
 use super::time::Time;
 use super::value::{ListKind, MapKind, StructKind, Value};
 use super::{LabelPairs, TemplateAlert, TemplateData, TemplateError};
@@ -48,6 +48,8 @@ impl NotificationTemplates {
     pub fn new<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, TemplateError> {
         let mut templates = TemplateSet::default();
         for (name, text) in DEFAULTS.iter().map(|text| ("", *text)).chain(files) {
+            work::charge_bytes(text.len() * SYNTAX_BYTES / 2)
+                .map_err(|error| TemplateError::Parse(error.to_string()))?;
             templates.add(name, text, &is_function).map_err(TemplateError::Parse)?;
         }
         Ok(Self(templates))
@@ -93,6 +95,7 @@ struct NotificationEnvironment<'a> {
 impl<'a> NotificationEnvironment<'a> {
     fn new(templates: &'a NotificationTemplates, data: &'a TemplateData, now: TimestampMs) -> Self {
         let (meter, open_labels) = (Meter::default(), RefCell::default());
+        let _ = work::charge_steps(10 * data.alerts.len());
         Self { templates, data, value: data_value(data), now, meter, open_labels }
     }
 
@@ -102,6 +105,10 @@ impl<'a> NotificationEnvironment<'a> {
         let context = ExecContext { templates: &templates, functions: FUNCTIONS, environment: self };
         execute(context, &template, &self.value, &mut output)
             .and_then(|()| output.finish())
+            // The output is copied into a request body.
+            .and_then(|text| {
+                work::charge_bytes(2 * text.len()).map(|()| text).map_err(|error| error.to_string())
+            })
             .map_err(TemplateError::Execute)
     }
 }

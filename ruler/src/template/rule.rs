@@ -65,6 +65,9 @@ impl RuleTemplates<'_> {
         labels: &Labels,
         value: f64,
     ) -> Result<String, TemplateError> {
+        if !text.contains("{{") {
+            return Ok(text.to_owned());
+        }
         let name = format!("__alert_{alert}");
         let mut templates = TemplateSet::default();
         let template = templates
@@ -114,7 +117,7 @@ impl Environment for RuleEnvironment<'_> {
             return Err(format!("the template runs more than {QUERIES_MAX} queries"));
         }
         let samples = (self.templates.query)(expression)?;
-        self.meter.charge(samples.len())?;
+        self.meter.charge(samples.iter().map(|sample| 4 + sample.labels.as_encoded().len() / 16).sum())?;
         let sample = |sample: QueriedSample| {
             let fields = vec![("Labels", label_map(&sample.labels)), ("Value", Value::Float(sample.value))];
             Value::structure(StructKind::Sample, fields)

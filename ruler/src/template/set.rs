@@ -3,7 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use saturn_model::work;
+
 use super::syntax::{Definition, parse};
+
+/// Memory of a syntax tree per byte of its source.
+pub(super) const SYNTAX_BYTES: usize = 64;
 
 /// Templates by name. Clones share the parsed templates.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +22,11 @@ impl TemplateSet {
         text: &str,
         is_function: &dyn Fn(&str) -> bool,
     ) -> Result<Arc<Definition>, String> {
+        // An expansion also copies the set first.
+        let steps = (name.len() + text.len()) / 8 + self.0.len();
+        work::charge_steps(steps)
+            .and_then(|()| work::check_bytes(text.len() * SYNTAX_BYTES))
+            .map_err(|error| error.to_string())?;
         let definitions: Vec<_> = parse(name, text, is_function)?.into_iter().map(Arc::new).collect();
         let main = definitions[0].clone();
         for definition in definitions {

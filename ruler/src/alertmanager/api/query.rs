@@ -1,8 +1,9 @@
 //! Read handlers of the Alertmanager API: list alerts, groups and silences.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
-use regex::Regex;
+use saturn_model::work::{self, CompiledRegex};
 use saturn_model::{MatchOp, TimestampMs};
 use saturn_promql::quote;
 use serde_json::{Value, json};
@@ -20,7 +21,7 @@ type Parameters = [(String, String)];
 /// Alert filter built from the query parameters.
 struct Filter {
     matchers: Vec<Matcher>,
-    receiver: Option<Regex>,
+    receiver: Option<Arc<CompiledRegex>>,
     active: bool,
     silenced: bool,
     inhibited: bool,
@@ -63,7 +64,10 @@ impl Filter {
     }
 
     fn matches_receiver(&self, name: &str) -> bool {
-        self.receiver.as_ref().is_none_or(|receiver| receiver.is_match(name))
+        self.receiver.as_ref().is_none_or(|receiver| {
+            receiver.check_match(name).and_then(|()| work::charge_steps(receiver.typical_steps(name))).is_ok()
+                && receiver.is_match(name)
+        })
     }
 
     fn matches(&self, alert: &StoredAlert, suppression: &Suppression) -> bool {
@@ -91,7 +95,7 @@ pub fn get_alerts(notifier: &Notifier, parameters: &Parameters, now: TimestampMs
     };
     let mut inhibitor = Inhibitor::new(notifier.config(), notifier.state(), now);
     let mut listed = Vec::new();
-    for record in notifier.state().records() {
+    for record in notifier.state().records().take_while(|_| work::check().is_ok()) {
         let NotifierRecord::Alert(alert) = record else {
             continue;
         };
@@ -120,7 +124,7 @@ pub fn get_groups(notifier: &Notifier, parameters: &Parameters, now: TimestampMs
     };
     let mut inhibitor = Inhibitor::new(notifier.config(), notifier.state(), now);
     let mut groups: Vec<(&str, &AlertGroup, Value)> = Vec::new();
-    for record in notifier.state().records() {
+    for record in notifier.state().records().take_while(|_| work::check().is_ok()) {
         let NotifierRecord::Group(group) = record else {
             continue;
         };
@@ -133,7 +137,7 @@ pub fn get_groups(notifier: &Notifier, parameters: &Parameters, now: TimestampMs
         alerts.retain(|alert| !alert.is_resolved(now));
         alerts.sort_by(|a, b| compare_labels(&a.labels, &b.labels));
         let mut listed = Vec::new();
-        for alert in alerts {
+        for alert in alerts.into_iter().take_while(|_| work::check().is_ok()) {
             let suppression = Suppression::find(notifier, &mut inhibitor, alert, now);
             if filter.matches(alert, &suppression) {
                 listed.push(alert_json(alert, &suppression, &receivers(notifier, alert)));

@@ -1,7 +1,7 @@
 //! Write handlers of the Alertmanager API: post alerts, and create or expire silences.
 
 use jiff::Timestamp;
-use saturn_model::{MatchOp, TimestampMs};
+use saturn_model::{MatchOp, TimestampMs, shorten_message};
 use serde_json::{Map, Value, json};
 
 use super::super::matchers::LabelSet;
@@ -11,10 +11,12 @@ use super::{ApiResponse, WriteResponse};
 
 /// Maximum number of alerts in one request.
 const ALERTS_MAX: usize = 10_000;
+/// Maximum number of invalid alerts that a response names.
+const ERRORS_MAX: usize = 10;
 
 /// Error response for a body that cannot be parsed.
 fn parse_error(body_name: &str, reason: &str) -> ApiResponse {
-    let message = format!("parsing {body_name} body from \"\" failed, because {reason}");
+    let message = shorten_message(format!("parsing {body_name} body from \"\" failed, because {reason}"));
     ApiResponse { status: 400, body: Some(json!({"code": 400, "message": message})) }
 }
 
@@ -94,6 +96,21 @@ impl<'a> Fields<'a> {
 
 /// `POST /api/v2/alerts`. Valid alerts are accepted even if others in the request are invalid.
 pub fn post_alerts(notifier: &Notifier, body: &Value, now: TimestampMs) -> WriteResponse {
+    post_selected_alerts(notifier, body, now, |_| true)
+}
+
+/// Like [`post_alerts`], but ignores new alerts. A tenant at its limit can still renew and resolve its
+/// alerts.
+pub fn post_known_alerts(notifier: &Notifier, body: &Value, now: TimestampMs) -> WriteResponse {
+    post_selected_alerts(notifier, body, now, |alert| notifier.state().has_alert(&alert.labels))
+}
+
+fn post_selected_alerts(
+    notifier: &Notifier,
+    body: &Value,
+    now: TimestampMs,
+    is_selected: impl Fn(&PostedAlert) -> bool,
+) -> WriteResponse {
     let items = match body {
         Value::Array(items) if items.len() <= ALERTS_MAX => items,
         Value::Array(items) => {
@@ -110,12 +127,13 @@ pub fn post_alerts(notifier: &Notifier, body: &Value, now: TimestampMs) -> Write
     for (index, item) in items.iter().enumerate() {
         match read_alert(index, item) {
             Ok(alert) => match check_alert(&alert) {
-                Ok(()) => alerts.push(alert),
+                Ok(()) => alerts.extend(Some(alert).filter(&is_selected)),
                 Err(error) => errors.push(error),
             },
             Err(response) => return response.into(),
         }
     }
+    errors.truncate(ERRORS_MAX);
     let response =
         if errors.is_empty() { ApiResponse::empty(200) } else { ApiResponse::bad_request(errors.join("\n")) };
     WriteResponse { response, changes: notifier.receive(now, alerts) }

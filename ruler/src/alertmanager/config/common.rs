@@ -101,6 +101,7 @@ impl Decoder {
 
     /// Reads a Go duration, such as `1m30s` or `1.5h`, as milliseconds.
     pub(super) fn timeout_ms(&mut self, node: &Node) -> i64 {
+        self.known.insert(node.id);
         let parsed = match node.scalar() {
             Some(Scalar::Null) => Some(0),
             // Numbers are nanoseconds.
@@ -379,7 +380,12 @@ fn decode_oauth2(decoder: &mut Decoder, node: &Node) -> Result<Option<OAuth2>, S
             "client_secret_file" => oauth2.client_secret.file = decoder.file(key, value),
             "scopes" => oauth2.scopes = decoder.strings(value)?,
             "token_url" => oauth2.token_url = decoder.string(value),
-            "endpoint_params" => oauth2.endpoint_params = decoder.string_map(value)?,
+            "endpoint_params" => {
+                if let Value::Map(entries) = &value.value {
+                    decoder.secrets.extend(entries.iter().map(|(_, value)| value.id));
+                }
+                oauth2.endpoint_params = decoder.string_map(value)?;
+            }
             "client_certificate_key" => drop(decoder.secret(value)),
             "client_certificate_key_file" => drop(decoder.file(key, value)),
             "tls_config" => drop(TlsConfig::decode(decoder, value)?),
@@ -414,12 +420,9 @@ fn decode_headers(decoder: &mut Decoder, node: &Node) -> Result<BTreeMap<String,
         let mut values = Vec::new();
         decoder.fields(value, "config.Header", |decoder, key, value| {
             match key {
-                "values" => values.extend(decoder.strings(value)?.into_iter().map(Secret)),
-                "secrets" => {
-                    if let Value::List(items) = &value.value {
-                        decoder.secrets.extend(items.iter().map(|item| item.id));
-                    }
-                    values.extend(decoder.strings(value)?.into_iter().map(Secret));
+                // Alertmanager shows `values`, but people put tokens there.
+                "values" | "secrets" => {
+                    values.extend(decoder.list(value, "[]string", |decoder, item| Ok(decoder.secret(item)))?)
                 }
                 "files" => decoder.files.push((key.to_owned(), value.at.line)),
                 _ => return Ok(KeyStatus::Unknown),

@@ -4,7 +4,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
-use saturn_model::TimestampMs;
+use saturn_model::{TimestampMs, work};
 use sha2::{Digest, Sha256};
 
 use super::super::config::{Channel, Integration};
@@ -99,6 +99,13 @@ impl<'a> Flush<'a> {
             let receiver = self.notifier.config.receiver(&route.receiver);
             for integration in receiver.into_iter().flat_map(|receiver| &receiver.integrations) {
                 self.notify(transaction, &mut group, route, integration, &members);
+                if work::check().is_err() && !group.deliveries.is_empty() {
+                    // The remaining integrations are notified in the group's next flush.
+                    group.failed |= receiver
+                        .and_then(|receiver| receiver.integrations.last())
+                        .is_some_and(|last| !std::ptr::eq(last, integration));
+                    break;
+                }
             }
         }
         end_flush(transaction, group);
@@ -108,7 +115,7 @@ impl<'a> Flush<'a> {
     fn uninhibited<'m>(&mut self, members: &'m [(AlertId, StoredAlert)]) -> Vec<GroupMember<'m>> {
         let mut uninhibited = Vec::new();
         for (id, alert) in members {
-            if self.inhibitor.inhibited_by(&alert.labels).is_empty() {
+            if !self.inhibitor.is_inhibited(&alert.labels) {
                 let silenced = self.silences.iter().any(|silence| silence.mutes(&alert.labels, self.now));
                 uninhibited.push(GroupMember {
                     id: *id,
@@ -185,6 +192,7 @@ impl<'a> Flush<'a> {
             alerts: sent.map(reported_alert).collect(),
             log_entry,
         };
+        let _ = work::charge_bytes(2 * notification.bytes());
         let time_ms = route.group_interval_ms.max(DELIVERY_MS_MIN);
         group.deliveries.insert(self.enqueue(transaction, integration, notification, time_ms));
     }

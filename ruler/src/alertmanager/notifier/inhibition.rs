@@ -1,27 +1,34 @@
 //! Applies inhibition rules: firing source alerts suppress notifications for target alerts.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use saturn_model::TimestampMs;
+use saturn_model::work::{self, OverWork};
 
 use super::super::config::{AlertmanagerConfig, InhibitRule};
 use super::super::matchers::{LabelSet, Matcher};
 use super::super::state::{AlertId, NotifierRecord, NotifierState};
 
-/// Evaluates inhibition rules at one point in time. Source alerts are indexed by rule and by the values of
-/// the `equal` labels.
+/// Maximum number of cached source alerts. Each rule can have all alerts as its sources.
+const CACHED_SOURCES_MAX: usize = 250_000;
+
+/// Evaluates inhibition rules at one point in time.
 #[derive(Debug)]
 pub(in crate::alertmanager) struct Inhibitor<'a> {
     rules: &'a [InhibitRule],
     state: &'a NotifierState,
     now: TimestampMs,
-    sources: Option<Vec<BTreeMap<Vec<&'a str>, Vec<SourceAlert>>>>,
+    /// The results of [`find_sources`], by the index of the rule. Most rules have no target and need none.
+    sources: BTreeMap<usize, Vec<SourceAlert<'a>>>,
+    cached: usize,
 }
 
 /// A firing alert that matches the source side of a rule.
 #[derive(Debug)]
-struct SourceAlert {
+struct SourceAlert<'a> {
     id: AlertId,
+    labels: &'a LabelSet,
     /// Whether the alert also matches the target side of the rule.
     is_target: bool,
 }
@@ -30,8 +37,17 @@ fn matches(matchers: &[Matcher], labels: &LabelSet) -> bool {
     matchers.iter().all(|matcher| matcher.matches(labels))
 }
 
-fn equal_values<'l>(rule: &InhibitRule, labels: &'l LabelSet) -> Vec<&'l str> {
-    rule.equal.iter().map(|name| labels.get(name).map_or("", String::as_str)).collect()
+/// Compares two alerts by the values of a rule's `equal` labels.
+fn compare(rule: &InhibitRule, a: &LabelSet, b: &LabelSet) -> Ordering {
+    let [a, b] =
+        [a, b].map(|labels| rule.equal.iter().map(|name| labels.get(name).map_or("", String::as_str)));
+    a.cmp(b)
+}
+
+/// Charges steps, and returns whether there were enough. A tick has no limit of steps, and must get complete
+/// results even if it has run out of memory.
+fn has_steps(steps: usize) -> bool {
+    !matches!(work::charge_steps(steps), Err(OverWork::Steps(_)))
 }
 
 impl<'a> Inhibitor<'a> {
@@ -40,52 +56,77 @@ impl<'a> Inhibitor<'a> {
         state: &'a NotifierState,
         now: TimestampMs,
     ) -> Self {
-        Self { rules: &config.inhibit_rules, state, now, sources: None }
+        Self { rules: &config.inhibit_rules, state, now, sources: BTreeMap::new(), cached: 0 }
     }
 
-    /// Returns the alerts that inhibit an alert with these labels. Alerts that match both sides of a rule do
-    /// not inhibit each other.
+    /// Whether any alert inhibits an alert with these labels.
+    pub(super) fn is_inhibited(&mut self, labels: &LabelSet) -> bool {
+        (0..self.rules.len()).any(|index| self.with_inhibiting(index, labels, |sources| !sources.is_empty()))
+    }
+
+    /// Returns the alerts that inhibit an alert with these labels.
     pub(in crate::alertmanager) fn inhibited_by(&mut self, labels: &LabelSet) -> BTreeSet<AlertId> {
         let mut found = BTreeSet::new();
-        let rules = self.rules;
-        for (index, rule) in
-            rules.iter().enumerate().filter(|(_, rule)| matches(&rule.target_matchers, labels))
-        {
-            let is_source = matches(&rule.source_matchers, labels);
-            // Most alerts match no target, so the scan of all alerts is deferred until one does.
-            let sources = self.sources.get_or_insert_with(|| find_sources(rules, self.state, self.now));
-            let candidates = sources[index].get(&equal_values(rule, labels)).into_iter().flatten();
-            found
-                .extend(candidates.filter(|source| !(is_source && source.is_target)).map(|source| source.id));
+        for index in 0..self.rules.len() {
+            self.with_inhibiting(index, labels, |sources| {
+                if has_steps(sources.len()) {
+                    found.extend(sources.iter().map(|source| source.id));
+                }
+            });
         }
         found
     }
+
+    /// Calls `read` with the alerts that inhibit an alert by one rule. Alerts that match both sides of the rule
+    /// do not inhibit each other.
+    fn with_inhibiting<T>(
+        &mut self,
+        index: usize,
+        labels: &LabelSet,
+        read: impl FnOnce(&[SourceAlert<'a>]) -> T,
+    ) -> T {
+        let rule = &self.rules[index];
+        if !matches(&rule.target_matchers, labels) || !has_steps(1 + rule.equal.len()) {
+            return read(&[]);
+        }
+        let uncached;
+        let sources = match self.sources.get(&index) {
+            Some(sources) => sources,
+            None if self.cached >= CACHED_SOURCES_MAX => {
+                uncached = find_sources(rule, self.state, self.now);
+                &uncached
+            }
+            None => {
+                let sources = find_sources(rule, self.state, self.now);
+                self.cached += sources.len();
+                &*self.sources.entry(index).or_insert(sources)
+            }
+        };
+        let is_source = matches(&rule.source_matchers, labels);
+        let rest = &sources[sources.partition_point(|source| compare(rule, source.labels, labels).is_lt())..];
+        let inhibits = |source: &SourceAlert<'_>| {
+            compare(rule, source.labels, labels).is_eq() && !(is_source && source.is_target)
+        };
+        read(&rest[..rest.partition_point(inhibits)])
+    }
 }
 
-fn find_sources<'a>(
-    rules: &[InhibitRule],
-    state: &'a NotifierState,
-    now: TimestampMs,
-) -> Vec<BTreeMap<Vec<&'a str>, Vec<SourceAlert>>> {
-    let mut sources: Vec<BTreeMap<Vec<&str>, Vec<SourceAlert>>> =
-        rules.iter().map(|_| BTreeMap::new()).collect();
-    for record in state.records() {
-        let NotifierRecord::Alert(alert) = record else {
-            continue;
-        };
-        if alert.is_resolved(now) {
-            continue;
-        }
-        for (rule, sources) in rules.iter().zip(&mut sources) {
-            if matches(&rule.source_matchers, &alert.labels) {
-                let id = crate::template::fingerprint(&alert.labels);
-                let is_target = matches(&rule.target_matchers, &alert.labels);
-                sources
-                    .entry(equal_values(rule, &alert.labels))
-                    .or_default()
-                    .push(SourceAlert { id, is_target });
-            }
+/// The source alerts of a rule, sorted by their `equal` labels. Among equals, those that are also targets
+/// come last.
+fn find_sources<'a>(rule: &InhibitRule, state: &'a NotifierState, now: TimestampMs) -> Vec<SourceAlert<'a>> {
+    /// Sorting and searching compare each source about this often.
+    const COMPARISONS: usize = 16;
+    let mut sources = Vec::new();
+    for record in state.records().take_while(|_| has_steps(1)) {
+        if let NotifierRecord::Alert(alert) = record
+            && !alert.is_resolved(now)
+            && matches(&rule.source_matchers, &alert.labels)
+            && has_steps(COMPARISONS * (1 + rule.equal.len()))
+        {
+            let (id, labels) = (crate::template::fingerprint(&alert.labels), &alert.labels);
+            sources.push(SourceAlert { id, labels, is_target: matches(&rule.target_matchers, labels) });
         }
     }
+    sources.sort_unstable_by(|a, b| compare(rule, a.labels, b.labels).then(a.is_target.cmp(&b.is_target)));
     sources
 }

@@ -1,12 +1,13 @@
 //! Creates, updates and expires silences.
 
-use saturn_model::{MatchOp, TimestampMs};
+use saturn_model::{MatchOp, TimestampMs, work};
 use saturn_promql::quote;
 
 use super::super::go_compat::compile_regex;
 use super::super::matchers::Matcher;
 use super::super::silences::{Silence, SilenceState};
 use super::super::state::{NotifierKey, NotifierRecord, NotifierState, StateChange, StateTransaction};
+use crate::alertmanager::matchers::is_plain_list;
 
 /// Maximum number of silences per tenant, including expired ones.
 pub const SILENCES_MAX: usize = 10_000;
@@ -48,6 +49,7 @@ fn compile_matchers(request: &SilenceRequest) -> Result<Vec<Matcher>, SilenceErr
             return Err(invalid(format!("{position}: invalid label name {}", quote(name))));
         }
         if matches!(op, MatchOp::Regex | MatchOp::NotRegex)
+            && !is_plain_list(value)
             && let Err(error) = compile_regex(value)
         {
             return Err(invalid(format!("{position}: invalid regular expression {}: {error}", quote(value))));
@@ -110,6 +112,10 @@ pub(super) fn set(
             "exceeded maximum number of silences: limit {SILENCES_MAX}"
         )));
     }
+    // All silences stay compiled in memory, so they share one limit.
+    let stored: usize =
+        state.silences().flat_map(|silence| &silence.matchers).map(Matcher::regex_bytes).sum();
+    work::check_bytes(stored).map_err(|error| SilenceError::Invalid(error.to_string()))?;
     new_id.clone_into(&mut silence.id);
     silence.starts_at = silence.starts_at.max(now);
     transaction.put(NotifierRecord::Silence(silence));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use saturn_model::work;
 use saturn_promql::{InvalidDuration, parse_duration, quote};
 
 use super::Parameter::{Any, Sample, Samples, Text};
@@ -67,8 +68,14 @@ pub(super) const REPLACE: Function = fixed("reReplaceAll", &[Text, Text, Text], 
         let quoted = if pattern.contains('`') { quote(pattern) } else { format!("`{pattern}`") };
         format!("regexp: Compile({quoted}): {error}")
     })?;
+    let mut matches: usize = 0;
+    for found in regex.find_iter(original) {
+        // The search for each match may read the whole rest of the text.
+        work::charge_steps(regex.typical_steps(&original[found.start()..]) / 4)
+            .map_err(|error| error.to_string())?;
+        matches += 1;
+    }
     // Each match can grow the output by the replacement and by the capture groups that it references.
-    let matches = regex.find_iter(original).count();
     let longest = replacement.len().saturating_mul(1 + original.len() / matches.max(1));
     outside.meter().charge(matches.saturating_mul(longest) / 64)?;
     Ok(Value::text(regex.replace_all(original, replacement)))

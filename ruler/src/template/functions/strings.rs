@@ -1,14 +1,15 @@
 //! String helpers for template functions: escaping, title case, regular expressions and host names.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::ErrorKind;
-use saturn_model::translate_re2;
+use saturn_model::work::{self, CompiledRegex};
+use saturn_model::{CompileError, compile_regex, translate_re2};
 use saturn_promql::is_printable;
 
 use super::Meter;
-use crate::template::limits::{NESTING_MAX, REGEX_BYTES_MAX};
+use crate::template::limits::REGEX_BYTES_MAX;
 
 /// Escapes HTML special characters.
 pub(in crate::template) fn escape_html(text: &str) -> String {
@@ -122,20 +123,21 @@ fn push_title(titled: &mut String, c: char) {
 }
 
 /// Compiles a regular expression, with Go's error messages.
-pub(super) fn regex(meter: &Meter, pattern: &str, text: &str) -> Result<Regex, String> {
+pub(super) fn regex(meter: &Meter, pattern: &str, text: &str) -> Result<Arc<CompiledRegex>, String> {
     // The cost of matching grows with the lengths of both the pattern and the input.
     meter.charge(pattern.len().saturating_mul(1 + text.len() / 256) / 16)?;
     let parsing = |reason: &str| format!("error parsing regexp: {}", syntax_error(pattern, reason));
     let translated = translate_re2(pattern).map_err(|error| parsing(&error.reason))?;
-    let built = RegexBuilder::new(&translated)
-        .size_limit(REGEX_BYTES_MAX)
-        .dfa_size_limit(REGEX_BYTES_MAX)
-        .nest_limit(u32::try_from(NESTING_MAX).unwrap_or(u32::MAX))
-        .build();
-    built.map_err(|error| match error {
-        regex::Error::CompiledTooBig(_) => "error parsing regexp: expression too large".into(),
-        _ => parsing(&error.to_string()),
-    })
+    let regex = compile_regex(&translated, REGEX_BYTES_MAX).map_err(|error| match error {
+        CompileError::Invalid(regex::Error::CompiledTooBig(_)) => {
+            "error parsing regexp: expression too large".into()
+        }
+        CompileError::Invalid(error) => parsing(&error.to_string()),
+        CompileError::OverWork(error) => error.to_string(),
+    })?;
+    regex.check_match(text).map_err(|error| error.to_string())?;
+    work::charge_steps(regex.typical_steps(text)).map_err(|error| error.to_string())?;
+    Ok(regex)
 }
 
 /// Returns Go's message for an invalid pattern, or `otherwise` if there is no known equivalent.
