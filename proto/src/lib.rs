@@ -23,7 +23,13 @@ pub mod peer {
 }
 
 /// Generated messages of the metadata that Raft groups keep (`schema/meta.proto`).
-#[allow(missing_docs, unreachable_pub, clippy::allow_attributes_without_reason, reason = "generated code")]
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    clippy::allow_attributes_without_reason,
+    clippy::large_enum_variant,
+    reason = "generated code"
+)]
 pub mod meta {
     include!(concat!(env!("OUT_DIR"), "/meta/saturn.meta.v1.rs"));
 }

@@ -17,8 +17,11 @@ pub struct RingReport {
     pub replication_factor: u8,
     /// Number of virtual shards.
     pub shards: u16,
-    /// Shards of which at least one replica is not alive.
+    /// Shards of which at least one replica is not alive, or lacks the state of the shard's Raft group.
     pub under_replicated_shards: usize,
+    /// Replicas that are alive, but lack the state of their shard's Raft group.
+    #[serde(default)]
+    pub replicas_without_state: usize,
     /// Shards without a live quorum. They accept no writes and are missing from query results.
     pub shards_without_quorum: usize,
     /// Shards with a slot that is moving to another node.
@@ -136,6 +139,15 @@ pub struct NodeReport {
     /// The recent share of TCP segments that its host retransmitted, if it is large.
     #[serde(default)]
     pub resent_segments_ratio: Option<f64>,
+    /// What its limits and security checks have blocked in the last day.
+    #[serde(default)]
+    pub blocked: Vec<BlockedReport>,
+    /// Why it does not evaluate some rules.
+    #[serde(default)]
+    pub rule_problems: Vec<String>,
+    /// The tenants whose deletion is not finished.
+    #[serde(default)]
+    pub deleting_tenants: Vec<String>,
 }
 
 /// The settings of a tenant, or the defaults.
@@ -146,6 +158,33 @@ pub struct TenantReport {
     pub tenant: Option<String>,
     /// One entry per setting.
     pub settings: Vec<TenantSettingReport>,
+    /// The rules that reject its queries.
+    #[serde(default)]
+    pub blocked_queries: Vec<BlockedQueryReport>,
+}
+
+/// A rule that rejects queries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BlockedQueryReport {
+    /// A query, or a regular expression.
+    pub pattern: String,
+    /// Whether the pattern is a regular expression.
+    pub is_regex: bool,
+    /// The explanation for users.
+    pub reason: String,
+}
+
+/// Requests or notifications that one limit or security check has blocked on a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BlockedReport {
+    /// The flag or tenant setting that allows them.
+    pub setting: String,
+    /// What was blocked.
+    pub subject: String,
+    /// How often.
+    pub count: u64,
 }
 
 /// A setting of a tenant.
@@ -183,6 +222,9 @@ pub struct KeyReport {
     /// Its settings by name, as operators write them.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
+    /// Its series selectors. If there are any, reads see only series that match one of them.
+    #[serde(default)]
+    pub selectors: Vec<String>,
 }
 
 /// A key with its secret, which is shown only once.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use saturn_model::{Limits, TenantId};
-use saturn_ring::{DELAY_WRITES, Placement, SUSPENDED, ShuffleShard, TenantConfigs};
+use saturn_ring::{BlockedQuery, DELAY_WRITES, Placement, SUSPENDED, ShuffleShard, TenantConfigs};
 
 /// Maximum number of cached handles.
 const CACHED_TENANTS_MAX: usize = 10_000;
@@ -22,6 +22,8 @@ pub struct Tenant {
     pub is_suspended: bool,
     /// Whether clients over their rate limit are told to retry, instead of being rejected.
     pub delays_writes: bool,
+    /// The rules that reject its queries.
+    pub blocked_queries: Arc<[BlockedQuery]>,
     /// The shards that its series go to.
     pub write_shards: ShuffleShard,
     /// The shards that may have series of the tenant. Reads cover all of them.
@@ -68,6 +70,7 @@ impl TenantCache {
             limits: configs.limits(id),
             is_suspended: configs.is_enabled(id, SUSPENDED),
             delays_writes: configs.is_enabled(id, DELAY_WRITES),
+            blocked_queries: configs.blocked_queries(Some(id)).cloned().collect(),
             write_shards: ShuffleShard::for_tenant(id, shard_size.written, shards),
             read_shards: ShuffleShard::for_tenant(id, shard_size.read, shards),
         });

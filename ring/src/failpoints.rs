@@ -63,3 +63,7 @@ pub const ALERTING_FAILPOINTS: &[&str] = &[
     "notification: sent",
     "notification: settled",
 ];
+
+/// The failpoints inside a tenant's work: in each rule evaluation, and in the middle of the tenant's
+/// deletion.
+pub const TENANT_FAILPOINTS: &[&str] = &["rules: evaluating", "tenant deletion: entries purged"];

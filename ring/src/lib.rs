@@ -58,9 +58,10 @@ pub use records::record::{
 pub use records::record_step::RecordStep;
 pub use records::repair::{ComparisonOutcome, RepairRound};
 pub use records::shard_meta::{RecordChange, SealedWindow, ShardCommand, ShardMeta};
+pub use records::tenant_controls::TenantControl;
 pub use records::tenant_settings::{
     CRITICAL, DELAY_WRITES, DURABILITY, FOREVER, KEY_SETTINGS, PARQUET_EXPORT, RETENTION, RETENTION_6H,
     RETENTION_30M, SHARDS, SUSPENDED, SettingUnit, TENANT_SETTING_ALIASES, TENANT_SETTINGS, TenantSetting,
     UNLIMITED, split_selector,
 };
-pub use records::tenants::{TenantChanges, TenantConfigs, TenantRecord, TenantShardSize};
+pub use records::tenants::{BlockedQuery, TenantChanges, TenantConfigs, TenantRecord, TenantShardSize};

@@ -9,5 +9,6 @@ pub(crate) mod record;
 pub(crate) mod record_step;
 pub(crate) mod repair;
 pub(crate) mod shard_meta;
+pub(crate) mod tenant_controls;
 pub(crate) mod tenant_settings;
 pub(crate) mod tenants;

@@ -58,12 +58,16 @@ pub struct Grant {
     pub scopes: BTreeSet<AccessScope>,
     /// The tenants, or `None` for all tenants.
     pub tenants: Option<BTreeSet<TenantId>>,
+    /// Series selectors, since metadata version 8. If there are any, reads see only series that match one of
+    /// them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub selectors: Vec<String>,
 }
 
 impl Grant {
     /// Returns a grant of all scopes for all tenants.
     pub fn everything() -> Self {
-        Self { scopes: AccessScope::ALL.into(), tenants: None }
+        Self { scopes: AccessScope::ALL.into(), tenants: None, selectors: Vec::new() }
     }
 
     /// Whether it covers a tenant.
@@ -186,13 +190,21 @@ pub(crate) fn change(keys: &mut ApiKeys, id: &str, change: KeyChange) -> Result<
     }
 }
 
+/// Removes a tenant from all keys, and revokes the keys that have no other tenant.
+pub(crate) fn remove_tenant(keys: &mut ApiKeys, tenant: &TenantId) {
+    keys.retain(|_, key| {
+        let Some(tenants) = &mut key.grant.tenants else { return true };
+        !(tenants.remove(tenant) && tenants.is_empty())
+    });
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn key() -> ApiKey {
         let tenants = Some(BTreeSet::from([TenantId::new("a").expect("valid")]));
-        let grant = Grant { scopes: [AccessScope::Read].into(), tenants };
+        let grant = Grant { scopes: [AccessScope::Read].into(), tenants, selectors: Vec::new() };
         ApiKey {
             name: "k".into(),
             grant,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use saturn_model::TenantId;
 use serde::{Deserialize, Serialize};
 
+use super::tenant_controls::TenantControl;
 use crate::records::api_keys;
 use crate::{
     ApiKeys, Generation, KeyChange, KeyError, MemberStatus, NodeId, Placement, PlacementMember,
@@ -127,6 +128,8 @@ pub enum MemberChange {
     SetReplicationFactor(u8),
     /// New ingest settings of a tenant, or of all that have none.
     SetIngest(Option<TenantId>, String),
+    /// Changes a tenant's blocked queries, or deletes it.
+    ControlTenant(TenantControl),
 }
 
 /// The supported replication factors. An even number tolerates no more failures than the odd number below it.
@@ -286,6 +289,12 @@ impl ClusterMeta {
             }
             MemberChange::SetTenant { tenant, changes } => tenants.set(tenant.as_ref(), &changes, version),
             MemberChange::SetIngest(tenant, text) => tenants.set_ingest(tenant.as_ref(), text),
+            MemberChange::ControlTenant(control) => {
+                if let TenantControl::BeginDeletion(tenant) = &control {
+                    api_keys::remove_tenant(Arc::make_mut(&mut self.keys), tenant);
+                }
+                tenants.control(control, at_ms, version)
+            }
             MemberChange::ApplyShardSizes(widened) => tenants.apply_shard_sizes(widened, at_ms),
             MemberChange::NarrowReads => tenants.narrow_reads(at_ms),
             _ => None,

@@ -127,6 +127,13 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
     WRITE_RATE,
     WRITE_BURST,
     TenantSetting {
+        name: "agent_write_rate_max",
+        unit: SettingUnit::Count,
+        min: 1,
+        max: UNLIMITED,
+        help: "Ingestion rate limit of each agent or client address, in samples per second.",
+    },
+    TenantSetting {
         name: DELAY_WRITES,
         unit: SettingUnit::Boolean,
         min: 0,
@@ -260,6 +267,93 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
         min: 1,
         max: 1_000_000_000,
         help: "Maximum number of series that a selector may match.",
+    },
+    TenantSetting {
+        name: "work_memory_max",
+        unit: SettingUnit::Bytes,
+        min: 1 << 20,
+        max: UNLIMITED,
+        help: "Maximum memory for the regular expressions, syntax trees, generated labels and template \
+               output of one request or rule evaluation.",
+    },
+    TenantSetting {
+        name: "work_steps_max",
+        unit: SettingUnit::Count,
+        min: 100_000,
+        max: UNLIMITED,
+        help: "Maximum parsing, compilation and template steps of one request or rule evaluation.",
+    },
+    TenantSetting {
+        name: "rule_memory_max",
+        unit: SettingUnit::Bytes,
+        min: 1 << 10,
+        max: UNLIMITED,
+        help: "Maximum memory for the alerts and recorded series of the tenant's rules, per node.",
+    },
+    TenantSetting {
+        name: "rule_interval_min",
+        unit: SettingUnit::Duration,
+        min: 1,
+        max: DAY_MS,
+        help: "Minimum evaluation interval of a rule group that is saved.",
+    },
+    TenantSetting {
+        name: "rules_bytes_max",
+        unit: SettingUnit::Bytes,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum size of the stored rule groups and Alertmanager configuration.",
+    },
+    TenantSetting {
+        name: "dashboards_bytes_max",
+        unit: SettingUnit::Bytes,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum size of the stored dashboards, after compression.",
+    },
+    TenantSetting {
+        name: "versions_bytes_max",
+        unit: SettingUnit::Bytes,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum size of the earlier versions of rules, dashboards and the Alertmanager \
+               configuration. The oldest are deleted.",
+    },
+    TenantSetting {
+        name: "alerts_bytes_max",
+        unit: SettingUnit::Bytes,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum size of the Alertmanager's alerts and notification log. The tenant's own rules \
+               may use twice as much.",
+    },
+    TenantSetting {
+        name: "silences_bytes_max",
+        unit: SettingUnit::Bytes,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum size of the stored silences. Expired silences are deleted to make room.",
+    },
+    TenantSetting {
+        name: "annotations_bytes_max",
+        unit: SettingUnit::Bytes,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum size of the stored graph annotations.",
+    },
+    TenantSetting {
+        name: "history_bytes_max",
+        unit: SettingUnit::Bytes,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum size of the alert history per shard. The oldest events are deleted.",
+    },
+    TenantSetting {
+        name: "agents_bytes_max",
+        unit: SettingUnit::Bytes,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum size of the agent inventory, remote configurations and HA elections, per shard.",
     },
 ];
 

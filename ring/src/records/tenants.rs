@@ -53,6 +53,20 @@ pub struct TenantRecord {
     /// Ingest settings as YAML, such as relabel rules. If empty, the default applies.
     #[serde(default)]
     pub ingest: String,
+    /// Queries that are rejected, since metadata version 8. Those of the default apply to all tenants.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blocked_queries: Vec<BlockedQuery>,
+}
+
+/// A rule that rejects queries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockedQuery {
+    /// A query in its canonical format, or a regular expression that matches a part of one.
+    pub pattern: String,
+    /// Whether the pattern is a regular expression.
+    pub is_regex: bool,
+    /// The explanation for users.
+    pub reason: String,
 }
 
 /// The current and the desired shuffle shard size of a tenant.
@@ -144,10 +158,7 @@ impl TenantConfigs {
 
     /// Replaces the ingest settings. Returns a description of the change, if there was one.
     pub(crate) fn set_ingest(&mut self, tenant: Option<&TenantId>, text: String) -> Option<String> {
-        let record = match tenant {
-            Some(tenant) => self.records.entry(tenant.clone()).or_default(),
-            None => &mut self.default,
-        };
+        let record = self.record_mut(tenant);
         let is_new = record.ingest != text;
         record.ingest = text;
         self.records.retain(|_, record| *record != TenantRecord::default());
@@ -203,10 +214,7 @@ impl TenantConfigs {
     ) -> Option<String> {
         let before = self.clone();
         let default_size = self.default.shard_size.unwrap_or_default();
-        let record = match tenant {
-            Some(tenant) => self.records.entry(tenant.clone()).or_default(),
-            None => &mut self.default,
-        };
+        let record = self.record_mut(tenant);
         for (name, value) in changes {
             match value {
                 _ if name == SHARDS => {
@@ -232,6 +240,13 @@ impl TenantConfigs {
         });
         let subject = describe_tenant(tenant);
         Some(format!("{subject}: {}", descriptions.collect::<Vec<_>>().join(", ")))
+    }
+
+    pub(super) fn record_mut(&mut self, tenant: Option<&TenantId>) -> &mut TenantRecord {
+        match tenant {
+            Some(tenant) => self.records.entry(tenant.clone()).or_default(),
+            None => &mut self.default,
+        }
     }
 
     fn default_desired_size(&self) -> u16 {
@@ -341,7 +356,7 @@ impl TenantConfigs {
     }
 }
 
-fn describe_tenant(tenant: Option<&TenantId>) -> String {
+pub(super) fn describe_tenant(tenant: Option<&TenantId>) -> String {
     tenant.map_or_else(|| "all tenants".to_owned(), |tenant| format!("tenant {tenant}"))
 }
 
