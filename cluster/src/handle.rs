@@ -15,9 +15,11 @@ use crate::membership::gossip::{GossipRequest, GossipView};
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::ProposeError;
+use crate::operator::blocked::BlockedLog;
 use crate::operator::ring_status::RingStatus;
 use crate::peers::clients::Connections;
 use crate::peers::rpc_auth::ClusterToken;
+use crate::services::quota::StoreUsage;
 use crate::shards::markers::RepairMarkers;
 
 /// The handle through which the rest of a node uses its cluster. Clones share their state.
@@ -46,6 +48,8 @@ pub(crate) struct ClusterInner {
     /// Notified when the node must restart to apply a recovery.
     pub(crate) restart: Arc<Notify>,
     pub(crate) markers: Arc<RepairMarkers>,
+    pub(crate) blocked: BlockedLog,
+    pub(crate) store_usage: StoreUsage,
 }
 
 impl ClusterInner {

@@ -54,6 +54,7 @@ pub use runtime::{clock, failpoints, tasks};
 pub use services::calls::{CallError, Rejection, Reply, encode_json};
 pub use services::entries::Leadership;
 pub use services::queries::{PeerQueryHandler, PeerResponse};
+pub use services::quota::{EntryKind, OverQuota};
 pub use services::registry::{Service, ServiceError, ServiceRequest, Services};
 pub use services::{documents, store};
 pub use shards::transfer::rate_limit::MovesRate;

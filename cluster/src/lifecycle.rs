@@ -27,7 +27,9 @@ use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{BootstrapPhase, ControlClient, RaftGroups, Voter};
 use crate::metadata::reconciler::{self, Reconciler};
+use crate::metadata::stalled_voters;
 use crate::metadata::tenant_sync::{self, TenantSync};
+use crate::operator::blocked::BlockedLog;
 use crate::operator::ring_status::RingStatus;
 use crate::peer_service::{self, PeerService};
 use crate::peers::clients::{Connections, Coordinator, NodePeers};
@@ -38,6 +40,7 @@ use crate::peers::secrets;
 use crate::runtime::clock;
 use crate::runtime::intervals::Intervals;
 use crate::runtime::tasks::{TaskGuard, until_ended, until_true};
+use crate::services::quota::StoreUsage;
 use crate::shards::markers::RepairMarkers;
 use crate::shards::moves::Mover;
 use crate::shards::quorum_sync::QuorumChecker;
@@ -150,8 +153,11 @@ impl ClusterInner {
         let ring =
             RingStatus::new(view.clone(), stage.subscribe(), Arc::clone(&peer_health), &node, &options);
         registry.register_collector(Box::new(ring.clone()));
+        let blocked = BlockedLog::new(&mut registry);
         drop(registry);
         Ok(Self {
+            blocked,
+            store_usage: StoreUsage::default(),
             peer_health,
             lost_shards,
             ring,
@@ -357,6 +363,10 @@ impl ClusterInner {
             );
             let _repairer = TaskGuard::spawn("repair", repairing);
             let _heartbeats = TaskGuard::spawn("greetings", heartbeats.run(handles.coordinator.clone()));
+            let _stalled_voters = TaskGuard::spawn(
+                "stalled voters",
+                stalled_voters::watch(leader_client.clone(), Arc::clone(&self.peer_health)),
+            );
             let _mover = TaskGuard::spawn("moves", mover.clone().run());
             let _rebalancer =
                 TaskGuard::spawn("rebalancing", rebalance::run(leader_client.clone(), self.node.started));

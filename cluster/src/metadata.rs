@@ -3,4 +3,5 @@
 pub(crate) mod leader_client;
 pub(crate) mod raft;
 pub(crate) mod reconciler;
+pub(crate) mod stalled_voters;
 pub(crate) mod tenant_sync;

@@ -105,6 +105,13 @@ impl NodeState {
         }
     }
 
+    /// See [`Cluster::record_blocked`].
+    pub fn record_blocked(&self, setting: &'static str, subject: &str) {
+        if let Ok(cluster) = self.cluster() {
+            cluster.record_blocked(setting, subject);
+        }
+    }
+
     /// Returns the storage engine.
     ///
     /// # Errors

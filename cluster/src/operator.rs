@@ -2,6 +2,7 @@
 
 pub(crate) mod api_keys;
 pub(crate) mod backup;
+pub(crate) mod blocked;
 pub(crate) mod canary;
 pub(crate) mod deletions;
 pub(crate) mod health;
@@ -10,4 +11,5 @@ pub(crate) mod recovery;
 pub(crate) mod ring_status;
 pub(crate) mod shards;
 pub(crate) mod spans;
+mod tenant_deletion;
 pub(crate) mod tenants;

@@ -10,7 +10,8 @@ use anyhow::Context as _;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use prost::Message as _;
-use saturn_model::{MemoryPool, OutOfMemory, TenantId};
+use saturn_model::work::CancelOnDrop;
+use saturn_model::{MemoryPool, OutOfMemory, TenantId, WireError};
 use saturn_proto::peer::peer_server::{Peer, PeerServer};
 use saturn_proto::{convert, peer};
 use saturn_replication::{PlacementHandle, ReplicaChanges, SelectRequest};
@@ -64,7 +65,7 @@ pub(crate) struct PeerService {
 }
 
 type LabelsStream = BoxStream<'static, Result<peer::ShardLabels, Status>>;
-type FrameStream = ReceiverStream<Result<peer::SelectFrame, Status>>;
+type FrameStream = BoxStream<'static, Result<peer::SelectFrame, Status>>;
 type PieceStream = BoxStream<'static, Result<peer::QueryPiece, Status>>;
 
 impl PeerService {
@@ -176,12 +177,29 @@ fn cluster_from(bytes: &[u8]) -> Result<ClusterId, Status> {
     id.map_err(|_| Status::invalid_argument("the cluster id is not 16 bytes"))
 }
 
-fn invalid(error: saturn_model::WireError) -> Status {
+fn invalid(error: WireError) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
 fn out_of_memory(error: OutOfMemory) -> Status {
     Status::resource_exhausted(error.to_string())
+}
+
+fn has_regex(matchers: &[peer::Matcher]) -> bool {
+    use peer::matcher::Op;
+    matchers.iter().any(|matcher| matches!(matcher.op(), Op::Regex | Op::NotRegex))
+}
+
+/// Decodes a read request. A tenant's regular expressions can take long to compile, so that happens off the
+/// async threads, which also serve Raft.
+async fn decode_read<T: Send + 'static>(
+    has_regex: bool,
+    decode: impl FnOnce() -> Result<T, WireError> + Send + 'static,
+) -> Result<T, Status> {
+    if !has_regex {
+        return decode().map_err(invalid);
+    }
+    tokio::task::spawn_blocking(decode).await.map_err(|e| Status::internal(e.to_string()))?.map_err(invalid)
 }
 
 /// Reads shard after shard, no faster than the caller takes the frames, and stops when it is gone.
@@ -249,27 +267,35 @@ impl Peer for PeerService {
     async fn select(&self, request: Request<peer::SelectRequest>) -> Result<Response<FrameStream>, Status> {
         let message = request.into_inner();
         let replica = self.replica(&message.cluster)?;
-        let request = wire::select_request_from(&message).map_err(invalid)?;
+        let has_regex = message.selection.as_ref().is_some_and(|selection| has_regex(&selection.matchers));
+        let request = decode_read(has_regex, move || wire::select_request_from(&message)).await?;
         let memory = self.memory.low_priority();
         let held = memory.reserve(FRAME_BYTES * (FRAMES_WAITING_MAX + 1)).map_err(out_of_memory)?;
         let (frames, response) = mpsc::channel(FRAMES_WAITING_MAX);
-        let span = Span::current();
+        let (span, cancel) = (Span::current(), CancelOnDrop::default());
+        let token = cancel.token();
         tokio::task::spawn_blocking(move || {
             let _held = held;
-            span.in_scope(|| send_series(&replica, &request, &frames));
+            span.in_scope(|| token.run(|| send_series(&replica, &request, &frames)));
         });
-        Ok(Response::new(ReceiverStream::new(response)))
+        // The stream is dropped when the caller hangs up.
+        Ok(Response::new(ReceiverStream::new(response).inspect(move |_| _ = &cancel).boxed()))
     }
 
     async fn labels(&self, request: Request<peer::LabelsRequest>) -> Result<Response<LabelsStream>, Status> {
         let message = request.into_inner();
         let replica = self.replica(&message.cluster)?;
-        let request = wire::labels_request_from(&message).map_err(invalid)?;
         let is_together = message.together;
+        let has_regex = message.selection.as_ref().is_some_and(|selection| has_regex(&selection.matchers));
+        let request = decode_read(has_regex, move || wire::labels_request_from(&message)).await?;
         let (replies, responses) = mpsc::channel(LABELS_WAITING_MAX);
         let responding = async move {
+            let outcome = tokio::select! {
+                outcome = replica.labels(request, replies.clone()) => outcome,
+                () = replies.closed() => Ok(()),
+            };
             // The caller notices that shards are missing.
-            if let Err(error) = replica.labels(request, replies).await {
+            if let Err(error) = outcome {
                 tracing::warn!(%error, "cannot serve a label query from another node");
             }
         };
@@ -290,7 +316,8 @@ impl Peer for PeerService {
     ) -> Result<Response<peer::CountReply>, Status> {
         let message = request.into_inner();
         let replica = self.replica(&message.cluster)?;
-        let request = wire::count_request_from(&message).map_err(invalid)?;
+        let request =
+            decode_read(has_regex(&message.matchers), move || wire::count_request_from(&message)).await?;
         Ok(Response::new(wire::count_reply_message(replica.cardinality(request).await)))
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The highest metadata version that this release supports.
-pub(crate) const SUPPORTED_VERSION: u32 = 7;
+pub(crate) const SUPPORTED_VERSION: u32 = 8;
 /// The first version with API keys.
 pub(crate) const API_KEYS_VERSION: u32 = 3;
 /// The first version in which the replication factor can change.
@@ -21,6 +21,9 @@ pub(crate) const SHARD_STORE_VERSION: u32 = 5;
 pub(crate) const KEY_SETTINGS_VERSION: u32 = 6;
 /// The first version in which tenants have ingest settings.
 pub(crate) const INGEST_SETTINGS_VERSION: u32 = 7;
+/// The first version with tenant deletion, blocked queries, selectors of API keys, and Raft messages in
+/// chunks.
+pub(crate) const TENANT_ISOLATION_VERSION: u32 = 8;
 
 /// The metadata version that all members support, as far as this node knows. It only grows. Clones share it.
 #[derive(Clone, Debug, Default)]

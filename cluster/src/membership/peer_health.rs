@@ -9,13 +9,14 @@
 //! - whether it missed writes, so that it repairs its shards soon (`repair.rs`);
 //! - which metadata version the members support.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use saturn_model::ShardId;
 use saturn_proto::peer;
 use saturn_ring::{ClusterId, NodeId, PlacementMember};
 use saturn_storage::Engine;
@@ -52,6 +53,8 @@ struct PeerState {
     last_contact: Option<Instant>,
     /// Its samples before this time are still to be restored from the archive.
     restoring_before_ms: Option<i64>,
+    /// The stalled voters of the Raft groups that it leads.
+    stalled_voters: Vec<(ShardId, NodeId)>,
 }
 
 impl PeerState {
@@ -84,6 +87,7 @@ pub(crate) struct PeerHealth {
     backpressure: Backpressure,
     metadata_version: MetadataVersion,
     restoring_before_ms: RwLock<Option<i64>>,
+    stalled_voters: RwLock<Vec<(ShardId, NodeId)>>,
     peers: RwLock<BTreeMap<NodeId, PeerState>>,
     unreachable: Gauge,
 }
@@ -109,6 +113,7 @@ impl PeerHealth {
             backpressure: Backpressure::default(),
             metadata_version: MetadataVersion::default(),
             restoring_before_ms: RwLock::default(),
+            stalled_voters: RwLock::default(),
             peers: RwLock::default(),
             unreachable: Gauge::default(),
         };
@@ -190,6 +195,17 @@ impl PeerHealth {
         others.max(*self.restoring_before_ms.read())
     }
 
+    pub(crate) fn set_stalled_voters(&self, voters: Vec<(ShardId, NodeId)>) {
+        *self.stalled_voters.write() = voters;
+    }
+
+    /// The nodes that lack the state of a shard's Raft group, as the leaders have last reported.
+    pub(crate) fn stalled_voters(&self) -> BTreeSet<(ShardId, NodeId)> {
+        let peers = self.peers.read();
+        let others = peers.values().flat_map(|other| &other.stalled_voters);
+        others.chain(self.stalled_voters.read().iter()).cloned().collect()
+    }
+
     /// Whether another member can take writes.
     pub(crate) fn has_healthy(&self) -> bool {
         let is_healthy = |other: &PeerState| {
@@ -253,6 +269,10 @@ impl PeerHealth {
     /// Builds this node's heartbeat message.
     pub(crate) fn heartbeat(&self, cluster: ClusterId, missed: u64) -> peer::Greeting {
         let setting = |(flag, text): &SettingText| peer::Setting { flag: flag.clone(), text: text.clone() };
+        let stalled = |(shard, node): &(ShardId, NodeId)| peer::StalledVoter {
+            node: node.to_string(),
+            shard: shard.0.into(),
+        };
         peer::Greeting {
             cluster: bytes::Bytes::copy_from_slice(cluster.0.as_bytes()),
             node: self.me.to_string(),
@@ -267,6 +287,7 @@ impl PeerHealth {
             stores_nothing: self.role == NodeRole::Frontend,
             version: env!("CARGO_PKG_VERSION").into(),
             restoring_before_ms: *self.restoring_before_ms.read(),
+            stalled_voters: self.stalled_voters.read().iter().map(stalled).collect(),
         }
     }
 
@@ -288,8 +309,12 @@ impl PeerHealth {
             stores_nothing,
             version,
             restoring_before_ms,
+            stalled_voters,
             ..
         } = heartbeat;
+        let stalled = |voter: &peer::StalledVoter| {
+            Some((ShardId(voter.shard.try_into().ok()?), NodeId::new(&voter.node).ok()?))
+        };
         self.metadata_version.raise(spoken.min(SUPPORTED_VERSION));
         let mut peers = self.peers.write();
         let peer_state = peers.entry(node.clone()).or_default();
@@ -301,6 +326,7 @@ impl PeerHealth {
         peer_state.supported_version = speaks;
         peer_state.version = version;
         peer_state.restoring_before_ms = restoring_before_ms;
+        peer_state.stalled_voters = stalled_voters.iter().filter_map(stalled).collect();
         peer_state.frontend = stores_nothing.then(Instant::now);
         peer_state.storage_problem = Some(storage_problem).filter(|problem| !problem.is_empty());
         peer_state.clock = clock.or(peer_state.clock);
@@ -319,6 +345,7 @@ impl PeerHealth {
     pub(crate) fn record_down(&self, node: &NodeId) {
         if let Some(peer_state) = self.peers.write().get_mut(node) {
             (peer_state.unreachable, peer_state.clock) = (None, None);
+            peer_state.stalled_voters.clear();
         }
     }
 

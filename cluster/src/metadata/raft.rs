@@ -11,6 +11,7 @@
 //!
 //! A voter is a node id with the generation of its data directory: a node that lost its disk is another voter.
 
+mod chunks;
 mod codec;
 pub(crate) mod format;
 mod handlers;
@@ -32,10 +33,10 @@ use parking_lot::RwLock;
 use saturn_model::{ShardId, format_duration};
 use saturn_ring::{ClusterCommand, ClusterMeta, MemberChange, NodeId, ShardMeta, ShardRecord};
 use saturn_storage::{GroupLog, KeyValue, StorageError};
-
-use crate::runtime::failpoints;
 use state_machine::{StateMachine, StoredState};
 use types::{ChangedGroups, Types};
+
+use crate::runtime::failpoints;
 
 pub(crate) use network::{BootstrapPhase, ControlClient};
 pub use types::StoreEntry;
@@ -85,6 +86,7 @@ pub(crate) struct RaftGroups {
     /// Held while a group is opened, so that it is opened only once.
     starting: tokio::sync::Mutex<()>,
     changes: Arc<ChangedGroups>,
+    reassembly: chunks::Reassembly,
 }
 
 impl RaftGroups {
@@ -116,6 +118,7 @@ impl RaftGroups {
             groups: RwLock::default(),
             starting: tokio::sync::Mutex::default(),
             changes: Arc::default(),
+            reassembly: chunks::Reassembly::default(),
         });
         for group in known {
             groups.join(GroupId(group)).await?;
@@ -240,6 +243,28 @@ impl RaftGroups {
             Some((id.shard()?, metrics.current_term)).filter(|_| is_leader)
         });
         led.collect()
+    }
+
+    /// The members of the shard groups that this node leads whose logs are behind, each with the length of
+    /// its log and of the leader's.
+    pub(crate) fn log_lags(&self) -> BTreeMap<(ShardId, Voter), (Option<u64>, Option<u64>)> {
+        let mut lags = BTreeMap::new();
+        for (id, group) in self.groups.read().iter() {
+            let metrics = group.raft.metrics();
+            let metrics = metrics.borrow();
+            let Some(shard) = id.shard().filter(|_| metrics.state == ServerState::Leader) else { continue };
+            let members = metrics.replication.iter().flatten().filter(|(voter, _)| **voter != self.me);
+            let positions = members.map(|(voter, matched)| {
+                ((shard, *voter), (matched.map(|id| id.index), metrics.last_log_index))
+            });
+            lags.extend(positions.filter(|(_, (matched, last))| matched < last));
+        }
+        lags
+    }
+
+    /// Drops the parts of Raft messages whose senders have given up.
+    pub(crate) fn evict_abandoned_messages(&self) {
+        self.reassembly.evict_idle();
     }
 
     /// The term and index of the last entry that this node has applied, by shard number.

@@ -236,7 +236,7 @@ impl Reconciler {
         let (groups, busy) = (Arc::clone(&self.leader_client.groups), Arc::clone(&self.busy));
         tasks::spawn("leader of a Raft group", async move {
             let done = match work {
-                LeaderWork::Bootstrap(command) => groups.propose(id, command).await.map(drop),
+                LeaderWork::Bootstrap(command) => groups.propose(id, *command).await.map(drop),
                 LeaderWork::SetVoters(voters, learners) => groups.set_voters(id, voters, learners).await,
             };
             if let Err(error) = done {
@@ -263,14 +263,16 @@ impl Reconciler {
                         (placement.replication_factor, placement.members.clone());
                     let change = MemberChange::Bootstrap { replication_factor, members };
                     let command = saturn_ring::ClusterCommand { at_ms: clock::unix_ms(), change };
-                    return Some(LeaderWork::Bootstrap(MetaCommand::Cluster(command)));
+                    return Some(LeaderWork::Bootstrap(Box::new(MetaCommand::Cluster(command))));
                 }
                 (Placement::metadata_voters(&meta.members), Vec::new())
             }
             Some(shard) => {
                 let Some(record) = self.leader_client.groups.shard_meta(shard)?.record else {
                     let record = placement.record(shard)?.clone();
-                    return Some(LeaderWork::Bootstrap(MetaCommand::Shard(ShardCommand::Bootstrap(record))));
+                    return Some(LeaderWork::Bootstrap(Box::new(MetaCommand::Shard(
+                        ShardCommand::Bootstrap(record),
+                    ))));
                 };
                 let voters = record.voters();
                 let others = record.writers().filter(|node| !voters.contains(node)).cloned().collect();
@@ -296,7 +298,7 @@ fn random_u16() -> u16 {
 
 /// A pending task of a group's leader.
 enum LeaderWork {
-    Bootstrap(MetaCommand),
+    Bootstrap(Box<MetaCommand>),
     /// Set the voters and the learners.
     SetVoters(BTreeSet<Voter>, BTreeSet<Voter>),
 }

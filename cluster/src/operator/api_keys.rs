@@ -83,6 +83,10 @@ impl Cluster {
         grant: Grant,
         lifetime: Option<Duration>,
     ) -> Result<IssuedKey, ClusterError> {
+        if !grant.selectors.is_empty() {
+            self.require_tenant_isolation("API keys cannot have selectors")?;
+        }
+        grant.tenants.iter().flatten().try_for_each(|tenant| self.ensure_not_deleting(Some(tenant)))?;
         let keys = self.keys()?;
         let mut id = random_hex::<4>()?;
         while keys.contains_key(&id) {

@@ -3,7 +3,8 @@
 
 use saturn_model::{ShardId, TimestampMs};
 use saturn_ring::{
-    ApiKeys, ClusterId, Deletion, KeyChange, MemberChange, SHARDS, TenantChanges, TenantConfigs, TenantRecord,
+    ApiKeys, ClusterId, Deletion, KeyChange, MemberChange, SHARDS, TenantChanges, TenantConfigs,
+    TenantControl, TenantRecord,
 };
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +61,10 @@ impl Cluster {
                 leader_client
                     .change_members(MemberChange::SetIngest(tenant.clone(), record.ingest.clone()))
                     .await?;
+            }
+            for rule in &record.blocked_queries {
+                let control = TenantControl::BlockQuery(tenant.clone(), rule.clone());
+                leader_client.change_members(MemberChange::ControlTenant(control)).await?;
             }
             let changes = changes(record);
             if !changes.is_empty() {

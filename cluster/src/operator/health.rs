@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use saturn_proto::report::RingReport;
+use saturn_proto::report::{BlockedReport, RingReport};
 
 use crate::handle::{Cluster, ClusterError};
 use crate::membership::backpressure::ClientWriteGuard;
@@ -44,6 +44,16 @@ impl Cluster {
             resent_segments_ratio: peer_health.packet_loss().high_ratio(),
             certificate_expires: self.0.options.tls.as_ref().map(NodeTls::expires),
         }
+    }
+
+    /// Records that `setting`, a flag or a tenant setting, has blocked something on this node.
+    pub fn record_blocked(&self, setting: &'static str, subject: &str) {
+        self.0.blocked.record(setting, subject);
+    }
+
+    /// What has been blocked on this node in the last day.
+    pub fn blocked(&self) -> Vec<BlockedReport> {
+        self.0.blocked.report()
     }
 
     /// Checks whether clients should use this node. Returns warnings about problems that do not prevent that.

@@ -105,17 +105,30 @@ impl RingStatus {
         let gossiped: BTreeMap<&NodeId, &MemberState> =
             view.members.iter().filter(is_relevant).map(|state| (&state.member.id, state)).collect();
         let ids: BTreeSet<&NodeId> = registered.keys().chain(gossiped.keys()).copied().collect();
+        let mut stalled = self.peer_health.stalled_voters();
+        stalled.retain(|(shard, node)| {
+            placement.and_then(|p| p.record(*shard)).is_some_and(|record| record.slots.contains(node))
+        });
         let members = ids.into_iter().map(|id| {
             let (state, member) = (gossiped.get(id), registered.get(id));
-            self.member_report(id, state.copied(), member.copied(), placement)
+            let mut report = self.member_report(id, state.copied(), member.copied(), placement);
+            let count = stalled.iter().filter(|(_, node)| node == id).count();
+            report.problems.extend((count > 0).then(|| {
+                format!("it lacks the rules, alerts and other Raft state of {count} of its shards")
+            }));
+            report
         });
         let alive = alive_replicas(&view, placement);
+        let is_under_replicated = |(shard, (alive, slots, _)): &(u16, &(usize, usize, usize))| {
+            alive < slots || stalled.iter().any(|(stalled, _)| stalled.0 == *shard)
+        };
         RingReport {
             cluster: placement.map(|p| p.cluster.to_string()),
             placement_version: placement.map_or(0, |p| p.version),
             replication_factor: placement.map_or(self.wanted_replication_factor, |p| p.replication_factor),
             shards: placement.map_or(self.wanted_shards, Placement::shard_count),
-            under_replicated_shards: alive.iter().filter(|(alive, slots, _)| alive < slots).count(),
+            under_replicated_shards: (0..).zip(&alive).filter(is_under_replicated).count(),
+            replicas_without_state: stalled.len(),
             shards_without_quorum: alive.iter().filter(|(alive, _, quorum)| alive < quorum).count(),
             moves_under_way: placement
                 .map_or(0, |p| p.shards.iter().filter(|record| record.moving.is_some()).count()),

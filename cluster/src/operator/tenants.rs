@@ -1,22 +1,27 @@
 //! Operator commands that report and change tenant settings.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use saturn_model::{ShardId, TenantId};
-use saturn_proto::report::{TenantReport, TenantSettingReport};
+use saturn_proto::report::{BlockedQueryReport, TenantReport, TenantSettingReport};
 use saturn_ring::{
-    MemberChange, TENANT_SETTINGS, TenantChanges, TenantConfigs, TenantSetting, split_selector,
+    BlockedQuery, MemberChange, TENANT_SETTINGS, TenantChanges, TenantConfigs, TenantControl, TenantSetting,
+    split_selector,
 };
 
 use crate::handle::{Cluster, ClusterError};
-use crate::membership::metadata_version::INGEST_SETTINGS_VERSION;
+use crate::membership::metadata_version::{INGEST_SETTINGS_VERSION, TENANT_ISOLATION_VERSION};
 use crate::metadata::tenant_sync::{POLL_EVERY, POLL_FAST, live_peers, push_placement};
 
 /// Within this time after they know it, nodes pass a change to their storage.
 const APPLIED_WITHIN: Duration = POLL_EVERY.saturating_mul(2);
 /// How long an operator waits for a change to be in force.
 const IN_FORCE_WITHIN: Duration = Duration::from_secs(15);
+
+/// Maximum number of rules that block the queries of a tenant. Each query is compared with all of them.
+const BLOCKED_QUERIES_MAX: usize = 100;
 
 /// A tenant's active series and hosts on one node.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,6 +47,7 @@ impl Cluster {
     ) -> Result<(), ClusterError> {
         let leader_client = self.leader_client()?;
         self.validate_changes(tenant.as_ref(), &changes)?;
+        self.ensure_not_deleting(tenant.as_ref())?;
         if !leader_client.placement.load().tenants.is_initialized() {
             let text = "tenant settings cannot be changed until all members run this version of saturn \
                  (err-saturn-upgrade-incomplete)";
@@ -74,6 +80,78 @@ impl Cluster {
             record.map_or("", |record| &record.ingest) == text
         })
         .await
+    }
+
+    /// Blocks queries of a tenant, or of all tenants. Returns when the rule is in force.
+    ///
+    /// # Errors
+    ///
+    /// If there are too many rules, or if it is not in force yet.
+    pub async fn block_query(
+        &self,
+        tenant: Option<TenantId>,
+        rule: BlockedQuery,
+    ) -> Result<(), ClusterError> {
+        self.require_tenant_isolation("queries cannot be blocked")?;
+        self.ensure_not_deleting(tenant.as_ref())?;
+        let tenants = Arc::clone(&self.leader_client()?.placement.load().tenants);
+        if tenants.blocked_queries(tenant.as_ref()).filter(|other| other.pattern != rule.pattern).count()
+            >= BLOCKED_QUERIES_MAX
+        {
+            return Err(ClusterError::Invalid(format!(
+                "the limit of {BLOCKED_QUERIES_MAX} blocked queries is reached: unblock some, or use a \
+                 regular expression"
+            )));
+        }
+        let control = TenantControl::BlockQuery(tenant.clone(), rule.clone());
+        self.control_tenant(control, |tenants| own_rules(tenants, tenant.as_ref()).contains(&rule)).await
+    }
+
+    /// Removes the rule with this pattern. Returns when that is in force.
+    ///
+    /// # Errors
+    ///
+    /// If there is no such rule, or if the change is not in force yet.
+    pub async fn unblock_query(&self, tenant: Option<TenantId>, pattern: &str) -> Result<(), ClusterError> {
+        let has_rule = |tenants: &TenantConfigs| {
+            own_rules(tenants, tenant.as_ref()).iter().any(|rule| rule.pattern == pattern)
+        };
+        if !has_rule(&self.leader_client()?.placement.load().tenants) {
+            return Err(ClusterError::NotFound(
+                "no blocked query has this pattern: see `saturnctl tenant show`".into(),
+            ));
+        }
+        self.control_tenant(TenantControl::UnblockQuery(tenant.clone(), pattern.to_owned()), |tenants| {
+            !has_rule(tenants)
+        })
+        .await
+    }
+
+    pub(super) async fn control_tenant(
+        &self,
+        control: TenantControl,
+        is_done: impl Fn(&TenantConfigs) -> bool,
+    ) -> Result<(), ClusterError> {
+        self.commit_and_wait(MemberChange::ControlTenant(control), is_done).await
+    }
+
+    /// Fails with `what` unless all members support metadata version 8.
+    pub(super) fn require_tenant_isolation(&self, what: &str) -> Result<(), ClusterError> {
+        if self.0.peer_health.metadata_version().get() >= TENANT_ISOLATION_VERSION {
+            return Ok(());
+        }
+        Err(ClusterError::Unavailable(format!(
+            "{what} until all members run this version of saturn (err-saturn-upgrade-incomplete)"
+        )))
+    }
+
+    pub(super) fn ensure_not_deleting(&self, tenant: Option<&TenantId>) -> Result<(), ClusterError> {
+        match tenant.filter(|tenant| self.is_deleting(tenant)) {
+            None => Ok(()),
+            Some(tenant) => Err(ClusterError::Unsafe(format!(
+                "tenant {tenant} is being deleted: wait until `saturnctl doctor` no longer lists it"
+            ))),
+        }
     }
 
     async fn commit_and_wait(
@@ -184,7 +262,11 @@ impl Cluster {
             };
             let settings =
                 TENANT_SETTINGS.iter().filter_map(own).chain(series_settings(&tenants, tenant)).collect();
-            TenantReport { tenant: Some(tenant.to_string()), settings }
+            TenantReport {
+                tenant: Some(tenant.to_string()),
+                settings,
+                blocked_queries: own_rules(&tenants, Some(tenant)).iter().map(rule_report).collect(),
+            }
         };
         Ok(std::iter::once(self.tenant(None)?).chain(tenants.records.keys().map(report)).collect())
     }
@@ -203,7 +285,22 @@ fn report_of(tenants: &TenantConfigs, tenant: Option<&TenantId>) -> TenantReport
     };
     let of_series = tenant.into_iter().flat_map(|tenant| series_settings(tenants, tenant));
     let settings = TENANT_SETTINGS.iter().map(report).chain(of_series).collect();
-    TenantReport { tenant: tenant.map(ToString::to_string), settings }
+    TenantReport {
+        tenant: tenant.map(ToString::to_string),
+        settings,
+        blocked_queries: tenants.blocked_queries(tenant).map(rule_report).collect(),
+    }
+}
+
+/// The rules that block queries in the record of a tenant, or in the defaults.
+fn own_rules<'a>(tenants: &'a TenantConfigs, tenant: Option<&TenantId>) -> &'a [BlockedQuery] {
+    let record = tenant.map_or(Some(&tenants.default), |tenant| tenants.records.get(tenant));
+    record.map_or(&[], |record| &record.blocked_queries)
+}
+
+fn rule_report(rule: &BlockedQuery) -> BlockedQueryReport {
+    let BlockedQuery { pattern, is_regex, reason } = rule.clone();
+    BlockedQueryReport { pattern, is_regex, reason }
 }
 
 /// Returns the reports of a tenant's per-series settings.

@@ -389,7 +389,7 @@ impl Replica {
         };
         shards.retain(is_own);
         let own = shards.len() as u64;
-        let estimating = tokio::task::spawn_blocking(move || {
+        let estimating = tasks::read_blocking(move || {
             let mut each = shards.iter().map(|shard| engine.estimate(*shard, &selection).ok());
             each.try_fold(SelectionEstimate::default(), |sum, one| {
                 let SelectionEstimate { series, samples } = one?;
@@ -423,10 +423,13 @@ impl Replica {
         }
         let engine = self.engine.clone();
         let counting = shards.clone();
-        let counted = tokio::task::spawn_blocking(move || {
+        let counted = tasks::read_blocking(move || {
             engine.cardinality(&request.tenant, &counting, &request.counted, request.top)
         });
-        let counted = counted.await;
+        let counted = counted
+            .await
+            .map_err(|error| error.to_string())
+            .and_then(|counted| counted.map_err(|error| error.to_string()));
         let counted = counted.unwrap_or_else(|error| {
             let reason = format!("the task that counts series failed: {error}");
             rejected.extend(shards.into_iter().map(|shard| (shard, reason.clone())));
@@ -465,7 +468,7 @@ impl Replica {
                 LabelsResponse { items: LabelItems::Series(items), truncated }
             }
             LabelsQuery::Exemplars => {
-                let items = LabelItems::Exemplars(engine.exemplars(shard, selection));
+                let items = LabelItems::Exemplars(engine.exemplars(shard, selection)?);
                 LabelsResponse { items, truncated: false }
             }
             LabelsQuery::Digests(hashes) | LabelsQuery::CompareHashes(hashes) => {
@@ -499,7 +502,7 @@ async fn read_in_parallel<W: FnOnce() -> Result<(), PeerError> + Send + 'static>
     let parts = threads.min(shards.len());
     // Adjacent shards are read concurrently, so that responses arrive in shard order.
     let part = |first: usize| shards.iter().skip(first).step_by(parts).copied().collect();
-    let running: Vec<_> = (0..parts).map(|first| tokio::task::spawn_blocking(work(part(first)))).collect();
+    let running: Vec<_> = (0..parts).map(|first| tasks::read_blocking(work(part(first)))).collect();
     let done = futures::future::join_all(running).await.into_iter();
     done.map(|done| done.unwrap_or_else(|e| Err(PeerError::Failed(format!("read task failed: {e}")))))
         .collect()

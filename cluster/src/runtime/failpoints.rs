@@ -10,7 +10,7 @@ use std::io::Write as _;
 use anyhow::ensure;
 use saturn_model::ShardId;
 use saturn_ring::RecordStep;
-use saturn_ring::failpoints::{ALERTING_FAILPOINTS, ARCHIVE_FAILPOINTS, MOVE_FAILPOINTS};
+use saturn_ring::failpoints::{ALERTING_FAILPOINTS, ARCHIVE_FAILPOINTS, MOVE_FAILPOINTS, TENANT_FAILPOINTS};
 
 /// Environment variable that names the failpoint.
 const ENV_VAR: &str = "SATURN_DIE_AT";
@@ -39,6 +39,7 @@ fn is_known(step: &str) -> bool {
     MOVE_FAILPOINTS.iter().any(|(name, _)| *name == step)
         || ALERTING_FAILPOINTS.contains(&step)
         || ARCHIVE_FAILPOINTS.contains(&step)
+        || TENANT_FAILPOINTS.contains(&step)
 }
 
 /// Kills the process if the failpoint `step` is active.

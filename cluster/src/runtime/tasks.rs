@@ -8,8 +8,9 @@ use std::panic::AssertUnwindSafe;
 use std::sync::LazyLock;
 
 use futures::FutureExt as _;
+use saturn_model::work::CancelOnDrop;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinError, JoinHandle};
 
 /// Returns how many threads can run in parallel. The value is cached, because querying it is slow.
 pub fn cores() -> usize {
@@ -27,6 +28,19 @@ pub fn spawn(name: &'static str, work: impl Future<Output = ()> + Send + 'static
             std::process::abort();
         }
     })
+}
+
+/// Runs a read on a blocking thread. Dropping the future cancels it.
+///
+/// # Errors
+///
+/// If it panics, or the runtime shuts down.
+pub async fn read_blocking<T: Send + 'static>(
+    read: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
+    let cancel = CancelOnDrop::default();
+    let token = cancel.token();
+    tokio::task::spawn_blocking(move || token.run(read)).await
 }
 
 /// Waits for a task whose result may have been taken already.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use saturn_model::ShardId;
+use saturn_model::work::{self, OverWork};
 use saturn_ring::NodeId;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -33,6 +34,9 @@ pub enum CallError {
     /// The response cannot be decoded.
     #[error("cannot decode the response from another node: {0}")]
     InvalidResponse(#[from] serde_json::Error),
+    /// This node has no memory for the response.
+    #[error(transparent)]
+    OverWork(#[from] OverWork),
 }
 
 /// A service's rejection of a user's request. Retrying does not help.
@@ -85,6 +89,12 @@ pub fn encode_json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("messages between nodes have string keys").into()
 }
 
+/// Decodes a response, and reserves the memory that the decoded form and the client's copy take.
+fn decode_json<T: DeserializeOwned>(response: &[u8]) -> Result<T, CallError> {
+    work::reserve_bytes(3 * response.len())?;
+    Ok(serde_json::from_slice(response)?)
+}
+
 impl Cluster {
     /// Sends a JSON request to the leader of a shard. The request may arrive twice.
     ///
@@ -97,7 +107,7 @@ impl Cluster {
         request: &(impl Serialize + Sync),
     ) -> Result<T, CallError> {
         match self.call_leader(shard, encode_json(request)).await {
-            Ok(response) => Ok(serde_json::from_slice(&response)?),
+            Ok(response) => decode_json(&response),
             Err(ClusterError::Unavailable(reason)) => Err(CallError::LeaderUnavailable { shard, reason }),
             Err(error) => Err(error.into()),
         }
@@ -112,7 +122,7 @@ impl Cluster {
         &self,
         request: &(impl Serialize + Sync),
     ) -> Result<Vec<(NodeId, Result<T, CallError>)>, ClusterError> {
-        let decode = |response: Result<Bytes, ClusterError>| Ok(serde_json::from_slice(&response?)?);
+        let decode = |response: Result<Bytes, ClusterError>| decode_json(&response?);
         let responses = self.call_members(encode_json(request)).await?;
         Ok(responses.into_iter().map(|(node, response)| (node, decode(response))).collect())
     }

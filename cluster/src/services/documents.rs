@@ -6,18 +6,17 @@
 //! ```
 
 use bytes::Bytes;
-use saturn_model::{TenantId, TimestampMs};
+use saturn_model::work::OverWork;
+use saturn_model::{TenantId, TimestampMs, shorten_message};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::quota::OverQuota;
 use crate::services::calls::{Rejection, Reply, encode_json};
 use crate::services::store::{ShardStore, StoreError, put, remove};
 
 /// Number of earlier versions that are kept of a document.
 const VERSIONS_KEPT_MAX: usize = 20;
-/// Size of all entries of a shard above which users cannot store more documents. A new member of the Raft
-/// group receives all entries in one message of at most 64 MiB, and the rest is reserved for alerts.
-const SHARD_BYTES_MAX: usize = 24 << 20;
 
 /// One version of a document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +45,19 @@ pub enum RequestError {
 impl RequestError {
     /// Rejects a request with an HTTP status.
     pub fn rejected(status: u16, message: impl Into<String>) -> Self {
-        Self::Rejected(Rejection { status, message: message.into() })
+        Self::Rejected(Rejection { status, message: shorten_message(message.into()) })
+    }
+}
+
+impl From<OverWork> for RequestError {
+    fn from(error: OverWork) -> Self {
+        Self::rejected(if error.setting().is_some() { 422 } else { 503 }, error.to_string())
+    }
+}
+
+impl From<OverQuota> for RequestError {
+    fn from(error: OverQuota) -> Self {
+        Self::rejected(400, error.to_string())
     }
 }
 
@@ -91,38 +102,19 @@ impl Documents<'_> {
         Ok(self.store.values(&self.history_prefix(path))?.into_iter().rev().collect())
     }
 
-    /// Checks that the shard has room for another document.
+    /// Stores `value`, which contains the document `new`, as the current version, and moves the `replaced`
+    /// one to the history.
     ///
     /// # Errors
     ///
-    /// If it is full.
-    pub fn check_space(self) -> Result<(), RequestError> {
-        let bytes: usize = self.store.scan("")?.iter().map(|(key, value)| key.len() + value.len()).sum();
-        if bytes <= SHARD_BYTES_MAX {
-            return Ok(());
-        }
-        Err(RequestError::rejected(
-            400,
-            format!(
-                "the tenant's shard holds {} MiB of rules, dashboards and alerts, over the limit of {} MiB: \
-                 delete unused rules or dashboards",
-                bytes >> 20,
-                SHARD_BYTES_MAX >> 20
-            ),
-        ))
-    }
-
-    /// Stores `value` as the current version, and moves the `replaced` one to the history.
-    ///
-    /// # Errors
-    ///
-    /// If the write fails.
+    /// If the tenant has no room for the document, or the write fails. A deletion needs no room.
     pub async fn replace(
         self,
         path: &str,
         value: &(impl Serialize + Sync),
+        new: &Document,
         replaced: Option<&Document>,
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), RequestError> {
         let mut entries = Vec::new();
         if let Some(replaced) = replaced {
             let prefix = self.history_prefix(path);
@@ -132,7 +124,13 @@ impl Documents<'_> {
             entries.push(put(format!("{prefix}{:010}", replaced.version), replaced));
         }
         entries.push(put(format!("desk/{}/{path}", self.tenant), value));
-        self.store.commit(entries).await
+        if new.text.is_some() {
+            if self.store.is_deleting(self.tenant) {
+                return Err(RequestError::rejected(409, format!("tenant {} is being deleted", self.tenant)));
+            }
+            self.store.check_quota(self.tenant, &self.store.limits(self.tenant)?, &entries)??;
+        }
+        Ok(self.store.commit(entries).await?)
     }
 
     fn history_prefix(self, path: &str) -> String {

@@ -6,11 +6,14 @@
 //! ([`Cluster::call_leader`]). This crate does not interpret their requests: it passes them to a
 //! [`Service`](crate::Service).
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use saturn_model::ShardId;
+use saturn_model::{Limits, ShardId, TenantId};
 use saturn_ring::{NodeId, ShardRecord};
 use saturn_storage::KeyValue;
 
+use super::quota::{self, EntryKind, OverQuota, TenantEntries};
 use crate::handle::{Cluster, ClusterError};
 use crate::membership::metadata_version::SHARD_STORE_VERSION;
 use crate::metadata::leader_client::LeaderClient;
@@ -86,6 +89,106 @@ impl Cluster {
         entries.map_err(|error| ClusterError::Unavailable(error.to_string()))
     }
 
+    /// Returns all entries of a tenant in a shard's store.
+    pub(crate) fn tenant_entries(
+        &self,
+        shard: ShardId,
+        tenant: &TenantId,
+    ) -> Result<Vec<KeyValue>, ClusterError> {
+        let mut entries = Vec::new();
+        for prefix in quota::prefixes(tenant) {
+            entries.extend(self.read_entries(shard, &prefix)?);
+        }
+        entries.retain(|(key, _)| quota::tenant_of(key).as_ref() == Some(tenant));
+        Ok(entries)
+    }
+
+    /// Calls `read` with the usage of a tenant in a shard that this node leads.
+    fn with_usage<T>(
+        &self,
+        leadership: Leadership,
+        tenant: &TenantId,
+        read: impl FnOnce(&mut TenantEntries) -> T,
+    ) -> Result<T, ClusterError> {
+        let groups = self.leader_client()?.groups;
+        let loaded =
+            self.0.store_usage.of((leadership.shard, leadership.term), tenant, || groups.led_shards());
+        let mut loaded = loaded.lock();
+        let usage = match loaded.take() {
+            Some(usage) => usage,
+            None => {
+                let mut usage = TenantEntries::default();
+                for (key, value) in self.tenant_entries(leadership.shard, tenant)? {
+                    usage.apply(&StoreEntry { key, value: Some(value) });
+                }
+                usage
+            }
+        };
+        Ok(read(loaded.insert(usage)))
+    }
+
+    /// Checks that a user's request may write these entries of a tenant.
+    ///
+    /// # Errors
+    ///
+    /// The outer error: if the stored entries cannot be read.
+    pub fn check_quota(
+        &self,
+        leadership: Leadership,
+        tenant: &TenantId,
+        limits: &Limits,
+        entries: &[StoreEntry],
+    ) -> Result<Result<(), OverQuota>, ClusterError> {
+        let checked = self.with_usage(leadership, tenant, |usage| usage.check(tenant, entries, limits))?;
+        Ok(checked.inspect_err(|error| self.record_over_quota(error)))
+    }
+
+    /// Checks that a tenant is below its limit for a kind of entry, for requests whose entries are written
+    /// later.
+    ///
+    /// # Errors
+    ///
+    /// The outer error: if the stored entries cannot be read.
+    pub fn check_room(
+        &self,
+        leadership: Leadership,
+        tenant: &TenantId,
+        limits: &Limits,
+        kind: EntryKind,
+    ) -> Result<Result<(), OverQuota>, ClusterError> {
+        let checked = self.with_usage(leadership, tenant, |usage| usage.check_room(tenant, kind, limits))?;
+        Ok(checked.inspect_err(|error| self.record_over_quota(error)))
+    }
+
+    fn record_over_quota(&self, error: &OverQuota) {
+        self.record_blocked(error.setting, &format!("changes of tenant {}", error.tenant));
+    }
+
+    /// Counts entries against their tenants' limits, and adds the deletions that make room for them. New
+    /// entries of tenants that are being deleted are dropped.
+    fn account(&self, leadership: Leadership, entries: &mut Vec<StoreEntry>) -> Result<(), ClusterError> {
+        let configs = &self.leader_client()?.placement.load().tenants;
+        entries.retain(|entry| {
+            entry.value.is_none()
+                || !quota::tenant_of(&entry.key).is_some_and(|tenant| configs.is_deleting(&tenant))
+        });
+        let mut by_tenant: BTreeMap<TenantId, Vec<&StoreEntry>> = BTreeMap::new();
+        for entry in entries.iter() {
+            if let Some(tenant) = quota::tenant_of(&entry.key) {
+                by_tenant.entry(tenant).or_default().push(entry);
+            }
+        }
+        let mut deletions = Vec::new();
+        for (tenant, own) in by_tenant {
+            let limits = configs.limits(&tenant);
+            deletions.extend(
+                self.with_usage(leadership, &tenant, |usage| usage.record(own.into_iter(), &limits))?,
+            );
+        }
+        entries.append(&mut deletions);
+        Ok(())
+    }
+
     /// Writes entries atomically. If this fails, the write may still have taken effect, so read the entries
     /// again.
     ///
@@ -96,7 +199,7 @@ impl Cluster {
     pub async fn write_entries(
         &self,
         leadership: Leadership,
-        entries: Vec<StoreEntry>,
+        mut entries: Vec<StoreEntry>,
     ) -> Result<(), ClusterError> {
         let leader_client = self.leader_client()?;
         if leader_client.groups.control().metadata_version().get() < SHARD_STORE_VERSION {
@@ -104,9 +207,13 @@ impl Cluster {
                  (err-saturn-upgrade-incomplete)";
             return Err(ClusterError::Unavailable(text.into()));
         }
+        self.account(leadership, &mut entries)?;
         let command = MetaCommand::Store(StoreCommand { term: leadership.term, entries });
         let proposed = leader_client.groups.propose(leadership.shard.into(), command).await;
-        proposed.map(drop).map_err(|error| ClusterError::Unavailable(error.to_string()))
+        proposed.map(drop).map_err(|error| {
+            self.0.store_usage.forget((leadership.shard, leadership.term));
+            ClusterError::Unavailable(error.to_string())
+        })
     }
 
     /// Sends a service request to the leader of a shard's Raft group. The request may arrive twice.

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
-use saturn_model::ShardId;
+use saturn_model::{ShardId, TenantId};
 use saturn_proto::peer;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
@@ -36,6 +36,10 @@ pub trait Service: Send + Sync + 'static {
 
     /// Called on the leader of a shard after a restore has replaced the shard's entries.
     fn entries_restored(&self, _shard: ShardId) {}
+
+    /// Called on the leaders of all shards while a tenant is deleted. The service stops the tenant's work and
+    /// drops what it holds in memory. The entries in the shard stores are deleted for it.
+    fn tenant_deleted(&self, _tenant: &TenantId) {}
 }
 
 /// A request from a node, possibly this one, to a service on this node.
@@ -142,6 +146,11 @@ impl Services {
     /// Tells all services that a restore has replaced the entries of a shard.
     pub fn entries_restored(&self, shard: ShardId) {
         self.0.by_name.read().values().for_each(|service| service.entries_restored(shard));
+    }
+
+    /// See [`Service::tenant_deleted`].
+    pub(crate) fn tenant_deleted(&self, tenant: &TenantId) {
+        self.0.by_name.read().values().for_each(|service| service.tenant_deleted(tenant));
     }
 
     /// Passes a request to its service. Fails if it is for a shard that this node does not lead.

@@ -3,10 +3,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
-use saturn_model::ShardId;
+use saturn_model::{Limits, ShardId, TenantId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::quota::OverQuota;
 use crate::handle::{Cluster, ClusterError};
 use crate::metadata::raft::StoreEntry;
 use crate::services::entries::Leadership;
@@ -104,6 +105,34 @@ impl ShardStore {
         Ok(self.cluster.confirm_leadership(self.leadership).await?)
     }
 
+    /// The limits of a tenant.
+    ///
+    /// # Errors
+    ///
+    /// If this node has not joined a cluster yet.
+    pub fn limits(&self, tenant: &TenantId) -> Result<Limits, StoreError> {
+        Ok(self.cluster.leader_client()?.placement.load().tenants.limits(tenant))
+    }
+
+    /// Whether a tenant's deletion is in progress. Its new entries are dropped.
+    pub fn is_deleting(&self, tenant: &TenantId) -> bool {
+        self.cluster.is_deleting(tenant)
+    }
+
+    /// See [`Cluster::check_quota`].
+    ///
+    /// # Errors
+    ///
+    /// The outer error: if the stored entries cannot be read.
+    pub fn check_quota(
+        &self,
+        tenant: &TenantId,
+        limits: &Limits,
+        entries: &[StoreEntry],
+    ) -> Result<Result<(), OverQuota>, StoreError> {
+        Ok(self.cluster.check_quota(self.leadership, tenant, limits, entries)?)
+    }
+
     /// Writes entries.
     ///
     /// # Errors
@@ -113,7 +142,7 @@ impl ShardStore {
         let mut batch = Vec::new();
         let mut bytes = 0;
         for entry in entries {
-            bytes += entry.key.len() + entry.value.as_ref().map_or(0, Vec::len);
+            bytes += entry.bytes();
             batch.push(entry);
             if bytes > BATCH_BYTES_MAX {
                 self.write(std::mem::take(&mut batch)).await?;

@@ -25,6 +25,8 @@ use crate::shards::transfer::{DigestScope, PullProgress, Transfers, WindowDigest
 
 /// Interval between checks of the placement.
 const POLL_EVERY: Duration = Duration::from_millis(250);
+/// Interval between checks whether the state of a shard's Raft group has arrived.
+const GROUP_POLL_EVERY: Duration = Duration::from_millis(20);
 /// Time between two searches for shards that moved away.
 const CLEAN_EVERY: Duration = Duration::from_secs(15);
 /// Longest pause before the old copy of a shard is compared again: a comparison reads all of it, on several
@@ -197,6 +199,9 @@ impl Mover {
                     incoming_move.record_fetched();
                 }
                 IncomingMoveStep::Propose(step) => {
+                    if !is_fetching {
+                        self.wait_for_group_state(shard, incoming_move.record()).await?;
+                    }
                     reach("fetch: fetched");
                     if is_fetching {
                         self.copy_from_other_replicas(shard, incoming_move.record(), &fenced_nodes).await;
@@ -215,6 +220,20 @@ impl Mover {
                 }
             }
         }
+    }
+
+    /// Waits until this node has applied the shard's Raft log up to this record, and so has its rules and
+    /// alerts.
+    async fn wait_for_group_state(&self, shard: ShardId, record: &ShardRecord) -> anyhow::Result<()> {
+        let applied = || self.leader_client.groups.shard_meta(shard).and_then(|meta| meta.record);
+        let began = Instant::now();
+        while applied().is_none_or(|applied| applied.epoch < record.epoch) {
+            if began.elapsed() > PAUSE_MAX {
+                bail!("this node has not received the state of the shard's Raft group yet");
+            }
+            tokio::time::sleep(GROUP_POLL_EVERY).await;
+        }
+        Ok(())
     }
 
     /// Copies all of the source's data for the shard.

@@ -25,6 +25,9 @@ impl RaftGroups {
             request.generation[..] == self.me.0.as_bytes()[..],
             "the message is for another data directory of this node"
         );
+        if request.kind() == peer::RaftKind::Chunk {
+            return self.reassembly.add(request).map(|()| Vec::new());
+        }
         let id = GroupId(request.group);
         let may_join = bootstrap_phase == BootstrapPhase::Possible || request.kind() != peer::RaftKind::Vote;
         anyhow::ensure!(may_join || self.group(id).is_some(), "this node is not in the Raft group of {id}");
@@ -32,7 +35,8 @@ impl RaftGroups {
         let group = self
             .group(id)
             .ok_or_else(|| anyhow::anyhow!("this node has just left the Raft group of {id}"))?;
-        let (payload, metadata_version) = (&request.payload, self.control.metadata_version());
+        let (payload, metadata_version) =
+            (&self.reassembly.finish(request)?, self.control.metadata_version());
         Ok(match request.kind() {
             peer::RaftKind::Append => {
                 encode(&group.raft.append_entries(decode(payload)?).await?, metadata_version)
@@ -43,7 +47,7 @@ impl RaftGroups {
                 let snapshot = Snapshot { meta, snapshot: Box::new(bytes) };
                 encode(&group.raft.install_full_snapshot(vote, snapshot).await?, metadata_version)
             }
-            peer::RaftKind::Unspecified => {
+            peer::RaftKind::Unspecified | peer::RaftKind::Chunk => {
                 anyhow::bail!("unknown kind of Raft message; a newer version of saturn may have sent it")
             }
         })

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::error::{
-    Fatal, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
+    Fatal, NetworkError, PayloadTooLarge, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable,
 };
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{AnyError, EmptyNode, OptionalSend, Snapshot, Vote};
+use openraft::{AnyError, EmptyNode, EntryPayload, OptionalSend, Snapshot, Vote};
 use parking_lot::Mutex;
 use saturn_model::{ShardId, format_duration};
 use saturn_proto::peer;
@@ -20,11 +20,12 @@ use saturn_proto::peer::propose_reply::Outcome;
 use saturn_ring::{ClusterId, Liveness, MemberState, NodeId, Placement, ShardRecord};
 use tokio::sync::watch;
 
+use super::chunks::CHUNK_BYTES;
 use super::codec::SnapshotMessage;
 use super::format::{ProtoCodec, decode, encode};
-use super::types::{GroupId, MetaCommand, ProposeError, Types, Voter};
+use super::types::{GroupId, MetaCommand, ProposeError, StoreEntry, Types, Voter};
 use crate::membership::gossip::GossipView;
-use crate::membership::metadata_version::MetadataVersion;
+use crate::membership::metadata_version::{MetadataVersion, TENANT_ISOLATION_VERSION};
 use crate::peers::clients::{Connections, RpcClient};
 use crate::peers::wire;
 
@@ -36,6 +37,8 @@ const PUSH_ALL_TIMEOUT: Duration = Duration::from_secs(30);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(7);
 /// Timeout of a service request.
 const SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Additional timeout of a Raft message for each chunk of its size.
+const STORE_TIME_PER_CHUNK: Duration = Duration::from_millis(500);
 /// Pauses between attempts to reach an unresponsive voter. The last one repeats.
 const BACKOFF_MS: [u64; 4] = [200, 500, 1000, 3000];
 
@@ -109,17 +112,31 @@ impl ControlClient {
             .find(voter)
             .ok_or_else(|| CallError::Absent("gossip has not reported the voter yet".into()))?;
         let mut client = self.client_of(&state).map_err(CallError::Absent)?;
-        let message = peer::RaftRequest {
+        let mut payload = bytes::Bytes::from(encode(request, &self.metadata_version));
+        let is_split = payload.len() > CHUNK_BYTES && self.metadata_version.get() >= TENANT_ISOLATION_VERSION;
+        // The receiver needs time to store a large message.
+        let timeout =
+            timeout + STORE_TIME_PER_CHUNK * u32::try_from(payload.len() / CHUNK_BYTES).unwrap_or(u32::MAX);
+        let mut message = peer::RaftRequest {
             cluster: self.cluster_bytes(),
             group: group.0,
             generation: bytes::Bytes::copy_from_slice(voter.0.as_bytes()),
             kind: kind.into(),
-            payload: encode(request, &self.metadata_version).into(),
+            transfer: if is_split { getrandom::u64().unwrap_or_default().max(1) } else { 0 },
+            ..Default::default()
         };
-        let call = tokio::time::timeout(timeout, client.raft(message)).await;
-        let reply =
-            call.map_err(|_| CallError::Failed(format!("no response within {}", format_duration(timeout))))?;
-        let reply = reply.map_err(|status| CallError::Failed(status.message().to_owned()))?;
+        let mut call = async |message| {
+            let reply = tokio::time::timeout(timeout, client.raft(message)).await;
+            let reply = reply
+                .map_err(|_| CallError::Failed(format!("no response within {}", format_duration(timeout))))?;
+            reply.map_err(|status| CallError::Failed(status.message().to_owned()))
+        };
+        while is_split && payload.len() > CHUNK_BYTES {
+            let (kind, payload) = (peer::RaftKind::Chunk.into(), payload.split_to(CHUNK_BYTES));
+            call(peer::RaftRequest { kind, payload, ..message.clone() }).await?;
+            message.offset += CHUNK_BYTES as u64;
+        }
+        let reply = call(peer::RaftRequest { payload, ..message }).await?;
         decode(&reply.into_inner().payload).map_err(|e| CallError::Failed(e.to_string()))
     }
 
@@ -265,6 +282,17 @@ impl RaftNetwork<Types> for VoterClient {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Voter>, RPCError<Voter, EmptyNode, RaftError<Voter>>> {
+        // openraft gives each call a second, however large its entries are.
+        let sizes = rpc.entries.iter().scan(0, |total, entry| {
+            if let EntryPayload::Normal(MetaCommand::Store(command)) = &entry.payload {
+                *total += command.entries.iter().map(StoreEntry::bytes).sum::<usize>();
+            }
+            Some(*total)
+        });
+        let fitting = sizes.take_while(|total| *total <= CHUNK_BYTES).count().max(1);
+        if fitting < rpc.entries.len() {
+            return Err(RPCError::PayloadTooLarge(PayloadTooLarge::new_entries_hint(fitting as u64)));
+        }
         let to = (self.group, self.target);
         let reply = self.control.raft(to, peer::RaftKind::Append, &rpc, option.hard_ttl()).await;
         reply.map_err(CallError::into_rpc)

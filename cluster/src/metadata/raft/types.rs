@@ -150,3 +150,10 @@ impl ChangedGroups {
         }
     }
 }
+
+impl StoreEntry {
+    /// The size of the key and the value.
+    pub(crate) fn bytes(&self) -> usize {
+        self.key.len() + self.value.as_ref().map_or(0, Vec::len)
+    }
+}

@@ -256,7 +256,13 @@ fn read(engine: &Engine) -> Vec<String> {
                 columns.labels, columns.timestamps
             ));
         }
-        all.extend(engine.exemplars(SHARD, &selection).iter().map(|exemplars| format!("{exemplars:?}")));
+        all.extend(
+            engine
+                .exemplars(SHARD, &selection)
+                .expect("reads")
+                .iter()
+                .map(|exemplars| format!("{exemplars:?}")),
+        );
         let metadata = engine.metadata(SHARD, &selection.tenant, None, 10).items;
         all.extend(metadata.iter().map(|metadata| format!("{metadata:?}")));
     }

@@ -72,6 +72,7 @@ pub(super) fn key_message(key: &ApiKey) -> KeyMessage {
         former,
         former_until_ms,
         settings: key.settings.clone(),
+        selectors: key.grant.selectors.clone(),
     }
 }
 
@@ -89,7 +90,11 @@ pub(super) fn key(message: KeyMessage) -> Result<ApiKey> {
     let former = Some(&message.former).filter(|former| !former.is_empty());
     let former = former.map(|former| Ok((digest(former)?, message.former_until_ms))).transpose()?;
     Ok(ApiKey {
-        grant: Grant { scopes: message.scopes().filter_map(scope).collect(), tenants },
+        grant: Grant {
+            scopes: message.scopes().filter_map(scope).collect(),
+            tenants,
+            selectors: message.selectors,
+        },
         name: message.name,
         created_ms: message.created_ms,
         expires_ms: message.expires_ms,

@@ -11,9 +11,9 @@ use saturn_proto::meta::{
     cluster_command, shard_command, shard_state,
 };
 use saturn_ring::{
-    ClusterChange, ClusterCommand, ClusterMeta, Epoch, Generation, MemberChange, MemberStatus, NodeId,
-    PlacementMember, RecordChange, RecordStep, SealedWindow, ShardCommand, ShardMeta, ShardRecord,
-    ShuffleShardSize, TenantConfigs, TenantRecord, TenantShardSize, Zone,
+    BlockedQuery, ClusterChange, ClusterCommand, ClusterMeta, Epoch, Generation, MemberChange, MemberStatus,
+    NodeId, PlacementMember, RecordChange, RecordStep, SealedWindow, ShardCommand, ShardMeta, ShardRecord,
+    ShuffleShardSize, TenantConfigs, TenantControl, TenantRecord, TenantShardSize, Zone,
 };
 use uuid::Uuid;
 
@@ -151,11 +151,40 @@ fn cluster_message(command: &ClusterCommand) -> ClusterMessage {
             tenant: tenant.as_ref().map(ToString::to_string).unwrap_or_default(),
             text: text.clone(),
         }),
+        MemberChange::ControlTenant(control) => control_message(control),
         MemberChange::NarrowReads => Change::NarrowReads(true),
         MemberChange::ChangeKey(id, change) => Change::ChangeKey(keys::change_message(id, change)),
         MemberChange::SetReplicationFactor(factor) => Change::Replicate(u32::from(*factor)),
     };
     ClusterMessage { at_ms: command.at_ms, change: Some(change) }
+}
+
+fn control_message(control: &TenantControl) -> cluster_command::Change {
+    use cluster_command::{BlockQuery, Change};
+    let block = |tenant: &Option<TenantId>, rule| BlockQuery {
+        tenant: tenant.as_ref().map(ToString::to_string).unwrap_or_default(),
+        rule: Some(rule),
+    };
+    match control {
+        TenantControl::BlockQuery(tenant, rule) => {
+            Change::BlockQuery(block(tenant, blocked_query_message(rule)))
+        }
+        TenantControl::UnblockQuery(tenant, pattern) => Change::UnblockQuery(block(
+            tenant,
+            meta::BlockedQuery { pattern: pattern.clone(), ..Default::default() },
+        )),
+        TenantControl::BeginDeletion(tenant) => Change::BeginDeletion(tenant.to_string()),
+        TenantControl::FinishDeletion(tenant) => Change::FinishDeletion(tenant.to_string()),
+    }
+}
+
+fn blocked_query_message(rule: &BlockedQuery) -> meta::BlockedQuery {
+    let BlockedQuery { pattern, is_regex, reason } = rule.clone();
+    meta::BlockedQuery { pattern, is_regex, reason }
+}
+
+fn blocked_query(meta::BlockedQuery { pattern, is_regex, reason }: meta::BlockedQuery) -> BlockedQuery {
+    BlockedQuery { pattern, is_regex, reason }
 }
 
 fn cluster_command(message: ClusterMessage) -> Result<ClusterCommand> {
@@ -187,6 +216,20 @@ fn cluster_command(message: ClusterMessage) -> Result<ClusterCommand> {
         }
         Some(Change::UseSpreads(version)) => MemberChange::ApplyShardSizes(version),
         Some(Change::SetIngest(set)) => MemberChange::SetIngest(optional_tenant(&set.tenant)?, set.text),
+        Some(Change::BlockQuery(block)) => MemberChange::ControlTenant(TenantControl::BlockQuery(
+            optional_tenant(&block.tenant)?,
+            blocked_query(block.rule.unwrap_or_default()),
+        )),
+        Some(Change::UnblockQuery(block)) => MemberChange::ControlTenant(TenantControl::UnblockQuery(
+            optional_tenant(&block.tenant)?,
+            block.rule.unwrap_or_default().pattern,
+        )),
+        Some(Change::BeginDeletion(name)) => {
+            MemberChange::ControlTenant(TenantControl::BeginDeletion(TenantId::new(&name).map_err(invalid)?))
+        }
+        Some(Change::FinishDeletion(name)) => {
+            MemberChange::ControlTenant(TenantControl::FinishDeletion(TenantId::new(&name).map_err(invalid)?))
+        }
         Some(Change::NarrowReads(_)) => MemberChange::NarrowReads,
         Some(Change::ChangeKey(message)) => {
             let (id, change) = keys::change(message)?;
@@ -303,6 +346,7 @@ fn tenants_message(tenants: &TenantConfigs) -> meta::Tenants {
         settings: record.settings.clone().into_iter().collect(),
         spread: record.shard_size.as_ref().map(spread),
         ingest: record.ingest.clone(),
+        blocked_queries: record.blocked_queries.iter().map(blocked_query_message).collect(),
     };
     meta::Tenants {
         unnamed: tenants.default_tenant.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -328,6 +372,7 @@ fn tenants(message: meta::Tenants) -> Result<TenantConfigs> {
             settings: record.settings.into_iter().collect(),
             shard_size: spread,
             ingest: record.ingest,
+            blocked_queries: record.blocked_queries.into_iter().map(blocked_query).collect(),
         })
     };
     let own = |(name, own): (String, meta::TenantRecord)| {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use saturn_model::{MatchOp, Matcher, Selection, TenantId, TimestampMs};
 use saturn_ring::{
-    AccessScope, ApiKey, ClusterChange, ClusterCommand, ClusterMeta, Epoch, Generation, Grant, KeyChange,
-    MemberChange, MemberStatus, NodeId, PlacementMember, RecordChange, RecordStep, SealedWindow,
-    ShardCommand, ShardMeta, ShardRecord, ShuffleShardSize, TenantChanges, TenantConfigs, TenantRecord,
-    TenantShardSize, Zone,
+    AccessScope, ApiKey, BlockedQuery, ClusterChange, ClusterCommand, ClusterMeta, Epoch, Generation, Grant,
+    KeyChange, MemberChange, MemberStatus, NodeId, PlacementMember, RecordChange, RecordStep, SealedWindow,
+    ShardCommand, ShardMeta, ShardRecord, ShuffleShardSize, TenantChanges, TenantConfigs, TenantControl,
+    TenantRecord, TenantShardSize, Zone,
 };
 use uuid::Uuid;
 
@@ -20,7 +20,7 @@ use crate::membership::metadata_version::MetadataVersion;
 
 /// The golden file of each metadata version, which every later release must read. Each line has a name and
 /// the encoded bytes.
-const GOLDEN: [&str; 7] = [
+const GOLDEN: [&str; 9] = [
     "testdata/metadata/level-0.txt",
     "testdata/metadata/level-1.txt",
     "testdata/metadata/level-2.txt",
@@ -28,6 +28,8 @@ const GOLDEN: [&str; 7] = [
     "testdata/metadata/level-4.txt",
     "testdata/metadata/level-5.txt",
     "testdata/metadata/level-6.txt",
+    "testdata/metadata/level-7.txt",
+    "testdata/metadata/level-8.txt",
 ];
 
 fn node(name: &str) -> NodeId {
@@ -108,7 +110,11 @@ fn key() -> ApiKey {
     let tenants = ["a", "Team.B"].map(|name| TenantId::new(name).expect("valid"));
     ApiKey {
         name: "Prometheus of team B".into(),
-        grant: Grant { scopes: AccessScope::ALL.into(), tenants: Some(tenants.into()) },
+        grant: Grant {
+            scopes: AccessScope::ALL.into(),
+            tenants: Some(tenants.into()),
+            selectors: Vec::new(),
+        },
         created_ms: 5,
         expires_ms: Some(0),
         digest: [1; 32],
@@ -142,6 +148,26 @@ fn commands_about_replication() -> Vec<MetaCommand> {
         MetaCommand::Cluster(ClusterCommand { at_ms: 9, change: MemberChange::SetReplicationFactor(3) }),
         MetaCommand::Shard(ShardCommand::Step { at_ms: 9, epoch: Epoch(4), step: resize }),
     ]
+}
+
+fn blocked_query() -> BlockedQuery {
+    BlockedQuery { pattern: "a.*".into(), is_regex: true, reason: "b".into() }
+}
+
+/// The commands that versions 7 and 8 added.
+fn later_commands(version: u32) -> Vec<MetaCommand> {
+    let tenant = TenantId::new("demo").expect("valid");
+    let restricted = ApiKey { grant: Grant { selectors: vec!["{a='b'}".into()], ..key().grant }, ..key() };
+    let changes = [
+        (7, MemberChange::SetIngest(Some(tenant.clone()), "a: b".into())),
+        (8, MemberChange::ChangeKey("k7".into(), KeyChange::Create(restricted))),
+        (8, MemberChange::ControlTenant(TenantControl::BlockQuery(None, blocked_query()))),
+        (8, MemberChange::ControlTenant(TenantControl::UnblockQuery(Some(tenant.clone()), "a.*".into()))),
+        (8, MemberChange::ControlTenant(TenantControl::BeginDeletion(tenant.clone()))),
+        (8, MemberChange::ControlTenant(TenantControl::FinishDeletion(tenant))),
+    ];
+    let known = changes.into_iter().filter(|(since, _)| *since <= version);
+    known.map(|(_, change)| MetaCommand::Cluster(ClusterCommand { at_ms: 9, change })).collect()
 }
 
 fn store_entries() -> Vec<StoreEntry> {
@@ -200,7 +226,14 @@ fn states(version: u32) -> [StoredState; 3] {
         is_paused: true,
         history: VecDeque::from([change]),
         metadata_version: version,
-        tenants: if version < 2 { Arc::default() } else { Arc::new(tenants()) },
+        tenants: match version {
+            0..2 => Arc::default(),
+            2..8 => Arc::new(tenants()),
+            _ => Arc::new(TenantConfigs {
+                default: TenantRecord { blocked_queries: vec![blocked_query()], ..tenants().default },
+                ..tenants()
+            }),
+        },
         keys: match version {
             0..3 => Arc::default(),
             3..6 => Arc::new([("k7".into(), key())].into()),
@@ -262,7 +295,7 @@ fn golden_output(version: u32) -> String {
     let set_key = MetaCommand::Cluster(ClusterCommand { at_ms: 9, change: set_key });
     let set_key = (version >= 6).then_some(set_key);
     let later = about_tenants.into_iter().chain(about_keys).chain(about_replication).chain(about_rows);
-    let later = later.chain(set_key);
+    let later = later.chain(set_key).chain(later_commands(version));
     for command in commands().into_iter().chain(later) {
         written.add("command", &command);
         written.add("entry", &Entry::<Types> { log_id: at(1, 2), payload: EntryPayload::Normal(command) });
