@@ -12,6 +12,7 @@ mod failure_limiter;
 mod jwt;
 pub(crate) mod layers;
 mod oidc;
+pub(crate) mod origin;
 pub(crate) mod permission;
 mod roles;
 mod session;

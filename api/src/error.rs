@@ -6,7 +6,8 @@ use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use saturn_cluster::{CallError, ClusterError, NotReady, Rejection};
-use saturn_model::{OutOfMemory, OverBudget};
+use saturn_model::work::OverWork;
+use saturn_model::{OutOfMemory, OverBudget, shorten_message};
 use saturn_replication::ReadError;
 
 use super::response::{Warnings, json_response};
@@ -33,7 +34,7 @@ pub fn jittered_retry_after() -> u64 {
 
 impl ApiError {
     fn new(status: StatusCode, error_type: &'static str, message: impl Into<String>) -> Self {
-        Self { status, error_type, message: message.into(), wait_seconds: None }
+        Self { status, error_type, message: shorten_message(message.into()), wait_seconds: None }
     }
 
     /// 400: the request is invalid.
@@ -145,6 +146,7 @@ impl From<CallError> for ApiError {
             CallError::NotReady(_) | CallError::LeaderUnavailable { .. } => {
                 Self::unavailable(error.to_string())
             }
+            CallError::OverWork(error) => error.into(),
             CallError::InvalidResponse(_) => Self::internal(error.to_string()),
         }
     }
@@ -155,7 +157,19 @@ impl From<Rejection> for ApiError {
         match StatusCode::from_u16(status) {
             Ok(StatusCode::NOT_FOUND) => Self::not_found(message),
             Ok(StatusCode::CONFLICT) => Self::conflict(message),
+            Ok(StatusCode::UNPROCESSABLE_ENTITY) => Self::execution(message),
+            Ok(StatusCode::SERVICE_UNAVAILABLE) => Self::unavailable(message),
             _ => Self::bad_data(message),
+        }
+    }
+}
+
+impl From<OverWork> for ApiError {
+    fn from(error: OverWork) -> Self {
+        if error.setting().is_some() {
+            Self::execution(error.to_string())
+        } else {
+            Self::unavailable(error.to_string())
         }
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! The next permit goes to the tenant with the fewest running requests, and among those to the one that was
 //! served least recently. When the queue is full, the tenant with the most queued requests loses its newest
-//! one.
+//! one. Spare permits are for tenants that have no running request, so that the slow requests of one tenant
+//! cannot make another wait.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ pub struct FairQueue(Arc<Inner>);
 pub struct QueueLimits {
     /// Maximum number of running requests.
     pub running_max: usize,
+    /// Number of further requests that may run, one each of tenants that have no other running request.
+    pub spare: usize,
     /// Maximum number of queued requests.
     pub queue_max: usize,
 }
@@ -32,6 +35,7 @@ struct Inner {
 
 struct State {
     running_max: usize,
+    spare: usize,
     queue_max: usize,
     running: usize,
     /// Usage of the tenants that received a permit since the queue was last empty.
@@ -122,9 +126,10 @@ impl State {
 
 impl FairQueue {
     /// Creates a queue. `gauge` counts the running requests.
-    pub fn new(QueueLimits { running_max, queue_max }: QueueLimits, gauge: Gauge) -> Self {
+    pub fn new(QueueLimits { running_max, spare, queue_max }: QueueLimits, gauge: Gauge) -> Self {
         let state = State {
             running_max,
+            spare,
             queue_max,
             running: 0,
             usage: HashMap::new(),
@@ -196,14 +201,17 @@ impl FairQueue {
         loop {
             let mut state = self.0.state.lock();
             state.was_empty |= state.waiting.is_empty();
-            if state.running >= state.running_max || state.waiting.is_empty() {
+            if state.running >= state.running_max + state.spare || state.waiting.is_empty() {
                 return;
             }
             // Remove cancelled and timed-out requests.
             state.waiting.retain(|waiting| !waiting.grant.is_closed());
             let all = state.waiting.iter().map(|waiting| &waiting.requester).enumerate();
             let usages = all.map(|(at, requester)| (at, requester, state.usage_of(&requester.tenant)));
-            let eligible = usages.filter(|(_, requester, usage)| usage.running < requester.running_max);
+            let is_full = state.running >= state.running_max;
+            let eligible = usages.filter(|(_, requester, usage)| {
+                usage.running < if is_full { 1 } else { requester.running_max }
+            });
             let next = eligible.min_by_key(|(at, requester, usage)| (!requester.is_critical, *usage, *at));
             let Some((at, ..)) = next else { return };
             let Waiter { requester: Requester { tenant, .. }, grant } = state.waiting.remove(at);
@@ -243,7 +251,7 @@ mod tests {
     use super::*;
 
     fn queue(running: usize, queue: usize) -> FairQueue {
-        FairQueue::new(QueueLimits { running_max: running, queue_max: queue }, Gauge::default())
+        FairQueue::new(QueueLimits { running_max: running, spare: 0, queue_max: queue }, Gauge::default())
     }
 
     fn requester(tenant: &str) -> Requester {

@@ -1,16 +1,24 @@
-//! The parameters `extra_label` and `extra_filters[]`, with which a proxy restricts a client to some series.
+//! Restricts requests to some series: by the credential, by a header (`label_policy.rs`), and by the
+//! parameters `extra_label` and `extra_filters[]`, which a proxy may set.
 //!
 //! An endpoint either applies them or rejects the request. Rejecting is the default: see [`Filtering`].
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use saturn_formats::decoders::isolation::{self, EXTRA_FILTERS, EXTRA_LABEL, IsolationError};
+use saturn_formats::decoders::isolation::{
+    self, EXTRA_FILTERS, EXTRA_LABEL, IsolationError, LABEL_POLICY_HEADER,
+};
 use saturn_model::{MatchOp, Matcher};
 use saturn_promql::parse_label_filter;
+use saturn_ring::AccessScope;
 
 use super::error::ApiError;
+use crate::auth::caller::Caller;
+use crate::auth::permission::Permission;
+use crate::auth::tenant::ResolvedTenants;
 use crate::label_filters::LabelFilters;
+use crate::label_policy;
 
 /// Whether a group of endpoints applies or rejects label filters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,11 +32,24 @@ pub enum Filtering {
 impl Filtering {
     /// Middleware that rejects the isolation parameters and headers that the routes cannot apply.
     pub(crate) async fn enforce(
-        State(filtering): State<Self>,
+        State((filtering, permission)): State<(Self, Permission)>,
         mut request: Request,
         next: Next,
     ) -> Result<Response, ApiError> {
-        isolation::check_headers(|name| request.headers().contains_key(name))?;
+        let is_read = permission == Permission::Tenant(AccessScope::Read);
+        let applies_policy = is_read && filtering == Self::Applied;
+        isolation::check_headers(|name| {
+            !(applies_policy && name == LABEL_POLICY_HEADER) && request.headers().contains_key(name)
+        })?;
+        if let Some(filters) = is_read.then(|| access_filters(&request)).transpose()?.flatten() {
+            if !applies_policy {
+                return Err(ApiError::forbidden(
+                    "permission denied: these credentials are restricted to some series, which this endpoint \
+                     cannot apply (err-saturn-permission-denied)",
+                ));
+            }
+            request.extensions_mut().insert(filters);
+        }
         if filtering == Self::Rejected {
             let query = request.uri().query().unwrap_or_default();
             isolation::reject_filters(form_urlencoded::parse(query.as_bytes()).map(|(name, _)| name))?;
@@ -36,6 +57,21 @@ impl Filtering {
         }
         Ok(next.run(request).await)
     }
+}
+
+/// The filters that the credential and the header impose on a read, if there are any.
+fn access_filters(request: &Request) -> Result<Option<LabelFilters>, ApiError> {
+    let extensions = request.extensions();
+    let (caller, tenants): (&Caller, &ResolvedTenants) =
+        extensions.get().zip(extensions.get()).expect("the tenants are resolved first");
+    if !caller.has_selectors() && !request.headers().contains_key(LABEL_POLICY_HEADER) {
+        return Ok(None);
+    }
+    let tenants: Vec<_> = tenants.get()?.iter().map(|tenant| &tenant.id).collect();
+    let mut policies = label_policy::of_header(request.headers(), &tenants)?;
+    let lists = |tenant| (tenant, [caller.selectors(tenant), policies.remove(tenant).unwrap_or_default()]);
+    let filters = label_policy::filters(&tenants.into_iter().map(lists).collect::<Vec<_>>())?;
+    Ok(Some(filters).filter(|filters| !filters.is_unrestricted()))
 }
 
 impl From<IsolationError> for ApiError {

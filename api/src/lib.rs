@@ -1,8 +1,9 @@
 //! The HTTP layer that all endpoints share. It has no endpoints of its own, except for signing in.
 //!
 //! A request passes [`HttpListener`] (connections, TLS and timeouts), and then the layers of the [`Pipeline`]
-//! (tracing, authentication, tenant resolution, audit log and rate limits). Its handler reads [`Params`], and
-//! responds with [`success`] or an [`ApiError`]. [`FairQueue`] shares a node's capacity among tenants.
+//! (tracing, authentication, tenants, work budget, audit log, rate limits). Its handler reads [`Params`], and
+//! responds with [`success`] or an [`ApiError`]. [`FairQueue`] shares a node's capacity among tenants,
+//! and [`WorkPool`] runs their CPU-heavy work.
 
 mod auth;
 mod body;
@@ -11,18 +12,24 @@ mod config_error;
 mod error;
 mod fair_queue;
 mod filters;
+mod form;
+mod json;
 mod label_filters;
+mod label_policy;
 mod limits;
 mod listener;
+mod metering;
 mod params;
 mod pipeline;
 mod response;
 mod sampling;
 mod tls;
+mod work_pool;
 
 pub use auth::audit::AuditLog;
 pub use auth::authenticator::Authenticator;
 pub use auth::caller::Caller;
+pub use auth::origin::SitePolicy;
 pub use auth::permission::Permission;
 pub use auth::signed_token::{sign_token, verify_token};
 pub use auth::tenant::{Tenant, Tenants};
@@ -32,15 +39,19 @@ pub use config_error::ConfigFileError;
 pub use error::{ApiError, jittered_retry_after};
 pub use fair_queue::{FairQueue, Permit, QueueFull, QueueLimits, Requester};
 pub use filters::Filtering;
-pub use label_filters::LabelFilters;
+pub use json::parse_json;
+pub use label_filters::{LabelFilters, TENANT_LABEL};
+pub use label_policy::check_selectors;
 pub use limits::LimitExceeded;
 pub use limits::metrics::TenantUsage;
 pub use limits::service::RateLimitService;
 pub use limits::token_bucket::Resource;
 pub use limits::{Charge, Limiter};
 pub use listener::HttpListener;
-pub use params::{Params, form_routes};
+pub use metering::is_simple;
+pub use params::{Params, UrlParams, form_routes};
 pub use pipeline::{AdminApi, Pipeline, RouteGroup};
 pub use response::{
     CHUNK_BYTES, ListFrame, Warnings, forwarded, success, success_of, success_streamed, to_json,
 };
+pub use work_pool::WorkPool;

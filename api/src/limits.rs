@@ -16,18 +16,21 @@ pub(crate) mod token_bucket;
 use std::collections::HashMap;
 use std::time::Instant;
 
+use axum::http::request::Parts;
+use metrics::TenantMetrics;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
+use saturn_formats::fleet::AGENT_HEADER;
 use saturn_model::{TenantId, format_bytes};
 use saturn_replication::{RejectedNewSeries, Tenant};
+use token_bucket::TokenBucket;
 
 use crate::auth::caller::Caller;
+use crate::client::client_address;
 use crate::error::ApiError;
 use crate::limits::demand::{Demand, DemandTable};
 use crate::limits::metrics::TenantUsage;
 use crate::limits::token_bucket::{Rate, Resource, Subject};
-use metrics::TenantMetrics;
-use token_bucket::TokenBucket;
 
 /// Maximum `Retry-After` of a rejection.
 const WAIT_SECONDS_MAX: f64 = 60.0;
@@ -75,6 +78,8 @@ impl Charge {
 /// The rate limiters and usage counters of all tenants and API keys on this node.
 pub struct Limiter {
     buckets: Mutex<HashMap<(Subject, Resource), TokenBucket>>,
+    /// The number of agents among the buckets, by tenant.
+    agent_counts: Mutex<HashMap<TenantId, u64>>,
     metrics: TenantMetrics,
     demands: DemandTable,
     /// The estimated disk usage of the tenants that have a storage limit.
@@ -85,7 +90,39 @@ impl Limiter {
     /// Creates a limiter, and registers its metrics.
     pub fn new(registry: &mut Registry) -> Self {
         let (metrics, demands) = (TenantMetrics::new(registry), DemandTable::default());
-        Self { buckets: Mutex::default(), metrics, demands, stored: Mutex::default() }
+        Self {
+            buckets: Mutex::default(),
+            agent_counts: Mutex::default(),
+            metrics,
+            demands,
+            stored: Mutex::default(),
+        }
+    }
+
+    /// Adds the agent that sent a write to its charge, if the tenant limits each agent. Clients without an
+    /// agent name count by their address. Clients choose their names, so those beyond `hosts_max` share one
+    /// limit.
+    pub fn add_agent(&self, charge: &mut Charge, tenant: &Tenant, request: &Parts) {
+        let Some(rate) = Rate::of_agent(&tenant.limits) else { return };
+        let name = request
+            .headers
+            .get(AGENT_HEADER)
+            .map(|name| format!("{:.255}", String::from_utf8_lossy(name.as_bytes())));
+        let mut agent = (
+            Subject::Agent(tenant.id.clone(), name.unwrap_or_else(|| client_address(request))),
+            charge.resource,
+        );
+        if !self.buckets.lock().contains_key(&agent) {
+            let mut counts = self.agent_counts.lock();
+            let count = counts.entry(tenant.id.clone()).or_default();
+            if *count < tenant.limits.hosts_max {
+                *count += 1;
+            } else {
+                agent.0 = Subject::Agent(tenant.id.clone(), "(others)".to_owned());
+            }
+        }
+        // The agent is checked first, so that its rejected requests do not count as the tenant's demand.
+        charge.subjects.insert(0, (agent.0, rate));
     }
 
     /// Checks the rate limits of all subjects of a charge.
@@ -101,11 +138,17 @@ impl Limiter {
             let bucket = bucket.or_insert_with(|| TokenBucket::new(*limit_rate, now));
             let Err(wait_seconds) = bucket.admit(*limit_rate, now) else { continue };
             drop(buckets);
-            self.metrics.count_rejected_request(&charge.tenant, charge.resource.limit());
-            let (rate, limit, what) =
-                (limit_rate.per_second, charge.resource.limit(), charge.resource.unit());
+            let limit = if matches!(subject, Subject::Agent(..)) {
+                "agent_write_rate_max"
+            } else {
+                charge.resource.limit()
+            };
+            self.metrics.count_rejected_request(&charge.tenant, limit);
+            let (rate, what) = (limit_rate.per_second, charge.resource.unit());
             let raise = match subject {
-                Subject::Tenant(tenant) => format!("saturnctl tenant set --tenant {tenant} {limit}=..."),
+                Subject::Tenant(tenant) | Subject::Agent(tenant, _) => {
+                    format!("saturnctl tenant set --tenant {tenant} {limit}=...")
+                }
                 Subject::Key(id) => format!("saturnctl key set {id} {limit}=..."),
             };
             let text = format!(
@@ -184,6 +227,13 @@ impl Limiter {
         let now = Instant::now();
         let mut buckets = self.buckets.lock();
         buckets.retain(|_, bucket| !bucket.is_idle(now));
+        let mut agent_counts: HashMap<TenantId, u64> = HashMap::new();
+        for (subject, _) in buckets.keys() {
+            if let Subject::Agent(tenant, _) = subject {
+                *agent_counts.entry(tenant.clone()).or_default() += 1;
+            }
+        }
+        *self.agent_counts.lock() = agent_counts;
         self.metrics.retain(|tenant| {
             [Resource::Samples, Resource::Queries]
                 .iter()

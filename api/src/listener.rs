@@ -251,6 +251,7 @@ impl Connection {
         if is_http2 {
             let mut http = http2::Builder::new(TokioExecutor::new());
             http.timer(TokioTimer::new())
+                .max_header_list_size(BUFFER_BYTES_MAX as u32)
                 .keep_alive_interval(PING_INTERVAL)
                 .keep_alive_timeout(PING_INTERVAL);
             let _ = watcher.watch(http.serve_connection(stream, response)).await;

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, FromRequest, Request};
-use axum::http::header::CONTENT_TYPE;
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::http::request::Parts;
 use saturn_formats::decoders::isolation::reject_filters;
 use saturn_model::{Matcher, TimestampMs};
 use saturn_promql::{parse_duration, parse_selector};
@@ -14,6 +13,7 @@ use tower_http::compression::CompressionLayer;
 
 use super::error::ApiError;
 use super::filters::{self, Filtering};
+use crate::form::{FORM_BYTES_MAX, FormUsed, has_form};
 use crate::label_filters::LabelFilters;
 
 /// The parameters of a request, in their original order.
@@ -21,38 +21,67 @@ pub struct Params {
     pairs: Vec<(String, String)>,
     /// The number of parameters that come from the URL. The others come from the form.
     in_url: usize,
+    /// The filters of the credential, which the parameters can only narrow.
+    access: LabelFilters,
+}
+
+/// The parameters in the URL, for handlers that read the body themselves.
+pub struct UrlParams(pub Params);
+
+impl<S: Send + Sync> FromRequestParts<S> for UrlParams {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        Params::new(parts, b"").map(Self)
+    }
 }
 
 impl<S: Send + Sync> FromRequest<S> for Params {
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
-        let query = request.uri().query().unwrap_or_default();
-        let mut pairs: Vec<(String, String)> =
-            form_urlencoded::parse(query.as_bytes()).into_owned().collect();
-        let (in_url, filtering) = (pairs.len(), request.extensions().get::<Filtering>().copied());
-        let content_type = request.headers().get(CONTENT_TYPE).and_then(|v| v.to_str().ok());
-        if content_type.is_some_and(|t| t.starts_with("application/x-www-form-urlencoded")) {
-            let body = Bytes::from_request(request, state).await;
-            let body =
-                body.map_err(|e| ApiError::bad_data(format!("cannot read the form parameters: {e}")))?;
-            pairs.extend(form_urlencoded::parse(&body).into_owned());
+    async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
+        let (parts, body) = request.into_parts();
+        if !has_form(&parts.headers) {
+            return Self::new(&parts, b"");
         }
-        if filtering == Some(Filtering::Rejected) {
-            reject_filters(pairs.iter().map(|(name, _)| name))?;
+        let form = axum::body::to_bytes(body, FORM_BYTES_MAX).await;
+        let form = form.map_err(|e| ApiError::bad_data(format!("cannot read the form parameters: {e}")))?;
+        if let Some(used) = parts.extensions.get::<FormUsed>() {
+            used.set();
         }
-        Ok(Self { pairs, in_url })
+        Self::new(&parts, &form)
     }
 }
 
 impl FromIterator<(String, String)> for Params {
     fn from_iter<T: IntoIterator<Item = (String, String)>>(pairs: T) -> Self {
         let pairs: Vec<_> = pairs.into_iter().collect();
-        Self { in_url: pairs.len(), pairs }
+        Self { in_url: pairs.len(), pairs, access: LabelFilters::default() }
     }
 }
 
 impl Params {
+    fn new(parts: &Parts, form: &[u8]) -> Result<Self, ApiError> {
+        let query = parts.uri.query().unwrap_or_default().as_bytes();
+        let mut pairs: Vec<(String, String)> = form_urlencoded::parse(query).into_owned().collect();
+        let in_url = pairs.len();
+        pairs.extend(form_urlencoded::parse(form).into_owned().take(PARAMETERS_MAX + 1));
+        if pairs.len() > PARAMETERS_MAX {
+            return Err(ApiError::bad_data(format!(
+                "request exceeds the limit of {PARAMETERS_MAX} parameters"
+            )));
+        }
+        if parts.extensions.get() == Some(&Filtering::Rejected) {
+            reject_filters(pairs.iter().map(|(name, _)| name))?;
+        }
+        Ok(Self { pairs, in_url, access: parts.extensions.get().cloned().unwrap_or_default() })
+    }
+
+    /// Whether the credential or a header restricts the request to some series.
+    pub fn is_restricted(&self) -> bool {
+        !self.access.is_unrestricted()
+    }
+
     /// The first value of `name`, unless it is empty.
     pub fn get(&self, name: &str) -> Option<&str> {
         self.all(name).next().filter(|value| !value.is_empty())
@@ -115,7 +144,7 @@ impl Params {
     /// The label filters. Those in the form can only narrow those in the URL, which a proxy may have set.
     pub fn filters(&self) -> Result<LabelFilters, ApiError> {
         let (in_url, in_form) = self.pairs.split_at(self.in_url);
-        filters::narrow(filters::narrow(LabelFilters::default(), in_url)?, in_form)
+        filters::narrow(filters::narrow(self.access.clone(), in_url)?, in_form)
     }
 
     /// The selectors in `match[]` with the label filters applied, one list of matchers each.
@@ -124,6 +153,7 @@ impl Params {
         for text in self.all("match[]") {
             let selector =
                 parse_selector(text).map_err(|e| ApiError::parameter("match[]", &e.to_string()))?;
+            filters.charge_reads(&selector, 1)?;
             selectors.extend(filters.apply(&selector));
         }
         Ok(selectors)
@@ -166,14 +196,13 @@ fn float_to_ms(seconds: f64) -> Option<i64> {
     (ms.abs() < 9e15).then_some(ms as i64)
 }
 
-/// Maximum size of a form body.
-pub(crate) const FORM_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of parameters of a request.
+const PARAMETERS_MAX: usize = 10_000;
 
-/// Limits the bodies of these routes to the size of a form, and compresses their responses if the client
-/// accepts that.
+/// Compresses the responses of these routes if the client accepts that.
 pub fn form_routes<S: Clone + Send + Sync + 'static>(routes: Router<S>) -> Router<S> {
     let compression = CompressionLayer::new().gzip(true).zstd(true).quality(CompressionLevel::Fastest);
-    routes.layer(DefaultBodyLimit::max(FORM_BYTES_MAX)).layer(compression)
+    routes.layer(compression)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::Uri;
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
@@ -21,9 +21,12 @@ use crate::auth::sign_in;
 use crate::auth::tenant::Tenants;
 use crate::error::ApiError;
 use crate::filters::Filtering;
+use crate::form::FORM_BYTES_MAX;
 use crate::limits::token_bucket::Resource;
 use crate::limits::{Charge, Limiter};
+use crate::metering::Metering;
 use crate::sampling::{self, Sampling};
+use crate::work_pool::WorkPool;
 
 /// The prefixes below which every route of the API also exists.
 const PREFIXES: [&str; 3] = ["/prometheus", "/api/prom", "/t/{tenant}"];
@@ -47,6 +50,9 @@ pub struct RouteGroup {
     is_root_only: bool,
     needs_admin_api: bool,
     is_rate_limited: bool,
+    /// `None` if the handlers read their bodies themselves.
+    body_bytes_max: Option<usize>,
+    is_light: bool,
 }
 
 impl RouteGroup {
@@ -59,7 +65,28 @@ impl RouteGroup {
             is_root_only: false,
             needs_admin_api: false,
             is_rate_limited: false,
+            body_bytes_max: Some(FORM_BYTES_MAX),
+            is_light: !matches!(permission, Permission::Tenant(_)),
         }
+    }
+
+    /// Accepts bodies of up to this size instead of 1 MiB.
+    #[must_use]
+    pub fn body_limit(self, bytes_max: usize) -> Self {
+        Self { body_bytes_max: Some(bytes_max), ..self }
+    }
+
+    /// Gives the handlers their bodies unread, and no work budget. They must bound their own memory and CPU
+    /// time.
+    #[must_use]
+    pub fn unmetered(self) -> Self {
+        Self { body_bytes_max: None, ..self }
+    }
+
+    /// Runs requests with simple parameters on the async threads. The handlers must move other work off them.
+    #[must_use]
+    pub fn light(self) -> Self {
+        Self { is_light: true, ..self }
     }
 
     /// Serves the routes only at the root.
@@ -87,6 +114,8 @@ pub struct Pipeline {
     pub authenticator: Arc<Authenticator>,
     /// Holds the rate limits.
     pub limiter: Arc<Limiter>,
+    /// Runs the handlers.
+    pub pool: WorkPool,
     /// Whether the admin endpoints are enabled.
     pub admin_api: AdminApi,
 }
@@ -120,11 +149,21 @@ impl Pipeline {
         let is_audited = group.permission.is_administration();
         let is_disabled = group.needs_admin_api && self.admin_api == AdminApi::Disabled;
         let limiter = Arc::clone(&self.limiter);
+        let metering = group.body_bytes_max.map(|body_bytes_max| Metering {
+            pool: self.pool.clone(),
+            state: self.authenticator.state.clone(),
+            body_bytes_max,
+            is_of_tenant: matches!(group.permission, Permission::Tenant(_)),
+            is_light: group.is_light,
+        });
+        assert!(!is_audited || metering.is_some(), "the audit log reads bodies, so they need a limit");
         let layers = ServiceBuilder::new()
             .option_layer(is_protected.then(|| from_fn_with_state(guard.clone(), layers::authenticate)))
             .option_layer(is_protected.then(|| from_fn_with_state(guard.clone(), layers::resolve_tenants)))
+            .option_layer(metering.is_some().then(DefaultBodyLimit::disable))
+            .option_layer(metering.map(|metering| from_fn_with_state(metering, Metering::apply)))
             .option_layer(is_audited.then(|| from_fn_with_state(guard.clone(), layers::audit)))
-            .layer(from_fn_with_state(group.filtering, Filtering::enforce))
+            .layer(from_fn_with_state((group.filtering, group.permission), Filtering::enforce))
             .option_layer(is_disabled.then(|| from_fn(admin_api_disabled)))
             .option_layer(group.is_rate_limited.then(|| from_fn_with_state(limiter, limit_queries)));
         group.routes.layer(layers)

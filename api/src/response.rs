@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
+use saturn_model::work;
 use serde::Serialize;
 
 /// The start of a successful response.
@@ -36,6 +37,8 @@ pub struct ListFrame {
 
 /// A successful response whose `data` is JSON already.
 pub fn success(data: &str, extras: &Warnings) -> Response {
+    // The response stays in memory until the client has read it. If this fails, the pipeline replaces it.
+    let _ = work::reserve_bytes(data.len());
     json_response(StatusCode::OK, extras, format!("{BEFORE_DATA}{data}{}", after_data(extras)).into())
 }
 

@@ -15,6 +15,7 @@ use super::basic_auth::name_and_password;
 use super::caller::{Authentication, Caller, default_grant};
 use super::failure_limiter::FailureLimiter;
 use super::jwt::TokenError;
+use super::origin::{ForeignSite, SitePolicy};
 use super::roles::Principal;
 use super::session::SessionUser;
 use super::signed_token;
@@ -33,6 +34,7 @@ pub struct Authenticator {
     /// Whether requests without credentials are allowed if the web configuration has no users.
     pub(crate) allows_anonymous: bool,
     pub(crate) web: WebConfig,
+    pub(crate) sites: SitePolicy,
     pub(crate) audit: AuditLog,
     /// When each API key was last used here (Unix milliseconds).
     key_uses: Mutex<BTreeMap<String, i64>>,
@@ -76,7 +78,7 @@ impl Authenticator {
         state: NodeState,
         has_secret: bool,
         allows_anonymous: bool,
-        web: WebConfig,
+        (web, sites): (WebConfig, SitePolicy),
         audit: AuditLog,
     ) -> Self {
         let (key_uses, failures) = (Mutex::default(), FailureLimiter::default());
@@ -87,6 +89,7 @@ impl Authenticator {
             has_secret,
             allows_anonymous,
             web,
+            sites,
             audit,
             key_uses,
             failures,
@@ -108,6 +111,27 @@ impl Authenticator {
 
     /// Identifies the caller of a request.
     pub(crate) async fn authenticate(&self, parts: &Parts) -> Result<Identity, ApiError> {
+        let identity = self.identify(parts).await?;
+        // Without a cluster secret, anybody can act as the operator.
+        let is_anonymous = match identity.0.authentication {
+            Authentication::None => true,
+            Authentication::Secret => !self.has_secret,
+            Authentication::Credential => false,
+        };
+        if is_anonymous {
+            self.sites.check_host(parts).map_err(|error| self.reject_site(&error))?;
+        }
+        Ok(identity)
+    }
+
+    /// Records a request from another site for `saturnctl doctor`, and returns its error.
+    pub(crate) fn reject_site(&self, error: &ForeignSite) -> ApiError {
+        let (setting, subject) = error.setting();
+        self.state.record_blocked(setting, &subject);
+        ApiError::forbidden(error.to_string())
+    }
+
+    async fn identify(&self, parts: &Parts) -> Result<Identity, ApiError> {
         let web = self.web.current();
         let is_open = web.is_open(self.allows_anonymous);
         let foreign = key_of_other_clients(parts).map(|key| format!("Bearer {key}"));
@@ -126,7 +150,7 @@ impl Authenticator {
         if let Some(identity) = self.check_key(&credential)? {
             return Ok(identity);
         }
-        if let Some(caller) = check_token(&web, &credential)? {
+        if let Some(caller) = check_token(&web, &credential).await? {
             return Ok((caller, None));
         }
         let (from, name) = (client_address(parts), credential.name());
@@ -179,7 +203,7 @@ impl Authenticator {
         {
             return Ok(Caller::authenticated(
                 format!("person {}", person.name),
-                web.roles.grants(person.principals()),
+                web.roles.grants(person.principals(&web.roles)),
             ));
         }
         let names = certificate_names(parts);
@@ -258,11 +282,11 @@ fn is_local_web_ui(from: &str, headers: &HeaderMap) -> bool {
 }
 
 /// Authenticates a token of an external issuer.
-fn check_token(web: &ActiveWebConfig, credential: &Credential) -> Result<Option<Caller>, ApiError> {
+async fn check_token(web: &ActiveWebConfig, credential: &Credential) -> Result<Option<Caller>, ApiError> {
     let Credential::Token(token) = credential else { return Ok(None) };
     let mut unknown = None;
     for issuer in &web.issuers {
-        match issuer.subject(token) {
+        match issuer.subject(token).await {
             Ok(subject) => {
                 let grants = web.roles.grants(subject.names.iter().cloned());
                 return Ok(Some(Caller::authenticated(format!("subject {}", subject.name), grants)));

@@ -74,9 +74,30 @@ impl Caller {
         self.key().is_some_and(|(_, settings)| settings.get(CRITICAL).is_some_and(|value| *value != 0))
     }
 
-    /// The union of the caller's grants that include a scope.
-    fn grant_for(&self, scope: AccessScope) -> Option<Grant> {
-        let mut grants = self.grants.iter().filter(|grant| grant.scopes.contains(&scope));
+    /// Whether any of the caller's grants is restricted to some series.
+    pub(crate) fn has_selectors(&self) -> bool {
+        self.grants.iter().any(|grant| !grant.selectors.is_empty())
+    }
+
+    /// The selectors of the series that the caller may read in a tenant. Empty if it may read all series.
+    pub(crate) fn selectors(&self, tenant: &TenantId) -> Vec<String> {
+        let grants = || {
+            self.grants
+                .iter()
+                .filter(|grant| grant.scopes.contains(&AccessScope::Read) && grant.covers(tenant))
+        };
+        if grants().any(|grant| grant.selectors.is_empty()) {
+            return Vec::new();
+        }
+        grants().flat_map(|grant| &grant.selectors).collect::<BTreeSet<_>>().into_iter().cloned().collect()
+    }
+
+    /// The union of the tenants for which the caller has a scope. With `is_whole`, only grants that are not
+    /// restricted to some series count.
+    fn grant_for(&self, scope: AccessScope, is_whole: bool) -> Option<Grant> {
+        let counts =
+            |grant: &&Grant| grant.scopes.contains(&scope) && (!is_whole || grant.selectors.is_empty());
+        let mut grants = self.grants.iter().filter(counts);
         let mut all = grants.next()?.clone();
         for grant in grants {
             all.tenants = all.tenants.zip(grant.tenants.as_ref()).map(|(mut all, more)| {
@@ -89,7 +110,7 @@ impl Caller {
 
     /// The caller's scopes, each with its tenants. `None` means all tenants.
     pub(crate) fn scopes(&self) -> BTreeMap<&'static str, Option<BTreeSet<TenantId>>> {
-        let of = |scope: AccessScope| Some((scope.name(), self.grant_for(scope)?.tenants));
+        let of = |scope: AccessScope| Some((scope.name(), self.grant_for(scope, false)?.tenants));
         AccessScope::ALL.into_iter().filter_map(of).collect()
     }
 
@@ -97,12 +118,15 @@ impl Caller {
     pub fn check(&self, permission: Permission) -> Result<Grant, ApiError> {
         let Some(scope) = permission.scope() else { return Ok(Grant::everything()) };
         let is_for_all = !matches!(permission, Permission::Tenant(_));
-        let grant = self.grant_for(scope).filter(|grant| !is_for_all || grant.covers_all());
+        let grant = self.grant_for(scope, is_for_all).filter(|grant| !is_for_all || grant.covers_all());
         // Without this rule, a web page on the same host could change the cluster on behalf of its visitor.
         let is_enough = permission != Permission::Operate || self.authentication != Authentication::None;
         grant.filter(|_| is_enough).ok_or_else(|| {
             let needs = match permission {
                 Permission::Public | Permission::Tenant(_) => format!("the scope {}", scope.name()),
+                Permission::Cluster(_) if self.has_selectors() => {
+                    format!("the scope {} for all tenants, without selectors", scope.name())
+                }
                 Permission::Cluster(_) => format!("the scope {} for all tenants", scope.name()),
                 Permission::Operate => {
                     "the cluster secret (saturnctl --secret-file), or the scope admin for all tenants"

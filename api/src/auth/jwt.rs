@@ -1,6 +1,6 @@
 //! JSON Web Tokens of external issuers. The public keys come from a file, or from the issuer's key set URL.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,8 +17,10 @@ use serde_json::{Map, Value};
 use super::roles::Principal;
 use crate::config_error::SettingError;
 
-/// How often published keys are fetched. An issuer must publish a new key this long before it uses it.
+/// How often published keys are fetched.
 const FETCH_INTERVAL: Duration = Duration::from_secs(60);
+/// A token with an unknown key id causes a fetch, at most this often.
+const REFETCH_INTERVAL: Duration = Duration::from_secs(2);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// Size of the cache of verified tokens.
@@ -52,8 +54,9 @@ pub(crate) fn default_claim() -> String {
 pub(crate) struct Endpoints {
     issuer: String,
     jwks_uri: String,
-    pub(crate) authorization_endpoint: String,
-    pub(crate) token_endpoint: String,
+    /// Issuers that sign nobody in, such as GitHub Actions and Kubernetes, lack these endpoints.
+    pub(crate) authorization_endpoint: Option<String>,
+    pub(crate) token_endpoint: Option<String>,
     pub(crate) userinfo_endpoint: Option<String>,
 }
 
@@ -71,6 +74,8 @@ struct IssuerState {
     endpoints: Option<Endpoints>,
     fetched: Option<Instant>,
     last_error: String,
+    /// Key ids that the last fetch was made for, and did not find.
+    missing_keys: HashSet<String>,
     /// The subjects of verified tokens, by token.
     subjects: HashMap<String, Arc<TokenSubject>>,
 }
@@ -88,6 +93,8 @@ pub(crate) struct TokenSubject {
 pub(crate) struct Issuer {
     settings: IssuerSettings,
     state: Mutex<IssuerState>,
+    /// The time of the last fetch for an unknown key id. It is locked during that fetch.
+    refetched: tokio::sync::Mutex<Option<Instant>>,
 }
 
 /// The claims of a valid token.
@@ -99,9 +106,25 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
+    /// A claim by its name, or by a path such as `realm_access.roles`. Names may contain dots themselves.
+    pub(crate) fn get(&self, path: &str) -> Option<&Value> {
+        fn find<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
+            let nested =
+                |(dot, _): (usize, &str)| find(claims.get(&path[..dot])?.as_object()?, &path[dot + 1..]);
+            claims.get(path).or_else(|| path.match_indices('.').find_map(nested))
+        }
+        find(&self.others, path)
+    }
+
+    /// Whether the provider has replaced a claim with a link, as Entra ID does for more than 200 groups.
+    pub(crate) fn is_omitted(&self, claim: &str) -> bool {
+        self.get(claim).is_none()
+            && self.others.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
+    }
+
     /// The values of a claim that is a string or a list of strings.
     pub(crate) fn strings(&self, claim: &str) -> Vec<String> {
-        match self.others.get(claim) {
+        match self.get(claim) {
             Some(Value::String(one)) => vec![one.clone()],
             Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
             _ => Vec::new(),
@@ -145,6 +168,13 @@ pub(crate) enum ProviderError {
     InvalidToken(#[from] TokenError),
     #[error("token from the provider belongs to a different sign-in attempt")]
     WrongNonce,
+    #[error("the provider's discovery document has no {0}, which signing in needs")]
+    NoEndpoint(&'static str),
+    #[error(
+        "the provider omitted the claim {0:?}, because the user is in too many groups: configure it to send only \
+         the groups that are assigned to this application"
+    )]
+    TooManyGroups(String),
 }
 
 impl From<reqwest::Error> for ProviderError {
@@ -163,16 +193,56 @@ impl Issuer {
             return Err(SettingError::TwoKeySources(settings.issuer));
         }
         let keys = keys.map(|keys| parse_keys(keys).map(Arc::from)).transpose()?;
-        Ok(Self { settings, state: Mutex::new(IssuerState { keys, ..IssuerState::default() }) })
+        Ok(Self {
+            settings,
+            refetched: tokio::sync::Mutex::default(),
+            state: Mutex::new(IssuerState { keys, ..IssuerState::default() }),
+        })
     }
 
     pub(crate) fn endpoints(&self) -> Option<Endpoints> {
         self.state.lock().endpoints.clone()
     }
 
+    /// Fetches the keys if they lack this id, because some issuers sign with a new key as soon as they
+    /// publish it. Fails temporarily if it is too early for another fetch, so that clients retry instead of
+    /// dropping samples.
+    async fn look_for_key(&self, id: &str) -> Result<(), TokenError> {
+        let is_settled = || {
+            let state = self.state.lock();
+            let is_meant = |key: &TokenKey| key.id.as_deref().is_none_or(|own| own == id);
+            state.missing_keys.contains(id) || state.keys.iter().any(|keys| keys.iter().any(is_meant))
+        };
+        if self.settings.keys_file.is_some() || is_settled() {
+            return Ok(());
+        }
+        let mut refetched = self.refetched.lock().await;
+        if is_settled() {
+            return Ok(());
+        }
+        if refetched.is_none_or(|last| last.elapsed() >= REFETCH_INTERVAL) {
+            let is_fetched = self.fetch_keys().await;
+            *refetched = Some(Instant::now());
+            if is_fetched {
+                self.state.lock().missing_keys.insert(id.to_owned());
+                return Ok(());
+            }
+        }
+        Err(TokenError::KeysUnknown(self.settings.issuer.clone()))
+    }
+
     /// Returns the claims of a token if this issuer signed it for the configured audience.
-    pub(crate) fn verify(&self, token: &str) -> Result<Claims, TokenError> {
+    pub(crate) async fn verify(&self, token: &str) -> Result<Claims, TokenError> {
         let id = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Invalid)?.kid;
+        let claimed = jsonwebtoken::dangerous::insecure_decode::<Map<String, Value>>(token);
+        if !claimed.is_ok_and(|claimed| {
+            claimed.claims.get("iss").is_some_and(|issuer| *issuer == *self.settings.issuer)
+        }) {
+            return Err(TokenError::Invalid);
+        }
+        if let Some(id) = &id {
+            self.look_for_key(id).await?;
+        }
         let keys = self.state.lock().keys.clone();
         let keys = keys.ok_or_else(|| TokenError::KeysUnknown(self.settings.issuer.clone()))?;
         // A token without a key id is accepted only if there is a single key.
@@ -191,13 +261,13 @@ impl Issuer {
 
     /// Returns the subject of a valid token. The result is cached, because checking a signature takes more
     /// CPU time than a small write.
-    pub(crate) fn subject(&self, token: &str) -> Result<Arc<TokenSubject>, TokenError> {
+    pub(crate) async fn subject(&self, token: &str) -> Result<Arc<TokenSubject>, TokenError> {
         let now = jsonwebtoken::get_current_timestamp();
         let cached = self.state.lock().subjects.get(token).cloned();
         if let Some(subject) = cached.filter(|subject| now < subject.expires) {
             return Ok(subject);
         }
-        let claims = self.verify(token)?;
+        let claims = self.verify(token).await?;
         let groups = claims.strings(&self.settings.groups_claim).into_iter().map(Principal::Group);
         let names = groups.chain([Principal::Subject(claims.sub.clone())]).collect();
         let expires = claims.others.get("exp").and_then(Value::as_u64).unwrap_or_default();
@@ -216,15 +286,20 @@ impl Issuer {
             let state = self.state.lock();
             state.fetched.is_none_or(|fetched| fetched.elapsed() >= FETCH_INTERVAL)
         };
-        if self.settings.keys_file.is_some() || !is_due {
-            return;
+        if self.settings.keys_file.is_none() && is_due {
+            self.fetch_keys().await;
         }
+    }
+
+    /// Fetches the keys, and returns whether that succeeded.
+    async fn fetch_keys(&self) -> bool {
         let fetched = self.fetch().await;
         let mut state = self.state.lock();
         match fetched {
             Ok((keys, endpoints)) => {
                 let (keys, fetched) = (Some(keys.into()), Some(Instant::now()));
                 *state = IssuerState { keys, endpoints, fetched, ..IssuerState::default() };
+                true
             }
             Err(error) => {
                 let error = error.to_string();
@@ -237,6 +312,7 @@ impl Issuer {
                     );
                 }
                 state.last_error = error;
+                false
             }
         }
     }
@@ -252,10 +328,7 @@ impl Issuer {
                 if endpoints.issuer != *issuer {
                     return Err(ProviderError::WrongIssuer(endpoints.issuer));
                 }
-                for url in [&endpoints.jwks_uri, &endpoints.authorization_endpoint, &endpoints.token_endpoint]
-                {
-                    check_url(url)?;
-                }
+                check_url(&endpoints.jwks_uri)?;
                 (endpoints.jwks_uri.clone(), Some(endpoints))
             }
         };
@@ -368,8 +441,8 @@ mod tests {
         })
     }
 
-    #[test]
-    fn a_key_of_each_kind_is_read_from_a_file() {
+    #[tokio::test]
+    async fn a_key_of_each_kind_is_read_from_a_file() {
         type Read = fn(&[u8]) -> jsonwebtoken::errors::Result<EncodingKey>;
         let kinds: [(_, _, Read); 3] = [
             (&rcgen::PKCS_ED25519, Algorithm::EdDSA, EncodingKey::from_ed_pem),
@@ -380,28 +453,27 @@ mod tests {
             let pair = rcgen::KeyPair::generate_for(kind).expect("a key");
             let key = read(pair.serialize_pem().as_bytes()).expect("the same");
             let token = encode(&Header::new(algorithm), &claims(), &key).expect("signs");
-            assert!(issuer(&pair.public_key_pem()).verify(&token).is_ok(), "{algorithm:?}");
+            assert!(issuer(&pair.public_key_pem()).verify(&token).await.is_ok(), "{algorithm:?}");
         }
         let other =
             rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).expect("a key").public_key_pem();
         assert!(parse_keys(other.as_bytes()).is_err(), "no token could match this key");
     }
 
-    #[test]
-    fn a_token_names_its_subject() {
+    #[tokio::test]
+    async fn a_token_names_its_subject() {
         let (key, public) = key();
         let (issuer, header) = (issuer(&public), Header::new(Algorithm::EdDSA));
         let token = encode(&header, &claims(), &key).expect("signs");
-        let [first, again] =
-            [(); 2].map(|()| issuer.subject(&token).unwrap_or_else(|error| panic!("{error}")));
+        let (first, again) = (issuer.subject(&token).await.unwrap(), issuer.subject(&token).await.unwrap());
         assert_eq!(first.names, [Principal::Group("sre".into()), Principal::Subject("ann".into())]);
         assert!(Arc::ptr_eq(&first, &again), "its signature is checked once");
-        assert!(issuer.subject(&token[..token.len() - 4]).is_err());
+        assert!(issuer.subject(&token[..token.len() - 4]).await.is_err());
     }
 
     /// Each case changes one property of a valid token.
-    #[test]
-    fn invalid_tokens_are_rejected() {
+    #[tokio::test]
+    async fn invalid_tokens_are_rejected() {
         let ((key, public), (foreign, _)) = (key(), key());
         let (issuer, now) = (issuer(&public), get_current_timestamp());
         let signed = |claims: &Value, key: &EncodingKey| {
@@ -422,20 +494,20 @@ mod tests {
                 Value::Null => drop(claims.as_object_mut().expect("an object").remove(claim)),
                 value => claims[claim] = value,
             }
-            assert!(issuer.verify(&signed(&claims, &key)).is_err(), "{claims}");
+            assert!(issuer.verify(&signed(&claims, &key)).await.is_err(), "{claims}");
         }
-        assert!(issuer.verify(&signed(&claims(), &foreign)).is_err());
+        assert!(issuer.verify(&signed(&claims(), &foreign)).await.is_err());
         // Algorithm confusion: the public key as an HMAC secret.
         let secret = EncodingKey::from_secret(public.as_bytes()).expect("a key");
         let tricked = encode(&Header::new(Algorithm::HS256), &claims(), &secret).expect("signs");
-        assert!(issuer.verify(&tricked).is_err());
+        assert!(issuer.verify(&tricked).await.is_err());
         let good = signed(&claims(), &key);
         let (_, rest) = good.split_once('.').expect("three parts");
         let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", rest.split_once('.').expect("three parts").0);
         for token in [unsigned.as_str(), "", "a.b.c", &good[..good.len() - 4]] {
-            assert!(issuer.verify(token).is_err(), "{token}");
+            assert!(issuer.verify(token).await.is_err(), "{token}");
         }
-        assert!(issuer.verify(&good).is_ok());
+        assert!(issuer.verify(&good).await.is_ok());
     }
 
     #[test]
@@ -451,5 +523,44 @@ mod tests {
         ] {
             assert!(check_url(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn claims_are_found_by_name_or_by_path() {
+        let claims = json!({"sub": "a", "exp": 1, "realm_access": {"roles": ["sre"]}, "https://example.com/groups": "dev"});
+        let claims: Claims = serde_json::from_value(claims).unwrap();
+        assert_eq!(claims.strings("realm_access.roles"), ["sre"]);
+        assert_eq!(claims.strings("https://example.com/groups"), ["dev"]);
+        assert!(claims.strings("realm_access.other").is_empty());
+    }
+
+    #[tokio::test]
+    async fn issuer_without_sign_in_endpoints_can_change_its_key() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (url, keys) =
+            (format!("http://{}", listener.local_addr().unwrap()), Arc::new(Mutex::new(Value::Null)));
+        let (discovery, published) =
+            (json!({"issuer": url, "jwks_uri": format!("{url}/keys")}), Arc::clone(&keys));
+        let routes = axum::Router::new()
+            .route("/.well-known/openid-configuration", axum::routing::get(discovery.to_string()))
+            .route("/keys", axum::routing::get(async move || published.lock().to_string()));
+        tokio::spawn(async move { axum::serve(listener, routes).await });
+        let rotate = |id: &str| {
+            let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+            let x = base64::Engine::encode(&base64::prelude::BASE64_URL_SAFE_NO_PAD, pair.public_key_raw());
+            *keys.lock() = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": id, "x": x}]});
+            let (mut header, mut claims) = (Header::new(Algorithm::EdDSA), claims());
+            (header.kid, claims["iss"]) = (Some(id.to_owned()), json!(url));
+            encode(&header, &claims, &EncodingKey::from_ed_pem(pair.serialize_pem().as_bytes()).unwrap())
+                .unwrap()
+        };
+        let settings = serde_json::from_value(json!({"issuer": url, "audience": "saturn"})).unwrap();
+        let (issuer, first) = (Issuer::new(settings, None).unwrap(), rotate("first"));
+        issuer.refresh().await;
+        assert!(issuer.verify(&first).await.is_ok());
+        assert!(issuer.verify(&rotate("second")).await.is_ok());
+        // It is too early for another fetch, so the client must be told to retry.
+        *issuer.refetched.lock().await = Instant::now().checked_add(Duration::from_secs(60));
+        assert!(matches!(issuer.verify(&rotate("third")).await, Err(TokenError::KeysUnknown(_))));
     }
 }

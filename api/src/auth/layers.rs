@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
+use axum::http::header::WWW_AUTHENTICATE;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use saturn_model::shorten_message;
 use saturn_proto::audit::AuditEntry;
 use saturn_ring::{AccessScope, Grant};
 
@@ -18,7 +18,7 @@ use crate::auth::permission::Permission;
 use crate::auth::{sign_in, tenant};
 use crate::client::client_address;
 use crate::error::ApiError;
-use crate::params::FORM_BYTES_MAX;
+use crate::form::FormUsed;
 
 /// The state of these layers for one group of routes.
 #[derive(Clone)]
@@ -72,30 +72,31 @@ pub(crate) async fn audit(State(guard): State<Guard>, request: Request, next: Ne
     if request.method().is_safe() {
         return next.run(request).await;
     }
-    let (parts, body) = request.into_parts();
-    let form = match axum::body::to_bytes(body, FORM_BYTES_MAX).await {
+    let (mut parts, body) = request.into_parts();
+    // The metering layer has read the body already, within its limit.
+    let form = match axum::body::to_bytes(body, usize::MAX).await {
         Ok(form) => form,
         Err(error) => {
             return ApiError::bad_data(format!("cannot read the parameters: {error}")).into_response();
         }
     };
-    let query = parts.uri.query().unwrap_or_default().as_bytes();
-    // Other bodies can contain secrets. Rule files have a version history that names their authors.
-    let content_type = parts.headers.get(CONTENT_TYPE).map(HeaderValue::as_bytes);
-    let is_form = content_type.is_some_and(|name| name.starts_with(b"application/x-www-form-urlencoded"));
-    let in_body = form_urlencoded::parse(if is_form { &form } else { b"" });
-    let parameters = form_urlencoded::parse(query).chain(in_body);
-    let with: Vec<String> = parameters.map(|(name, value)| format!("{name}={value}")).collect();
+    let (uri, form_used) = (parts.uri.clone(), FormUsed::default());
+    parts.extensions.insert(form_used.clone());
     let tenants = parts.extensions.get().filter(|_| matches!(guard.permission, Permission::Tenant(_)));
     let mut entry = AuditEntry {
         who: parts.extensions.get().map(|caller: &Caller| caller.name.clone()).unwrap_or_default(),
         from: client_address(&parts),
         what: format!("{} {}", parts.method, parts.uri.path()),
         tenant: tenants.map(tenant::ResolvedTenants::names).unwrap_or_default(),
-        with: with.join(" "),
         ..AuditEntry::default()
     };
-    let response = next.run(Request::from_parts(parts, Body::from(form))).await;
+    let response = next.run(Request::from_parts(parts, Body::from(form.clone()))).await;
+    // Documents have a version history that names their authors.
+    let in_body = form_urlencoded::parse(if form_used.get() { &form } else { b"" });
+    let parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).chain(in_body);
+    entry.with = shorten_message(
+        parameters.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" "),
+    );
     entry.status = response.status().as_u16();
     guard.authenticator.audit.record(entry).await;
     response
@@ -106,8 +107,9 @@ impl Guard {
         let (caller, user_tenant) = self.authenticator.authenticate(parts).await?;
         let grant = caller.check(self.permission);
         let grant = grant.inspect_err(|error| self.authenticator.record_denial(&caller, parts, error))?;
+        let checked = self.authenticator.sites.check_origin(parts, self.permission);
+        checked.map_err(|error| self.authenticator.reject_site(&error))?;
         if self.permission.is_administration() {
-            reject_cross_site(&parts.method, &parts.headers)?;
             let is_revocable = caller.authentication == Authentication::Credential;
             if is_revocable && self.authenticator.state.cluster()?.is_cut_off() {
                 return Err(ApiError::unavailable(
@@ -133,13 +135,4 @@ impl Guard {
         }
         response
     }
-}
-
-/// Rejects cross-site requests that change something (CSRF): browsers add credentials to them automatically.
-fn reject_cross_site(method: &Method, headers: &HeaderMap) -> Result<(), ApiError> {
-    let site = headers.get("sec-fetch-site").map(|site| site.as_bytes());
-    if method.is_safe() || matches!(site, None | Some(b"same-origin" | b"none")) {
-        return Ok(());
-    }
-    Err(ApiError::forbidden("cross-site request rejected"))
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use oauth2::basic::{
     BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
 };
-use oauth2::url::{ParseError, Url};
+use oauth2::url::Url;
 use oauth2::{
     AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken, EndpointNotSet, EndpointSet,
     ExtraTokenFields, HttpRequest, HttpResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
@@ -100,15 +100,23 @@ impl OidcProvider {
         self.issuer.endpoints().ok_or(ProviderError::NotDiscovered)
     }
 
-    fn client(&self, endpoints: &Endpoints) -> Result<Client, ParseError> {
+    fn client(&self, endpoints: &Endpoints) -> Result<Client, ProviderError> {
+        let checked = |url: &Option<String>, name| {
+            let url = url.clone().ok_or(ProviderError::NoEndpoint(name))?;
+            check_url(&url)?;
+            Ok::<_, ProviderError>(url)
+        };
         let callback = format!("{}/-/sign-in/callback", self.settings.url.trim_end_matches('/'));
         let mut client = oauth2::Client::new(ClientId::new(self.settings.client_id.clone()));
         if let Some(secret) = &self.secret {
             client = client.set_client_secret(ClientSecret::new(secret.clone()));
         }
         Ok(client
-            .set_auth_uri(AuthUrl::new(endpoints.authorization_endpoint.clone())?)
-            .set_token_uri(TokenUrl::new(endpoints.token_endpoint.clone())?)
+            .set_auth_uri(AuthUrl::new(checked(
+                &endpoints.authorization_endpoint,
+                "authorization_endpoint",
+            )?)?)
+            .set_token_uri(TokenUrl::new(checked(&endpoints.token_endpoint, "token_endpoint")?)?)
             .set_redirect_uri(RedirectUrl::new(callback)?))
     }
 
@@ -127,11 +135,13 @@ impl OidcProvider {
         Ok((url, SignInAttempt { state: state.into_secret(), nonce, verifier: verifier.into_secret() }))
     }
 
-    /// Completes a sign-in with the authorization code from the callback.
+    /// Completes a sign-in with the authorization code from the callback. `has_role` says whether a subject
+    /// has a role without its groups.
     pub(crate) async fn finish(
         &self,
         attempt: SignInAttempt,
         code: String,
+        has_role: impl Fn(&str) -> bool,
     ) -> Result<SessionUser, ProviderError> {
         let endpoints = self.endpoints()?;
         let http = jwt::client()?;
@@ -141,23 +151,26 @@ impl OidcProvider {
         let request = request.set_pkce_verifier(PkceCodeVerifier::new(attempt.verifier));
         let response = request.request_async(&send).await;
         let response = response.map_err(|error| ProviderError::NoToken(error.into()))?;
-        let mut claims = self.issuer.verify(&response.extra_fields().id_token)?;
+        let mut claims = self.issuer.verify(&response.extra_fields().id_token).await?;
         if claims.strings("nonce") != [attempt.nonce] {
             return Err(ProviderError::WrongNonce);
         }
         let groups = &self.settings.groups_claim;
         // Some providers leave the groups out of the token.
-        if let Some(url) = endpoints.userinfo_endpoint.filter(|_| !claims.others.contains_key(groups)) {
+        if let Some(url) = endpoints.userinfo_endpoint.filter(|_| claims.get(groups).is_none()) {
             let more: Claims =
                 jwt::fetch(http.get(url).bearer_auth(response.access_token().secret())).await?;
             if more.sub == claims.sub {
                 claims.others.extend(more.others);
             }
         }
+        if claims.is_omitted(groups) && !has_role(&claims.sub) {
+            return Err(ProviderError::TooManyGroups(groups.clone()));
+        }
         let readable =
             ["email", "preferred_username", "name"].iter().find_map(|claim| claims.strings(claim).pop());
         let name = readable.unwrap_or_else(|| claims.sub.clone());
-        Ok(SessionUser { name, groups: claims.strings(groups), sub: claims.sub })
+        Ok(SessionUser { name, groups: claims.strings(groups), sub: claims.sub, digests: String::new() })
     }
 }
 

@@ -7,6 +7,7 @@ use saturn_ring::{AccessScope, Grant};
 use serde::Deserialize;
 
 use crate::config_error::SettingError;
+use crate::label_policy::check_selectors;
 
 /// An entry of the section `roles`.
 #[derive(Debug, Deserialize, PartialEq)]
@@ -17,6 +18,9 @@ pub(crate) struct RoleSettings {
     tenants: Vec<String>,
     #[serde(default)]
     all_tenants: bool,
+    /// Restricts a reader to the series that match one of these.
+    #[serde(default)]
+    selectors: Vec<String>,
     /// The members of the role.
     #[serde(default)]
     users: Vec<String>,
@@ -76,7 +80,15 @@ impl Roles {
             if tenants.is_empty() != one.all_tenants {
                 return Err(problem("needs either `tenants: [NAME, ...]` or `all_tenants: true`"));
             }
-            let grant = Grant { scopes: one.role.scopes(), tenants: (!one.all_tenants).then_some(tenants) };
+            if !one.selectors.is_empty() && one.role != Role::Reader {
+                return Err(problem("has selectors, which only the role reader can have"));
+            }
+            check_selectors(&one.selectors).map_err(|reason| problem(&format!("is invalid: {reason}")))?;
+            let grant = Grant {
+                scopes: one.role.scopes(),
+                tenants: (!one.all_tenants).then_some(tenants),
+                selectors: one.selectors.clone(),
+            };
             let names = one.users.iter().cloned().map(Principal::User);
             let names = names.chain(one.groups.iter().cloned().map(Principal::Group));
             let names = names.chain(one.subjects.iter().cloned().map(Principal::Subject));
@@ -94,6 +106,13 @@ impl Roles {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// The groups that have a role.
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
+        self.0
+            .keys()
+            .filter_map(|name| if let Principal::Group(group) = name { Some(group.as_str()) } else { None })
     }
 
     /// The grants of a caller with all these principals.

@@ -1,13 +1,16 @@
 //! Browser sessions, stored in signed cookies.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use axum::http::header::COOKIE;
 use axum::http::{HeaderMap, HeaderValue};
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
-use super::roles::Principal;
+use super::roles::{Principal, Roles};
 use super::signed_token::SigningKeys;
 use crate::auth::signed_token::{sign_token, verify_token};
 
@@ -15,6 +18,11 @@ use crate::auth::signed_token::{sign_token, verify_token};
 pub(crate) const SESSION: Cookie = Cookie { name: "saturn_session", lifetime: Duration::from_secs(8 * 3600) };
 /// The cookie of a sign-in in progress. It lasts long enough to type a password.
 pub(crate) const ATTEMPT: Cookie = Cookie { name: "saturn_sign_in", lifetime: Duration::from_secs(600) };
+
+/// Browsers drop a cookie above 4,096 bytes. The groups may take this much before the cookie is encoded.
+const GROUPS_BYTES_MAX: usize = 2400;
+const DIGEST_BYTES: usize = 8;
+const NAME_BYTES_MAX: usize = 100;
 
 /// The name and lifetime of a cookie.
 pub(crate) struct Cookie {
@@ -29,6 +37,13 @@ pub(crate) struct SessionUser {
     /// The display name.
     pub(crate) name: String,
     pub(crate) groups: Vec<String>,
+    /// Replaces `groups` if their names do not fit into a cookie: their digests, concatenated, in Base64.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) digests: String,
+}
+
+fn digest(group: &str) -> [u8; DIGEST_BYTES] {
+    *Sha256::digest(group).first_chunk().expect("a SHA-256 has 32 bytes")
 }
 
 impl SessionUser {
@@ -37,8 +52,31 @@ impl SessionUser {
         SESSION.read(headers, keys)
     }
 
-    pub(crate) fn principals(&self) -> impl Iterator<Item = Principal> {
-        self.groups.iter().cloned().map(Principal::Group).chain([Principal::Subject(self.sub.clone())])
+    /// Makes the user fit into a cookie. If not even the digests of all groups fit, those that have a role
+    /// stay.
+    pub(crate) fn compact(mut self, roles: &Roles) -> Self {
+        self.name.truncate(self.name.floor_char_boundary(NAME_BYTES_MAX));
+        if serde_json::to_vec(&self.groups).is_ok_and(|json| json.len() <= GROUPS_BYTES_MAX) {
+            return self;
+        }
+        let (mut groups, with_role): (_, HashSet<&str>) =
+            (std::mem::take(&mut self.groups), roles.groups().collect());
+        groups.sort_by_key(|group| !with_role.contains(group.as_str()));
+        let fitting = groups.iter().take(GROUPS_BYTES_MAX / 4 * 3 / DIGEST_BYTES);
+        Self {
+            digests: BASE64_STANDARD_NO_PAD
+                .encode(fitting.flat_map(|group| digest(group)).collect::<Vec<u8>>()),
+            ..self
+        }
+    }
+
+    /// The user's subject, and at least those of its groups that have a role.
+    pub(crate) fn principals<'a>(&'a self, roles: &'a Roles) -> impl Iterator<Item = Principal> + 'a {
+        let digests = BASE64_STANDARD_NO_PAD.decode(&self.digests).unwrap_or_default();
+        let is_member =
+            move |group: &&str| !digests.is_empty() && digests.as_chunks().0.contains(&digest(group));
+        let groups = self.groups.iter().map(String::as_str).chain(roles.groups().filter(is_member));
+        groups.map(|group| Principal::Group(group.to_owned())).chain([Principal::Subject(self.sub.clone())])
     }
 }
 
@@ -77,7 +115,12 @@ mod tests {
     #[test]
     fn a_cookie_is_valid_only_for_its_purpose_and_lifetime() {
         let (old, new) = (vec![[1; 32]], vec![[2; 32]]);
-        let user = || SessionUser { sub: "1".into(), name: "ann".into(), groups: vec!["sre".into()] };
+        let user = || SessionUser {
+            sub: "1".into(),
+            name: "ann".into(),
+            groups: vec!["sre".into()],
+            digests: String::new(),
+        };
         // The request headers of a browser that received this cookie.
         let sent = |kept: HeaderValue| {
             let pair = kept.to_str().expect("plain").split(';').next().expect("a pair").to_owned();

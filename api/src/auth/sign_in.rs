@@ -15,6 +15,7 @@ use serde::Deserialize;
 use super::authenticator::Authenticator;
 use super::caller::Caller;
 use super::oidc::{OidcProvider, SignInAttempt};
+use super::roles::Principal;
 use super::session::{ATTEMPT, SESSION, SessionUser};
 use super::web_config::ActiveWebConfig;
 use crate::auth::permission::Permission;
@@ -103,8 +104,9 @@ async fn finish(
     let (Some((attempt, to)), Some(code)) = (begun, params.code) else {
         return Err(denied("sign-in was started in another browser or more than 10 minutes ago".to_owned()));
     };
-    let user = provider.finish(attempt, code).await.map_err(|error| denied(error.to_string()))?;
-    let has_role = !web.roles.grants(user.principals()).is_empty();
+    let has_role = |subject: &str| !web.roles.grants([Principal::Subject(subject.to_owned())]).is_empty();
+    let user = provider.finish(attempt, code, has_role).await.map_err(|error| denied(error.to_string()))?;
+    let has_role = !web.roles.grants(user.principals(&web.roles)).is_empty();
     authenticator.audit.record_in_background(AuditEntry {
         who: format!("person {}", user.name),
         from: client_address(&parts),
@@ -117,7 +119,7 @@ async fn finish(
     }
     let mut response = Redirect::to(&to).into_response();
     let is_secure = provider.is_secure();
-    response.headers_mut().append(SET_COOKIE, SESSION.set(user, &keys, is_secure));
+    response.headers_mut().append(SET_COOKIE, SESSION.set(user.compact(&web.roles), &keys, is_secure));
     response.headers_mut().append(SET_COOKIE, ATTEMPT.clear(is_secure));
     Ok(response)
 }

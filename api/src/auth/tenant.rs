@@ -22,6 +22,8 @@ use crate::error::ApiError;
 const NUMBERED_TENANT_HEADERS: [&str; 2] = ["AccountID", "ProjectID"];
 /// Separates the tenants of a federated query.
 const SEPARATOR: char = '|';
+/// Maximum number of tenants of a request.
+const TENANTS_MAX: usize = 2000;
 
 /// The tenant of a request, with its settings.
 pub struct Tenant(pub Arc<saturn_replication::Tenant>);
@@ -74,8 +76,16 @@ impl Tenants {
 pub(crate) struct ResolvedTenants(Result<Vec<Arc<saturn_replication::Tenant>>, ApiError>);
 
 impl ResolvedTenants {
+    pub(crate) fn get(&self) -> Result<&[Arc<saturn_replication::Tenant>], ApiError> {
+        self.0.as_deref().map_err(Clone::clone)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<saturn_replication::Tenant>> {
+        self.0.iter().flatten()
+    }
+
     pub(crate) fn names(&self) -> String {
-        self.0.iter().flatten().map(|tenant| tenant.id.as_str()).collect::<Vec<_>>().join("|")
+        self.iter().map(|tenant| tenant.id.as_str()).collect::<Vec<_>>().join("|")
     }
 }
 
@@ -98,10 +108,7 @@ impl<S: Sync> FromRequestParts<S> for Tenant {
         let Tenants { all, .. } = Tenants::from_request_parts(parts, state).await?;
         match <[_; 1]>::try_from(all) {
             Ok([tenant]) => Ok(Self(tenant)),
-            Err(_) => Err(ApiError::bad_data(
-                "this endpoint accepts only one tenant: only the query, series and label endpoints accept \
-                 several",
-            )),
+            Err(_) => Err(ApiError::bad_data("this endpoint accepts only one tenant")),
         }
     }
 }
@@ -140,6 +147,9 @@ pub(crate) async fn requested_names(
     };
     let names: Result<BTreeSet<TenantId>, _> = text.split(SEPARATOR).map(TenantId::new).collect();
     let names = names.map_err(|error| ApiError::bad_data(error.to_string()))?;
+    if names.len() > TENANTS_MAX {
+        return Err(ApiError::bad_data(format!("request exceeds the limit of {TENANTS_MAX} tenants")));
+    }
     match names.iter().find(|name| !grant.covers(name)) {
         None => Ok(names),
         Some(other) if names.len() > 1 => Err(ApiError::bad_data(format!(
@@ -226,7 +236,8 @@ mod tests {
             names.iter().map(|name| TenantId::new(name).expect("valid")).collect()
         };
         let ask = async |granted: Option<&[&str]>, header: Option<&str>| {
-            let grant = Grant { scopes: AccessScope::ALL.into(), tenants: granted.map(names) };
+            let grant =
+                Grant { scopes: AccessScope::ALL.into(), tenants: granted.map(names), selectors: Vec::new() };
             let mut request = Request::new(());
             if let Some(header) = header {
                 request.headers_mut().insert("x-scope-orgid", header.parse().expect("text"));

@@ -44,19 +44,21 @@ impl Resource {
     }
 }
 
-/// The tenant or API key that a limit applies to.
+/// The tenant, API key or agent that a limit applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum Subject {
     Tenant(TenantId),
     /// The id of an API key.
     Key(String),
+    /// An agent of a tenant, by its name or address.
+    Agent(TenantId, String),
 }
 
 impl Subject {
     /// The subject's name as a tenant id, for choosing a shard. A key id is a valid tenant id.
     pub(crate) fn as_tenant(&self) -> TenantId {
         match self {
-            Self::Tenant(tenant) => tenant.clone(),
+            Self::Tenant(tenant) | Self::Agent(tenant, _) => tenant.clone(),
             Self::Key(id) => TenantId::new(id).expect("ids of keys are letters and digits"),
         }
     }
@@ -67,6 +69,7 @@ impl fmt::Display for Subject {
         match self {
             Self::Tenant(tenant) => write!(f, "tenant {tenant}"),
             Self::Key(id) => write!(f, "key {id}"),
+            Self::Agent(tenant, name) => write!(f, "agent {name:?} of tenant {tenant}"),
         }
     }
 }
@@ -89,6 +92,12 @@ impl Rate {
             }
         };
         Self { per_second: rate as f64, burst: burst as f64 }
+    }
+
+    /// The write limit of each of a tenant's agents, or `None` if there is none. The burst is one minute.
+    pub(crate) fn of_agent(limits: &Limits) -> Option<Self> {
+        let per_second = Some(limits.agent_write_rate_max).filter(|rate| *rate < u64::MAX)? as f64;
+        Some(Self { per_second, burst: 60.0 * per_second })
     }
 
     /// The limit of an API key, or `None` if it has none of its own.

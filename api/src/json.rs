@@ -1,0 +1,32 @@
+//! Parses JSON bodies into trees within the work budget.
+
+use saturn_model::work;
+use serde_json::Value;
+
+/// Memory of a non-empty object or array, and of each of its members, besides their strings.
+const OBJECT_BYTES: usize = 640;
+const ARRAY_BYTES: usize = 128;
+const MEMBER_BYTES: usize = 128;
+
+/// Parses a JSON document. Its tree can be a hundred times larger than the text, so it is charged first.
+///
+/// # Errors
+///
+/// If the text is not valid JSON, or the work budget is exceeded.
+pub fn parse_json(text: &str) -> Result<Value, serde_json::Error> {
+    let (mut bytes, mut is_in_string, mut is_escaped) = (text.len(), false, false);
+    for byte in text.bytes() {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_in_string = !is_in_string,
+            _ if is_in_string => {}
+            b'{' => bytes += OBJECT_BYTES,
+            b'[' => bytes += ARRAY_BYTES,
+            b',' => bytes += MEMBER_BYTES,
+            _ => {}
+        }
+    }
+    work::charge_bytes(bytes).map_err(serde::de::Error::custom)?;
+    serde_json::from_str(text)
+}
