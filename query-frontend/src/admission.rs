@@ -1,11 +1,13 @@
 //! Query admission: one fair queue limits concurrent reads, and a second one runs queries one at a time after
 //! they ran out of memory.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 use saturn_api::{FairQueue, Permit, QueueFull, QueueLimits, Requester, Tenants};
 use saturn_model::{Limits, MemoryPool, TenantId};
+use saturn_ring::BlockedQuery;
 
 use crate::error::QueryError;
 
@@ -23,6 +25,8 @@ pub struct QueryContext {
     pub is_critical: bool,
     /// The caller's name, for the query log.
     pub caller: String,
+    /// The rules of these tenants that reject queries.
+    pub blocked_queries: Vec<Arc<[BlockedQuery]>>,
 }
 
 impl QueryContext {
@@ -34,14 +38,25 @@ impl QueryContext {
             limits: limits.reduce(|all, limits| all.strictest(&limits)).unwrap_or_default(),
             is_critical: tenants.is_critical(),
             caller: tenants.caller().to_owned(),
+            blocked_queries: tenants.iter().flat_map(blocked_queries).collect(),
         }
     }
 
     /// The context of an anonymous request for one tenant.
     pub fn of_tenant(tenant: &saturn_replication::Tenant) -> Self {
         let (tenants, limits) = (vec![tenant.id.clone()], tenant.limits.clone());
-        Self { tenants, limits, is_critical: false, caller: String::new() }
+        Self {
+            tenants,
+            limits,
+            is_critical: false,
+            caller: String::new(),
+            blocked_queries: Vec::from_iter(blocked_queries(tenant)),
+        }
     }
+}
+
+fn blocked_queries(tenant: &saturn_replication::Tenant) -> Option<Arc<[BlockedQuery]>> {
+    (!tenant.blocked_queries.is_empty()).then(|| Arc::clone(&tenant.blocked_queries))
 }
 
 /// The queues of read requests.
@@ -61,7 +76,7 @@ pub struct QueryPermit {
 impl Admission {
     /// Creates the queues. The gauge `running` counts admitted requests.
     pub(crate) fn new(limits: QueueLimits, running: Gauge, memory: MemoryPool) -> Self {
-        let heavy = FairQueue::new(QueueLimits { running_max: 1, ..limits }, Gauge::default());
+        let heavy = FairQueue::new(QueueLimits { running_max: 1, spare: 0, ..limits }, Gauge::default());
         Self { queue: FairQueue::new(limits, running), heavy, memory }
     }
 
@@ -98,7 +113,7 @@ mod tests {
 
     fn admission(running: usize, queue: usize, memory: &MemoryPool) -> Admission {
         Admission::new(
-            QueueLimits { running_max: running, queue_max: queue },
+            QueueLimits { running_max: running, spare: 0, queue_max: queue },
             Gauge::default(),
             memory.clone(),
         )
@@ -106,7 +121,13 @@ mod tests {
 
     fn context(tenant: &str) -> QueryContext {
         let tenants = vec![TenantId::new(tenant).expect("valid")];
-        QueryContext { tenants, limits: Limits::default(), is_critical: false, caller: String::new() }
+        QueryContext {
+            tenants,
+            limits: Limits::default(),
+            is_critical: false,
+            caller: String::new(),
+            blocked_queries: Vec::new(),
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -13,9 +13,9 @@ pub(crate) mod unsupported;
 use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
-use saturn_api::Limiter;
+use saturn_api::{Limiter, WorkPool};
 use saturn_cluster::{Clock, NodeContext, NodeState};
-use saturn_model::{MemoryPool, TenantId};
+use saturn_model::TenantId;
 
 use crate::fanout::QuorumSource;
 use crate::frontend::{Frontend, FrontendConfig};
@@ -29,8 +29,7 @@ pub type QueryFrontend = Frontend<QuorumSource>;
 pub struct QueryApi {
     pub(crate) state: NodeState,
     pub(crate) clock: Arc<Clock>,
-    /// The memory budget of all requests.
-    pub(crate) memory: MemoryPool,
+    pub(crate) pool: WorkPool,
     pub(crate) limiter: Arc<Limiter>,
     pub(crate) frontend: Arc<QueryFrontend>,
 }
@@ -41,13 +40,14 @@ impl QueryApi {
         node: NodeContext,
         config: FrontendConfig,
         limiter: Arc<Limiter>,
+        pool: WorkPool,
         registry: &mut Registry,
     ) -> Self {
         let NodeContext { state, clock, memory } = node;
         let source =
             Arc::new(QuorumSource { state: state.clone(), queried_metrics: QueriedMetrics::default() });
         let frontend = Arc::new(Frontend::new(source, config, &memory, registry));
-        Self { state, clock, memory, limiter, frontend }
+        Self { state, clock, pool, limiter, frontend }
     }
 
     /// The frontend, for the queries of rules and other services.

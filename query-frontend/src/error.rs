@@ -2,6 +2,7 @@
 
 use saturn_api::ApiError;
 use saturn_model::OutOfMemory;
+use saturn_model::work::OverWork;
 
 /// The reason why a query failed.
 #[derive(Debug, thiserror::Error)]
@@ -17,6 +18,9 @@ pub enum QueryError {
     /// The combination of start, end and step is invalid.
     #[error("{0}")]
     InvalidRange(String),
+    /// An operator has blocked the query for this reason.
+    #[error("query is blocked by an operator: {0} (err-saturn-query-blocked)")]
+    Blocked(String),
     /// The evaluation failed, or a limit stopped it.
     #[error("{0}")]
     Execution(String),
@@ -51,11 +55,23 @@ pub enum QueryError {
     Internal(String),
 }
 
+impl From<OverWork> for QueryError {
+    fn from(error: OverWork) -> Self {
+        if error.setting().is_some() {
+            Self::Execution(error.to_string())
+        } else {
+            Self::Unavailable(error.to_string())
+        }
+    }
+}
+
 impl From<QueryError> for ApiError {
     fn from(error: QueryError) -> Self {
         let message = error.to_string();
         match error {
-            QueryError::Invalid { .. } | QueryError::InvalidRange(_) => Self::bad_data(message),
+            QueryError::Invalid { .. } | QueryError::InvalidRange(_) | QueryError::Blocked(_) => {
+                Self::bad_data(message)
+            }
             QueryError::Execution(_) => Self::execution(message),
             QueryError::Timeout { .. } => Self::timeout(message),
             QueryError::Overloaded { .. } | QueryError::OutOfMemory(_) | QueryError::Unavailable(_) => {

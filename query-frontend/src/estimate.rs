@@ -162,6 +162,7 @@ mod tests {
             Frontend::new(Arc::clone(&source), FrontendConfig::default(), &memory, &mut Registry::default());
         let others = memory.reserve(600_000).expect("fits");
         let context = QueryContext {
+            blocked_queries: Vec::new(),
             tenants: vec![TenantId::new("a").expect("valid")],
             limits: Limits::default(),
             is_critical: false,

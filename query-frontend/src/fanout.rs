@@ -15,12 +15,12 @@
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
+use saturn_cluster::tasks::read_blocking;
 use saturn_cluster::{Cluster, NodeState, NotReady, Replica};
 use saturn_model::{
     Fingerprint, OverBudget, Selection, SelectionEstimate, SeriesColumns, ShardId, TenantId, TimestampMs,
-    UnreadRange,
+    UnreadRange, work,
 };
 use saturn_promql::{PartialAggregate, SelectorAggregate, SeriesAggregator};
 use saturn_replication::{
@@ -49,15 +49,6 @@ pub struct QuorumSource {
 impl From<NotReady> for FetchError {
     fn from(error: NotReady) -> Self {
         Self::Unavailable(error.to_string())
-    }
-}
-
-/// Stops a thread when its result is no longer needed.
-struct StopOnDrop(Arc<AtomicBool>);
-
-impl Drop for StopOnDrop {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
     }
 }
 
@@ -175,8 +166,6 @@ impl QuorumSource {
         let (series_max, freshness) = (*series_max, Freshness { position, age_max });
         let others = serving.coordinator.peer_digests(selection, series_max, shards.clone(), freshness).await;
         let Ok(Some(shards)) = others else { return Ok(None) };
-        let stopped = Arc::new(AtomicBool::new(false));
-        let _stop = StopOnDrop(Arc::clone(&stopped));
         let (selection, members) = (selection.clone(), *members);
         let request =
             SelectRequest { selection, shards: Vec::new(), members_version: members, series_max, only: None };
@@ -192,9 +181,8 @@ impl QuorumSource {
             .map(|size| ShuffleShard::for_tenant(&tenant.id, size, tenant.read_shards.cluster_shards()));
         let tasks = shares.into_iter().map(|shards| {
             let fold = LocalAggregation::new(aggregate.clone(), written.clone());
-            let (replica, request, stopped) =
-                (serving.replica.clone(), Arc::clone(&request), Arc::clone(&stopped));
-            tokio::task::spawn_blocking(move || fold.read(&replica, &request, shards, &stopped))
+            let (replica, request) = (serving.replica.clone(), Arc::clone(&request));
+            read_blocking(move || fold.read(&replica, &request, shards))
         });
         let tasks = futures::future::try_join_all(tasks);
         let folded = tasks.instrument(tracing::info_span!("aggregate locally")).await;
@@ -253,13 +241,7 @@ impl LocalAggregation {
     }
 
     /// Reads and aggregates shards of this node. Returns `None` if they cannot be aggregated this way.
-    fn read(
-        mut self,
-        replica: &Replica,
-        request: &SelectRequest,
-        shards: Vec<PeerDigests>,
-        stopped: &AtomicBool,
-    ) -> Option<Self> {
+    fn read(mut self, replica: &Replica, request: &SelectRequest, shards: Vec<PeerDigests>) -> Option<Self> {
         for mut others in shards {
             let mut proceeds = true;
             let read = replica.read_shard((others.shard, others.epoch), request, |fingerprint, series| {
@@ -267,7 +249,7 @@ impl LocalAggregation {
                 if !self.metrics.contains(metric) {
                     self.metrics.insert(metric.to_owned());
                 }
-                proceeds = self.claim(fingerprint, others.shard) && !stopped.load(Ordering::Relaxed);
+                proceeds = self.claim(fingerprint, others.shard) && !work::is_cancelled();
                 proceeds &= series.omitted.unread.0.is_none();
                 if !others.check_series(series, fingerprint) {
                     self.divergent.push(series.clone());

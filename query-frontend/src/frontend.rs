@@ -8,24 +8,25 @@ use std::future::Future;
 use std::num::NonZero;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use prometheus_client::registry::Registry;
 use saturn_api::{LabelFilters, QueueLimits};
+use saturn_model::work::{self, CancelOnDrop, WorkBudget};
 use saturn_model::{
     GapAggregate, Limit as _, Limits, MemoryPool, MemoryReservation, OutOfMemory, QueryWindows, Resolutions,
     SampleBudget, Selection, SelectionEstimate, SeriesColumns, TenantId, TimestampMs, format_duration,
 };
 use saturn_promql::ast::{Expr, ExprKind};
 use saturn_promql::{
-    Annotations, EvalError, EvalParams, ParseLimits, PartialAggregate, QueryResult, Queryable,
+    Annotations, EvalError, EvalParams, FunctionId, ParseLimits, PartialAggregate, QueryResult, Queryable,
     RenderedAnnotations, SampleStats, SelectorAggregate, SelectorHints, SelectorRequest, SourceError, Value,
     evaluate_on, is_range_independent, parse_with_limits,
 };
 use tracing::{Instrument as _, info_span};
 
 use crate::admission::{Admission, QueryContext, QueryPermit};
+use crate::blocked;
 use crate::error::QueryError;
 use crate::executor::ParallelExecutor;
 use crate::metrics::{Metrics, Outcome};
@@ -132,7 +133,7 @@ pub enum FetchError {
 /// Limits of the frontend as a whole. Tenant limits are in [`Limits`].
 #[derive(Clone, Copy, Debug)]
 pub struct FrontendConfig {
-    /// Maximum number of concurrent queries.
+    /// Maximum number of concurrent queries. As many tenants without a running query may each run one more.
     pub concurrency_max: usize,
     /// Maximum number of queued queries.
     pub queue_max: usize,
@@ -270,15 +271,6 @@ pub struct Frontend<S: SeriesSource> {
     pub(crate) query_log: QueryLog,
 }
 
-/// Stops the evaluation when its result is not needed any more.
-struct CancelOnDrop(Arc<AtomicBool>);
-
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// The fetched data of each request, as the evaluation reads it.
 pub(crate) struct Prefetched {
     /// The memory reservation of the series.
@@ -380,7 +372,11 @@ impl<S: SeriesSource> Frontend<S> {
     /// Creates a frontend. Queries leave a part of `memory` to other requests.
     pub fn new(source: Arc<S>, config: FrontendConfig, memory: &MemoryPool, registry: &mut Registry) -> Self {
         let (memory, metrics) = (memory.low_priority(), Metrics::new(registry));
-        let limits = QueueLimits { running_max: config.concurrency_max, queue_max: config.queue_max };
+        let limits = QueueLimits {
+            running_max: config.concurrency_max,
+            spare: config.concurrency_max,
+            queue_max: config.queue_max,
+        };
         Self {
             source,
             results_cache: ResultsCache::new(config.results_cache_bytes_max),
@@ -421,9 +417,12 @@ impl<S: SeriesSource> Frontend<S> {
         self.metrics.count(match &response {
             Ok(response) if response.missing.is_empty() => Outcome::Complete,
             Ok(_) => Outcome::Incomplete,
-            Err(QueryError::Overloaded { .. } | QueryError::Invalid { .. } | QueryError::InvalidRange(_)) => {
-                Outcome::Rejected
-            }
+            Err(
+                QueryError::Overloaded { .. }
+                | QueryError::Invalid { .. }
+                | QueryError::InvalidRange(_)
+                | QueryError::Blocked(_),
+            ) => Outcome::Rejected,
             Err(_) => Outcome::Failed,
         });
         response
@@ -442,6 +441,7 @@ impl<S: SeriesSource> Frontend<S> {
     async fn admit_and_run(&self, request: QueryRequest) -> Result<QueryResponse, QueryError> {
         let params = params(&request)?;
         let expr = parse(&request)?;
+        blocked::check(&request.context, &request.text, &expr)?;
         let longest = request.context.limits.query_timeout;
         let timeout = request.timeout.map_or(longest, |timeout| timeout.min(longest));
         let begin = tokio::time::Instant::now();
@@ -591,12 +591,21 @@ impl<S: SeriesSource> Frontend<S> {
         params: EvalParams,
         source: Prefetched,
     ) -> Result<QueryResult, QueryError> {
-        let cancelled = Arc::new(AtomicBool::new(false));
-        let _cancel = CancelOnDrop(Arc::clone(&cancelled));
+        let cancel = CancelOnDrop::default();
+        let token = cancel.token();
         let executor = Arc::clone(&self.executor);
         let is_quick = cost_of(&expr, &params, &source) <= COST_QUICK;
-        let evaluation =
-            move || evaluate_on(&*executor, &expr, &params, &source, &|| cancelled.load(Ordering::Relaxed));
+        let budget = WorkBudget::current();
+        let evaluation = move || {
+            let is_cancelled = || token.is_cancelled();
+            work::within(budget, || {
+                let result =
+                    work::temporarily(|| evaluate_on(&*executor, &expr, &params, &source, &is_cancelled));
+                // A result that the budget has cut short must reach neither a rule nor the cache.
+                work::check()?;
+                result
+            })
+        };
         // Waking another thread takes longer than most evaluations.
         let result = if is_quick {
             catch_unwind(AssertUnwindSafe(evaluation)).map_err(|_| "internal error (panic)".to_owned())
@@ -620,9 +629,15 @@ impl<S: SeriesSource> Frontend<S> {
 /// Approximate number of values that an evaluation processes.
 fn cost_of(expr: &Expr, params: &EvalParams, source: &Prefetched) -> u64 {
     fn node_count(expr: &Expr) -> u64 {
-        let own = match expr.kind {
+        let own = match &expr.kind {
             // A subquery has its own steps.
             ExprKind::Subquery(_) => u64::MAX,
+            // These may compile a large regular expression, or create long labels.
+            ExprKind::Call(call)
+                if matches!(call.function.id, FunctionId::LabelReplace | FunctionId::LabelJoin) =>
+            {
+                u64::MAX
+            }
             _ => 1,
         };
         expr.children().into_iter().map(node_count).fold(own, u64::saturating_add)
@@ -646,8 +661,17 @@ pub(crate) fn too_many_samples(error: &impl std::fmt::Display, max: usize) -> Qu
 
 pub(crate) fn parse(request: &QueryRequest) -> Result<Expr, QueryError> {
     let query_bytes_max = request.context.limits.query_bytes_max;
-    parse_with_limits(&request.text, &ParseLimits { query_bytes_max, ..ParseLimits::default() })
-        .map_err(|e| QueryError::Invalid { parameter: "query", reason: e.to_string() })
+    let expr = parse_with_limits(&request.text, &ParseLimits { query_bytes_max, ..ParseLimits::default() });
+    work::check()?;
+    let expr = expr.map_err(|e| QueryError::Invalid { parameter: "query", reason: e.to_string() })?;
+    let tenants = request.context.tenants.len();
+    // The limit on the length of a query bounds its selectors, but not their copies.
+    if tenants > 1 || !request.filters.is_unrestricted() {
+        expr.selectors()
+            .into_iter()
+            .try_for_each(|selector| request.filters.charge_reads(selector, tenants))?;
+    }
+    Ok(expr)
 }
 
 /// Validates the time parameters, with the error messages of Prometheus.
@@ -715,6 +739,7 @@ mod tests {
         let tenants = vec![TenantId::new("a").expect("valid")];
         let request = QueryRequest {
             context: QueryContext {
+                blocked_queries: Vec::new(),
                 tenants,
                 limits: Limits::default(),
                 is_critical: false,

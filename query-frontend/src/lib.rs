@@ -10,6 +10,7 @@
 
 mod admission;
 mod api;
+mod blocked;
 mod error;
 mod estimate;
 mod executor;
@@ -27,6 +28,7 @@ mod tenants;
 
 pub use admission::QueryContext;
 pub use api::{QueryApi, QueryFrontend};
+pub use blocked::blocked_query;
 pub use error::QueryError;
 pub use frontend::{CacheMode, FrontendConfig, QueryRequest, QueryResponse, QueryTime, ReadResolution};
 pub use query_log::QueryLogEntry;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use saturn_model::TenantId;
+use saturn_model::{TenantId, shorten_message};
 use tokio::sync::Notify;
 
 use crate::admission::QueryContext;
@@ -116,7 +116,7 @@ impl RunningQuery {
 
     /// Records the outcome of the query.
     pub(crate) fn end(mut self, samples: u64, error: Option<String>) {
-        self.end = Some((samples, error));
+        self.end = Some((samples, error.map(shorten_message)));
     }
 }
 

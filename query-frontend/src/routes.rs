@@ -1,7 +1,6 @@
 //! The routes of the Prometheus-compatible query API.
 
 use axum::Router;
-use axum::extract::DefaultBodyLimit;
 use axum::routing::{get, post};
 use saturn_api::{Filtering, Permission, RouteGroup, form_routes};
 use saturn_ring::AccessScope;
@@ -20,7 +19,9 @@ impl QueryApi {
         // This report covers a whole tenant, such as its rejected series, which label filters cannot restrict.
         let report = Router::new().route("/api/v1/cardinality/metrics", get(cardinality::metrics));
         vec![
-            RouteGroup::new(read, Filtering::Applied, read_routes().with_state(self.clone())).rate_limited(),
+            RouteGroup::new(read, Filtering::Applied, read_routes().with_state(self.clone()))
+                .rate_limited()
+                .light(),
             RouteGroup::new(read, Filtering::Applied, form_routes(syntax)),
             RouteGroup::new(read, Filtering::Rejected, form_routes(report).with_state(self.clone()))
                 .rate_limited(),
@@ -64,7 +65,6 @@ fn read_routes() -> Router<QueryApi> {
             get(cardinality::label_values).post(cardinality::label_values),
         )
         .route("/federate", get(federate::federate));
-    // Remote read reads its body itself, and has its own compression.
-    let remote_read = post(remote_read::read).layer(DefaultBodyLimit::disable());
-    form_routes(reading).route("/api/v1/read", remote_read)
+    // Remote read has its own compression.
+    form_routes(reading).route("/api/v1/read", post(remote_read::read))
 }

@@ -8,9 +8,10 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CACHE_CONTROL;
 use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _};
-use saturn_api::{ApiError, Params, Tenants, forwarded};
+use saturn_api::{ApiError, Params, Tenants, forwarded, is_simple};
 use saturn_cluster::{PeerQueryHandler, PeerResponse};
 use saturn_formats::decoders::isolation::is_filter;
 use saturn_model::TenantId;
@@ -44,7 +45,7 @@ async fn forward(api: &QueryApi, tenants: &Tenants, params: &Params) -> Option<R
         return None;
     }
     // The other node may run version 0.2.0, which ignores label filters.
-    if params.pairs().any(|(name, _)| is_filter(name)) {
+    if params.is_restricted() || params.pairs().any(|(name, _)| is_filter(name)) {
         return None;
     }
     let serving = api.state.serving().ok()?;
@@ -76,8 +77,10 @@ impl PeerQueryHandler for QueryApi {
 }
 
 /// Computes a partial aggregate for another node. `None` makes that node read the series instead.
-async fn serve_pushdown(api: &QueryApi, pushdown: &[u8]) -> Option<PeerResponse> {
-    let mut pushdown: PushdownRequest = serde_json::from_slice(pushdown).ok()?;
+async fn serve_pushdown(api: &QueryApi, pushdown: Bytes) -> Option<PeerResponse> {
+    // Decoding compiles the tenant's regular expressions.
+    let decoding = tokio::task::spawn_blocking(move || serde_json::from_slice(&pushdown));
+    let mut pushdown: PushdownRequest = decoding.await.ok()?.ok()?;
     pushdown.selection.windows = pushdown.windows;
     let serving = api.state.serving().ok()?;
     let limits = &serving.coordinator.tenant(&pushdown.selection.tenant).limits;
@@ -90,14 +93,18 @@ async fn serve_pushdown(api: &QueryApi, pushdown: &[u8]) -> Option<PeerResponse>
 /// Serves one query of another node. `None` makes that node run the query itself.
 async fn serve_peer(api: &QueryApi, query: peer::QueryRequest) -> Option<PeerResponse> {
     if !query.part.is_empty() {
-        return serve_pushdown(api, &query.part).await;
+        return serve_pushdown(api, query.part).await;
     }
     let names: Result<Vec<TenantId>, _> = query.tenants.iter().map(|name| TenantId::new(name)).collect();
     let coordinator = &api.state.serving().ok()?.coordinator;
     let all = names.ok()?.iter().map(|name| coordinator.tenant(name)).collect();
     let tenants = Tenants::forwarded(all, query.by, query.is_critical);
     let params = query.parameters.into_iter().map(|parameter| (parameter.name, parameter.value));
-    let reply = query::range(api, &tenants, &params.collect()).await;
+    let (params, first): (Params, _) = (params.collect(), tenants.iter().next()?);
+    let (tenant, is_inline) = (first.id.clone(), is_simple(params.pairs().map(|(_, value)| value)));
+    let (budget, own) = (api.pool.budget(&tenant, first.limits.work()), api.clone());
+    let running = budget.scope(async move { query::range(&own, &tenants, &params).await });
+    let reply = if is_inline { running.await } else { api.pool.run(&tenant, running).await };
     if reply.as_ref().is_err_and(ApiError::is_unavailable) {
         return None;
     }

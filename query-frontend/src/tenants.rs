@@ -3,9 +3,9 @@
 
 use saturn_model::{Labels, Matcher, TenantId};
 
-/// The label that names the tenant of a series.
-pub(crate) const TENANT_LABEL: &str = "__tenant_id__";
-/// The name of that label in results if a tenant's own series already have it.
+pub(crate) use saturn_api::TENANT_LABEL;
+
+/// The name of [`TENANT_LABEL`] in results if a tenant's own series already have it.
 pub(crate) const OWN_TENANT_LABEL: &str = "original___tenant_id__";
 
 /// Returns the tenants that the matchers on [`TENANT_LABEL`] select, and the remaining matchers. With a
@@ -21,9 +21,7 @@ pub(crate) fn select_tenants<'a>(
         matchers.iter().partition(|matcher| matcher.name() == TENANT_LABEL);
     let is_chosen = |tenant: &&TenantId| about_tenants.iter().all(|matcher| matcher.matches(tenant.as_str()));
     let own = |matcher: &Matcher| match matcher.name() {
-        OWN_TENANT_LABEL => {
-            Matcher::new(TENANT_LABEL, matcher.op(), matcher.value()).expect("it was valid before")
-        }
+        OWN_TENANT_LABEL => matcher.renamed(TENANT_LABEL),
         _ => matcher.clone(),
     };
     (tenants.iter().filter(is_chosen).collect(), others.into_iter().map(own).collect())

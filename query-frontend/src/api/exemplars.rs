@@ -5,20 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use saturn_api::{ApiError, Params, Tenant, Warnings, success};
+use saturn_api::{ApiError, Params, Tenants, Warnings, success};
 use saturn_cluster::Serving;
-use saturn_model::{Exemplar, Labels, Selection, TimestampMs};
+use saturn_model::{Exemplar, Labels, TimestampMs};
 use saturn_promql::{ParseLimits, parse_with_limits};
 
 use super::QueryApi;
-use super::query::missing;
+use super::query::{missing, select_in_tenants};
 use super::results::{write_exemplar, write_labels};
 use crate::admission::QueryContext;
+use crate::tenants::with_tenant_label;
 
 /// `GET` and `POST /api/v1/query_exemplars`
 pub(crate) async fn query(
     State(api): State<QueryApi>,
-    Tenant(tenant): Tenant,
+    tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
     let start = params.time("start")?.unwrap_or(TimestampMs(i64::MIN));
@@ -26,7 +27,8 @@ pub(crate) async fn query(
     if end < start {
         return Err(ApiError::bad_data("end timestamp must not be before start timestamp"));
     }
-    let limits = ParseLimits { query_bytes_max: tenant.limits.query_bytes_max, ..ParseLimits::default() };
+    let context = QueryContext::of_request(&tenants);
+    let limits = ParseLimits { query_bytes_max: context.limits.query_bytes_max, ..ParseLimits::default() };
     let expr = parse_with_limits(params.get("query").unwrap_or_default(), &limits);
     // Here, Prometheus does not name the parameter.
     let expr = expr.map_err(|e| ApiError::bad_data(e.to_string()))?;
@@ -36,18 +38,26 @@ pub(crate) async fn query(
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let Serving { coordinator, .. } = &*api.state.serving()?;
-    let (_permit, budget) =
-        (api.frontend.admit(&QueryContext::of_tenant(&tenant)).await?, api.frontend.budget(&tenant.limits));
+    let (_permit, budget) = (api.frontend.admit(&context).await?, api.frontend.budget(&context.limits));
     let mut found: BTreeMap<Labels, BTreeSet<Exemplar>> = BTreeMap::new();
     let mut incomplete = BTreeSet::new();
+    selectors.iter().try_for_each(|selector| filters.charge_reads(selector, 1))?;
     let selectors: Vec<_> = selectors.into_iter().flat_map(|selector| filters.apply(selector)).collect();
-    for matchers in selectors {
-        let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
+    for selection in select_in_tenants(&tenants, &selectors, (start, end))? {
         let response = coordinator.exemplars(&selection, &budget).await;
         let response = response.map_err(ApiError::from)?;
-        incomplete.extend(missing(&params, &response.completeness, tenant.read_shards.len())?);
+        incomplete.extend(missing(
+            &params,
+            &response.completeness,
+            tenants.get(&selection.tenant).read_shards.len(),
+        )?);
         for series in response.value {
-            found.entry(series.labels).or_default().extend(series.exemplars);
+            let labels = if tenants.is_federated() {
+                with_tenant_label(&series.labels, &selection.tenant)
+            } else {
+                series.labels
+            };
+            found.entry(labels).or_default().extend(series.exemplars);
         }
     }
     let missing = incomplete.into_iter().collect();

@@ -7,7 +7,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use saturn_api::{ApiError, Params, Tenant};
 use saturn_cluster::Serving;
-use saturn_model::{Labels, METRIC_NAME, Selection, TimestampMs, is_stale_nan};
+use saturn_model::{Labels, METRIC_NAME, Selection, TimestampMs, is_stale_nan, work};
 use saturn_replication::Freshness;
 
 use super::QueryApi;
@@ -53,7 +53,9 @@ pub(crate) async fn federate(
         }
     }
     let content_type = "text/plain; version=0.0.4; charset=utf-8; escaping=values";
-    Ok(([(CONTENT_TYPE, content_type)], exposition(&newest)).into_response())
+    let text = exposition(&newest);
+    work::reserve_bytes(text.len())?;
+    Ok(([(CONTENT_TYPE, content_type)], text).into_response())
 }
 
 fn exposition(newest: &BTreeMap<(String, Labels), (i64, f64)>) -> String {

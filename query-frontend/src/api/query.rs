@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use axum::extract::{RawPathParams, State};
 use axum::response::Response;
-use saturn_api::{ApiError, ListFrame, Params, Tenants, Warnings, success_of, success_streamed};
+use saturn_api::{
+    ApiError, LabelFilters, ListFrame, Params, Tenants, Warnings, success_of, success_streamed,
+};
 use saturn_cluster::{Cluster, Serving};
-use saturn_model::{Labels, LimitedList, SampleBudget, Selection, TenantId, TimestampMs};
+use saturn_model::{Labels, LimitedList, Matcher, SampleBudget, Selection, TenantId, TimestampMs};
 use saturn_promql::{SampleStats, Value};
 use saturn_proto::report::{QueryPlanReport, ReadReport};
 use saturn_replication::{Completeness, ListBounds, ReadError, ReadResult};
@@ -214,10 +216,21 @@ pub(crate) fn selections(
             WithoutMatch::Reject => return Err(ApiError::bad_data("no match[] parameter provided")),
         }
     }
+    select_in_tenants(tenants, &selectors, (start, end))
+}
+
+/// One selection for each selector and each tenant that it selects.
+pub(crate) fn select_in_tenants(
+    tenants: &Tenants,
+    selectors: &[Vec<Matcher>],
+    (start, end): (TimestampMs, TimestampMs),
+) -> Result<Vec<Selection>, ApiError> {
     let ids: Vec<TenantId> = tenants.iter().map(|tenant| tenant.id.clone()).collect();
     let mut selections = Vec::new();
-    for selector in &selectors {
+    for selector in selectors {
         let (chosen, matchers) = tenants::select_tenants(&ids, selector);
+        // The first read of a selector has been charged already.
+        LabelFilters::default().charge_reads(&matchers, chosen.len().saturating_sub(1))?;
         let selection = |tenant: &TenantId| {
             let (tenant, matchers) = (tenant.clone(), matchers.clone());
             Selection { tenant, matchers, start, end, windows: None }

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use axum::body::Body;
-use axum::extract::{RawQuery, State};
+use axum::body::{Body, Bytes};
+use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::response::{IntoResponse as _, Response};
 use prost::Message as _;
-use saturn_api::{ApiError, Params, Tenant, read_body};
+use saturn_api::{ApiError, Tenant, UrlParams};
 use saturn_cluster::Serving;
 use saturn_formats::prometheus::histogram::PbHistogram;
 use saturn_formats::prometheus::histogram_chunks::histogram_chunks;
@@ -17,7 +17,9 @@ use saturn_formats::prometheus::remote_read::{
     TimeSeries, frame, labels_to_messages, xor_chunks,
 };
 use saturn_formats::snappy;
-use saturn_model::{Matcher, OverBudget, QueryWindows, SampleBudget, Selection, SeriesColumns, TimestampMs};
+use saturn_model::{
+    Matcher, OverBudget, QueryWindows, SampleBudget, Selection, SeriesColumns, TimestampMs, work,
+};
 use saturn_replication::{Freshness, ReadError};
 
 use super::QueryApi;
@@ -26,6 +28,8 @@ use crate::fanout::{describe_missing, describe_restore, describe_unread};
 
 /// Maximum size of a request, compressed or not. It holds only matchers and times.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
+/// Memory of a decoded request per byte, if it consists of empty messages.
+const DECODED_BYTES: usize = 60;
 const SAMPLES: i32 = 0;
 const STREAMED_XOR_CHUNKS: i32 = 1;
 const STREAM_TYPE: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
@@ -36,13 +40,14 @@ const FRAME_CHUNKS_MAX: usize = 500;
 pub(crate) async fn read(
     State(api): State<QueryApi>,
     Tenant(tenant): Tenant,
-    RawQuery(parameters): RawQuery,
-    body: Body,
+    UrlParams(params): UrlParams,
+    body: Bytes,
 ) -> Result<Response, ApiError> {
     let serving = api.state.serving()?;
-    let (body, _held) = read_body(body, REQUEST_BYTES_MAX, &api.memory).await?;
+
     let decoded = snappy::decompress(&body, REQUEST_BYTES_MAX);
     let decoded = decoded.map_err(|e| ApiError::bad_data(e.to_string()))?;
+    work::charge_bytes(decoded.len() * DECODED_BYTES)?;
     let request = ReadRequest::decode(decoded.as_slice()).map_err(|e| ApiError::bad_data(e.to_string()))?;
     let form = match request.accepted_response_types.as_slice() {
         [] => SAMPLES,
@@ -52,8 +57,7 @@ pub(crate) async fn read(
             })?
         }
     };
-    let params: Params =
-        form_urlencoded::parse(parameters.unwrap_or_default().as_bytes()).into_owned().collect();
+
     let (filters, allows_partial) = (params.filters()?, params.get("partial_response") == Some("true"));
     let mut results = Vec::with_capacity(request.queries.len());
     let (_permit, budget) =
@@ -61,6 +65,7 @@ pub(crate) async fn read(
     for query in &request.queries {
         let matchers = query.matchers.iter().map(|m| m.to_matcher()).collect::<Result<Vec<_>, _>>();
         let matchers = matchers.map_err(|e| ApiError::bad_data(e.to_string()))?;
+        filters.charge_reads(&matchers, 1)?;
         let mut all = Vec::new();
         for matchers in filters.apply(&matchers).collect::<Vec<_>>() {
             let (series, missing) = select(&serving, &tenant, query, matchers, &budget).await?;
@@ -75,7 +80,11 @@ pub(crate) async fn read(
         all.dedup_by(|a, b| a.labels == b.labels);
         results.push(all);
     }
-    Ok(if form == STREAMED_XOR_CHUNKS { streamed(results, budget) } else { sampled(&results) })
+    if form == STREAMED_XOR_CHUNKS {
+        return Ok(streamed(results, budget));
+    }
+    work::reserve_bytes(results.iter().flatten().map(|series| series.footprint().bytes).sum())?;
+    Ok(sampled(&results))
 }
 
 /// The series of one query, and a message if they are incomplete.

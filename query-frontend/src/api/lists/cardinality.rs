@@ -226,8 +226,12 @@ fn selector(params: &Params) -> Result<Vec<Matcher>, ApiError> {
 /// Applies the label filters to a selector. The counts of several alternatives cannot be added up, because they may overlap.
 fn filtered(params: &Params, selector: &[Matcher]) -> Result<Vec<Matcher>, ApiError> {
     let alternatives: Vec<_> = params.filters()?.apply(selector).collect();
-    let [matchers] = <[_; 1]>::try_from(alternatives)
-        .map_err(|_| ApiError::parameter("extra_filters[]", "this endpoint accepts only one filter"))?;
+    let [matchers] = <[_; 1]>::try_from(alternatives).map_err(|_| {
+        ApiError::parameter(
+            "extra_filters[]",
+            "this endpoint accepts only one filter, selector or label policy",
+        )
+    })?;
     Ok(matchers)
 }
 

@@ -1,10 +1,10 @@
 //! `/api/v1/metadata`: the type, help text and unit of a tenant's metrics.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use axum::extract::State;
 use axum::response::Response;
-use saturn_api::{ApiError, Params, Tenant, Warnings, success_of};
+use saturn_api::{ApiError, Params, Tenants, Warnings, success_of};
 use saturn_cluster::Serving;
 use saturn_model::{METRIC_NAME, MetricMetadata, Selection, TimestampMs};
 use saturn_replication::ListBounds;
@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::admission::QueryContext;
 use crate::api::QueryApi;
-use crate::api::query::missing;
+use crate::api::query::{missing, select_in_tenants};
 
 /// The suffixes that the series of a metric family can have.
 const SUFFIXES: [&str; 8] = ["", "_total", "_bucket", "_sum", "_count", "_gsum", "_gcount", "_info"];
@@ -28,40 +28,53 @@ struct Entry {
 /// `GET /api/v1/metadata`
 pub(crate) async fn metadata(
     State(api): State<QueryApi>,
-    Tenant(tenant): Tenant,
+    tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
     let limit = number(&params, "limit")?;
     let per_metric = number(&params, "limit_per_metric")?.filter(|limit| *limit > 0);
-    let Serving { coordinator, .. } = &*api.state.serving()?;
-    let (_permit, budget) =
-        (api.frontend.admit(&QueryContext::of_tenant(&tenant)).await?, api.frontend.budget(&tenant.limits));
-    let limit = limit.unwrap_or(usize::MAX);
-    let filters = params.filters()?;
-    // With label filters, the limit applies to the visible metrics.
-    let bounds =
-        ListBounds { limit: if filters.is_unrestricted() { limit } else { usize::MAX }, budget: &budget };
-    let response = coordinator.metadata(&tenant.id, params.get("metric"), bounds).await?;
-    let mut incomplete = missing(&params, &response.completeness, tenant.read_shards.len())?;
-    let mut all = response.value.items;
-    if !filters.is_unrestricted() {
-        let mut visible = HashSet::new();
-        for matchers in filters.apply(&[]).collect::<Vec<_>>() {
-            let (start, end) = (TimestampMs(0), TimestampMs(i64::MAX));
-            let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
-            let bounds = ListBounds { limit: usize::MAX, budget: &budget };
-            let names = coordinator.label_values(&selection, METRIC_NAME, bounds).await?;
-            incomplete.extend(missing(&params, &names.completeness, tenant.read_shards.len())?);
-            visible.extend(names.value.items);
-        }
-        all.retain(|family| {
-            SUFFIXES.iter().any(|suffix| visible.contains(&format!("{}{suffix}", family.metric)))
-        });
-        incomplete.sort();
-        incomplete.dedup();
-    }
+    let (context, limit) = (QueryContext::of_request(&tenants), limit.unwrap_or(usize::MAX));
+    let _permit = api.frontend.admit(&context).await?;
+    let (all, incomplete) = visible_metadata(&api, &tenants, &params, (params.get("metric"), limit)).await?;
     let metrics = by_metric(all, limit, per_metric.unwrap_or(usize::MAX));
     Ok(success_of(&metrics, &Warnings { missing: incomplete, ..Warnings::default() }))
+}
+
+/// The metadata of one metric, or of at least `limit` metrics, that have series which pass the request's
+/// label filters. Also returns what the result does not cover.
+pub(super) async fn visible_metadata(
+    api: &QueryApi,
+    tenants: &Tenants,
+    params: &Params,
+    (metric, limit): (Option<&str>, usize),
+) -> Result<(Vec<MetricMetadata>, Vec<String>), ApiError> {
+    let Serving { coordinator, .. } = &*api.state.serving()?;
+    let budget = api.frontend.budget(&QueryContext::of_request(tenants).limits);
+    let (filters, all_times) = (params.filters()?, (TimestampMs(0), TimestampMs(i64::MAX)));
+    let selections = select_in_tenants(tenants, &filters.apply(&[]).collect::<Vec<_>>(), all_times)?;
+    let (mut all, mut incomplete) = (Vec::new(), BTreeSet::new());
+    for tenant in tenants.iter() {
+        let own: Vec<&Selection> =
+            selections.iter().filter(|selection| selection.tenant == tenant.id).collect();
+        let is_unrestricted = own.iter().any(|selection| selection.matchers.is_empty());
+        // With label filters, the limit applies to the visible metrics.
+        let bounds = |limit| ListBounds { limit, budget: &budget };
+        let response = coordinator
+            .metadata(&tenant.id, metric, bounds(if is_unrestricted { limit } else { usize::MAX }))
+            .await?;
+        incomplete.extend(missing(params, &response.completeness, tenant.read_shards.len())?);
+        let mut visible = HashSet::new();
+        for selection in if is_unrestricted { Vec::new() } else { own } {
+            let names = coordinator.label_values(selection, METRIC_NAME, bounds(usize::MAX)).await?;
+            incomplete.extend(missing(params, &names.completeness, tenant.read_shards.len())?);
+            visible.extend(names.value.items);
+        }
+        let has_series = |family: &MetricMetadata| {
+            SUFFIXES.iter().any(|suffix| visible.contains(&format!("{}{suffix}", family.metric)))
+        };
+        all.extend(response.value.items.into_iter().filter(|family| is_unrestricted || has_series(family)));
+    }
+    Ok((all, incomplete.into_iter().collect()))
 }
 
 /// Parses a limit. As in Prometheus, a negative value means no limit.
@@ -78,8 +91,9 @@ fn by_metric(all: Vec<MetricMetadata>, limit: usize, per_metric: usize) -> BTree
             continue;
         }
         let known = metrics.entry(metric).or_default();
-        if known.len() < per_metric {
-            known.push(Entry { r#type: kind.to_string(), help, unit });
+        let entry = Entry { r#type: kind.to_string(), help, unit };
+        if known.len() < per_metric && !known.contains(&entry) {
+            known.push(entry);
         }
     }
     metrics

@@ -9,10 +9,11 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use saturn_api::{ApiError, Params, Tenants};
 use saturn_cluster::Serving;
-use saturn_model::{METRIC_NAME, MatchOp, Matcher, TimestampMs};
+use saturn_model::{METRIC_NAME, MatchOp, Matcher, TimestampMs, work};
 use saturn_replication::{ListBounds, ReadResult};
 use serde_json::{Map, Value, json};
 
+use super::metadata::visible_metadata;
 use crate::admission::QueryContext;
 use crate::api::QueryApi;
 use crate::api::query::{WithoutMatch, missing, selections};
@@ -173,7 +174,7 @@ pub(crate) async fn metric_names(
     let with_metadata = flag(&params, "include_metadata", false)?;
     let (mut results, rest) = search(&api, &tenants, &params, Some(METRIC_NAME), "name").await?;
     if with_metadata {
-        let by_metric = metadata(&api, &tenants).await?;
+        let by_metric = metadata(&api, &tenants, &params).await?;
         for result in &mut results {
             let more = result.get("name").and_then(Value::as_str).and_then(|name| by_metric.get(name));
             result.extend(more.cloned().into_iter().flatten());
@@ -238,8 +239,16 @@ async fn search(
         warnings.extend(missing(params, &completeness, tenants.get(&selection.tenant).read_shards.len())?);
         texts.extend(value.items);
     }
-    let mut best: Vec<(String, f64)> =
-        texts.into_iter().filter_map(|text| search.score(&text).map(|score| (text, score))).collect();
+    // The similarity of two strings takes time in proportion to the product of their lengths.
+    let compared = if search.algorithm == Algorithm::Similarity {
+        search.terms.iter().map(String::len).sum()
+    } else {
+        0
+    };
+    work::charge_steps(compared * texts.iter().map(String::len).sum::<usize>() / 256)?;
+    let scoring =
+        move || texts.into_iter().filter_map(|text| search.score(&text).map(|score| (text, score))).collect();
+    let mut best: Vec<(String, f64)> = api.pool.run(&context.tenants[0], async move { scoring() }).await;
     match order {
         Order::Ascending => {}
         Order::Descending => best.reverse(),
@@ -265,21 +274,15 @@ async fn search(
 async fn metadata(
     api: &QueryApi,
     tenants: &Tenants,
+    params: &Params,
 ) -> Result<HashMap<String, Map<String, Value>>, ApiError> {
-    let Serving { coordinator, .. } = &*api.state.serving()?;
-    let budget = api.frontend.budget(&QueryContext::of_request(tenants).limits);
     let mut by_metric = HashMap::new();
-    for tenant in tenants.iter() {
-        let bounds = ListBounds { limit: usize::MAX, budget: &budget };
-        let response = coordinator.metadata(&tenant.id, None, bounds).await.map_err(ApiError::from)?;
-        for metadata in response.value.items {
-            let texts =
-                [("type", metadata.kind.to_string()), ("help", metadata.help), ("unit", metadata.unit)];
-            let texts = texts.into_iter().filter(|(_, text)| !text.is_empty());
-            by_metric
-                .entry(metadata.metric)
-                .or_insert_with(|| texts.map(|(name, text)| (name.to_owned(), Value::from(text))).collect());
-        }
+    for metadata in visible_metadata(api, tenants, params, (None, usize::MAX)).await?.0 {
+        let texts = [("type", metadata.kind.to_string()), ("help", metadata.help), ("unit", metadata.unit)];
+        let texts = texts.into_iter().filter(|(_, text)| !text.is_empty());
+        by_metric
+            .entry(metadata.metric)
+            .or_insert_with(|| texts.map(|(name, text)| (name.to_owned(), Value::from(text))).collect());
     }
     Ok(by_metric)
 }
