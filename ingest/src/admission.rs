@@ -39,7 +39,10 @@ impl WriteAdmission {
         let help = "Capacity of the write queue; further write requests are rejected";
         registry.register("writes_waiting_max", help, queue_max.clone());
         Self {
-            queue: FairQueue::new(QueueLimits { running_max: cores, queue_max: cores * QUEUE_MAX }, running),
+            queue: FairQueue::new(
+                QueueLimits { running_max: cores, spare: 0, queue_max: cores * QUEUE_MAX },
+                running,
+            ),
             cores,
             queue_max,
             idle_periods: u32::MAX.into(),

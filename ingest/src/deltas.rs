@@ -158,8 +158,12 @@ impl Totals {
         let deltas: Option<Vec<_>> = request.deltas.iter().map(Delta::point).collect();
         let deltas = deltas
             .ok_or_else(|| IngestError::unavailable("received invalid delta samples from another node"))?;
-        let target =
-            Arc::clone(self.0.lock().entry(Fingerprint::of(&writer.tenant.id, &request.target)).or_default());
+        let target = Arc::clone(
+            self.0
+                .lock()
+                .entry((writer.tenant.id.clone(), Fingerprint::of(&writer.tenant.id, &request.target)))
+                .or_default(),
+        );
         let (mut target, cluster) = (target.lock().await, &writer.serving.cluster);
         cluster.confirm_leadership(lead).await.map_err(IngestError::unavailable)?;
         if target.lead != Some(lead) {

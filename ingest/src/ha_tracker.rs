@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use saturn_cluster::{Leadership, StoreEntry};
+use saturn_cluster::{EntryKind, Leadership, StoreEntry};
 use saturn_formats::decoders::{HaPairs, Points};
 use saturn_model::{Fingerprint, decode_label_pairs};
 
@@ -82,9 +82,10 @@ pub(crate) async fn elect<'a>(
     let (cached, mut by_cluster) = (&writer.ingest.leaders.elections.cached, HashMap::new());
     for ((cluster, replica), newest_ms) in newest {
         let key = Fingerprint::of(&writer.tenant.id, cluster);
+        let cache_key = (writer.tenant.id.clone(), key);
         let known = cached
             .lock()
-            .get(&key)
+            .get(&cache_key)
             .filter(|known| !known.needs_report(replica, newest_ms, timeout_ms(settings)))
             .cloned();
         let election = match known {
@@ -95,7 +96,7 @@ pub(crate) async fn elect<'a>(
                 let election = call_leader::<Option<Election>>(writer, key, &LeaderRequest::Elect(report))
                     .await?
                     .ok_or_else(too_many)?;
-                cached.lock().insert(key, election.clone());
+                cached.lock().insert(cache_key, election.clone());
                 election
             }
         };
@@ -115,7 +116,7 @@ impl Elections {
         let (cluster, key) = (&writer.serving.cluster, Fingerprint::of(&writer.tenant.id, &report.cluster));
         let prefix = format!("pairs/{}/", writer.tenant.id);
         let entry_key = format!("{prefix}{:032x}", key.0).into_bytes();
-        let led = Arc::clone(self.led.lock().entry(key).or_default());
+        let led = Arc::clone(self.led.lock().entry((writer.tenant.id.clone(), key)).or_default());
         let mut led = led.lock().await;
         cluster.confirm_leadership(lead).await.map_err(IngestError::unavailable)?;
         // After an error below, the election is loaded again.
@@ -132,7 +133,16 @@ impl Elections {
                         Election { newest_ms: stored.newest_ms.max(report.newest_ms), ..stored }
                     }
                     None if entries.len() >= PAIRS_MAX => return Ok(None),
-                    None => Election::default(),
+                    None => {
+                        let room = cluster.check_room(
+                            lead,
+                            &writer.tenant.id,
+                            &writer.tenant.limits,
+                            EntryKind::Agents,
+                        );
+                        room.map_err(IngestError::unavailable)?.map_err(IngestError::invalid)?;
+                        Election::default()
+                    }
                 }
             }
         };

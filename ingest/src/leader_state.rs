@@ -10,13 +10,16 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use saturn_cluster::Leadership;
 use saturn_formats::decoders::Points;
-use saturn_model::{Fingerprint, Labels};
+use saturn_model::{Fingerprint, Labels, TenantId};
 
 use crate::leader_state::election::Election;
 use crate::leader_state::total::Total;
 
 /// Entries that are unused for this long are evicted.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// A tenant, and the fingerprint of one of its targets or HA pairs.
+type TenantKey = (TenantId, Fingerprint);
 
 /// The state that this node holds as a leader, and the elections that other leaders have reported.
 #[derive(Default)]
@@ -26,6 +29,13 @@ pub(crate) struct LeaderCache {
 }
 
 impl LeaderCache {
+    /// Drops everything of a tenant.
+    pub(crate) fn forget(&self, tenant: &TenantId) {
+        self.totals.0.lock().retain(|(owner, _), _| owner != tenant);
+        self.elections.cached.lock().retain(|(owner, _), _| owner != tenant);
+        self.elections.led.lock().retain(|(owner, _), _| owner != tenant);
+    }
+
     /// Evicts idle entries. Never returns.
     pub(crate) async fn evict_idle(&self) {
         loop {
@@ -38,7 +48,7 @@ impl LeaderCache {
 
 /// The totals of the targets that this node leads.
 #[derive(Default)]
-pub(crate) struct Totals(pub(super) Mutex<HashMap<Fingerprint, Arc<tokio::sync::Mutex<TargetTotals>>>>);
+pub(crate) struct Totals(pub(super) Mutex<HashMap<TenantKey, Arc<tokio::sync::Mutex<TargetTotals>>>>);
 
 /// The totals of one target.
 #[derive(Default)]
@@ -69,8 +79,8 @@ type LedElection = Arc<tokio::sync::Mutex<Option<(Election, Leadership, Instant)
 #[derive(Default)]
 pub(crate) struct Elections {
     /// The latest responses of their leaders.
-    pub(crate) cached: Mutex<HashMap<Fingerprint, Election>>,
-    pub(crate) led: Mutex<HashMap<Fingerprint, LedElection>>,
+    pub(crate) cached: Mutex<HashMap<TenantKey, Election>>,
+    pub(crate) led: Mutex<HashMap<TenantKey, LedElection>>,
 }
 
 impl Elections {

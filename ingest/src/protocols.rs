@@ -43,6 +43,7 @@ impl Ingest {
             Filtering::Applied,
             routes.with_state(self.clone()),
         )
+        .unmetered()
     }
 }
 

@@ -108,8 +108,9 @@ impl PushRequest {
             ))
         };
         let encoding = ContentEncoding::from_name(&encoding).ok_or_else(unknown)?;
-        let (writer, charge) =
+        let (writer, mut charge) =
             (TenantWriter::new(&ingest, &tenant.id)?, Charge::new(&tenant, &caller, Resource::Samples));
+        ingest.limits.add_agent(&mut charge, &tenant, &parts);
         writer.admit(&charge)?;
         let requester = Requester {
             tenant: tenant.id.clone(),

@@ -27,6 +27,10 @@ impl Service for Ingest {
             handling.await.map_err(ServiceError::failed)?.map_err(failed)
         })
     }
+
+    fn tenant_deleted(&self, tenant: &TenantId) {
+        self.leaders.forget(tenant);
+    }
 }
 
 async fn handle_as_leader(

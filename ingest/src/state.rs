@@ -22,6 +22,8 @@ use crate::settings::SettingsCache;
 pub struct IngestConfig {
     /// Number of series whose fingerprints are cached.
     pub fingerprints_max: usize,
+    /// Maximum size of the cached dictionaries of agents.
+    pub dictionaries_bytes_max: usize,
     /// The runtime that decodes and stores requests. Its threads have a lower priority than those that serve
     /// clients.
     pub workers: Handle,
@@ -60,7 +62,7 @@ impl Ingest {
             delays: Arc::new(IngestDelays::new(registry)),
             admission: Arc::new(WriteAdmission::new(registry)),
             settings: Arc::default(),
-            dictionaries: Arc::new(DictionaryCache::new(memory.bytes_max() / 4)),
+            dictionaries: Arc::new(DictionaryCache::new(config.dictionaries_bytes_max)),
             leaders: Arc::default(),
             workers: config.workers,
             state,

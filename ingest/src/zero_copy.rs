@@ -225,6 +225,7 @@ mod tests {
             id,
             is_suspended,
             delays_writes,
+            blocked_queries: [].into(),
         }
     }
 

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use saturn_formats::collection::{ABSENT, Collection, Dictionary, DictionaryEntry};
+use saturn_formats::fleet::AGENT_HEADER;
 use saturn_formats::prometheus::relabel::{LabelMap, relabel};
 use saturn_model::STALE_NAN_BITS;
 
@@ -51,6 +52,7 @@ impl Receiver {
                     .tenant
                     .iter()
                     .map(|tenant| ("x-scope-orgid".to_owned(), tenant.clone()))
+                    .chain([(AGENT_HEADER.to_owned(), settings.instance.escape_default().to_string())])
                     .collect();
                 let transport = Transport {
                     client: client(&settings.http),

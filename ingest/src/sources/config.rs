@@ -1,6 +1,6 @@
 //! The sources file (`--sources.file`), which configures socket listeners and Kafka topics.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -98,4 +98,12 @@ pub(crate) enum SaslMechanism {
 
 fn seconds<const N: u64>() -> Duration {
     Duration::from_secs(N)
+}
+
+impl SourcesConfig {
+    /// The addresses on which the sources listen for TCP connections.
+    pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
+        let listeners = self.listeners.iter().filter_map(|listener| listener.address.to_socket_addrs().ok());
+        self.otlp.iter().copied().chain(listeners.flatten())
+    }
 }
