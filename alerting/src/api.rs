@@ -12,7 +12,6 @@ mod rules;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::DefaultBodyLimit;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
@@ -39,7 +38,7 @@ impl Alerting {
         vec![
             group(Permission::Public, link_routes()).root_only(),
             group(Permission::Tenant(AccessScope::Read), read_routes()),
-            group(Permission::Tenant(AccessScope::Write), write_routes()),
+            group(Permission::Tenant(AccessScope::Write), write_routes()).body_limit(ALERTS_BYTES_MAX),
             group(Permission::Tenant(AccessScope::Rules), management_routes()),
         ]
     }
@@ -71,10 +70,9 @@ fn link_routes() -> Router<Arc<Alerting>> {
 
 /// The routes that receive alerts.
 fn write_routes() -> Router<Arc<Alerting>> {
-    let routes = ALERTMANAGER_PREFIXES.iter().fold(Router::new(), |routes, prefix| {
+    ALERTMANAGER_PREFIXES.iter().fold(Router::new(), |routes, prefix| {
         routes.route(&format!("{prefix}/api/v2/alerts"), post(alertmanager::post_alerts))
-    });
-    routes.layer(DefaultBodyLimit::max(ALERTS_BYTES_MAX))
+    })
 }
 
 /// The routes that change rules, silences and the Alertmanager configuration, or return their YAML.
@@ -85,8 +83,8 @@ fn management_routes() -> Router<Arc<Alerting>> {
         .route("/am/api/v1/alerts", alertmanager::configuration())
         .route("/api/v1/alerts/acknowledge", post(history::acknowledge))
         .route("/api/v1/alerting/versions", get(history::versions))
-        .route("/api/v1/annotations", post(history::annotate))
-        .route("/api/v1/marks", post(history::annotate));
+        .route("/api/v1/annotations", post(history::annotate).delete(history::delete_annotations))
+        .route("/api/v1/marks", post(history::annotate).delete(history::delete_annotations));
     for prefix in ["/config/v1/rules", "/rules", "/api/v1/rules"] {
         routes = routes
             .route(&format!("{prefix}/{{namespace}}"), rules::namespace())

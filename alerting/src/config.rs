@@ -1,5 +1,6 @@
 //! The settings of the alerting service.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use saturn_model::Labels;
@@ -22,7 +23,12 @@ pub struct AlertingConfig {
     pub external_labels: Labels,
     /// The external URL of the cluster, without a trailing slash.
     pub external_url: String,
-    /// Maximum number of rule groups that are evaluated concurrently.
+    /// Whether this node evaluates rules.
+    pub evaluates_rules: bool,
+    /// The file that records which groups were being evaluated when the process died.
+    pub crash_log: PathBuf,
+    /// Maximum number of rule groups that are evaluated concurrently. As many tenants without a running
+    /// evaluation may each start one more.
     pub concurrency: usize,
     /// Private networks to which notifications may be sent.
     pub networks: AllowedNetworks,

@@ -2,26 +2,34 @@
 
 mod catch_up;
 pub(crate) mod context;
+pub(crate) mod crash_log;
+pub(crate) mod quarantine;
 mod restore;
 mod rule_health;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use catch_up::PrefetchedResults;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
+use rule_health::UnhealthyRules;
+use saturn_api::Requester;
 use saturn_cluster::store::ShardStore;
 use saturn_cluster::{StoreEntry, failpoints};
-use saturn_model::{TenantId, TimestampMs};
+use saturn_model::work::{self, WorkLimits};
+use saturn_model::{MemoryReservation, TenantId, TimestampMs};
 use saturn_promql::{VectorSample, format_value};
 use saturn_ruler::rules::{
     AlertChange, AlertState, CATCH_UP_MS_MAX, EvaluationStep, EvaluationTiming, GroupChanges,
-    GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, Schedule, SendOptions, alerts_to_send,
+    GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, RuleQueryResult, Schedule,
+    SendOptions, alerts_to_send,
 };
 
+use self::context::TenantShare;
 use super::rpc::GroupReport;
 use super::stored::{Event, EventKind, StoredGroup, event_entry};
 use crate::config::{INTERVAL_MS, RETRY_INTERVAL};
@@ -29,8 +37,6 @@ use crate::error::AlertingError;
 use crate::evaluator::context::EvaluationContext;
 use crate::metrics::RuleCounts;
 use crate::querier::RuleQuery;
-use catch_up::PrefetchedResults;
-use rule_health::UnhealthyRules;
 
 /// An evaluation without state changes is committed only this often. A new leader repeats the later ones,
 /// with the same results.
@@ -54,6 +60,11 @@ pub(crate) struct Evaluator {
     /// Held during an evaluation.
     pub(crate) evaluating: tokio::sync::Mutex<()>,
     progress: Mutex<Progress>,
+    share: Arc<TenantShare>,
+    /// The memory of the group's state, in the tenant's share.
+    memory: MemoryReservation,
+    /// The end of the group's last quarantine, in Unix milliseconds.
+    pub(crate) quarantined_until_ms: AtomicI64,
 }
 
 /// The time that the groups of one shard have spent in evaluations, in microseconds.
@@ -98,6 +109,9 @@ impl Evaluator {
     ) -> Self {
         let name = &stored.name;
         let schedule = Schedule::of(&name.tenant, &name.namespace, &group, INTERVAL_MS);
+        let share = context.share(&name.tenant);
+        let memory = share.memory.empty_reservation();
+        memory.resize(state.bytes());
         let progress = Progress {
             stored: state.last_evaluation,
             state: Arc::new(state),
@@ -106,7 +120,20 @@ impl Evaluator {
         };
         let (evaluating, progress) = (tokio::sync::Mutex::default(), Mutex::new(progress));
         let independent_queries = group.prefetchable_queries().into_iter().map(str::to_owned).collect();
-        Self { context, store, busy, stored, group, schedule, independent_queries, evaluating, progress }
+        Self {
+            context,
+            store,
+            busy,
+            stored,
+            group,
+            schedule,
+            independent_queries,
+            evaluating,
+            progress,
+            share,
+            memory,
+            quarantined_until_ms: AtomicI64::new(0),
+        }
     }
 
     pub(crate) fn state(&self) -> Arc<GroupState> {
@@ -144,6 +171,9 @@ impl Evaluator {
     /// Runs all evaluations in order, including missed ones. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let context = &self.context;
+        if !context.is_enabled {
+            return std::future::pending().await;
+        }
         let mut last =
             self.state().last_evaluation.unwrap_or_else(|| self.schedule.at_or_before(self.first_due()));
         // The previous leader may have failed after it committed an evaluation and before it sent the alerts.
@@ -162,12 +192,14 @@ impl Evaluator {
             }
             let times = missed.times.len();
             context.metrics.record_catch_up(self.tenant(), times.saturating_sub(1));
-            let mut prefetched = PrefetchedResults::default();
-            for (index, at) in missed.times.iter().copied().enumerate() {
+            let (mut prefetched, due) =
+                (PrefetchedResults::default(), Arc::<[TimestampMs]>::from(missed.times));
+            for (index, at) in due.iter().copied().enumerate() {
                 let _evaluating = self.evaluating.lock().await;
-                let evaluation = self.evaluate(&missed.times, index, &mut prefetched);
+                let evaluation =
+                    self.evaluate_in_turn(Arc::clone(&due), index, std::mem::take(&mut prefetched));
                 match AssertUnwindSafe(evaluation).catch_unwind().await {
-                    Ok(Ok(())) => {}
+                    Ok(Ok(left)) => prefetched = left,
                     Ok(Err(error)) => {
                         tracing::debug!(
                             group = self.group.name, %error,
@@ -188,7 +220,11 @@ impl Evaluator {
                 last = at;
             }
             if times > 0 || !is_sent {
-                let sent = self.send_due_alerts(last).await;
+                let this = Arc::clone(&self);
+                let sending = async move { this.send_due_alerts(last).await };
+                let has_alerts = self.state().rules.iter().any(|rule| !rule.alerts.is_empty());
+                let sent =
+                    if has_alerts { context.pool.run(self.tenant(), sending).await } else { sending.await };
                 is_sent = sent.is_ok();
                 if let Err(error) = sent
                     && times > 0
@@ -206,6 +242,28 @@ impl Evaluator {
         }
     }
 
+    /// Waits for an evaluation slot, and runs one of the due evaluations off the async threads. Returns the
+    /// prefetched results that are left.
+    async fn evaluate_in_turn(
+        self: &Arc<Self>,
+        times: Arc<[TimestampMs]>,
+        index: usize,
+        mut prefetched: PrefetchedResults,
+    ) -> Result<PrefetchedResults, AlertingError> {
+        let _alone = self.wait_for_other_suspects().await;
+        let _queued = self.share.queued.acquire().await;
+        let requester =
+            Requester { tenant: self.tenant().clone(), is_critical: false, running_max: usize::MAX };
+        let _slot = self.context.slots.acquire(requester).await.expect("the queue has no limit");
+        let this = Arc::clone(self);
+        let evaluation = async move {
+            let outcome = this.evaluate(&times, index, &mut prefetched).await;
+            this.memory.resize(this.state().bytes());
+            outcome.map(|()| prefetched)
+        };
+        self.context.pool.run(self.tenant(), evaluation).await
+    }
+
     /// Runs one of the due evaluations, and commits its state changes.
     async fn evaluate(
         &self,
@@ -215,54 +273,40 @@ impl Evaluator {
     ) -> Result<(), AlertingError> {
         let at = times[index];
         let context = &self.context;
-        let _permit = context.permits.acquire().await.expect("the semaphore is never closed");
         let began = Instant::now();
         // Two leaders would write two values for one timestamp.
         self.store.confirm().await?;
-        if index.is_multiple_of(catch_up::EVALUATIONS_MAX) {
+        self.quarantine_if_due().await?;
+        let (quarantine, limits) = (self.quarantine_reason(), self.store.limits(self.tenant())?);
+        let attempt = quarantine.is_none().then(|| context.crashes.begin(self.crash_id()));
+        if attempt.is_some() {
+            failpoints::hit("rules: evaluating");
+        }
+        self.share.memory.set_bytes_max(limits.rule_memory_max.min(context.pool.tenant_bytes_max()));
+        let rejections = self.share.memory.rejections();
+        if index.is_multiple_of(catch_up::EVALUATIONS_MAX) && quarantine.is_none() {
             let next = &times[index..times.len().min(index + catch_up::EVALUATIONS_MAX)];
-            *prefetched = PrefetchedResults::fetch(&context.querier, self.tenant(), &self.group, next).await;
+            *prefetched = PrefetchedResults::fetch(
+                &context.querier,
+                self.tenant(),
+                &self.group,
+                next,
+                limits.work_memory_max,
+            )
+            .await;
         }
         let before = self.state();
-        let mut evaluation = GroupEvaluation::new(&self.group, &before, at, 0, context.server());
-        let mut timings = vec![EvaluationTiming { at: context.now(), seconds: 0.0 }; self.group.rules.len()];
-        let mut unwritten = Vec::new();
-        loop {
-            let (rule, began) = (evaluation.rule(), Instant::now());
-            let reads_own_output = |text: &str| !self.independent_queries.contains(text);
-            let needs_output = match evaluation.next() {
-                EvaluationStep::Query { text, .. } => reads_own_output(text),
-                EvaluationStep::Write(_) => false,
-                EvaluationStep::Done => true,
-            };
-            if needs_output && !unwritten.is_empty() {
-                self.write(std::mem::take(&mut unwritten), &mut evaluation).await;
-            }
-            match evaluation.next() {
-                EvaluationStep::Query { text, time } => {
-                    let result = match prefetched.take(text, time) {
-                        Some(result) => result,
-                        None => {
-                            let age_max = if reads_own_output(text) { Duration::ZERO } else { AGE_MAX };
-                            context
-                                .querier
-                                .query(self.tenant(), RuleQuery { age_max, ..RuleQuery::instant(text, time) })
-                                .await
-                        }
-                    };
-                    evaluation.complete_query(result);
-                }
-                EvaluationStep::Write(samples) => {
-                    unwritten.push((rule, samples.to_vec()));
-                    evaluation.complete_write(Ok(()));
-                }
-                EvaluationStep::Done => break,
-            }
-            if let Some(timing) = timings.get_mut(rule) {
-                timing.seconds += began.elapsed().as_secs_f64();
-            }
+        let mut evaluation =
+            GroupEvaluation::new(&self.group, &before, at, 0, context.server()).with_memory(&self.memory);
+        let timings = self.run_rules(&mut evaluation, prefetched, quarantine, limits.work()).await;
+        if work::is_cancelled() {
+            return Err(AlertingError::IncompleteResults);
         }
         let (mut after, mut changes) = evaluation.finish();
+        attempt.into_iter().for_each(crash_log::Attempt::succeed);
+        if self.share.memory.rejections() > rejections {
+            self.record_blocked("rule_memory_max");
+        }
         let is_new = is_incomplete(&after) && !is_incomplete(&before);
         if is_new && context.now().0 - at.0 < context.wait_ms(self.tenant()) + COMPLETE_WITHIN_MS {
             return Err(AlertingError::IncompleteResults);
@@ -285,6 +329,69 @@ impl Evaluator {
         let mut progress = self.progress.lock();
         (progress.state, progress.timings, progress.stored) = (Arc::new(after), timings, stored);
         Ok(())
+    }
+
+    /// Runs the queries and writes of an evaluation, and returns the time of each rule. In a `quarantine`,
+    /// each rule fails with its reason.
+    async fn run_rules(
+        &self,
+        evaluation: &mut GroupEvaluation<'_>,
+        prefetched: &mut PrefetchedResults,
+        quarantine: Option<String>,
+        limits: WorkLimits,
+    ) -> Vec<EvaluationTiming> {
+        let context = &self.context;
+        // Each rule has a work budget of its own.
+        let mut budget = (0, context.pool.budget(self.tenant(), limits));
+        let mut timings = vec![EvaluationTiming { at: context.now(), seconds: 0.0 }; self.group.rules.len()];
+        let mut unwritten = Vec::new();
+        loop {
+            let (rule, began) = (evaluation.rule(), Instant::now());
+            let reads_own_output = |text: &str| !self.independent_queries.contains(text);
+            let needs_output = match evaluation.next() {
+                EvaluationStep::Query { text, .. } => reads_own_output(text),
+                EvaluationStep::Write(_) => false,
+                EvaluationStep::Done => true,
+            };
+            if needs_output && !unwritten.is_empty() {
+                self.write(std::mem::take(&mut unwritten), evaluation).await;
+            }
+            match evaluation.next() {
+                EvaluationStep::Query { text, time } => {
+                    let quarantined = quarantine.clone().map(RuleQueryResult::Failed);
+                    let result = match quarantined.or_else(|| prefetched.take(text, time)) {
+                        Some(result) => result,
+                        None => {
+                            let age_max = if reads_own_output(text) { Duration::ZERO } else { AGE_MAX };
+                            context
+                                .querier
+                                .query(self.tenant(), RuleQuery { age_max, ..RuleQuery::instant(text, time) })
+                                .await
+                        }
+                    };
+                    if budget.0 != rule {
+                        budget = (rule, context.pool.budget(self.tenant(), limits));
+                    }
+                    budget.1.enter(|| evaluation.complete_query(result));
+                    if let Some(setting) = budget.1.exceeded().and_then(|error| error.setting()) {
+                        self.record_blocked(setting);
+                    }
+                }
+                EvaluationStep::Write(samples) => {
+                    unwritten.push((rule, samples.to_vec()));
+                    evaluation.complete_write(Ok(()));
+                }
+                EvaluationStep::Done => break,
+            }
+            if let Some(timing) = timings.get_mut(rule) {
+                timing.seconds += began.elapsed().as_secs_f64();
+            }
+        }
+        timings
+    }
+
+    fn record_blocked(&self, setting: &'static str) {
+        self.context.querier.state.record_blocked(setting, &format!("rules of tenant {}", self.tenant()));
     }
 
     /// Writes the output of several rules in one request.

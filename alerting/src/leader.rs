@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use saturn_cluster::store::{ShardStore, parts, put, read, remove};
 use saturn_cluster::tasks::{self, TaskGuard};
 use saturn_cluster::{Cluster, Leadership, StoreEntry};
+use saturn_model::work::{self, OverWork};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ruler::rules::{GroupState, parse_group};
 
@@ -18,12 +21,18 @@ use super::tenant_store::TenantStore;
 use crate::error::AlertingError;
 use crate::evaluator::BusyTime;
 use crate::evaluator::context::EvaluationContext;
+use crate::evaluator::quarantine::QUARANTINE_KEY;
 use crate::tenant_store::context::NotificationContext;
 
 /// Retention of history events.
 const EVENTS_KEPT_MS: i64 = 90 * 86_400_000;
 /// Maximum number of history events in a shard, divided evenly among its tenants.
 const EVENTS_KEPT_MAX: usize = 50_000;
+/// How long a change of a group waits for its evaluation in progress, before it cancels that.
+const EVALUATION_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The state entries of a group, by their keys relative to the group.
+type StateEntries = Vec<(String, Vec<u8>)>;
 
 /// The shards that this node leads and has loaded.
 #[derive(Default)]
@@ -54,7 +63,14 @@ impl LedShards {
 
     /// Stops the work for a shard.
     pub(crate) fn unload(&self, shard: ShardId) {
-        self.0.lock().remove(&shard);
+        let leader = self.0.lock().remove(&shard);
+        leader.iter().for_each(|leader| leader.stop());
+    }
+
+    /// The groups that this node is responsible for, each with the reason if it is quarantined.
+    pub(crate) fn quarantines(&self) -> Vec<(GroupName, Option<String>)> {
+        let evaluators = self.all().into_iter().flat_map(|leader| leader.evaluators());
+        evaluators.map(|evaluator| (evaluator.stored.name.clone(), evaluator.quarantine_reason())).collect()
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<ShardLeader>> {
@@ -79,10 +95,13 @@ impl LedShards {
     }
 
     /// The states of the tenant's groups that this node evaluates.
-    pub(crate) fn reports(&self, tenant: &TenantId) -> Vec<GroupReport> {
+    pub(crate) fn reports(&self, tenant: &TenantId) -> Result<Vec<GroupReport>, OverWork> {
         let evaluators = self.all().into_iter().flat_map(|leader| leader.evaluators());
         let evaluators = evaluators.filter(|evaluator| evaluator.stored.name.tenant == *tenant);
-        evaluators.map(|evaluator| evaluator.report()).collect()
+        // A report is a copy of the state, which is then encoded.
+        evaluators
+            .map(|evaluator| work::reserve_bytes(3 * evaluator.state().bytes()).map(|()| evaluator.report()))
+            .collect()
     }
 }
 
@@ -102,8 +121,11 @@ pub(crate) struct ShardLeader {
     /// The tenant stores, each with its background task.
     tenant_stores: Mutex<BTreeMap<TenantId, (Arc<TenantStore>, TaskGuard)>>,
     groups: Mutex<BTreeMap<GroupName, AssignedGroup>>,
-    /// Held while groups are replaced.
-    assigning: tokio::sync::Mutex<()>,
+    /// One lock for each tenant, which is held while its groups are loaded or replaced.
+    assigning: Mutex<BTreeMap<TenantId, Arc<tokio::sync::Mutex<()>>>>,
+    /// The tasks that start the stored groups, one for each tenant.
+    loading: Mutex<Vec<TaskGuard>>,
+    is_stopped: AtomicBool,
 }
 
 impl ShardLeader {
@@ -121,34 +143,73 @@ impl ShardLeader {
             busy: Arc::default(),
             tenant_stores: Mutex::default(),
             groups: Mutex::default(),
-            assigning: tokio::sync::Mutex::default(),
+            assigning: Mutex::default(),
+            loading: Mutex::default(),
+            is_stopped: AtomicBool::new(false),
         });
         let tenants: BTreeSet<String> =
             leader.store.scan("desk/")?.iter().filter_map(|(key, _)| parts(key).into_iter().nth(1)).collect();
-        for tenant in tenants {
-            leader
-                .tenant_store(&TenantId::new(&tenant).map_err(|_| AlertingError::InvalidTenant(tenant))?)?;
-        }
-        let mut state = Vec::new();
+        let opening = tenants.into_iter().map(async |name| {
+            let tenant = TenantId::new(&name).map_err(|_| AlertingError::InvalidTenant(name))?;
+            let (this, own) = (Arc::clone(&leader), tenant.clone());
+            leader.notification.pool.run(&tenant, async move { this.tenant_store(&own).map(drop) }).await
+        });
+        futures::future::try_join_all(opening).await?;
+        let (mut by_tenant, mut state) = (BTreeMap::<TenantId, Vec<_>>::new(), Vec::new());
         for (key, value) in leader.store.scan("group/")? {
             match state_key(&key) {
                 Some(entry) => state.push((entry.to_owned(), value)),
                 // The definition of a group sorts after its state.
-                None => leader.start_group(read(&key, &value)?, &std::mem::take(&mut state)),
+                None => {
+                    let stored: StoredGroup = read(&key, &value)?;
+                    by_tenant
+                        .entry(stored.name.tenant.clone())
+                        .or_default()
+                        .push((stored, std::mem::take(&mut state)));
+                }
             }
         }
+        by_tenant.into_iter().for_each(|(tenant, groups)| leader.start_in_background(tenant, groups));
         Ok(leader)
+    }
+
+    /// Starts a tenant's stored groups. Parsing them can take long, which must not delay other tenants.
+    fn start_in_background(self: &Arc<Self>, tenant: TenantId, groups: Vec<(StoredGroup, StateEntries)>) {
+        let assigning = self.assigning(&tenant).try_lock_owned().expect("nobody else knows this leader yet");
+        let (this, pool) = (Arc::clone(self), self.evaluation.pool.clone());
+        let starting = async move {
+            let _assigning = assigning;
+            for (stored, state) in groups {
+                this.start_group(stored, &state);
+                tokio::task::yield_now().await;
+            }
+        };
+        self.loading
+            .lock()
+            .push(TaskGuard::spawn("load rules", async move { pool.run(&tenant, starting).await }));
+    }
+
+    fn assigning(&self, tenant: &TenantId) -> Arc<tokio::sync::Mutex<()>> {
+        Arc::clone(self.assigning.lock().entry(tenant.clone()).or_default())
+    }
+
+    /// Stops the work of a tenant that is being deleted.
+    pub(crate) fn forget(&self, tenant: &TenantId) {
+        self.tenant_stores.lock().remove(tenant).iter().for_each(|(tenant_store, _)| tenant_store.close());
+        self.groups.lock().retain(|name, _| name.tenant != *tenant);
     }
 
     /// Stops all work. Evaluations in progress have no effect.
     fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
+        self.loading.lock().clear();
         self.tenant_stores.lock().clear();
         self.groups.lock().clear();
     }
 
     /// Stops all work after the evaluations in progress have finished.
     pub(crate) async fn stop_gracefully(&self) {
-        let _no_new_groups = self.assigning.lock().await;
+        self.is_stopped.store(true, Ordering::Relaxed);
         // Wait concurrently: each evaluation may be queued behind all rules of the node.
         let ends = self.evaluators().into_iter().map(async |evaluator| {
             let _between_evaluations = evaluator.evaluating.lock().await;
@@ -179,8 +240,7 @@ impl ShardLeader {
         self: &Arc<Self>,
         tenant: &TenantId,
     ) -> Result<Arc<TenantStore>, AlertingError> {
-        let mut tenant_stores = self.tenant_stores.lock();
-        if let Some((tenant_store, _)) = tenant_stores.get(tenant) {
+        if let Some((tenant_store, _)) = self.tenant_stores.lock().get(tenant) {
             return Ok(Arc::clone(tenant_store));
         }
         let tenant_store = Arc::new(TenantStore::open(
@@ -188,16 +248,20 @@ impl ShardLeader {
             Arc::clone(&self.store),
             tenant.clone(),
         )?);
-        let task = TaskGuard::spawn("tenant Alertmanager", Arc::clone(&tenant_store).run());
-        tenant_stores.insert(tenant.clone(), (Arc::clone(&tenant_store), task));
-        Ok(tenant_store)
+        let mut tenant_stores = self.tenant_stores.lock();
+        // Another request may have loaded it in the meantime.
+        let (tenant_store, _) = tenant_stores.entry(tenant.clone()).or_insert_with(|| {
+            let task = TaskGuard::spawn("tenant Alertmanager", Arc::clone(&tenant_store).run());
+            (tenant_store, task)
+        });
+        Ok(Arc::clone(tenant_store))
     }
 
     /// Unloads tenant stores that are empty and unused: any client can send a request for any tenant name.
     pub(crate) fn unload_empty_tenant_stores(&self) {
-        // The map holds one reference, and the store's task holds another.
+        // The map holds one reference, and the store's task holds two.
         let is_used =
-            |tenant_store: &Arc<TenantStore>| Arc::strong_count(tenant_store) > 2 || !tenant_store.is_empty();
+            |tenant_store: &Arc<TenantStore>| Arc::strong_count(tenant_store) > 3 || !tenant_store.is_empty();
         self.tenant_stores.lock().retain(|_, (tenant_store, _)| is_used(tenant_store));
     }
 
@@ -214,6 +278,10 @@ impl ShardLeader {
 
     /// Starts to evaluate a group from its stored state.
     fn start_group(self: &Arc<Self>, stored: StoredGroup, state: &[(String, Vec<u8>)]) {
+        let quarantine = state
+            .iter()
+            .find(|(key, _)| key == QUARANTINE_KEY)
+            .and_then(|(key, value)| read(key, value).ok());
         let (name, version) = (stored.name.clone(), stored.document.version);
         let Some(text) = &stored.document.text else {
             self.groups.lock().insert(name, AssignedGroup { version, work: None });
@@ -239,16 +307,26 @@ impl ShardLeader {
         let (context, store, busy) =
             (Arc::clone(&self.evaluation), Arc::clone(&self.store), Arc::clone(&self.busy));
         let evaluator = Arc::new(Evaluator::new(context, store, busy, stored, group, state));
-        let task = TaskGuard::spawn("rule evaluation", Arc::clone(&evaluator).run());
-        self.groups.lock().insert(name, AssignedGroup { version, work: Some((evaluator, task)) });
+        evaluator.quarantined_until_ms.store(quarantine.unwrap_or(0), Ordering::Relaxed);
+        let mut groups = self.groups.lock();
+        if !self.is_stopped.load(Ordering::Relaxed) && !self.store.is_deleting(&name.tenant) {
+            let task = TaskGuard::spawn("rule evaluation", Arc::clone(&evaluator).run());
+            groups.insert(name, AssignedGroup { version, work: Some((evaluator, task)) });
+        }
     }
 
     /// Accepts new versions of groups and ignores outdated ones. New rules inherit the state of the old ones.
     pub(crate) async fn assign(self: &Arc<Self>, groups: Vec<StoredGroup>) -> Result<(), AlertingError> {
-        let _one_at_a_time = self.assigning.lock().await;
         for stored in groups {
+            let _one_at_a_time = self.assigning(&stored.name.tenant).lock_owned().await;
+            // A stopped leader no longer has the state that the new version must inherit.
+            if self.is_stopped.load(Ordering::Relaxed) {
+                return Err(AlertingError::Loading(self.shard()));
+            }
             let known = self.groups.lock().get(&stored.name).map(|assigned| assigned.version);
-            if known.is_none_or(|version| version < stored.document.version) {
+            if known.is_none_or(|version| version < stored.document.version)
+                && !self.store.is_deleting(&stored.name.tenant)
+            {
                 self.replace(stored).await?;
             }
         }
@@ -262,8 +340,13 @@ impl ShardLeader {
         let old = match old {
             Some((evaluator, task)) => {
                 // Let the current evaluation finish first.
-                let _between_evaluations = evaluator.evaluating.lock().await;
+                let between_evaluations =
+                    tokio::time::timeout(EVALUATION_WAIT_MAX, evaluator.evaluating.lock()).await;
                 drop(task);
+                if between_evaluations.is_err() {
+                    // The cancelled evaluation may have a commit in flight.
+                    self.store.confirm().await?;
+                }
                 Some(Arc::clone(&evaluator))
             }
             None => None,

@@ -35,6 +35,7 @@ pub(crate) struct AlertingMetrics {
     notifications: Family<DeliveryLabels, Counter>,
     latency_seconds: Histogram,
     busy: Gauge<f64, AtomicU64>,
+    quarantined: Family<TenantLabel, Gauge>,
 }
 
 /// The number of rules in one evaluation of a group, by outcome.
@@ -60,6 +61,7 @@ impl AlertingMetrics {
             notifications: Family::default(),
             latency_seconds: Histogram::new(exponential_buckets(0.5, 2.0, 10)),
             busy: Gauge::default(),
+            quarantined: Family::default(),
         };
         let mut register = |name: &str, help: &str, counter: &Family<TenantLabel, Counter>| {
             registry.register(name, help, counter.clone());
@@ -88,6 +90,8 @@ impl AlertingMetrics {
         let help =
             "Fraction of this node's rule evaluation capacity in use; from 0.7, rules move to other nodes";
         registry.register("saturn_rule_busy_ratio", help, metrics.busy.clone());
+        let help = "Rule groups that are not evaluated, because they repeatedly crashed a node";
+        registry.register("saturn_rule_groups_quarantined", help, metrics.quarantined.clone());
         metrics
     }
 
@@ -110,6 +114,14 @@ impl AlertingMetrics {
         self.lag_seconds.clear();
         for (tenant, lag_ms) in lags_ms {
             self.lag_seconds.get_or_create(&tenant_label(tenant)).set(*lag_ms as f64 / 1000.0);
+        }
+    }
+
+    /// Sets the number of quarantined groups of each tenant with rules on this node.
+    pub(crate) fn set_quarantined(&self, counts: &BTreeMap<TenantId, i64>) {
+        self.quarantined.clear();
+        for (tenant, count) in counts {
+            self.quarantined.get_or_create(&tenant_label(tenant)).set(*count);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Restricts the addresses of notification receivers. Tenants configure these addresses, so they must not
 //! reach the operator's private networks (SSRF).
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use ipnet::IpNet;
 use reqwest::Url;
@@ -35,9 +35,19 @@ const PRIVATE: [&str; 24] = [
     "ff00::/8",
 ];
 
-/// The private networks to which notifications may be sent.
+/// The ID in the errors about private addresses.
+pub(crate) const PRIVATE_ADDRESS_ERROR: &str = "err-saturn-receiver-private-address";
+
+/// The addresses to which notifications may be sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AllowedNetworks(pub Vec<IpNet>);
+pub struct AllowedNetworks {
+    /// The private networks that are allowed.
+    private: Vec<IpNet>,
+    /// The addresses on which this node listens. They are never allowed, because a node trusts its own host.
+    own: Vec<SocketAddr>,
+    /// The ports of the connections for which this value resolves names. An HTTP client does not pass them.
+    ports: Vec<u16>,
+}
 
 /// The reason why a notification cannot be sent to an address.
 #[derive(Debug, thiserror::Error)]
@@ -58,14 +68,41 @@ pub(crate) enum AddressError {
          (err-saturn-receiver-private-address)"
     )]
     Private(IpAddr),
+    #[error("{0} is an address of this Saturn node, which cannot receive notifications")]
+    Own(SocketAddr),
 }
 
 impl AllowedNetworks {
+    /// Allows public addresses and the `private` networks, except for the node's `own` listeners.
+    pub fn new(private: Vec<IpNet>, own: Vec<SocketAddr>) -> Self {
+        Self { private, own, ports: Vec::new() }
+    }
+
+    /// The resolver for a client that connects to these URLs, if one has a port on which this node listens.
+    pub(crate) fn for_own_ports(&self, urls: &[&str]) -> Option<Self> {
+        let ports = urls.iter().filter_map(|url| Url::parse(url).ok()?.port_or_known_default());
+        let ports: Vec<u16> = ports.filter(|port| self.own.iter().any(|own| own.port() == *port)).collect();
+        (!ports.is_empty()).then(|| Self { ports, ..self.clone() })
+    }
+
+    /// Rejects an address on which this node listens.
+    fn check_own(&self, address: IpAddr, port: u16) -> Result<(), AddressError> {
+        let address = address.to_canonical();
+        let is_local = || UdpSocket::bind((address, 0)).is_ok();
+        let is_own = |own: &SocketAddr| {
+            own.port() == port
+                && (address.is_unspecified()
+                    || own.ip() == address
+                    || own.ip().is_unspecified() && is_local())
+        };
+        if self.own.iter().any(is_own) { Err(AddressError::Own((address, port).into())) } else { Ok(()) }
+    }
+
     /// Whether a notification may be sent to an address.
     fn allows(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         let is_in = |network: &str| network.parse::<IpNet>().expect("valid").contains(&address);
-        self.0.iter().any(|network| network.contains(&address))
+        self.private.iter().any(|network| network.contains(&address))
             || !PRIVATE.iter().any(|network| is_in(network))
     }
 
@@ -75,6 +112,9 @@ impl AllowedNetworks {
         let found = tokio::net::lookup_host((host, port)).await;
         let found: Vec<SocketAddr> =
             found.map_err(|reason| AddressError::Lookup { host: host.to_owned(), reason })?.collect();
+        for address in &found {
+            self.ports.iter().chain([&port]).try_for_each(|port| self.check_own(address.ip(), *port))?;
+        }
         let allowed: Vec<SocketAddr> =
             found.iter().copied().filter(|address| self.allows(address.ip())).collect();
         match found.first() {
@@ -93,7 +133,8 @@ impl AllowedNetworks {
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         match host.parse::<IpAddr>() {
             Ok(address) if !self.allows(address) => Err(AddressError::Private(address)),
-            _ => Ok(()),
+            Ok(address) => self.check_own(address, url.port_or_known_default().unwrap_or_default()),
+            Err(_) => Ok(()),
         }
     }
 }
@@ -115,7 +156,7 @@ mod tests {
 
     #[test]
     fn private_addresses_are_rejected_unless_allowed() {
-        let some = AllowedNetworks(vec!["10.1.0.0/16".parse().expect("valid")]);
+        let some = AllowedNetworks::new(vec!["10.1.0.0/16".parse().expect("valid")], Vec::new());
         for (url, is_public, is_allowed) in [
             ("https://8.8.8.8/x", true, true),
             ("http://10.1.2.3/x", false, true),
@@ -138,8 +179,27 @@ mod tests {
         let error =
             AllowedNetworks::default().resolve("localhost", 80).await.expect_err("private").to_string();
         assert!(error.contains(": allow it with --alerting.private-networks"), "{error}");
-        let all =
-            AllowedNetworks(vec!["127.0.0.0/8".parse().expect("valid"), "::1/128".parse().expect("valid")]);
+        let all = AllowedNetworks::new(
+            vec!["127.0.0.0/8".parse().expect("valid"), "::1/128".parse().expect("valid")],
+            Vec::new(),
+        );
         assert!(!all.resolve("localhost", 80).await.expect("allowed").is_empty());
+    }
+
+    #[tokio::test]
+    async fn own_ports_are_rejected_even_in_an_allowed_network() {
+        let networks = AllowedNetworks::new(
+            vec!["0.0.0.0/0".parse().unwrap(), "::/0".parse().unwrap()],
+            vec!["0.0.0.0:9090".parse().unwrap()],
+        );
+        for url in ["http://127.0.0.2:9090/", "http://0.0.0.0:9090/", "http://[::ffff:127.0.0.1]:9090/"] {
+            assert!(matches!(networks.check(url), Err(AddressError::Own(_))), "{url}");
+        }
+        assert!(
+            networks.check("http://127.0.0.1:9091/").is_ok()
+                && networks.for_own_ports(&["http://localhost/"]).is_none()
+        );
+        let resolver = networks.for_own_ports(&["http://localhost:9090/"]).unwrap();
+        assert!(matches!(resolver.resolve("localhost", 0).await, Err(AddressError::Own(_))));
     }
 }

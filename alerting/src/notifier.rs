@@ -6,8 +6,12 @@ use saturn_model::TenantId;
 use saturn_ruler::rules::OutgoingAlert;
 
 use crate::error::AlertingError;
-use crate::rpc::{AlertingClient, TenantRequest};
+use crate::rpc::AlertingClient;
 use crate::sender::NotificationSender;
+
+/// Maximum number of alerts per request to the built-in Alertmanager, which has a work budget for each
+/// request.
+const BATCH_ALERTS_MAX: usize = 1000;
 
 /// The destination of the alerts that rules produce.
 pub(crate) struct AlertNotifier {
@@ -30,8 +34,15 @@ impl AlertNotifier {
         if !self.is_built_in() {
             return self.sender.forward(&self.alertmanagers, tenant, alerts).await;
         }
-        let alerts = serde_json::to_value(alerts).expect("alerts have string keys");
-        let reply = self.client.call_alertmanager(tenant, TenantRequest::Alerts(alerts)).await?;
-        if reply.status == 200 { Ok(()) } else { Err(AlertingError::AlertsRejected(reply.body)) }
+        // A rejected batch must not keep the others from being renewed.
+        let mut outcome = Ok(());
+        for batch in alerts.chunks(BATCH_ALERTS_MAX) {
+            let batch = serde_json::to_value(batch).expect("alerts have string keys");
+            let reply = self.client.post_rule_alerts(tenant, batch).await?;
+            if reply.status != 200 {
+                outcome = Err(AlertingError::AlertsRejected(reply.body));
+            }
+        }
+        outcome
     }
 }

@@ -22,7 +22,12 @@ pub(crate) const EVENTS_MAX: usize = 10_000;
 pub(crate) enum AlertingRequest {
     /// To the leader of a tenant's shard: a request to the tenant's store.
     #[serde(rename = "Desk")]
-    TenantStore { tenant: TenantId, request: TenantRequest },
+    TenantStore {
+        tenant: TenantId,
+        request: TenantRequest,
+        #[serde(default)]
+        origin: RequestOrigin,
+    },
     /// To the leader of the shard that evaluates these groups: their new versions.
     Assign(Vec<StoredGroup>),
     /// To any node: returns a [`GroupReport`] for each of the tenant's groups that it evaluates.
@@ -35,6 +40,16 @@ pub(crate) enum AlertingRequest {
     Busy,
     /// To a follower of this shard's Raft group: asks it to become the leader.
     Lead(u16),
+}
+
+/// The sender of a request to a tenant store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RequestOrigin {
+    /// A client of the HTTP API.
+    #[default]
+    Client,
+    /// An evaluator of the tenant's rules.
+    Rules,
 }
 
 /// Selects either the history events or the annotations of a tenant in a time range.
@@ -84,6 +99,8 @@ pub(crate) enum TenantRequest {
     /// Stores an annotation.
     #[serde(rename = "Mark")]
     Annotate(Event),
+    /// Deletes the annotations in a time range, and returns their number.
+    DeleteAnnotations { start: TimestampMs, end: TimestampMs },
 }
 
 /// An acknowledgement of alerts by a user.
@@ -142,7 +159,7 @@ impl AlertingClient {
         tenant: &TenantId,
         request: TenantRequest,
     ) -> Result<Result<T, Rejection>, CallError> {
-        self.call_tenant_leader(tenant, request).await.map(|Reply(outcome)| outcome)
+        self.call_tenant_leader(tenant, request, RequestOrigin::Client).await.map(|Reply(outcome)| outcome)
     }
 
     /// Sends a request of the Alertmanager API to a tenant's store.
@@ -151,16 +168,26 @@ impl AlertingClient {
         tenant: &TenantId,
         request: TenantRequest,
     ) -> Result<AlertmanagerReply, CallError> {
-        self.call_tenant_leader(tenant, request).await
+        self.call_tenant_leader(tenant, request, RequestOrigin::Client).await
+    }
+
+    /// Posts the alerts of rules to a tenant's store.
+    pub(crate) async fn post_rule_alerts(
+        &self,
+        tenant: &TenantId,
+        alerts: Value,
+    ) -> Result<AlertmanagerReply, CallError> {
+        self.call_tenant_leader(tenant, TenantRequest::Alerts(alerts), RequestOrigin::Rules).await
     }
 
     async fn call_tenant_leader<T: DeserializeOwned>(
         &self,
         tenant: &TenantId,
         request: TenantRequest,
+        origin: RequestOrigin,
     ) -> Result<T, CallError> {
         let serving = self.state.serving()?;
-        let request = AlertingRequest::TenantStore { tenant: tenant.clone(), request };
+        let request = AlertingRequest::TenantStore { tenant: tenant.clone(), request, origin };
         serving.cluster.call_leader_json(serving.tenant_shard(tenant), &request).await
     }
 

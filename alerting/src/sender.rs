@@ -126,7 +126,7 @@ impl NotificationSender {
         request: HttpRequest,
     ) -> Result<(u16, Option<String>, String), SendError> {
         self.networks.check(request.url.reveal()).map_err(SendError::permanent)?;
-        let client = self.client_for(http)?;
+        let client = self.client_for(http, request.url.reveal())?;
         let method = if request.method == "PUT" { Method::PUT } else { Method::POST };
         let mut call = client.request(method, request.url.reveal()).body(request.body.reveal().to_owned());
         for (name, value) in &request.headers {
@@ -142,11 +142,13 @@ impl NotificationSender {
         Ok((response.status().as_u16(), retry_after, truncated_body(response).await))
     }
 
-    fn client_for(&self, http: &HttpClientConfig) -> Result<Client, SendError> {
-        if http.tls == TlsConfig::default() && http.proxy_url.is_empty() {
+    fn client_for(&self, http: &HttpClientConfig, url: &str) -> Result<Client, SendError> {
+        let token_url = http.oauth2.as_ref().map_or("", |oauth2| &oauth2.token_url);
+        let resolver = self.networks.for_own_ports(&[url, token_url, http.proxy_url.reveal()]);
+        if http.tls == TlsConfig::default() && http.proxy_url.is_empty() && resolver.is_none() {
             return Ok(self.client.clone());
         }
-        let mut builder = with_tls(builder(&self.networks), &http.tls)?;
+        let mut builder = with_tls(builder(resolver.as_ref().unwrap_or(&self.networks)), &http.tls)?;
         if !http.proxy_url.is_empty() {
             self.networks.check(http.proxy_url.reveal()).map_err(SendError::permanent)?;
             let proxy = Proxy::all(http.proxy_url.reveal())
@@ -351,7 +353,8 @@ mod tests {
         let delivery = notifier.take_deliveries(now).remove(0);
         let integration = notifier.integration(&delivery.target).context("no integration")?;
 
-        let outbox = NotificationSender::new(AllowedNetworks(vec!["127.0.0.1/32".parse()?]))?;
+        let outbox =
+            NotificationSender::new(AllowedNetworks::new(vec!["127.0.0.1/32".parse()?], Vec::new()))?;
         let context =
             RenderContext { templates: &tenant.templates, external_url: "", acknowledge_url: "", now };
         let send = tokio::time::timeout(2 * MAIL_TIMEOUT, outbox.send(integration, &delivery, context));

@@ -7,29 +7,32 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use saturn_api::{FairQueue, Limiter, QueueLimits, WorkPool};
 use saturn_cluster::store::{StoreError, key, read};
 use saturn_cluster::{
     Cluster, Leadership, NodeContext, Service, ServiceError, ServiceRequest, encode_json, tasks,
 };
 use saturn_ingest::{Appender, IngestDelays, rule_wait_ms};
-use saturn_model::{ShardId, TimestampMs};
+use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_query_frontend::QueryFrontend;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
-use tokio::sync::Semaphore;
+use serde::Serialize;
 
 use crate::ack_link::AckLinks;
 use crate::balancer::Balancer;
 use crate::config::{AlertingConfig, RETRY_INTERVAL};
 use crate::error::AlertingError;
 use crate::evaluator::context::EvaluationContext;
+use crate::evaluator::crash_log::CrashLog;
 use crate::leader::{LedShards, ShardLeader};
 use crate::metrics::AlertingMetrics;
 use crate::notifier::AlertNotifier;
 use crate::querier::Querier;
 use crate::rpc::{AlertingClient, AlertingRequest, EVENTS_MAX, EventQuery};
 use crate::sender::NotificationSender;
-use crate::stored::{self, Event, EventKind};
+use crate::stored::{self, Event, EventKind, GroupName};
 use crate::tenant_store::context::NotificationContext;
 
 /// How often the node checks which shards it leads.
@@ -43,6 +46,11 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
 /// How often the ingestion delays are collected from all nodes.
 const DELAYS_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Maximum size of the events in one node's response.
+const EVENTS_BYTES_MAX: usize = 16 << 20;
+/// Larger requests are decoded off the async threads.
+const INLINE_BYTES_MAX: usize = 64 << 10;
+
 /// The parts of the read and write paths that rules use.
 pub struct DataPaths {
     /// Runs the queries of rules.
@@ -51,6 +59,10 @@ pub struct DataPaths {
     pub appender: Appender,
     /// Tells rules how long to wait for late samples.
     pub delays: Arc<IngestDelays>,
+    /// Runs evaluations, templates and parsing.
+    pub pool: WorkPool,
+    /// Limits the queries that rules run on behalf of users.
+    pub limiter: Arc<Limiter>,
 }
 
 /// The rule evaluation and Alertmanager service of a node.
@@ -59,6 +71,7 @@ pub struct Alerting {
     pub(crate) evaluation: Arc<EvaluationContext>,
     pub(crate) notification: Arc<NotificationContext>,
     led_shards: Arc<LedShards>,
+    pub(crate) limiter: Arc<Limiter>,
     balancer: Balancer,
     delays: Arc<IngestDelays>,
 }
@@ -81,7 +94,7 @@ impl Alerting {
         let sender = Arc::new(NotificationSender::new(config.networks)?);
         let metrics = Arc::new(AlertingMetrics::new(registry));
         let evaluation = EvaluationContext {
-            querier: Querier { state: state.clone(), frontend: paths.frontend },
+            querier: Querier { state: state.clone(), frontend: paths.frontend, pool: paths.pool.clone() },
             appender: paths.appender,
             notifier: AlertNotifier {
                 alertmanagers: config.alertmanagers,
@@ -92,10 +105,24 @@ impl Alerting {
             metrics: Arc::clone(&metrics),
             external_labels: config.external_labels,
             external_url: config.external_url.clone(),
-            permits: Semaphore::new(config.concurrency),
+            pool: paths.pool.clone(),
+            is_enabled: config.evaluates_rules,
+            concurrency: config.concurrency,
+            slots: FairQueue::new(
+                QueueLimits {
+                    running_max: config.concurrency,
+                    spare: config.concurrency,
+                    queue_max: usize::MAX,
+                },
+                Gauge::default(),
+            ),
+            tenants: Mutex::default(),
+            crashes: CrashLog::open(&config.crash_log),
+            suspects: tokio::sync::Mutex::default(),
             waits_ms: Mutex::default(),
         };
         let notification = NotificationContext {
+            pool: paths.pool,
             client: client.clone(),
             sender,
             links: AckLinks { state: state.clone(), external_url: config.external_url },
@@ -111,12 +138,31 @@ impl Alerting {
             balancer: Balancer::new(state, Arc::clone(&led_shards), metrics, config.concurrency),
             led_shards,
             delays: paths.delays,
+            limiter: paths.limiter,
         })
     }
 
     /// Runs the rules and notifications of the shards that this node leads. Never returns.
     pub async fn run(self: Arc<Self>) {
         tokio::join!(self.follow_leadership(), self.track_delays(), self.balancer.run());
+    }
+
+    /// The reasons why this node does not evaluate some rules, for `saturnctl doctor`.
+    pub fn problems(&self) -> Vec<String> {
+        let groups = self.led_shards.quarantines();
+        if !self.evaluation.is_enabled {
+            return vec![format!(
+                "--alerting.evaluate-rules is false, so the {} rule groups on this node are not evaluated",
+                groups.len()
+            )];
+        }
+        let describe = |(name, reason): (GroupName, Option<String>)| {
+            Some(format!(
+                "tenant {}, namespace {:?}, group {:?}: {}",
+                name.tenant, name.namespace, name.group, reason?
+            ))
+        };
+        groups.into_iter().filter_map(describe).collect()
     }
 
     pub(crate) fn now(&self) -> TimestampMs {
@@ -152,6 +198,11 @@ impl Alerting {
             if measured.elapsed() > MEASURE_INTERVAL {
                 measured = Instant::now();
                 self.evaluation.metrics.set_lags(&self.led_shards.lags_ms(self.now()));
+                let mut quarantined = BTreeMap::new();
+                for (name, reason) in self.led_shards.quarantines() {
+                    *quarantined.entry(name.tenant).or_default() += i64::from(reason.is_some());
+                }
+                self.evaluation.metrics.set_quarantined(&quarantined);
                 self.led_shards.all().iter().for_each(|leader| leader.unload_empty_tenant_stores());
             }
             if cleaned.elapsed() > CLEANUP_INTERVAL {
@@ -199,36 +250,72 @@ impl Alerting {
     fn events(&self, cluster: &Cluster, query: &EventQuery) -> Result<Vec<Event>, StoreError> {
         let prefix = key(["event", query.tenant.as_str(), ""]);
         let [first, last] = [query.start, query.end].map(|time| format!("{prefix}{:015}", time.0.max(0)));
-        let mut events = Vec::new();
+        let mut events: Vec<(Event, usize)> = Vec::new();
         for shard in self.led_shards.shards() {
             for (key, value) in cluster.read_entries(shard, &prefix)? {
                 let key = String::from_utf8_lossy(&key);
                 let time = key.rsplit_once('/').map_or("", |(time, _)| time);
                 if first.as_str() <= time && time <= last.as_str() {
-                    events.push(read::<Event>(&key, &value)?);
+                    events.push((read(&key, &value)?, value.len()));
                 }
             }
+            events.retain(|(event, _)| (event.kind == EventKind::Annotation) == query.are_annotations);
+            events.sort_by_key(|(event, _)| std::cmp::Reverse(event.at));
+            let mut total = 0;
+            let fitting = events.iter().take(EVENTS_MAX).take_while(|(_, bytes)| {
+                total += bytes;
+                total <= EVENTS_BYTES_MAX
+            });
+            events.truncate(fitting.count());
         }
-        events.retain(|event| (event.kind == EventKind::Annotation) == query.are_annotations);
-        events.sort_by_key(|event| std::cmp::Reverse(event.at));
-        events.truncate(EVENTS_MAX);
-        Ok(events)
+        Ok(events.into_iter().map(|(event, _)| event).collect())
+    }
+
+    /// Builds the response to a read of a tenant's state, off the async threads.
+    async fn read_for<T: Serialize>(
+        self: Arc<Self>,
+        tenant: TenantId,
+        read: impl FnOnce(&Self) -> Result<T, ServiceError> + Send + 'static,
+    ) -> Result<Bytes, ServiceError> {
+        let pool = self.evaluation.pool.clone();
+        let budget =
+            pool.budget(&tenant, self.client.state.serving()?.coordinator.tenant(&tenant).limits.work());
+        pool.run(&tenant, budget.scope(async move { read(&self).map(|response| encode_json(&response)) }))
+            .await
     }
 }
 
 impl Service for Alerting {
     fn handle(self: Arc<Self>, call: ServiceRequest) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
         Box::pin(async move {
-            Ok(match call.json()? {
-                AlertingRequest::TenantStore { tenant, request } => {
-                    self.leader_for(&call)?.tenant_store(&tenant)?.handle(request).await?
+            let request = if call.body.len() <= INLINE_BYTES_MAX {
+                call.json()?
+            } else {
+                let copy = ServiceRequest { shard: call.shard, body: call.body.clone() };
+                tokio::task::spawn_blocking(move || copy.json()).await.map_err(ServiceError::failed)??
+            };
+            Ok(match request {
+                AlertingRequest::TenantStore { tenant, request, origin } => {
+                    self.leader_for(&call)?.tenant_store(&tenant)?.handle(request, origin).await?
                 }
                 AlertingRequest::Assign(groups) => {
-                    encode_json(&self.leader_for(&call)?.assign(groups).await?)
+                    let leader = self.leader_for(&call)?;
+                    if let Some(tenant) = groups.first().map(|group| group.name.tenant.clone()) {
+                        self.evaluation.pool.run(&tenant, async move { leader.assign(groups).await }).await?;
+                    }
+                    encode_json(&())
                 }
-                AlertingRequest::States(tenant) => encode_json(&self.led_shards.reports(&tenant)),
+                AlertingRequest::States(tenant) => {
+                    self.read_for(tenant.clone(), move |this| {
+                        this.led_shards.reports(&tenant).map_err(ServiceError::failed)
+                    })
+                    .await?
+                }
                 AlertingRequest::Events(query) => {
-                    encode_json(&self.events(&self.client.state.cluster()?, &query)?)
+                    self.read_for(query.tenant.clone(), move |this| {
+                        Ok(this.events(&this.client.state.cluster()?, &query)?)
+                    })
+                    .await?
                 }
                 AlertingRequest::Delays(tenants) => encode_json(&self.delays.histograms(&tenants)),
                 AlertingRequest::Busy => encode_json(&self.balancer.busy()),
@@ -247,5 +334,9 @@ impl Service for Alerting {
 
     fn entries_restored(&self, shard: ShardId) {
         self.led_shards.unload(shard);
+    }
+
+    fn tenant_deleted(&self, tenant: &TenantId) {
+        self.led_shards.all().iter().for_each(|leader| leader.forget(tenant));
     }
 }

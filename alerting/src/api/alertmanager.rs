@@ -7,7 +7,7 @@ use axum::http::header::CACHE_CONTROL;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get};
-use saturn_api::{ApiError, Caller, Params, Tenant};
+use saturn_api::{ApiError, Caller, Params, Tenant, parse_json};
 use saturn_cluster::documents::Document;
 use serde::Deserialize;
 use serde_json::Value;
@@ -30,7 +30,7 @@ fn respond(reply: AlertmanagerReply) -> Response {
 
 /// Parses a JSON body. The handler rejects `null` with its own error message.
 fn json(body: &str) -> Result<Value, AlertmanagerReply> {
-    serde_json::from_str(body).map_err(|error| {
+    parse_json(body).map_err(|error| {
         let message = format!("parsing body from \"\" failed, because {error}");
         AlertmanagerReply { status: 400, body: serde_json::json!({"code": 400, "message": message}) }
     })

@@ -1,12 +1,14 @@
 //! Explains why an alert did or did not fire, by evaluating its rule again over a time range.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::extract::State;
 use axum::response::Response;
-use saturn_api::{ApiError, Params, Tenant, Warnings, success_of};
-use saturn_model::{TenantId, TimestampMs};
+use saturn_api::{ApiError, Caller, Charge, Params, Resource, Tenant, Warnings, success_of, to_json};
+use saturn_model::{TenantId, TimestampMs, work};
 use saturn_promql::Value;
+use saturn_query_frontend::QueryError;
 use saturn_ruler::rules::{
     AlertCondition, EvaluationStep, Explanation, GroupEvaluation, GroupState, RuleGroup, RuleKind,
     RuleQueryResult, Schedule,
@@ -28,6 +30,7 @@ const EVALUATIONS_MAX: i64 = 2_000;
 pub(crate) async fn explain_alert(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
+    caller: Caller,
     params: Params,
 ) -> Result<Response, ApiError> {
     let required = |name| params.get(name).ok_or_else(|| ApiError::parameter(name, "a value is required"));
@@ -52,7 +55,9 @@ pub(crate) async fn explain_alert(
 
     let schedule = Schedule::of(&tenant.id, namespace, &group, INTERVAL_MS);
     // The alert may have become active before the requested range.
-    let first = schedule.at_or_before(TimestampMs(start.0 - alert.for_ms - alert.keep_firing_for_ms));
+    let first = schedule.at_or_before(TimestampMs(
+        start.0 - alert.for_ms.saturating_add(alert.keep_firing_for_ms).min(1 << 60),
+    ));
     if (end.0 - first.0) / schedule.interval_ms > EVALUATIONS_MAX {
         let text = format!(
             "time range covers more than {EVALUATIONS_MAX} evaluations of this rule: select a shorter range"
@@ -60,10 +65,21 @@ pub(crate) async fn explain_alert(
         return Err(ApiError::bad_data(text));
     }
 
+    let (charge, began) = (Charge::new(&tenant, &caller, Resource::Queries), Instant::now());
+    alerting.limiter.admit(&charge)?;
     let (mut state, mut at, mut explained) = (GroupState::new(&group), first, Vec::new());
     while at <= end {
-        let (next, reasons) = explain(&alerting.evaluation, &tenant.id, &group, &state, at).await?;
+        if began.elapsed() > tenant.limits.query_timeout {
+            return Err(QueryError::Timeout { stage: "expression evaluation" }.into());
+        }
+        // An evaluation runs the rule's query and that of its operand.
+        alerting.limiter.charge(&charge, 2);
+        let explaining = explain(&alerting.evaluation, (&tenant.id, &caller), &group, &state, at);
+        let (next, reasons) =
+            alerting.evaluation.pool.budget(&tenant.id, tenant.limits.work()).scope(explaining).await?;
+        tokio::task::yield_now().await;
         if at >= start {
+            work::charge_bytes(2 * to_json(&reasons).len())?;
             explained.extend(reasons);
         }
         state = next;
@@ -75,7 +91,7 @@ pub(crate) async fn explain_alert(
 /// Evaluates the group once without writing anything. Returns the new state and the reasons for it.
 async fn explain(
     context: &EvaluationContext,
-    tenant: &TenantId,
+    (tenant, caller): (&TenantId, &Caller),
     group: &RuleGroup,
     before: &GroupState,
     at: TimestampMs,
@@ -86,7 +102,15 @@ async fn explain(
         let result = match evaluation.next() {
             EvaluationStep::Query { text, time: query_time } => {
                 time = query_time;
-                Some(context.querier.query(tenant, RuleQuery::instant(text, query_time)).await)
+                Some(
+                    context
+                        .querier
+                        .query(
+                            tenant,
+                            RuleQuery { caller: Some(caller), ..RuleQuery::instant(text, query_time) },
+                        )
+                        .await,
+                )
             }
             EvaluationStep::Write(_) => None,
             EvaluationStep::Done => break,
@@ -96,10 +120,15 @@ async fn explain(
             None => evaluation.complete_write(Ok(())),
         }
     }
+    work::check()?;
     let (after, _) = evaluation.finish();
     let rule = &group.rules[0];
     let condition = AlertCondition::of(rule);
-    let operand = match context.querier.query(tenant, RuleQuery::instant(&condition.operand, time)).await {
+    let operand = match context
+        .querier
+        .query(tenant, RuleQuery { caller: Some(caller), ..RuleQuery::instant(&condition.operand, time) })
+        .await
+    {
         RuleQueryResult::Complete(Value::Vector(samples)) => samples,
         RuleQueryResult::Complete(_) => Vec::new(),
         RuleQueryResult::Incomplete(reason) => return Err(ApiError::unavailable(reason)),

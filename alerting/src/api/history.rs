@@ -10,7 +10,7 @@ use axum::response::Response;
 use saturn_api::{ApiError, Caller, Params, Tenant, Warnings, success_of};
 use saturn_cluster::clock;
 use saturn_cluster::documents::Document;
-use saturn_model::TimestampMs;
+use saturn_model::{Matcher, TimestampMs, work};
 use serde::Serialize;
 use serde_json::json;
 
@@ -69,6 +69,20 @@ pub(crate) async fn annotate(
     Ok(success_of(&json!({"time": clock::rfc3339(at.0)}), &Warnings::default()))
 }
 
+/// `DELETE /api/v1/annotations`: deletes the annotations from `start` to `end`.
+pub(crate) async fn delete_annotations(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let (start, end) = (params.required_time("start")?, params.required_time("end")?);
+    let deleted: usize = alerting
+        .client
+        .call_tenant_store(&tenant.id, TenantRequest::DeleteAnnotations { start, end })
+        .await??;
+    Ok(success_of(&json!({ "deleted": deleted }), &Warnings::default()))
+}
+
 fn labels(params: &Params) -> Result<BTreeMap<String, String>, ApiError> {
     let pair = |text: &str| {
         let (name, value) = text.split_once('=')?;
@@ -106,8 +120,12 @@ async fn events(
     events.sort_by_key(|event| std::cmp::Reverse(event.at));
     let is_selected = |event: &&Event| {
         let value = |name: &str| event.labels.get(name).map_or("", String::as_str);
+        let satisfies = |one: &Matcher| one.matches_within_budget(value(one.name()));
         selectors.is_empty()
-            || selectors.iter().any(|matchers| matchers.iter().all(|one| one.matches(value(one.name()))))
+            || selectors
+                .iter()
+                .take_while(|_| work::check().is_ok())
+                .any(|matchers| matchers.iter().all(satisfies))
     };
     let shown = events.iter().filter(is_selected).take(limit).map(|event| {
         json!({

@@ -7,9 +7,9 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get};
-use saturn_api::{ApiError, Caller, Params, Tenant, Warnings, success_of};
+use saturn_api::{ApiError, Caller, Params, Tenant, Tenants, Warnings, success_of};
 use saturn_ingest::{DelayHistogram, late_percent};
-use saturn_model::TenantId;
+use saturn_model::{TenantId, work};
 use saturn_ruler::rules::{
     EvaluationTiming, GroupState, GroupView, RuleGroup, RulesFilter, Schedule, alerts_response,
     namespaces_to_yaml, parse_group, rules_response,
@@ -25,6 +25,8 @@ use crate::tenant_store::replica::{ReadConsistency, read_tenant_store};
 
 /// Percentage of late write requests from which the response carries a warning.
 const LATE_PERCENT_MAX: f64 = 1.0;
+/// Memory of a parsed rule and of its part of a response, besides its text.
+const PARSED_RULE_BYTES: usize = 2 << 10;
 
 /// A rule group with its evaluation state.
 struct GroupWithState {
@@ -56,11 +58,33 @@ impl Alerting {
     ) -> Result<Vec<(StoredGroup, RuleGroup)>, ApiError> {
         let groups: Vec<StoredGroup> =
             read_tenant_store(&self.notification, tenant, TenantRequest::Rules, consistency).await?;
-        let parsed = |stored: StoredGroup| {
-            let group = parse_group(stored.document.text.as_deref().unwrap_or_default()).ok()?;
-            Some((stored, group))
-        };
-        Ok(groups.into_iter().filter_map(parsed).collect())
+        let mut parsed = Vec::new();
+        for stored in groups {
+            let text = stored.document.text.as_deref().unwrap_or_default();
+            if let Ok(group) = work::unmetered(|| parse_group(text)) {
+                work::reserve_bytes(PARSED_RULE_BYTES * group.rules.len() + 4 * text.len())?;
+                parsed.push((stored, group));
+            }
+            // Other tenants get a turn, and a cancelled request ends.
+            tokio::task::yield_now().await;
+        }
+        Ok(parsed)
+    }
+
+    /// The groups of all tenants of a request. With several tenants, each namespace begins with `TENANT/`.
+    async fn groups_of_all(&self, tenants: &Tenants) -> Result<(Vec<GroupWithState>, Warnings), ApiError> {
+        let (mut all, mut warnings) = (Vec::new(), Warnings::default());
+        for tenant in tenants.iter() {
+            let (mut groups, own) = self.groups_with_state(&tenant.id).await?;
+            if tenants.is_federated() {
+                groups
+                    .iter_mut()
+                    .for_each(|group| group.stored.name.namespace.insert_str(0, &format!("{}/", tenant.id)));
+            }
+            all.append(&mut groups);
+            warnings.warnings.extend(own.warnings);
+        }
+        Ok((all, warnings))
     }
 
     /// The tenant's groups with their states. A group that no node currently evaluates has an initial state.
@@ -112,12 +136,12 @@ fn late_samples_warning(counts: &DelayHistogram) -> Option<String> {
 /// `GET /api/v1/rules`
 pub(crate) async fn rules(
     State(alerting): State<Arc<Alerting>>,
-    Tenant(tenant): Tenant,
+    tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
     let filter = RulesFilter::from_parameters(params.pairs())
         .map_err(|error| ApiError::bad_data(error.to_string()))?;
-    let (with_state, warnings) = alerting.groups_with_state(&tenant.id).await?;
+    let (with_state, warnings) = alerting.groups_of_all(&tenants).await?;
     let views: Vec<GroupView<'_>> = with_state.iter().map(GroupWithState::view).collect();
     let response = rules_response(&views, &filter).map_err(|error| ApiError::bad_data(error.to_string()))?;
     Ok(success_of(&response, &warnings))
@@ -126,9 +150,9 @@ pub(crate) async fn rules(
 /// `GET /api/v1/alerts`
 pub(crate) async fn alerts(
     State(alerting): State<Arc<Alerting>>,
-    Tenant(tenant): Tenant,
+    tenants: Tenants,
 ) -> Result<Response, ApiError> {
-    let (with_state, warnings) = alerting.groups_with_state(&tenant.id).await?;
+    let (with_state, warnings) = alerting.groups_of_all(&tenants).await?;
     let views: Vec<GroupView<'_>> = with_state.iter().map(GroupWithState::view).collect();
     Ok(success_of(&alerts_response(&views), &warnings))
 }

@@ -19,12 +19,14 @@ pub(crate) struct PrefetchedResults(HashMap<String, BTreeMap<TimestampMs, Vec<Ve
 
 impl PrefetchedResults {
     /// Runs the queries of a group for consecutive evaluation times. Queries with an incomplete result, or
-    /// that cannot be run as range queries, run at each evaluation as usual.
+    /// that cannot be run as range queries, run at each evaluation as usual, and so do all from the
+    /// first whose result exceeds `bytes_max` in total.
     pub(crate) async fn fetch(
         querier: &Querier,
         tenant: &TenantId,
         group: &RuleGroup,
         times: &[TimestampMs],
+        bytes_max: usize,
     ) -> Self {
         let [first, second, ..] = times else { return Self::default() };
         let offset_ms = group.query_offset_ms.unwrap_or(0);
@@ -33,11 +35,16 @@ impl PrefetchedResults {
             end: TimestampMs(times[times.len() - 1].0 - offset_ms),
             step_ms: second.0 - first.0,
         };
-        let mut results = HashMap::new();
+        let (mut results, mut bytes) = (HashMap::new(), 0);
         for text in group.prefetchable_queries() {
             if let RuleQueryResult::Complete(Value::Matrix(series)) =
                 querier.query(tenant, RuleQuery::new(text, time)).await
             {
+                bytes +=
+                    series.iter().map(|series| series.weight() * size_of::<VectorSample>()).sum::<usize>();
+                if bytes > bytes_max {
+                    break;
+                }
                 let mut found = split_by_timestamp(&series);
                 let none = times.iter().map(|at| (TimestampMs(at.0 - offset_ms), Vec::new()));
                 let mut all: BTreeMap<_, _> = none.collect();

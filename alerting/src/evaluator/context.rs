@@ -1,15 +1,17 @@
 //! The dependencies that all rule evaluators of a node share.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use saturn_api::{FairQueue, WorkPool};
 use saturn_cluster::Clock;
 use saturn_ingest::{Appender, DelayHistogram, rule_wait_ms};
-use saturn_model::{Labels, TenantId, TimestampMs};
+use saturn_model::{Labels, MemoryPool, TenantId, TimestampMs};
 use saturn_ruler::rules::ServerContext;
 use tokio::sync::Semaphore;
 
+use super::crash_log::CrashLog;
 use crate::metrics::AlertingMetrics;
 use crate::notifier::AlertNotifier;
 use crate::querier::Querier;
@@ -23,13 +25,42 @@ pub(crate) struct EvaluationContext {
     pub(crate) metrics: Arc<AlertingMetrics>,
     pub(crate) external_labels: Labels,
     pub(crate) external_url: String,
-    /// One permit for each group that may be evaluated concurrently.
-    pub(crate) permits: Semaphore,
+    pub(crate) pool: WorkPool,
+    /// Whether this node evaluates rules at all.
+    pub(crate) is_enabled: bool,
+    /// The number of groups that may be evaluated concurrently, and the tenants' queue for these slots.
+    pub(crate) concurrency: usize,
+    pub(crate) slots: FairQueue,
+    pub(crate) tenants: Mutex<HashMap<TenantId, Weak<TenantShare>>>,
+    pub(crate) crashes: CrashLog,
+    /// Held while a group is evaluated that was running during a crash.
+    pub(crate) suspects: tokio::sync::Mutex<()>,
     /// How long each tenant's rules wait for late samples.
     pub(crate) waits_ms: Mutex<HashMap<TenantId, i64>>,
 }
 
+/// What the groups of one tenant share on this node.
+pub(crate) struct TenantShare {
+    /// Limits the groups that wait for a slot or hold one, so that the queue stays short.
+    pub(crate) queued: Semaphore,
+    /// The memory of the groups' states.
+    pub(crate) memory: MemoryPool,
+}
+
 impl EvaluationContext {
+    pub(crate) fn share(&self, tenant: &TenantId) -> Arc<TenantShare> {
+        let mut tenants = self.tenants.lock();
+        tenants.get(tenant).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let share = Arc::new(TenantShare {
+                queued: Semaphore::new(self.concurrency),
+                memory: MemoryPool::unlimited(),
+            });
+            tenants.retain(|_, share| share.strong_count() > 0);
+            tenants.insert(tenant.clone(), Arc::downgrade(&share));
+            share
+        })
+    }
+
     pub(crate) fn now(&self) -> TimestampMs {
         TimestampMs(self.clock.now_ms())
     }

@@ -30,12 +30,13 @@ pub(crate) async fn from_series(
         let before = TimestampMs(changes.eval_time.0 - 1);
         let began = values(querier, tenant, &series, before).await;
         let seen = values(querier, tenant, &format!("timestamp({series})"), before).await;
+        let of_rule = changes.alerts.iter_mut().filter(|change| change.rule == index);
+        let mut changed: BTreeMap<Labels, _> =
+            of_rule.map(|change| (change.labels.clone(), change)).collect();
         for (labels, alert) in &mut state.alerts {
             let Some((began, seen)) = began.get(labels).zip(seen.get(labels)) else { continue };
             alert.restore(alerting, milliseconds(*began), milliseconds(*seen), changes.eval_time);
-            let change =
-                changes.alerts.iter_mut().find(|change| change.rule == index && change.labels == *labels);
-            if let Some(change) = change {
+            if let Some(change) = changed.get_mut(labels) {
                 change.after = Some(alert.clone());
             }
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use saturn_api::WorkPool;
 use saturn_cluster::Clock;
 use saturn_model::TimestampMs;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
@@ -14,6 +15,7 @@ use crate::sender::NotificationSender;
 /// Everything that a tenant store needs besides its shard store.
 pub(crate) struct NotificationContext {
     pub(crate) client: AlertingClient,
+    pub(crate) pool: WorkPool,
     pub(crate) sender: Arc<NotificationSender>,
     pub(crate) links: AckLinks,
     pub(crate) clock: Arc<Clock>,

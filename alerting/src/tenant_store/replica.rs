@@ -5,10 +5,10 @@ use std::sync::Arc;
 use saturn_api::ApiError;
 use saturn_cluster::store::{ShardStore, StoreError};
 use saturn_cluster::{CallError, Reply};
-use saturn_model::TenantId;
+use saturn_model::{TenantId, work};
 use serde::de::DeserializeOwned;
 
-use crate::rpc::TenantRequest;
+use crate::rpc::{RequestOrigin, TenantRequest};
 use crate::tenant_store::TenantStore;
 use crate::tenant_store::context::NotificationContext;
 
@@ -35,8 +35,10 @@ pub(crate) async fn read_tenant_store<T: DeserializeOwned>(
     };
     let unavailable = |error: StoreError| ApiError::unavailable(error.to_string());
     let tenant_store =
-        TenantStore::open(Arc::clone(context), Arc::new(store), tenant.clone()).map_err(unavailable)?;
-    let response = tenant_store.handle(request).await.map_err(unavailable)?;
+        work::unmetered(|| TenantStore::open(Arc::clone(context), Arc::new(store), tenant.clone()))
+            .map_err(unavailable)?;
+    let response =
+        Arc::new(tenant_store).handle(request, RequestOrigin::Client).await.map_err(unavailable)?;
     let Reply(outcome) = serde_json::from_slice(&response).map_err(CallError::from)?;
     Ok(outcome?)
 }

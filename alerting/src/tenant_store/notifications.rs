@@ -1,0 +1,190 @@
+//! Sends a tenant's notifications when they are due, and records their outcomes.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use saturn_cluster::store::StoreError;
+use saturn_cluster::{failpoints, tasks};
+use saturn_model::TimestampMs;
+use saturn_model::work::WorkLimits;
+use saturn_ruler::alertmanager::notifier::DeliveryOutcome;
+use saturn_ruler::alertmanager::payloads::{RenderContext, ResponseVerdict};
+use saturn_ruler::alertmanager::state::{Delivery, NotificationReason};
+use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
+
+use super::{TenantStore, for_stored_state};
+use crate::config::RETRY_INTERVAL;
+use crate::networks::PRIVATE_ADDRESS_ERROR;
+use crate::stored::{Event, EventKind};
+use crate::tenant_store::context::NotificationContext;
+
+impl TenantStore {
+    /// Sends notifications when they are due. Returns when this node no longer leads the shard.
+    pub(super) async fn notify(self: &Arc<Self>) {
+        {
+            // This node's settings may differ from those of the previous leader.
+            let mut state = self.state.lock().await;
+            let changes = state.notifier.regroup(self.context.now());
+            if self.change(&mut state, changes, Vec::new()).await.is_err() {
+                return;
+            }
+        }
+        loop {
+            let next = self.state.lock().await.notifier.next_wake();
+            let pause = next.map(|time| u64::try_from(time.0 - self.context.now().0).unwrap_or(0));
+            let sleep = async {
+                match pause {
+                    Some(ms) => tokio::time::sleep(Duration::from_millis(ms)).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = sleep => {}
+                () = self.notifier_changed.notified() => {}
+            }
+            if let Err(error) = self.flush().await {
+                tracing::debug!(
+                    tenant = %self.tenant, %error,
+                    "this node stopped sending notifications for a tenant"
+                );
+                return;
+            }
+        }
+    }
+
+    async fn flush(self: &Arc<Self>) -> Result<(), StoreError> {
+        let mut state = self.state.lock().await;
+        let now = self.context.now();
+        let limits = self.store.limits(&self.tenant)?;
+        // Each notification holds a copy of its alerts, so new ones wait while too many are undelivered.
+        let has_room = state.notifier.state().pending_bytes() < limits.work_memory_max;
+        if has_room {
+            let budget =
+                self.context.pool.budget(&self.tenant, WorkLimits { steps_max: u64::MAX, ..limits.work() });
+            let changes = budget.enter(|| state.notifier.tick(now));
+            self.change(&mut state, changes, Vec::new()).await?;
+        }
+        for delivery in state.notifier.take_deliveries(now) {
+            failpoints::hit("notification: committed");
+            let (tenant_store, active) = (Arc::clone(self), Arc::clone(&state.active_config));
+            let work = for_stored_state(limits.work());
+            tasks::spawn("notification", async move {
+                let _permit = tenant_store.sending.acquire().await;
+                let this = Arc::clone(&tenant_store);
+                let delivering = async move { this.deliver(&active, &delivery, work).await };
+                tenant_store.context.pool.run(&tenant_store.tenant, delivering).await;
+            });
+        }
+        drop(state);
+        if !has_room {
+            self.context
+                .client
+                .state
+                .record_blocked("work_memory_max", &format!("notifications of tenant {}", self.tenant));
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn deliver(&self, active: &TenantAlertmanagerConfig, delivery: &Delivery, work: WorkLimits) {
+        if self.is_closed.load(Ordering::Relaxed) {
+            return;
+        }
+        let budget = self.context.pool.budget(&self.tenant, work);
+        let NotificationContext { links, sender, metrics, .. } = &*self.context;
+        let external_url = links.external_url.as_str();
+        let acknowledge_url = links.create(&self.tenant, delivery);
+        let context = RenderContext {
+            templates: &active.templates,
+            external_url,
+            acknowledge_url: &acknowledge_url,
+            now: self.context.now(),
+        };
+        let target = &delivery.target;
+        let receiver = active.config.receiver(&target.receiver);
+        let integration = receiver.and_then(|receiver| {
+            let is_selected = |one: &&_| {
+                let one: &saturn_ruler::alertmanager::config::Integration = one;
+                one.channel.kind() == target.kind && one.index == target.index
+            };
+            receiver.integrations.iter().find(is_selected)
+        });
+        let mut verdict = match integration {
+            Some(integration) => {
+                let sending =
+                    AssertUnwindSafe(Arc::clone(&budget).scope(sender.send(integration, delivery, context)));
+                sending.catch_unwind().await.unwrap_or_else(|_| ResponseVerdict {
+                    outcome: DeliveryOutcome::Failed,
+                    error: Some("internal error: see the node's log".into()),
+                })
+            }
+            None => ResponseVerdict {
+                outcome: DeliveryOutcome::Failed,
+                error: Some("the receiver was removed".into()),
+            },
+        };
+        if budget.exceeded().is_some_and(|error| error.setting().is_none()) {
+            verdict.outcome = DeliveryOutcome::Retry { after_ms: None };
+        }
+        drop(budget);
+        failpoints::hit("notification: sent");
+        let now = self.context.now();
+        metrics.record_notification(&target.kind, &verdict, || latency_ms(delivery, now));
+        if let Some(error) = &verdict.error {
+            let (tenant, receiver) = (&self.tenant, &target.receiver);
+            tracing::warn!(%tenant, receiver, kind = target.kind, error, "notification delivery failed");
+            if error.contains(PRIVATE_ADDRESS_ERROR) {
+                let subject = format!("notifications of tenant {tenant} to the receiver {receiver:?}");
+                self.context.client.state.record_blocked("--alerting.private-networks", &subject);
+            }
+        }
+        let mut state = self.state.lock().await;
+        let changes = state.notifier.record_outcome(now, &delivery.id, &verdict.outcome);
+        if let Err(error) =
+            self.change(&mut state, changes, vec![delivery_event(delivery, &verdict, now)]).await
+        {
+            tracing::info!(
+                tenant = %self.tenant, %error,
+                "cannot store the result of a notification; the next shard leader may resend it with the \
+                 same idempotency key"
+            );
+        }
+        failpoints::hit("notification: settled");
+    }
+}
+
+/// The history event for a notification attempt.
+fn delivery_event(delivery: &Delivery, verdict: &ResponseVerdict, now: TimestampMs) -> Event {
+    let is_delivered = matches!(verdict.outcome, DeliveryOutcome::Delivered { .. });
+    let kind = if is_delivered { EventKind::Notified } else { EventKind::NotificationFailed };
+    let alerts = || delivery.notifications.iter().flat_map(|report| &report.alerts);
+    let resolved = alerts().filter(|alert| alert.resolved_at.is_some()).count();
+    let reason = delivery.notifications.first().map_or("", |report| report.reason.as_str());
+    let mut detail = format!(
+        "{} ({}): {reason}, {} firing, {resolved} resolved",
+        delivery.target.receiver,
+        delivery.target.kind,
+        alerts().count() - resolved,
+    );
+    if let Some(error) = &verdict.error {
+        detail += &format!(": {error}");
+    }
+    let mut labels = alerts().next().map(|alert| alert.labels.clone()).unwrap_or_default();
+    for alert in alerts() {
+        labels.retain(|name, value| alert.labels.get(name) == Some(value));
+    }
+    Event { at: now, kind, labels, by: String::new(), detail }
+}
+
+/// The time since the latest of the newly notified alerts started firing.
+fn latency_ms(delivery: &Delivery, now: TimestampMs) -> Option<i64> {
+    let is_news = |reason: NotificationReason| {
+        matches!(reason, NotificationReason::First | NotificationReason::NewAlerts)
+    };
+    let reports = delivery.notifications.iter().filter(|report| is_news(report.reason));
+    let firing = reports.flat_map(|report| &report.alerts).filter(|alert| alert.resolved_at.is_none());
+    firing.map(|alert| now.0 - alert.starts_at.0).min()
+}
