@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
+use saturn_alerting::Alerting;
 use saturn_api::{ApiError, Authenticator};
 use saturn_cluster::{Clock, NodeState};
 use saturn_query_frontend::QueryFrontend;
@@ -24,6 +25,7 @@ use crate::reload::Reloader;
 /// The state of the admin and status handlers.
 #[derive(Clone)]
 pub(crate) struct AdminState {
+    pub(crate) alerting: Arc<Alerting>,
     pub(crate) state: NodeState,
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) frontend: Arc<QueryFrontend>,

@@ -10,6 +10,7 @@ mod effective;
 mod memory;
 mod prometheus_flags;
 mod settings;
+mod sites;
 mod sources;
 mod storage;
 mod tenants;
@@ -26,12 +27,11 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use saturn_alerting::AlertingConfig;
-use saturn_api::{AdminApi, WebConfig};
+use saturn_api::{AdminApi, SitePolicy, WebConfig};
 use saturn_cluster::{NodeRole, NodeTls, SecretFile};
 use saturn_ingest::SourcesConfig;
 use saturn_model::{TenantId, format_bytes};
 use saturn_ring::REPLICATION_FACTORS;
-
 use settings::{SETTINGS, Setting};
 use value::Value;
 
@@ -99,6 +99,8 @@ pub(crate) struct Config {
     pub(crate) web: WebConfig,
     /// Whether the HTTP API accepts requests without credentials if the web configuration has no users.
     pub(crate) allows_anonymous: bool,
+    /// The sites whose pages may use the node.
+    pub(crate) sites: SitePolicy,
     /// Maximum rate at which the node receives moving shards. `None` means unlimited.
     pub(crate) moves_bytes_per_second: Option<NonZeroU64>,
     /// How long a stopping node still accepts requests.
@@ -212,13 +214,25 @@ impl Config {
             _ => LogFormat::Logfmt,
         };
         let memory_bytes_max = memory::usable_bytes(raw.value(settings::MEMORY_MAX).integer()?);
+        let data_dir = raw.value(settings::DATA_DIR).path()?;
+        let (http_listen, grpc_listen) = (address(settings::HTTP_LISTEN)?, address(settings::GRPC_LISTEN)?);
+        let secret = raw.explicit(settings::CLUSTER_SECRET_FILE).map(read_secret).transpose()?;
+        let web =
+            raw.explicit(settings::WEB_CONFIG_FILE).map(read_web_config).transpose()?.unwrap_or_default();
+        let allows_anonymous = raw
+            .explicit(settings::ALLOW_ANONYMOUS)
+            .map_or(Ok(http_listen.ip().is_loopback()), Value::switch)?;
+        let sources = sources::read(&raw)?;
+        let is_open = secret.is_none() && allows_anonymous && !web.requires_authentication();
+        let listeners = [http_listen, grpc_listen].into_iter().chain(sources.addresses()).collect();
+        let alerting = alerting::read(&raw, &data_dir, is_open, listeners)?;
         let mut config = Self {
-            data_dir: raw.value(settings::DATA_DIR).path()?,
+            data_dir,
             node_id: node_id(&raw)?,
             zone: raw.value(settings::NODE_ZONE).name()?,
             role: role(&raw, join.is_empty())?,
-            http_listen: address(settings::HTTP_LISTEN)?,
-            grpc_listen: address(settings::GRPC_LISTEN)?,
+            http_listen,
+            grpc_listen,
             gossip_listen: address(settings::GOSSIP_LISTEN)?,
             advertise: raw.explicit(settings::CLUSTER_ADVERTISE).map(Value::host).transpose()?,
             replication_factor: replication_factor(&raw, join.is_empty())?,
@@ -226,21 +240,15 @@ impl Config {
             expected: raw.value(settings::CLUSTER_EXPECT).integer()?,
             shards: raw.value(settings::CLUSTER_SHARDS).integer()?,
             weight: raw.value(settings::CLUSTER_WEIGHT).integer()?,
-            secret: raw.explicit(settings::CLUSTER_SECRET_FILE).map(read_secret).transpose()?,
+            secret,
             tls: read_tls(&raw)?,
             tenants: tenants::read(&raw)?,
             storage: StorageConfig::read(&raw, memory_bytes_max)?,
             memory_bytes_max,
             connections_max: raw.value(settings::CONNECTIONS_MAX).integer()?,
-            web: raw
-                .explicit(settings::WEB_CONFIG_FILE)
-                .map(read_web_config)
-                .transpose()?
-                .unwrap_or_default(),
-            allows_anonymous: match raw.explicit(settings::ALLOW_ANONYMOUS) {
-                Some(value) => value.switch()?,
-                None => address(settings::HTTP_LISTEN)?.ip().is_loopback(),
-            },
+            web,
+            allows_anonymous,
+            sites: sites::read(&raw)?,
             moves_bytes_per_second: NonZeroU64::new(raw.value(settings::MOVES_RATE).integer()?),
             shutdown_delay: raw.value(settings::SHUTDOWN_DELAY).duration()?,
             admin: if raw.value(settings::ENABLE_ADMIN_API).switch()? {
@@ -249,8 +257,8 @@ impl Config {
                 AdminApi::Disabled
             },
             canary: raw.explicit(settings::CANARY_TENANT).map(Value::tenant).transpose()?,
-            alerting: alerting::read(&raw)?,
-            sources: sources::read(&raw)?,
+            alerting,
+            sources,
             archive: ArchiveConfig::read(&raw)?,
             log_level: raw.value(settings::LOG_LEVEL).choice()?.to_owned(),
             log_format,
@@ -275,6 +283,11 @@ impl Config {
         const ENTRY_BYTES: u64 = 64;
         let entries = self.memory_bytes_max.map_or(u64::MAX, |bytes| bytes / 16 / ENTRY_BYTES);
         usize::try_from(entries).unwrap_or(usize::MAX).min(4 << 20)
+    }
+
+    /// Maximum size of the cached series dictionaries of agents.
+    pub(crate) fn dictionaries_bytes_max(&self) -> usize {
+        self.memory_bytes_max.map_or(1 << 30, |bytes| usize::try_from(bytes / 8).unwrap_or(usize::MAX))
     }
 
     /// Size of the results cache: a 32nd of the node's memory, and at most 1 GiB.

@@ -12,16 +12,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use saturn_api::{ApiError, Warnings};
+use saturn_api::{ApiError, Warnings, WorkPool};
 use saturn_cluster::documents::Documents;
 use saturn_cluster::store::{ShardStore, StoreError};
 use saturn_cluster::{CallError, NodeContext, Reply, Service, ServiceError, ServiceRequest};
-use saturn_model::{ShardId, TenantId, TimestampMs};
+use saturn_model::{TenantId, TimestampMs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use store::DashboardRequest;
 
 use crate::dashboards::store::DashboardStore;
-use store::DashboardRequest;
 
 /// A request to the leader of a tenant's shard. The nesting is that of all requests about a tenant's documents.
 #[derive(Serialize, Deserialize)]
@@ -38,14 +38,15 @@ enum DocumentsRequest {
 /// The dashboard service of a node.
 pub(crate) struct Dashboards {
     node: NodeContext,
-    /// The store of each shard that this node has led. Its lock serializes the shard's requests.
-    stores: Mutex<HashMap<ShardId, Arc<tokio::sync::Mutex<Option<ShardStore>>>>>,
+    pool: WorkPool,
+    /// One lock for each tenant with requests in progress.
+    locks: Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl Dashboards {
     /// Creates the service.
-    pub(crate) fn new(node: NodeContext) -> Self {
-        Self { node, stores: Mutex::default() }
+    pub(crate) fn new(node: NodeContext, pool: WorkPool) -> Self {
+        Self { node, pool, locks: Mutex::default() }
     }
 
     /// Sends a request to the leader of the tenant's shard.
@@ -109,14 +110,16 @@ impl Service for Dashboards {
             let LeaderRequest::Documents { tenant, request: DocumentsRequest::Dashboards(request) } =
                 call.json()?;
             let (cluster, shard) = (self.node.state.cluster()?, call.leader_shard()?);
-            let cached = Arc::clone(self.stores.lock().entry(shard).or_default());
-            let mut cached = cached.lock().await;
-            let leadership = cluster.leadership(shard).ok_or(ServiceError::NotLeader)?;
-            let store = match cached.take().filter(|store| store.is_current(leadership)) {
-                Some(store) => store,
-                None => ShardStore::open(cluster, leadership).await?,
+            let lock = {
+                let mut locks = self.locks.lock();
+                locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+                Arc::clone(locks.entry(tenant.clone()).or_default())
             };
-            Ok(self.execute(cached.insert(store), &tenant, request).await?)
+            let _one_at_a_time = lock.lock().await;
+            let leadership = cluster.leadership(shard).ok_or(ServiceError::NotLeader)?;
+            let store = ShardStore::open(cluster, leadership).await?;
+            let (this, own) = (Arc::clone(&self), tenant.clone());
+            Ok(self.pool.run(&tenant, async move { this.execute(&store, &own, request).await }).await?)
         })
     }
 }

@@ -89,6 +89,10 @@ impl Service for Fleet {
             handling.await.map_err(ServiceError::failed)?.map_err(ServiceError::failed)
         })
     }
+
+    fn tenant_deleted(&self, tenant: &TenantId) {
+        self.loaded.lock().remove(tenant);
+    }
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ mod routes;
 mod rpc;
 mod server;
 mod services;
+mod tenant_deletion;
 mod ui;
 mod usage;
 

@@ -17,6 +17,7 @@ pub(crate) const DASHBOARDS: &str = "dashboards";
 pub(crate) const FLEET: &str = "fleet";
 pub(crate) const INGEST: &str = "ingest";
 pub(crate) const RATE_LIMITS: &str = "rate limits";
+pub(crate) const TENANT_DELETION: &str = "tenant deletion";
 
 /// The part of a request about a tenant's documents that says which documents.
 #[derive(Deserialize)]
@@ -33,6 +34,7 @@ pub(crate) fn route(body: &[u8]) -> &'static str {
     }
     match serde_json::from_slice(body).ok().and_then(variant) {
         Some(("Offers", _)) => RATE_LIMITS,
+        Some(("PurgeTenant", _)) => TENANT_DELETION,
         Some(("Archive" | "AcceptArchiveLoss" | "Restore" | "Release", _)) => ARCHIVER,
         Some(("Desk", content)) if is_about_dashboards(content) => DASHBOARDS,
         _ => ALERTING,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_alerting::{Alerting, DataPaths};
-use saturn_api::{AuditLog, Authenticator, Limiter, Pipeline, RateLimitService};
+use saturn_api::{AuditLog, Authenticator, Limiter, Pipeline, RateLimitService, WorkPool};
 use saturn_cluster::tasks::TaskGuard;
 use saturn_cluster::{NodeContext, Services};
 use saturn_ingest::{Ingest, IngestConfig};
@@ -22,6 +22,7 @@ use crate::dashboards::Dashboards;
 use crate::fleet::Fleet;
 use crate::reload::Reloader;
 use crate::rpc;
+use crate::tenant_deletion::TenantDeletion;
 use crate::usage::UsageRecorder;
 
 /// What the services need from the process that runs them.
@@ -48,6 +49,7 @@ pub(crate) struct NodeServices {
     /// `None` if no archive is configured.
     pub(crate) archiver: Option<Arc<Archiver>>,
     rate_limits: Arc<RateLimitService>,
+    tenant_deletion: Arc<TenantDeletion>,
     canary: Option<Arc<Canary>>,
 }
 
@@ -56,21 +58,32 @@ impl NodeServices {
     pub(crate) fn new(config: &Config, host: Host<'_>, services: &Services) -> anyhow::Result<Self> {
         let Host { me, context, audit, reloader, workers, .. } = host;
         let (state, registry) = (&context.state, &mut *host.registry.lock());
-        let (has_secret, web) = (config.secret.is_some(), config.web.clone());
+        let (has_secret, web) = (config.secret.is_some(), (config.web.clone(), config.sites.clone()));
         let authenticator =
             Arc::new(Authenticator::new(state.clone(), has_secret, config.allows_anonymous, web, audit));
         let limiter = Arc::new(Limiter::new(registry));
-        let ingest_config =
-            IngestConfig { fingerprints_max: config.fingerprints_max(), workers: workers.clone() };
+        let pool = WorkPool::new(context.memory.low_priority(), registry);
+        let ingest_config = IngestConfig {
+            fingerprints_max: config.fingerprints_max(),
+            dictionaries_bytes_max: config.dictionaries_bytes_max(),
+            workers: workers.clone(),
+        };
         let ingest = Ingest::new(context.clone(), ingest_config, Arc::clone(&limiter), registry);
         let frontend_config = FrontendConfig {
             results_cache_bytes_max: config.results_cache_bytes_max(),
             ..FrontendConfig::default()
         };
-        let queries = QueryApi::new(context.clone(), frontend_config, Arc::clone(&limiter), registry);
+        let queries =
+            QueryApi::new(context.clone(), frontend_config, Arc::clone(&limiter), pool.clone(), registry);
         let (frontend, appender) = (queries.frontend(), ingest.appender());
-        let paths =
-            DataPaths { frontend: Arc::clone(frontend), appender: appender.clone(), delays: ingest.delays() };
+        let paths = DataPaths {
+            frontend: Arc::clone(frontend),
+            appender: appender.clone(),
+            delays: ingest.delays(),
+            pool: pool.with_memory(context.memory.clone()),
+            limiter: Arc::clone(&limiter),
+        };
+        let alerting = Arc::new(Alerting::new(context.clone(), config.alerting.clone(), paths, registry)?);
         let archiver = config.archive.clone().map(|archive| {
             Archiver::new(
                 context.clone(),
@@ -85,6 +98,7 @@ impl NodeServices {
         let canary = |tenant| Arc::new(Canary::new(tenant, state.clone(), appender.clone(), registry));
         let canary = config.canary.clone().map(canary);
         let admin = AdminState {
+            alerting: Arc::clone(&alerting),
             state: state.clone(),
             authenticator: Arc::clone(&authenticator),
             frontend: Arc::clone(frontend),
@@ -106,12 +120,13 @@ impl NodeServices {
             appender: appender.clone(),
         };
         Ok(Self {
-            alerting: Arc::new(Alerting::new(context.clone(), config.alerting.clone(), paths, registry)?),
-            dashboards: Arc::new(Dashboards::new(context.clone())),
+            alerting,
+            tenant_deletion: Arc::new(TenantDeletion(state.clone())),
+            dashboards: Arc::new(Dashboards::new(context.clone(), pool.clone())),
             fleet: Arc::new(Fleet::new(context.clone(), appender, workers)),
             rate_limits: Arc::new(RateLimitService::new(state.clone(), Arc::clone(&limiter))),
             usage: Arc::new(usage),
-            pipeline: Pipeline { authenticator, limiter, admin_api: config.admin },
+            pipeline: Pipeline { authenticator, limiter, pool, admin_api: config.admin },
             ingest,
             queries,
             admin,
@@ -127,6 +142,7 @@ impl NodeServices {
         services.register(rpc::FLEET, Arc::clone(&self.fleet) as _);
         services.register(rpc::INGEST, Arc::new(self.ingest.clone()));
         services.register(rpc::RATE_LIMITS, Arc::clone(&self.rate_limits) as _);
+        services.register(rpc::TENANT_DELETION, Arc::clone(&self.tenant_deletion) as _);
         services.register(rpc::ARCHIVER, Arc::new(ArchiveService(self.archiver.clone())));
         services.register_query_handler(Arc::new(self.queries.clone()));
     }
@@ -137,6 +153,7 @@ impl NodeServices {
             TaskGuard::spawn("rules and alerts", Arc::clone(&self.alerting).run()),
             TaskGuard::spawn("ingestion", self.ingest.clone().run()),
             TaskGuard::spawn("rate limits", Arc::clone(&self.rate_limits).run()),
+            TaskGuard::spawn("tenant deletion", Arc::clone(&self.tenant_deletion).run()),
             TaskGuard::spawn("fleet", Arc::clone(&self.fleet).run()),
             TaskGuard::spawn("usage", Arc::clone(&self.usage).run()),
         ];

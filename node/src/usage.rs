@@ -18,7 +18,7 @@ use saturn_api::{ApiError, LabelFilters, Limiter};
 use saturn_cluster::clock::{self, rfc3339};
 use saturn_cluster::{Intervals, NodeContext, Serving};
 use saturn_ingest::Appender;
-use saturn_model::{Labels, Limits, METRIC_NAME, TenantId, TimestampMs};
+use saturn_model::{Labels, Limits, METRIC_NAME, MatchOp, Matcher, Selection, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value, VectorSample};
 use saturn_proto::report::UsageReport;
 use saturn_query_frontend::{CacheMode, QueryApi, QueryContext, QueryRequest, QueryTime, ReadResolution};
@@ -41,6 +41,14 @@ const RANGE_MS_MAX: u64 = 10 * 365 * 24 * 3_600_000;
 
 fn usage_tenant() -> TenantId {
     TenantId::new(USAGE_TENANT).expect("a valid name")
+}
+
+/// The series that name the metrics which a tenant has queried. Unlike the counts, which are needed for
+/// billing, they are deleted with the tenant.
+pub(crate) fn queried_metrics(tenant: &TenantId) -> Selection {
+    let equal = |(name, value)| Matcher::new(name, MatchOp::Equal, value).expect("no regular expression");
+    let matchers = [(METRIC_NAME, METRIC_READ), ("tenant", tenant.as_str())].map(equal).into();
+    Selection { matchers, ..Selection::whole_tenant(usage_tenant()) }
 }
 
 /// A quoted regular expression that matches one tenant name, which can contain dots, stars and parentheses.
@@ -162,6 +170,7 @@ impl UsageRecorder {
             limits: Limits::default(),
             is_critical: false,
             caller: "usage".into(),
+            blocked_queries: Vec::new(),
         };
         let request = QueryRequest {
             context,

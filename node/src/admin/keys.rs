@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use saturn_api::{ApiError, Params, Warnings, success_of};
+use saturn_api::{ApiError, Params, Warnings, check_selectors, success_of};
 use saturn_cluster::{IssuedKey, clock};
 use saturn_model::TenantId;
 use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport};
@@ -27,6 +27,7 @@ pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, Ap
         scopes: key.grant.scopes.iter().map(|scope| scope.name().to_owned()).collect(),
         tenants: key.grant.tenants.as_ref().map(|all| all.iter().map(ToString::to_string).collect()),
         created: clock::rfc3339(key.created_ms),
+        selectors: key.grant.selectors.clone(),
         expires: key.expires_ms.map(clock::rfc3339),
         last_used: used.get(id).copied().map(clock::rfc3339),
         settings: key
@@ -39,14 +40,21 @@ pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, Ap
 }
 
 /// `POST /api/v1/admin/keys`: creates a key called `name` with each `scope`, for each `tenant` or for
-/// `all_tenants=true`. It expires after `expires`, if given.
+/// `all_tenants=true`. It expires after `expires`, if given, and reads only series that match a `selector`,
+/// if there are any.
 pub(crate) async fn create(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
     let name = params.get("name").map(str::trim).unwrap_or_default();
     if name.is_empty() || name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
         let text = format!("expected a descriptive name of up to {NAME_CHARS_MAX} characters");
         return Err(ApiError::parameter("name", &text));
     }
-    let grant = Grant { scopes: scopes(&params)?, tenants: tenants(&params)? };
+    let selectors = params.all("selector").map(str::to_owned).collect();
+    let grant = Grant { scopes: scopes(&params)?, tenants: tenants(&params)?, selectors };
+    check_selectors(&grant.selectors).map_err(|reason| ApiError::parameter("selector", &reason))?;
+    // Rules can read all series, and writes are not restricted.
+    if !grant.selectors.is_empty() && grant.scopes != [AccessScope::Read].into() {
+        return Err(ApiError::parameter("selector", "a key with selectors can only have the scope read"));
+    }
     let lifetime = duration_parameter(&params, "expires")?;
     let new = admin.state.cluster()?.create_key(name.to_owned(), grant, lifetime).await?;
     Ok(success_of(&new_key_report(new), &Warnings::default()))

@@ -21,6 +21,7 @@ pub(crate) fn routes(admin: &AdminState) -> Vec<RouteGroup> {
         RouteGroup::new(Permission::Cluster(AccessScope::Admin), Rejected, storage(admin.clone()))
             .admin_api(),
         RouteGroup::new(Permission::Operate, Rejected, changes(admin.clone())),
+        RouteGroup::new(Permission::Operate, Rejected, tenant_deletion(admin.clone())).admin_api(),
     ]
 }
 
@@ -73,6 +74,7 @@ fn changes(admin: AdminState) -> Router {
         .route("/api/v1/admin/ingest/{name}", get(tenants::ingest).post(tenants::set_ingest))
         .route("/api/v1/admin/tenants", get(tenants::list).post(tenants::change))
         .route("/api/v1/admin/tenants/{name}", get(tenants::show).post(tenants::change))
+        .route("/api/v1/admin/blocked_queries/{action}", post(tenants::change_blocked_queries))
         .route("/api/v1/admin/keys", get(keys::list).post(keys::create))
         .route("/api/v1/admin/keys/{id}/{action}", post(keys::change))
         .route("/api/v1/admin/queries/{id}/kill", post(queries::kill))
@@ -89,6 +91,11 @@ fn changes(admin: AdminState) -> Router {
 fn deletion(admin: AdminState) -> Router {
     let delete = post(storage::delete_series).put(storage::delete_series);
     form_routes(Router::new().route("/api/v1/admin/tsdb/delete_series", delete)).with_state(admin)
+}
+
+/// The endpoint that deletes a whole tenant.
+fn tenant_deletion(admin: AdminState) -> Router {
+    Router::new().route("/api/v1/admin/tenants/{name}/delete", post(tenants::delete)).with_state(admin)
 }
 
 /// The other TSDB admin endpoints of Prometheus, and similarly expensive ones.

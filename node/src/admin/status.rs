@@ -176,7 +176,8 @@ impl DiskProbe {
 
 /// `GET /api/v1/status/node`: this node's clock, disk and contents.
 pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, ApiError> {
-    let (engine, health) = (admin.state.engine()?, admin.state.cluster()?.health());
+    let (engine, cluster) = (admin.state.engine()?, admin.state.cluster()?);
+    let health = cluster.health();
     let fsync = admin.disk.measure(&engine).await;
     let stats = tokio::task::spawn_blocking(move || engine.stats()).await;
     let stats = stats.map_err(|e| ApiError::internal(e.to_string()))?;
@@ -199,6 +200,9 @@ pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, Ap
         lost_shards: health.lost_shards,
         unreachable: health.unreachable,
         resent_segments_ratio: health.resent_segments_ratio,
+        blocked: cluster.blocked(),
+        rule_problems: admin.alerting.problems(),
+        deleting_tenants: cluster.deleting_tenants().iter().map(ToString::to_string).collect(),
     };
     Ok(success_of(&report, &Warnings::default()))
 }

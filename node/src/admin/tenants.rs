@@ -3,14 +3,23 @@
 //! `/api/v1/admin/tenants` has the defaults for all tenants, and `/api/v1/admin/tenants/NAME` the settings of
 //! one.
 
+use std::time::{Duration, Instant};
+
 use axum::extract::{Path, RawPathParams, State};
 use axum::response::Response;
 use saturn_api::{ApiError, Params, Warnings, success_of};
 use saturn_ingest::parse_settings;
 use saturn_model::TenantId;
+use saturn_query_frontend::blocked_query;
 use saturn_ring::{FOREVER, SettingUnit, TenantChanges, TenantSetting, UNLIMITED};
 
 use super::AdminState;
+use crate::tenant_deletion;
+
+/// How long a request waits for a deletion to finish.
+const DELETION_WAIT_MAX: Duration = Duration::from_secs(100);
+/// Maximum size of a rule that blocks queries. Every node holds those of all tenants.
+const BLOCKED_QUERY_BYTES_MAX: usize = 20 << 10;
 
 /// `GET /api/v1/admin/tenants`: the defaults, and then the tenants with their own values.
 pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, ApiError> {
@@ -36,6 +45,68 @@ pub(crate) async fn change(
         return Ok(success_of(&cluster.preview_tenant(tenant.as_ref(), &changes)?, &Warnings::default()));
     }
     cluster.set_tenant(tenant.clone(), changes).await?;
+    Ok(success_of(&cluster.tenant(tenant.as_ref())?, &Warnings::default()))
+}
+
+/// `POST /api/v1/admin/tenants/NAME/delete`: deletes all data of the tenant, and leaves it suspended. With
+/// `dry_run=true`, only checks that this is possible.
+pub(crate) async fn delete(
+    State(admin): State<AdminState>,
+    path: RawPathParams,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let (tenant, cluster) = (tenant_in(&path)?.expect("the route has a name"), admin.state.cluster()?);
+    cluster.check_tenant_deletion()?;
+    if params.get("dry_run") != Some("true") {
+        if !cluster.is_deleting(&tenant) {
+            cluster.begin_tenant_deletion(&tenant).await?;
+        }
+        let began = Instant::now();
+        while cluster.is_deleting(&tenant) {
+            if began.elapsed() > DELETION_WAIT_MAX {
+                return Err(ApiError::unavailable(
+                    "the deletion has begun, and continues in the background once all shards are available; \
+                     see `saturnctl doctor` (err-saturn-change-pending)",
+                ));
+            }
+            tokio::time::sleep(tenant_deletion::POLL_INTERVAL).await;
+        }
+    }
+    Ok(success_of(&cluster.tenant(Some(&tenant))?, &Warnings::default()))
+}
+
+/// `POST /api/v1/admin/blocked_queries/ACTION`: `add` blocks the `query`, or the queries that match `regex`,
+/// with a `reason`. `remove` unblocks them. Without a `tenant`, the rule applies to all tenants.
+pub(crate) async fn change_blocked_queries(
+    State(admin): State<AdminState>,
+    path: RawPathParams,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let tenant = params
+        .get("tenant")
+        .map(TenantId::new)
+        .transpose()
+        .map_err(|error| ApiError::parameter("tenant", &error.to_string()))?;
+    let (name, pattern) = match (params.get("query"), params.get("regex")) {
+        (Some(query), None) => ("query", query),
+        (None, Some(regex)) => ("regex", regex),
+        _ => return Err(ApiError::bad_data("expected either query or regex")),
+    };
+    let (reason, cluster) = (params.get("reason").unwrap_or("no reason was given"), admin.state.cluster()?);
+    if pattern.len() + reason.len() > BLOCKED_QUERY_BYTES_MAX {
+        return Err(ApiError::bad_data(format!(
+            "{name} and reason exceed the limit of {BLOCKED_QUERY_BYTES_MAX} bytes"
+        )));
+    }
+    let rule = blocked_query(pattern, name == "regex", reason)
+        .map_err(|reason| ApiError::parameter(name, &reason))?;
+    match path.iter().find(|(key, _)| *key == "action").map_or("", |(_, action)| action) {
+        "add" => cluster.block_query(tenant.clone(), rule).await?,
+        "remove" => cluster.unblock_query(tenant.clone(), &rule.pattern).await?,
+        other => {
+            return Err(ApiError::not_found(format!("unknown action {other:?}: expected add or remove")));
+        }
+    }
     Ok(success_of(&cluster.tenant(tenant.as_ref())?, &Warnings::default()))
 }
 

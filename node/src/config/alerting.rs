@@ -1,12 +1,15 @@
 //! Settings of rules and alerts.
 
+use std::net::SocketAddr;
+use std::path::Path;
+
 use saturn_alerting::{AlertingConfig, AllowedNetworks};
 use saturn_model::{Labels, TimestampMs};
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 
 use super::settings::{
-    ALERTING_ALERTMANAGERS, ALERTING_CONCURRENCY, ALERTING_CONFIG_FILE, ALERTING_EXTERNAL_LABELS,
-    ALERTING_EXTERNAL_URL, ALERTING_PRIVATE_NETWORKS, HTTP_LISTEN,
+    ALERTING_ALERTMANAGERS, ALERTING_CONCURRENCY, ALERTING_CONFIG_FILE, ALERTING_EVALUATE_RULES,
+    ALERTING_EXTERNAL_LABELS, ALERTING_EXTERNAL_URL, ALERTING_PRIVATE_NETWORKS, HTTP_LISTEN,
 };
 use super::value::Value;
 use super::{ConfigError, RawSettings, read_file};
@@ -18,15 +21,21 @@ route: {receiver: nobody, group_by: [alertname], group_wait: 5s}
 receivers: [{name: nobody}]
 ";
 
-/// Reads the settings.
-pub(super) fn read(raw: &RawSettings) -> Result<AlertingConfig, ConfigError> {
+/// Reads the settings. `is_open` says whether clients need no credentials and there is no cluster secret.
+/// `listeners` are the addresses on which the node listens.
+pub(super) fn read(
+    raw: &RawSettings,
+    data_dir: &Path,
+    is_open: bool,
+    listeners: Vec<SocketAddr>,
+) -> Result<AlertingConfig, ConfigError> {
     let listen = raw.value(HTTP_LISTEN).listen_address()?;
     let text = raw.explicit(ALERTING_CONFIG_FILE).map_or(Ok(BUILT_IN.to_owned()), read_alertmanager)?;
     let urls = |flag| raw.explicit(flag).map(Value::urls).transpose();
     let networks = match raw.explicit(ALERTING_PRIVATE_NETWORKS) {
         Some(value) => value.networks()?,
-        // Only users of this host can configure a receiver then.
-        None if listen.ip().is_loopback() => {
+        // Only users of this host can configure a receiver then, and they can do anything else, too.
+        None if is_open && listen.ip().is_loopback() => {
             ["0.0.0.0/0", "::/0"].map(|all| all.parse().expect("valid")).to_vec()
         }
         None => Vec::new(),
@@ -38,7 +47,9 @@ pub(super) fn read(raw: &RawSettings) -> Result<AlertingConfig, ConfigError> {
         external_url: urls(ALERTING_EXTERNAL_URL)?
             .map_or(format!("http://{listen}"), |mut urls| urls.remove(0)),
         concurrency: raw.value(ALERTING_CONCURRENCY).integer()?,
-        networks: AllowedNetworks(networks),
+        networks: AllowedNetworks::new(networks, listeners),
+        evaluates_rules: raw.value(ALERTING_EVALUATE_RULES).switch()?,
+        crash_log: data_dir.join("rule-crashes"),
     })
 }
 

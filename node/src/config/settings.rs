@@ -21,6 +21,8 @@ pub(super) const NODE_ZONE: &str = "node.zone";
 pub(super) const HTTP_LISTEN: &str = "http.listen";
 pub(super) const CONNECTIONS_MAX: &str = "http.max-connections";
 pub(super) const ALLOW_ANONYMOUS: &str = "http.allow-anonymous";
+pub(super) const ALLOWED_HOSTS: &str = "http.allowed-hosts";
+pub(super) const ALLOWED_ORIGINS: &str = "http.allowed-origins";
 pub(super) const GRPC_LISTEN: &str = "grpc.listen";
 pub(super) const GOSSIP_LISTEN: &str = "gossip.listen";
 pub(super) const CLUSTER_JOIN: &str = "cluster.join";
@@ -60,6 +62,7 @@ pub(super) const ALERTING_ALERTMANAGERS: &str = "alerting.alertmanagers";
 pub(super) const ALERTING_EXTERNAL_LABELS: &str = "alerting.external-labels";
 pub(super) const ALERTING_EXTERNAL_URL: &str = "alerting.external-url";
 pub(super) const ALERTING_CONCURRENCY: &str = "alerting.evaluations";
+pub(super) const ALERTING_EVALUATE_RULES: &str = "alerting.evaluate-rules";
 pub(super) const ALERTING_PRIVATE_NETWORKS: &str = "alerting.private-networks";
 pub(super) const ARCHIVE_URL: &str = "archive.url";
 pub(super) const ARCHIVE_KEY_FILE: &str = "archive.key-file";
@@ -169,6 +172,26 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "Allow unauthenticated clients to read and write all tenants, unless --web.config.file \
                defines users. Unset: true if --http.listen is a loopback address; otherwise clients must \
                authenticate.",
+    },
+    Setting {
+        flag: ALLOWED_HOSTS,
+        kind: Kind::Sites,
+        unit: "entries",
+        min: 1,
+        max: 64,
+        default: "",
+        help: "Comma-separated host names under which unauthenticated clients may reach a node on a loopback \
+               address, or *. IP addresses, localhost and the host of --alerting.external-url are always allowed.",
+    },
+    Setting {
+        flag: ALLOWED_ORIGINS,
+        kind: Kind::Sites,
+        unit: "entries",
+        min: 1,
+        max: 64,
+        default: "",
+        help: "Comma-separated origins of other sites whose pages may write or change data, such as \
+               https://app.example.com. With *, only browsers' Sec-Fetch-Site header is checked, and not for writes.",
     },
     Setting {
         flag: GRPC_LISTEN,
@@ -556,6 +579,16 @@ pub(super) const SETTINGS: &[Setting] = &[
                70% of this capacity hands rules over to other nodes.",
     },
     Setting {
+        flag: ALERTING_EVALUATE_RULES,
+        kind: Kind::Switch,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "true",
+        help: "Evaluate rules on this node. Set it to false to start a node that a rule overloads, so that you can \
+               change the rule.",
+    },
+    Setting {
         flag: ALERTING_PRIVATE_NETWORKS,
         kind: Kind::Networks,
         unit: "entries",
@@ -563,7 +596,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         max: 64,
         default: "",
         help: "Comma-separated private networks, in CIDR notation, that tenants may send notifications to. \
-               Unset: all if --http.listen is a loopback address, otherwise none.",
+               Unset: all on a loopback address without a cluster secret or credentials, otherwise none.",
     },
     Setting {
         flag: SOURCES_FILE,

@@ -183,6 +183,31 @@ impl Value {
         })
     }
 
+    /// A list of host names such as `a.example.com`, or with `are_origins` of origins such as
+    /// `https://a.example.com`. `*` stands for all.
+    pub(super) fn sites(&self, are_origins: bool) -> Result<Vec<String>, ConfigError> {
+        let read = |entry: &str| match entry.trim() {
+            "*" => Some("*".to_owned()),
+            entry if are_origins => {
+                let url = reqwest::Url::parse(entry)
+                    .ok()
+                    .filter(|url| url.origin().is_tuple() && url.path() == "/")?;
+                Some(url.origin().ascii_serialization())
+            }
+            entry => {
+                let is_name = !entry.is_empty()
+                    && entry.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+                is_name.then(|| entry.trim_end_matches('.').to_owned())
+            }
+        };
+        let example = if are_origins {
+            "origins such as https://app.example.com"
+        } else {
+            "host names such as saturn.example.com"
+        };
+        self.entries(read).map_err(|_| self.invalid(format!("up to {} {example}, or *", self.setting.max)))
+    }
+
     /// Parses each entry of a list with `read`.
     fn entries<T>(&self, read: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, ConfigError> {
         let entries: Option<Vec<T>> = self.text.split(',').map(read).collect();

@@ -7,19 +7,21 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Router, routing};
 use saturn_api::{
-    ApiError, Caller, Filtering, Params, Permission, RouteGroup, Tenant, Warnings, form_routes, success_of,
+    ApiError, Caller, Filtering, Params, Permission, RouteGroup, Tenant, UrlParams, Warnings, form_routes,
+    parse_json, success_of,
 };
 use saturn_cluster::clock;
 use saturn_cluster::documents::Document;
-use saturn_model::TimestampMs;
+use saturn_model::{TimestampMs, format_bytes, work};
 use saturn_ring::AccessScope;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::Dashboards;
 use crate::dashboards::built_in::{BUILT_IN, summary};
-use crate::dashboards::store::{Dashboard, DashboardRequest, compress, decompress};
+use crate::dashboards::store::{DASHBOARD_BYTES_MAX, Dashboard, DashboardRequest, compress, decompress};
 
 /// Maximum length of a uid, as in Grafana.
 const UID_BYTES_MAX: usize = 40;
@@ -37,7 +39,7 @@ pub(crate) fn routes(dashboards: &Arc<Dashboards>) -> Vec<RouteGroup> {
     let changes = Router::new()
         .route("/api/v1/dashboards", routing::post(set))
         .route("/api/v1/dashboards/{uid}", routing::delete(delete));
-    vec![group(AccessScope::Read, reads), group(AccessScope::Rules, changes)]
+    vec![group(AccessScope::Read, reads), group(AccessScope::Rules, changes).body_limit(DASHBOARD_BYTES_MAX)]
 }
 
 /// `GET /api/v1/dashboards`: all dashboards, without their JSON.
@@ -62,6 +64,13 @@ struct DashboardPath {
     uid: String,
 }
 
+/// A dashboard in a response. Its JSON is passed on without building a tree.
+#[derive(Serialize)]
+struct Shown<'a> {
+    dashboard: &'a RawValue,
+    version: u64,
+}
+
 /// `GET /api/v1/dashboards/{uid}`: the current version, or the one in the parameter `version`.
 async fn show(
     State(dashboards): State<Arc<Dashboards>>,
@@ -84,9 +93,9 @@ async fn show(
             _ => return Err(error.into()),
         },
     };
-    let dashboard: Value =
-        serde_json::from_str(&text).map_err(|error| ApiError::internal(error.to_string()))?;
-    Ok(success_of(&json!({"dashboard": dashboard, "version": version}), &warnings))
+    work::reserve_bytes(text.len())?;
+    let dashboard = serde_json::from_str(&text).map_err(|error| ApiError::internal(error.to_string()))?;
+    Ok(success_of(&Shown { dashboard, version }, &warnings))
 }
 
 fn version_parameter(params: &Params, name: &'static str) -> Result<Option<u64>, ApiError> {
@@ -100,11 +109,10 @@ async fn set(
     State(dashboards): State<Arc<Dashboards>>,
     tenant: Tenant,
     caller: Caller,
-    axum::extract::RawQuery(query): axum::extract::RawQuery,
+    UrlParams(params): UrlParams,
     body: String,
 ) -> Result<Response, ApiError> {
-    let params: Params = form_urlencoded::parse(query.unwrap_or_default().as_bytes()).into_owned().collect();
-    let mut json: Value = serde_json::from_str(&body)
+    let mut json: Value = parse_json(&body)
         .map_err(|error| ApiError::bad_data(format!("the dashboard is not valid JSON: {error}")))?;
     if json["dashboard"].is_object() {
         json = json["dashboard"].take();
@@ -116,11 +124,17 @@ async fn set(
         return Err(ApiError::bad_data(text));
     }
     json["uid"] = Value::String(uid.clone());
+    // The text can be longer than the request, because numbers such as 1e15 are written out.
+    let text = json.to_string();
+    if text.len() > DASHBOARD_BYTES_MAX {
+        let limit = format_bytes(DASHBOARD_BYTES_MAX as u64);
+        return Err(ApiError::bad_data(format!("the dashboard exceeds the limit of {limit}")));
+    }
     let document = Document {
         version: 0,
         at: TimestampMs(0),
         by: caller.name,
-        text: Some(compress(&json.to_string()).map_err(|error| ApiError::internal(error.to_string()))?),
+        text: Some(compress(&text).map_err(|error| ApiError::internal(error.to_string()))?),
     };
     let dashboard = Dashboard { uid: uid.clone(), title, tags, document };
     let request = DashboardRequest::Set { dashboard, based_on: version_parameter(&params, "version")? };

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 const DASHBOARDS_MAX: usize = 1000;
 /// The zstd level of dashboards, which are rarely written.
 const COMPRESSION_LEVEL: i32 = 9;
-/// Larger than the largest request.
-const DECOMPRESSED_BYTES_MAX: usize = 8 << 20;
+/// Maximum size of a dashboard's JSON. TiKV's public dashboard has 3 MB.
+pub(super) const DASHBOARD_BYTES_MAX: usize = 8 << 20;
 
 /// A stored dashboard.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -124,7 +124,7 @@ impl DashboardStore<'_> {
                 ));
             }
         }
-        self.0.check_space()?;
+
         // A client may repeat a request whose response was lost.
         if let Some(current) = current.filter(|current| current.text == dashboard.document.text) {
             return Ok(current.version);
@@ -137,13 +137,14 @@ impl DashboardStore<'_> {
         let mut dashboard = self.show(uid, None)?;
         let old =
             std::mem::replace(&mut dashboard.document, Document { version: 0, at: now, by, text: None });
+        (dashboard.title, dashboard.tags) = Default::default();
         self.store(dashboard, Some(old)).await
     }
 
     /// Stores the version after `old`, and returns its number.
     async fn store(self, mut dashboard: Dashboard, old: Option<Document>) -> Result<u64, RequestError> {
         dashboard.document.version = old.as_ref().map_or(0, |old| old.version) + 1;
-        self.0.replace(&path(&dashboard.uid), &dashboard, old.as_ref()).await?;
+        self.0.replace(&path(&dashboard.uid), &dashboard, &dashboard.document, old.as_ref()).await?;
         Ok(dashboard.document.version)
     }
 
@@ -160,10 +161,7 @@ pub(super) fn compress(text: &str) -> std::io::Result<String> {
 
 /// Reverses [`compress`].
 pub(super) fn decompress(compressed: &str) -> anyhow::Result<String> {
-    Ok(String::from_utf8(zstd::bulk::decompress(
-        &BASE64_STANDARD.decode(compressed)?,
-        DECOMPRESSED_BYTES_MAX,
-    )?)?)
+    Ok(String::from_utf8(zstd::bulk::decompress(&BASE64_STANDARD.decode(compressed)?, DASHBOARD_BYTES_MAX)?)?)
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ struct NamePath {
 pub(crate) fn routes(fleet: &Arc<Fleet>) -> Vec<RouteGroup> {
     let group = |scope, routes| RouteGroup::new(Permission::Tenant(scope), Filtering::Rejected, routes);
     vec![
-        group(AccessScope::Write, write_routes(Arc::clone(fleet))),
+        group(AccessScope::Write, write_routes(Arc::clone(fleet))).unmetered(),
         group(AccessScope::Read, read_routes(Arc::clone(fleet))),
         group(AccessScope::Admin, admin_routes(Arc::clone(fleet))),
     ]

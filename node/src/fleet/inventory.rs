@@ -134,6 +134,18 @@ impl Inventory {
         changed.iter().map(|key| (key.clone(), entry(key))).collect()
     }
 
+    /// Whether a request adds an agent, a tag or a configuration.
+    pub(crate) fn grows_by(&self, request: &FleetRequest) -> bool {
+        match request {
+            FleetRequest::Heartbeat(heartbeat) => {
+                !heartbeat.retires && !self.agents.contains_key(&heartbeat.name)
+            }
+            FleetRequest::Tag(_, tags) => tags.values().any(|value| !value.is_empty()),
+            FleetRequest::SetConfig(..) => true,
+            _ => false,
+        }
+    }
+
     pub(crate) fn handle(
         &mut self,
         request: FleetRequest,

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use futures::StreamExt as _;
-use saturn_cluster::{Cluster, Leadership, Serving, StoreEntry};
+use saturn_cluster::{Cluster, EntryKind, Leadership, Serving, StoreEntry};
 use saturn_model::{TenantId, TimestampMs};
 use saturn_promql::{SampleValue, VectorSample};
 
@@ -93,8 +93,14 @@ impl Fleet {
         let can_wait = matches!(&request, FleetRequest::Heartbeat(heartbeat) if !heartbeat.retires);
         let mut cached = self.lock(tenant).await;
         let mut fleet = self.take(&mut cached, tenant, leadership).await?;
-        let agents_max = serving.coordinator.tenant(tenant).limits.hosts_max;
-        let response = fleet.inventory.handle(request, agents_max, self.node.clock.now_ms());
+        let limits = &serving.coordinator.tenant(tenant).limits;
+        let room = match fleet.inventory.grows_by(&request) {
+            true => serving.cluster.check_room(leadership, tenant, limits, EntryKind::Agents)?,
+            false => Ok(()),
+        };
+        let response = room
+            .map_err(|error| InventoryError::OverLimit(error.to_string()))
+            .and_then(|()| fleet.inventory.handle(request, limits.hosts_max, self.node.clock.now_ms()));
         if !can_wait || fleet.written_at.is_none() {
             fleet.save(&serving.cluster, tenant).await?;
         }

@@ -11,7 +11,7 @@ use saturn_api::{
 };
 use saturn_cluster::clock;
 use saturn_model::TenantId;
-use saturn_proto::report::{LabelReport, UnusedReport};
+use saturn_proto::report::{LabelReport, UnusedReport, UsageReport};
 use saturn_ring::AccessScope;
 
 use super::UsageRecorder;
@@ -48,7 +48,8 @@ async fn usage_of_all(
 ) -> Result<Response, ApiError> {
     let named = params.all("tenant").map(TenantId::new).collect::<Result<Vec<_>, _>>();
     let named = named.map_err(|error| ApiError::parameter("tenant", &error.to_string()))?;
-    show_usage(&recorder, Some(&named[..]).filter(|named| !named.is_empty()), &params).await
+    let found = usage(&recorder, Some(&named[..]).filter(|named| !named.is_empty()), &params).await?;
+    Ok(success_of(&found, &Warnings::default()))
 }
 
 /// `GET /api/v1/usage`: the usage of the request's tenants.
@@ -58,14 +59,23 @@ async fn usage_of_tenant(
     params: Params,
 ) -> Result<Response, ApiError> {
     let named: Vec<_> = tenants.iter().map(|tenant| tenant.id.clone()).collect();
-    show_usage(&recorder, Some(&named), &params).await
+    let mut found = usage(&recorder, Some(&named), &params).await?;
+    // Usage from before a deletion belongs to an earlier owner of the name.
+    let configs = recorder.node.state.serving()?.coordinator.tenants();
+    found.retain(|usage| {
+        let deleted_ms = TenantId::new(&usage.tenant).ok().and_then(|tenant| configs.deleted_at_ms(&tenant));
+        deleted_ms.is_none_or(|ms| {
+            usage.from.parse().is_ok_and(|from: jiff::Timestamp| from.as_millisecond() >= ms)
+        })
+    });
+    Ok(success_of(&found, &Warnings::default()))
 }
 
-async fn show_usage(
+async fn usage(
     recorder: &UsageRecorder,
     tenants: Option<&[TenantId]>,
     params: &Params,
-) -> Result<Response, ApiError> {
+) -> Result<Vec<UsageReport>, ApiError> {
     let end = params.time("end")?.map_or_else(|| recorder.node.clock.now_ms(), |time| time.0);
     let start = params.time("start")?.map_or(end - USAGE_MS, |time| time.0);
     let step = params.duration_ms("step")?.unwrap_or(3_600_000);
@@ -78,8 +88,7 @@ async fn show_usage(
             "expected at least 1m, which is the resolution of usage data",
         ));
     }
-    let found = recorder.report(tenants, start..end, step).await?;
-    Ok(success_of(&found, &Warnings::default()))
+    recorder.report(tenants, start..end, step).await
 }
 
 /// `GET /api/v1/cardinality/unused`: the active metrics that no query and no rule has read within `last`.

@@ -54,6 +54,8 @@ pub(crate) enum Kind {
     Urls,
     /// `ADDRESS/BITS,...`; minimum and maximum count entries.
     Networks,
+    /// Comma-separated host names or origins, or `*`.
+    Sites,
     /// An object store URL such as `s3://BUCKET/PREFIX`, or the path of a directory.
     Bucket,
 }
@@ -137,6 +139,7 @@ impl Setting {
             Kind::Pairs => format!("{min} to {max} pairs NAME=VALUE"),
             Kind::Urls if *max == 1 => "an address such as https://saturn.example.com".to_owned(),
             Kind::Urls => format!("{min} to {max} addresses http://HOST:PORT"),
+            Kind::Sites => format!("{min} to {max} entries without a path, or *"),
             Kind::Networks => format!("{min} to {max} networks such as 10.0.0.0/8"),
             Kind::Bucket => {
                 "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or the path of a directory"
@@ -178,6 +181,7 @@ impl Setting {
             Kind::Pairs => "NAME=VALUE,...",
             Kind::Urls if self.max == 1 => "URL",
             Kind::Urls => "URL,...",
+            Kind::Sites => "NAME,...",
             Kind::Networks => "NETWORK,...",
             Kind::Bucket => "URL",
         }

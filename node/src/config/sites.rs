@@ -1,0 +1,20 @@
+//! Settings that say which web sites may use the node.
+
+use reqwest::Url;
+use saturn_api::SitePolicy;
+
+use super::settings::{ALERTING_EXTERNAL_URL, ALLOWED_HOSTS, ALLOWED_ORIGINS, HTTP_LISTEN};
+use super::{ConfigError, RawSettings};
+
+/// Reads the settings. The node's external URL is always allowed.
+pub(super) fn read(raw: &RawSettings) -> Result<SitePolicy, ConfigError> {
+    let list =
+        |flag, are_origins| raw.explicit(flag).map_or(Ok(Vec::new()), |value| value.sites(are_origins));
+    let (mut hosts, mut origins) = (list(ALLOWED_HOSTS, false)?, list(ALLOWED_ORIGINS, true)?);
+    if let Ok(url) = Url::parse(&raw.value(ALERTING_EXTERNAL_URL).text) {
+        hosts.extend(url.host_str().map(str::to_owned));
+        origins.push(url.origin().ascii_serialization());
+    }
+    let is_loopback = raw.value(HTTP_LISTEN).listen_address()?.ip().is_loopback();
+    Ok(SitePolicy { hosts: is_loopback.then_some(hosts), origins })
+}
