@@ -11,7 +11,7 @@ use crate::api::{ApiClient, TenantArg};
 use crate::read;
 use crate::terminal::exit::{Exit, report_warnings};
 use crate::terminal::output::{self, Output};
-use crate::terminal::table::format_table;
+use crate::terminal::table::{format_table, pluralize};
 use crate::time::{self, Time};
 
 const PATH: &str = "/api/v1/dashboards";
@@ -62,6 +62,20 @@ Example:
   saturnctl dashboard annotate 'payment 2.4.1 deployed' --label service=payment")]
     #[command(visible_alias = "mark")]
     Annotate(AnnotationArgs),
+    /// Delete the annotations in a time range.
+    DeleteAnnotations(AnnotationRange),
+}
+
+#[derive(Args)]
+pub(crate) struct AnnotationRange {
+    /// Start of the range: -1h, Unix seconds or 2026-01-01T00:00:00Z.
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    start: Time,
+    /// End of the range. Defaults to now.
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    end: Option<Time>,
+    #[command(flatten)]
+    tenant: TenantArg,
 }
 
 #[derive(Args)]
@@ -193,8 +207,21 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
             let response = api.query("/api/v1/marks", args.tenant.name(), &form).await?;
             output.print(&response.data, |data| format!("added annotation at {}\n", text(&data["time"])))?;
         }
+        DashboardCommand::DeleteAnnotations(range) => delete_annotations(api, range, output).await?,
     }
     Ok(Exit::Success)
+}
+
+async fn delete_annotations(api: &ApiClient, range: &AnnotationRange, output: Output) -> anyhow::Result<()> {
+    let now = time::now_ms();
+    let [start, end] =
+        [range.start.unix_ms(now), range.end.map_or(now, |end| end.unix_ms(now))].map(time::unix_seconds);
+    let path = format!("/api/v1/annotations?start={start}&end={end}");
+    let response = api.request_plain((Method::DELETE, &path), range.tenant.name(), String::new()).await?;
+    let response: Value = serde_json::from_str(&response)?;
+    let count = usize::try_from(response["data"]["deleted"].as_u64().unwrap_or(0))?;
+    output.print(&response["data"], |_| format!("deleted {}\n", pluralize(count, "annotation")))?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use clap::Subcommand;
 use saturn_model::TenantId;
 use saturn_promql::parse_duration;
-use saturn_proto::report::{TenantReport, TenantSettingReport, TenantShardsReport};
+use saturn_proto::report::{BlockedQueryReport, TenantReport, TenantSettingReport, TenantShardsReport};
 use saturn_ring::{RETENTION, split_selector};
 
 use crate::api::ApiClient;
@@ -44,7 +44,7 @@ Examples:
         #[arg(value_name = "TENANT")]
         name: String,
     },
-    /// Delete all samples, rules and keys of a tenant. The node needs --web.enable-admin-api.
+    /// Delete all data, settings and keys of a tenant. The node needs --web.enable-admin-api.
     Delete(lifecycle::DeleteArgs),
     /// List the default settings and the per-tenant overrides.
     Ls,
@@ -96,6 +96,20 @@ Examples:
         #[arg(long, conflicts_with = "file")]
         reset: bool,
     },
+    /// Reject a query, or all queries that match a regular expression. This also applies to rules.
+    #[command(after_help = "\
+Examples:
+  saturnctl tenant block-query --tenant payments 'count({__name__=~\".+\"})' --reason 'it is too slow'
+  saturnctl tenant block-query --all --regex 'legacy_.*\\[1y\\]' --reason 'see the migration guide'")]
+    BlockQuery {
+        #[command(flatten)]
+        rule: QueryPattern,
+        /// Explanation that users see in the error.
+        #[arg(long, value_name = "TEXT")]
+        reason: String,
+    },
+    /// Allow blocked queries again. `saturnctl tenant show` lists them.
+    UnblockQuery(QueryPattern),
     /// Show which shards hold a tenant's series. The node needs --web.enable-admin-api.
     Shards {
         /// Name of the tenant.
@@ -114,6 +128,34 @@ pub(crate) struct TenantTarget {
     /// Change the defaults for all tenants. Per-tenant overrides still apply.
     #[arg(long)]
     all: bool,
+}
+
+/// The queries of a tenant that are blocked or unblocked.
+#[derive(clap::Args)]
+pub(crate) struct QueryPattern {
+    /// The query. Whitespace and comments do not matter.
+    #[arg(value_name = "QUERY")]
+    pattern: String,
+    /// Treat QUERY as a regular expression that matches any part of a query.
+    #[arg(long)]
+    regex: bool,
+    #[command(flatten)]
+    whose: TenantTarget,
+}
+
+impl QueryPattern {
+    /// Sends `action`, which is `add` or `remove`.
+    async fn change(
+        &self,
+        api: &ApiClient,
+        action: &str,
+        reason: Option<&String>,
+    ) -> anyhow::Result<TenantReport> {
+        let mut form = vec![(if self.regex { "regex" } else { "query" }, self.pattern.clone())];
+        form.extend(self.whose.tenant.iter().map(|tenant| ("tenant", tenant.clone())));
+        form.extend(reason.map(|reason| ("reason", reason.clone())));
+        api.admin_post(&format!("/api/v1/admin/blocked_queries/{action}"), &form).await
+    }
 }
 
 const TENANTS: &str = "/api/v1/admin/tenants";
@@ -140,6 +182,12 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
                 if text.is_empty() { "# Nothing is set.\n".to_owned() } else { text.clone() }
             })?;
             return Ok(Exit::Success);
+        }
+        TenantCommand::BlockQuery { rule, reason } => {
+            return print_blocked(&rule.change(api, "add", Some(reason)).await?, output);
+        }
+        TenantCommand::UnblockQuery(rule) => {
+            return print_blocked(&rule.change(api, "remove", None).await?, output);
         }
         TenantCommand::Ls => return list(api, output).await,
         TenantCommand::Shards { name } => return shards(api, name, output).await,
@@ -261,7 +309,37 @@ fn describe_settings(report: &TenantReport) -> String {
         vec![name, value, origin, help]
     };
     let rows: Vec<Vec<String>> = report.settings.iter().map(row).collect();
-    format_table(&["SETTING", "VALUE", "SOURCE", "DESCRIPTION"], &rows)
+    let blocked = if report.blocked_queries.is_empty() {
+        String::new()
+    } else {
+        format!("\n{}", describe_blocked(report))
+    };
+    format_table(&["SETTING", "VALUE", "SOURCE", "DESCRIPTION"], &rows) + &blocked
+}
+
+fn describe_blocked(report: &TenantReport) -> String {
+    let row = |rule: &BlockedQueryReport| {
+        vec![
+            rule.pattern.clone(),
+            if rule.is_regex { "regex" } else { "exact" }.to_owned(),
+            rule.reason.clone(),
+        ]
+    };
+    format_table(
+        &["BLOCKED QUERY", "MATCH", "REASON"],
+        &report.blocked_queries.iter().map(row).collect::<Vec<_>>(),
+    )
+}
+
+fn print_blocked(report: &TenantReport, output: Output) -> anyhow::Result<Exit> {
+    output.print(report, |report| {
+        if report.blocked_queries.is_empty() {
+            "No query is blocked.\n".to_owned()
+        } else {
+            describe_blocked(report)
+        }
+    })?;
+    Ok(Exit::Success)
 }
 
 async fn shards(api: &ApiClient, name: &str, output: Output) -> anyhow::Result<Exit> {
@@ -314,9 +392,13 @@ mod tests {
             origin: origin.into(),
             help: "What it is.".into(),
         };
-        let all = TenantReport { tenant: None, settings: vec![setting("retention", "15d", "all tenants")] };
+        let all = TenantReport {
+            tenant: None,
+            settings: vec![setting("retention", "15d", "all tenants")],
+            blocked_queries: Vec::new(),
+        };
         let settings = vec![setting("retention", "30d", "tenant"), setting("shards", "8", "tenant")];
-        let one = TenantReport { tenant: Some("demo".into()), settings };
+        let one = TenantReport { tenant: Some("demo".into()), settings, blocked_queries: Vec::new() };
         assert_eq!(
             describe_all(&[all, one.clone()]),
             "TENANT  SETTINGS\n(all)   retention=15d\ndemo    retention=30d shards=8\n"
@@ -339,7 +421,7 @@ mod tests {
                 origin: String::new(),
                 help: String::new(),
             };
-            TenantReport { tenant: None, settings: pairs.map(setting).collect() }
+            TenantReport { tenant: None, settings: pairs.map(setting).collect(), blocked_queries: Vec::new() }
         };
         let current = report("retention=30d retention_half_hours=forever query_timeout=2m");
         let proposed = report("retention=60d retention_half_hours=60d retention{a='b'}=3d query_timeout=1m");

@@ -44,3 +44,18 @@ test('an operator reviews the plan and drains a node', async () => {
   await page.getByRole('row', { name: /node-4.*draining.* 0 / }).waitFor({ timeout: 90_000 });
   await close();
 });
+
+test('an admin blocks and unblocks a query', async () => {
+  const session = await newSession();
+  const { page, open, close } = session;
+  await open('');
+  await signIn(session, process.env.ADMIN_KEY ?? '');
+  await open('tenants/limits');
+  await page.getByLabel('Query to block').fill('count( retired_total )');
+  await page.getByLabel('Reason', { exact: true }).fill('it is retired');
+  await page.getByRole('button', { name: 'Block query' }).click();
+  const row = page.getByRole('row', { name: /count\(retired_total\) exact it is retired/ });
+  await row.getByRole('button', { name: 'Unblock' }).click();
+  await row.waitFor({ state: 'detached' });
+  await close();
+});

@@ -17,7 +17,8 @@ pub(crate) enum KeyCommand {
     #[command(after_help = "\
 Examples:
   saturnctl key create 'Payments Prometheus' --scope write --tenant payments
-  saturnctl key create Grafana --scope read --all-tenants --expires 365d")]
+  saturnctl key create Grafana --scope read --all-tenants --expires 365d
+  saturnctl key create Checkout --scope read --tenant shop --selector '{team=\"checkout\"}'")]
     Create {
         /// Descriptive name of the key.
         #[arg(value_name = "NAME")]
@@ -34,6 +35,10 @@ Examples:
         /// Lifetime of the key. By default, the key is valid until it is revoked.
         #[arg(long, value_name = "DURATION")]
         expires: Option<String>,
+        /// Restrict a key with the scope read to the series that match this selector. Repeatable: a series
+        /// must match one.
+        #[arg(long, value_name = "SELECTOR")]
+        selector: Vec<String>,
     },
     /// List all API keys and when each was last used.
     Ls,
@@ -85,13 +90,18 @@ const KEYS: &str = "/api/v1/admin/keys";
 
 pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
-        KeyCommand::Create { name, scope, tenant, all_tenants, expires } => {
+        KeyCommand::Create { name, scope, tenant, all_tenants, expires, selector } => {
             let mut form = vec![("name", name.clone())];
             form.extend(scope.iter().map(|scope| ("scope", scope.clone())));
             form.extend(tenant.iter().map(|tenant| ("tenant", tenant.clone())));
             form.extend(all_tenants.then(|| ("all_tenants", "true".to_owned())));
+            form.extend(selector.iter().map(|selector| ("selector", selector.clone())));
             form.extend(expires.iter().map(|expires| ("expires", expires.clone())));
-            show_new(&api.admin_post(KEYS, &form).await?, output)
+            let new: NewKeyReport = api.admin_post(KEYS, &form).await?;
+            if !selector.is_empty() {
+                ensure_restricted(api, &new.id).await?;
+            }
+            show_new(&new, output)
         }
         KeyCommand::Rotate { id, overlap } => {
             let form = [("overlap", overlap.clone())];
@@ -114,6 +124,18 @@ pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -
             Ok(Exit::Incomplete)
         }
     }
+}
+
+/// Revokes a new key that lacks its selectors. Version 0.2.0 ignores them, so the key could read all series.
+async fn ensure_restricted(api: &ApiClient, id: &str) -> anyhow::Result<()> {
+    let keys: Vec<KeyReport> = api.admin_report(KEYS, &[]).await?;
+    if keys.iter().any(|key| key.id == id && key.selectors.is_empty()) {
+        let _: RevokedKeyReport = api.admin_post(&format!("{KEYS}/{id}/revoke"), &[]).await?;
+        anyhow::bail!(
+            "no key was created: this node does not support --selector, so upgrade the cluster first"
+        );
+    }
+    Ok(())
 }
 
 /// Changes settings of a key and shows it.
@@ -177,8 +199,12 @@ fn describe(keys: &[KeyReport]) -> String {
         let tenants = key.tenants.as_ref().map_or_else(|| "(all)".to_owned(), |tenants| tenants.join(" "));
         let or_never = |time: &Option<String>| time.clone().unwrap_or_else(|| "never".to_owned());
         let (expires, used) = (or_never(&key.expires), or_never(&key.last_used));
-        let settings: Vec<String> =
-            key.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let settings: Vec<String> = key
+            .settings
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .chain(key.selectors.iter().map(|selector| format!("selector={selector}")))
+            .collect();
         let scopes = key.scopes.join(" ");
         vec![key.id.clone(), key.name.clone(), scopes, tenants, expires, used, settings.join(" ")]
     };

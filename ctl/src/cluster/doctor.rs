@@ -7,14 +7,16 @@
 use std::time::{Duration, Instant};
 
 use saturn_model::format_duration;
-use saturn_proto::report::{ArchiveNodeReport, ArchiveReport, MemberReport, NodeReport, RingReport};
+use saturn_proto::report::{
+    ArchiveNodeReport, ArchiveReport, BlockedReport, MemberReport, NodeReport, RingReport,
+};
 use serde::Serialize;
 
 use crate::api::ApiClient;
 use crate::cluster::{archive, ring};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
-use crate::terminal::table::format_table;
+use crate::terminal::table::{format_table, pluralize};
 use crate::time::now_ms;
 
 /// A larger clock offset is a warning, because the write path rejects samples from too far in the future.
@@ -216,6 +218,20 @@ fn reported_problems(id: &str, report: &NodeReport) -> Vec<Finding> {
             format!("may be missing writes since {since}; it is catching up from the other replicas"),
         );
     }
+    report.rule_problems.iter().for_each(|problem| add(Severity::Warn, "rules", problem.clone()));
+    for tenant in &report.deleting_tenants {
+        add(Severity::Warn, "tenants", format!("the deletion of tenant {tenant} is not finished"));
+    }
+    for BlockedReport { setting, subject, count } in &report.blocked {
+        add(
+            Severity::Warn,
+            "blocked",
+            format!(
+                "{subject}, {} in the last day. To allow them, change {setting}",
+                pluralize(*count as usize, "time")
+            ),
+        );
+    }
     findings
 }
 
@@ -229,6 +245,13 @@ fn replication(report: &RingReport) -> Finding {
         (0, 0) => {
             let detail = format!("all {all} shards have {factor} replicas up");
             finding(Severity::Ok, subject, "replication", detail)
+        }
+        (0, _) if report.replicas_without_state > 0 => {
+            let detail = format!(
+                "{} replicas are up, but lack their shard's Raft state: see `saturnctl ring status`",
+                report.replicas_without_state
+            );
+            finding(Severity::Fail, subject, "replication", detail)
         }
         (0, fewer) => {
             let detail = format!("{fewer} of {all} shards have fewer than {factor} replicas up");
@@ -291,6 +314,9 @@ mod tests {
             lost_shards: 0,
             unreachable: BTreeMap::new(),
             resent_segments_ratio: None,
+            blocked: Vec::new(),
+            rule_problems: Vec::new(),
+            deleting_tenants: Vec::new(),
         }
     }
 

@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use reqwest::{Method, Url};
-use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport, TenantReport};
+use saturn_proto::report::{KeyReport, NewKeyReport, TenantReport};
 use serde_json::Value;
 
 use super::{TENANTS, path_of};
-use crate::alerting::{alerts, rules};
 use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, confirm, print_stderr};
@@ -97,7 +95,7 @@ struct TenantResources {
     series: u64,
     /// The rule namespaces.
     namespaces: BTreeSet<String>,
-    /// The API keys that are only for this tenant.
+    /// The API keys that are only for this tenant. Other keys only lose the tenant.
     keys: Vec<KeyReport>,
 }
 
@@ -120,10 +118,18 @@ impl TenantResources {
 /// recreate it.
 pub(super) async fn delete(api: &ApiClient, args: &DeleteArgs) -> anyhow::Result<Exit> {
     let (name, path, operator) = (&args.name, path_of(&args.name)?, api.as_operator());
+    let path = format!("{path}/delete");
+    let checked = api.admin_post::<TenantReport>(&path, &[("dry_run", "true".to_owned())]).await;
+    // Without the admin API, a dry run still shows what the tenant has.
+    if !args.dry_run {
+        checked.context(
+            "nothing was deleted (the node needs --web.enable-admin-api, and all shards a quorum)",
+        )?;
+    }
     let TenantResources { series, namespaces, keys } = TenantResources::find(&operator, name).await?;
     print_stderr(&format!(
-        "tenant {name}: all samples ({series} active series), {}, {}, the agent inventory and the \
-         notification settings\n",
+        "tenant {name}: all samples ({series} active series), {}, {}, and all its dashboards, alerts, \
+         silences, agents and settings\n",
         pluralize(namespaces.len(), "rule namespace"),
         pluralize(keys.len(), "API key"),
     ));
@@ -133,31 +139,7 @@ pub(super) async fn delete(api: &ApiClient, args: &DeleteArgs) -> anyhow::Result
     if !args.yes && !confirm("Permanently delete this data?")? {
         return Ok(Exit::Refused);
     }
-    // Suspend the tenant first, so that no new data arrives.
-    let _: TenantReport = api.admin_post(&path, &[("set", "suspended=yes".to_owned())]).await?;
-    for namespace in &namespaces {
-        let path = rules::live::path(namespace, None)?;
-        operator.request_plain((Method::DELETE, &path), Some(name), String::new()).await?;
-    }
-    operator.request_plain((Method::DELETE, alerts::live::CONFIGURATION), Some(name), String::new()).await?;
-    operator.request_plain((Method::DELETE, "/api/v1/admin/agents"), Some(name), String::new()).await?;
-    for key in &keys {
-        let _: RevokedKeyReport = api.admin_post(&format!("{KEYS}/{}/revoke", key.id), &[]).await?;
-    }
-    let mut url = Url::parse("http://node/api/v1/admin/tsdb/delete_series")?;
-    url.query_pairs_mut().append_pair("match[]", r#"{__name__=~".+"}"#);
-    let path_and_query = format!("{}?{}", url.path(), url.query().unwrap_or_default());
-    operator.request_plain((Method::POST, &path_and_query), Some(name), String::new()).await.context(
-        "the samples were not deleted: repeat the command (the node needs --web.enable-admin-api)",
-    )?;
-    let report: TenantReport = api.admin_report(&path, &[]).await?;
-    let own = report.settings.iter().filter(|setting| setting.origin == "tenant");
-    let others = own.filter(|setting| setting.name != "suspended");
-    let unset: Vec<(&str, String)> = others.map(|setting| ("unset", setting.name.clone())).collect();
-    if !unset.is_empty() {
-        let _: TenantReport = api.admin_post(&path, &unset).await?;
-    }
-    super::ingest(api, Some(name), Some(String::new())).await?;
+    let _: TenantReport = api.admin_post(&path, &[]).await?;
     print_stderr(&format!(
         "Deleted all data of {name}. The tenant stays suspended until you run: saturnctl tenant resume \
          {name}\n"

@@ -6,6 +6,7 @@
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { link } from '../router.svelte';
+  import { countBy } from './cardinality';
 
   interface Count {
     name: string;
@@ -79,7 +80,7 @@
             <td class="mono">
               <a
                 href={link('explore', {
-                  q: `count by (${labels[0]?.name ?? 'job'}) (${metric})`,
+                  q: countBy(metric, labels[0]?.name ?? 'job'),
                   view: 'table',
                 })}
               >

@@ -13,6 +13,7 @@
     name: string;
     scopes: string[];
     tenants: string[] | null;
+    selectors: string[];
     expires: string | null;
     lastUsed: string | null;
   }
@@ -26,6 +27,8 @@
   let scopes = $state(['read']);
   let tenant = $state(currentTenant());
   let expires = $state('365d');
+  let selector = $state('');
+  const isReadOnly = $derived(scopes.length === 1 && scopes[0] === 'read');
 
   async function refresh(): Promise<void> {
     try {
@@ -45,6 +48,7 @@
         tenant: tenant || undefined,
         all_tenants: tenant ? undefined : 'true',
         expires: expires || undefined,
+        selector: (isReadOnly && selector.trim()) || undefined,
       };
       createdKey = (await post<{ key: string }>('api/v1/admin/keys', parameters)).data.key;
       errorMessage = '';
@@ -87,7 +91,10 @@
               <div class="quiet mono">{key.id}</div>
             </td>
             <td>{key.scopes.join(', ')}</td>
-            <td>{key.tenants?.join(', ') ?? 'all'}</td>
+            <td>
+              {key.tenants?.join(', ') ?? 'all'}
+              {#each key.selectors as text, index (index)}<div class="quiet mono">{text}</div>{/each}
+            </td>
             <td>{key.expires?.slice(0, 10) ?? 'never'}</td>
             <td>{key.lastUsed ? `${ago(key.lastUsed)} ago` : 'never'}</td>
             <td><button class="small danger" onclick={() => revoke(key)}>Revoke</button></td>
@@ -121,6 +128,14 @@
             </label>{/each}
         </fieldset>
         <label class="field">Tenant (empty: all) <input bind:value={tenant} /></label>
+        {#if isReadOnly}
+          <label class="field">
+            Series selector (empty: all series) <input
+              bind:value={selector}
+              placeholder={'{team="checkout"}'}
+            />
+          </label>
+        {/if}
         <label class="field">
           Expires after (empty: never) <input bind:value={expires} placeholder="365d" />
         </label>

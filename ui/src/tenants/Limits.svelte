@@ -4,6 +4,7 @@
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
+  import BlockedQueries from './BlockedQueries.svelte';
 
   interface Setting {
     name: string;
@@ -81,6 +82,7 @@
     </tbody>
   </table>
 </ScrollArea>
+<BlockedQueries />
 
 <style>
   .actions {

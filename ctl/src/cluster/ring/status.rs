@@ -71,6 +71,9 @@ pub(super) fn describe(report: &RingReport) -> String {
     text.push('\n');
     text += &match (report.shards_without_quorum, report.under_replicated_shards) {
         (0, 0) => "All replicas of all shards are up.\n".to_owned(),
+        (0, fewer) if report.replicas_without_state > 0 => format!(
+            "{fewer} shards have a replica that is down or lacks state; reads and writes still succeed.\n"
+        ),
         (0, fewer) => format!("{fewer} shards have a replica down; reads and writes still succeed.\n"),
         (none, _) => {
             format!(
@@ -141,6 +144,7 @@ mod tests {
             replication_factor: 3,
             shards: 64,
             under_replicated_shards: 64,
+            replicas_without_state: 0,
             shards_without_quorum: 0,
             moves_under_way: 0,
             moves_planned: Some(0),

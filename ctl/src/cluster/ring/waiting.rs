@@ -60,7 +60,9 @@ impl WaitGoal<'_> {
         match self {
             Self::NoMoves => Some(report.moves_under_way),
             Self::Joined(node) if !is_member(report, node) => None,
-            Self::Placed | Self::Joined(_) => Some(report.moves_planned? + report.moves_under_way),
+            Self::Placed | Self::Joined(_) => {
+                Some(report.moves_planned? + report.moves_under_way + report.replicas_without_state)
+            }
         }
     }
 
@@ -71,6 +73,9 @@ impl WaitGoal<'_> {
             (None, _) => "there are fewer eligible nodes than replicas".to_owned(),
             (Some(0), Self::NoMoves) => "no shard is moving".to_owned(),
             (Some(0), _) => "all shards are in place".to_owned(),
+            (Some(left), Self::Placed | Self::Joined(_)) if left == report.replicas_without_state => {
+                format!("waiting for the Raft state of {}", pluralize(left, "replica"))
+            }
             (Some(left), _) => {
                 format!("{} left, {} in progress", pluralize(left, "move"), report.moves_under_way)
             }
@@ -169,6 +174,7 @@ mod tests {
             replication_factor: 3,
             shards: 64,
             under_replicated_shards: 0,
+            replicas_without_state: 0,
             shards_without_quorum: 0,
             moves_under_way: under_way,
             moves_planned: planned,
@@ -203,5 +209,12 @@ mod tests {
         assert_eq!(WaitGoal::NoMoves.describe(&report(Some(9), 0, true)), "no shard is moving");
         let text = WaitGoal::Joined("n9").describe(&report(Some(0), 0, false));
         assert_eq!(text, "n9 is not a member yet");
+    }
+
+    #[test]
+    fn a_replica_without_raft_state_is_not_in_place() {
+        let report = RingReport { replicas_without_state: 1, ..report(Some(0), 0, false) };
+        assert_eq!(WaitGoal::Placed.moves_left(&report), Some(1));
+        assert_eq!(WaitGoal::Placed.describe(&report), "waiting for the Raft state of 1 replica");
     }
 }

@@ -1,0 +1,69 @@
+<!-- Lists the queries that are blocked for the current tenant, and blocks or unblocks them. -->
+<script lang="ts">
+  import { get, post, describeError } from '../api/client';
+  import Notice from '../components/Notice.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
+  import { currentTenant } from '../session.svelte';
+
+  interface BlockedQuery {
+    pattern: string;
+    isRegex: boolean;
+    reason: string;
+  }
+  interface Report {
+    blockedQueries: BlockedQuery[];
+  }
+  const EMPTY: BlockedQuery = { pattern: '', isRegex: false, reason: '' };
+
+  let rules = $state.raw<BlockedQuery[]>([]);
+  let draft = $state({ ...EMPTY });
+  let errorMessage = $state('');
+
+  async function show(request: Promise<{ data: Report }>): Promise<void> {
+    try {
+      [rules, errorMessage] = [(await request).data.blockedQueries, ''];
+    } catch (error) {
+      errorMessage = describeError(error);
+    }
+  }
+  $effect(() => void show(get<Report>(`api/v1/admin/tenants/${encodeURIComponent(currentTenant())}`)));
+
+  function change(action: 'add' | 'remove', { pattern, isRegex, reason }: BlockedQuery): Promise<void> {
+    const parameters = { tenant: currentTenant(), [isRegex ? 'regex' : 'query']: pattern, reason };
+    return show(post<Report>(`api/v1/admin/blocked_queries/${action}`, parameters));
+  }
+
+  async function block(event: SubmitEvent): Promise<void> {
+    event.preventDefault();
+    await change('add', draft);
+    if (!errorMessage) draft = { ...EMPTY };
+  }
+</script>
+
+<h2>Blocked queries</h2>
+{#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+{#if rules.length}
+  <ScrollArea label="Blocked queries" isCard>
+    <table>
+      <thead>
+        <tr><th>Query</th><th>Match</th><th>Reason</th><th><span class="hidden">Actions</span></th></tr>
+      </thead>
+      <tbody>
+        {#each rules as rule, index (index)}
+          <tr>
+            <td class="mono">{rule.pattern}</td>
+            <td>{rule.isRegex ? 'regex' : 'exact'}</td>
+            <td>{rule.reason}</td>
+            <td><button class="small" onclick={() => change('remove', rule)}>Unblock</button></td>
+          </tr>
+        {/each}
+      </tbody>
+    </table>
+  </ScrollArea>
+{/if}
+<form class="row" onsubmit={block}>
+  <input class="mono" bind:value={draft.pattern} aria-label="Query to block" placeholder="Query" required />
+  <input bind:value={draft.reason} aria-label="Reason" placeholder="Reason" required />
+  <label class="row"><input type="checkbox" bind:checked={draft.isRegex} /> Regular expression</label>
+  <button>Block query</button>
+</form>
