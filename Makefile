@@ -164,14 +164,18 @@ SEEDS ?= 10000
 simulate: rocksdb ## simulate 10,000 clusters with faults and shard moves (SEEDS=n; SATURN_SEED=n SATURN_TRACE=1 repeats one)
 	SATURN_SEEDS=$(SEEDS) cargo test --locked --package saturn-replication --test sim -- --nocapture no_seed
 
-# What it finds on its way stays in the cache for the next run. SEED_DIR: bodies to begin with.
-FUZZ_SECONDS ?= 300
+# The inputs that reach new code stay in the cache for the next run. SEED_DIR: more inputs to begin with.
+FUZZ_SECONDS ?= 600
+FUZZ_TARGETS ?= ingest promql regex template rules alertmanager
 COVERAGE := "-Cpasses=sancov-module", "-Cllvm-args=-sanitizer-coverage-level=4 -sanitizer-coverage-inline-8bit-counters -sanitizer-coverage-pc-table -sanitizer-coverage-trace-compares"
 .PHONY: fuzz
-fuzz: build-deps ## fuzz the decoders of all ingestion protocols (FUZZ_SECONDS=n, SEED_DIR=directory)
-	mkdir -p $(CACHE)/corpus
-	cargo run --manifest-path formats/fuzz/Cargo.toml --target host-tuple --config 'target."cfg(all())".rustflags=[$(COVERAGE)]' -- \
-		-max_total_time=$(FUZZ_SECONDS) -max_len=4096 -timeout=5 -artifact_prefix=$(CACHE)/ $(CACHE)/corpus $(SEED_DIR)
+fuzz: build-deps ## fuzz each parser of tenants' input for ten minutes (FUZZ_TARGETS=names, FUZZ_SECONDS=n, SEED_DIR=directory)
+	for target in $(FUZZ_TARGETS); do \
+		mkdir -p $(CACHE)/corpus/$$target; \
+		SATURN_FUZZ_TARGET=$$target cargo run --manifest-path fuzz/Cargo.toml --target host-tuple --config 'target."cfg(all())".rustflags=[$(COVERAGE)]' -- \
+			-max_total_time=$(FUZZ_SECONDS) -max_len=4096 -timeout=10 -rss_limit_mb=1024 -artifact_prefix=$(CACHE)/$$target- \
+			$(CACHE)/corpus/$$target fuzz/seeds/$$target $(SEED_DIR); \
+	done
 
 # Repeated only after a change in ui/. The folders are listed too, so that a deleted file counts.
 UI_LINTED := ui/node_modules/.linted

@@ -3,4 +3,5 @@
 //! Paths are relative to the directory of a workspace crate, where Cargo runs its tests.
 
 pub mod conformance;
+pub mod fuzz;
 pub mod interface;

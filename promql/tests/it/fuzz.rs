@@ -2,6 +2,8 @@
 //! are the same in every run.
 
 use fastrand::Rng;
+use saturn_model::Limits;
+use saturn_model::work::WorkBudget;
 use saturn_promql::fuzz;
 
 /// The number of inputs per target.
@@ -149,5 +151,12 @@ fn evaluator_properties_hold() {
     for _ in 0..INPUTS {
         let query = input(&mut random, &corpus);
         fuzz::evaluator(&[when(&mut random), query].concat());
+    }
+}
+
+#[test]
+fn regex_properties_hold() {
+    for input in saturn_test_support::fuzz::inputs("regex", 2000) {
+        WorkBudget::standalone(Limits::default().work()).enter(|| fuzz::regex(&input));
     }
 }

@@ -3,6 +3,7 @@
 
 mod alertmanager;
 mod driver;
+mod fuzz;
 mod properties;
 mod recorded;
 mod rule_files;
