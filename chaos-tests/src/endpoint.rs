@@ -24,6 +24,19 @@ pub struct HttpResponse {
     pub retry_after: Option<Duration>,
 }
 
+impl HttpResponse {
+    /// Fails unless the response has this status and contains this text.
+    pub fn check(&self, status: u16, text: &str) -> Result<()> {
+        ensure!(
+            self.status == status && self.text.contains(text),
+            "expected {status} with {text:?}, got {}: {:.1000}",
+            self.status,
+            self.text
+        );
+        Ok(())
+    }
+}
+
 /// The result of a successful query.
 #[derive(Debug, Clone, PartialEq)]
 pub struct QueryResponse {
@@ -84,6 +97,7 @@ pub struct Endpoint {
     client: reqwest::Client,
     url: String,
     tenant: Option<String>,
+    headers: Vec<(String, String)>,
 }
 
 impl Endpoint {
@@ -97,12 +111,25 @@ impl Endpoint {
             .tls_certs_only([])
             .build();
         let client = client.expect("a client without TLS needs nothing that could fail");
-        Self { client, url: url.to_owned(), tenant: None }
+        Self { client, url: url.to_owned(), tenant: None, headers: Vec::new() }
     }
 
     /// A client that names its tenant in the header.
     pub fn for_tenant(url: &str, tenant: &str) -> Self {
         Self { tenant: Some(tenant.to_owned()), ..Self::plain(url) }
+    }
+
+    /// This client with one more header in each request.
+    #[must_use]
+    pub fn with_header(mut self, name: &str, value: &str) -> Self {
+        self.headers.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// This client with an API key.
+    #[must_use]
+    pub fn with_key(self, key: &str) -> Self {
+        self.with_header("Authorization", &format!("Bearer {key}"))
     }
 
     /// The server's URL.
@@ -114,6 +141,7 @@ impl Endpoint {
     pub fn request(&self, method: &str, path: &str) -> Result<reqwest::RequestBuilder> {
         let method = reqwest::Method::from_bytes(method.as_bytes())?;
         let request = self.client.request(method, format!("{}{path}", self.url));
+        let request = self.headers.iter().fold(request, |request, (name, value)| request.header(name, value));
         Ok(match &self.tenant {
             Some(tenant) => request.header("X-Scope-OrgID", tenant),
             None => request,
@@ -140,6 +168,16 @@ impl Endpoint {
     /// Posts a form.
     pub async fn post_form(&self, path: &str, form: &[(&str, String)]) -> Result<HttpResponse> {
         self.send(self.request("POST", path)?.form(form)).await
+    }
+
+    /// Posts a JSON document.
+    pub async fn post_json(&self, path: &str, body: &Value) -> Result<HttpResponse> {
+        self.send(self.request("POST", path)?.json(body)).await
+    }
+
+    /// DELETE without a body.
+    pub async fn delete(&self, path: &str) -> Result<HttpResponse> {
+        self.send(self.request("DELETE", path)?).await
     }
 
     /// The `data` of a successful GET.

@@ -5,6 +5,7 @@ pub(crate) mod clients;
 pub(crate) mod isolation;
 pub(crate) mod keys;
 pub(crate) mod label_filters;
+pub(crate) mod loopback;
 pub(crate) mod node_tls;
 pub(crate) mod sign_in;
 pub(crate) mod users;

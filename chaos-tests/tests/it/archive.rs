@@ -4,6 +4,7 @@ mod backup;
 mod bucket;
 mod crash;
 mod restores;
+mod tenant_deletion;
 
 use std::path::Path;
 use std::time::Duration;

@@ -13,5 +13,6 @@ mod markdown;
 mod members;
 mod protocols;
 mod retention;
+mod routes;
 mod tenants;
 mod tools;

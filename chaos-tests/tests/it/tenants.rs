@@ -1,6 +1,12 @@
-//! Tests tenant limits, their enforcement, and usage accounting.
+//! Tests tenant limits, the isolation of tenants from each other, and usage accounting.
 
 pub(crate) mod cardinality;
+pub(crate) mod controls;
+pub(crate) mod deletion;
+pub(crate) mod hostile_input;
 pub(crate) mod lifecycle;
 pub(crate) mod limits;
 pub(crate) mod rates;
+pub(crate) mod rule_budgets;
+pub(crate) mod slow_regex;
+pub(crate) mod stored_state;

@@ -1,6 +1,8 @@
 //! Tests that no endpoint leaks one tenant's data to another.
 
-use anyhow::{Context as _, Result, ensure};
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
 use prost::Message as _;
 use reqwest::{Client, Method, Response, StatusCode};
 use saturn_chaos_tests::remote_write::{Series, compress, encode};
@@ -8,9 +10,8 @@ use saturn_chaos_tests::{Cluster, now_ms};
 use saturn_formats::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
 
 use super::keys::{authenticated_cluster, create};
+use crate::routes;
 
-/// The document that lists all endpoints. A test of the server compares it with the router.
-const ENDPOINTS_DOC: &str = "../docs/reference/endpoints.md";
 /// The other tenant's name, which also occurs in the names and labels of all its series.
 const OTHER: &str = "zebra";
 const EVERYTHING: &str = r#"{__name__=~".+"}"#;
@@ -30,23 +31,10 @@ const TENANT_SELECTORS: [(&str, &str); 12] = [
     ("/t/mine", "zebra"),
 ];
 
-fn endpoints() -> Result<Vec<String>> {
-    let page = std::fs::read_to_string(ENDPOINTS_DOC)?;
-    let (_, table) = page.split_once("|---|---|---|\n").context("no table of endpoints")?;
-    let rows = table.lines().take_while(|line| line.starts_with("| `/"));
-    Ok(rows.filter_map(|row| Some(row.split('`').nth(1)?.to_owned())).collect())
-}
-
-/// Expands a path with each of the values that its parameters could have.
-fn expand_path(path: &str) -> Vec<String> {
-    if !path.contains('{') {
-        return vec![path.to_owned()];
-    }
-    let fill = |value: &str| {
-        let part = |part: &str| if part.starts_with('{') { value.to_owned() } else { part.to_owned() };
-        path.split('/').map(part).collect::<Vec<_>>().join("/")
-    };
-    ["__name__", "job", OTHER, "mine", "drain"].map(fill).into()
+/// All paths, with each of the values that their parameters could have.
+fn paths() -> Result<BTreeSet<String>> {
+    let values = ["__name__", "job", OTHER, "mine", "drain"];
+    Ok(routes::all()?.iter().flat_map(|route| values.map(|value| route.path_with(value))).collect())
 }
 
 /// A client of one tenant that tries every request to read another tenant's data.
@@ -108,10 +96,8 @@ async fn no_endpoint_leaks_another_tenants_data() -> Result<()> {
     write(&cluster, &theirs, "zebra_total", now_ms).await?;
     write(&cluster, &mine.key, "mine_total", now_ms).await?;
 
-    let endpoints = endpoints()?;
-    ensure!(endpoints.len() > 30, "only {endpoints:?}");
     let (mut asked, mut found) = (0, 0);
-    for path in endpoints.iter().flat_map(|path| expand_path(path)) {
+    for path in paths()? {
         for way in TENANT_SELECTORS {
             // The tenant's own samples must stay for the requests that follow.
             if path.ends_with("delete_series") && !way.0.contains("ebra") && !way.1.contains("ebra") {

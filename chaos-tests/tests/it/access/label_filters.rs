@@ -1,12 +1,16 @@
 //! Tests that the isolation parameters and headers of other systems are either applied or rejected, but never
 //! ignored.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use prost::Message as _;
 use saturn_chaos_tests::remote_write::{Series, Series2, compress, encode, encode2};
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, HttpResponse, now_ms};
 use saturn_formats::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
 use serde_json::json;
+
+use super::keys::{authenticated_cluster, create};
+use crate::alerting::set_rules;
+use crate::routes;
 
 const EVERYTHING: &str = "{__name__=~\".+\"}";
 const PROTOBUF: &str = "application/x-protobuf";
@@ -87,27 +91,23 @@ async fn no_endpoint_shows_series_that_a_filter_excludes() -> Result<()> {
         &[("extra_filters", "{team=~'heron|zebra'}"), ("extra_label", "heron_label=heron")],
         &[("extra_filters[]", "{team='heron'}"), ("extra_filters[]", "heron_total")],
     ];
-    let (reference, mut filtered) = (std::fs::read_to_string("../docs/reference/endpoints.md")?, 0);
-    for row in reference.lines().filter(|row| row.starts_with("| `/") && row.contains("`read`")) {
-        let path = row.split('`').nth(1).context("a path")?.replace("{name}", "team");
-        for method in ["GET", "POST"].into_iter().filter(|method| row.contains(method)) {
-            let shows_series =
-                request_all_series(&endpoint, &path, method, &[], now_ms).await?.text.contains("zebra");
-            for filter in filters {
-                let response = request_all_series(&endpoint, &path, method, filter, now_ms).await?;
-                let shown = format!("{method} {path} {filter:?}: {response:?}");
-                if response.status == 400
-                    && response.text.contains("extra_")
-                    && !response.text.contains("zebra")
-                {
-                    continue;
-                }
-                // These two endpoints echo the filter itself.
-                let text = response.text.replace("team!=\\\"zebra", "").replace("heron|zebra", "");
-                ensure!(!text.contains("zebra"), "{shown}");
-                ensure!(!shows_series || (response.status == 200 && text.contains("heron")), "{shown}");
-                filtered += usize::from(shows_series);
+    let mut filtered = 0;
+    for route in routes::all()?.iter().filter(|route| route.scope.starts_with("read")) {
+        let (path, method) = (route.path_with("team"), route.method.as_str());
+        let shows_series =
+            request_all_series(&endpoint, &path, method, &[], now_ms).await?.text.contains("zebra");
+        for filter in filters {
+            let response = request_all_series(&endpoint, &path, method, filter, now_ms).await?;
+            let shown = format!("{method} {path} {filter:?}: {response:?}");
+            if response.status == 400 && response.text.contains("extra_") && !response.text.contains("zebra")
+            {
+                continue;
             }
+            // These two endpoints echo the filter itself.
+            let text = response.text.replace("team!=\\\"zebra", "").replace("heron|zebra", "");
+            ensure!(!text.contains("zebra"), "{shown}");
+            ensure!(!shows_series || (response.status == 200 && text.contains("heron")), "{shown}");
+            filtered += usize::from(shows_series);
         }
     }
     ensure!(filtered >= 90, "only {filtered} responses were filtered");
@@ -127,6 +127,59 @@ async fn no_endpoint_shows_series_that_a_filter_excludes() -> Result<()> {
     ensure!(endpoint.post_form(deletion, &[("match[]", EVERYTHING.into())]).await?.status == 204);
     let left = endpoint.query(EVERYTHING, now_ms).await?;
     ensure!(left.series().len() == 1 && left.series()[0]["metric"]["team"] == "zebra", "{left:?}");
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn no_endpoint_shows_series_that_a_key_or_label_policy_excludes() -> Result<()> {
+    let (cluster, now_ms) = (authenticated_cluster(1).await?, now_ms());
+    let client = |args: &[&str]| {
+        let key = create(&cluster, &[&["--tenant", "shop", "--scope", "read"], args].concat())?;
+        anyhow::Ok(cluster.endpoint(0, "shop").with_key(&key))
+    };
+    let owner = client(&["--scope", "write", "--scope", "rules"])?;
+    write_team(&owner, "heron", now_ms).await?;
+    write_team(&owner, "zebra", now_ms).await?;
+    set_rules(&owner, "zebra", "{name: g, interval: 1h, rules: [{alert: zebra, expr: zebra_total}]}").await?;
+    owner.post_json("/api/v2/alerts", &json!([{"labels": {"team": "zebra"}}])).await?.check(200, "")?;
+    owner.post_json("/api/v1/dashboards", &json!({"title": "zebra"})).await?.check(200, "")?;
+    let policy = |endpoint: Endpoint, selector: &str| {
+        endpoint.with_header("X-Prom-Label-Policy", &format!("shop:{selector}"))
+    };
+    let restricted = [
+        client(&["--selector", "{team='heron'}"])?,
+        client(&["--selector", "{team='none'}", "--selector", "heron_total"])?,
+        policy(client(&[])?, "%7Bteam%3D%22heron%22%7D"),
+        // A policy can only narrow the selectors of the key.
+        policy(client(&["--selector", "{team='heron'}"])?, "%7Bteam%3D~%22.%2B%22%7D"),
+    ];
+    let (mut filtered, mut denied) = (0, 0);
+    for route in
+        routes::all()?.iter().filter(|route| route.method == "GET" || route.scope.starts_with("read"))
+    {
+        let (path, method) = (route.path_with("team"), route.method.as_str());
+        // The owner asks first, so that its results are in the caches.
+        let is_shown = request_all_series(&owner, &path, method, &[], now_ms).await?.text.contains("zebra");
+        for endpoint in &restricted {
+            let response = request_all_series(endpoint, &path, method, &[], now_ms).await?;
+            let is_filtered = response.status == 200 && response.text.contains("heron");
+            let is_denied = matches!(response.status, 400 | 403);
+            ensure!(
+                !response.text.contains("zebra") && (!is_shown || is_filtered || is_denied),
+                "{route:?}: {response:?}"
+            );
+            filtered += usize::from(is_shown && is_filtered);
+            denied += usize::from(is_shown && is_denied);
+        }
+    }
+    ensure!(filtered >= 85 && denied >= 30, "{filtered} responses were filtered, and {denied} denied");
+    for endpoint in &restricted {
+        let widened = [("query", EVERYTHING), ("extra_filters[]", "{team='zebra'}")];
+        endpoint.get("/api/v1/query", &widened).await?.check(200, r#""result":[]"#)?;
+    }
+    for invalid in [&["--scope", "rules", "--selector", "{a='b'}"][..], &["--selector", "{a"]] {
+        ensure!(client(invalid).is_err_and(|error| error.to_string().contains("selector")), "{invalid:?}");
+    }
     cluster.finish().await
 }
 
@@ -226,7 +279,8 @@ async fn thanos_tenant_header_is_honoured_and_unsupported_headers_are_rejected()
         (&plain, "THANOS-TENANT", "shop", 200, "\"up\""),
         (&shop, "THANOS-TENANT", "shop", 200, "\"up\""),
         (&shop, "THANOS-TENANT", "other", 400, "conflicting tenants"),
-        (&shop, "X-Prom-Label-Policy", "shop:%7Ba%3D%22b%22%7D", 400, "X-Prom-Label-Policy is not supported"),
+        (&shop, "X-Prom-Label-Policy", "shop:%7Ba%3D%22b%22%7D", 200, "\"result\":[]"),
+        (&shop, "X-Prom-Label-Policy", "other:%7Ba%3D%22b%22%7D", 400, "is not a tenant of this request"),
         (&shop, "M3-Restrict-By-Tags-JSON", "{}", 400, "M3-Restrict-By-Tags-JSON is not supported"),
         (&plain, "AccountID", "7", 400, "AccountID is not supported"),
         (&shop, "AccountID", "7", 200, "\"up\""),

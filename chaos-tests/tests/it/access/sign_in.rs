@@ -28,6 +28,11 @@ impl Provider {
         let mut command = Command::new(external_binary("oidc-provider-mock", "oidc-provider-mock (PyPI)")?);
         command.args(["--port", &port]);
         command.args(USERS.iter().flat_map(|person| ["--user-claims", person]));
+        let groups = (0..200)
+            .map(|number| format!("{number:08}-0000-4000-8000-000000000000"))
+            .chain(["sre".to_owned()]);
+        let in_many_groups = serde_json::json!({"sub": "4", "groups": groups.collect::<Vec<_>>()});
+        command.args(["--user-claims", &in_many_groups.to_string()]);
         let process = Process::spawn("provider", &mut command, &dir.join("provider.log"))?;
         let url = format!("http://localhost:{port}");
         eventually("the provider answers", LIMIT, async || {
@@ -54,6 +59,7 @@ impl Browser {
         let response = request.send().await?;
         for cookie in response.headers().get_all("set-cookie") {
             let text = cookie.to_str()?;
+            ensure!(text.len() <= 4096, "browsers drop a cookie of {} bytes", text.len());
             ensure!(
                 text.contains("HttpOnly") && text.contains("SameSite=Lax") && text.contains("Secure"),
                 "{text}"
@@ -142,6 +148,8 @@ async fn signed_in_users_get_the_roles_of_their_groups() -> Result<()> {
     for path in ["/metrics", "/t/hosts/api/v1/query?query=1", "/api/v1/admin/keys"] {
         ensure!(bob.open(&node.url(path), None).await?.status() == 403, "{path}");
     }
+    let (mut in_many_groups, _) = sign_in(&node, "4").await?;
+    ensure!(in_many_groups.open(&node.url("/metrics"), None).await?.status() == 200);
     let (_, eve) = sign_in(&node, "3").await?;
     let (is_refused, text) = (eve.status() == 403, eve.text().await?);
     ensure!(is_refused && text.contains("user eve@example.com has no role"), "{text}");

@@ -32,12 +32,22 @@ fn fixtures() -> Result<Vec<(PathBuf, TempDir, FixtureContents)>> {
     Ok(all)
 }
 
-/// Whether a response contains everything that the recorded response did. Fields may be added and help reworded.
+/// Whether a response contains everything that the recorded response did. Fields and tenant settings may be
+/// added, and help reworded.
 fn includes(now: &Value, then: &Value) -> bool {
     match (now, then) {
         (Value::Object(now), Value::Object(then)) => then
             .iter()
             .all(|(key, then)| now.get(key).is_some_and(|now| key == "help" || includes(now, then))),
+        (Value::Array(now), Value::Array(then))
+            if then.first().is_some_and(|setting| setting["origin"].is_string()) =>
+        {
+            let is_added = |setting: &Value| {
+                setting["origin"] == "built in" && then.iter().all(|old| old["name"] != setting["name"])
+            };
+            let known: Vec<&Value> = now.iter().filter(|setting| !is_added(setting)).collect();
+            known.len() == then.len() && known.iter().zip(then).all(|(now, then)| includes(now, then))
+        }
         (Value::Array(now), Value::Array(then)) => {
             now.len() == then.len() && now.iter().zip(then).all(|(now, then)| includes(now, then))
         }
