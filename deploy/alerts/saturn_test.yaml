@@ -383,6 +383,30 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnRulesLate", alertstate="firing", severity="page", job="s", tenant="web"}', value: 1}
 
+  - name: SaturnRuleGroupQuarantined fires per tenant
+    interval: 1m
+    input_series:
+      - {series: 'saturn_rule_groups_quarantined{job="s", instance="a", tenant="web"}', values: '0x4 1x5'}
+      - {series: 'saturn_rule_groups_quarantined{job="s", instance="a", tenant="db"}', values: '0x10'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnRuleGroupQuarantined", alertstate="firing", severity="page", job="s", tenant="web"}', value: 1}
+
+  - name: SaturnWorkBlocked ignores a single rejection
+    interval: 1m
+    input_series:
+      - {series: 'saturn_blocked_total{job="s", instance="a", setting="alerts_bytes_max"}', values: '0+1x20'}
+      - {series: 'saturn_blocked_total{job="s", instance="a", setting="work_steps_max"}', values: '1 2x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 12m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 18m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnWorkBlocked", alertstate="firing", severity="ticket", job="s", setting="alerts_bytes_max"}', value: 1}
+
   - name: SaturnNotificationsFail ignores occasional failures
     interval: 1m
     input_series:

@@ -313,6 +313,23 @@ groups:
           description: Rule evaluation for tenant {{ $labels.tenant }} is {{ $value | humanizeDuration }} behind schedule. Its alerts are delayed by the same amount.
           runbook_url: docs/alerts.md#saturnruleslate
 
+      - alert: SaturnRuleGroupQuarantined
+        expr: sum by (cluster, namespace, job, tenant) (saturn_rule_groups_quarantined) > 0
+        labels: {severity: page}
+        annotations:
+          summary: A rule group of tenant {{ $labels.tenant }} is quarantined
+          description: '{{ $value }} rule groups of tenant {{ $labels.tenant }} repeatedly crashed a node and are not evaluated. Their alerts neither fire nor resolve.'
+          runbook_url: docs/alerts.md#saturnrulegroupquarantined
+
+      - alert: SaturnWorkBlocked
+        expr: sum by (cluster, namespace, job, setting) (rate(saturn_blocked_total[10m])) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: The setting {{ $labels.setting }} keeps blocking requests, rules or notifications
+          description: The setting {{ $labels.setting }} has been blocking requests, rule evaluations or notifications for 15 minutes. Run saturnctl doctor to see whose.
+          runbook_url: docs/alerts.md#saturnworkblocked
+
       - alert: SaturnNotificationsFail
         expr: |
           sum by (cluster, namespace, job, integration) (rate(saturn_notifications_total{outcome!="delivered"}[10m]))
