@@ -4,6 +4,7 @@
 pub(crate) mod api_keys;
 pub(crate) mod archive_index;
 pub(crate) mod cluster_meta;
+mod json_only;
 pub(crate) mod moves;
 pub(crate) mod record;
 pub(crate) mod record_step;

@@ -60,7 +60,7 @@ pub struct Grant {
     pub tenants: Option<BTreeSet<TenantId>>,
     /// Series selectors, since metadata version 8. If there are any, reads see only series that match one of
     /// them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::json_only")]
     pub selectors: Vec<String>,
 }
 

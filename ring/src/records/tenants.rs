@@ -54,7 +54,7 @@ pub struct TenantRecord {
     #[serde(default)]
     pub ingest: String,
     /// Queries that are rejected, since metadata version 8. Those of the default apply to all tenants.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::json_only")]
     pub blocked_queries: Vec<BlockedQuery>,
 }
 

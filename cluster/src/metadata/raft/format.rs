@@ -23,7 +23,7 @@ pub(super) type Result<T> = std::result::Result<T, WireError>;
 
 /// A type that converts to and from a protobuf message.
 pub(super) trait ProtoCodec: Serialize + DeserializeOwned {
-    type Message: Message + Default;
+    type Message: Message + Default + PartialEq;
 
     fn to_message(&self) -> Self::Message;
 
@@ -31,10 +31,15 @@ pub(super) trait ProtoCodec: Serialize + DeserializeOwned {
 }
 
 pub(super) fn encode<T: ProtoCodec>(value: &T, metadata_version: &MetadataVersion) -> Vec<u8> {
-    if metadata_version.get() == 0 {
-        return postcard::to_allocvec(value).expect("there are only types that postcard knows");
-    }
     let message = value.to_message();
+    if metadata_version.get() == 0 {
+        // A new node can receive entries before it learns the version. If a value has fields that postcard
+        // lacks, the cluster is past version 0.
+        let bytes = postcard::to_allocvec(value).expect("there are only types that postcard knows");
+        if decode::<T>(&bytes).is_ok_and(|decoded| decoded.to_message() == message) {
+            return bytes;
+        }
+    }
     let mut bytes = Vec::with_capacity(MAGIC.len() + 1 + message.encoded_len());
     bytes.extend_from_slice(&MAGIC);
     bytes.push(PROTOBUF);

@@ -361,3 +361,25 @@ fn newer_formats_are_reported_and_corruption_does_not_panic() {
         }
     }
 }
+
+#[test]
+fn node_that_does_not_know_the_version_yet_loses_no_fields() {
+    let unknown = MetadataVersion::default();
+    for command in [commands_about_tenants(), commands_about_keys(), later_commands(8)].concat() {
+        let decoded: MetaCommand = decode(&encode(&command, &unknown)).unwrap();
+        assert_eq!(format!("{decoded:?}"), format!("{command:?}"));
+    }
+    for state in states(8) {
+        let decoded: StoredState = decode(&encode(&state, &unknown)).unwrap();
+        assert_eq!(format!("{decoded:?}"), format!("{state:?}"));
+    }
+}
+
+#[test]
+fn tenants_and_grants_that_version_0_2_0_wrote_in_postcard_are_read() {
+    let (record, grant) = (tenants().default, key().grant);
+    let released =
+        ((&record.settings, record.shard_size, &record.ingest), (&grant.scopes, &grant.tenants), 7_u8);
+    let bytes = postcard::to_allocvec(&released).unwrap();
+    assert_eq!(postcard::from_bytes(&bytes), Ok((record, grant, 7_u8)));
+}
