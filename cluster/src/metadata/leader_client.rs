@@ -84,6 +84,15 @@ impl LeaderClient {
         self.propose(shard.into(), MetaCommand::Shard(command)).await.map(drop)
     }
 
+    /// Commits an entry that gives a shard's group this record if it has none, and otherwise changes nothing.
+    pub(crate) async fn ensure_record(
+        &self,
+        shard: ShardId,
+        record: ShardRecord,
+    ) -> Result<(), ProposeError> {
+        self.propose(shard.into(), MetaCommand::Shard(ShardCommand::Bootstrap(record))).await.map(drop)
+    }
+
     /// Commits the deletion of samples of a shard. Returns the new record, which is not in force until nodes
     /// adopt it.
     pub(crate) async fn delete(
@@ -96,7 +105,7 @@ impl LeaderClient {
         let first =
             self.placement.load().record(shard).filter(|record| record.epoch == Epoch::FIRST).cloned();
         if let Some(record) = first {
-            self.propose(shard.into(), MetaCommand::Shard(ShardCommand::Bootstrap(record))).await?;
+            self.ensure_record(shard, record).await?;
         }
         let command = ShardCommand::Delete { id, selections };
         let record = self.propose(shard.into(), MetaCommand::Shard(command)).await?;

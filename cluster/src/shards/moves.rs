@@ -27,6 +27,8 @@ use crate::shards::transfer::{DigestScope, PullProgress, Transfers, WindowDigest
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// Interval between checks whether the state of a shard's Raft group has arrived.
 const GROUP_POLL_EVERY: Duration = Duration::from_millis(20);
+/// How long one attempt waits for that state.
+const GROUP_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Time between two searches for shards that moved away.
 const CLEAN_EVERY: Duration = Duration::from_secs(15);
 /// Longest pause before the old copy of a shard is compared again: a comparison reads all of it, on several
@@ -228,7 +230,10 @@ impl Mover {
         let applied = || self.leader_client.groups.shard_meta(shard).and_then(|meta| meta.record);
         let began = Instant::now();
         while applied().is_none_or(|applied| applied.epoch < record.epoch) {
-            if began.elapsed() > PAUSE_MAX {
+            if began.elapsed() > GROUP_WAIT_MAX {
+                // Groups have no heartbeats. A node that has the whole log, but has missed that it is
+                // committed, learns that only with the next entry.
+                self.leader_client.ensure_record(shard, record.clone()).await?;
                 bail!("this node has not received the state of the shard's Raft group yet");
             }
             tokio::time::sleep(GROUP_POLL_EVERY).await;
