@@ -25,7 +25,7 @@ pub(crate) enum AlertingRequest {
     TenantStore {
         tenant: TenantId,
         request: TenantRequest,
-        #[serde(default)]
+        #[serde(default, skip_serializing_if = "RequestOrigin::is_client")]
         origin: RequestOrigin,
     },
     /// To the leader of the shard that evaluates these groups: their new versions.
@@ -50,6 +50,12 @@ pub(crate) enum RequestOrigin {
     Client,
     /// An evaluator of the tenant's rules.
     Rules,
+}
+
+impl RequestOrigin {
+    fn is_client(&self) -> bool {
+        *self == Self::Client
+    }
 }
 
 /// Selects either the history events or the annotations of a tenant in a time range.

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use saturn_cluster::StoreEntry;
 use saturn_cluster::documents::{Document, Documents, RequestError, encode_reply};
 use saturn_cluster::store::{ShardStore, StoreError, key, parts, put, read, remove};
-use saturn_model::work::{self, OverWork, WorkLimits};
+use saturn_model::work::{self, OverWork, WorkBudget, WorkLimits};
 use saturn_model::{Limits, TenantId, TimestampMs};
 use saturn_ruler::alertmanager::notifier::{Notifier, NotifierSettings};
 use saturn_ruler::alertmanager::state::{NotifierKey, NotifierRecord, NotifierState, StateChange};
@@ -151,16 +151,22 @@ impl TenantStore {
 
     /// Executes a request with a new work budget.
     async fn execute_within(&self, request: &TenantRequest, limits: &Limits) -> Result<Bytes, RequestError> {
-        let is_listing =
-            matches!(request, TenantRequest::Alertmanager { .. } | TenantRequest::Acknowledge(_));
-        let work = if is_listing { for_stored_state(limits.work()) } else { limits.work() };
-        let budget = self.context.pool.budget(&self.tenant, work);
+        let mut budget = self.context.pool.budget(&self.tenant, limits.work());
+        if budget.enter(|| alertmanager::charge_listing(request)) {
+            self.check_budget(&budget)?;
+            budget = self.context.pool.budget(&self.tenant, for_stored_state(limits.work()));
+        }
         let outcome = Arc::clone(&budget).scope(self.execute(request, limits)).await;
-        let Some(error) = budget.exceeded() else { return outcome };
+        self.check_budget(&budget)?;
+        outcome
+    }
+
+    fn check_budget(&self, budget: &WorkBudget) -> Result<(), OverWork> {
+        let Some(error) = budget.exceeded() else { return Ok(()) };
         if let Some(setting) = error.setting() {
             self.context.client.state.record_blocked(setting, &format!("requests of tenant {}", self.tenant));
         }
-        Err(error.into())
+        Err(error)
     }
 
     async fn execute(&self, request: &TenantRequest, limits: &Limits) -> Result<Bytes, RequestError> {

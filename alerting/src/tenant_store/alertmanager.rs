@@ -21,7 +21,7 @@ use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 use serde_json::Value;
 
 use super::{TenantState, TenantStore, for_rules, for_stored_state};
-use crate::rpc::{AcknowledgeRequest, AlertSelection, AlertmanagerReply, RoutePreview};
+use crate::rpc::{AcknowledgeRequest, AlertSelection, AlertmanagerReply, RoutePreview, TenantRequest};
 use crate::stored::{CONFIGURATION_PATH, Event, EventKind};
 
 /// Maximum size of the name and comment of an acknowledgement. Anyone with a link can write them.
@@ -199,6 +199,22 @@ impl TenantStore {
         (state.configuration, state.active_config) = (Some(document), active);
         Ok(self.commit(state, changes, entries).await?)
     }
+}
+
+/// Returns whether a request visits all of a tenant's alerts, which needs a larger budget. Its filters must
+/// still fit into the current one.
+pub(super) fn charge_listing(request: &TenantRequest) -> bool {
+    match request {
+        TenantRequest::Alertmanager { parameters, .. } => api::charge_filters(parameters),
+        TenantRequest::Acknowledge(AcknowledgeRequest {
+            alerts: AlertSelection::Selected(selector), ..
+        }) => {
+            drop(saturn_promql::parse_selector(selector));
+        }
+        TenantRequest::Acknowledge(_) => {}
+        _ => return false,
+    }
+    true
 }
 
 /// The alerts or the alert group that an acknowledgement covers, with their labels for the history.

@@ -15,7 +15,7 @@ use super::state::{StateChange, StoredAlert};
 mod query;
 mod write;
 
-pub use query::{get_alerts, get_groups, get_silence, get_silences};
+pub use query::{charge_filters, get_alerts, get_groups, get_silence, get_silences};
 pub use write::{delete_silence, post_alerts, post_known_alerts, post_silence};
 
 /// An API response. It must not be cached: send `Cache-Control: no-store`.

@@ -36,6 +36,11 @@ fn matchers(parameters: &Parameters) -> Result<Vec<Matcher>, ApiResponse> {
     Ok(matchers)
 }
 
+/// Charges the filters of a listing to the work budget. The listing itself reports invalid ones.
+pub fn charge_filters(parameters: &Parameters) {
+    let _ = (matchers(parameters), Filter::parse(parameters));
+}
+
 impl Filter {
     fn parse(parameters: &Parameters) -> Result<Self, ApiResponse> {
         let flag = |name: &str| match parameters.iter().rev().find(|(other, _)| other == name) {
