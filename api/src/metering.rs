@@ -15,7 +15,7 @@ use saturn_model::work::{self, WorkBudget};
 use saturn_model::{Limits, TenantId};
 
 use crate::auth::tenant::ResolvedTenants;
-use crate::body::read_body;
+use crate::body::{BodyError, read_body};
 use crate::error::ApiError;
 use crate::form::has_form;
 use crate::work_pool::WorkPool;
@@ -35,6 +35,8 @@ pub(crate) struct Metering {
     pub(crate) body_bytes_max: usize,
     /// Whether the request is charged to its tenant.
     pub(crate) is_of_tenant: bool,
+    /// Whether the routes change rules or settings. Like forms, they reject a large body with 400, not 413.
+    pub(crate) is_administration: bool,
     /// Whether the handlers do little work themselves if the parameters are simple.
     pub(crate) is_light: bool,
 }
@@ -52,7 +54,12 @@ impl Metering {
             Some(tenant) => (tenant.id.clone(), tenant.limits.work()),
             None => (NO_TENANT.clone(), Limits::default().work()),
         };
-        let (body, arrived) = read_body(body, this.body_bytes_max, &this.pool.share(&tenant)).await?;
+        let (body, arrived) = match read_body(body, this.body_bytes_max, &this.pool.share(&tenant)).await {
+            Err(error @ BodyError::TooLarge { .. }) if this.is_administration || has_form(&parts.headers) => {
+                return Err(ApiError::bad_data(error.to_string()));
+            }
+            read => read?,
+        };
         let budget = this.pool.budget(&tenant, limits);
         drop(arrived);
         // An extractor makes a copy.

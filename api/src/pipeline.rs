@@ -154,6 +154,7 @@ impl Pipeline {
             state: self.authenticator.state.clone(),
             body_bytes_max,
             is_of_tenant: matches!(group.permission, Permission::Tenant(_)),
+            is_administration: is_audited,
             is_light: group.is_light,
         });
         assert!(!is_audited || metering.is_some(), "the audit log reads bodies, so they need a limit");
