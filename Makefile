@@ -198,6 +198,10 @@ fmt: ## format the code
 bench-ingest: build ## benchmark ingestion on one node and on three
 	$(BENCH) ingest $(BENCH_FLAGS)
 
+.PHONY: bench-compare
+bench-compare: build ## benchmark ingestion and queries against another build (OLD=path of its server binary)
+	$(BENCH) compare $(OLD) $(BENCH_FLAGS)
+
 .PHONY: bench-agent
 bench-agent: build test-deps ## benchmark the agent against vmagent and node_exporter
 	ulimit -n hard; $(BENCH) agent $(BENCH_FLAGS)

@@ -1,5 +1,6 @@
 //! The system under test: processes that accept remote-write, and their data directories.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
@@ -65,8 +66,20 @@ impl SystemUnderTest {
         .await
     }
 
+    /// Starts `nodes` nodes with another server binary.
+    pub async fn other_build(nodes: usize, server: &Path) -> Result<Self> {
+        let mut cluster =
+            Cluster::new(ClusterOptions { nodes, with_default_shards: true, ..ClusterOptions::default() })?;
+        (0..nodes).for_each(|index| cluster.set_binary(index, Some(server)));
+        cluster.restart_all().await?;
+        Self::prepare(cluster)
+    }
+
     async fn start(options: ClusterOptions) -> Result<Self> {
-        let mut cluster = Cluster::start_with(options).await?;
+        Self::prepare(Cluster::start_with(options).await?)
+    }
+
+    fn prepare(mut cluster: Cluster) -> Result<Self> {
         // Under full load a node may log warnings about its disk.
         cluster.tolerate(LogTolerance::Warnings);
         // A node can ingest faster than the default tenant rate limit allows.

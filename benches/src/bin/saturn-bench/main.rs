@@ -5,6 +5,7 @@
 
 mod agent;
 mod churn;
+mod compare;
 mod credentials;
 mod ingest;
 mod promql;
@@ -26,6 +27,8 @@ enum Benchmark {
     Agent(agent::Options),
     /// Memory usage under series churn.
     Churn(churn::Options),
+    /// Ingestion and queries, compared with another build of Saturn.
+    Compare(compare::Options),
     /// CPU time of authentication.
     Credentials(credentials::Options),
     /// Samples per second, CPU and bytes per sample.
@@ -54,6 +57,7 @@ fn main() -> anyhow::Result<()> {
     match Benchmark::parse() {
         Benchmark::Agent(options) => agent::execute(options),
         Benchmark::Churn(options) => churn::execute(options),
+        Benchmark::Compare(options) => compare::execute(options),
         Benchmark::Credentials(options) => credentials::execute(options),
         Benchmark::Ingest(options) => ingest::execute(options),
         Benchmark::Promql(options) => promql::execute(options),

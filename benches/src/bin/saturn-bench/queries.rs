@@ -49,7 +49,7 @@ pub(crate) struct Options {
 
 /// A benchmarked query.
 #[derive(Clone, Copy)]
-enum BenchQuery {
+pub(crate) enum BenchQuery {
     /// Range query over the whole time range. `$w` stands for the window that Grafana uses for
     /// `$__rate_interval`.
     Range(&'static str),
@@ -59,7 +59,7 @@ enum BenchQuery {
     List(&'static str, &'static [(&'static str, &'static str)]),
 }
 
-const QUERIES: [(&str, BenchQuery); 10] = [
+pub(crate) const QUERIES: [(&str, BenchQuery); 10] = [
     ("`sum by (mode) (rate(cpu))`", BenchQuery::Range("sum by (mode) (rate(node_cpu_seconds_total[$w]))")),
     (
         "`histogram_quantile`",
@@ -91,9 +91,9 @@ const QUERIES: [(&str, BenchQuery); 10] = [
 
 /// Time range of the samples.
 #[derive(Clone, Copy)]
-struct TimeRange {
-    start_ms: i64,
-    end_ms: i64,
+pub(crate) struct TimeRange {
+    pub(crate) start_ms: i64,
+    pub(crate) end_ms: i64,
 }
 
 /// Measurements of one query.
@@ -166,7 +166,7 @@ async fn measure(
 }
 
 /// Waits until a system has finished its background work after startup.
-async fn wait_until_idle(system: &SystemUnderTest) -> Result<()> {
+pub(crate) async fn wait_until_idle(system: &SystemUnderTest) -> Result<()> {
     for _ in 0..60 {
         let before = system.cpu_seconds()?;
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -203,7 +203,7 @@ async fn run_query_repeatedly(
 }
 
 /// Runs a query once. Returns its latency and the number of items in the result.
-async fn run_query(
+pub(crate) async fn run_query(
     endpoint: &Endpoint,
     bench_query: BenchQuery,
     range: TimeRange,
