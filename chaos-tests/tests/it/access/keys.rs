@@ -224,6 +224,7 @@ async fn a_query_reads_several_tenants_if_the_key_covers_them() -> Result<()> {
         ensure!(data == wanted, "{path}: {data}");
     }
     ensure!(ask(&a, "a|b", "/api/v1/query?query=m").await?.0 == 400);
-    ensure!(ask(&all, "a|b", "/api/v1/metadata").await?.0 == 400);
+    ensure!(ask(&all, "a|b", "/api/v1/metadata").await?.0 == 200);
+    ensure!(ask(&all, "a|b", "/api/v1/status/tsdb").await?.0 == 400);
     cluster.finish().await
 }

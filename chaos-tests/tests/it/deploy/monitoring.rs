@@ -267,6 +267,12 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
     for _ in 0..15 {
         limited.get("/api/v1/labels", &[]).await?;
     }
+    cluster
+        .endpoint(0, "demo")
+        .with_header("Host", "other.example.com")
+        .get("/api/v1/labels", &[])
+        .await?
+        .check(403, "")?;
     endpoint.write(&[Series::new(&[("__name__", "late")], &[(now_ms() - 40_000, 1.0)])]).await?;
     let (exposition, all) = eventually("all metrics that rules and panels name", LIMIT, async || {
         // A counter with a result label appears with the first result.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use prost::Message as _;
-use saturn_chaos_tests::placement::member_list_leader;
 use saturn_chaos_tests::remote_write::{Series2, compress, encode2};
 use saturn_chaos_tests::{Cluster, Endpoint, LogTolerance, eventually, now_ms};
 use saturn_formats::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
@@ -116,7 +115,7 @@ async fn next_owner_of_a_name_finds_nothing_of_the_deleted_tenant() -> Result<()
         ensure!(found.len() >= 40, "only these routes show the tenant's data: {found:?}");
     }
     // One node misses the deletion.
-    let away = if member_list_leader(&cluster, 0).await? == 1 { 2 } else { 1 };
+    let away = 2;
     cluster.terminate(away).await?;
     cluster.saturnctl(0, &["tenant", "delete", "shop", "--yes"])?;
     cluster.restart(away).await?;

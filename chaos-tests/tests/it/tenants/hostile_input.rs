@@ -147,8 +147,8 @@ fn hostile_documents() -> Vec<Input> {
     let (work, rules, config) = ("err-saturn-work-limit", "/config/v1/rules/x", "/am/api/v1/alerts");
     [
         ("deep JSON", "[".repeat(100_000), ("/api/v2/alerts", "recursion limit")),
-        ("deep YAML", "- ".repeat(100_000), (rules, "nested")),
-        ("wide JSON", objects(130_000), ("/api/v1/dashboards", work)),
+        ("deep YAML", "- ".repeat(100_000), (rules, "100 levels of nesting")),
+        ("wide JSON", objects(130_000), ("/api/v1/dashboards", "work_memory_max")),
         ("very wide JSON", objects(1_800_000), ("/api/v2/alerts", work)),
         ("aliases", format!("a0: &a0 x\n{}", aliases.collect::<String>()), (rules, work)),
         ("regexes of a silence", silence.to_string(), ("/api/v2/silences", work)),
@@ -170,10 +170,11 @@ async fn send(endpoint: &Endpoint, route: &Route, input: &Input) -> Result<HttpR
     let (took, HttpResponse { status, text, .. }) = (began.elapsed(), &response);
     let is_right = match status {
         ..400 => took < ANSWERED_WITHIN,
+        // Alertmanager's API also uses 422 for a field of the wrong type.
         413 | 422 => {
             took < REJECTED_WITHIN
                 && text.len() < 20_000
-                && (text.contains("limit") || text.contains("in body"))
+                && ["limit", "in body", "in path"].iter().any(|part| text.contains(part))
         }
         400..500 => took < REJECTED_WITHIN && text.len() < 20_000,
         _ => false,

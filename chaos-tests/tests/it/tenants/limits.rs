@@ -47,8 +47,25 @@ const LIMITS: &[(&[&str], Excess, u16)] = &[
 ];
 
 const STORED_WITHIN: Duration = Duration::from_secs(30);
-/// `queries_running_max` makes queries wait, which the tests of the query frontend check.
-const TESTED_ELSEWHERE: &[&str] = &["queries_running_max"];
+const TESTED_ELSEWHERE: &[&str] = &[
+    // It makes queries wait, which the tests of the query frontend check.
+    "queries_running_max",
+    // In `controls.rs`.
+    "agent_write_rate_max",
+    // In `hostile_input.rs` and `rule_budgets.rs`.
+    "work_memory_max",
+    "work_steps_max",
+    "rule_memory_max",
+    // In `stored_state.rs`.
+    "rules_bytes_max",
+    "dashboards_bytes_max",
+    "versions_bytes_max",
+    "alerts_bytes_max",
+    "silences_bytes_max",
+    "annotations_bytes_max",
+    "history_bytes_max",
+    "agents_bytes_max",
+];
 
 /// Returns a string that cannot be compressed to less than two thirds of its size.
 fn noise() -> String {

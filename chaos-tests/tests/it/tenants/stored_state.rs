@@ -142,6 +142,27 @@ async fn oldest_versions_make_room_for_new_ones() -> Result<()> {
     cluster.finish().await
 }
 
+#[tokio::test]
+async fn history_loses_its_oldest_events_and_new_agents_are_rejected() -> Result<()> {
+    let cluster = cluster_with_one_shard(1).await?;
+    cluster.saturnctl(
+        0,
+        &["tenant", "set", "--tenant", "shop", "history_bytes_max=4000", "agents_bytes_max=1"],
+    )?;
+    let endpoint = cluster.endpoint(0, "shop");
+    for number in 0..10 {
+        store(&endpoint, "silences", number).await?.check(200, "")?;
+    }
+    let history = endpoint.get("/api/v1/alerts/history", &[]).await?.text;
+    ensure!(history.contains("entry9") && !history.contains("entry0"), "{history}");
+    for (name, is_accepted) in [("first", true), ("second", false), ("first", true)] {
+        let heartbeat = json!({"name": name, "bootId": "1", "intervalMs": 60_000});
+        let response = endpoint.post_json("/api/v1/agents/heartbeat", &heartbeat).await?;
+        if is_accepted { response.check(200, "")? } else { response.check(429, "agents_bytes_max")? }
+    }
+    cluster.finish().await
+}
+
 /// A gRPC message holds at most 64 MiB.
 #[tokio::test]
 async fn node_catches_up_with_a_shard_of_more_than_64_mib() -> Result<()> {

@@ -2,7 +2,7 @@
 # blocks and files are made here in its formats.
 echo '127.0.0.1 localhost mimir' > hosts
 mount --bind hosts /etc/hosts
-saturn --data-dir mimir --http.listen 127.0.0.1:8080 --grpc.listen 127.0.0.1:8095 --gossip.listen 127.0.0.1:8946 &> mimir.log &
+saturn --data-dir mimir --http.allowed-hosts mimir --http.listen 127.0.0.1:8080 --grpc.listen 127.0.0.1:8095 --gossip.listen 127.0.0.1:8946 &> mimir.log &
 answers http://mimir:8080/-/ready
 saturnctl --address http://127.0.0.1:8080 import openmetrics history.txt --tenant payments
 # The bucket lacks the last hour, and only it has the series `older`.
