@@ -181,7 +181,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         max: 64,
         default: "",
         help: "Comma-separated host names under which unauthenticated clients may reach a node on a loopback \
-               address, or *. IP addresses, localhost and the host of --alerting.external-url are always allowed.",
+               address, or *. IP addresses, localhost and the host of --alerting.external-url are always allowed. \
+               Unset: only these.",
     },
     Setting {
         flag: ALLOWED_ORIGINS,
@@ -191,7 +192,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         max: 64,
         default: "",
         help: "Comma-separated origins of other sites whose pages may write or change data, such as \
-               https://app.example.com. With *, only browsers' Sec-Fetch-Site header is checked, and not for writes.",
+               https://app.example.com. With *, only browsers' Sec-Fetch-Site header is checked, and not for writes. \
+               Unset: only the origin of --alerting.external-url.",
     },
     Setting {
         flag: GRPC_LISTEN,
