@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use saturn_cluster::{Clock, NodeState, NotReady};
 use saturn_formats::prometheus::remote_write::SeriesContents;
-use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, Sample, TenantId, TimestampMs, WireError};
+use saturn_model::{
+    Exemplar, Histogram, InvalidHistogram, Labels, Sample, SeriesColumns, TenantId, TimestampMs, WireError,
+};
 use saturn_promql::{SampleValue, VectorSample};
 use saturn_replication::{LabelSource, WriteError};
 
@@ -49,6 +51,38 @@ impl DecodedSeries for VectorSample {
     }
 }
 
+impl DecodedSeries for SeriesColumns {
+    fn label_bytes(&self) -> Option<&[u8]> {
+        None
+    }
+
+    fn labels_into<'a>(&'a self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<(), WireError> {
+        labels.extend(self.labels.iter());
+        Ok(())
+    }
+
+    fn walk_samples(&self, mut visit: impl FnMut(Sample)) -> Result<SeriesContents, WireError> {
+        for (time, value) in self.timestamps.iter().zip(&self.values) {
+            visit(Sample { timestamp: TimestampMs(*time), value: *value });
+        }
+        Ok(SeriesContents { histograms: self.histograms.values.len(), exemplars: 0 })
+    }
+
+    fn walk_histograms(
+        &self,
+        mut visit: impl FnMut(TimestampMs, Result<Histogram, InvalidHistogram>),
+    ) -> Result<(), WireError> {
+        for (time, histogram) in self.histograms.timestamps.iter().zip(&self.histograms.values) {
+            visit(TimestampMs(*time), Ok((**histogram).clone()));
+        }
+        Ok(())
+    }
+
+    fn walk_exemplars(&self, _: impl FnMut(Option<Exemplar>)) -> Result<(), WireError> {
+        Ok(())
+    }
+}
+
 struct SampleLabels(Vec<Labels>);
 
 impl LabelSource for SampleLabels {
@@ -74,6 +108,13 @@ pub enum AppendError {
     Rejected(String),
 }
 
+impl AppendError {
+    /// Whether the same write may succeed later.
+    pub fn is_retryable(&self) -> bool {
+        matches!(self, Self::NotReady(_) | Self::Write(_))
+    }
+}
+
 /// Writes samples without rate limits, relabeling or admission control. Clones share the same cache.
 #[derive(Clone)]
 pub struct Appender {
@@ -89,6 +130,28 @@ impl Appender {
     ///
     /// If a sample was rejected, or a shard has no quorum.
     pub async fn append(&self, tenant: &TenantId, samples: &[VectorSample]) -> Result<(), AppendError> {
+        self.write(tenant, samples, |sample| &sample.labels).await
+    }
+
+    /// Like [`Appender::append`], with any number of samples for each series.
+    ///
+    /// # Errors
+    ///
+    /// If a sample was rejected, or a shard has no quorum.
+    pub async fn append_series(
+        &self,
+        tenant: &TenantId,
+        series: &[SeriesColumns],
+    ) -> Result<(), AppendError> {
+        self.write(tenant, series, |series| &series.labels).await
+    }
+
+    async fn write<S: DecodedSeries + Sync>(
+        &self,
+        tenant: &TenantId,
+        all: &[S],
+        labels_of: fn(&S) -> &Labels,
+    ) -> Result<(), AppendError> {
         let serving = self.state.serving()?;
         let _in_flight = serving.cluster.client_write();
         let (batches, labels) = {
@@ -97,11 +160,11 @@ impl Appender {
             let tenant = serving.coordinator.tenant(tenant);
             let latest_ms = self.clock.latest_ms();
             let cache = cache.for_tenant(&tenant.id);
-            let mut builder = BatchBuilder::new(&tenant, &cache, latest_ms, samples.len() * SAMPLE_BYTES);
-            let mut labels = Vec::with_capacity(samples.len());
-            for sample in samples {
-                if builder.add(sample)? {
-                    labels.push(sample.labels.clone());
+            let mut builder = BatchBuilder::new(&tenant, &cache, latest_ms, all.len() * SAMPLE_BYTES);
+            let mut labels = Vec::with_capacity(all.len());
+            for series in all {
+                if builder.add(series)? {
+                    labels.push(labels_of(series).clone());
                 }
             }
             (builder.finish(), SampleLabels(labels))

@@ -2,6 +2,7 @@
 //! samples.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -36,6 +37,11 @@ pub struct IngestDelays {
     /// The start of the current period, and the histograms of the current and the previous period.
     counted: Mutex<(Instant, [HashMap<TenantId, DelayHistogram>; 2])>,
     late: Family<TenantLabel, Counter>,
+    /// The end of the last outage, and the time until which older samples count as its backlog.
+    outage_end_ms: AtomicI64,
+    backlog_until_ms: AtomicI64,
+    /// When each tenant last wrote samples of that backlog.
+    backlogs: Mutex<HashMap<TenantId, i64>>,
 }
 
 impl IngestDelays {
@@ -43,12 +49,38 @@ impl IngestDelays {
         let late = Family::default();
         let help = "Samples that arrived more than 30s after their timestamp, too late for rule evaluation";
         registry.register("saturn_rule_late_samples", help, late.clone());
-        Self { counted: Mutex::new((Instant::now(), Default::default())), late }
+        Self {
+            counted: Mutex::new((Instant::now(), Default::default())),
+            late,
+            outage_end_ms: AtomicI64::new(i64::MIN),
+            backlog_until_ms: AtomicI64::new(i64::MIN),
+            backlogs: Mutex::default(),
+        }
+    }
+
+    /// Records the end of an outage. Requests that were delayed by it say nothing about the usual delays,
+    /// and would make rules wait longer for minutes.
+    pub fn expect_backlog(&self, outage_end_ms: i64, until_ms: i64) {
+        self.outage_end_ms.store(outage_end_ms, Ordering::Relaxed);
+        self.backlog_until_ms.store(until_ms, Ordering::Relaxed);
+        self.counted.lock().1 = Default::default();
+        self.backlogs.lock().clear();
+    }
+
+    /// When each tenant last wrote samples from before the end of the last outage, in Unix milliseconds.
+    pub fn backlogs(&self) -> HashMap<TenantId, i64> {
+        self.backlogs.lock().clone()
     }
 
     /// Records the delay of a write request.
     pub(crate) fn observe(&self, tenant: &TenantId, batches: &Batches, now_ms: i64) {
         let Some(oldest) = batches.oldest() else { return };
+        if oldest.0 < self.outage_end_ms.load(Ordering::Relaxed)
+            && now_ms < self.backlog_until_ms.load(Ordering::Relaxed)
+        {
+            self.backlogs.lock().insert(tenant.clone(), now_ms);
+            return;
+        }
         let age_ms = now_ms.saturating_sub(oldest.0);
         if age_ms > BACKFILL_AGE_MS {
             return;

@@ -1,7 +1,8 @@
 //! Health and readiness reports of this node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use saturn_model::ShardId;
 use saturn_proto::report::{BlockedReport, RingReport};
 
 use crate::handle::{Cluster, ClusterError};
@@ -51,9 +52,14 @@ impl Cluster {
         self.0.blocked.record(setting, subject);
     }
 
-    /// What has been blocked on this node in the last day.
+    /// The requests and rules that this node has blocked in the last day.
     pub fn blocked(&self) -> Vec<BlockedReport> {
         self.0.blocked.report()
+    }
+
+    /// The shards for which this node does not reach a quorum.
+    pub fn unavailable_shards(&self) -> BTreeSet<ShardId> {
+        self.0.ring.unavailable_shards()
     }
 
     /// Checks whether clients should use this node. Returns warnings about problems that do not prevent that.

@@ -159,6 +159,19 @@ impl RingStatus {
         alive.get(usize::from(shard.0)).is_some_and(|(alive, _, quorum)| alive < quorum)
     }
 
+    /// The shards of which this node reaches too few replicas. Heartbeats notice that sooner than gossip.
+    pub(crate) fn unavailable_shards(&self) -> BTreeSet<ShardId> {
+        let Some(placement) = self.placement() else { return BTreeSet::new() };
+        let unreachable = self.peer_health.unreachable();
+        let mut up = members_up(&self.view.borrow(), &placement);
+        up.retain(|id| !unreachable.contains_key(id.as_str()));
+        let shards = (0..).map(ShardId).zip(&placement.shards);
+        shards
+            .filter(|(_, record)| record.slots.iter().filter(|id| up.contains(id)).count() < record.quorum())
+            .map(|(shard, _)| shard)
+            .collect()
+    }
+
     fn leader(&self) -> Option<String> {
         let groups = self.groups()?;
         let leader = groups.name_of(groups.status(GroupId::CLUSTER)?.leader);
@@ -230,15 +243,19 @@ fn status_text(registered: Option<&PlacementMember>) -> &'static str {
 /// Per shard: replicas alive, slots, quorum.
 fn alive_replicas(view: &GossipView, placement: Option<&Placement>) -> Vec<(usize, usize, usize)> {
     let Some(placement) = placement else { return Vec::new() };
+    let up = members_up(view, placement);
+    let count = |slots: &[NodeId]| slots.iter().filter(|id| up.contains(id)).count();
+    let shards = placement.shards.iter();
+    shards.map(|record| (count(&record.slots), record.slots.len(), record.quorum())).collect()
+}
+
+fn members_up<'a>(view: &GossipView, placement: &'a Placement) -> BTreeSet<&'a NodeId> {
     // A node that runs with another data directory is not a replica until the cluster has accepted it.
     let is_up = |member: &&PlacementMember| {
         view.is_alive(&member.id)
             && view.member(&member.id).is_some_and(|state| state.member.generation == member.generation)
     };
-    let up: BTreeSet<&NodeId> = placement.members.iter().filter(is_up).map(|member| &member.id).collect();
-    let count = |slots: &[NodeId]| slots.iter().filter(|id| up.contains(id)).count();
-    let shards = placement.shards.iter();
-    shards.map(|record| (count(&record.slots), record.slots.len(), record.quorum())).collect()
+    placement.members.iter().filter(is_up).map(|member| &member.id).collect()
 }
 
 fn state_text(state: Option<&MemberState>, registered: Option<&PlacementMember>) -> &'static str {
