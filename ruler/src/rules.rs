@@ -7,7 +7,9 @@
 //! - [`GroupEvaluation`] runs one evaluation of a group. It requests queries and writes, and returns the new
 //!   [`GroupState`] and the [`GroupChanges`] to commit, which can be encoded as key-value entries.
 //! - [`RuleGroup::prefetchable_queries`] and [`split_by_timestamp`] help to catch up on missed evaluations.
-//! - [`alerts_to_send`] selects the alerts to send to external Alertmanagers after an evaluation.
+//! - [`ProvisionalState`] and [`fresh_query`] keep alerts working while that catch-up waits for late samples.
+//! - [`GroupState::migrate`] and [`GroupState::inherit`] carry state over when rules are changed or moved.
+//! - [`alerts_to_send`] selects the alerts to send to the Alertmanager after an evaluation.
 //! - [`parse_test_file`] parses rule tests in promtool's format, and [`TestFile::run`] runs them.
 //!   [`AlertCondition::explain`] explains why an alert is or is not active.
 //! - [`rules_response`] and [`alerts_response`] implement Prometheus's API.
@@ -16,14 +18,18 @@
 
 mod alert;
 mod api;
+mod backfill;
 mod catch_up;
 mod entries;
 mod error;
 mod evaluation;
 mod explain;
+mod fresh_query;
 mod group;
+mod handover;
 mod lint;
 mod load;
+mod provisional;
 mod schedule;
 mod sending;
 mod serial;
@@ -35,16 +41,22 @@ pub use api::{
     AlertsResponse, ApiAlert, ApiAlertingFields, ApiRule, ApiRuleGroup, EvaluationTiming, GroupView,
     InvalidParameter, RuleType, RulesFilter, RulesResponse, Seconds, alerts_response, rules_response,
 };
-pub use catch_up::split_by_timestamp;
+pub use backfill::backfill_order;
+pub use catch_up::{metrics_of, split_by_timestamp};
 pub use entries::GroupStateEntry;
 pub use error::RuleFileError;
 pub use evaluation::{EvaluationStep, GroupEvaluation, RuleQueryResult, ServerContext};
 pub use explain::{AlertCondition, Explanation};
+pub use fresh_query::{RecordedMetrics, RecordingDefinition, fresh_query};
 pub use group::{AlertingOptions, Rule, RuleGroup, RuleKind, namespaces_to_yaml};
+pub use handover::{RemovedRules, RuleKey, RuleSnapshot};
 pub use lint::{LintWarning, RuleLinter};
 pub use load::{RuleFile, parse_group, parse_rule_file};
+pub use provisional::ProvisionalState;
 pub use schedule::{CATCH_UP_MS_MAX, MissedEvaluations, Schedule};
-pub use sending::{ALERTS_PER_REQUEST_MAX, OutgoingAlert, SendOptions, alerts_to_send};
+pub use sending::{
+    ALERTS_PER_REQUEST_MAX, OutgoingAlert, SendOptions, alerts_to_send, firing_labels, has_alerts_to_send,
+};
 pub use state::{AlertChange, GroupChanges, GroupState, RuleHealth, RuleState, SeriesChange};
 pub use testing::{Explain, TestFailure, TestFile, TestReport, parse_test_file};
 

@@ -9,7 +9,7 @@ use saturn_model::work::WorkBudget;
 use saturn_model::{Labels, Limits, MatchOp, Matcher, TimestampMs};
 use saturn_ruler::alertmanager::api::{post_alerts, post_silence};
 use saturn_ruler::alertmanager::config::AlertmanagerConfig;
-use saturn_ruler::alertmanager::notifier::{Notifier, NotifierSettings};
+use saturn_ruler::alertmanager::notifier::{AlertSource, Notifier, NotifierSettings};
 use saturn_ruler::alertmanager::state::NotifierState;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 use saturn_ruler::rules::parse_group;
@@ -77,7 +77,7 @@ fn configuration(count: usize) {
 fn alerts(count: usize) {
     let alerts =
         list(count, |n| json!({"labels": {"alertname": format!("A{n}"), "team": format!("{}", n % 2)}}));
-    assert!(post_alerts(&notifier(), &alerts.into(), NOW).changes.len() > count);
+    assert!(post_alerts(&notifier(), &AlertSource::Client, &alerts.into(), NOW).changes.len() > count);
 }
 
 /// Half of the alerts inhibit the other half, by each of many rules.
@@ -90,7 +90,7 @@ fn inhibition(count: usize) {
     let mut notifier = Notifier::new(config, NotifierSettings::default(), NotifierState::default());
     let alerts =
         list(count, |n| json!({"labels": {"alertname": format!("A{n}"), "side": format!("{}", n % 2)}}));
-    notifier.apply(post_alerts(&notifier, &alerts.into(), NOW).changes);
+    notifier.apply(post_alerts(&notifier, &AlertSource::Client, &alerts.into(), NOW).changes);
     assert!(!notifier.tick(NOW).is_empty());
 }
 

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use saturn_model::{TimestampMs, work};
 use saturn_promql::format_duration;
 
-use super::config::{AlertmanagerConfig, Channel};
+use super::config::AlertmanagerConfig;
 use super::matchers::LabelSet;
 use super::notifier::{DeliveryOutcome, Notifier, NotifierSettings, PostedAlert};
-use super::payloads::{RenderContext, render};
-use super::routing::{RouteNode, RouteTree};
+use super::payloads::{PayloadError, RenderContext, render};
+use super::routing::{RouteNode, RouteTree, format_labels};
 use super::state::{
     Delivery, GroupNotification, NotificationLogEntry, NotificationReason, NotificationTarget, NotifierState,
     ReportedAlert,
@@ -87,18 +87,17 @@ pub fn template_errors(config: &AlertmanagerConfig, context: RenderContext<'_>) 
     let mut errors = Vec::new();
     for receiver in &config.receivers {
         for integration in receiver.integrations.iter().take_while(|_| work::check().is_ok()) {
-            if matches!(integration.channel, Channel::Unsupported(_)) {
-                continue;
-            }
             let kind = integration.channel.kind();
-            let target = NotificationTarget {
-                receiver: receiver.name.clone(),
-                kind: kind.to_owned(),
-                index: integration.index,
-            };
             for resolved_at in [None, Some(context.now)] {
-                let delivery = example(target.clone(), context.now, resolved_at);
-                if let Err(error) = work::temporarily(|| render(integration, &delivery, context).map(drop)) {
+                let delivery = single_alert_delivery(
+                    integration.target(&receiver.name),
+                    example(context.now, resolved_at),
+                );
+                let rendered = work::temporarily(|| render(integration, &delivery, context).map(drop));
+                // Real alerts may have the labels from which a destination is built.
+                if let Some(error) =
+                    rendered.err().filter(|error| !matches!(error, PayloadError::NoDestination(_)))
+                {
                     errors.push(format!(
                         "receiver {:?}, {kind}_configs {}: {error}",
                         receiver.name,
@@ -115,25 +114,31 @@ pub fn template_errors(config: &AlertmanagerConfig, context: RenderContext<'_>) 
     errors
 }
 
-fn example(target: NotificationTarget, now: TimestampMs, resolved_at: Option<TimestampMs>) -> Delivery {
+fn example(now: TimestampMs, resolved_at: Option<TimestampMs>) -> ReportedAlert {
     let pairs = |pairs: &[(&str, &str)]| -> LabelSet {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
     };
     let labels =
         pairs(&[("alertname", "Example"), ("instance", "a:9100"), ("job", "node"), ("severity", "critical")]);
-    let alert = ReportedAlert {
+    ReportedAlert {
         labels,
         annotations: pairs(&[("summary", "An example"), ("description", "Nothing is wrong.")]),
         starts_at: now,
         resolved_at,
         generator_url: "http://saturn.example.com/graph".to_owned(),
-    };
-    let group_key = "{}:{alertname=\"Example\"}".to_owned();
+    }
+}
+
+/// A delivery of one alert that is grouped by its name.
+pub fn single_alert_delivery(target: NotificationTarget, alert: ReportedAlert) -> Delivery {
+    let mut group_labels = alert.labels.clone();
+    group_labels.retain(|name, _| name == "alertname");
+    let (group_key, now) = (format!("{{}}:{}", format_labels(&group_labels)), alert.starts_at);
     let report = GroupNotification {
         group: group_key.clone(),
-        group_labels: pairs(&[("alertname", "Example")]),
+        group_labels,
         route_labels: LabelSet::new(),
-        reason: if resolved_at.is_some() {
+        reason: if alert.resolved_at.is_some() {
             NotificationReason::AllResolved
         } else {
             NotificationReason::First
@@ -150,6 +155,7 @@ fn example(target: NotificationTarget, now: TimestampMs, resolved_at: Option<Tim
         target,
         notifications: vec![report],
         attempts: 0,
+        sent: 0,
         next_attempt: now,
         deadline: now,
     }

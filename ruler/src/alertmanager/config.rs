@@ -1,11 +1,11 @@
 //! Parses and validates an Alertmanager configuration file.
 //!
 //! Validation has two steps. [`AlertmanagerConfig::parse`] accepts what Alertmanager accepts and fails with
-//! the same messages. [`AlertmanagerConfig::unsupported_features`] then lists the features that Saturn does
-//! not support.
+//! the same messages. [`AlertmanagerConfig::unsupported_features`] then lists the keys that refer to files.
+//! Any other key that has no effect is named in [`AlertmanagerConfig::warnings`].
 //!
-//! `common` has the settings shared by receivers, `receivers` the supported receivers, `unsupported` the
-//! other receivers, `route` the routes and inhibition rules, and `global` the defaults.
+//! `common` and `http` have the settings shared by receivers, `receivers` the receivers, `route` the routes
+//! and inhibition rules, and `global` the defaults.
 
 use std::collections::BTreeSet;
 
@@ -15,24 +15,27 @@ use saturn_promql::quote;
 
 use super::intervals::NamedInterval;
 use super::matchers::labels_bytes;
+use super::state::NotificationTarget;
 use super::yaml::{self, Decoder, KeyStatus, Step};
 use crate::yaml::Node;
 
 mod common;
 mod global;
+mod http;
 mod receivers;
 mod route;
-mod unsupported;
 
 pub use super::yaml::{ErrorLocation, InvalidConfig};
-pub use common::{BasicAuth, Credential, HttpClientConfig, OAuth2, Secret, TlsConfig};
+pub use common::{Credential, Secret, TlsConfig, TlsVersion};
 pub use global::GlobalConfig;
+pub use http::{BasicAuth, Connection, HttpClientConfig, JwtGrant, OAuth2};
+pub(super) use receivers::{Attachment, TemplateFields};
 pub use receivers::{
-    Channel, Discord, Email, Integration, Opsgenie, PagerDuty, Receiver, Responder, Slack, SlackAction,
-    SlackConfirm, SlackField, Teams, TeamsV2, Telegram, Threading, Webhook,
+    Channel, Discord, Email, IncidentIo, Integration, Jira, Mattermost, Opsgenie, PagerDuty, Pushover,
+    Receiver, Responder, RocketChat, SigV4, Slack, SlackAction, SlackConfirm, SlackField, Sns, Teams,
+    TeamsV2, Telegram, Threading, VictorOps, WeChat, Webex, Webhook,
 };
 pub use route::{InhibitRule, Route};
-pub use unsupported::UnsupportedChannel;
 
 /// Maximum size of a configuration, in bytes.
 pub const CONFIG_BYTES_MAX: usize = 4 << 20;
@@ -54,7 +57,7 @@ pub struct AlertmanagerConfig {
     pub templates: Vec<String>,
     /// Keys that refer to files, with their line numbers.
     files: Vec<(String, usize)>,
-    /// Warnings about syntax that a future Alertmanager version will interpret differently.
+    /// Warnings about deprecated syntax and about settings that have no effect.
     warnings: Vec<String>,
     /// The document with `<secret>` in place of each secret.
     redacted: String,
@@ -146,32 +149,24 @@ impl AlertmanagerConfig {
         Ok(Self { global, route, inhibit_rules, receivers, intervals, templates, files, warnings, redacted })
     }
 
-    /// Returns one message for each unsupported feature in use: unsupported receiver types and references to
-    /// files. The `templates` key is ignored, because all templates uploaded with the configuration apply.
+    /// Returns one message for each key that refers to a file. The `templates` key is not among them, because
+    /// all templates uploaded with the configuration apply.
     pub fn unsupported_features(&self) -> Vec<String> {
-        let mut errors = Vec::new();
-        for receiver in &self.receivers {
-            for integration in &receiver.integrations {
-                if let Channel::Unsupported(UnsupportedChannel { kind, .. }) = &integration.channel {
-                    errors.push(format!(
-                        "receiver {:?} uses {kind}_configs, which Saturn does not support: use \
-                         webhook_configs, email_configs, slack_configs, pagerduty_configs, \
-                         opsgenie_configs, msteams_configs, msteamsv2_configs, telegram_configs or \
-                         discord_configs",
-                        receiver.name
-                    ));
-                }
-            }
-        }
-        for (key, line) in &self.files {
-            errors.push(format!(
-                "line {line}: {key} refers to a file, which is not supported: set the value inline"
-            ));
-        }
-        errors
+        let describe = |(key, line): &(String, usize)| {
+            format!("line {line}: {key} refers to a file, which is not supported: set the value inline")
+        };
+        self.files.iter().map(describe).collect()
     }
 
-    /// Warnings about deprecated syntax.
+    /// Looks up the integration of a target.
+    pub fn integration(&self, target: &NotificationTarget) -> Option<&Integration> {
+        let mut integrations = self.receiver(&target.receiver)?.integrations.iter();
+        integrations.find(|integration| {
+            integration.channel.kind() == target.kind && integration.index == target.index
+        })
+    }
+
+    /// Warnings about deprecated syntax and about settings that have no effect.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
@@ -234,8 +229,8 @@ impl Document {
                         NamedInterval::decode(decoder, item, "missing name in time interval")
                     })?;
                 }
-                // Configures the export of Alertmanager's own traces, which does not apply to Saturn.
-                "tracing" => {}
+                "tracing" => decoder.warn(value, "is ignored: tracing is a setting of the nodes"),
+                "event_recorder" => decoder.warn(value, "is ignored: events are in the alert history"),
                 _ => return Ok(KeyStatus::Unknown),
             }
             Ok(KeyStatus::Decoded)

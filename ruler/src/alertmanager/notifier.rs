@@ -12,10 +12,11 @@
 //! If the [work budget](saturn_model::work) is exceeded, an event stops early. The changes of a tick are then
 //! still valid, and the next tick continues. All other changes must be discarded.
 //!
-//! `flush` decides which notifications a group sends, `inhibition` applies inhibition rules, and `silencing`
-//! creates and expires silences.
+//! `sources` merges posted alerts, `flush` decides which notifications a group sends, `inhibition` applies
+//! inhibition rules, and `silencing` creates and expires silences.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use saturn_model::{TimestampMs, work};
@@ -32,15 +33,22 @@ use super::state::{
 mod flush;
 mod inhibition;
 mod silencing;
+mod sources;
 
 pub(super) use flush::compare_labels;
 pub(super) use inhibition::Inhibitor;
 pub use silencing::{SILENCES_MAX, SilenceError, SilenceRequest};
+pub use sources::AlertSource;
 
 /// Backoff after the first failed attempt. It grows by a factor of 1.5 with each attempt.
 const RETRY_BACKOFF_MS: i64 = 500;
 /// Maximum backoff between attempts.
 const RETRY_BACKOFF_MS_MAX: i64 = 60_000;
+
+/// Time that a delivery gets for its next request after it has completed one.
+const PROGRESS_MS: i64 = 120_000;
+/// Maximum number of remembered ends of alerts.
+const REPORTED_ENDS_MAX: usize = 10_000;
 
 /// Interval at which an expired notification log entry is checked again for deletion.
 const LOG_ENTRY_RECHECK_MS: i64 = 3_600_000;
@@ -48,9 +56,9 @@ const LOG_ENTRY_RECHECK_MS: i64 = 3_600_000;
 /// Per-tenant notifier settings that are not part of the Alertmanager configuration.
 #[derive(Clone, Debug)]
 pub struct NotifierSettings {
-    /// Whether an alert that resolves while silenced is reported to the targets that were notified of it
-    /// firing. Alertmanager never does this, which leaves incidents open.
-    pub resolve_silenced: bool,
+    /// Whether an alert that resolves while it is silenced, inhibited or muted is reported to the targets that
+    /// were notified of it firing. Alertmanager never does this, which leaves incidents open.
+    pub resolve_suppressed: bool,
     /// Sustained rate limit, in notifications per second, for each chat or email target. The limit for
     /// webhooks and incident services is 50 times higher.
     pub per_second: u32,
@@ -60,7 +68,7 @@ pub struct NotifierSettings {
 
 impl Default for NotifierSettings {
     fn default() -> Self {
-        Self { resolve_silenced: true, per_second: 1, burst: 60 }
+        Self { resolve_suppressed: true, per_second: 1, burst: 60 }
     }
 }
 
@@ -77,6 +85,8 @@ pub struct PostedAlert {
     pub ends_at: Option<TimestampMs>,
     /// A link to the alert's expression.
     pub generator_url: String,
+    /// The time of the evaluation that expanded the annotations, for the alert of a rule.
+    pub evaluated_at: Option<TimestampMs>,
 }
 
 /// The outcome of a delivery attempt.
@@ -91,6 +101,8 @@ pub enum DeliveryOutcome {
     Retry {
         /// The minimum delay that the receiver requested.
         after_ms: Option<i64>,
+        /// The number of requests that this attempt completed before the failure.
+        sent: usize,
     },
     /// The attempt failed permanently. The group's next flush creates a new notification.
     Failed,
@@ -121,7 +133,7 @@ pub enum DeliveryOutcome {
 /// notifier.apply(changes);
 ///
 /// for delivery in notifier.take_deliveries(now) {
-///     // Send the result of `payloads::render`, and pass the response to `payloads::classify_response`.
+///     // Send the result of `payloads::render`, and pass the response to `ReceiverResponse::check`.
 ///     let outcome = DeliveryOutcome::Delivered { receipt: None };
 ///     let changes = notifier.record_outcome(now, &delivery.id, &outcome);
 ///     commit(&changes); // Records that the notification was delivered.
@@ -137,6 +149,9 @@ pub struct Notifier {
     state: NotifierState,
     /// Ids of the deliveries that this node is sending. The set is empty after a failover.
     in_flight: BTreeSet<String>,
+    /// When the alerts of rules ended that were recently deleted. While a rule moves, two groups may catch up
+    /// on the same incident.
+    reported_ends: BTreeMap<AlertId, TimestampMs>,
 }
 
 impl Notifier {
@@ -144,7 +159,7 @@ impl Notifier {
     /// [`Notifier::regroup`].
     pub fn new(config: Arc<AlertmanagerConfig>, settings: NotifierSettings, state: NotifierState) -> Self {
         let routes = RouteTree::new(&config);
-        Self { config, routes, settings, state, in_flight: BTreeSet::new() }
+        Self { config, routes, settings, state, in_flight: BTreeSet::new(), reported_ends: BTreeMap::new() }
     }
 
     /// Replaces the configuration. Afterwards, commit the changes from [`Notifier::regroup`].
@@ -176,6 +191,14 @@ impl Notifier {
                 // A rewritten delivery means that its attempt has ended.
                 StateChange::Put(NotifierRecord::Delivery(delivery)) => {
                     self.in_flight.remove(&delivery.id);
+                }
+                StateChange::Delete(NotifierKey::Alert(id)) => {
+                    if self.reported_ends.len() >= REPORTED_ENDS_MAX {
+                        self.reported_ends.clear();
+                    }
+                    let end =
+                        StateTransaction::new(&self.state).alert(*id).and_then(StoredAlert::end_by_rules);
+                    self.reported_ends.extend(end.map(|end| (*id, end)));
                 }
                 _ => {}
             }
@@ -222,30 +245,57 @@ impl Notifier {
         transaction.into_changes()
     }
 
-    /// Processes posted alerts, both firing and resolved.
+    /// Processes the alerts that a client has posted, both firing and resolved.
     pub fn receive(
         &self,
         now: TimestampMs,
         alerts: impl IntoIterator<Item = PostedAlert>,
     ) -> Vec<StateChange> {
+        self.receive_from(&AlertSource::Client, now, alerts)
+    }
+
+    /// Processes the alerts of any source.
+    pub fn receive_from(
+        &self,
+        source: &AlertSource,
+        now: TimestampMs,
+        alerts: impl IntoIterator<Item = PostedAlert>,
+    ) -> Vec<StateChange> {
         let mut transaction = StateTransaction::new(&self.state);
+        let is_late = matches!(source, AlertSource::Rules { is_late: true, .. });
         for posted in alerts.into_iter().take_while(|_| work::check().is_ok()) {
             let id = crate::template::fingerprint(&posted.labels);
             let new = self.alert_from_posted(posted, now);
             let old = transaction.alert(id);
             let was_firing = old.is_some_and(|old| !old.is_resolved(now));
-            let alert = merge(old, new, now);
-            if alert.is_resolved(now) && alert.groups.is_empty() {
-                // Clients keep resending a resolved alert for a while. No group still needs to report this
-                // one.
+            let ended = old.map_or_else(|| self.reported_ends.get(&id).copied(), StoredAlert::end_by_rules);
+            if is_late && !was_firing && new.evaluated_at.is_some_and(|time| Some(time) < ended) {
                 continue;
+            }
+            let Some(mut alert) = sources::merge(old, new, source, now) else { continue };
+            if !alert.is_resolved(now) {
+                self.join_groups(&mut transaction, &mut alert, now);
             }
             if !alert.is_resolved(now) && !was_firing {
                 transaction.delete(NotifierKey::Acknowledgement(AcknowledgementSubject::Alert(id)));
+                alert.unreported.extend(alert.groups.iter().filter(|_| is_late).cloned());
             }
-            self.put_alert(&mut transaction, alert, now);
+            // Clients keep resending a resolved alert after all groups have reported it.
+            if !alert.groups.is_empty() {
+                transaction.put(NotifierRecord::Alert(alert));
+            }
         }
         transaction.into_changes()
+    }
+
+    /// Keeps alerts from expiring because nobody could renew them during an outage. Each gets its lifetime
+    /// again, up to `until_max`.
+    pub fn extend_alerts(&self, outage: Range<TimestampMs>, until_max: TimestampMs) -> Vec<StateChange> {
+        let extended = self.state.records().filter_map(|record| match record {
+            NotifierRecord::Alert(alert) => alert.extended(outage.start, outage.end, until_max),
+            _ => None,
+        });
+        extended.map(|alert| StateChange::Put(NotifierRecord::Alert(alert))).collect()
     }
 
     fn alert_from_posted(&self, posted: PostedAlert, now: TimestampMs) -> StoredAlert {
@@ -258,21 +308,18 @@ impl Notifier {
             updated_at: now,
             times_out: posted.ends_at.is_none(),
             generator_url: posted.generator_url,
-            groups: BTreeSet::new(),
+            evaluated_at: posted.evaluated_at,
+            ..StoredAlert::default()
         }
     }
 
-    /// Stores an alert and, if it is firing, adds it to its groups.
-    fn put_alert(&self, transaction: &mut StateTransaction<'_>, mut alert: StoredAlert, now: TimestampMs) {
-        if !alert.is_resolved(now) {
-            for route in self.routes.matching(&alert.labels).into_iter().take_while(|_| work::check().is_ok())
-            {
-                let group = join_group(transaction, route, &alert, now);
-                alert.groups.insert(group.id.clone());
-                transaction.put(NotifierRecord::Group(group));
-            }
+    /// Adds a firing alert to its groups.
+    fn join_groups(&self, transaction: &mut StateTransaction<'_>, alert: &mut StoredAlert, now: TimestampMs) {
+        for route in self.routes.matching(&alert.labels).into_iter().take_while(|_| work::check().is_ok()) {
+            let group = join_group(transaction, route, alert, now);
+            alert.groups.insert(group.id.clone());
+            transaction.put(NotifierRecord::Group(group));
         }
-        transaction.put(NotifierRecord::Alert(alert));
     }
 
     /// Reassigns all alerts to the groups of the current configuration. The notification log is kept, so that
@@ -302,6 +349,7 @@ impl Notifier {
                 kept.insert(group.id.clone());
                 transaction.put(NotifierRecord::Group(group));
             }
+            alert.unreported.retain(|group| alert.groups.contains(group));
             transaction.put(NotifierRecord::Alert(alert));
         }
         for record in self.state.records() {
@@ -326,12 +374,7 @@ impl Notifier {
         let mut integrations =
             self.config.receiver(&route.receiver).into_iter().flat_map(|receiver| &receiver.integrations);
         integrations.all(|integration| {
-            let target = NotificationTarget {
-                receiver: route.receiver.clone(),
-                kind: integration.channel.kind().to_owned(),
-                index: integration.index,
-            };
-            transaction.log_entry(&group.key, &target).is_some()
+            transaction.log_entry(&group.key, &integration.target(&route.receiver)).is_some()
         })
     }
 
@@ -346,7 +389,15 @@ impl Notifier {
                 finish_delivery(&mut transaction, &delivery, now, Some(receipt.as_ref()))
             }
             DeliveryOutcome::Failed => finish_delivery(&mut transaction, &delivery, now, None),
-            DeliveryOutcome::Retry { after_ms } => {
+            DeliveryOutcome::Retry { after_ms, sent } => {
+                if *sent > 0 {
+                    (delivery.sent, delivery.attempts) = (delivery.sent + sent, 0);
+                    delivery.deadline = delivery.deadline.max(TimestampMs(now.0.saturating_add(PROGRESS_MS)));
+                }
+                // The remaining parts of a split message must continue those that were sent.
+                if delivery.sent == 0 {
+                    refresh_annotations(&transaction, &mut delivery);
+                }
                 let backoff = retry_backoff_ms(&delivery).max(after_ms.unwrap_or(0));
                 delivery.attempts += 1;
                 delivery.next_attempt = TimestampMs(now.0.saturating_add(backoff));
@@ -417,24 +468,14 @@ fn join_group(
     group
 }
 
-/// Merges a posted alert with its stored version. If their time ranges overlap, they are one alert with the
-/// earlier start time.
-fn merge(old: Option<&StoredAlert>, mut new: StoredAlert, now: TimestampMs) -> StoredAlert {
-    let Some(old) = old else {
-        return new;
-    };
-    new.groups.clone_from(&old.groups);
-    let within = |time: TimestampMs| time > old.starts_at && time < old.ends_at;
-    if !within(new.ends_at) && !within(new.starts_at) {
-        return new;
+/// Updates the annotations of the firing alerts in a delivery that is retried.
+fn refresh_annotations(transaction: &StateTransaction<'_>, delivery: &mut Delivery) {
+    let alerts = delivery.notifications.iter_mut().flat_map(|notification| &mut notification.alerts);
+    for reported in alerts.filter(|reported| reported.resolved_at.is_none()) {
+        if let Some(alert) = transaction.alert(crate::template::fingerprint(&reported.labels)) {
+            reported.annotations.clone_from(&alert.annotations);
+        }
     }
-    new.starts_at = new.starts_at.min(old.starts_at);
-    // A later end time is kept if it was explicit, but not if it came from `resolve_timeout`.
-    let keeps_end = if new.is_resolved(now) { old.is_resolved(now) } else { !old.times_out };
-    if keeps_end {
-        new.ends_at = new.ends_at.max(old.ends_at);
-    }
-    new
 }
 
 /// The backoff before the next attempt, with 50% jitter either way so that retries do not reach a receiver

@@ -5,26 +5,36 @@
 
 use std::collections::BTreeMap;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use saturn_model::TimestampMs;
-use serde::Serialize;
+use saturn_model::work::OverWork;
 use sha2::{Digest, Sha256};
 
-use super::config::{Channel, Credential, HttpClientConfig, Integration, Secret};
-use super::state::{Delivery, ReportedAlert};
+use super::config::{Channel, Credential, Integration, Secret, SigV4, TemplateFields};
+use super::state::{Delivery, GroupNotification, NotificationTarget, ReportedAlert};
 use super::yaml;
-use crate::template::{NotificationTemplates, TemplateAlert, TemplateData, TemplateError, to_go_json};
+use crate::template::{NotificationTemplates, TemplateAlert, TemplateData, TemplateError};
 
+mod attachments;
+mod body;
 mod chats;
 mod incidents;
+mod jira;
 mod mail;
+mod markup;
+mod messengers;
+mod request;
 mod responses;
 mod slack;
+mod sns;
 mod webhook;
 
+use body::Body;
+pub use jira::JiraIssue;
 pub use mail::Mail;
-pub use responses::{ReceiverResponse, ResponseVerdict, classify_response};
+use markup::{Limit, Markup};
+use request::join_url;
+pub use request::{HttpRequest, encode_form};
+pub use responses::{ReceiverResponse, SendError};
 
 /// A rendered notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,21 +43,22 @@ pub enum NotificationPayload {
     Http(Vec<HttpRequest>),
     /// An email.
     Mail(Box<Mail>),
-}
-
-/// An HTTP request to a receiver.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HttpRequest {
-    /// `POST` or `PUT`.
-    pub method: &'static str,
-    /// The URL. It is secret because it often contains a key.
-    pub url: Secret,
-    /// Header names and values.
-    pub headers: Vec<(String, Secret)>,
-    /// The JSON body. It is secret because it may contain a key.
-    pub body: Secret,
-    /// The request timeout, if the receiver configures one.
-    pub timeout_ms: Option<i64>,
+    /// A Jira issue to create or update.
+    Jira(Box<JiraIssue>),
+    /// Messages for WeChat.
+    WeChat {
+        /// The request for an access token.
+        token: HttpRequest,
+        /// The requests that need the token in their query string.
+        messages: Vec<HttpRequest>,
+    },
+    /// Messages for Amazon SNS.
+    Sns {
+        /// The identity that must sign them.
+        identity: SigV4,
+        /// The unsigned requests.
+        messages: Vec<HttpRequest>,
+    },
 }
 
 /// An error from rendering a notification. It is permanent: a retry would fail the same way.
@@ -64,6 +75,15 @@ pub enum PayloadError {
     /// The configuration does not produce a valid request.
     #[error("{0}")]
     Invalid(String),
+    /// The template of a key, an address or a recipient yields none.
+    #[error("the template of {0} yields no valid value for these alerts")]
+    NoDestination(&'static str),
+}
+
+impl From<OverWork> for PayloadError {
+    fn from(error: OverWork) -> Self {
+        Self::Invalid(error.to_string())
+    }
 }
 
 /// Inputs for rendering that do not come from the notification itself.
@@ -88,11 +108,10 @@ pub fn render(
     let Some(first) = delivery.notifications.first() else {
         return Err(PayloadError::Invalid("the notification is empty".to_owned()));
     };
-    let data = template_data(delivery, context);
+    let data = template_data(&delivery.target, &delivery.notifications, context);
     let group_key = first.log_entry.group_key.as_str();
     let render =
         Renderer { context, data: &data, delivery, group_key, receipt: first.log_entry.receipt.as_deref() };
-    let http = integration.http();
     let requests = match &integration.channel {
         Channel::Email(email) => {
             return Ok(NotificationPayload::Mail(Box::new(mail::render(email, &render)?)));
@@ -101,27 +120,40 @@ pub fn render(
         Channel::Slack(slack) => slack::render(slack, &render)?,
         Channel::PagerDuty(pagerduty) => vec![incidents::pagerduty(pagerduty, &render)?],
         Channel::Opsgenie(opsgenie) => incidents::opsgenie(opsgenie, &render)?,
-        Channel::Teams(teams) => vec![chats::teams(teams, &render)?],
-        Channel::TeamsV2(teams) => vec![chats::teams_v2(teams, &render)?],
-        Channel::Telegram(telegram) => vec![chats::telegram(telegram, &render)?],
-        Channel::Discord(discord) => vec![chats::discord(discord, &render)?],
-        Channel::Unsupported(other) => {
-            return Err(PayloadError::Invalid(format!("{}_configs is not supported", other.kind)));
-        }
+        Channel::VictorOps(victorops) => vec![incidents::victorops(victorops, &render)?],
+        Channel::IncidentIo(source) => webhook::incident_io(source, &render)?,
+        Channel::Teams(teams) => chats::teams(teams, &render)?,
+        Channel::TeamsV2(teams) => chats::teams_v2(teams, &render)?,
+        Channel::Telegram(telegram) => chats::telegram(telegram, &render)?,
+        Channel::Discord(discord) => chats::discord(discord, &render)?,
+        Channel::Mattermost(mattermost) => attachments::mattermost(mattermost, &render)?,
+        Channel::RocketChat(rocket) => attachments::rocket_chat(rocket, &render)?,
+        Channel::Pushover(pushover) => messengers::pushover(pushover, &render)?,
+        Channel::Webex(webex) => messengers::webex(webex, &render)?,
+        Channel::WeChat(wechat) => return messengers::wechat(wechat, &render),
+        Channel::Sns(sns) => return sns::render(sns, &render),
+        Channel::Jira(jira) => return Ok(NotificationPayload::Jira(Box::new(jira::render(jira, &render)?))),
     };
-    Ok(NotificationPayload::Http(
-        requests.into_iter().map(|request| request.with_common_headers(&http, &delivery.id)).collect(),
-    ))
+    // The key lets a receiver detect duplicates, so each request has its own.
+    let with_key = |(index, request): (usize, HttpRequest)| {
+        let suffix = if index == 0 { String::new() } else { format!("-{index}") };
+        request.with_header("Idempotency-Key", format!("{}{suffix}", delivery.id))
+    };
+    Ok(NotificationPayload::Http(requests.into_iter().enumerate().map(with_key).collect()))
 }
 
 /// Builds the template data. Combined notifications appear as one group with all their alerts.
-fn template_data(delivery: &Delivery, context: RenderContext<'_>) -> TemplateData {
-    let mut notifications = delivery.notifications.iter();
+fn template_data(
+    target: &NotificationTarget,
+    groups: &[GroupNotification],
+    context: RenderContext<'_>,
+) -> TemplateData {
+    let mut notifications = groups.iter();
     let Some(first) = notifications.next() else {
         return TemplateData::default();
     };
     let mut data = TemplateData {
-        receiver: delivery.target.receiver.clone(),
+        receiver: target.receiver.clone(),
         alerts: first.alerts.iter().map(alert).collect(),
         notification_reason: first.reason.as_str().to_owned(),
         group_labels: first.group_labels.clone(),
@@ -134,10 +166,10 @@ fn template_data(delivery: &Delivery, context: RenderContext<'_>) -> TemplateDat
         data.group_labels.retain(|name, value| notification.group_labels.get(name) == Some(value));
         data.route_labels.retain(|name, value| notification.route_labels.get(name) == Some(value));
     }
-    if delivery.notifications.len() > 1 {
+    if groups.len() > 1 {
         data.notification_reason = format!(
             "{} groups combined into one notification to limit the number of notifications",
-            delivery.notifications.len()
+            groups.len()
         );
     }
     data
@@ -177,15 +209,29 @@ impl Renderer<'_> {
         expanded.map_err(|source| PayloadError::Template { field, source })
     }
 
+    /// Expands a group of templates, and omits the empty results.
+    fn fields(&self, fields: &TemplateFields) -> Result<BTreeMap<&'static str, String>, PayloadError> {
+        let expanded = fields.iter().map(|(field, template)| Ok((field, self.text(field, template)?)));
+        expanded.filter(|field| !matches!(field, Ok((_, text)) if text.is_empty())).collect()
+    }
+
+    /// Expands a template whose result must not be empty.
+    fn destination(&self, field: &'static str, template: &str) -> Result<String, PayloadError> {
+        match self.text(field, template)?.trim() {
+            "" if template.contains("{{") => Err(PayloadError::NoDestination(field)),
+            "" => Err(PayloadError::Invalid(format!("{field} cannot be empty"))),
+            text => Ok(text.to_owned()),
+        }
+    }
+
     /// Expands a secret template. Errors reveal nothing of its content.
     fn secret(&self, field: &'static str, credential: &Credential) -> Result<Secret, PayloadError> {
-        let text = self.text(field, credential.value.reveal()).map_err(|_| {
-            PayloadError::Invalid(format!("cannot expand the template of secret field {field}"))
-        })?;
-        if text.trim().is_empty() {
-            return Err(PayloadError::Invalid(format!("{field} cannot be empty")));
-        }
-        Ok(Secret::new(text.trim()))
+        self.destination(field, credential.value.reveal()).map(Secret::new).map_err(|error| match error {
+            PayloadError::Template { .. } => {
+                PayloadError::Invalid(format!("cannot expand the template of secret field {field}"))
+            }
+            other => other,
+        })
     }
 
     /// Expands every string in a JSON value. Each result is parsed as YAML, so `{{ len .Alerts }}` becomes a
@@ -220,43 +266,6 @@ impl Renderer<'_> {
     /// The key that identifies the group's incident in an incident service.
     fn incident_key(&self) -> String {
         Sha256::digest(self.group_key.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect()
-    }
-}
-
-impl HttpRequest {
-    fn post(url: Secret, body: &impl Serialize) -> Result<Self, PayloadError> {
-        let body = to_go_json(body)
-            .map_err(|error| PayloadError::Invalid(format!("cannot encode the request body: {error}")))?;
-        Ok(Self {
-            method: "POST",
-            url,
-            headers: Vec::new(),
-            body: Secret::new(body + "\n"),
-            timeout_ms: None,
-        })
-    }
-
-    fn with_timeout(mut self, timeout_ms: i64) -> Self {
-        self.timeout_ms = (timeout_ms > 0).then_some(timeout_ms);
-        self
-    }
-
-    /// Adds the headers common to all requests. The idempotency key lets a receiver detect duplicates.
-    fn with_common_headers(mut self, http: &HttpClientConfig, id: &str) -> Self {
-        let mut add = |name: &str, value: Secret| self.headers.push((name.to_owned(), value));
-        add("Content-Type", Secret::new("application/json"));
-        add("Idempotency-Key", Secret::new(id));
-        if let Some(basic_auth) = &http.basic_auth {
-            let user = format!("{}:{}", basic_auth.username, basic_auth.password.value.reveal());
-            add("Authorization", Secret::new(format!("Basic {}", BASE64_STANDARD.encode(user))));
-        }
-        if let Some((scheme, credentials)) = &http.authorization {
-            add("Authorization", Secret::new(format!("{scheme} {}", credentials.value.reveal())));
-        }
-        for (name, values) in &http.headers {
-            values.iter().for_each(|value| add(name, value.clone()));
-        }
-        self
     }
 }
 

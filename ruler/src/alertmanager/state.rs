@@ -36,6 +36,16 @@ pub struct StoredAlert {
     pub generator_url: String,
     /// Ids of the groups that still have to report the alert.
     pub groups: BTreeSet<String>,
+    /// The end time according to each source. `ends_at` is the latest of them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sources: BTreeMap<String, TimestampMs>,
+    /// The time of the rule evaluation that expanded the annotations.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub evaluated_at: Option<TimestampMs>,
+    /// Ids of the groups that have not been flushed since the alert arrived late. They report its start even
+    /// if it has ended.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unreported: BTreeSet<String>,
 }
 
 impl StoredAlert {
@@ -46,7 +56,8 @@ impl StoredAlert {
 
     /// Approximate memory of the alert.
     pub(super) fn bytes(&self) -> usize {
-        let groups: usize = self.groups.iter().map(String::len).sum();
+        let groups: usize =
+            self.groups.iter().chain(&self.unreported).chain(self.sources.keys()).map(String::len).sum();
         labels_bytes(&self.labels) + labels_bytes(&self.annotations) + self.generator_url.len() + groups
     }
 }
@@ -102,9 +113,9 @@ pub struct NotificationLogEntry {
     pub firing: BTreeSet<AlertId>,
     /// The alerts that were reported as resolved.
     pub resolved: BTreeSet<AlertId>,
-    /// Alerts that an earlier notification reported as firing and that have since been silenced.
+    /// Alerts that an earlier notification reported as firing and that have since been silenced or inhibited.
     #[serde(rename = "held")]
-    pub silenced: BTreeSet<AlertId>,
+    pub suppressed: BTreeSet<AlertId>,
     /// Data from the target's response that later notifications need, such as the ID of a message to update.
     pub receipt: Option<String>,
 }
@@ -197,6 +208,9 @@ pub struct Delivery {
     pub notifications: Vec<GroupNotification>,
     /// The number of failed attempts.
     pub attempts: u32,
+    /// The number of requests that earlier attempts have completed, if the delivery needs several.
+    #[serde(default)]
+    pub sent: usize,
     /// The time of the next attempt.
     pub next_attempt: TimestampMs,
     /// The time after which a failed attempt is no longer retried.

@@ -19,11 +19,13 @@ pub struct TenantAlertmanagerConfig {
     pub config: AlertmanagerConfig,
     /// The templates, including the defaults.
     pub templates: NotificationTemplates,
+    /// Warnings about settings that are deprecated or have no effect.
+    pub warnings: Vec<String>,
 }
 
 impl TenantAlertmanagerConfig {
-    /// Parses an upload. In addition to Alertmanager's checks, all receivers must be supported, no key may
-    /// refer to a file, and all templates must expand for an example alert.
+    /// Parses an upload. In addition to Alertmanager's checks, no key may refer to a file,
+    /// and all templates must expand for an example alert.
     pub fn parse(text: &str, now: TimestampMs) -> Result<Self, InvalidConfig> {
         let parsed = Self::parse_stored(text)?;
         let context = RenderContext {
@@ -54,7 +56,13 @@ impl TenantAlertmanagerConfig {
         let templates =
             NotificationTemplates::new(files.iter().map(|(name, text)| (name.as_str(), text.as_str())))
                 .map_err(|error| invalid(error.to_string()))?;
-        Ok(Self { config, templates })
+        let mut warnings = config.warnings().to_vec();
+        if files.is_empty() && !config.templates.is_empty() {
+            warnings.push(
+                "templates is ignored: no template file was uploaded with the configuration".to_owned(),
+            );
+        }
+        Ok(Self { config, templates, warnings })
     }
 }
 

@@ -15,6 +15,8 @@ use crate::yaml::{self, Node, Value};
 const BYTES_MAX: usize = 16 << 20;
 /// Maximum number of reported errors.
 const ERRORS_MAX: usize = 10;
+/// Maximum number of warnings about keys.
+const WARNINGS_MAX: usize = 100;
 
 /// An invalid configuration. The messages match Alertmanager's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -165,7 +167,7 @@ pub(crate) struct Decoder {
     pub(crate) known: BTreeSet<usize>,
     /// Keys that refer to files, with their line numbers.
     pub(crate) files: Vec<(String, usize)>,
-    /// Warnings about deprecated syntax.
+    /// Warnings about deprecated syntax and about settings that have no effect.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -198,6 +200,19 @@ impl Decoder {
             key.push_str(&segment);
         }
         Some(ErrorLocation { line: line?, key: key.trim_start_matches('.').to_owned() })
+    }
+
+    /// Warns about the key that is being decoded, which has the value `node`.
+    pub(crate) fn warn(&mut self, node: &Node, text: &str) {
+        if node.is_null() || self.warnings.len() >= WARNINGS_MAX {
+            return;
+        }
+        let segment = |step: &Step| match step {
+            Step::Key(name) => format!(".{name}"),
+            Step::Index(index) => format!("[{index}]"),
+        };
+        let key: String = self.path.iter().map(segment).collect();
+        self.warnings.push(format!("line {}: {} {text}", node.at.line, key.trim_start_matches('.')));
     }
 
     /// Records an error that does not stop decoding.

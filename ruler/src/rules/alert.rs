@@ -21,9 +21,9 @@ const RESTORED_FOR_MS_MIN: i64 = 10 * 60_000;
 const OUTAGE_MS_MAX: i64 = 3_600_000;
 
 /// The metric that records which alerts are active.
-const ALERTS: &str = "ALERTS";
+pub(super) const ALERTS: &str = "ALERTS";
 /// The metric that records when each alert became active.
-const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
+pub(super) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
 
 /// One alert of a rule.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -36,11 +36,14 @@ pub struct RuleAlert {
     /// The value at that evaluation; 0 for a native histogram.
     #[serde(with = "serial::bits")]
     pub value: f64,
+    /// The time of that evaluation.
+    #[serde(default)]
+    pub evaluated_at: TimestampMs,
     /// The time of the first evaluation in which the condition held.
     pub active_at: TimestampMs,
     /// The lifecycle state.
     pub state: AlertState,
-    /// The evaluation time at which the alert was last sent to external Alertmanagers.
+    /// The evaluation time at which the alert was last sent to the Alertmanager.
     pub sent_at: Option<TimestampMs>,
 }
 
@@ -86,6 +89,11 @@ impl AlertState {
         }
     }
 
+    /// Whether the alert is firing.
+    pub fn is_firing(self) -> bool {
+        matches!(self, Self::Firing { .. })
+    }
+
     /// Whether the alert is pending or firing.
     pub fn is_active(self) -> bool {
         !matches!(self, Self::Resolved { .. })
@@ -95,7 +103,15 @@ impl AlertState {
 impl RuleAlert {
     fn new(labels: Labels, sample: AlertSample, eval_time: TimestampMs) -> Self {
         let AlertSample { value, annotations } = sample;
-        Self { labels, annotations, value, active_at: eval_time, state: AlertState::Pending, sent_at: None }
+        Self {
+            labels,
+            annotations,
+            value,
+            evaluated_at: eval_time,
+            active_at: eval_time,
+            state: AlertState::Pending,
+            sent_at: None,
+        }
     }
 
     /// Restores the time for which an alert was active on another server, for a tenant that migrates from
@@ -136,7 +152,7 @@ impl RuleAlert {
                 next = Self::new(self.labels.clone(), sample, eval_time);
             }
             (state, Some(AlertSample { value, annotations })) => {
-                (next.value, next.annotations) = (value, annotations);
+                (next.value, next.annotations, next.evaluated_at) = (value, annotations, eval_time);
                 if let AlertState::Firing { since, .. } = state {
                     next.state = AlertState::Firing { since, keep_firing_since: None };
                 }
@@ -148,7 +164,8 @@ impl RuleAlert {
             (AlertState::Firing { since, keep_firing_since }, None) => {
                 let keep_firing_since = keep_firing_since.unwrap_or(eval_time);
                 if eval_time.0 - keep_firing_since.0 >= rule.keep_firing_for_ms {
-                    next.state = AlertState::Resolved { fired_at: since, at: eval_time };
+                    (next.state, next.sent_at) =
+                        (AlertState::Resolved { fired_at: since, at: eval_time }, None);
                     return Some(next);
                 }
                 next.state = AlertState::Firing { since, keep_firing_since: Some(keep_firing_since) };
@@ -174,9 +191,11 @@ impl RuleAlert {
     }
 }
 
-/// Computes a rule's alerts after an evaluation, from its previous alerts and its query result.
+/// Computes a rule's alerts after an evaluation, from its previous alerts and its query result. A new alert
+/// takes its activation time from `active_since`, if it has one there.
 pub(super) fn advance(
     before: &RuleAlerts,
+    active_since: &BTreeMap<Labels, TimestampMs>,
     mut result: BTreeMap<Labels, AlertSample>,
     eval_time: TimestampMs,
     rule: &AlertingOptions,
@@ -189,6 +208,7 @@ pub(super) fn advance(
         .collect();
     for (labels, sample) in result {
         let mut alert = RuleAlert::new(labels.clone(), sample, eval_time);
+        alert.active_at = active_since.get(&labels).map_or(eval_time, |since| eval_time.min(*since));
         alert.apply_for_duration(eval_time, rule.for_ms);
         after.insert(labels, alert);
     }

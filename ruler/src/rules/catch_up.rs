@@ -4,15 +4,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use saturn_model::{METRIC_NAME, MatchOp, SeriesColumns, TimestampMs};
+use saturn_model::{METRIC_NAME, MatchOp, Matcher, SeriesColumns, TimestampMs};
 use saturn_promql::{SampleValue, VectorSample, parse};
 
+use super::alert::{ALERTS, ALERTS_FOR_STATE};
 use super::group::RuleGroup;
 
 /// The metrics that alerting rules write.
-const ALERT_METRICS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
+pub(super) const ALERT_METRICS: [&str; 2] = [ALERTS, ALERTS_FOR_STATE];
 /// Functions whose results differ between an instant query and a range query.
-const RANGE_DEPENDENT_FUNCTIONS: [&str; 4] = ["start()", "end()", "step()", "range()"];
+pub(super) const RANGE_DEPENDENT_FUNCTIONS: [&str; 4] = ["start()", "end()", "step()", "range()"];
+
+/// The names of the metrics that a query selects by name.
+pub fn metrics_of(query: &str) -> BTreeSet<String> {
+    let Ok(expr) = parse(query) else { return BTreeSet::new() };
+    expr.selectors().into_iter().filter_map(metric_of).map(str::to_owned).collect()
+}
+
+/// The metric that a selector selects, if it names exactly one.
+pub(super) fn metric_of(matchers: &[Matcher]) -> Option<&str> {
+    matchers
+        .iter()
+        .find(|matcher| matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal)
+        .map(Matcher::value)
+}
 
 impl RuleGroup {
     /// The queries that can run for several evaluation times in advance, because they read no series that the
@@ -22,11 +37,9 @@ impl RuleGroup {
             self.rules.iter().map(|rule| rule.name.as_str()).chain(ALERT_METRICS).collect();
         let reads_others = |query: &&str| {
             let Ok(expr) = parse(query) else { return false };
-            let selectors = expr.selectors();
-            selectors.iter().all(|matchers| {
-                let mut names = matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
-                names.any(|name| name.op() == MatchOp::Equal && !written.contains(name.value()))
-            })
+            expr.selectors()
+                .into_iter()
+                .all(|matchers| metric_of(matchers).is_some_and(|name| !written.contains(name)))
         };
         let queries = self.rules.iter().map(|rule| rule.query.as_str());
         queries

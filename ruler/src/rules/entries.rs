@@ -3,9 +3,11 @@
 //!
 //! ```text
 //! slot                time of the last evaluation
-//! abandoned           series of removed rules
+//! abandoned           series of rules whose labels were changed
 //! rule/N              health of the rule at index N
 //! alert/N/HASH        an alert of that rule
+//! provisional/N/HASH  a provisional alert of that rule
+//! resumes/N           the time up to which the rule is skipped
 //! series/N/HASH       a series that the rule writes
 //! ```
 
@@ -21,7 +23,7 @@ use super::state::{AlertChange, GroupChanges, GroupState, RuleState, SeriesChang
 
 /// Maximum number of series per rule that are stored as entries. Further series get no stale markers after a
 /// change of shard leader, so queries see them until the lookback ends.
-const STORED_SERIES_MAX: usize = 10_000;
+pub(super) const STORED_SERIES_MAX: usize = 10_000;
 
 /// The key and new value of an entry. `None` deletes the entry.
 pub type GroupStateEntry = (String, Option<String>);
@@ -42,6 +44,10 @@ fn alert_entry(rule: usize, labels: &Labels, alert: Option<&RuleAlert>) -> Group
     }
 }
 
+pub(super) fn provisional_entry(rule: usize, alert: &RuleAlert) -> GroupStateEntry {
+    put(labels_key("provisional", rule, &alert.labels), alert)
+}
+
 fn series_entry(rule: usize, labels: &Labels, is_written: bool) -> GroupStateEntry {
     let key = labels_key("series", rule, labels);
     if is_written { put(key, &Pairs(labels.clone())) } else { (key, None) }
@@ -59,7 +65,9 @@ impl GroupChanges {
             series.map(|SeriesChange { rule, labels, is_written }| series_entry(*rule, labels, *is_written));
         let health = self.health.iter().map(|(rule, health)| put(format!("rule/{rule}"), health));
         let eval_time = [("abandoned".to_owned(), None), put("slot".to_owned(), &self.eval_time)];
-        alerts.chain(series).chain(health).chain(eval_time).collect()
+        let confirmed =
+            self.confirmed.iter().map(|(rule, labels)| (labels_key("provisional", *rule, labels), None));
+        alerts.chain(confirmed).chain(series).chain(health).chain(eval_time).collect()
     }
 }
 
@@ -72,6 +80,8 @@ impl GroupState {
             entries.extend(
                 rule.series.iter().take(STORED_SERIES_MAX).map(|labels| series_entry(index, labels, true)),
             );
+            entries.extend(rule.provisional.values().map(|alert| provisional_entry(index, alert)));
+            entries.extend(rule.resumes_after.map(|time| put(format!("resumes/{index}"), &time)));
             entries.push(put(format!("rule/{index}"), &rule.health));
         }
         if !self.orphaned_series.is_empty() {
@@ -106,6 +116,11 @@ impl GroupState {
                     let alert: RuleAlert = decode(text)?;
                     rule.alerts.insert(alert.labels.clone(), alert);
                 }
+                ("provisional", Some(rule)) => {
+                    let alert: RuleAlert = decode(text)?;
+                    rule.provisional.insert(alert.labels.clone(), alert);
+                }
+                ("resumes", Some(rule)) => rule.resumes_after = Some(decode(text)?),
                 ("series", Some(rule)) => {
                     let Pairs(labels) = decode(text)?;
                     rule.series.insert(labels);

@@ -24,6 +24,10 @@ const TEMPLATE_QUERY_STEPS: usize = 1000;
 /// The number of copies of an alert that exist while it is committed and sent.
 const ALERT_COPIES: usize = 3;
 
+/// The error of a recording rule whose labels make two results equal.
+pub(super) const DUPLICATE_SERIES: &str =
+    "vector contains metrics with the same labelset after applying rule labels";
+
 /// Server settings that alert templates can access.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerContext<'a> {
@@ -166,7 +170,7 @@ impl<'a> GroupEvaluation<'a> {
             template_results,
             memory: None,
         };
-        new.mark_orphaned_series_stale();
+        new.begin_rule();
         new
     }
 
@@ -261,6 +265,14 @@ impl<'a> GroupEvaluation<'a> {
         self.rule += 1;
         self.stage = Stage::Query;
         self.template_results.clear();
+        self.begin_rule();
+    }
+
+    /// Skips the rules that have already been evaluated for this time.
+    fn begin_rule(&mut self) {
+        while self.after.rules.get(self.rule).is_some_and(|rule| rule.resumes_after >= Some(self.eval_time)) {
+            self.rule += 1;
+        }
         self.mark_orphaned_series_stale();
     }
 
@@ -318,16 +330,9 @@ impl<'a> GroupEvaluation<'a> {
         let mut seen = BTreeSet::new();
         let mut samples = Vec::with_capacity(result.len());
         for VectorSample { labels, value, .. } in result {
-            let mut labels = labels.to_builder();
-            labels.set(METRIC_NAME, &rule.name);
-            added.iter().for_each(|(name, value)| {
-                labels.set(name, value);
-            });
-            let labels = labels.build();
+            let labels = rule.recorded_labels(&labels, &added);
             if !seen.insert(labels.clone()) {
-                return Err(
-                    "vector contains metrics with the same labelset after applying rule labels".into()
-                );
+                return Err(DUPLICATE_SERIES.into());
             }
             samples.push(VectorSample { labels, timestamp: self.time, value });
         }
@@ -348,7 +353,10 @@ impl<'a> GroupEvaluation<'a> {
                 return Err(text.into());
             }
         }
-        let after: RuleAlerts = advance(&self.after.rules[self.rule].alerts, result, self.eval_time, rule);
+        let state = &mut self.after.rules[self.rule];
+        state.confirm_provisional(self.eval_time);
+        let active_since = std::mem::take(&mut state.active_since);
+        let after: RuleAlerts = advance(&state.alerts, &active_since, result, self.eval_time, rule);
         self.check_limit(after.values().filter(|alert| alert.state.is_active()).count(), "alerts")?;
         self.grow_state_to(alerts_bytes(&after))?;
         let sample =

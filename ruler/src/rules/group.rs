@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use saturn_model::{Labels, METRIC_NAME};
 use saturn_promql::format_duration;
 use serde::{Serialize, Serializer};
 
@@ -71,6 +72,17 @@ pub struct AlertingOptions {
     pub keep_firing_for_ms: i64,
     /// The annotation templates.
     pub annotations: BTreeMap<String, String>,
+}
+
+impl Rule {
+    /// The labels of the series that a recording rule writes for a result. `added` is
+    /// [`RuleGroup::labels_of`] the rule.
+    pub(super) fn recorded_labels(&self, result: &Labels, added: &BTreeMap<&str, &str>) -> Labels {
+        let mut labels = result.to_builder();
+        labels.set(METRIC_NAME, &self.name);
+        added.iter().for_each(|(name, value)| _ = labels.set(name, value));
+        labels.build()
+    }
 }
 
 impl RuleGroup {

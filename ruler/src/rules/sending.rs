@@ -1,10 +1,10 @@
-//! Selects the alerts to send to external Alertmanagers.
+//! Selects the alerts to send to the Alertmanager.
 //!
 //! An alert is sent when it starts firing, again every [`SendOptions::resend_delay_ms`] so that it does not
 //! expire there, and when it resolves. Resending continues while the rule fails or its data is incomplete,
 //! because an error never resolves an alert.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use saturn_model::{Labels, TimestampMs};
@@ -12,8 +12,8 @@ use serde::Serialize;
 
 use super::alert::{AlertState, RuleAlert};
 use super::evaluation::ServerContext;
-use super::group::RuleGroup;
-use super::state::GroupState;
+use super::group::{Rule, RuleGroup};
+use super::state::{GroupState, RuleState};
 
 /// Maximum number of alerts in one request to an Alertmanager.
 pub const ALERTS_PER_REQUEST_MAX: usize = 256;
@@ -23,8 +23,8 @@ pub const ALERTS_PER_REQUEST_MAX: usize = 256;
 pub struct SendOptions<'a> {
     /// Time after which an alert is sent again.
     pub resend_delay_ms: i64,
-    /// The group's evaluation interval.
-    pub interval_ms: i64,
+    /// Time after which a firing alert expires, unless it is sent again.
+    pub lifetime_ms: i64,
     /// The server's external labels and URL.
     pub server: ServerContext<'a>,
 }
@@ -45,6 +45,9 @@ pub struct OutgoingAlert {
     /// A link to the alert's expression.
     #[serde(rename = "generatorURL")]
     pub generator_url: String,
+    /// The time of the evaluation that expanded the annotations. It is not part of Alertmanager's format.
+    #[serde(skip)]
+    pub evaluated_at: Option<TimestampMs>,
 }
 
 impl OutgoingAlert {
@@ -62,12 +65,35 @@ impl OutgoingAlert {
             starts_at: rfc3339_millis(starts_at),
             ends_at: rfc3339_millis(ends_at),
             generator_url: String::new(),
+            evaluated_at: None,
         }
+    }
+
+    /// Converts the alert of a rule, unless it is pending. If it is firing, it lasts until `ends_at`.
+    pub fn of(
+        rule: &Rule,
+        alert: &RuleAlert,
+        ends_at: TimestampMs,
+        server: ServerContext<'_>,
+    ) -> Option<Self> {
+        let (starts_at, ends_at) = match alert.state {
+            AlertState::Pending => return None,
+            AlertState::Firing { since, .. } => (since, ends_at),
+            AlertState::Resolved { fired_at, at } => (fired_at, at),
+        };
+        Some(Self {
+            labels: with_external(&alert.labels, server.external_labels),
+            annotations: alert.annotations.clone(),
+            starts_at: rfc3339_millis(starts_at),
+            ends_at: rfc3339_millis(ends_at.max(starts_at)),
+            generator_url: graph_url(server.external_url, &rule.query),
+            evaluated_at: Some(alert.evaluated_at),
+        })
     }
 }
 
 /// Returns the alerts of a group to send after an evaluation, in rule order, and marks them as sent in
-/// `state`.
+/// `state`. An alert is not resolved while any rule of the group fires it.
 ///
 /// Call this after every evaluation, once its changes are committed.
 pub fn alerts_to_send(
@@ -76,34 +102,40 @@ pub fn alerts_to_send(
     eval_time: TimestampMs,
     options: &SendOptions<'_>,
 ) -> Vec<OutgoingAlert> {
-    let expires_at = TimestampMs(eval_time.0 + 4 * options.interval_ms.max(options.resend_delay_ms));
+    let expires_at = TimestampMs(eval_time.0.saturating_add(options.lifetime_ms));
+    let firing = firing_labels(&state.rules);
     let mut posted = Vec::new();
     for (rule, state) in group.rules.iter().zip(&mut state.rules) {
-        let generator_url = graph_url(options.server.external_url, &rule.query);
-        for alert in state.alerts.values_mut() {
-            let (starts_at, ends_at) = match alert.state {
-                AlertState::Pending => continue,
-                AlertState::Firing { since, .. } => (since, expires_at),
-                AlertState::Resolved { fired_at, at } => (fired_at, at),
-            };
+        for alert in state.alerts.values_mut().chain(state.provisional.values_mut()) {
             if !is_due(alert, eval_time, options.resend_delay_ms) {
                 continue;
             }
             alert.sent_at = Some(eval_time);
-            posted.push(OutgoingAlert {
-                labels: with_external(&alert.labels, options.server.external_labels),
-                annotations: alert.annotations.clone(),
-                starts_at: rfc3339_millis(starts_at),
-                ends_at: rfc3339_millis(ends_at),
-                generator_url: generator_url.clone(),
-            });
+            if alert.state.is_firing() || !firing.contains(&alert.labels) {
+                posted.extend(OutgoingAlert::of(rule, alert, expires_at, options.server));
+            }
         }
     }
     posted
 }
 
+/// Whether [`alerts_to_send`] has anything to do.
+pub fn has_alerts_to_send(state: &GroupState, eval_time: TimestampMs, options: &SendOptions<'_>) -> bool {
+    state
+        .rules
+        .iter()
+        .flat_map(RuleState::all_alerts)
+        .any(|alert| is_due(alert, eval_time, options.resend_delay_ms))
+}
+
+/// The labels of the alerts that any of these rules fires.
+pub fn firing_labels<'a>(rules: impl IntoIterator<Item = &'a RuleState>) -> BTreeSet<Labels> {
+    let alerts = rules.into_iter().flat_map(RuleState::all_alerts);
+    alerts.filter(|alert| alert.state.is_firing()).map(|alert| alert.labels.clone()).collect()
+}
+
 fn is_due(alert: &RuleAlert, eval_time: TimestampMs, resend_delay_ms: i64) -> bool {
-    let Some(sent_at) = alert.sent_at else { return true };
+    let Some(sent_at) = alert.sent_at else { return alert.state != AlertState::Pending };
     let newly_resolved = matches!(alert.state, AlertState::Resolved { at, .. } if at > sent_at);
     newly_resolved || sent_at.0 + resend_delay_ms < eval_time.0
 }

@@ -4,14 +4,14 @@
 //! shard leader reads them to continue where the previous one stopped. New values and annotations of
 //! otherwise unchanged alerts are not committed; the next evaluation recomputes them.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use saturn_model::{Labels, STALE_NAN_BITS, TimestampMs};
 use saturn_promql::{SampleValue, VectorSample};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::alert::{AlertState, RuleAlert, RuleAlerts, alert_series};
-use super::group::{Rule, RuleGroup, RuleKind};
+use super::group::RuleGroup;
 use super::serial;
 
 /// The state of a rule group.
@@ -22,7 +22,7 @@ pub struct GroupState {
     pub last_evaluation: Option<TimestampMs>,
     /// One state for each rule of the group, in the same order.
     pub rules: Vec<RuleState>,
-    /// Series of removed rules. They get stale markers at the next evaluation.
+    /// Series of rules whose labels were changed. They get stale markers at the next evaluation.
     #[serde(with = "serial::label_sets")]
     #[serde(rename = "abandoned")]
     pub orphaned_series: BTreeSet<Labels>,
@@ -39,6 +39,16 @@ pub struct RuleState {
     /// The series that a recording rule wrote in its last successful evaluation.
     #[serde(with = "serial::label_sets")]
     pub series: BTreeSet<Labels>,
+    /// Alerts that fired in a [provisional evaluation](super::ProvisionalState). Each joins `alerts` when the
+    /// regular evaluations reach the time at which it fired.
+    #[serde(default, serialize_with = "alerts_to_rows", deserialize_with = "alerts_from_rows")]
+    pub provisional: RuleAlerts,
+    /// The group skips the rule up to this time, because it has been evaluated that far before a move.
+    #[serde(default)]
+    pub resumes_after: Option<TimestampMs>,
+    /// Activation times for alerts that appear in the next evaluation, so that their `for` does not restart.
+    #[serde(skip)]
+    pub(super) active_since: BTreeMap<Labels, TimestampMs>,
 }
 
 /// The outcome of a rule's last evaluation.
@@ -72,6 +82,9 @@ pub struct GroupChanges {
     pub series: Vec<SeriesChange>,
     /// The rules whose health changed, by index.
     pub health: Vec<(usize, RuleHealth)>,
+    /// The alerts that are no longer provisional, with the indexes of their rules.
+    #[serde(skip)]
+    pub(super) confirmed: Vec<(usize, Labels)>,
 }
 
 /// An alert that was created, changed its state, or was dropped.
@@ -102,12 +115,33 @@ pub struct SeriesChange {
 
 impl RuleState {
     /// Approximate memory of the rule's alerts and series.
-    pub(super) fn bytes(&self) -> usize {
-        alerts_bytes(&self.alerts) + self.series.iter().map(series_bytes).sum::<usize>()
+    pub fn bytes(&self) -> usize {
+        let series: usize = self.series.iter().chain(self.active_since.keys()).map(series_bytes).sum();
+        alerts_bytes(&self.alerts) + alerts_bytes(&self.provisional) + series
+    }
+
+    /// The rule's alerts, including the provisional ones.
+    pub fn all_alerts(&self) -> impl Iterator<Item = &RuleAlert> {
+        self.alerts.values().chain(self.provisional.values())
+    }
+
+    /// Whether the rule has neither been evaluated nor inherited any state.
+    pub fn is_new(&self) -> bool {
+        self.health == RuleHealth::New && self.resumes_after.is_none() && self.provisional.is_empty()
+    }
+
+    /// Moves the provisional alerts that fired up to `eval_time` to the regular ones.
+    pub(super) fn confirm_provisional(&mut self, eval_time: TimestampMs) {
+        let is_reached = |_: &Labels, alert: &mut RuleAlert| matches!(alert.state, AlertState::Firing { since, .. } if since <= eval_time);
+        for (labels, alert) in self.provisional.extract_if(.., is_reached) {
+            if !self.alerts.get(&labels).is_some_and(|regular| regular.state.is_firing()) {
+                self.alerts.insert(labels, alert);
+            }
+        }
     }
 
     /// The series that the rule wrote in its last successful evaluation.
-    pub(super) fn written_series(&self) -> BTreeSet<Labels> {
+    pub fn written_series(&self) -> BTreeSet<Labels> {
         alert_series(&self.alerts).into_keys().chain(self.series.iter().cloned()).collect()
     }
 }
@@ -123,26 +157,7 @@ impl GroupState {
         Self { rules: vec![RuleState::default(); group.rules.len()], ..Self::default() }
     }
 
-    /// Carries the state over to a changed group definition. Rules with the same name and labels keep their
-    /// state; duplicates are paired in order.
-    pub fn migrate(mut self, from: &RuleGroup, to: &RuleGroup) -> Self {
-        let key = |group: &RuleGroup, rule: &Rule| {
-            let labels = group.labels_of(rule).into_iter();
-            let labels: Vec<_> = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-            (rule.name.clone(), matches!(rule.kind, RuleKind::Recording), labels)
-        };
-        let mut states: BTreeMap<_, VecDeque<RuleState>> = BTreeMap::new();
-        for (rule, state) in from.rules.iter().zip(std::mem::take(&mut self.rules)) {
-            states.entry(key(from, rule)).or_default().push_back(state);
-        }
-        let next = |rule| states.get_mut(&key(to, rule)).and_then(VecDeque::pop_front).unwrap_or_default();
-        self.rules = to.rules.iter().map(next).collect();
-        self.orphaned_series.extend(states.values().flatten().flat_map(RuleState::written_series));
-        self
-    }
-
-    /// Returns stale markers for all series of a deleted group. A renamed group writes the same series, so
-    /// the caller should wait two intervals and skip the series that other groups write by then.
+    /// Returns stale markers for all series of the group.
     pub fn stale_markers(&self, time: TimestampMs) -> Vec<VectorSample> {
         let series =
             self.rules.iter().flat_map(RuleState::written_series).chain(self.orphaned_series.iter().cloned());
@@ -151,14 +166,21 @@ impl GroupState {
 
     /// Computes the changes from the state before the evaluation.
     pub(super) fn changes_since(&self, before: &Self, eval_time: TimestampMs) -> GroupChanges {
-        let mut changes =
-            GroupChanges { eval_time, alerts: Vec::new(), series: Vec::new(), health: Vec::new() };
+        let mut changes = GroupChanges {
+            eval_time,
+            alerts: Vec::new(),
+            series: Vec::new(),
+            health: Vec::new(),
+            confirmed: Vec::new(),
+        };
         for (rule, (old, new)) in before.rules.iter().zip(&self.rules).enumerate() {
             changes.alerts.extend(changed_alerts(rule, &old.alerts, &new.alerts));
             let change =
                 |is_written| move |labels: &Labels| SeriesChange { rule, labels: labels.clone(), is_written };
             changes.series.extend(new.series.difference(&old.series).map(change(true)));
             changes.series.extend(old.series.difference(&new.series).map(change(false)));
+            let confirmed = old.provisional.keys().filter(|labels| !new.provisional.contains_key(*labels));
+            changes.confirmed.extend(confirmed.map(|labels| (rule, labels.clone())));
             if old.health != new.health {
                 changes.health.push((rule, new.health.clone()));
             }
@@ -170,7 +192,10 @@ impl GroupState {
 impl GroupChanges {
     /// Whether only the evaluation time changed. The server does not need to commit that every time.
     pub fn is_empty(&self) -> bool {
-        self.alerts.is_empty() && self.series.is_empty() && self.health.is_empty()
+        self.alerts.is_empty()
+            && self.series.is_empty()
+            && self.health.is_empty()
+            && self.confirmed.is_empty()
     }
 }
 

@@ -5,9 +5,11 @@ use serde_json::Value;
 
 mod api;
 mod config;
+mod long_messages;
 mod matchers;
 mod notifier;
 mod payloads;
+mod sources;
 mod tenant;
 mod timeline;
 

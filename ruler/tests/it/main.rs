@@ -4,7 +4,9 @@
 mod alertmanager;
 mod driver;
 mod fuzz;
+mod handover;
 mod properties;
+mod provisional;
 mod recorded;
 mod rule_files;
 mod rule_tests;

@@ -86,7 +86,13 @@ fn group() -> RuleGroup {
 fn persisted_state(state: &GroupState) -> GroupState {
     let mut state = state.clone();
     for alert in state.rules.iter_mut().flat_map(|rule| rule.alerts.values_mut()) {
-        *alert = RuleAlert { value: 0.0, annotations: Default::default(), sent_at: None, ..alert.clone() };
+        *alert = RuleAlert {
+            value: 0.0,
+            annotations: Default::default(),
+            sent_at: None,
+            evaluated_at: TimestampMs(0),
+            ..alert.clone()
+        };
     }
     state
 }
@@ -181,11 +187,13 @@ fn reload_migrates_the_state() {
     let (state, _, _) = evaluate(&old, &GroupState::new(&old), 0, &mock);
     let text = "groups:\n- name: g\n  rules:\n  - {alert: New, expr: b}\n  - {alert: Patient, expr: 'a > 2', for: 1m}\n";
     let new = parse_rule_file(text).expect("valid").groups.remove(0);
-    let state = state.migrate(&old, &new);
+    let (state, removed) = state.migrate(&old, &new);
     let (state, changes, written) = evaluate(&new, &state, 1, &mock);
     assert!(matches!(state.rules[1].alerts.values().next().expect("kept").state, AlertState::Firing { .. }));
     assert_eq!(changes.alerts.len(), 2);
-    let ended: Vec<&String> = written.iter().filter(|line| line.contains("NaN")).collect();
+    assert!(!written.iter().any(|line| line.contains("Plain")), "another group may continue the rule");
+    let markers = removed.expect("two rules").state.stale_markers(TimestampMs(0));
+    let ended: Vec<String> = markers.iter().map(|marker| marker.labels.to_string()).collect();
     assert!(
         ended.iter().any(|line| line.starts_with("r{")) && ended.iter().any(|line| line.contains("Plain")),
         "{ended:?}"

@@ -68,7 +68,7 @@ fn run() -> Vec<Snapshot> {
     let external_labels = Labels::from_pairs([("region", "eu")]).expect("valid");
     let surroundings =
         ServerContext { external_labels: &external_labels, external_url: "http://prom.example.com" };
-    let sending = SendOptions { resend_delay_ms: 3000, interval_ms: 2000, server: surroundings };
+    let sending = SendOptions { resend_delay_ms: 3000, lifetime_ms: 12_000, server: surroundings };
     let mut states: Vec<GroupState> = groups.iter().map(GroupState::new).collect();
     let mut snapshots = Vec::new();
     for (step, seconds) in (-2_i32..=16).map(|step| (step, f64::from(step) * 2.0 + CROSSED_AT)) {

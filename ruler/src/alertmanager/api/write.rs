@@ -5,7 +5,7 @@ use saturn_model::{MatchOp, TimestampMs, shorten_message};
 use serde_json::{Map, Value, json};
 
 use super::super::matchers::LabelSet;
-use super::super::notifier::{Notifier, PostedAlert, SilenceError, SilenceRequest};
+use super::super::notifier::{AlertSource, Notifier, PostedAlert, SilenceError, SilenceRequest};
 use super::query::check_id;
 use super::{ApiResponse, WriteResponse};
 
@@ -95,18 +95,29 @@ impl<'a> Fields<'a> {
 }
 
 /// `POST /api/v2/alerts`. Valid alerts are accepted even if others in the request are invalid.
-pub fn post_alerts(notifier: &Notifier, body: &Value, now: TimestampMs) -> WriteResponse {
-    post_selected_alerts(notifier, body, now, |_| true)
+pub fn post_alerts(
+    notifier: &Notifier,
+    source: &AlertSource,
+    body: &Value,
+    now: TimestampMs,
+) -> WriteResponse {
+    post_selected_alerts(notifier, source, body, now, |_| true)
 }
 
 /// Like [`post_alerts`], but ignores new alerts. A tenant at its limit can still renew and resolve its
 /// alerts.
-pub fn post_known_alerts(notifier: &Notifier, body: &Value, now: TimestampMs) -> WriteResponse {
-    post_selected_alerts(notifier, body, now, |alert| notifier.state().has_alert(&alert.labels))
+pub fn post_known_alerts(
+    notifier: &Notifier,
+    source: &AlertSource,
+    body: &Value,
+    now: TimestampMs,
+) -> WriteResponse {
+    post_selected_alerts(notifier, source, body, now, |alert| notifier.state().has_alert(&alert.labels))
 }
 
 fn post_selected_alerts(
     notifier: &Notifier,
+    source: &AlertSource,
     body: &Value,
     now: TimestampMs,
     is_selected: impl Fn(&PostedAlert) -> bool,
@@ -125,7 +136,7 @@ fn post_selected_alerts(
     };
     let (mut alerts, mut errors) = (Vec::new(), Vec::new());
     for (index, item) in items.iter().enumerate() {
-        match read_alert(index, item) {
+        match read_alert(index, item, source) {
             Ok(alert) => match check_alert(&alert) {
                 Ok(()) => alerts.extend(Some(alert).filter(&is_selected)),
                 Err(error) => errors.push(error),
@@ -136,10 +147,10 @@ fn post_selected_alerts(
     errors.truncate(ERRORS_MAX);
     let response =
         if errors.is_empty() { ApiResponse::empty(200) } else { ApiResponse::bad_request(errors.join("\n")) };
-    WriteResponse { response, changes: notifier.receive(now, alerts) }
+    WriteResponse { response, changes: notifier.receive_from(source, now, alerts) }
 }
 
-fn read_alert(index: usize, item: &Value) -> Result<PostedAlert, ApiResponse> {
+fn read_alert(index: usize, item: &Value, source: &AlertSource) -> Result<PostedAlert, ApiResponse> {
     let Value::Object(fields) = item else {
         let reason =
             format!("json: cannot unmarshal {} into Go value of type models.PostableAlert", kind(item));
@@ -156,6 +167,10 @@ fn read_alert(index: usize, item: &Value) -> Result<PostedAlert, ApiResponse> {
         starts_at: fields.time("startsAt")?,
         ends_at: fields.time("endsAt")?,
         generator_url: fields.string("generatorURL")?.unwrap_or_default().to_owned(),
+        evaluated_at: item["evaluatedAt"]
+            .as_i64()
+            .filter(|_| matches!(source, AlertSource::Rules { .. }))
+            .map(TimestampMs),
     })
 }
 

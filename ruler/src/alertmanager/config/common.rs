@@ -1,15 +1,14 @@
-//! Settings shared by all receivers: secrets, URLs, TLS and the HTTP client.
+//! Settings shared by all receivers: secrets, URLs and TLS.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use saturn_promql::quote;
 
 use super::super::yaml::{Decoder, KeyStatus, Scalar};
-use crate::yaml::{Node, Value};
+use crate::yaml::Node;
 
 /// A string that must not appear in logs, errors or API responses.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub struct Secret(String);
 
 impl Secret {
@@ -36,7 +35,7 @@ impl fmt::Debug for Secret {
 }
 
 /// A secret that is given inline or as a file name.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Credential {
     /// The inline value.
     pub value: Secret,
@@ -56,6 +55,12 @@ impl Credential {
             return Ok(());
         }
         Err(format!("at most one of {name} & {name}_file must be configured"))
+    }
+
+    /// Copies `default` if this credential is not set, and fails with `error` if neither is.
+    pub(super) fn require(&mut self, default: &Self, error: &str) -> Result<(), String> {
+        self.inherit(default);
+        if self.is_set() { Ok(()) } else { Err(error.to_owned()) }
     }
 
     /// Copies `default` if this credential is not set.
@@ -79,6 +84,11 @@ impl Decoder {
             self.files.push((key.to_owned(), node.at.line));
         }
         name
+    }
+
+    /// Reads a key that names a secret in a secret manager.
+    pub(super) fn secret_ref(&mut self, node: &Node) {
+        self.warn(node, "is ignored: set the value inline");
     }
 
     pub(super) fn url(&mut self, node: &Node) -> Result<String, String> {
@@ -162,32 +172,8 @@ pub(super) fn check_url(text: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Credentials for HTTP basic authentication.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct BasicAuth {
-    /// The user name.
-    pub username: String,
-    /// The password.
-    pub password: Credential,
-}
-
-/// OAuth 2.0 client credentials and token endpoint.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OAuth2 {
-    /// The client ID.
-    pub client_id: String,
-    /// The client secret.
-    pub client_secret: Credential,
-    /// The scopes to request.
-    pub scopes: Vec<String>,
-    /// The URL of the token endpoint.
-    pub token_url: String,
-    /// Additional parameters of the token request.
-    pub endpoint_params: BTreeMap<String, String>,
-}
-
 /// TLS settings: server verification and client certificate.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct TlsConfig {
     /// CA certificates, as PEM.
     pub ca: String,
@@ -199,13 +185,42 @@ pub struct TlsConfig {
     pub server_name: String,
     /// Whether to skip verification of the server's certificate.
     pub insecure_skip_verify: bool,
-    /// The minimum TLS version, such as `TLS12`.
-    pub min_version: String,
+    /// The minimum TLS version.
+    pub min_version: Option<TlsVersion>,
     /// The maximum TLS version.
-    pub max_version: String,
+    pub max_version: Option<TlsVersion>,
+}
+
+/// A supported version of TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum TlsVersion {
+    /// TLS 1.2.
+    Tls12,
+    /// TLS 1.3.
+    Tls13,
+}
+
+impl TlsVersion {
+    fn decode(decoder: &mut Decoder, node: &Node) -> Option<Self> {
+        match decoder.string(node).as_str() {
+            "TLS12" => return Some(Self::Tls12),
+            "TLS13" => return Some(Self::Tls13),
+            _ => decoder.warn(node, "is ignored: only TLS12 and TLS13 are supported"),
+        }
+        None
+    }
 }
 
 impl TlsConfig {
+    /// Decodes the TLS settings of an SMTP server.
+    pub(super) fn decode_for_smtp(decoder: &mut Decoder, node: &Node) -> Result<Self, String> {
+        let tls = Self::decode(decoder, node)?;
+        if tls.max_version == Some(TlsVersion::Tls12) {
+            decoder.warn(node, "sets max_version, which is ignored for email");
+        }
+        Ok(tls)
+    }
+
     pub(super) fn decode(decoder: &mut Decoder, node: &Node) -> Result<Self, String> {
         let mut tls = Self::default();
         decoder.fields(node, "config.plain", |decoder, key, value| {
@@ -214,223 +229,15 @@ impl TlsConfig {
                 "cert" => tls.cert = decoder.string(value),
                 "key" => tls.key = decoder.secret(value),
                 "ca_file" | "cert_file" | "key_file" => drop(decoder.file(key, value)),
-                "ca_ref" | "cert_ref" | "key_ref" => drop(decoder.string(value)),
+                "ca_ref" | "cert_ref" | "key_ref" => decoder.secret_ref(value),
                 "server_name" => tls.server_name = decoder.string(value),
                 "insecure_skip_verify" => tls.insecure_skip_verify = decoder.bool(value),
-                "min_version" => tls.min_version = decoder.string(value),
-                "max_version" => tls.max_version = decoder.string(value),
+                "min_version" => tls.min_version = TlsVersion::decode(decoder, value),
+                "max_version" => tls.max_version = TlsVersion::decode(decoder, value),
                 _ => return Ok(KeyStatus::Unknown),
             }
             Ok(KeyStatus::Decoded)
         })?;
         Ok(tls)
     }
-}
-
-/// HTTP client settings of a receiver (`http_config`).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HttpClientConfig {
-    /// Credentials for basic authentication.
-    pub basic_auth: Option<BasicAuth>,
-    /// Type and credentials of the `Authorization` header.
-    pub authorization: Option<(String, Credential)>,
-    /// OAuth 2.0 settings.
-    pub oauth2: Option<OAuth2>,
-    /// TLS settings.
-    pub tls: TlsConfig,
-    /// The proxy URL; empty for a direct connection.
-    pub proxy_url: Secret,
-    /// Hosts that are reached without the proxy.
-    pub no_proxy: String,
-    /// Whether the proxy is taken from environment variables.
-    pub proxy_from_environment: bool,
-    /// Whether redirects are followed.
-    pub follow_redirects: bool,
-    /// Whether HTTP/2 may be used.
-    pub enable_http2: bool,
-    /// Additional headers and their values.
-    pub headers: BTreeMap<String, Vec<Secret>>,
-}
-
-impl Default for HttpClientConfig {
-    fn default() -> Self {
-        Self {
-            basic_auth: None,
-            authorization: None,
-            oauth2: None,
-            tls: TlsConfig::default(),
-            proxy_url: Secret::default(),
-            no_proxy: String::new(),
-            proxy_from_environment: false,
-            follow_redirects: true,
-            enable_http2: true,
-            headers: BTreeMap::new(),
-        }
-    }
-}
-
-impl HttpClientConfig {
-    pub(super) fn decode(decoder: &mut Decoder, node: &Node) -> Result<Self, String> {
-        let mut client = Self::default();
-        let mut bearer = Credential::default();
-        let complete = decoder.fields(node, "config.plain", |decoder, key, value| {
-            match key {
-                "basic_auth" => client.basic_auth = decode_basic_auth(decoder, value)?,
-                "authorization" => client.authorization = decode_authorization(decoder, value)?,
-                "oauth2" => client.oauth2 = decode_oauth2(decoder, value)?,
-                "bearer_token" => bearer.value = decoder.secret(value),
-                "bearer_token_file" => bearer.file = decoder.file(key, value),
-                "tls_config" => client.tls = TlsConfig::decode(decoder, value)?,
-                "follow_redirects" => client.follow_redirects = decoder.bool(value),
-                "enable_http2" => client.enable_http2 = decoder.bool(value),
-                "http_headers" => client.headers = decode_headers(decoder, value)?,
-                "proxy_url" => client.proxy_url = decoder.secret(value),
-                "no_proxy" => client.no_proxy = decoder.string(value),
-                "proxy_from_environment" => client.proxy_from_environment = decoder.bool(value),
-                "proxy_connect_header" => {}
-                _ => return Ok(KeyStatus::Unknown),
-            }
-            Ok(KeyStatus::Decoded)
-        })?;
-        if complete {
-            client.check(&bearer)?;
-        }
-        if bearer.is_set() {
-            client.authorization = Some(("Bearer".to_owned(), bearer));
-        }
-        Ok(client)
-    }
-
-    fn check(&self, bearer: &Credential) -> Result<(), String> {
-        bearer.check("bearer_token")?;
-        let methods = [self.basic_auth.is_some(), self.oauth2.is_some(), bearer.is_set()];
-        if methods.into_iter().filter(|is_set| *is_set).count() > 1 {
-            let text =
-                "at most one of basic_auth, oauth2, bearer_token & bearer_token_file must be configured";
-            return Err(text.to_owned());
-        }
-        if let Some(basic_auth) = &self.basic_auth {
-            basic_auth.password.check("password").map_err(|_| {
-                "at most one of basic_auth password, password_file & password_ref must be configured"
-                    .to_owned()
-            })?;
-        }
-        if let Some((scheme, credentials)) = &self.authorization {
-            if bearer.is_set() {
-                return Err(
-                    "authorization is not compatible with bearer_token & bearer_token_file".to_owned()
-                );
-            }
-            credentials.check("credentials").map_err(|_| {
-                "at most one of authorization credentials & credentials_file must be configured".to_owned()
-            })?;
-            if scheme.eq_ignore_ascii_case("basic") {
-                return Err(
-                    "authorization type cannot be set to \"basic\", use \"basic_auth\" instead".to_owned()
-                );
-            }
-            if self.basic_auth.is_some() || self.oauth2.is_some() {
-                return Err("at most one of basic_auth, oauth2 & authorization must be configured".to_owned());
-            }
-        }
-        Ok(())
-    }
-}
-
-fn decode_basic_auth(decoder: &mut Decoder, node: &Node) -> Result<Option<BasicAuth>, String> {
-    let mut basic_auth = BasicAuth::default();
-    decoder.fields(node, "config.plain", |decoder, key, value| {
-        match key {
-            "username" => basic_auth.username = decoder.string(value),
-            "username_file" => drop(decoder.file(key, value)),
-            "username_ref" | "password_ref" => drop(decoder.string(value)),
-            "password" => basic_auth.password.value = decoder.secret(value),
-            "password_file" => basic_auth.password.file = decoder.file(key, value),
-            _ => return Ok(KeyStatus::Unknown),
-        }
-        Ok(KeyStatus::Decoded)
-    })?;
-    Ok((!node.is_null()).then_some(basic_auth))
-}
-
-fn decode_authorization(decoder: &mut Decoder, node: &Node) -> Result<Option<(String, Credential)>, String> {
-    let (mut scheme, mut credentials) = (String::new(), Credential::default());
-    decoder.fields(node, "config.plain", |decoder, key, value| {
-        match key {
-            "type" => decoder.string(value).trim().clone_into(&mut scheme),
-            "credentials" => credentials.value = decoder.secret(value),
-            "credentials_file" => credentials.file = decoder.file(key, value),
-            "credentials_ref" => drop(decoder.string(value)),
-            _ => return Ok(KeyStatus::Unknown),
-        }
-        Ok(KeyStatus::Decoded)
-    })?;
-    if scheme.is_empty() {
-        "Bearer".clone_into(&mut scheme);
-    }
-    Ok((!node.is_null()).then_some((scheme, credentials)))
-}
-
-fn decode_oauth2(decoder: &mut Decoder, node: &Node) -> Result<Option<OAuth2>, String> {
-    let mut oauth2 = OAuth2::default();
-    let complete = decoder.fields(node, "config.plain", |decoder, key, value| {
-        match key {
-            "client_id" => oauth2.client_id = decoder.string(value),
-            "client_secret" => oauth2.client_secret.value = decoder.secret(value),
-            "client_secret_file" => oauth2.client_secret.file = decoder.file(key, value),
-            "scopes" => oauth2.scopes = decoder.strings(value)?,
-            "token_url" => oauth2.token_url = decoder.string(value),
-            "endpoint_params" => {
-                if let Value::Map(entries) = &value.value {
-                    decoder.secrets.extend(entries.iter().map(|(_, value)| value.id));
-                }
-                oauth2.endpoint_params = decoder.string_map(value)?;
-            }
-            "client_certificate_key" => drop(decoder.secret(value)),
-            "client_certificate_key_file" => drop(decoder.file(key, value)),
-            "tls_config" => drop(TlsConfig::decode(decoder, value)?),
-            "client_secret_ref"
-            | "client_certificate_key_id"
-            | "client_certificate_key_ref"
-            | "grant_type"
-            | "signature_algorithm"
-            | "iss"
-            | "audience"
-            | "claims"
-            | "proxy_url"
-            | "no_proxy"
-            | "proxy_from_environment"
-            | "proxy_connect_header" => {}
-            _ => return Ok(KeyStatus::Unknown),
-        }
-        Ok(KeyStatus::Decoded)
-    })?;
-    if complete && oauth2.client_id.is_empty() {
-        return Err("oauth2 client_id must be configured".to_owned());
-    }
-    if complete && oauth2.token_url.is_empty() {
-        return Err("oauth2 token_url must be configured".to_owned());
-    }
-    Ok((!node.is_null()).then_some(oauth2))
-}
-
-fn decode_headers(decoder: &mut Decoder, node: &Node) -> Result<BTreeMap<String, Vec<Secret>>, String> {
-    let mut headers = BTreeMap::new();
-    decoder.fields(node, "config.Headers", |decoder, name, value| {
-        let mut values = Vec::new();
-        decoder.fields(value, "config.Header", |decoder, key, value| {
-            match key {
-                // Alertmanager shows `values`, but people put tokens there.
-                "values" | "secrets" => {
-                    values.extend(decoder.list(value, "[]string", |decoder, item| Ok(decoder.secret(item)))?)
-                }
-                "files" => decoder.files.push((key.to_owned(), value.at.line)),
-                _ => return Ok(KeyStatus::Unknown),
-            }
-            Ok(KeyStatus::Decoded)
-        })?;
-        headers.insert(name.to_owned(), values);
-        Ok(KeyStatus::Decoded)
-    })?;
-    Ok(headers)
 }

@@ -1,7 +1,8 @@
 //! The `global` section of an Alertmanager configuration: defaults for all receivers.
 
 use super::super::yaml::{Decoder, KeyStatus};
-use super::common::{Credential, HttpClientConfig, Secret, TlsConfig};
+use super::common::{Credential, Secret, TlsConfig};
+use super::http::HttpClientConfig;
 use crate::yaml::Node;
 
 /// The `global` section: defaults for all receivers.
@@ -47,20 +48,29 @@ pub struct GlobalConfig {
     pub telegram_api_url: String,
     /// The Telegram bot token.
     pub telegram_bot_token: Credential,
-    /// Credentials of unsupported receivers, by key. Only their presence matters.
-    pub(super) unsupported_credentials: Vec<(&'static str, Credential)>,
-    /// The keys that are set and that unsupported receivers inherit, other than credentials.
-    unsupported_keys: Vec<String>,
+    /// The URL of the Jira API.
+    pub jira_api_url: String,
+    /// The URL of the WeChat API.
+    pub wechat_api_url: String,
+    /// The URL of the VictorOps API.
+    pub victorops_api_url: String,
+    /// The URL of the Webex API.
+    pub webex_api_url: String,
+    /// The URL of the Rocket.Chat API.
+    pub rocketchat_api_url: String,
+    /// The ID of a WeChat organization.
+    pub wechat_api_corp_id: String,
+    /// The secret of a WeChat application.
+    pub wechat_api_secret: Credential,
+    /// The VictorOps API key.
+    pub victorops_api_key: Credential,
+    /// The Rocket.Chat access token.
+    pub rocketchat_token: Credential,
+    /// The ID of the Rocket.Chat user.
+    pub rocketchat_token_id: Credential,
+    /// The Mattermost webhook URL.
+    pub mattermost_webhook_url: Credential,
 }
-
-/// Keys of the credentials of unsupported receivers.
-const UNSUPPORTED_CREDENTIALS: [&str; 5] = [
-    "wechat_api_secret",
-    "victorops_api_key",
-    "rocketchat_token",
-    "rocketchat_token_id",
-    "mattermost_webhook_url",
-];
 
 impl Default for GlobalConfig {
     fn default() -> Self {
@@ -85,8 +95,17 @@ impl Default for GlobalConfig {
             opsgenie_api_key: Credential::default(),
             telegram_api_url: "https://api.telegram.org".to_owned(),
             telegram_bot_token: Credential::default(),
-            unsupported_credentials: UNSUPPORTED_CREDENTIALS.map(|key| (key, Credential::default())).into(),
-            unsupported_keys: Vec::new(),
+            jira_api_url: String::new(),
+            wechat_api_url: "https://qyapi.weixin.qq.com/cgi-bin/".to_owned(),
+            victorops_api_url: "https://alert.victorops.com/integrations/generic/20131114/alert/".to_owned(),
+            webex_api_url: "https://webexapis.com/v1/messages".to_owned(),
+            rocketchat_api_url: "https://open.rocket.chat/".to_owned(),
+            wechat_api_corp_id: String::new(),
+            wechat_api_secret: Credential::default(),
+            victorops_api_key: Credential::default(),
+            rocketchat_token: Credential::default(),
+            rocketchat_token_id: Credential::default(),
+            mattermost_webhook_url: Credential::default(),
         }
     }
 }
@@ -110,19 +129,26 @@ impl GlobalConfig {
                 "telegram_api_url" => global.telegram_api_url = decoder.url(value)?,
                 "telegram_bot_token" => global.telegram_bot_token.value = decoder.secret(value),
                 "telegram_bot_token_file" => global.telegram_bot_token.file = decoder.file(key, value),
-                "jira_api_url" => {
-                    decoder.url(value)?;
-                    global.unsupported_keys.push(key.to_owned());
-                }
-                "wechat_api_url" | "victorops_api_url" | "webex_api_url" | "rocketchat_api_url" => {
-                    decoder.url(value)?;
-                }
-                "wechat_api_corp_id" => {
-                    decoder.string(value);
-                    global.unsupported_keys.push(key.to_owned());
+                "jira_api_url" => global.jira_api_url = decoder.url(value)?,
+                "wechat_api_url" => global.wechat_api_url = decoder.url(value)?,
+                "victorops_api_url" => global.victorops_api_url = decoder.url(value)?,
+                "webex_api_url" => global.webex_api_url = decoder.url(value)?,
+                "rocketchat_api_url" => global.rocketchat_api_url = decoder.url(value)?,
+                "wechat_api_corp_id" => global.wechat_api_corp_id = decoder.string(value),
+                "wechat_api_secret" => global.wechat_api_secret.value = decoder.secret(value),
+                "wechat_api_secret_file" => global.wechat_api_secret.file = decoder.file(key, value),
+                "victorops_api_key" => global.victorops_api_key.value = decoder.secret(value),
+                "victorops_api_key_file" => global.victorops_api_key.file = decoder.file(key, value),
+                "rocketchat_token" => global.rocketchat_token.value = decoder.secret(value),
+                "rocketchat_token_file" => global.rocketchat_token.file = decoder.file(key, value),
+                "rocketchat_token_id" => global.rocketchat_token_id.value = decoder.secret(value),
+                "rocketchat_token_id_file" => global.rocketchat_token_id.file = decoder.file(key, value),
+                "mattermost_webhook_url" => global.mattermost_webhook_url.value = decoder.secret(value),
+                "mattermost_webhook_url_file" => {
+                    global.mattermost_webhook_url.file = decoder.file(key, value)
                 }
                 _ if key.starts_with("smtp_") => return global.decode_smtp_field(decoder, key, value),
-                _ => return global.decode_unsupported_credential(decoder, key, value),
+                _ => return Ok(KeyStatus::Unknown),
             }
             Ok(KeyStatus::Decoded)
         })?;
@@ -147,27 +173,8 @@ impl GlobalConfig {
             "smtp_auth_identity" => self.smtp_auth_identity = decoder.string(value),
             "smtp_require_tls" => self.smtp_require_tls = decoder.bool(value),
             "smtp_force_implicit_tls" => self.smtp_force_implicit_tls = Some(decoder.bool(value)),
-            "smtp_tls_config" => self.smtp_tls = TlsConfig::decode(decoder, value)?,
+            "smtp_tls_config" => self.smtp_tls = TlsConfig::decode_for_smtp(decoder, value)?,
             _ => return Ok(KeyStatus::Unknown),
-        }
-        Ok(KeyStatus::Decoded)
-    }
-
-    fn decode_unsupported_credential(
-        &mut self,
-        decoder: &mut Decoder,
-        key: &str,
-        value: &Node,
-    ) -> Result<KeyStatus, String> {
-        let name = key.strip_suffix("_file").unwrap_or(key);
-        let Some((_, credential)) = self.unsupported_credentials.iter_mut().find(|(other, _)| *other == name)
-        else {
-            return Ok(KeyStatus::Unknown);
-        };
-        if name == key {
-            credential.value = decoder.secret(value);
-        } else {
-            credential.file = decoder.file(key, value);
         }
         Ok(KeyStatus::Decoded)
     }
@@ -184,14 +191,11 @@ impl GlobalConfig {
         self.telegram_bot_token.check("telegram_bot_token")?;
         self.smtp_auth_password.check("smtp_auth_password")?;
         self.smtp_auth_secret.check("smtp_auth_secret")?;
-        self.unsupported_credentials.iter().try_for_each(|(name, credential)| credential.check(name))
-    }
-
-    /// Whether the default `name` of an unsupported receiver is set.
-    pub(super) fn has_unsupported_default(&self, name: &str) -> bool {
-        let is_set = |(other, credential): &(&str, Credential)| *other == name && credential.is_set();
-        self.unsupported_keys.iter().any(|other| other == name)
-            || self.unsupported_credentials.iter().any(is_set)
+        self.wechat_api_secret.check("wechat_api_secret")?;
+        self.victorops_api_key.check("victorops_api_key")?;
+        self.rocketchat_token.check("rocketchat_token")?;
+        self.rocketchat_token_id.check("rocketchat_token_id")?;
+        self.mattermost_webhook_url.check("mattermost_webhook_url")
     }
 }
 

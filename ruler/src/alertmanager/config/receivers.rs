@@ -2,22 +2,36 @@
 //!
 //! The string fields of a channel are templates unless their documentation says otherwise.
 
+use super::super::state::NotificationTarget;
 use super::super::yaml::{Decoder, KeyStatus};
-use super::common::{Credential, HttpClientConfig};
+use super::common::Credential;
 use super::global::GlobalConfig;
-use super::unsupported::{self, UnsupportedChannel};
+use super::http::HttpClientConfig;
 use crate::yaml::Node;
 
+mod attachments;
 mod chats;
 mod email;
+mod fields;
 mod incidents;
+mod jira;
+mod messengers;
+mod on_call;
 mod slack;
+mod sns;
 mod webhook;
 
+pub(crate) use attachments::Attachment;
+pub use attachments::{Mattermost, RocketChat};
 pub use chats::{Discord, Teams, TeamsV2, Telegram};
 pub use email::{Email, Threading};
+pub(crate) use fields::TemplateFields;
 pub use incidents::{Opsgenie, PagerDuty, Responder};
+pub use jira::Jira;
+pub use messengers::{Pushover, WeChat, Webex};
+pub use on_call::{IncidentIo, VictorOps};
 pub use slack::{Slack, SlackAction, SlackConfirm, SlackField};
+pub use sns::{SigV4, Sns};
 pub use webhook::Webhook;
 
 /// A named notification receiver with its integrations.
@@ -63,8 +77,24 @@ pub enum Channel {
     Telegram(Telegram),
     /// Discord.
     Discord(Discord),
-    /// A type that Saturn does not support.
-    Unsupported(UnsupportedChannel),
+    /// Amazon SNS.
+    Sns(Sns),
+    /// Pushover.
+    Pushover(Pushover),
+    /// VictorOps (Splunk On-Call).
+    VictorOps(VictorOps),
+    /// Webex.
+    Webex(Webex),
+    /// Jira.
+    Jira(Jira),
+    /// Mattermost.
+    Mattermost(Mattermost),
+    /// Rocket.Chat.
+    RocketChat(RocketChat),
+    /// WeChat Work.
+    WeChat(WeChat),
+    /// incident.io.
+    IncidentIo(IncidentIo),
 }
 
 impl Channel {
@@ -80,7 +110,76 @@ impl Channel {
             Self::TeamsV2(_) => "msteamsv2",
             Self::Telegram(_) => "telegram",
             Self::Discord(_) => "discord",
-            Self::Unsupported(other) => other.kind,
+            Self::Sns(_) => "sns",
+            Self::Pushover(_) => "pushover",
+            Self::VictorOps(_) => "victorops",
+            Self::Webex(_) => "webex",
+            Self::Jira(_) => "jira",
+            Self::Mattermost(_) => "mattermost",
+            Self::RocketChat(_) => "rocketchat",
+            Self::WeChat(_) => "wechat",
+            Self::IncidentIo(_) => "incidentio",
+        }
+    }
+
+    /// Whether messages go to people. Other receivers keep one incident per group, and accept a higher rate.
+    pub(crate) fn is_read_by_people(&self) -> bool {
+        match self {
+            Self::Webhook(_)
+            | Self::PagerDuty(_)
+            | Self::Opsgenie(_)
+            | Self::VictorOps(_)
+            | Self::Jira(_)
+            | Self::IncidentIo(_) => false,
+            Self::Sns(sns) => !sns.phone_number.is_empty(),
+            _ => true,
+        }
+    }
+
+    /// Whether several groups may share a message. They cannot if its destination depends on the group.
+    pub(crate) fn can_combine_groups(&self) -> bool {
+        let recipients = match self {
+            Self::Email(email) => vec![email.to.as_str(), &email.from],
+            Self::Slack(slack) if slack.update_message || slack.post_updates_to_thread => return false,
+            Self::Slack(slack) => vec![slack.channel.as_str()],
+            Self::Sns(sns) => vec![sns.phone_number.as_str()],
+            Self::Pushover(pushover) => vec![
+                pushover.user_key.value.reveal(),
+                pushover.token.value.reveal(),
+                pushover.fields.get("device"),
+            ],
+            Self::Webex(webex) => vec![webex.room_id.as_str()],
+            Self::Mattermost(mattermost) => vec![mattermost.fields.get("channel")],
+            Self::RocketChat(rocket) => vec![rocket.fields.get("channel")],
+            Self::WeChat(wechat) => wechat.recipients.configured().collect(),
+            _ => Vec::new(),
+        };
+        self.is_read_by_people()
+            && !recipients.into_iter().chain([self.address()]).any(|text| text.contains("{{"))
+    }
+
+    /// The URL of the service, which may be a template and contain a secret. For email it is `host:port`, and
+    /// it is empty for a service with a fixed address.
+    pub fn address(&self) -> &str {
+        match self {
+            Self::Webhook(Webhook { url, .. })
+            | Self::IncidentIo(IncidentIo { url, .. })
+            | Self::Slack(Slack { api_url: url, .. })
+            | Self::Teams(Teams { webhook_url: url, .. })
+            | Self::TeamsV2(TeamsV2 { webhook_url: url, .. })
+            | Self::Discord(Discord { webhook_url: url, .. })
+            | Self::Mattermost(Mattermost { webhook_url: url, .. }) => url.value.reveal(),
+            Self::PagerDuty(PagerDuty { url: api_url, .. })
+            | Self::Opsgenie(Opsgenie { api_url, .. })
+            | Self::Telegram(Telegram { api_url, .. })
+            | Self::Sns(Sns { api_url, .. })
+            | Self::VictorOps(VictorOps { api_url, .. })
+            | Self::Webex(Webex { api_url, .. })
+            | Self::Jira(Jira { api_url, .. })
+            | Self::RocketChat(RocketChat { api_url, .. })
+            | Self::WeChat(WeChat { api_url, .. }) => api_url,
+            Self::Email(email) => &email.smarthost,
+            Self::Pushover(_) => "",
         }
     }
 }
@@ -129,14 +228,21 @@ impl Receiver {
                 "msteamsv2_configs" => (true, TeamsV2::decode),
                 "telegram_configs" => (true, Telegram::decode),
                 "discord_configs" => (true, Discord::decode),
-                _ => {
-                    let Some(other) = unsupported::find(key) else {
-                        return Ok(KeyStatus::Unknown);
-                    };
-                    let new = decoder.list(value, key, |decoder, item| other.decode(decoder, item))?;
-                    receiver.integrations.extend(new.into_iter().map(Integration::unsupported));
+                "sns_configs" => (true, Sns::decode),
+                "pushover_configs" => (true, Pushover::decode),
+                "victorops_configs" => (true, VictorOps::decode),
+                "webex_configs" => (true, Webex::decode),
+                "jira_configs" => (true, Jira::decode),
+                "mattermost_configs" => (true, Mattermost::decode),
+                "rocketchat_configs" => (false, RocketChat::decode),
+                "wechat_configs" => (false, WeChat::decode),
+                "incidentio_configs" => (true, IncidentIo::decode),
+                "labels" => {
+                    decoder.string_map(value)?;
+                    decoder.warn(value, "is ignored: the API cannot filter receivers by label");
                     return Ok(KeyStatus::Decoded);
                 }
+                _ => return Ok(KeyStatus::Unknown),
             };
             let mut index = 0;
             let new = decoder.list(value, key, |decoder, item| {
@@ -164,8 +270,13 @@ impl Receiver {
 }
 
 impl Integration {
-    fn unsupported(other: UnsupportedChannel) -> Self {
-        Self { index: 0, send_resolved: true, http: None, channel: Channel::Unsupported(other) }
+    /// The id of this integration, as part of the receiver with this name.
+    pub fn target(&self, receiver: &str) -> NotificationTarget {
+        NotificationTarget {
+            receiver: receiver.to_owned(),
+            kind: self.channel.kind().to_owned(),
+            index: self.index,
+        }
     }
 
     /// The HTTP client settings.
@@ -181,8 +292,19 @@ impl Integration {
             Channel::PagerDuty(pagerduty) => default_if_empty(&mut pagerduty.url, &global.pagerduty_url),
             Channel::Opsgenie(opsgenie) => opsgenie.inherit(global)?,
             Channel::Telegram(telegram) => telegram.inherit(global)?,
-            Channel::Unsupported(other) => other.check_global(global)?,
-            Channel::Webhook(_) | Channel::Teams(_) | Channel::TeamsV2(_) | Channel::Discord(_) => {}
+            Channel::VictorOps(victorops) => victorops.inherit(global)?,
+            Channel::Webex(webex) => default_if_empty(&mut webex.api_url, &global.webex_api_url),
+            Channel::Jira(jira) => jira.inherit(global)?,
+            Channel::Mattermost(mattermost) => mattermost.inherit(global)?,
+            Channel::RocketChat(rocket) => rocket.inherit(global)?,
+            Channel::WeChat(wechat) => wechat.inherit(global)?,
+            Channel::Sns(_)
+            | Channel::Pushover(_)
+            | Channel::IncidentIo(_)
+            | Channel::Webhook(_)
+            | Channel::Teams(_)
+            | Channel::TeamsV2(_)
+            | Channel::Discord(_) => {}
         }
         self.http.get_or_insert_with(|| global.http.clone());
         Ok(())
@@ -196,10 +318,15 @@ pub(super) fn default_if_empty(text: &mut String, default: &str) {
     }
 }
 
-/// Checks that exactly one of the webhook URL and its file is set.
-fn check_webhook(address: &Credential, name: &str) -> Result<(), String> {
-    if !address.is_set() {
+/// A template that calls the named template.
+fn call_template(name: &str) -> String {
+    format!("{{{{ template {name:?} . }}}}")
+}
+
+/// Checks that exactly one of a credential and its file is set.
+fn check_required(credential: &Credential, name: &str) -> Result<(), String> {
+    if !credential.is_set() {
         return Err(format!("one of {name} or {name}_file must be configured"));
     }
-    address.check(name)
+    credential.check(name)
 }

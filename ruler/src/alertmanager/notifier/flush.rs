@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use saturn_model::{TimestampMs, work};
 use sha2::{Digest, Sha256};
 
-use super::super::config::{Channel, Integration};
+use super::super::config::Integration;
 use super::super::matchers::LabelSet;
 use super::super::routing::RouteNode;
 use super::super::silences::Silence;
@@ -31,11 +31,7 @@ const SERVICE_RATE_MULTIPLIER: i64 = 50;
 impl Notifier {
     /// Looks up the integration of a target, if the configuration still has it.
     pub fn integration(&self, target: &NotificationTarget) -> Option<&Integration> {
-        let receiver = self.config.receiver(&target.receiver)?;
-        let is_target = |integration: &&Integration| {
-            integration.channel.kind() == target.kind && integration.index == target.index
-        };
-        receiver.integrations.iter().find(is_target)
+        self.config.integration(target)
     }
 
     /// The names of the time intervals that mute a route at `now`. Outside all of the route's active
@@ -57,7 +53,8 @@ struct GroupMember<'a> {
     id: AlertId,
     alert: &'a StoredAlert,
     resolved: bool,
-    silenced: bool,
+    /// Whether the alert is silenced or inhibited, or its route is muted.
+    suppressed: bool,
 }
 
 /// The ids of the firing and resolved alerts in a notification.
@@ -92,41 +89,67 @@ impl<'a> Flush<'a> {
         group.flushed = true;
         let members: Vec<(AlertId, StoredAlert)> =
             transaction.members(id).into_iter().map(|(id, alert)| (id, alert.clone())).collect();
-        let ended = members.iter().filter(|(_, alert)| alert.is_resolved(self.now));
-        group.reporting = ended.map(|(id, alert)| (*id, alert.ends_at)).collect();
-        if self.notifier.muted_by(route, self.now).is_empty() {
-            let members = self.uninhibited(&members);
-            let receiver = self.notifier.config.receiver(&route.receiver);
-            for integration in receiver.into_iter().flat_map(|receiver| &receiver.integrations) {
-                self.notify(transaction, &mut group, route, integration, &members);
-                if work::check().is_err() && !group.deliveries.is_empty() {
-                    // The remaining integrations are notified in the group's next flush.
-                    group.failed |= receiver
-                        .and_then(|receiver| receiver.integrations.last())
-                        .is_some_and(|last| !std::ptr::eq(last, integration));
-                    break;
-                }
+        let is_muted = !self.notifier.muted_by(route, self.now).is_empty();
+        let members = self.with_status(&members, id, route, is_muted);
+        for GroupMember { alert, resolved, .. } in
+            members.iter().filter(|member| member.alert.unreported.contains(id))
+        {
+            if alert.is_resolved(self.now) && !resolved {
+                // The end of a missed incident follows its start without the usual pause.
+                group.next_flush =
+                    group.next_flush.min(TimestampMs(self.now.0.saturating_add(route.group_wait_ms)));
+            }
+            let mut alert = (*alert).clone();
+            alert.unreported.remove(id);
+            transaction.put(NotifierRecord::Alert(alert));
+        }
+        let ended = members.iter().filter(|member| member.resolved);
+        group.reporting = ended.map(|member| (member.id, member.alert.ends_at)).collect();
+        let receiver = self.notifier.config.receiver(&route.receiver);
+        let integrations = receiver.map_or(&[][..], |receiver| &receiver.integrations);
+        for (index, integration) in integrations.iter().enumerate() {
+            let previous = transaction.log_entry(&group.key, &integration.target(&route.receiver));
+            let is_open = |member: &GroupMember<'_>| !member.resolved && was_notified(previous, member.id);
+            if is_muted && self.notifier.settings.resolve_suppressed && members.iter().any(is_open) {
+                // A message with only the resolved alerts would close the whole incident, so they wait.
+                group.reporting.retain(|id, _| !was_notified(previous, *id));
+                continue;
+            }
+            self.notify(transaction, &mut group, route, integration, &members);
+            if work::check().is_err() && !group.deliveries.is_empty() {
+                // The remaining integrations are notified in the group's next flush.
+                group.failed |= index + 1 < integrations.len();
+                break;
             }
         }
         end_flush(transaction, group);
     }
 
-    /// Returns the alerts that are not inhibited, in the order in which notifications list them.
-    fn uninhibited<'m>(&mut self, members: &'m [(AlertId, StoredAlert)]) -> Vec<GroupMember<'m>> {
-        let mut uninhibited = Vec::new();
-        for (id, alert) in members {
-            if !self.inhibitor.is_inhibited(&alert.labels) {
-                let silenced = self.silences.iter().any(|silence| silence.mutes(&alert.labels, self.now));
-                uninhibited.push(GroupMember {
-                    id: *id,
-                    alert,
-                    resolved: alert.is_resolved(self.now),
-                    silenced,
-                });
-            }
+    /// Returns the alerts of a group in the order in which notifications list them.
+    fn with_status<'m>(
+        &mut self,
+        alerts: &'m [(AlertId, StoredAlert)],
+        group: &str,
+        route: &RouteNode,
+        is_muted: bool,
+    ) -> Vec<GroupMember<'m>> {
+        let mut members = Vec::new();
+        for (id, alert) in alerts {
+            // Without the delay, this alert would have been reported before it ended.
+            let is_missed =
+                alert.unreported.contains(group) && alert.ends_at.0 - alert.starts_at.0 > route.group_wait_ms;
+            let suppressed = is_muted
+                || self.inhibitor.is_inhibited(&alert.labels)
+                || self.silences.iter().any(|silence| silence.mutes(&alert.labels, self.now));
+            members.push(GroupMember {
+                id: *id,
+                alert,
+                resolved: alert.is_resolved(self.now) && !is_missed,
+                suppressed,
+            });
         }
-        uninhibited.sort_by(|a, b| compare_labels(&a.alert.labels, &b.alert.labels));
-        uninhibited
+        members.sort_by(|a, b| compare_labels(&a.alert.labels, &b.alert.labels));
+        members
     }
 
     fn notify(
@@ -137,18 +160,13 @@ impl<'a> Flush<'a> {
         integration: &Integration,
         members: &[GroupMember<'_>],
     ) {
-        let target = NotificationTarget {
-            receiver: route.receiver.clone(),
-            kind: integration.channel.kind().to_owned(),
-            index: integration.index,
-        };
+        let target = integration.target(&route.receiver);
         let previous = transaction.log_entry(&group.key, &target);
-        let was_notified = |id: &AlertId| {
-            previous.is_some_and(|previous| previous.firing.contains(id) || previous.silenced.contains(id))
-        };
         let is_included = |member: &&GroupMember<'_>| {
-            !member.silenced
-                || (self.notifier.settings.resolve_silenced && member.resolved && was_notified(&member.id))
+            !member.suppressed
+                || (self.notifier.settings.resolve_suppressed
+                    && member.resolved
+                    && was_notified(previous, member.id))
         };
         let included: Vec<&GroupMember<'_>> = members.iter().filter(is_included).collect();
         let ids = |resolved| {
@@ -163,8 +181,9 @@ impl<'a> Flush<'a> {
         {
             return;
         }
-        let held =
-            members.iter().filter(|member| member.silenced && !member.resolved && was_notified(&member.id));
+        let held = members
+            .iter()
+            .filter(|member| member.suppressed && !member.resolved && was_notified(previous, member.id));
         let lifetime = route.repeat_interval_ms.saturating_mul(2).min(LOG_ENTRY_MS_MAX);
         let log_entry = NotificationLogEntry {
             group_key: group.key.clone(),
@@ -172,7 +191,7 @@ impl<'a> Flush<'a> {
             target,
             at: self.now,
             expires_at: TimestampMs(self.now.0.saturating_add(lifetime)),
-            silenced: held.map(|member| member.id).collect(),
+            suppressed: held.map(|member| member.id).collect(),
             receipt: previous
                 .filter(|_| reason != NotificationReason::First)
                 .and_then(|previous| previous.receipt.clone()),
@@ -216,7 +235,7 @@ impl<'a> Flush<'a> {
             });
         }
         if sets.firing.is_empty() {
-            let had_firing = !previous.firing.is_empty() || !previous.silenced.is_empty();
+            let had_firing = !previous.firing.is_empty() || !previous.suppressed.is_empty();
             return (had_firing && !sets.resolved.is_empty()).then_some(NotificationReason::AllResolved);
         }
         if integration.send_resolved && !sets.resolved.is_subset(&previous.resolved) {
@@ -238,8 +257,8 @@ impl<'a> Flush<'a> {
     ) -> String {
         let target = notification.log_entry.target.clone();
         let settings = &self.notifier.settings;
-        let can_combine = combines_notifications(&integration.channel);
-        let multiplier = if can_combine { 1 } else { SERVICE_RATE_MULTIPLIER };
+        let can_combine = integration.channel.can_combine_groups();
+        let multiplier = if integration.channel.is_read_by_people() { 1 } else { SERVICE_RATE_MULTIPLIER };
         let per_second = i64::from(settings.per_second.max(1)) * multiplier;
         let full = i64::from(settings.burst.max(1)) * NOTIFICATION_COST * multiplier;
         let mut millitokens = match transaction.get(&NotifierKey::RateLimit(target.clone())) {
@@ -274,6 +293,7 @@ impl<'a> Flush<'a> {
             target,
             notifications: vec![notification],
             attempts: 0,
+            sent: 0,
             next_attempt,
             deadline: TimestampMs(next_attempt.0.saturating_add(time_ms)),
         }));
@@ -281,10 +301,9 @@ impl<'a> Flush<'a> {
     }
 }
 
-/// Whether notifications of several groups may be combined into one message. That holds for chat and email,
-/// where one message is easier to read than many.
-fn combines_notifications(channel: &Channel) -> bool {
-    !matches!(channel, Channel::Webhook(_) | Channel::PagerDuty(_) | Channel::Opsgenie(_))
+/// Whether a target has been told that an alert fires, and not yet that it has ended.
+fn was_notified(previous: Option<&NotificationLogEntry>, id: AlertId) -> bool {
+    previous.is_some_and(|previous| previous.firing.contains(&id) || previous.suppressed.contains(&id))
 }
 
 /// Whether the group, or every firing alert in it, is acknowledged.

@@ -3,32 +3,43 @@
 use serde_json::json;
 
 use super::super::config::{Discord, Teams, TeamsV2, Telegram};
-use super::{HttpRequest, PayloadError, Renderer, Secret, non_empty_fields, truncate};
+use super::{Body, HttpRequest, Limit, Markup, PayloadError, Renderer, Secret, non_empty_fields, truncate};
 use crate::template::AlertStatus;
 
-/// Maximum length of a Telegram message, in characters.
-const TELEGRAM_MAX: usize = 4096;
-/// Maximum lengths of Discord's content, title and description, in characters.
-const DISCORD_MAX: [usize; 3] = [2000, 256, 4096];
+/// Teams accepts about 28 KB for the whole encoded message.
+const TEAMS_LIMIT: Limit = Limit::Bytes(16_000);
+const TELEGRAM_LIMIT: Limit = Limit::Characters(4096);
+const DISCORD_LIMIT: Limit = Limit::Characters(4096);
+const DISCORD_CONTENT_LIMIT: Limit = Limit::Characters(2000);
+/// Maximum length of a Discord title, in characters.
+const DISCORD_TITLE_MAX: usize = 256;
 
 /// Returns `firing` if any alert is firing, and `resolved` otherwise.
 fn by_status<T>(renderer: &Renderer<'_>, firing: T, resolved: T) -> T {
     if renderer.data.status() == AlertStatus::Firing { firing } else { resolved }
 }
 
-pub(super) fn teams(teams: &Teams, renderer: &Renderer<'_>) -> Result<HttpRequest, PayloadError> {
-    let card = json!({
+fn teams_body<'a>(title: &'a str, template: &'a str) -> Body<'a> {
+    Body { field: "text", template, title, markup: Markup::Markdown, limit: TEAMS_LIMIT }
+}
+
+pub(super) fn teams(teams: &Teams, renderer: &Renderer<'_>) -> Result<Vec<HttpRequest>, PayloadError> {
+    let mut card = json!({
         "@context": "http://schema.org/extensions",
         "@type": "MessageCard",
         "title": renderer.text("title", &teams.title)?,
         "summary": renderer.text("summary", &teams.summary)?,
-        "text": renderer.text("text", &teams.text)?,
         "themeColor": by_status(renderer, "8C1A1A", "2DC72D"),
     });
-    HttpRequest::post(renderer.secret("webhook_url", &teams.webhook_url)?, &card)
+    let url = renderer.secret("webhook_url", &teams.webhook_url)?;
+    let post = |text: String| {
+        card["text"] = text.into();
+        HttpRequest::post(url.clone(), &card)
+    };
+    renderer.parts(&teams_body(&teams.title, &teams.text))?.into_iter().map(post).collect()
 }
 
-pub(super) fn teams_v2(teams: &TeamsV2, renderer: &Renderer<'_>) -> Result<HttpRequest, PayloadError> {
+pub(super) fn teams_v2(teams: &TeamsV2, renderer: &Renderer<'_>) -> Result<Vec<HttpRequest>, PayloadError> {
     let title = json!({
         "type": "TextBlock",
         "text": renderer.text("title", &teams.title)?,
@@ -38,8 +49,8 @@ pub(super) fn teams_v2(teams: &TeamsV2, renderer: &Renderer<'_>) -> Result<HttpR
         "style": "heading",
         "color": by_status(renderer, "Attention", "Good"),
     });
-    let text = json!({"type": "TextBlock", "text": renderer.text("text", &teams.text)?, "wrap": true});
-    let message = json!({
+    let text = json!({"type": "TextBlock", "wrap": true});
+    let mut message = json!({
         "type": "message",
         "attachments": [{
             "contentType": "application/vnd.microsoft.card.adaptive",
@@ -53,17 +64,26 @@ pub(super) fn teams_v2(teams: &TeamsV2, renderer: &Renderer<'_>) -> Result<HttpR
             },
         }],
     });
-    HttpRequest::post(renderer.secret("webhook_url", &teams.webhook_url)?, &message)
+    let url = renderer.secret("webhook_url", &teams.webhook_url)?;
+    let post = |text: String| {
+        message["attachments"][0]["content"]["body"][1]["text"] = text.into();
+        HttpRequest::post(url.clone(), &message)
+    };
+    renderer.parts(&teams_body(&teams.title, &teams.text))?.into_iter().map(post).collect()
 }
 
-pub(super) fn telegram(telegram: &Telegram, renderer: &Renderer<'_>) -> Result<HttpRequest, PayloadError> {
-    let text = match telegram.parse_mode.as_str() {
-        "HTML" => renderer.html("message", &telegram.message)?,
-        _ => renderer.text("message", &telegram.message)?,
+pub(super) fn telegram(
+    telegram: &Telegram,
+    renderer: &Renderer<'_>,
+) -> Result<Vec<HttpRequest>, PayloadError> {
+    let markup = match telegram.parse_mode.as_str() {
+        "HTML" => Markup::Html,
+        "Markdown" => Markup::TelegramMarkdown,
+        "MarkdownV2" => Markup::TelegramMarkdownV2,
+        _ => Markup::Plain,
     };
     let mut message = non_empty_fields([("parse_mode", telegram.parse_mode.clone())]);
     message.insert("chat_id", telegram.chat_id.to_string().into());
-    message.insert("text", truncate(text, TELEGRAM_MAX).into());
     message.insert("disable_web_page_preview", true.into());
     if telegram.disable_notifications {
         message.insert("disable_notification", true.into());
@@ -73,21 +93,36 @@ pub(super) fn telegram(telegram: &Telegram, renderer: &Renderer<'_>) -> Result<H
     }
     let token = renderer.secret("bot_token", &telegram.bot_token)?;
     let url = format!("{}/bot{}/sendMessage", telegram.api_url.trim_end_matches('/'), token.reveal());
-    Ok(HttpRequest::post(Secret::new(url), &message)?.with_timeout(telegram.timeout_ms))
+    let body =
+        Body { field: "message", template: &telegram.message, title: "", markup, limit: TELEGRAM_LIMIT };
+    let post = |text: String| {
+        message.insert("text", text.into());
+        Ok(HttpRequest::post(Secret::new(&url), &message)?.with_timeout(telegram.timeout_ms))
+    };
+    renderer.parts(&body)?.into_iter().map(post).collect()
 }
 
-pub(super) fn discord(discord: &Discord, renderer: &Renderer<'_>) -> Result<HttpRequest, PayloadError> {
-    let [content_max, title_max, description_max] = DISCORD_MAX;
+pub(super) fn discord(discord: &Discord, renderer: &Renderer<'_>) -> Result<Vec<HttpRequest>, PayloadError> {
+    let url = renderer.secret("webhook_url", &discord.webhook_url)?;
     let mut message = non_empty_fields([
         ("username", discord.username.clone()),
         ("avatar_url", discord.avatar_url.clone()),
     ]);
-    message.insert("content", truncate(renderer.text("content", &discord.content)?, content_max).into());
-    let embed = json!({
-        "title": truncate(renderer.text("title", &discord.title)?, title_max),
-        "description": truncate(renderer.text("message", &discord.message)?, description_max),
-        "color": by_status(renderer, 0x0099_2D22, 0x002E_CC71),
-    });
-    message.insert("embeds", json!([embed]));
-    HttpRequest::post(renderer.secret("webhook_url", &discord.webhook_url)?, &message)
+    let mut content = renderer.fitted("content", &discord.content, DISCORD_CONTENT_LIMIT)?;
+    let title = truncate(renderer.text("title", &discord.title)?, DISCORD_TITLE_MAX);
+    let color = by_status(renderer, 0x0099_2D22, 0x002E_CC71);
+    let body = Body {
+        field: "message",
+        template: &discord.message,
+        title: &discord.title,
+        markup: Markup::Markdown,
+        limit: DISCORD_LIMIT,
+    };
+    let post = |text: String| {
+        // The content often mentions people, so only the first part has it.
+        message.insert("content", std::mem::take(&mut content).into());
+        message.insert("embeds", json!([{"title": title, "description": text, "color": color}]));
+        HttpRequest::post(url.clone(), &message)
+    };
+    renderer.parts(&body)?.into_iter().map(post).collect()
 }

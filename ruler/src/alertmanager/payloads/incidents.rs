@@ -1,9 +1,11 @@
-//! Renders events for PagerDuty and alerts for Opsgenie.
+//! Renders events for PagerDuty, Opsgenie and VictorOps.
 
 use serde_json::{Value, json};
 
-use super::super::config::{Opsgenie, PagerDuty};
-use super::{HttpRequest, PayloadError, Renderer, Secret, non_empty_fields, truncate};
+use super::super::config::{Opsgenie, PagerDuty, VictorOps};
+use super::{
+    HttpRequest, Limit, Markup, PayloadError, Renderer, Secret, join_url, non_empty_fields, truncate,
+};
 use crate::template::AlertStatus;
 
 /// Maximum length of a PagerDuty summary, in characters.
@@ -15,11 +17,14 @@ const TOO_LARGE: &str =
     "Custom details have been removed because the original event exceeds the maximum size of 512KB";
 /// Maximum length of an Opsgenie alert title, in characters.
 const MESSAGE_MAX: usize = 130;
+const OPSGENIE_LIMIT: Limit = Limit::Characters(15_000);
+const VICTOROPS_LIMIT: Limit = Limit::Characters(20_480);
 /// The URL of the PagerDuty Events API v1.
 const EVENTS_V1_URL: &str = "https://events.pagerduty.com/generic/2010-04-15/create_event.json";
 
 pub(super) fn pagerduty(pagerduty: &PagerDuty, renderer: &Renderer<'_>) -> Result<HttpRequest, PayloadError> {
-    let details = renderer.json("details", &Value::Object(pagerduty.details.clone()))?;
+    let details =
+        renderer.unless_too_large(renderer.json("details", &Value::Object(pagerduty.details.clone())))?;
     let build = |details: &Value| {
         if pagerduty.service_key.is_set() {
             event_v1(pagerduty, renderer, details)
@@ -27,10 +32,14 @@ pub(super) fn pagerduty(pagerduty: &PagerDuty, renderer: &Renderer<'_>) -> Resul
             event_v2(pagerduty, renderer, details)
         }
     };
-    let mut request = build(&details)?;
-    if request.body.reveal().len() > EVENT_BYTES_MAX {
-        request = build(&json!({ "error": TOO_LARGE }))?;
-    }
+    let request = match details.as_ref().map(build).transpose()? {
+        Some(request) if request.body.reveal().len() <= EVENT_BYTES_MAX => request,
+        _ => {
+            // JSON may need six bytes for a character.
+            let alerts = renderer.alert_list(Markup::Plain, Limit::Bytes(EVENT_BYTES_MAX / 7), 1).concat();
+            build(&json!({ "error": TOO_LARGE, "alerts": alerts }))?
+        }
+    };
     Ok(request.with_timeout(pagerduty.timeout_ms))
 }
 
@@ -122,7 +131,7 @@ pub(super) fn opsgenie(
         vec![HttpRequest::post(alert_url("close"), &json!({ "source": source }))?]
     } else {
         let message = truncate(text("message", &opsgenie.message)?, MESSAGE_MAX);
-        let description = text("description", &opsgenie.description)?;
+        let description = renderer.fitted("description", &opsgenie.description, OPSGENIE_LIMIT)?;
         let mut details = renderer.data.common_labels();
         for (name, template) in &opsgenie.details {
             details.insert(name.clone(), text("details", template)?);
@@ -189,4 +198,26 @@ fn responders(opsgenie: &Opsgenie, renderer: &Renderer<'_>) -> Result<Vec<Value>
         }
     }
     Ok(responders)
+}
+
+pub(super) fn victorops(victorops: &VictorOps, renderer: &Renderer<'_>) -> Result<HttpRequest, PayloadError> {
+    let mut event = json!(renderer.fields(&victorops.fields)?);
+    event["entity_id"] = renderer.incident_key().into();
+    event["message_type"] = match renderer.text("message_type", &victorops.message_type)?.as_str() {
+        _ if renderer.data.status() == AlertStatus::Resolved => "RECOVERY",
+        kind @ ("INFO" | "WARNING") => kind,
+        _ => "CRITICAL",
+    }
+    .into();
+    event["state_message"] =
+        renderer.fitted("state_message", &victorops.state_message, VICTOROPS_LIMIT)?.into();
+    for (name, template) in &victorops.custom_fields {
+        event[name] = renderer.text("custom_fields", template)?.into();
+    }
+    // The routing key may come from a label, and must stay one segment of the path.
+    let routing_key = renderer.text("routing_key", &victorops.routing_key)?;
+    let routing_key =
+        form_urlencoded::byte_serialize(routing_key.as_bytes()).collect::<String>().replace('+', "%20");
+    let path = format!("{}/{routing_key}", victorops.api_key.value.reveal());
+    HttpRequest::post(Secret::new(join_url(&victorops.api_url, &path)), &event)
 }

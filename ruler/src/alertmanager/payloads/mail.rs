@@ -6,12 +6,14 @@ use jiff::Timestamp;
 use saturn_model::TimestampMs;
 
 use super::super::config::{Email, Threading};
-use super::{PayloadError, Renderer};
+use super::{Limit, Markup, PayloadError, Renderer};
 
 /// Maximum length of a body line, in bytes.
 const LINE_MAX: usize = 76;
 /// Maximum length of an encoded word in a header, in bytes.
 const WORD_MAX: usize = 63;
+/// Maximum size of the list of alerts in an email that combines groups.
+const LIST_LIMIT: Limit = Limit::Bytes(2 << 20);
 
 /// A rendered email.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +41,9 @@ pub(super) fn render(email: &Email, render: &Renderer<'_>) -> Result<Mail, Paylo
         return Err(PayloadError::Invalid(format!("from must be exactly one address, found {from:?}")));
     };
     let recipients = addresses(&to);
+    if recipients.is_empty() && email.to.contains("{{") {
+        return Err(PayloadError::NoDestination("to"));
+    }
     if recipients.is_empty() {
         return Err(PayloadError::Invalid(format!("to contains no address: {to:?}")));
     }
@@ -67,8 +72,12 @@ pub(super) fn render(email: &Email, render: &Renderer<'_>) -> Result<Mail, Paylo
         headers.extend(["References", "In-Reply-To"].map(|name| (name.to_owned(), thread.clone())));
     }
     headers.push(("Date".to_owned(), format_time("%a, %d %b %Y %H:%M:%S +0000", render.context.now)));
-    let text = (!email.text.is_empty()).then(|| render.text("text", &email.text)).transpose()?;
-    let html = (!email.html.is_empty()).then(|| render.html("html", &email.html)).transpose()?;
+    let text = (!email.text.is_empty())
+        .then(|| body(render.text("text", &email.text), Markup::Plain, render))
+        .transpose()?;
+    let html = (!email.html.is_empty())
+        .then(|| body(render.html("html", &email.html), Markup::Html, render))
+        .transpose()?;
     Ok(Mail {
         from: sender.clone(),
         to: recipients,
@@ -78,6 +87,27 @@ pub(super) fn render(email: &Email, render: &Renderer<'_>) -> Result<Mail, Paylo
         html,
         boundary: format!("saturn-{id}"),
     })
+}
+
+/// Adds a list of the alerts to a body that combines groups, because templates often show only the labels
+/// and annotations that all alerts share.
+fn body(
+    expanded: Result<String, PayloadError>,
+    markup: Markup,
+    render: &Renderer<'_>,
+) -> Result<String, PayloadError> {
+    let mut body = match render.unless_too_large(expanded)? {
+        Some(body) if render.delivery.notifications.len() == 1 => return Ok(body),
+        body => body.unwrap_or_default(),
+    };
+    let list = render.alert_list(markup, LIST_LIMIT, 1).concat();
+    match markup {
+        Markup::Html => {
+            body.insert_str(body.rfind("</body>").unwrap_or(body.len()), &format!("<pre>{list}</pre>"))
+        }
+        _ => body.extend(["\n\n", &list]),
+    }
+    Ok(body)
 }
 
 fn format_time(format: &str, time: TimestampMs) -> String {

@@ -1,116 +1,155 @@
 //! Classifies a receiver's HTTP response as success, retryable failure or permanent failure.
 
-use jiff::Timestamp;
 use saturn_model::TimestampMs;
 use serde_json::Value;
 
-use super::super::config::{Channel, Integration};
-use super::super::notifier::DeliveryOutcome;
+use super::super::config::Channel;
+use super::PayloadError;
 
-/// Maximum number of characters of a response body to quote in an error.
+/// Maximum number of characters of a response body that users see.
 const EXCERPT_CHARS_MAX: usize = 200;
+/// Pushover asks for this pause after a server error.
+const PUSHOVER_RETRY_MS: i64 = 5_000;
+/// WeChat's error codes for an invalid or expired token, and for a busy server or a rate limit.
+const WECHAT_TOKEN_CODES: [i64; 2] = [40_014, 42_001];
+const WECHAT_BUSY_CODES: [i64; 3] = [-1, 45_009, 45_033];
 
 /// A receiver's HTTP response.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ReceiverResponse<'a> {
+#[derive(Clone, Debug, Default)]
+pub struct ReceiverResponse {
     /// The HTTP status.
     pub status: u16,
     /// The `Retry-After` header.
-    pub retry_after: Option<&'a str>,
+    pub retry_after: Option<String>,
     /// The beginning of the body.
-    pub body: &'a str,
+    pub body: String,
 }
 
-/// The result of classifying a response.
+/// A failed delivery attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ResponseVerdict {
-    /// The outcome to report to the notifier.
-    pub outcome: DeliveryOutcome,
-    /// The error message for logs and users, if the attempt failed.
-    pub error: Option<String>,
+pub struct SendError {
+    /// The message for logs and users.
+    pub message: String,
+    /// Whether a retry may succeed.
+    pub is_retryable: bool,
+    /// The minimum delay that the receiver requested.
+    pub after_ms: Option<i64>,
 }
 
-/// Classifies a receiver's response. If there is no response at all, the caller should report
-/// [`DeliveryOutcome::Retry`].
-pub fn classify_response(
-    integration: &Integration,
-    response: ReceiverResponse<'_>,
-    now: TimestampMs,
-) -> ResponseVerdict {
-    let excerpt: String = response.body.trim().chars().take(EXCERPT_CHARS_MAX).collect();
-    if response.status / 100 == 2 {
-        return match error_in_body(&integration.channel, response.body) {
-            Some(reason) => ResponseVerdict { outcome: DeliveryOutcome::Failed, error: Some(reason) },
-            None => ResponseVerdict {
-                outcome: DeliveryOutcome::Delivered { receipt: receipt(integration, response.body) },
-                error: None,
+impl SendError {
+    /// An error that a retry would repeat.
+    pub fn permanent(error: impl ToString) -> Self {
+        Self { message: error.to_string(), is_retryable: false, after_ms: None }
+    }
+
+    /// An error that may pass.
+    pub fn retryable(error: impl ToString) -> Self {
+        Self { is_retryable: true, ..Self::permanent(error) }
+    }
+}
+
+impl From<PayloadError> for SendError {
+    fn from(error: PayloadError) -> Self {
+        Self::permanent(error)
+    }
+}
+
+impl ReceiverResponse {
+    /// The body as JSON, or `null`.
+    pub fn json(&self) -> Value {
+        serde_json::from_str(&self.body).unwrap_or_default()
+    }
+
+    /// The status and the beginning of the body.
+    pub fn summary(&self) -> String {
+        match self.excerpt().as_str() {
+            "" => format!("status code {}", self.status),
+            excerpt => format!("status code {}: {excerpt}", self.status),
+        }
+    }
+
+    fn excerpt(&self) -> String {
+        // The XML errors of AWS begin with a long namespace.
+        let start = self.body.find("<Code>").unwrap_or(0);
+        let visible = self.body[start..].trim().chars().map(|c| if c.is_control() { ' ' } else { c });
+        visible.take(EXCERPT_CHARS_MAX).collect()
+    }
+
+    /// Fails if the service has not accepted the request.
+    pub fn check(&self, channel: &Channel, now: TimestampMs) -> Result<(), SendError> {
+        if self.status / 100 == 2 {
+            return self.check_body(channel);
+        }
+        let pause_min = matches!(channel, Channel::Pushover(_)).then_some(PUSHOVER_RETRY_MS);
+        Err(SendError {
+            message: format!("unexpected {}", self.summary()),
+            is_retryable: self.status / 100 == 5 || self.is_rate_limited(channel),
+            after_ms: self.retry_after_ms(now).max(pause_min),
+        })
+    }
+
+    fn is_rate_limited(&self, channel: &Channel) -> bool {
+        match channel {
+            Channel::PagerDuty(pagerduty) if pagerduty.service_key.is_set() => {
+                matches!(self.status, 403 | 429)
+            }
+            // Pushover's 429 means that the monthly quota is used up.
+            Channel::Pushover(_) => false,
+            Channel::Sns(_) => self.status == 429 || self.body.contains("Throttl"),
+            _ => self.status == 429,
+        }
+    }
+
+    fn retry_after_ms(&self, now: TimestampMs) -> Option<i64> {
+        let seconds = match self.retry_after.as_deref().map(str::trim) {
+            // Telegram and Discord put the delay in the body.
+            None => ["/parameters/retry_after", "/retry_after"]
+                .iter()
+                .find_map(|path| self.json().pointer(path)?.as_f64())?,
+            Some(text) => match jiff::fmt::rfc2822::parse(text) {
+                Ok(time) => return Some((time.timestamp().as_millisecond() - now.0).max(0)),
+                Err(_) => text.parse().ok()?,
             },
         };
+        Some(((seconds * 1000.0) as i64).max(0))
     }
-    let error = match excerpt.as_str() {
-        "" => format!("unexpected status code {}", response.status),
-        _ => format!("unexpected status code {}: {excerpt}", response.status),
-    };
-    let outcome = if response.status / 100 == 5 || is_rate_limited(&integration.channel, response.status) {
-        DeliveryOutcome::Retry { after_ms: retry_after_ms(response, now) }
-    } else {
-        DeliveryOutcome::Failed
-    };
-    ResponseVerdict { outcome, error: Some(error) }
-}
 
-/// Whether this status means rate limiting for this type of receiver.
-fn is_rate_limited(channel: &Channel, status: u16) -> bool {
-    match channel {
-        Channel::PagerDuty(pagerduty) if pagerduty.service_key.is_set() => status == 403,
-        Channel::Webhook(_) | Channel::Email(_) | Channel::Unsupported(_) => false,
-        _ => status == 429,
-    }
-}
-
-fn retry_after_ms(response: ReceiverResponse<'_>, now: TimestampMs) -> Option<i64> {
-    // Telegram puts the delay in the body.
-    let in_body = || serde_json::from_str::<Value>(response.body).ok()?["parameters"]["retry_after"].as_i64();
-    let Some(text) = response.retry_after.map(str::trim) else {
-        return in_body().map(|seconds| seconds.saturating_mul(1000).max(0));
-    };
-    if let Ok(seconds) = text.parse::<i64>() {
-        return Some(seconds.saturating_mul(1000).max(0));
-    }
-    let time: Timestamp = jiff::fmt::rfc2822::parse(text).ok()?.timestamp();
-    Some((time.as_millisecond() - now.0).max(0))
-}
-
-/// Extracts the error from the body of a 2xx response. Slack and Telegram report errors this way.
-fn error_in_body(channel: &Channel, body: &str) -> Option<String> {
-    let name = match channel {
-        Channel::Slack(_) => "Slack",
-        Channel::Telegram(_) => "Telegram",
-        _ => return None,
-    };
-    match serde_json::from_str::<Value>(body) {
-        Ok(response) if response["ok"] == true => None,
-        Ok(response) => {
-            let reason =
-                response["error"].as_str().or(response["description"].as_str()).unwrap_or("no reason given");
-            Some(format!("error response from {name}: {reason}"))
+    /// Some services report errors in the body of a 2xx response.
+    fn check_body(&self, channel: &Channel) -> Result<(), SendError> {
+        let json = self.json();
+        let (name, is_ok) = match channel {
+            Channel::Slack(_) => ("Slack", json["ok"] == true || self.body == "ok"),
+            Channel::Telegram(_) => ("Telegram", json["ok"] == true || self.body == "ok"),
+            Channel::RocketChat(_) => ("Rocket.Chat", json["success"] == true),
+            Channel::WeChat(_) => ("WeChat", json.is_object() && json["errcode"].as_i64().unwrap_or(0) == 0),
+            Channel::VictorOps(_) => ("VictorOps", json["result"] != "failure"),
+            _ => return Ok(()),
+        };
+        if is_ok {
+            return Ok(());
         }
-        Err(_) if body == "ok" => None,
-        Err(_) => {
-            let excerpt: String = body.chars().take(EXCERPT_CHARS_MAX).collect();
-            Some(format!("received an error response from {name}: {excerpt}"))
-        }
+        let reason = ["error", "description", "errmsg", "message"].iter().find_map(|key| json[key].as_str());
+        let reason =
+            reason.map_or_else(|| self.excerpt(), |reason| reason.chars().take(EXCERPT_CHARS_MAX).collect());
+        let is_busy = WECHAT_BUSY_CODES.iter().any(|code| json["errcode"] == *code);
+        let is_retryable = is_busy || self.rejects_wechat_token();
+        Err(SendError {
+            message: format!("error response from {name}: {reason}"),
+            is_retryable,
+            after_ms: None,
+        })
     }
-}
 
-/// Extracts the channel and timestamp of a Slack message, if later notifications update it or reply to it.
-fn receipt(integration: &Integration, body: &str) -> Option<String> {
-    let Channel::Slack(slack) = &integration.channel else {
-        return None;
-    };
-    let response: Value = serde_json::from_str(body).ok()?;
-    let is_needed = slack.update_message || slack.post_updates_to_thread;
-    is_needed
-        .then(|| Some(format!("{} {}", response["channel"].as_str()?, response["ts"].as_str()?)))
-        .flatten()
+    /// Whether WeChat asks for a new access token.
+    pub fn rejects_wechat_token(&self) -> bool {
+        self.json()["errcode"].as_i64().is_some_and(|code| WECHAT_TOKEN_CODES.contains(&code))
+    }
+
+    /// The channel and timestamp of a Slack message, if later notifications update it or reply to it.
+    pub fn receipt(&self, channel: &Channel) -> Option<String> {
+        let is_needed =
+            matches!(channel, Channel::Slack(slack) if slack.update_message || slack.post_updates_to_thread);
+        let json = is_needed.then(|| self.json())?;
+        Some(format!("{} {}", json["channel"].as_str()?, json["ts"].as_str()?))
+    }
 }

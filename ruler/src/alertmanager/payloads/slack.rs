@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::super::config::{Slack, SlackAction};
-use super::{HttpRequest, PayloadError, Renderer, Secret, non_empty_fields, truncate};
+use super::{Body, HttpRequest, Limit, Markup, PayloadError, Renderer, Secret, non_empty_fields, truncate};
 
 /// Maximum length of a title, in characters.
 const TITLE_MAX: usize = 1024;
+/// Slack cuts longer texts without an error.
+const TEXT_LIMIT: Limit = Limit::Characters(7_500);
 
 pub(super) fn render(slack: &Slack, render: &Renderer<'_>) -> Result<Vec<HttpRequest>, PayloadError> {
     let url = render.secret("api_url", &slack.api_url)?;
@@ -23,27 +25,37 @@ pub(super) fn render(slack: &Slack, render: &Renderer<'_>) -> Result<Vec<HttpReq
     if slack.link_names {
         message.insert("link_names", true.into());
     }
-    message.insert("attachments", json!([attachment(slack, render)?]));
     let post = |url: Secret, message: &BTreeMap<&str, Value>| {
-        Ok(HttpRequest::post(url, message)?.with_timeout(slack.timeout_ms))
+        HttpRequest::post(url, message).map(|request| request.with_timeout(slack.timeout_ms))
     };
     // The receipt identifies the group's first message by channel and timestamp.
-    let Some((channel, time)) = render.receipt.and_then(|receipt| receipt.split_once(' ')) else {
-        return Ok(vec![post(url, &message)?]);
+    let first = render.receipt.and_then(|receipt| receipt.split_once(' '));
+    message.extend(first.map(|(channel, _)| ("channel", channel.into())));
+    let body = Body {
+        field: "text",
+        template: &slack.text,
+        title: &slack.title,
+        markup: Markup::Slack,
+        limit: TEXT_LIMIT,
     };
-    message.insert("channel", channel.into());
-    let mut requests = Vec::new();
-    if slack.update_message {
-        let update_url = Secret::new(url.reveal().replace("chat.postMessage", "chat.update"));
-        let mut update = message.clone();
-        update.insert("ts", time.into());
-        requests.push(post(update_url, &update)?);
-    }
-    if slack.post_updates_to_thread {
-        message.insert("thread_ts", time.into());
-        requests.push(post(url, &message)?);
-    } else if !slack.update_message {
-        requests.push(post(url, &message)?);
+    let (mut attachment, mut requests) = (attachment(slack, render)?, Vec::new());
+    for (index, text) in render.parts(&body)?.into_iter().enumerate() {
+        attachment["text"] = text.into();
+        message.insert("attachments", json!([attachment]));
+        let updated = first.filter(|_| slack.update_message && index == 0);
+        if let Some((_, time)) = updated {
+            let mut update = message.clone();
+            update.insert("ts", time.into());
+            requests
+                .push(post(Secret::new(url.reveal().replace("chat.postMessage", "chat.update")), &update)?);
+        }
+        if updated.is_none() || slack.post_updates_to_thread {
+            let thread = first.filter(|_| slack.update_message || slack.post_updates_to_thread);
+            message.extend(thread.map(|(_, time)| ("thread_ts", time.into())));
+            requests.push(post(url.clone(), &message)?);
+        }
+        // The text outside the attachment often mentions people, so only the first part has it.
+        message.remove("text");
     }
     Ok(requests)
 }
@@ -58,12 +70,9 @@ fn attachment(slack: &Slack, render: &Renderer<'_>) -> Result<Value, PayloadErro
         ("thumb_url", text("thumb_url", &slack.thumb_url)?),
         ("color", text("color", &slack.color)?),
     ]);
-    for (name, template) in [
-        ("text", &slack.text),
-        ("fallback", &slack.fallback),
-        ("callback_id", &slack.callback_id),
-        ("footer", &slack.footer),
-    ] {
+    for (name, template) in
+        [("fallback", &slack.fallback), ("callback_id", &slack.callback_id), ("footer", &slack.footer)]
+    {
         attachment.insert(name, text(name, template)?.into());
     }
     let mut fields = Vec::new();

@@ -2,7 +2,7 @@
 
 use saturn_model::TimestampMs;
 use saturn_ruler::alertmanager::api::{self, ApiResponse, WriteResponse};
-use saturn_ruler::alertmanager::notifier::{DeliveryOutcome, NotifierSettings};
+use saturn_ruler::alertmanager::notifier::{AlertSource, DeliveryOutcome, NotifierSettings};
 use serde_json::{Value, json};
 
 use super::timeline::{Failover, Server, at, feed};
@@ -64,7 +64,7 @@ fn call(
         ("GET", "receivers") => api::get_receivers(notifier).into(),
         ("GET", "silences") => api::get_silences(notifier, &parameters, now).into(),
         ("POST", "silences") => api::post_silence(notifier, body, now, new_id),
-        ("POST", "alerts") => api::post_alerts(notifier, body, now),
+        ("POST", "alerts") => api::post_alerts(notifier, &AlertSource::Client, body, now),
         ("GET", path) => api::get_silence(notifier, path.trim_start_matches("silence/"), now).into(),
         (_, path) => api::delete_silence(notifier, path.trim_start_matches("silence/"), now),
     }

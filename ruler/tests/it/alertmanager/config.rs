@@ -104,11 +104,7 @@ receivers:
 ";
     let config = AlertmanagerConfig::parse(text).expect("Alertmanager reads it");
     let refusals = config.unsupported_features();
-    assert!(refusals[0].starts_with("receiver \"a\" uses pushover_configs, which Saturn does not support"));
-    assert_eq!(
-        refusals[1],
-        "line 5: url_file refers to a file, which is not supported: set the value inline"
-    );
+    assert_eq!(refusals, ["line 5: url_file refers to a file, which is not supported: set the value inline"]);
     assert!(!format!("{config:?}").contains("secret-path"), "{config:?}");
     assert!(config.to_yaml().contains("- url: \"<secret>\""), "{}", config.to_yaml());
     AlertmanagerConfig::parse(config.to_yaml()).expect("what is shown can be read again");
@@ -127,4 +123,40 @@ fn errors_are_located_by_line_and_key() {
     ] {
         assert_eq!(locate(&format!("{valid}{more}")).as_deref(), Some(expected));
     }
+}
+
+#[test]
+fn settings_without_effect_load_with_a_warning() {
+    let text = "
+route: {receiver: a}
+tracing: {endpoint: 'localhost:4317'}
+global: {smtp_tls_config: {max_version: TLS12}}
+receivers:
+  - name: a
+    pushover_configs: [{user_key: k, token: t, retry: 1s}]
+    webhook_configs:
+      - url: http://x
+        http_config:
+          tls_config: {ca_ref: name, min_version: TLS10}
+          oauth2: {client_id: i, token_url: 'http://x', proxy_url: [wrong], grant_type: other}
+          proxy_url: socks5://x
+          proxy_connect_header: {X-Key: [hidden]}
+";
+    let config = AlertmanagerConfig::parse(text).expect("valid");
+    let key = |warning: &String| warning.split(' ').nth(2)?.rsplit('.').next().map(str::to_owned);
+    let keys: Vec<_> = config.warnings().iter().filter_map(key).collect();
+    assert_eq!(
+        keys,
+        [
+            "tracing",
+            "smtp_tls_config",
+            "retry",
+            "ca_ref",
+            "min_version",
+            "proxy_url",
+            "grant_type",
+            "http_config"
+        ]
+    );
+    assert!(!format!("{config:?}").contains("hidden"));
 }

@@ -11,24 +11,24 @@ use saturn_ruler::alertmanager::state::{Acknowledgement, AcknowledgementSubject,
 
 use super::timeline::{Failover, Server, at};
 
-const CONFIG: &str = "
+pub(super) const CONFIG: &str = "
 route: {receiver: a, group_by: [alertname], group_wait: 2s, group_interval: 6s, repeat_interval: 15s}
 receivers:
   - name: a
     webhook_configs: [{url: 'http://x.example.com/hook'}]
 ";
 
-fn posted(name: &str, ends_at: Option<TimestampMs>) -> PostedAlert {
+pub(super) fn posted(name: &str, ends_at: Option<TimestampMs>) -> PostedAlert {
     let labels = LabelSet::from([("alertname".to_owned(), name.to_owned())]);
     PostedAlert { labels, ends_at, ..PostedAlert::default() }
 }
 
-fn server(config: &str) -> Server {
+pub(super) fn server(config: &str) -> Server {
     Server::new(config, NotifierSettings::default(), Failover::Never)
 }
 
 /// Advances the clock and returns the deliveries as pairs of seconds and reason.
-fn run(server: &mut Server, until: f64) -> Vec<(i64, &'static str)> {
+pub(super) fn run(server: &mut Server, until: f64) -> Vec<(i64, &'static str)> {
     let mut seen = Vec::new();
     server.run(at(until), |now, delivery| {
         seen.push(((now.0 - at(0.0).0) / 1000, delivery.notifications[0].reason.as_str()));
@@ -37,7 +37,7 @@ fn run(server: &mut Server, until: f64) -> Vec<(i64, &'static str)> {
     seen
 }
 
-fn post(server: &mut Server, now: f64, alert: PostedAlert) {
+pub(super) fn post(server: &mut Server, now: f64, alert: PostedAlert) {
     server.commit(server.notifier.receive(at(now), [alert]));
 }
 

@@ -28,6 +28,7 @@ fn alert(instance: &str, summary: &str, starts_at: &str) -> PostedAlert {
         starts_at: Some(time(starts_at)),
         ends_at: Some(time("2026-12-17T14:00:00Z")),
         generator_url: "http://p/graph".into(),
+        evaluated_at: None,
     }
 }
 

@@ -34,12 +34,9 @@ alertmanager_config: |
         TenantAlertmanagerConfig::parse(text, TimestampMs(0)).expect_err("the template fails").to_string();
     let place = "error validating Alertmanager config: receiver \"a\", slack_configs 1: cannot expand the template of title";
     assert!(error.starts_with(place), "{error}");
-    let refused = text.replace(
-        "slack_configs: [{api_url: 'http://slack.example.com', title: '{{ template \"x\" . }}'}]",
-        "pushover_configs: [{user_key: k, token: t}]",
+    let by_label = text.replace(
+        "title: '{{ template \"x\" . }}'}]",
+        "}]\n      webhook_configs: [{url: '{{ .CommonLabels.hook }}'}]",
     );
-    let error = TenantAlertmanagerConfig::parse(&refused, TimestampMs(0))
-        .expect_err("Saturn does not support it")
-        .to_string();
-    assert!(error.contains("receiver \"a\" uses pushover_configs, which Saturn does not support"), "{error}");
+    TenantAlertmanagerConfig::parse(&by_label, TimestampMs(0)).expect("real alerts may have the label");
 }

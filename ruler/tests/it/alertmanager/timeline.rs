@@ -148,7 +148,7 @@ pub(super) fn feed(server: &mut Server, event: &Value) {
 
 fn replay(failover: Failover) {
     let file = super::recorded("recorded/notification-timeline.json");
-    let settings = NotifierSettings { resolve_silenced: false, ..NotifierSettings::default() };
+    let settings = NotifierSettings { resolve_suppressed: false, ..NotifierSettings::default() };
     let mut server = Server::new(file["config"].as_str().expect("a text"), settings, failover);
     let events = file["events"].as_array().expect("a list");
     let (mut calls, mut sent) = (BTreeMap::<String, usize>::new(), Vec::new());
@@ -166,7 +166,7 @@ fn replay(failover: Failover) {
             sent.push((now, path, status, delivery.attempts, delivery_summary(delivery)));
             match status {
                 200 => DeliveryOutcome::Delivered { receipt: None },
-                500.. => DeliveryOutcome::Retry { after_ms: None },
+                500.. => DeliveryOutcome::Retry { after_ms: None, sent: 0 },
                 _ => DeliveryOutcome::Failed,
             }
         });

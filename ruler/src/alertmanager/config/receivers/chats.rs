@@ -2,7 +2,7 @@
 
 use super::super::common::Credential;
 use super::super::global::GlobalConfig;
-use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, check_webhook, default_if_empty};
+use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, check_required, default_if_empty};
 
 /// Settings for Microsoft Teams with a connector (`msteams_configs`).
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ impl Teams {
             Ok(KeyStatus::Decoded)
         })?;
         if complete {
-            check_webhook(&teams.webhook_url, "webhook_url")?;
+            check_required(&teams.webhook_url, "webhook_url")?;
         }
         Ok(Channel::Teams(teams))
     }
@@ -80,7 +80,7 @@ impl TeamsV2 {
             Ok(KeyStatus::Decoded)
         })?;
         if complete {
-            check_webhook(&teams.webhook_url, "webhook_url")?;
+            check_required(&teams.webhook_url, "webhook_url")?;
         }
         Ok(Channel::TeamsV2(teams))
     }
@@ -163,11 +163,8 @@ impl Telegram {
 
     pub(super) fn inherit(&mut self, global: &GlobalConfig) -> Result<(), String> {
         default_if_empty(&mut self.api_url, &global.telegram_api_url);
-        self.bot_token.inherit(&global.telegram_bot_token);
-        if self.bot_token.is_set() {
-            return Ok(());
-        }
-        Err("missing bot_token or bot_token_file on telegram_config".to_owned())
+        self.bot_token
+            .require(&global.telegram_bot_token, "missing bot_token or bot_token_file on telegram_config")
     }
 }
 
@@ -216,7 +213,7 @@ impl Discord {
             Ok(KeyStatus::Decoded)
         })?;
         if complete {
-            check_webhook(&discord.webhook_url, "webhook_url")?;
+            check_required(&discord.webhook_url, "webhook_url")?;
         }
         Ok(Channel::Discord(discord))
     }

@@ -99,7 +99,7 @@ impl Email {
                 "text" => email.text = decoder.string(value),
                 "require_tls" => email.require_tls = Some(decoder.bool(value)),
                 "force_implicit_tls" => email.force_implicit_tls = Some(decoder.bool(value)),
-                "tls_config" => email.tls = Some(TlsConfig::decode(decoder, value)?),
+                "tls_config" => email.tls = Some(TlsConfig::decode_for_smtp(decoder, value)?),
                 "threading" => {
                     decoder.fields(value, "email.ThreadingConfig", |decoder, key, value| {
                         match key {

@@ -257,11 +257,8 @@ impl Opsgenie {
         if !self.api_url.ends_with('/') {
             self.api_url.push('/');
         }
-        self.api_key.inherit(&global.opsgenie_api_key);
-        if self.api_key.is_set() {
-            return Ok(());
-        }
-        Err("no global OpsGenie API Key set either inline or in a file".to_owned())
+        self.api_key
+            .require(&global.opsgenie_api_key, "no global OpsGenie API Key set either inline or in a file")
     }
 }
 

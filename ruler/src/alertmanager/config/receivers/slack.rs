@@ -1,7 +1,8 @@
 //! Receiver settings for Slack.
 
-use super::super::common::{Credential, HttpClientConfig, Secret};
+use super::super::common::{Credential, Secret};
 use super::super::global::GlobalConfig;
+use super::super::http::HttpClientConfig;
 use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, default_if_empty};
 
 /// The Slack endpoint whose messages can be updated later.
@@ -155,7 +156,11 @@ impl Slack {
                 "app_token" => slack.app_token.value = decoder.secret(value),
                 "app_token_file" => slack.app_token.file = decoder.file(key, value),
                 "app_url" => slack.app_url = decoder.url(value)?,
-                "fields" => slack.fields = decoder.list(value, "[]*slack.SlackField", SlackField::decode)?,
+                "fields" => {
+                    slack.fields = decoder.list(value, "[]*slack.SlackField", |decoder, item| {
+                        SlackField::decode(decoder, item, "Slack")
+                    })?
+                }
                 "actions" => {
                     slack.actions = decoder.list(value, "[]*slack.SlackAction", SlackAction::decode)?
                 }
@@ -246,22 +251,24 @@ impl Slack {
 }
 
 impl SlackField {
-    fn decode(decoder: &mut Decoder, node: &Node) -> Result<Self, String> {
+    /// Decodes a field of Slack, or of another `service` that has copied its attachments.
+    pub(super) fn decode(decoder: &mut Decoder, node: &Node, service: &str) -> Result<Self, String> {
         let mut field = Self::default();
-        let complete = decoder.fields(node, "slack.plain", |decoder, key, value| {
-            match key {
-                "title" => field.title = decoder.string(value),
-                "value" => field.value = decoder.string(value),
-                "short" => field.short = Some(decoder.bool(value)),
-                _ => return Ok(KeyStatus::Unknown),
-            }
-            Ok(KeyStatus::Decoded)
-        })?;
+        let complete =
+            decoder.fields(node, &format!("{}.plain", service.to_lowercase()), |decoder, key, value| {
+                match key {
+                    "title" => field.title = decoder.string(value),
+                    "value" => field.value = decoder.string(value),
+                    "short" => field.short = Some(decoder.bool(value)),
+                    _ => return Ok(KeyStatus::Unknown),
+                }
+                Ok(KeyStatus::Decoded)
+            })?;
         if complete && field.title.is_empty() {
-            return Err("missing title in Slack field configuration".to_owned());
+            return Err(format!("missing title in {service} field configuration"));
         }
         if complete && field.value.is_empty() {
-            return Err("missing value in Slack field configuration".to_owned());
+            return Err(format!("missing value in {service} field configuration"));
         }
         Ok(field)
     }

@@ -1,7 +1,7 @@
 //! Receiver settings for generic webhooks.
 
 use super::super::common::{Credential, check_url};
-use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, check_webhook};
+use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, check_required};
 
 /// Settings for a webhook that receives notifications as JSON (`webhook_configs`).
 #[derive(Clone, Debug, Default)]
@@ -42,7 +42,7 @@ impl Webhook {
             Ok(KeyStatus::Decoded)
         })?;
         if complete {
-            check_webhook(&webhook.url, "url")?;
+            check_required(&webhook.url, "url")?;
         }
         Ok(Channel::Webhook(webhook))
     }
