@@ -5,9 +5,11 @@
 
 mod acknowledge;
 mod alertmanager;
+mod backfill;
 mod explain;
 mod history;
 mod rules;
+mod test_notification;
 
 use std::sync::Arc;
 
@@ -82,6 +84,8 @@ fn management_routes() -> Router<Arc<Alerting>> {
         .route("/rules", get(rules::all_as_cortex))
         .route("/am/api/v1/alerts", alertmanager::configuration())
         .route("/api/v1/alerts/acknowledge", post(history::acknowledge))
+        .route("/api/v1/alerts/test", post(test_notification::send))
+        .route("/api/v1/alerting/backfill", post(backfill::backfill))
         .route("/api/v1/alerting/versions", get(history::versions))
         .route("/api/v1/annotations", post(history::annotate).delete(history::delete_annotations))
         .route("/api/v1/marks", post(history::annotate).delete(history::delete_annotations));

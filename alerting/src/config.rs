@@ -27,6 +27,10 @@ pub struct AlertingConfig {
     pub evaluates_rules: bool,
     /// The file that records which groups were being evaluated when the process died.
     pub crash_log: PathBuf,
+    /// The file that records when this node last saw the cluster available.
+    pub availability_file: PathBuf,
+    /// Maximum time that rules and alerts wait for the clients' backlog after an outage.
+    pub backlog_wait: Duration,
     /// Maximum number of rule groups that are evaluated concurrently. As many tenants without a running
     /// evaluation may each start one more.
     pub concurrency: usize,

@@ -24,6 +24,8 @@ pub(crate) enum AlertingError {
     InvalidGroup(Vec<RuleFileError>),
     #[error("query results are incomplete")]
     IncompleteResults,
+    #[error("the cluster is recovering from an outage")]
+    Recovering,
     #[error("{0}")]
     Query(String),
     /// The built-in Alertmanager responded with this body.
@@ -41,4 +43,15 @@ impl From<AlertingError> for ServiceError {
     fn from(error: AlertingError) -> Self {
         Self::failed(error)
     }
+}
+
+/// Formats an error with its causes.
+pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    for cause in std::iter::successors(error.source(), |cause| cause.source()).map(ToString::to_string) {
+        if !text.ends_with(&cause) {
+            text += &format!(": {cause}");
+        }
+    }
+    text
 }

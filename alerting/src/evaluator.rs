@@ -1,51 +1,50 @@
 //! Evaluates a rule group at each of its scheduled times. State changes are committed before alerts are sent.
+//!
+//! `scheduler` decides when, `recovery` bridges the time after an outage, and `handover` continues rules that
+//! come from other groups.
 
 mod catch_up;
 pub(crate) mod context;
 pub(crate) mod crash_log;
+mod handover;
 pub(crate) mod quarantine;
+mod recovery;
 mod restore;
 mod rule_health;
+mod scheduler;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use catch_up::PrefetchedResults;
-use futures::FutureExt as _;
 use parking_lot::Mutex;
 use rule_health::UnhealthyRules;
-use saturn_api::Requester;
 use saturn_cluster::store::ShardStore;
 use saturn_cluster::{StoreEntry, failpoints};
 use saturn_model::work::{self, WorkLimits};
-use saturn_model::{MemoryReservation, TenantId, TimestampMs};
+use saturn_model::{Limits, MemoryReservation, TenantId, TimestampMs};
 use saturn_promql::{VectorSample, format_value};
 use saturn_ruler::rules::{
     AlertChange, AlertState, CATCH_UP_MS_MAX, EvaluationStep, EvaluationTiming, GroupChanges,
-    GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, RuleQueryResult, Schedule,
-    SendOptions, alerts_to_send,
+    GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, RuleKey, RuleQueryResult, Schedule,
+    SendOptions, alerts_to_send, firing_labels, has_alerts_to_send, metrics_of,
 };
 
 use self::context::TenantShare;
 use super::rpc::GroupReport;
 use super::stored::{Event, EventKind, StoredGroup, event_entry};
-use crate::config::{INTERVAL_MS, RETRY_INTERVAL};
+use crate::config::INTERVAL_MS;
 use crate::error::AlertingError;
 use crate::evaluator::context::EvaluationContext;
 use crate::metrics::RuleCounts;
 use crate::querier::RuleQuery;
+use crate::rule_index::{GroupProgress, IndexedGroup, Registration};
 
 /// An evaluation without state changes is committed only this often. A new leader repeats the later ones,
 /// with the same results.
 const CHECKPOINT_INTERVAL_MS: i64 = 60_000;
-/// How often a firing alert is resent to the built-in Alertmanager. The alert stays valid for four times as
-/// long, so that an outage of this shard does not resolve it.
-const BUILT_IN_RESEND_MS: i64 = 900_000;
-/// How often a firing alert is resent to external Alertmanagers, as in Prometheus.
-const EXTERNAL_RESEND_MS: i64 = 60_000;
 
 /// The evaluation loop and state of one rule group.
 pub(crate) struct Evaluator {
@@ -53,13 +52,14 @@ pub(crate) struct Evaluator {
     store: Arc<ShardStore>,
     busy: Arc<BusyTime>,
     pub(crate) stored: StoredGroup,
-    pub(crate) group: RuleGroup,
-    pub(crate) schedule: Schedule,
+    pub(crate) group: Registration,
+    /// The keys of the rules that may write the metrics which the group reads.
+    inputs: BTreeSet<RuleKey>,
     /// The queries that do not read the group's own output.
     independent_queries: BTreeSet<String>,
     /// Held during an evaluation.
     pub(crate) evaluating: tokio::sync::Mutex<()>,
-    progress: Mutex<Progress>,
+    status: Mutex<Status>,
     share: Arc<TenantShare>,
     /// The memory of the group's state, in the tenant's share.
     memory: MemoryReservation,
@@ -82,18 +82,17 @@ impl BusyTime {
     }
 }
 
-/// The state of a group after its last evaluation.
-struct Progress {
-    state: Arc<GroupState>,
+/// The parts of a group's state that other groups do not need.
+#[derive(Default)]
+struct Status {
     timings: Vec<EvaluationTiming>,
     /// Time of the last committed evaluation.
     stored: Option<TimestampMs>,
     unhealthy: UnhealthyRules,
+    /// The unsent ends of alerts that are pending again, because their `for` was raised.
+    withdrawn: Vec<OutgoingAlert>,
+    provisional: Option<recovery::Provisional>,
 }
-
-/// An evaluation with incomplete query results is retried for this long: other nodes take over within seconds
-/// after a failure.
-const COMPLETE_WITHIN_MS: i64 = 5_000;
 
 /// Rules wait at least this long for samples, so more recent writes are later than the evaluation time.
 const AGE_MAX: Duration = Duration::from_secs(1);
@@ -112,24 +111,35 @@ impl Evaluator {
         let share = context.share(&name.tenant);
         let memory = share.memory.empty_reservation();
         memory.resize(state.bytes());
-        let progress = Progress {
-            stored: state.last_evaluation,
-            state: Arc::new(state),
-            timings: Vec::new(),
-            unhealthy: UnhealthyRules::default(),
-        };
-        let (evaluating, progress) = (tokio::sync::Mutex::default(), Mutex::new(progress));
+        let status = Mutex::new(Status { stored: state.last_evaluation, ..Status::default() });
+        let cursor = state
+            .last_evaluation
+            .unwrap_or_else(|| schedule.at_or_before(first_due(stored.document.at, context.now())));
+        let progress = Mutex::new(GroupProgress { state: Arc::new(state), cursor, is_sent: false });
+        let inputs = group
+            .rules
+            .iter()
+            .flat_map(|rule| metrics_of(&rule.query))
+            .map(|name| RuleKey::output(&name))
+            .collect();
         let independent_queries = group.prefetchable_queries().into_iter().map(str::to_owned).collect();
+        let group = context.index.register(IndexedGroup {
+            name: name.clone(),
+            rules: group,
+            schedule,
+            is_removed: false,
+            progress,
+        });
         Self {
             context,
             store,
             busy,
             stored,
             group,
-            schedule,
+            inputs,
             independent_queries,
-            evaluating,
-            progress,
+            evaluating: tokio::sync::Mutex::default(),
+            status,
             share,
             memory,
             quarantined_until_ms: AtomicI64::new(0),
@@ -137,7 +147,39 @@ impl Evaluator {
     }
 
     pub(crate) fn state(&self) -> Arc<GroupState> {
-        Arc::clone(&self.progress.lock().state)
+        Arc::clone(&self.group.progress.lock().state)
+    }
+
+    /// Replaces the state after an evaluation, whose alerts are still to be sent.
+    fn set_state(&self, state: GroupState) {
+        let mut progress = self.group.progress.lock();
+        progress.cursor = state.last_evaluation.map_or(progress.cursor, |at| at.max(progress.cursor));
+        (progress.state, progress.is_sent) = (Arc::new(state), false);
+    }
+
+    /// The time after which the regular evaluations continue.
+    fn cursor(&self) -> TimestampMs {
+        self.group.progress.lock().cursor
+    }
+
+    /// The time of the last evaluation, whether regular or provisional.
+    fn evaluated_until(&self) -> TimestampMs {
+        let cursor = self.cursor();
+        let provisional =
+            self.status.lock().provisional.as_ref().and_then(|provisional| provisional.state.last_evaluation);
+        provisional.map_or(cursor, |at| at.max(cursor))
+    }
+
+    /// Whether the group has only provisional results since an outage.
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.status.lock().provisional.is_some()
+    }
+
+    /// Reads the tenant's limits, and applies the one on the memory of its rules.
+    fn limits(&self) -> Result<Limits, AlertingError> {
+        let limits = self.store.limits(self.tenant())?;
+        self.share.memory.set_bytes_max(limits.rule_memory_max.min(self.context.pool.tenant_bytes_max()));
+        Ok(limits)
     }
 
     pub(crate) fn tenant(&self) -> &TenantId {
@@ -146,159 +188,52 @@ impl Evaluator {
 
     /// How long the next evaluation is overdue, in milliseconds.
     pub(crate) fn lag_ms(&self, now: TimestampMs) -> i64 {
-        let last = self.progress.lock().state.last_evaluation;
-        last.map_or(0, |last| (now.0 - self.schedule.next_after(last).0).max(0))
+        (now.0 - self.group.schedule.next_after(self.evaluated_until()).0).max(0)
     }
 
     pub(crate) fn report(&self) -> GroupReport {
-        let progress = self.progress.lock();
+        let (state, status) = (self.state(), self.status.lock());
+        let provisional = status.provisional.as_ref().map(|provisional| provisional.state.view(&state));
         GroupReport {
             name: self.stored.name.clone(),
             version: self.stored.document.version,
-            state: (*progress.state).clone(),
-            timings: progress.timings.clone(),
+            state: provisional.unwrap_or_else(|| (*state).clone()),
+            timings: status.timings.clone(),
         }
     }
 
-    /// The time after which a group without a committed evaluation is due. Its first leader may have failed
-    /// before the first evaluation, so this is when the group was saved. An older group without state was
-    /// restored from an archive, and starts now.
-    fn first_due(&self) -> TimestampMs {
-        let (saved, now) = (self.stored.document.at, self.context.now());
-        if (0..CATCH_UP_MS_MAX).contains(&(now.0 - saved.0)) { saved } else { now }
-    }
-
-    /// Runs all evaluations in order, including missed ones. Never returns.
-    pub(crate) async fn run(self: Arc<Self>) {
-        let context = &self.context;
-        if !context.is_enabled {
-            return std::future::pending().await;
-        }
-        let mut last =
-            self.state().last_evaluation.unwrap_or_else(|| self.schedule.at_or_before(self.first_due()));
-        // The previous leader may have failed after it committed an evaluation and before it sent the alerts.
-        let mut is_sent = false;
-        loop {
-            // A group with a query offset need not wait for the newest samples.
-            let wait_ms = context.wait_ms(self.tenant()) - self.group.query_offset_ms.unwrap_or(0);
-            let wait_ms = wait_ms.max(0);
-            let missed = self.schedule.missed(last, TimestampMs(context.now().0 - wait_ms));
-            if let Some((from, to)) = missed.gap {
-                let (tenant, group) = (self.tenant(), &self.group.name);
-                tracing::warn!(
-                    %tenant, group, %from, %to,
-                    "missed rule evaluations are too old to catch up; skipping them"
-                );
-            }
-            let times = missed.times.len();
-            context.metrics.record_catch_up(self.tenant(), times.saturating_sub(1));
-            let (mut prefetched, due) =
-                (PrefetchedResults::default(), Arc::<[TimestampMs]>::from(missed.times));
-            for (index, at) in due.iter().copied().enumerate() {
-                let _evaluating = self.evaluating.lock().await;
-                let evaluation =
-                    self.evaluate_in_turn(Arc::clone(&due), index, std::mem::take(&mut prefetched));
-                match AssertUnwindSafe(evaluation).catch_unwind().await {
-                    Ok(Ok(left)) => prefetched = left,
-                    Ok(Err(error)) => {
-                        tracing::debug!(
-                            group = self.group.name, %error,
-                            "cannot evaluate rule group; retrying"
-                        );
-                        tokio::time::sleep(RETRY_INTERVAL).await;
-                        break;
-                    }
-                    // One rule must not crash the node repeatedly.
-                    Err(_) => {
-                        let (tenant, group) = (self.tenant(), &self.group.name);
-                        tracing::error!(
-                            %tenant, group, slot = %at,
-                            "internal error: rule group evaluation panicked; skipping this evaluation"
-                        );
-                    }
-                }
-                last = at;
-            }
-            if times > 0 || !is_sent {
-                let this = Arc::clone(&self);
-                let sending = async move { this.send_due_alerts(last).await };
-                let has_alerts = self.state().rules.iter().any(|rule| !rule.alerts.is_empty());
-                let sent =
-                    if has_alerts { context.pool.run(self.tenant(), sending).await } else { sending.await };
-                is_sent = sent.is_ok();
-                if let Err(error) = sent
-                    && times > 0
-                {
-                    let (tenant, group) = (self.tenant(), &self.group.name);
-                    tracing::warn!(
-                        %tenant, group, %error,
-                        "cannot send alerts to the Alertmanager; retrying every second"
-                    );
-                }
-            }
-            let next = self.schedule.next_after(last).0 + wait_ms - context.now().0;
-            let next = Duration::from_millis(next.try_into().unwrap_or(0));
-            tokio::time::sleep(if is_sent { next } else { next.min(RETRY_INTERVAL) }).await;
-        }
-    }
-
-    /// Waits for an evaluation slot, and runs one of the due evaluations off the async threads. Returns the
-    /// prefetched results that are left.
-    async fn evaluate_in_turn(
-        self: &Arc<Self>,
-        times: Arc<[TimestampMs]>,
-        index: usize,
-        mut prefetched: PrefetchedResults,
-    ) -> Result<PrefetchedResults, AlertingError> {
-        let _alone = self.wait_for_other_suspects().await;
-        let _queued = self.share.queued.acquire().await;
-        let requester =
-            Requester { tenant: self.tenant().clone(), is_critical: false, running_max: usize::MAX };
-        let _slot = self.context.slots.acquire(requester).await.expect("the queue has no limit");
-        let this = Arc::clone(self);
-        let evaluation = async move {
-            let outcome = this.evaluate(&times, index, &mut prefetched).await;
-            this.memory.resize(this.state().bytes());
-            outcome.map(|()| prefetched)
-        };
-        self.context.pool.run(self.tenant(), evaluation).await
-    }
-
-    /// Runs one of the due evaluations, and commits its state changes.
+    /// Runs a regular evaluation, and commits its state changes. With `needs_complete`, it fails if query
+    /// results have become incomplete.
     async fn evaluate(
         &self,
-        times: &[TimestampMs],
-        index: usize,
+        at: TimestampMs,
         prefetched: &mut PrefetchedResults,
+        needs_complete: bool,
     ) -> Result<(), AlertingError> {
-        let at = times[index];
         let context = &self.context;
         let began = Instant::now();
         // Two leaders would write two values for one timestamp.
         self.store.confirm().await?;
+        if context.outages.recovery(self.tenant()).is_some_and(|recovery| recovery.is_waiting(context.now()))
+        {
+            return Err(AlertingError::Recovering);
+        }
         self.quarantine_if_due().await?;
-        let (quarantine, limits) = (self.quarantine_reason(), self.store.limits(self.tenant())?);
+        let (quarantine, limits) = (self.quarantine_reason(), self.limits()?);
         let attempt = quarantine.is_none().then(|| context.crashes.begin(self.crash_id()));
         if attempt.is_some() {
             failpoints::hit("rules: evaluating");
         }
-        self.share.memory.set_bytes_max(limits.rule_memory_max.min(context.pool.tenant_bytes_max()));
         let rejections = self.share.memory.rejections();
-        if index.is_multiple_of(catch_up::EVALUATIONS_MAX) && quarantine.is_none() {
-            let next = &times[index..times.len().min(index + catch_up::EVALUATIONS_MAX)];
-            *prefetched = PrefetchedResults::fetch(
-                &context.querier,
-                self.tenant(),
-                &self.group,
-                next,
-                limits.work_memory_max,
-            )
-            .await;
+        if quarantine.is_none() {
+            prefetched
+                .fetch(&context.querier, self.tenant(), &self.group.rules, limits.work_memory_max)
+                .await;
         }
         let before = self.state();
-        let mut evaluation =
-            GroupEvaluation::new(&self.group, &before, at, 0, context.server()).with_memory(&self.memory);
-        let timings = self.run_rules(&mut evaluation, prefetched, quarantine, limits.work()).await;
+        let mut evaluation = GroupEvaluation::new(&self.group.rules, &before, at, 0, context.server())
+            .with_memory(&self.memory);
+        let timings = self.run_rules(&mut evaluation, prefetched, quarantine, limits.work()).await?;
         if work::is_cancelled() {
             return Err(AlertingError::IncompleteResults);
         }
@@ -307,13 +242,18 @@ impl Evaluator {
         if self.share.memory.rejections() > rejections {
             self.record_blocked("rule_memory_max");
         }
-        let is_new = is_incomplete(&after) && !is_incomplete(&before);
-        if is_new && context.now().0 - at.0 < context.wait_ms(self.tenant()) + COMPLETE_WITHIN_MS {
+        if needs_complete && is_incomplete(&after) && !is_incomplete(&before) {
             return Err(AlertingError::IncompleteResults);
         }
         if before.last_evaluation.is_none() {
-            restore::from_series(&context.querier, self.tenant(), &self.group, &mut after, &mut changes)
-                .await;
+            restore::from_series(
+                &context.querier,
+                self.tenant(),
+                &self.group.rules,
+                &mut after,
+                &mut changes,
+            )
+            .await;
         }
         let stored = self.commit(at, &changes).await?;
         self.busy.add(began.elapsed());
@@ -326,9 +266,37 @@ impl Evaluator {
             RuleCounts { all: after.rules.len(), failed, incomplete },
             took,
         );
-        let mut progress = self.progress.lock();
-        (progress.state, progress.timings, progress.stored) = (Arc::new(after), timings, stored);
+        let withdrawn = self.withdrawn_alerts(&before, &after, &changes);
+        self.set_state(after);
+        let mut status = self.status.lock();
+        (status.timings, status.stored) = (timings, stored);
+        status.withdrawn.extend(withdrawn);
         Ok(())
+    }
+
+    /// The ends of the alerts that went from firing back to pending.
+    fn withdrawn_alerts(
+        &self,
+        before: &GroupState,
+        after: &GroupState,
+        changes: &GroupChanges,
+    ) -> Vec<OutgoingAlert> {
+        let firing = std::cell::LazyCell::new(|| firing_labels(&after.rules));
+        let withdrawn = changes.alerts.iter().filter(|change| {
+            change.before.is_some_and(AlertState::is_firing)
+                && change.after.as_ref().is_some_and(|alert| alert.state == AlertState::Pending)
+                && !firing.contains(&change.labels)
+        });
+        let end = |change: &AlertChange| {
+            let alert = before.rules[change.rule].alerts.get(&change.labels)?;
+            OutgoingAlert::of(
+                &self.group.rules.rules[change.rule],
+                alert,
+                changes.eval_time,
+                self.context.server(),
+            )
+        };
+        withdrawn.filter_map(end).collect()
     }
 
     /// Runs the queries and writes of an evaluation, and returns the time of each rule. In a `quarantine`,
@@ -339,11 +307,12 @@ impl Evaluator {
         prefetched: &mut PrefetchedResults,
         quarantine: Option<String>,
         limits: WorkLimits,
-    ) -> Vec<EvaluationTiming> {
+    ) -> Result<Vec<EvaluationTiming>, AlertingError> {
         let context = &self.context;
         // Each rule has a work budget of its own.
         let mut budget = (0, context.pool.budget(self.tenant(), limits));
-        let mut timings = vec![EvaluationTiming { at: context.now(), seconds: 0.0 }; self.group.rules.len()];
+        let mut timings =
+            vec![EvaluationTiming { at: context.now(), seconds: 0.0 }; self.group.rules.rules.len()];
         let mut unwritten = Vec::new();
         loop {
             let (rule, began) = (evaluation.rule(), Instant::now());
@@ -354,7 +323,7 @@ impl Evaluator {
                 EvaluationStep::Done => true,
             };
             if needs_output && !unwritten.is_empty() {
-                self.write(std::mem::take(&mut unwritten), evaluation).await;
+                self.write(std::mem::take(&mut unwritten), evaluation).await?;
             }
             match evaluation.next() {
                 EvaluationStep::Query { text, time } => {
@@ -387,27 +356,36 @@ impl Evaluator {
                 timing.seconds += began.elapsed().as_secs_f64();
             }
         }
-        timings
+        Ok(timings)
     }
 
     fn record_blocked(&self, setting: &'static str) {
         self.context.querier.state.record_blocked(setting, &format!("rules of tenant {}", self.tenant()));
     }
 
-    /// Writes the output of several rules in one request.
-    async fn write(&self, samples: Vec<(usize, Vec<VectorSample>)>, evaluation: &mut GroupEvaluation<'_>) {
-        let write =
-            async |samples: &[VectorSample]| self.context.appender.append(self.tenant(), samples).await;
+    /// Writes the output of several rules in one request. Fails if the evaluation must be repeated.
+    async fn write(
+        &self,
+        samples: Vec<(usize, Vec<VectorSample>)>,
+        evaluation: &mut GroupEvaluation<'_>,
+    ) -> Result<(), AlertingError> {
+        let rejection =
+            async |samples: &[VectorSample]| match self.context.appender.append(self.tenant(), samples).await
+            {
+                Err(error) if error.is_retryable() => Err(error),
+                outcome => Ok(outcome.err()),
+            };
         let all: Vec<VectorSample> = samples.iter().flat_map(|(_, samples)| samples).cloned().collect();
-        if write(&all).await.is_ok() {
-            return;
+        if rejection(&all).await?.is_none() {
+            return Ok(());
         }
         // Retry rule by rule, to find out whose samples were rejected.
         for (rule, samples) in samples {
-            if let Err(error) = write(&samples).await {
+            if let Some(error) = rejection(&samples).await? {
                 evaluation.fail_write(rule, error.to_string());
             }
         }
+        Ok(())
     }
 
     /// Commits state changes and their history events. Returns the time of the last committed evaluation.
@@ -416,16 +394,11 @@ impl Evaluator {
         at: TimestampMs,
         changes: &GroupChanges,
     ) -> Result<Option<TimestampMs>, AlertingError> {
-        let stored = self.progress.lock().stored;
+        let stored = self.status.lock().stored;
         let is_due = stored.is_none_or(|stored| at.0 - stored.0 >= CHECKPOINT_INTERVAL_MS);
         if changes.is_empty() && !is_due {
             return Ok(stored);
         }
-        let prefix = self.stored.name.prefix();
-        let entry = |(key, text): (String, Option<String>)| StoreEntry {
-            key: format!("{prefix}state/{key}").into(),
-            value: text.map(Into::into),
-        };
         let events = changes.alerts.iter().filter_map(|change| event(change, at));
         let events: Vec<StoreEntry> = events.map(|event| event_entry(self.tenant(), &event)).collect();
         let has_events = !events.is_empty();
@@ -433,7 +406,7 @@ impl Evaluator {
             failpoints::hit("rules: evaluated");
         }
         self.store
-            .commit(events.into_iter().chain(changes.entries().into_iter().map(entry)).collect())
+            .commit(events.into_iter().chain(self.stored.name.state_entries(changes.entries())).collect())
             .await?;
         if has_events {
             failpoints::hit("rules: committed");
@@ -441,36 +414,60 @@ impl Evaluator {
         Ok(Some(at))
     }
 
-    /// Sends the alerts that are due after an evaluation.
-    async fn send_due_alerts(&self, at: TimestampMs) -> Result<(), AlertingError> {
-        let (state, mut unhealthy) = {
-            let progress = self.progress.lock();
-            (Arc::clone(&progress.state), progress.unhealthy.clone())
+    /// Sends the alerts that are due at `at`. Rules that wait count as unhealthy only while the cluster
+    /// `is_down`, because the wait for a backlog ends by itself.
+    async fn send_due_alerts(
+        self: &Arc<Self>,
+        at: TimestampMs,
+        is_late: bool,
+        is_down: bool,
+    ) -> Result<(), AlertingError> {
+        let (context, state) = (&self.context, self.state());
+        let (mut alerts, unhealthy) = {
+            let status = self.status.lock();
+            let (mut alerts, mut unhealthy) = (status.withdrawn.clone(), status.unhealthy.clone());
+            let view = status
+                .provisional
+                .as_ref()
+                .filter(|_| is_down)
+                .map(|provisional| provisional.state.view(&state));
+            alerts.extend(unhealthy.alerts(
+                &self.stored.name,
+                &self.group.rules,
+                view.as_ref().unwrap_or(&state),
+                at,
+            ));
+            (alerts, unhealthy)
         };
-        let mut sent = (*state).clone();
-        let mut alerts = alerts_to_send(&self.group, &mut sent, at, &self.send_options());
-        alerts.extend(unhealthy.alerts(&self.stored.name, &self.group, &state, at));
-        if !alerts.is_empty() {
-            self.send(&alerts).await?;
+        if !alerts.is_empty() || has_alerts_to_send(&state, at, &self.send_options()) {
+            let this = Arc::clone(self);
+            let sending = async move {
+                let mut sent = (*state).clone();
+                alerts.extend(alerts_to_send(&this.group.rules, &mut sent, at, &this.send_options()));
+                this.context
+                    .notifier
+                    .send(&this.stored.name, &alerts, is_late)
+                    .await
+                    .map(|()| this.set_state(sent))
+            };
+            context.pool.run(self.tenant(), sending).await?;
         }
-        let mut progress = self.progress.lock();
-        (progress.state, progress.unhealthy) = (Arc::new(sent), unhealthy);
+        self.group.progress.lock().is_sent = true;
+        let mut status = self.status.lock();
+        (status.unhealthy, status.withdrawn) = (unhealthy, Vec::new());
         Ok(())
     }
 
-    pub(crate) fn send_options(&self) -> SendOptions<'_> {
-        let context = &self.context;
-        let is_built_in = context.notifier.is_built_in();
-        SendOptions {
-            resend_delay_ms: if is_built_in { BUILT_IN_RESEND_MS } else { EXTERNAL_RESEND_MS },
-            interval_ms: self.schedule.interval_ms,
-            server: context.server(),
-        }
+    fn send_options(&self) -> SendOptions<'_> {
+        self.context.notifier.options(self.group.schedule.interval_ms, self.context.server())
     }
+}
 
-    pub(crate) async fn send(&self, alerts: &[OutgoingAlert]) -> Result<(), AlertingError> {
-        self.context.notifier.send(self.tenant(), alerts).await
-    }
+/// The time after which a group without a committed evaluation is due. Its first leader may have failed before
+/// the first evaluation, so this is when the group was saved. An older group without state was restored from
+/// an archive, and starts now.
+fn first_due(saved: TimestampMs, now: TimestampMs) -> TimestampMs {
+    if (0..CATCH_UP_MS_MAX).contains(&(now.0 - saved.0)) { saved } else { now }
 }
 
 fn is_incomplete(state: &GroupState) -> bool {

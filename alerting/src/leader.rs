@@ -1,19 +1,19 @@
 //! Runs the rule groups and tenant stores of the shards whose Raft groups this node leads.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use saturn_cluster::store::{ShardStore, parts, put, read, remove};
-use saturn_cluster::tasks::{self, TaskGuard};
+use saturn_cluster::tasks::TaskGuard;
 use saturn_cluster::{Cluster, Leadership, StoreEntry};
 use saturn_model::work::{self, OverWork};
 use saturn_model::{ShardId, TenantId, TimestampMs};
-use saturn_ruler::rules::{GroupState, parse_group};
+use saturn_ruler::rules::{GroupState, RemovedRules, RuleGroup, parse_group};
 
-use super::cleanup;
+use super::cleanup::{self, Cleanup, REMOVED_PREFIX};
 use super::evaluator::Evaluator;
 use super::rpc::GroupReport;
 use super::stored::{GroupName, StoredGroup, state_key};
@@ -84,6 +84,23 @@ impl LedShards {
         tenants.into_iter().collect()
     }
 
+    /// The shards in which all stored groups of a tenant have been started.
+    pub(crate) fn shards_with_all_groups(&self, tenant: &TenantId) -> Vec<ShardId> {
+        let is_loaded = |leader: &&Arc<ShardLeader>| {
+            !leader.is_stopped.load(Ordering::Relaxed) && !leader.loading_tenants.lock().contains(tenant)
+        };
+        self.all().iter().filter(is_loaded).map(|leader| leader.shard()).collect()
+    }
+
+    /// The number of each tenant's groups that `is_counted`.
+    pub(crate) fn count_groups(&self, is_counted: fn(&Evaluator) -> bool) -> BTreeMap<TenantId, i64> {
+        let mut counts = BTreeMap::new();
+        for evaluator in self.all().into_iter().flat_map(|leader| leader.evaluators()) {
+            *counts.entry(evaluator.tenant().clone()).or_default() += i64::from(is_counted(&evaluator));
+        }
+        counts
+    }
+
     /// The largest evaluation lag of each tenant.
     pub(crate) fn lags_ms(&self, now: TimestampMs) -> BTreeMap<TenantId, i64> {
         let mut lags = BTreeMap::new();
@@ -125,6 +142,9 @@ pub(crate) struct ShardLeader {
     assigning: Mutex<BTreeMap<TenantId, Arc<tokio::sync::Mutex<()>>>>,
     /// The tasks that start the stored groups, one for each tenant.
     loading: Mutex<Vec<TaskGuard>>,
+    loading_tenants: Mutex<BTreeSet<TenantId>>,
+    /// The cleanups of removed rules, each with its tenant and its task.
+    cleanups: Mutex<Vec<(TenantId, Weak<Cleanup>, TaskGuard)>>,
     is_stopped: AtomicBool,
 }
 
@@ -145,6 +165,8 @@ impl ShardLeader {
             groups: Mutex::default(),
             assigning: Mutex::default(),
             loading: Mutex::default(),
+            loading_tenants: Mutex::default(),
+            cleanups: Mutex::default(),
             is_stopped: AtomicBool::new(false),
         });
         let tenants: BTreeSet<String> =
@@ -176,13 +198,18 @@ impl ShardLeader {
     /// Starts a tenant's stored groups. Parsing them can take long, which must not delay other tenants.
     fn start_in_background(self: &Arc<Self>, tenant: TenantId, groups: Vec<(StoredGroup, StateEntries)>) {
         let assigning = self.assigning(&tenant).try_lock_owned().expect("nobody else knows this leader yet");
-        let (this, pool) = (Arc::clone(self), self.evaluation.pool.clone());
+        let (this, pool, own) = (Arc::clone(self), self.evaluation.pool.clone(), tenant.clone());
+        self.loading_tenants.lock().insert(tenant.clone());
         let starting = async move {
             let _assigning = assigning;
             for (stored, state) in groups {
+                for (version, removed) in cleanup::from_entries(&state) {
+                    this.start_cleanup(&stored.name, version, removed);
+                }
                 this.start_group(stored, &state);
                 tokio::task::yield_now().await;
             }
+            this.loading_tenants.lock().remove(&own);
         };
         self.loading
             .lock()
@@ -197,6 +224,7 @@ impl ShardLeader {
     pub(crate) fn forget(&self, tenant: &TenantId) {
         self.tenant_stores.lock().remove(tenant).iter().for_each(|(tenant_store, _)| tenant_store.close());
         self.groups.lock().retain(|name, _| name.tenant != *tenant);
+        self.cleanups.lock().retain(|(own, ..)| own != tenant);
     }
 
     /// Stops all work. Evaluations in progress have no effect.
@@ -205,6 +233,7 @@ impl ShardLeader {
         self.loading.lock().clear();
         self.tenant_stores.lock().clear();
         self.groups.lock().clear();
+        self.cleanups.lock().clear();
     }
 
     /// Stops all work after the evaluations in progress have finished.
@@ -315,6 +344,25 @@ impl ShardLeader {
         }
     }
 
+    fn start_cleanup(&self, name: &GroupName, version: u64, removed: RemovedRules) {
+        let cleanup = Arc::new(Cleanup::new(
+            Arc::clone(&self.evaluation),
+            Arc::clone(&self.store),
+            name.clone(),
+            version,
+            removed,
+        ));
+        let mut cleanups = self.cleanups.lock();
+        cleanups.retain(|(_, cleanup, _)| cleanup.strong_count() > 0);
+        if !self.is_stopped.load(Ordering::Relaxed) && !self.store.is_deleting(&name.tenant) {
+            cleanups.push((
+                name.tenant.clone(),
+                Arc::downgrade(&cleanup),
+                TaskGuard::spawn("rule cleanup", cleanup.run()),
+            ));
+        }
+    }
+
     /// Accepts new versions of groups and ignores outdated ones. New rules inherit the state of the old ones.
     pub(crate) async fn assign(self: &Arc<Self>, groups: Vec<StoredGroup>) -> Result<(), AlertingError> {
         for stored in groups {
@@ -351,27 +399,26 @@ impl ShardLeader {
             }
             None => None,
         };
-        let prefix = stored.name.prefix();
-        let next = old.as_ref().zip(group.as_ref());
-        let next = next.map(|(old, group)| (*old.state()).clone().migrate(&old.group, group));
-        let mut entries: BTreeMap<Vec<u8>, StoreEntry> = BTreeMap::new();
-        for (key, _) in self.store.scan(&format!("{prefix}state/"))? {
-            entries.insert(key.clone().into(), remove(key));
-        }
-        let state: Vec<(String, Vec<u8>)> = next
+        let (name, version) = (&stored.name, stored.document.version);
+        let migrate = |old: &Arc<Evaluator>| old.migrate(group.as_ref().unwrap_or(&RuleGroup::default()));
+        let (next, removed) = old.as_ref().map(migrate).unwrap_or_default();
+        let state = if group.is_some() { next.entries() } else { Vec::new() };
+        let kept = name.state_key(REMOVED_PREFIX);
+        let obsolete =
+            self.store.scan(&name.state_key(""))?.into_iter().filter(|(key, _)| !key.starts_with(&kept));
+        let written = state
             .iter()
-            .flat_map(GroupState::entries)
-            .filter_map(|(key, text)| Some((key, text?.into_bytes())))
-            .collect();
-        for (key, value) in &state {
-            let key = format!("{prefix}state/{key}").into_bytes();
-            entries.insert(key.clone(), StoreEntry { key, value: Some(value.clone()) });
-        }
-        let text = put(format!("{prefix}text"), &stored);
+            .cloned()
+            .chain(removed.iter().flat_map(|removed| cleanup::entries(removed, version)));
+        let entries = obsolete.map(|(key, _)| remove(key)).chain(name.state_entries(written.collect()));
+        let entries: BTreeMap<Vec<u8>, StoreEntry> =
+            entries.map(|entry| (entry.key.clone(), entry)).collect();
+        let text = put(format!("{}text", name.prefix()), &stored);
         self.store.commit(entries.into_values().chain([text]).collect()).await?;
-        if let Some(old) = old {
-            tasks::spawn("rule cleanup", cleanup::clean_up(old, next));
-        }
+        // `old` is still in the index, so other groups find the rules at any moment.
+        removed.into_iter().for_each(|removed| self.start_cleanup(name, version, removed));
+        let state: StateEntries =
+            state.into_iter().filter_map(|(key, text)| Some((key, text?.into_bytes()))).collect();
         self.start_group(stored, &state);
         Ok(())
     }

@@ -7,6 +7,9 @@
 //!   shard that follows from the tenant's name. `sender.rs` delivers the notifications.
 //! - `evaluator.rs`: one rule group, in a shard that follows from the group's name, so that a tenant's groups
 //!   are spread over the nodes. `balancer.rs` moves groups away from busy nodes.
+//! - `cleanup.rs`: the rules that were removed from a group. `rule_index.rs` connects them to their successors.
+//!
+//! All of them ask `outages.rs` whether data may be missing only because the cluster was down.
 //!
 //! Any node serves the HTTP API (`api/`). It calls the leaders through `rpc.rs`, and `service.rs` handles the calls.
 
@@ -21,8 +24,10 @@ mod leader;
 mod metrics;
 mod networks;
 mod notifier;
+mod outages;
 mod querier;
 mod rpc;
+mod rule_index;
 mod sender;
 mod service;
 mod stored;
@@ -30,4 +35,6 @@ mod tenant_store;
 
 pub use config::AlertingConfig;
 pub use networks::AllowedNetworks;
+pub use outages::Outages;
+pub use outages::tracker::Outage;
 pub use service::{Alerting, DataPaths};

@@ -11,7 +11,6 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use saturn_model::TenantId;
 use saturn_ruler::alertmanager::notifier::DeliveryOutcome;
-use saturn_ruler::alertmanager::payloads::ResponseVerdict;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct TenantLabel {
@@ -36,6 +35,7 @@ pub(crate) struct AlertingMetrics {
     latency_seconds: Histogram,
     busy: Gauge<f64, AtomicU64>,
     quarantined: Family<TenantLabel, Gauge>,
+    recovering: Family<TenantLabel, Gauge>,
 }
 
 /// The number of rules in one evaluation of a group, by outcome.
@@ -62,6 +62,7 @@ impl AlertingMetrics {
             latency_seconds: Histogram::new(exponential_buckets(0.5, 2.0, 10)),
             busy: Gauge::default(),
             quarantined: Family::default(),
+            recovering: Family::default(),
         };
         let mut register = |name: &str, help: &str, counter: &Family<TenantLabel, Counter>| {
             registry.register(name, help, counter.clone());
@@ -92,6 +93,9 @@ impl AlertingMetrics {
         registry.register("saturn_rule_busy_ratio", help, metrics.busy.clone());
         let help = "Rule groups that are not evaluated, because they repeatedly crashed a node";
         registry.register("saturn_rule_groups_quarantined", help, metrics.quarantined.clone());
+        let help =
+            "Rule groups that wait for an outage to end, or for the samples that clients buffered during it";
+        registry.register("saturn_rule_groups_recovering", help, metrics.recovering.clone());
         metrics
     }
 
@@ -117,11 +121,17 @@ impl AlertingMetrics {
         }
     }
 
-    /// Sets the number of quarantined groups of each tenant with rules on this node.
-    pub(crate) fn set_quarantined(&self, counts: &BTreeMap<TenantId, i64>) {
-        self.quarantined.clear();
-        for (tenant, count) in counts {
-            self.quarantined.get_or_create(&tenant_label(tenant)).set(*count);
+    /// Sets the numbers of quarantined and recovering groups of each tenant with rules on this node.
+    pub(crate) fn set_group_counts(
+        &self,
+        quarantined: &BTreeMap<TenantId, i64>,
+        recovering: &BTreeMap<TenantId, i64>,
+    ) {
+        for (family, counts) in [(&self.quarantined, quarantined), (&self.recovering, recovering)] {
+            family.clear();
+            for (tenant, count) in counts {
+                family.get_or_create(&tenant_label(tenant)).set(*count);
+            }
         }
     }
 
@@ -129,19 +139,17 @@ impl AlertingMetrics {
         self.busy.set(share);
     }
 
-    pub(crate) fn record_catch_up(&self, tenant: &TenantId, evaluations: usize) {
-        if evaluations > 0 {
-            self.caught_up.get_or_create(&tenant_label(tenant)).inc_by(evaluations as u64);
-        }
+    pub(crate) fn record_catch_up(&self, tenant: &TenantId) {
+        self.caught_up.get_or_create(&tenant_label(tenant)).inc();
     }
 
     pub(crate) fn record_notification(
         &self,
         kind: &str,
-        verdict: &ResponseVerdict,
+        outcome: &DeliveryOutcome,
         latency_ms: impl FnOnce() -> Option<i64>,
     ) {
-        let outcome = match verdict.outcome {
+        let outcome = match outcome {
             DeliveryOutcome::Delivered { .. } => {
                 if let Some(latency_ms) = latency_ms() {
                     self.latency_seconds.observe(latency_ms as f64 / 1000.0);

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr, UdpSocket};
 use ipnet::IpNet;
 use reqwest::Url;
 use reqwest::dns::{Name, Resolve, Resolving};
+use saturn_ruler::alertmanager::payloads::SendError;
 
 /// Networks that are not on the public internet: this host, private ones, and those with a special meaning (RFC 6890).
 const PRIVATE: [&str; 24] = [
@@ -45,8 +46,8 @@ pub struct AllowedNetworks {
     private: Vec<IpNet>,
     /// The addresses on which this node listens. They are never allowed, because a node trusts its own host.
     own: Vec<SocketAddr>,
-    /// The ports of the connections for which this value resolves names. An HTTP client does not pass them.
-    ports: Vec<u16>,
+    /// The port of the connection for which this value resolves names. An HTTP client does not pass it.
+    port: Option<u16>,
 }
 
 /// The reason why a notification cannot be sent to an address.
@@ -72,17 +73,28 @@ pub(crate) enum AddressError {
     Own(SocketAddr),
 }
 
+impl AddressError {
+    fn is_lookup_failure(&self) -> bool {
+        matches!(self, Self::Lookup { .. } | Self::NoAddress(_))
+    }
+}
+
+impl From<AddressError> for SendError {
+    fn from(error: AddressError) -> Self {
+        if error.is_lookup_failure() { Self::retryable(error) } else { Self::permanent(error) }
+    }
+}
+
 impl AllowedNetworks {
     /// Allows public addresses and the `private` networks, except for the node's `own` listeners.
     pub fn new(private: Vec<IpNet>, own: Vec<SocketAddr>) -> Self {
-        Self { private, own, ports: Vec::new() }
+        Self { private, own, port: None }
     }
 
-    /// The resolver for a client that connects to these URLs, if one has a port on which this node listens.
-    pub(crate) fn for_own_ports(&self, urls: &[&str]) -> Option<Self> {
-        let ports = urls.iter().filter_map(|url| Url::parse(url).ok()?.port_or_known_default());
-        let ports: Vec<u16> = ports.filter(|port| self.own.iter().any(|own| own.port() == *port)).collect();
-        (!ports.is_empty()).then(|| Self { ports, ..self.clone() })
+    /// The resolver for a client that connects to this URL, if this node listens on its port.
+    pub(crate) fn for_own_ports(&self, url: &str) -> Option<Self> {
+        let port = Url::parse(url).ok()?.port_or_known_default();
+        self.own.iter().any(|own| Some(own.port()) == port).then(|| Self { port, ..self.clone() })
     }
 
     /// Rejects an address on which this node listens.
@@ -113,7 +125,7 @@ impl AllowedNetworks {
         let found: Vec<SocketAddr> =
             found.map_err(|reason| AddressError::Lookup { host: host.to_owned(), reason })?.collect();
         for address in &found {
-            self.ports.iter().chain([&port]).try_for_each(|port| self.check_own(address.ip(), *port))?;
+            self.check_own(address.ip(), self.port.unwrap_or(port))?;
         }
         let allowed: Vec<SocketAddr> =
             found.iter().copied().filter(|address| self.allows(address.ip())).collect();
@@ -124,6 +136,18 @@ impl AllowedNetworks {
             Some(_) => Ok(allowed),
             None => Err(AddressError::NoAddress(host.to_owned())),
         }
+    }
+
+    /// Returns the allowed addresses of a URL's host.
+    pub(crate) async fn resolve_url(&self, url: &Url) -> Result<Vec<SocketAddr>, AddressError> {
+        self.resolve(url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or_default())
+            .await
+    }
+
+    /// Rejects a URL whose host is known to be forbidden. A name that this node cannot resolve passes.
+    pub(crate) async fn check_resolved(&self, url: &Url) -> Result<(), AddressError> {
+        self.check(url.as_str())?;
+        self.resolve_url(url).await.err().filter(|error| !error.is_lookup_failure()).map_or(Ok(()), Err)
     }
 
     /// Rejects a URL with a private IP address. Host names are checked when they are resolved for a
@@ -197,9 +221,9 @@ mod tests {
         }
         assert!(
             networks.check("http://127.0.0.1:9091/").is_ok()
-                && networks.for_own_ports(&["http://localhost/"]).is_none()
+                && networks.for_own_ports("http://localhost/").is_none()
         );
-        let resolver = networks.for_own_ports(&["http://localhost:9090/"]).unwrap();
+        let resolver = networks.for_own_ports("http://localhost:9090/").unwrap();
         assert!(matches!(resolver.resolve("localhost", 0).await, Err(AddressError::Own(_))));
     }
 }

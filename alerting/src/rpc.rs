@@ -2,16 +2,18 @@
 //!
 //! Requests are JSON, and may arrive twice.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use saturn_cluster::{CallError, NodeState, Rejection, Reply};
 use saturn_ingest::{DelayHistogram, add_delays};
 use saturn_model::{ShardId, TenantId, TimestampMs};
-use saturn_ruler::rules::{EvaluationTiming, GroupState};
+use saturn_ruler::alertmanager::notifier::AlertSource;
+use saturn_ruler::rules::{EvaluationTiming, GroupState, RuleKey};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::rule_index::{FoundRule, RuleSearch, SearchResult};
 use crate::stored::{Event, GroupName, StoredGroup};
 
 /// Maximum number of events in a response.
@@ -25,8 +27,9 @@ pub(crate) enum AlertingRequest {
     TenantStore {
         tenant: TenantId,
         request: TenantRequest,
-        #[serde(default, skip_serializing_if = "RequestOrigin::is_client")]
-        origin: RequestOrigin,
+        /// The sender of the alerts that the request posts.
+        #[serde(default, skip_serializing_if = "AlertSource::is_unknown")]
+        source: AlertSource,
     },
     /// To the leader of the shard that evaluates these groups: their new versions.
     Assign(Vec<StoredGroup>),
@@ -40,22 +43,10 @@ pub(crate) enum AlertingRequest {
     Busy,
     /// To a follower of this shard's Raft group: asks it to become the leader.
     Lead(u16),
-}
-
-/// The sender of a request to a tenant store.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum RequestOrigin {
-    /// A client of the HTTP API.
-    #[default]
-    Client,
-    /// An evaluator of the tenant's rules.
-    Rules,
-}
-
-impl RequestOrigin {
-    fn is_client(&self) -> bool {
-        *self == Self::Client
-    }
+    /// To any node: returns its knowledge of the last outage.
+    Outage,
+    /// To any node: returns a [`SearchResult`] for the groups that it evaluates.
+    FindRules(RuleSearch),
 }
 
 /// Selects either the history events or the annotations of a tenant in a time range.
@@ -165,7 +156,7 @@ impl AlertingClient {
         tenant: &TenantId,
         request: TenantRequest,
     ) -> Result<Result<T, Rejection>, CallError> {
-        self.call_tenant_leader(tenant, request, RequestOrigin::Client).await.map(|Reply(outcome)| outcome)
+        self.call_tenant_leader(tenant, request, AlertSource::Unknown).await.map(|Reply(outcome)| outcome)
     }
 
     /// Sends a request of the Alertmanager API to a tenant's store.
@@ -174,26 +165,27 @@ impl AlertingClient {
         tenant: &TenantId,
         request: TenantRequest,
     ) -> Result<AlertmanagerReply, CallError> {
-        self.call_tenant_leader(tenant, request, RequestOrigin::Client).await
+        self.call_tenant_leader(tenant, request, AlertSource::Unknown).await
     }
 
-    /// Posts the alerts of rules to a tenant's store.
-    pub(crate) async fn post_rule_alerts(
+    /// Posts alerts to a tenant's store.
+    pub(crate) async fn post_alerts(
         &self,
         tenant: &TenantId,
         alerts: Value,
+        source: AlertSource,
     ) -> Result<AlertmanagerReply, CallError> {
-        self.call_tenant_leader(tenant, TenantRequest::Alerts(alerts), RequestOrigin::Rules).await
+        self.call_tenant_leader(tenant, TenantRequest::Alerts(alerts), source).await
     }
 
     async fn call_tenant_leader<T: DeserializeOwned>(
         &self,
         tenant: &TenantId,
         request: TenantRequest,
-        origin: RequestOrigin,
+        source: AlertSource,
     ) -> Result<T, CallError> {
         let serving = self.state.serving()?;
-        let request = AlertingRequest::TenantStore { tenant: tenant.clone(), request, origin };
+        let request = AlertingRequest::TenantStore { tenant: tenant.clone(), request, source };
         serving.cluster.call_leader_json(serving.tenant_shard(tenant), &request).await
     }
 
@@ -215,6 +207,25 @@ impl AlertingClient {
             }
         }
         Ok((responses, missing))
+    }
+
+    /// Searches the rules of a group's tenant on all nodes. Also returns whether all shards were searched.
+    pub(crate) async fn find_rules(
+        &self,
+        group: &GroupName,
+        keys: BTreeSet<RuleKey>,
+    ) -> (Vec<FoundRule>, bool) {
+        if keys.is_empty() {
+            return (Vec::new(), true);
+        }
+        let request = AlertingRequest::FindRules(RuleSearch { group: group.clone(), keys });
+        let (results, _) = self.call_all::<SearchResult>(&request).await.unwrap_or_default();
+        let shards: BTreeSet<&ShardId> = results.iter().flat_map(|result| &result.shards).collect();
+        let is_complete = self
+            .state
+            .serving()
+            .is_ok_and(|serving| shards.len() >= serving.shard_count(&group.tenant).into());
+        (results.into_iter().flat_map(|result| result.rules).collect(), is_complete)
     }
 
     /// Returns the ingestion delays of tenants, summed over the nodes that respond.

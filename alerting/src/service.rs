@@ -24,13 +24,16 @@ use crate::ack_link::AckLinks;
 use crate::balancer::Balancer;
 use crate::config::{AlertingConfig, RETRY_INTERVAL};
 use crate::error::AlertingError;
+use crate::evaluator::Evaluator;
 use crate::evaluator::context::EvaluationContext;
 use crate::evaluator::crash_log::CrashLog;
 use crate::leader::{LedShards, ShardLeader};
 use crate::metrics::AlertingMetrics;
 use crate::notifier::AlertNotifier;
+use crate::outages::Outages;
 use crate::querier::Querier;
 use crate::rpc::{AlertingClient, AlertingRequest, EVENTS_MAX, EventQuery};
+use crate::rule_index::SearchResult;
 use crate::sender::NotificationSender;
 use crate::stored::{self, Event, EventKind, GroupName};
 use crate::tenant_store::context::NotificationContext;
@@ -72,6 +75,8 @@ pub struct Alerting {
     pub(crate) notification: Arc<NotificationContext>,
     led_shards: Arc<LedShards>,
     pub(crate) limiter: Arc<Limiter>,
+    /// The tenants for which this node is sending a test notification.
+    pub(crate) running_tests: Mutex<BTreeSet<TenantId>>,
     balancer: Balancer,
     delays: Arc<IngestDelays>,
 }
@@ -91,16 +96,16 @@ impl Alerting {
         let NodeContext { state, clock, .. } = node;
         let fallback = TenantAlertmanagerConfig::parse(&config.fallback, TimestampMs(clock.now_ms()))?;
         let client = AlertingClient { state: state.clone() };
-        let sender = Arc::new(NotificationSender::new(config.networks)?);
+        let outages =
+            Arc::new(Outages::new(&config, client.clone(), Arc::clone(&clock), Arc::clone(&paths.delays)));
         let metrics = Arc::new(AlertingMetrics::new(registry));
         let evaluation = EvaluationContext {
             querier: Querier { state: state.clone(), frontend: paths.frontend, pool: paths.pool.clone() },
             appender: paths.appender,
-            notifier: AlertNotifier {
-                alertmanagers: config.alertmanagers,
-                sender: Arc::clone(&sender),
-                client: client.clone(),
-            },
+            notifier: AlertNotifier::new(config.alertmanagers, client.clone())?,
+            client: client.clone(),
+            outages: Arc::clone(&outages),
+            index: Arc::default(),
             clock: Arc::clone(&clock),
             metrics: Arc::clone(&metrics),
             external_labels: config.external_labels,
@@ -124,7 +129,8 @@ impl Alerting {
         let notification = NotificationContext {
             pool: paths.pool,
             client: client.clone(),
-            sender,
+            sender: NotificationSender::new(config.networks)?,
+            outages,
             links: AckLinks { state: state.clone(), external_url: config.external_url },
             clock,
             metrics: Arc::clone(&metrics),
@@ -139,12 +145,29 @@ impl Alerting {
             led_shards,
             delays: paths.delays,
             limiter: paths.limiter,
+            running_tests: Mutex::default(),
         })
     }
 
     /// Runs the rules and notifications of the shards that this node leads. Never returns.
     pub async fn run(self: Arc<Self>) {
-        tokio::join!(self.follow_leadership(), self.track_delays(), self.balancer.run());
+        let check_fallback = async {
+            for warning in self.notification.sender.warnings(&self.notification.fallback).await {
+                tracing::warn!(warning, "a setting in --alerting.config-file will not work");
+            }
+        };
+        tokio::join!(
+            self.follow_leadership(),
+            self.track_delays(),
+            self.balancer.run(),
+            self.evaluation.outages.run(),
+            check_fallback
+        );
+    }
+
+    /// The node's knowledge of the cluster's outages.
+    pub fn outages(&self) -> Arc<Outages> {
+        Arc::clone(&self.evaluation.outages)
     }
 
     /// The reasons why this node does not evaluate some rules, for `saturnctl doctor`.
@@ -198,11 +221,10 @@ impl Alerting {
             if measured.elapsed() > MEASURE_INTERVAL {
                 measured = Instant::now();
                 self.evaluation.metrics.set_lags(&self.led_shards.lags_ms(self.now()));
-                let mut quarantined = BTreeMap::new();
-                for (name, reason) in self.led_shards.quarantines() {
-                    *quarantined.entry(name.tenant).or_default() += i64::from(reason.is_some());
-                }
-                self.evaluation.metrics.set_quarantined(&quarantined);
+                let quarantined = self.led_shards.count_groups(|group| group.quarantine_reason().is_some());
+                self.evaluation
+                    .metrics
+                    .set_group_counts(&quarantined, &self.led_shards.count_groups(Evaluator::is_recovering));
                 self.led_shards.all().iter().for_each(|leader| leader.unload_empty_tenant_stores());
             }
             if cleaned.elapsed() > CLEANUP_INTERVAL {
@@ -232,12 +254,14 @@ impl Alerting {
     async fn track_delays(&self) {
         loop {
             let tenants = self.led_shards.tenants_with_rules();
-            if !tenants.is_empty() {
+            // The delays around an outage are not typical.
+            let is_due = !tenants.is_empty() && self.evaluation.outages.is_settled();
+            if is_due {
                 let delays = self.client.delays(&tenants).await;
                 let waits = delays.into_iter().map(|(tenant, counts)| (tenant, rule_wait_ms(&counts)));
                 *self.evaluation.waits_ms.lock() = waits.collect();
             }
-            tokio::time::sleep(if tenants.is_empty() { RETRY_INTERVAL } else { DELAYS_INTERVAL }).await;
+            tokio::time::sleep(if is_due { DELAYS_INTERVAL } else { RETRY_INTERVAL }).await;
         }
     }
 
@@ -295,8 +319,8 @@ impl Service for Alerting {
                 tokio::task::spawn_blocking(move || copy.json()).await.map_err(ServiceError::failed)??
             };
             Ok(match request {
-                AlertingRequest::TenantStore { tenant, request, origin } => {
-                    self.leader_for(&call)?.tenant_store(&tenant)?.handle(request, origin).await?
+                AlertingRequest::TenantStore { tenant, request, source } => {
+                    self.leader_for(&call)?.tenant_store(&tenant)?.handle(request, source).await?
                 }
                 AlertingRequest::Assign(groups) => {
                     let leader = self.leader_for(&call)?;
@@ -318,6 +342,17 @@ impl Service for Alerting {
                     .await?
                 }
                 AlertingRequest::Delays(tenants) => encode_json(&self.delays.histograms(&tenants)),
+                AlertingRequest::FindRules(search) => {
+                    self.read_for(search.group.tenant.clone(), move |this| {
+                        let shards = this.led_shards.shards_with_all_groups(&search.group.tenant);
+                        Ok(SearchResult {
+                            rules: this.evaluation.index.search(&search).map_err(ServiceError::failed)?,
+                            shards,
+                        })
+                    })
+                    .await?
+                }
+                AlertingRequest::Outage => encode_json(&self.evaluation.outages.report()),
                 AlertingRequest::Busy => encode_json(&self.balancer.busy()),
                 AlertingRequest::Lead(shard) => encode_json(&self.balancer.lead(ShardId(shard))?),
             })

@@ -8,6 +8,7 @@
 //! past/TENANT/alertmanager/VERSION           an earlier version of the configuration
 //! group/TENANT/NAMESPACE/GROUP/text          a copy of the group, in the shard where it is evaluated
 //! group/TENANT/NAMESPACE/GROUP/state/KEY     an entry of its evaluation state
+//! group/.../state/removed/VERSION/KEY        the text and state of the rules that a version removed
 //! event/TENANT/TIME/NUMBER                   a history event or annotation
 //! ```
 
@@ -17,6 +18,7 @@ use saturn_cluster::StoreEntry;
 use saturn_cluster::documents::Document;
 use saturn_cluster::store::{key, put};
 use saturn_model::{Fingerprint, ShardId, TenantId, TimestampMs};
+use saturn_ruler::rules::GroupStateEntry;
 use serde::{Deserialize, Serialize};
 
 /// How long a deletion is remembered, so that a late message cannot undo it.
@@ -93,8 +95,34 @@ impl StoredGroup {
 impl GroupName {
     /// The shard in which the group is evaluated.
     pub(crate) fn shard(&self, shards: u16) -> ShardId {
+        self.fingerprint().shard(shards)
+    }
+
+    /// A short id, under which the group is a source of alerts.
+    pub(crate) fn id(&self) -> String {
+        format!("{:016x}", self.fingerprint().0 as u64)
+    }
+
+    fn fingerprint(&self) -> Fingerprint {
         // These strings are not valid series, so no series has this fingerprint.
-        Fingerprint::of(&self.tenant, &format!("{}\0{}", self.namespace, self.group)).shard(shards)
+        Fingerprint::of(&self.tenant, &format!("{}\0{}", self.namespace, self.group))
+    }
+
+    /// The full key of an entry of the group's state.
+    pub(crate) fn state_key(&self, key: &str) -> String {
+        format!("{}state/{key}", self.prefix())
+    }
+
+    /// Converts changes of the group's state to entries of the store.
+    pub(crate) fn state_entries(&self, entries: Vec<GroupStateEntry>) -> Vec<StoreEntry> {
+        let prefix = self.state_key("");
+        let entries = entries.into_iter();
+        entries
+            .map(|(key, text)| StoreEntry {
+                key: format!("{prefix}{key}").into(),
+                value: text.map(Into::into),
+            })
+            .collect()
     }
 
     /// The prefix of all keys of the group.

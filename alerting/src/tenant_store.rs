@@ -21,20 +21,21 @@ use saturn_cluster::documents::{Document, Documents, RequestError, encode_reply}
 use saturn_cluster::store::{ShardStore, StoreError, key, parts, put, read, remove};
 use saturn_model::work::{self, OverWork, WorkBudget, WorkLimits};
 use saturn_model::{Limits, TenantId, TimestampMs};
-use saturn_ruler::alertmanager::notifier::{Notifier, NotifierSettings};
-use saturn_ruler::alertmanager::state::{NotifierKey, NotifierRecord, NotifierState, StateChange};
+use saturn_ruler::alertmanager::notifier::{AlertSource, Notifier, NotifierSettings};
+use saturn_ruler::alertmanager::state::{
+    NotificationTarget, NotifierKey, NotifierRecord, NotifierState, StateChange,
+};
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 use serde::Serialize;
 use tokio::sync::{Mutex, Notify, Semaphore};
 
 use super::rpc::TenantRequest;
 use super::stored::{Event, EventKind, StoredGroup, event_entry};
-use crate::rpc::RequestOrigin;
 use crate::stored::CONFIGURATION_PATH;
 use crate::tenant_store::context::NotificationContext;
 
 /// Maximum number of a tenant's notifications that are sent concurrently.
-const SENDING_MAX: usize = 256;
+const SENDING_MAX: usize = 512;
 
 /// The rules and the Alertmanager of one tenant.
 pub(crate) struct TenantStore {
@@ -60,6 +61,10 @@ struct TenantState {
     notifier: Notifier,
     /// The groups whose current version their evaluators may not have yet.
     unassigned: BTreeSet<(String, String)>,
+    /// The end of the last outage for which the alerts have been extended.
+    extended_for: Option<TimestampMs>,
+    /// One permit for each notification that may be in flight to a target.
+    sending_to: BTreeMap<NotificationTarget, Arc<Semaphore>>,
 }
 
 impl TenantState {
@@ -95,7 +100,15 @@ impl TenantStore {
         let notifier =
             Notifier::new(config, NotifierSettings::default(), NotifierState::from_records(records));
         let unassigned = rules.keys().cloned().collect();
-        let state = TenantState { rules, configuration, active_config: active, notifier, unassigned };
+        let state = TenantState {
+            rules,
+            configuration,
+            active_config: active,
+            notifier,
+            unassigned,
+            extended_for: None,
+            sending_to: BTreeMap::new(),
+        };
         Ok(Self {
             context,
             store,
@@ -129,19 +142,19 @@ impl TenantStore {
     pub(crate) async fn handle(
         self: Arc<Self>,
         request: TenantRequest,
-        origin: RequestOrigin,
+        source: AlertSource,
     ) -> Result<Bytes, StoreError> {
         let (this, limits) = (Arc::clone(&self), self.store.limits(&self.tenant)?);
-        let limits = if origin == RequestOrigin::Rules { for_rules(&limits) } else { limits };
+        let limits = if matches!(source, AlertSource::Rules { .. }) { for_rules(&limits) } else { limits };
         let handling = async move {
-            let mut outcome = this.execute_within(&request, &limits).await;
+            let mut outcome = this.execute_within(&request, &source, &limits).await;
             let is_over_limit =
                 matches!(&outcome, Err(RequestError::Rejected(rejection)) if rejection.status < 500);
             if is_over_limit
                 && matches!(request, TenantRequest::SetSilence { .. })
                 && this.drop_expired_silences().await?
             {
-                outcome = this.execute_within(&request, &limits).await;
+                outcome = this.execute_within(&request, &source, &limits).await;
             }
             // A rejection has the same encoding in both kinds of response.
             outcome.or_else(|error| encode_reply::<()>(Err(error)))
@@ -150,13 +163,18 @@ impl TenantStore {
     }
 
     /// Executes a request with a new work budget.
-    async fn execute_within(&self, request: &TenantRequest, limits: &Limits) -> Result<Bytes, RequestError> {
+    async fn execute_within(
+        &self,
+        request: &TenantRequest,
+        source: &AlertSource,
+        limits: &Limits,
+    ) -> Result<Bytes, RequestError> {
         let mut budget = self.context.pool.budget(&self.tenant, limits.work());
         if budget.enter(|| alertmanager::charge_listing(request)) {
             self.check_budget(&budget)?;
             budget = self.context.pool.budget(&self.tenant, for_stored_state(limits.work()));
         }
-        let outcome = Arc::clone(&budget).scope(self.execute(request, limits)).await;
+        let outcome = Arc::clone(&budget).scope(self.execute(request, source, limits)).await;
         self.check_budget(&budget)?;
         outcome
     }
@@ -169,7 +187,12 @@ impl TenantStore {
         Err(error)
     }
 
-    async fn execute(&self, request: &TenantRequest, limits: &Limits) -> Result<Bytes, RequestError> {
+    async fn execute(
+        &self,
+        request: &TenantRequest,
+        source: &AlertSource,
+        limits: &Limits,
+    ) -> Result<Bytes, RequestError> {
         let state = &mut *self.state.lock().await;
         let now = self.context.now();
         match request {
@@ -203,7 +226,7 @@ impl TenantStore {
             TenantRequest::Alertmanager { path, parameters } => Ok(alertmanager::encode_api_response(
                 self.read_alertmanager(&state.notifier, path, parameters, now),
             )),
-            TenantRequest::Alerts(body) => self.post_alerts(state, body, limits).await,
+            TenantRequest::Alerts(body) => self.post_alerts(state, source, body, limits).await,
             TenantRequest::SetSilence { body, new_id } => self.set_silence(state, body, new_id, limits).await,
             TenantRequest::EndSilence { id, by } => self.end_silence(state, id, by).await,
             TenantRequest::Group(id) => {
@@ -308,7 +331,7 @@ impl TenantStore {
 }
 
 /// Parses the tenant's configuration, or returns the fallback if there is none.
-fn active_config(
+pub(crate) fn active_config(
     context: &NotificationContext,
     tenant: &TenantId,
     document: Option<&Document>,

@@ -9,6 +9,9 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get};
 use saturn_api::{ApiError, Caller, Params, Tenant, parse_json};
 use saturn_cluster::documents::Document;
+use saturn_model::work;
+use saturn_ruler::alertmanager::notifier::AlertSource;
+use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 use serde::Deserialize;
 use serde_json::Value;
 use uuid::Uuid;
@@ -61,7 +64,7 @@ pub(crate) async fn post_alerts(
 ) -> Result<Response, ApiError> {
     match json(&body) {
         Ok(alerts) => {
-            Ok(respond(alerting.client.call_alertmanager(&tenant.id, TenantRequest::Alerts(alerts)).await?))
+            Ok(respond(alerting.client.post_alerts(&tenant.id, alerts, AlertSource::Client).await?))
         }
         Err(reply) => Ok(respond(reply)),
     }
@@ -117,15 +120,26 @@ async fn show(
     Ok(text.map_or_else(missing, yaml))
 }
 
+/// Stores the configuration. The body of the response has one line for each warning.
 async fn set(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     caller: Caller,
     text: String,
 ) -> Result<Response, ApiError> {
-    let request = TenantRequest::SetConfiguration { text: Some(text), by: caller.name };
-    let outcome = alerting.client.call_tenant_store(&tenant.id, request).await?;
-    Ok(outcome.map_or_else(error_response, |()| StatusCode::CREATED.into_response()))
+    let request = TenantRequest::SetConfiguration { text: Some(text.clone()), by: caller.name };
+    if let Err(rejection) = alerting.client.call_tenant_store::<()>(&tenant.id, request).await? {
+        return Ok(error_response(rejection));
+    }
+    // The leader has parsed the text within the tenant's limits.
+    let warnings = match work::unmetered(|| TenantAlertmanagerConfig::parse_stored(&text)) {
+        Ok(loaded) => alerting.notification.sender.warnings(&loaded).await,
+        Err(_) => Vec::new(),
+    };
+    if warnings.is_empty() {
+        return Ok(StatusCode::CREATED.into_response());
+    }
+    Ok(plain(StatusCode::CREATED, &format!("warning: {}", warnings.join("\nwarning: "))))
 }
 
 async fn remove(

@@ -15,27 +15,37 @@ pub(crate) const EVALUATIONS_MAX: usize = 60;
 
 /// Query results for upcoming evaluations, by query and time.
 #[derive(Default)]
-pub(crate) struct PrefetchedResults(HashMap<String, BTreeMap<TimestampMs, Vec<VectorSample>>>);
+pub(crate) struct PrefetchedResults {
+    /// The evaluation times whose results have not been fetched yet.
+    times: Vec<TimestampMs>,
+    results: HashMap<String, BTreeMap<TimestampMs, Vec<VectorSample>>>,
+}
 
 impl PrefetchedResults {
-    /// Runs the queries of a group for consecutive evaluation times. Queries with an incomplete result, or
+    /// Prepares for consecutive evaluation times.
+    pub(crate) fn new(times: &[TimestampMs]) -> Self {
+        Self { times: times.to_vec(), results: HashMap::new() }
+    }
+
+    /// Runs the queries of a group for all times, unless that is done. Queries with an incomplete result, or
     /// that cannot be run as range queries, run at each evaluation as usual, and so do all from the
     /// first whose result exceeds `bytes_max` in total.
     pub(crate) async fn fetch(
+        &mut self,
         querier: &Querier,
         tenant: &TenantId,
         group: &RuleGroup,
-        times: &[TimestampMs],
         bytes_max: usize,
-    ) -> Self {
-        let [first, second, ..] = times else { return Self::default() };
+    ) {
+        let times = std::mem::take(&mut self.times);
+        let [first, second, ..] = times[..] else { return };
         let offset_ms = group.query_offset_ms.unwrap_or(0);
         let time = QueryTime::Range {
             start: TimestampMs(first.0 - offset_ms),
             end: TimestampMs(times[times.len() - 1].0 - offset_ms),
             step_ms: second.0 - first.0,
         };
-        let (mut results, mut bytes) = (HashMap::new(), 0);
+        let mut bytes = 0;
         for text in group.prefetchable_queries() {
             if let RuleQueryResult::Complete(Value::Matrix(series)) =
                 querier.query(tenant, RuleQuery::new(text, time)).await
@@ -49,15 +59,14 @@ impl PrefetchedResults {
                 let none = times.iter().map(|at| (TimestampMs(at.0 - offset_ms), Vec::new()));
                 let mut all: BTreeMap<_, _> = none.collect();
                 all.append(&mut found);
-                results.insert(text.to_owned(), all);
+                self.results.insert(text.to_owned(), all);
             }
         }
-        Self(results)
     }
 
     /// Removes and returns the result of a query at one time, if it was prefetched.
     pub(crate) fn take(&mut self, text: &str, time: TimestampMs) -> Option<RuleQueryResult> {
-        let samples = self.0.get_mut(text)?.remove(&time)?;
+        let samples = self.results.get_mut(text)?.remove(&time)?;
         Some(RuleQueryResult::Complete(Value::Vector(samples)))
     }
 }

@@ -14,10 +14,16 @@ use tokio::sync::Semaphore;
 use super::crash_log::CrashLog;
 use crate::metrics::AlertingMetrics;
 use crate::notifier::AlertNotifier;
+use crate::outages::Outages;
 use crate::querier::Querier;
+use crate::rpc::AlertingClient;
+use crate::rule_index::RuleIndex;
 
 /// Everything that an evaluator needs besides its shard store.
 pub(crate) struct EvaluationContext {
+    pub(crate) client: AlertingClient,
+    pub(crate) outages: Arc<Outages>,
+    pub(crate) index: Arc<RuleIndex>,
     pub(crate) querier: Querier,
     pub(crate) appender: Appender,
     pub(crate) notifier: AlertNotifier,
@@ -39,7 +45,7 @@ pub(crate) struct EvaluationContext {
     pub(crate) waits_ms: Mutex<HashMap<TenantId, i64>>,
 }
 
-/// What the groups of one tenant share on this node.
+/// The resources that the groups of one tenant share on this node.
 pub(crate) struct TenantShare {
     /// Limits the groups that wait for a slot or hold one, so that the queue stays short.
     pub(crate) queued: Semaphore,

@@ -54,9 +54,7 @@ impl Evaluator {
             return Ok(());
         }
         let until = self.context.now().0 + QUARANTINE_MS;
-        self.store
-            .commit(vec![put(format!("{}state/{QUARANTINE_KEY}", self.stored.name.prefix()), &until)])
-            .await?;
+        self.store.commit(vec![put(self.stored.name.state_key(QUARANTINE_KEY), &until)]).await?;
         self.quarantined_until_ms.store(until, Ordering::Relaxed);
         self.context.crashes.set(self.crash_id(), CRASHES_MAX - 1);
         let name = &self.stored.name;

@@ -12,7 +12,7 @@ use saturn_ruler::alertmanager::api::{self, ServerInfo, WriteResponse};
 use saturn_ruler::alertmanager::check::timeline;
 use saturn_ruler::alertmanager::config::AlertmanagerConfig;
 use saturn_ruler::alertmanager::matchers::LabelSet;
-use saturn_ruler::alertmanager::notifier::{Notifier, NotifierSettings};
+use saturn_ruler::alertmanager::notifier::{AlertSource, Notifier, NotifierSettings};
 use saturn_ruler::alertmanager::routing::RouteTree;
 use saturn_ruler::alertmanager::state::{
     Acknowledgement, AcknowledgementSubject, NotifierKey, NotifierRecord, NotifierState, StateChange,
@@ -98,16 +98,18 @@ impl TenantStore {
     pub(super) async fn post_alerts(
         &self,
         state: &mut TenantState,
+        source: &AlertSource,
         body: &Value,
         limits: &Limits,
     ) -> Result<Bytes, RequestError> {
+        self.extend_alerts_after_outage(state).await?;
         let now = self.context.now();
-        let WriteResponse { response, changes } = api::post_alerts(&state.notifier, body, now);
+        let WriteResponse { response, changes } = api::post_alerts(&state.notifier, source, body, now);
         let entries = self.entries(&changes, &[])?;
         if let Err(over_quota) = self.store.check_quota(&self.tenant, limits, &entries)? {
             drop((changes, entries));
             let budget = self.context.pool.budget(&self.tenant, limits.work());
-            let known = budget.enter(|| api::post_known_alerts(&state.notifier, body, now));
+            let known = budget.enter(|| api::post_known_alerts(&state.notifier, source, body, now));
             // A renewal can make an alert a little larger.
             let limits = Limits {
                 alerts_bytes_max: limits.alerts_bytes_max.saturating_add(limits.alerts_bytes_max / 8),

@@ -9,6 +9,7 @@ use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 
 use crate::ack_link::AckLinks;
 use crate::metrics::AlertingMetrics;
+use crate::outages::Outages;
 use crate::rpc::AlertingClient;
 use crate::sender::NotificationSender;
 
@@ -16,7 +17,8 @@ use crate::sender::NotificationSender;
 pub(crate) struct NotificationContext {
     pub(crate) client: AlertingClient,
     pub(crate) pool: WorkPool,
-    pub(crate) sender: Arc<NotificationSender>,
+    pub(crate) sender: NotificationSender,
+    pub(crate) outages: Arc<Outages>,
     pub(crate) links: AckLinks,
     pub(crate) clock: Arc<Clock>,
     pub(crate) metrics: Arc<AlertingMetrics>,

@@ -11,15 +11,20 @@ use saturn_cluster::{failpoints, tasks};
 use saturn_model::TimestampMs;
 use saturn_model::work::WorkLimits;
 use saturn_ruler::alertmanager::notifier::DeliveryOutcome;
-use saturn_ruler::alertmanager::payloads::{RenderContext, ResponseVerdict};
+use saturn_ruler::alertmanager::payloads::RenderContext;
 use saturn_ruler::alertmanager::state::{Delivery, NotificationReason};
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
+use tokio::sync::Semaphore;
 
-use super::{TenantStore, for_stored_state};
+use super::{SENDING_MAX, TenantState, TenantStore, for_stored_state};
 use crate::config::RETRY_INTERVAL;
 use crate::networks::PRIVATE_ADDRESS_ERROR;
+use crate::sender::SendReport;
 use crate::stored::{Event, EventKind};
 use crate::tenant_store::context::NotificationContext;
+
+/// A stalled receiver holds its requests for minutes, and must leave room for the others.
+const SENDING_PER_TARGET_MAX: usize = SENDING_MAX / 4;
 
 impl TenantStore {
     /// Sends notifications when they are due. Returns when this node no longer leads the shard.
@@ -55,8 +60,20 @@ impl TenantStore {
         }
     }
 
+    /// Keeps alerts from expiring because their senders could not renew them.
+    pub(super) async fn extend_alerts_after_outage(&self, state: &mut TenantState) -> Result<(), StoreError> {
+        let outage = self.context.outages.recent(&self.tenant, self.store.shard());
+        // The end of an outage that is still going on moves with the clock.
+        let is_new = |end: TimestampMs| state.extended_for.is_none_or(|known| end.0 - known.0 >= 1000);
+        let Some(outage) = outage.filter(|outage| is_new(outage.end)) else { return Ok(()) };
+        state.extended_for = Some(outage.end);
+        let changes = state.notifier.extend_alerts(outage.start..outage.end, outage.deadline);
+        self.change(state, changes, Vec::new()).await
+    }
+
     async fn flush(self: &Arc<Self>) -> Result<(), StoreError> {
         let mut state = self.state.lock().await;
+        self.extend_alerts_after_outage(&mut state).await?;
         let now = self.context.now();
         let limits = self.store.limits(&self.tenant)?;
         // Each notification holds a copy of its alerts, so new ones wait while too many are undelivered.
@@ -67,12 +84,16 @@ impl TenantStore {
             let changes = budget.enter(|| state.notifier.tick(now));
             self.change(&mut state, changes, Vec::new()).await?;
         }
+        state.sending_to.retain(|_, permits| Arc::strong_count(permits) > 1);
         for delivery in state.notifier.take_deliveries(now) {
             failpoints::hit("notification: committed");
             let (tenant_store, active) = (Arc::clone(self), Arc::clone(&state.active_config));
             let work = for_stored_state(limits.work());
+            let permits = state.sending_to.entry(delivery.target.clone());
+            let permits =
+                Arc::clone(permits.or_insert_with(|| Arc::new(Semaphore::new(SENDING_PER_TARGET_MAX))));
             tasks::spawn("notification", async move {
-                let _permit = tenant_store.sending.acquire().await;
+                let _permits = (permits.acquire().await, tenant_store.sending.acquire().await);
                 let this = Arc::clone(&tenant_store);
                 let delivering = async move { this.deliver(&active, &delivery, work).await };
                 tenant_store.context.pool.run(&tenant_store.tenant, delivering).await;
@@ -104,37 +125,28 @@ impl TenantStore {
             now: self.context.now(),
         };
         let target = &delivery.target;
-        let receiver = active.config.receiver(&target.receiver);
-        let integration = receiver.and_then(|receiver| {
-            let is_selected = |one: &&_| {
-                let one: &saturn_ruler::alertmanager::config::Integration = one;
-                one.channel.kind() == target.kind && one.index == target.index
-            };
-            receiver.integrations.iter().find(is_selected)
-        });
-        let mut verdict = match integration {
+        let mut report = match active.config.integration(target) {
             Some(integration) => {
                 let sending =
                     AssertUnwindSafe(Arc::clone(&budget).scope(sender.send(integration, delivery, context)));
-                sending.catch_unwind().await.unwrap_or_else(|_| ResponseVerdict {
-                    outcome: DeliveryOutcome::Failed,
-                    error: Some("internal error: see the node's log".into()),
-                })
+                sending
+                    .catch_unwind()
+                    .await
+                    .unwrap_or_else(|_| SendReport::failed("internal error: see the node's log"))
             }
-            None => ResponseVerdict {
-                outcome: DeliveryOutcome::Failed,
-                error: Some("the receiver was removed".into()),
-            },
+            None => SendReport::failed("the receiver was removed"),
         };
-        if budget.exceeded().is_some_and(|error| error.setting().is_none()) {
-            verdict.outcome = DeliveryOutcome::Retry { after_ms: None };
+        if report.outcome == DeliveryOutcome::Failed
+            && budget.exceeded().is_some_and(|error| error.setting().is_none())
+        {
+            report.outcome = DeliveryOutcome::Retry { after_ms: None, sent: 0 };
         }
         drop(budget);
         failpoints::hit("notification: sent");
         let now = self.context.now();
-        metrics.record_notification(&target.kind, &verdict, || latency_ms(delivery, now));
-        if let Some(error) = &verdict.error {
-            let (tenant, receiver) = (&self.tenant, &target.receiver);
+        metrics.record_notification(&target.kind, &report.outcome, || latency_ms(delivery, now));
+        if !report.is_delivered() {
+            let (tenant, receiver, error) = (&self.tenant, &target.receiver, &report.detail);
             tracing::warn!(%tenant, receiver, kind = target.kind, error, "notification delivery failed");
             if error.contains(PRIVATE_ADDRESS_ERROR) {
                 let subject = format!("notifications of tenant {tenant} to the receiver {receiver:?}");
@@ -142,9 +154,9 @@ impl TenantStore {
             }
         }
         let mut state = self.state.lock().await;
-        let changes = state.notifier.record_outcome(now, &delivery.id, &verdict.outcome);
+        let changes = state.notifier.record_outcome(now, &delivery.id, &report.outcome);
         if let Err(error) =
-            self.change(&mut state, changes, vec![delivery_event(delivery, &verdict, now)]).await
+            self.change(&mut state, changes, vec![delivery_event(delivery, &report, now)]).await
         {
             tracing::info!(
                 tenant = %self.tenant, %error,
@@ -157,9 +169,8 @@ impl TenantStore {
 }
 
 /// The history event for a notification attempt.
-fn delivery_event(delivery: &Delivery, verdict: &ResponseVerdict, now: TimestampMs) -> Event {
-    let is_delivered = matches!(verdict.outcome, DeliveryOutcome::Delivered { .. });
-    let kind = if is_delivered { EventKind::Notified } else { EventKind::NotificationFailed };
+fn delivery_event(delivery: &Delivery, attempt: &SendReport, now: TimestampMs) -> Event {
+    let kind = if attempt.is_delivered() { EventKind::Notified } else { EventKind::NotificationFailed };
     let alerts = || delivery.notifications.iter().flat_map(|report| &report.alerts);
     let resolved = alerts().filter(|alert| alert.resolved_at.is_some()).count();
     let reason = delivery.notifications.first().map_or("", |report| report.reason.as_str());
@@ -169,8 +180,8 @@ fn delivery_event(delivery: &Delivery, verdict: &ResponseVerdict, now: Timestamp
         delivery.target.kind,
         alerts().count() - resolved,
     );
-    if let Some(error) = &verdict.error {
-        detail += &format!(": {error}");
+    if !attempt.is_delivered() {
+        detail += &format!(": {}", attempt.detail);
     }
     let mut labels = alerts().next().map(|alert| alert.labels.clone()).unwrap_or_default();
     for alert in alerts() {

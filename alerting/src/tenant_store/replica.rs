@@ -6,9 +6,10 @@ use saturn_api::ApiError;
 use saturn_cluster::store::{ShardStore, StoreError};
 use saturn_cluster::{CallError, Reply};
 use saturn_model::{TenantId, work};
+use saturn_ruler::alertmanager::notifier::AlertSource;
 use serde::de::DeserializeOwned;
 
-use crate::rpc::{RequestOrigin, TenantRequest};
+use crate::rpc::TenantRequest;
 use crate::tenant_store::TenantStore;
 use crate::tenant_store::context::NotificationContext;
 
@@ -37,8 +38,7 @@ pub(crate) async fn read_tenant_store<T: DeserializeOwned>(
     let tenant_store =
         work::unmetered(|| TenantStore::open(Arc::clone(context), Arc::new(store), tenant.clone()))
             .map_err(unavailable)?;
-    let response =
-        Arc::new(tenant_store).handle(request, RequestOrigin::Client).await.map_err(unavailable)?;
+    let response = Arc::new(tenant_store).handle(request, AlertSource::Client).await.map_err(unavailable)?;
     let Reply(outcome) = serde_json::from_slice(&response).map_err(CallError::from)?;
     Ok(outcome?)
 }

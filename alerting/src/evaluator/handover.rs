@@ -1,0 +1,59 @@
+//! Gives the new rules of a group the state of the rules that they replace, wherever those were evaluated.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use saturn_ruler::rules::{GroupState, RemovedRules, RuleGroup};
+
+use super::Evaluator;
+use crate::error::AlertingError;
+
+/// How long a group waits for shards without a leader, which may hold a predecessor.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(15);
+const SEARCH_PAUSE: Duration = Duration::from_millis(500);
+
+impl Evaluator {
+    /// Returns the state for the next version of the group, and the rules which that version lacks.
+    pub(crate) fn migrate(&self, next: &RuleGroup) -> (GroupState, Option<RemovedRules>) {
+        let state = self.state();
+        // The missed evaluations are still due, even if the group has had none yet.
+        let due = GroupState { last_evaluation: Some(self.cursor()), ..(*state).clone() };
+        let (mut next, removed) = due.migrate(&self.group.rules, next);
+        if state.last_evaluation.is_none() && self.context.outages.is_settled() {
+            // The first evaluation restores alerts from their series.
+            next.last_evaluation = None;
+        }
+        (next, removed)
+    }
+
+    pub(super) async fn inherit_state(&self) -> Result<(), AlertingError> {
+        let (group, before, began) = (&self.group.rules, self.state(), Instant::now());
+        let new = group.rules.iter().zip(&before.rules).filter(|(_, state)| state.is_new());
+        let keys: BTreeSet<_> = new.flat_map(|(rule, _)| group.related_keys(rule)).collect();
+        let found = loop {
+            let (found, is_complete) = self.context.client.find_rules(&self.stored.name, keys.clone()).await;
+            if is_complete || began.elapsed() > SEARCH_TIME_MAX {
+                break found.into_iter().map(|rule| rule.snapshot).collect::<Vec<_>>();
+            }
+            tokio::time::sleep(SEARCH_PAUSE).await;
+        };
+        let _evaluating = self.evaluating.lock().await;
+        let (mut state, budget) =
+            ((*before).clone(), self.context.pool.budget(self.tenant(), self.limits()?.work()));
+        let has_moved =
+            budget.enter(|| state.inherit(group, self.cursor(), self.group.schedule.interval_ms, &found));
+        let growth = state.bytes().saturating_sub(before.bytes());
+        if growth > 0 && self.memory.grow(growth).is_err() {
+            self.record_blocked("rule_memory_max");
+            return Ok(());
+        }
+        if has_moved {
+            self.store.commit(self.stored.name.state_entries(state.entries())).await?;
+        }
+        let mut progress = self.group.progress.lock();
+        (progress.cursor, progress.state) =
+            (state.last_evaluation.unwrap_or(progress.cursor), Arc::new(state));
+        Ok(())
+    }
+}

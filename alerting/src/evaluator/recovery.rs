@@ -1,0 +1,156 @@
+//! A group's recovery from an outage. While its regular evaluations wait for the clients' backlog, provisional
+//! evaluations fire alerts on fresh samples. The catch-up then stays behind the rules whose output it reads.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use saturn_model::{TimestampMs, work};
+use saturn_ruler::rules::{
+    EvaluationStep, GroupEvaluation, ProvisionalState, RecordedMetrics, RuleKey, RuleKind, RuleQueryResult,
+    fresh_query, metrics_of,
+};
+
+use super::{AGE_MAX, CHECKPOINT_INTERVAL_MS, Evaluator};
+use crate::error::AlertingError;
+use crate::outages::tracker::Recovery;
+use crate::querier::RuleQuery;
+
+/// Samples from this long before the observed end of an outage count as fresh, because it is observed late.
+const FRESH_MARGIN_MS: i64 = 3_000;
+const LOOKBACK_MS_MAX: i64 = 300_000;
+/// Maximum length of a chain of recording rules that provisional evaluations recompute.
+const RECORDING_DEPTH_MAX: usize = 5;
+/// How long a catch-up waits for shards without a leader, whose groups it may depend on.
+const LEADER_WAIT_MS: i64 = 30_000;
+
+/// The provisional evaluations of a group.
+pub(super) struct Provisional {
+    pub(super) state: ProvisionalState,
+    /// The query of each rule, or `None` if it waits. Unset until all recording rules are known.
+    queries: Option<Arc<[Option<String>]>>,
+}
+
+impl Evaluator {
+    /// The latest time up to which the group may catch up, because other groups have written its input.
+    pub(super) async fn input_complete_until(&self, wait_end: TimestampMs) -> Option<TimestampMs> {
+        let waited_ms = self.context.now().0 - wait_end.0;
+        if waited_ms > self.context.outages.wait_ms_max {
+            return None;
+        }
+        let (found, is_complete) =
+            self.context.client.find_rules(&self.stored.name, self.inputs.clone()).await;
+        if !is_complete && waited_ms < LEADER_WAIT_MS {
+            return Some(self.cursor());
+        }
+        // In a cycle of groups, the one whose evaluation is next can always proceed.
+        found
+            .iter()
+            .filter(|rule| !rule.is_in_same_group && !rule.is_removed)
+            .map(|rule| rule.next_evaluation)
+            .min()
+    }
+
+    /// Returns the provisional query of each rule, and whether all nodes have named their recording rules.
+    async fn fresh_queries(&self) -> (Arc<[Option<String>]>, bool) {
+        let rules = &self.group.rules.rules;
+        let alerting = rules.iter().filter(|rule| rule.kind != RuleKind::Recording);
+        let mut open: BTreeSet<String> = alerting.flat_map(|rule| metrics_of(&rule.query)).collect();
+        let (mut recorded, mut are_all_known) = (RecordedMetrics::new(), true);
+        for _ in 0..RECORDING_DEPTH_MAX {
+            let keys = std::mem::take(&mut open).iter().map(|name| RuleKey::output(name)).collect();
+            let (found, is_complete) = self.context.client.find_rules(&self.stored.name, keys).await;
+            are_all_known &= is_complete;
+            for definition in found.into_iter().filter_map(|rule| rule.definition) {
+                open.extend(metrics_of(&definition.query));
+                recorded.entry(definition.name.clone()).or_default().insert(definition);
+            }
+            open.retain(|name| !recorded.contains_key(name));
+        }
+        let mut queries = Vec::new();
+        for rule in rules {
+            queries.push(
+                (rule.kind != RuleKind::Recording).then(|| fresh_query(&rule.query, &recorded)).flatten(),
+            );
+            tokio::task::yield_now().await;
+        }
+        (queries.into(), are_all_known)
+    }
+
+    /// Evaluates the alerting rules on the samples since an outage, and commits the alerts that fire.
+    pub(super) async fn evaluate_provisionally(
+        &self,
+        at: TimestampMs,
+        recovery: Recovery,
+    ) -> Result<(), AlertingError> {
+        // A deposed leader must not renew alerts that its successor has resolved.
+        self.store.confirm().await?;
+        self.quarantine_if_due().await?;
+        if self.quarantine_reason().is_some() {
+            return Ok(());
+        }
+        let (context, limits, mut regular) = (&self.context, self.limits()?, (*self.state()).clone());
+        let known =
+            self.status.lock().provisional.as_ref().map(|known| (known.state.clone(), known.queries.clone()));
+        let (mut state, queries) = known.unwrap_or_else(|| {
+            // Evaluations without changes are not committed, so the state may have held for longer.
+            let (cursor, start) = (self.cursor(), recovery.outage.start);
+            (
+                ProvisionalState::new(
+                    &regular,
+                    start.clamp(cursor, TimestampMs(cursor.0 + CHECKPOINT_INTERVAL_MS)),
+                ),
+                None,
+            )
+        });
+        let (queries, are_final) =
+            if let Some(queries) = queries { (queries, true) } else { self.fresh_queries().await };
+        let (fresh_after, reason) = match recovery.wait_end {
+            Some(_) => (
+                recovery.outage.start.0.max(recovery.outage.end.0 - FRESH_MARGIN_MS),
+                "waiting for the samples that clients buffered during an outage",
+            ),
+            None => (recovery.outage.start.0, "waiting until the cluster accepts writes again"),
+        };
+        let (attempt, before) = (context.crashes.begin(self.crash_id()), state.input(&regular, at));
+        let mut evaluation = GroupEvaluation::new(&self.group.rules, &before, at, 0, context.server())
+            .with_memory(&self.memory);
+        let (mut current, mut budget) = (None, context.pool.budget(self.tenant(), limits.work()));
+        loop {
+            let rule = evaluation.rule();
+            let query = match evaluation.next() {
+                // Further queries of a rule come from its templates.
+                EvaluationStep::Query { text, time } if current == Some(rule) => {
+                    Some(RuleQuery::instant(text, time))
+                }
+                EvaluationStep::Query { time, .. } => {
+                    (current, budget) = (Some(rule), context.pool.budget(self.tenant(), limits.work()));
+                    let lookback_ms = Some((time.0 - fresh_after).clamp(1, LOOKBACK_MS_MAX));
+                    queries[rule].as_deref().map(|text| RuleQuery {
+                        lookback_ms,
+                        age_max: AGE_MAX,
+                        ..RuleQuery::instant(text, time)
+                    })
+                }
+                EvaluationStep::Write(_) => {
+                    evaluation.complete_write(Ok(()));
+                    continue;
+                }
+                EvaluationStep::Done => break,
+            };
+            let result = match query {
+                Some(query) => context.querier.query(self.tenant(), query).await,
+                None => RuleQueryResult::Incomplete(reason.to_owned()),
+            };
+            budget.enter(|| evaluation.complete_query(result));
+        }
+        if work::is_cancelled() {
+            return Err(AlertingError::IncompleteResults);
+        }
+        attempt.succeed();
+        let entries = state.apply(evaluation.finish().0, &mut regular);
+        self.store.commit(self.stored.name.state_entries(entries)).await?;
+        self.status.lock().provisional = Some(Provisional { state, queries: are_final.then_some(queries) });
+        self.set_state(regular);
+        Ok(())
+    }
+}
