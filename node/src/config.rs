@@ -358,9 +358,11 @@ fn node_id(raw: &RawSettings) -> Result<String, ConfigError> {
     if let Some(value) = raw.explicit(settings::NODE_ID) {
         return value.name();
     }
-    let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let text = hostname.trim().to_owned();
-    Value { setting: settings::named(settings::NODE_ID), text, origin: Origin::Default }.name()
+    Value { setting: settings::named(settings::NODE_ID), text: host_name(), origin: Origin::Default }.name()
+}
+
+fn host_name() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned()
 }
 
 fn role(raw: &RawSettings, alone: bool) -> Result<NodeRole, ConfigError> {

@@ -15,6 +15,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use saturn_alerting::{Outage, Outages};
 use saturn_cluster::{Leadership, NodeContext, Service, ServiceError, ServiceRequest};
 use saturn_ingest::{Appender, REQUEST_PREFIX};
 use saturn_model::{Fingerprint, TenantId};
@@ -33,6 +34,7 @@ const FLEETS: &str = "fleets/";
 pub(crate) struct Fleet {
     node: NodeContext,
     appender: Appender,
+    outages: Arc<Outages>,
     workers: Handle,
     /// The inventories that this node leads.
     loaded: Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<Option<LoadedFleet>>>>>,
@@ -44,12 +46,14 @@ struct LoadedFleet {
     inventory: Inventory,
     /// When the agents' series were last written.
     written_at: Option<Instant>,
+    /// The last outage whose gap in these series has been filled.
+    bridged: Option<Outage>,
 }
 
 impl Fleet {
     /// Creates the service. Requests are handled on `workers`.
-    pub(crate) fn new(node: NodeContext, appender: Appender, workers: Handle) -> Self {
-        Self { node, appender, workers, loaded: Mutex::default() }
+    pub(crate) fn new(node: NodeContext, appender: Appender, outages: Arc<Outages>, workers: Handle) -> Self {
+        Self { node, appender, outages, workers, loaded: Mutex::default() }
     }
 
     /// Sends a request to the leader of the tenant's inventory, and returns its JSON response.

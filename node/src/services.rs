@@ -120,10 +120,10 @@ impl NodeServices {
             appender: appender.clone(),
         };
         Ok(Self {
+            fleet: Arc::new(Fleet::new(context.clone(), appender, alerting.outages(), workers)),
             alerting,
             tenant_deletion: Arc::new(TenantDeletion(state.clone())),
             dashboards: Arc::new(Dashboards::new(context.clone(), pool.clone())),
-            fleet: Arc::new(Fleet::new(context.clone(), appender, workers)),
             rate_limits: Arc::new(RateLimitService::new(state.clone(), Arc::clone(&limiter))),
             usage: Arc::new(usage),
             pipeline: Pipeline { authenticator, limiter, pool, admin_api: config.admin },

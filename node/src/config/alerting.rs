@@ -1,18 +1,20 @@
 //! Settings of rules and alerts.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use reqwest::Url;
 use saturn_alerting::{AlertingConfig, AllowedNetworks};
 use saturn_model::{Labels, TimestampMs};
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 
 use super::settings::{
-    ALERTING_ALERTMANAGERS, ALERTING_CONCURRENCY, ALERTING_CONFIG_FILE, ALERTING_EVALUATE_RULES,
-    ALERTING_EXTERNAL_LABELS, ALERTING_EXTERNAL_URL, ALERTING_PRIVATE_NETWORKS, HTTP_LISTEN,
+    ALERTING_ALERTMANAGERS, ALERTING_BACKLOG_WAIT, ALERTING_CONCURRENCY, ALERTING_CONFIG_FILE,
+    ALERTING_EVALUATE_RULES, ALERTING_EXTERNAL_LABELS, ALERTING_EXTERNAL_URL, ALERTING_PRIVATE_NETWORKS,
+    HTTP_LISTEN,
 };
 use super::value::Value;
-use super::{ConfigError, RawSettings, read_file};
+use super::{ConfigError, RawSettings, host_name, read_file};
 
 /// The Alertmanager configuration of tenants that have none: alerts are visible, and no notifications are
 /// sent.
@@ -44,13 +46,28 @@ pub(super) fn read(
         fallback: wrapped(&text),
         alertmanagers: urls(ALERTING_ALERTMANAGERS)?.unwrap_or_default(),
         external_labels: raw.explicit(ALERTING_EXTERNAL_LABELS).map_or(Ok(Labels::empty()), read_labels)?,
-        external_url: urls(ALERTING_EXTERNAL_URL)?
-            .map_or(format!("http://{listen}"), |mut urls| urls.remove(0)),
+        external_url: without_wildcard(
+            urls(ALERTING_EXTERNAL_URL)?.map_or(format!("http://{listen}"), |mut urls| urls.remove(0)),
+            &host_name(),
+        ),
         concurrency: raw.value(ALERTING_CONCURRENCY).integer()?,
         networks: AllowedNetworks::new(networks, listeners),
         evaluates_rules: raw.value(ALERTING_EVALUATE_RULES).switch()?,
+        availability_file: data_dir.join("last-available"),
+        backlog_wait: raw.value(ALERTING_BACKLOG_WAIT).duration()?,
         crash_log: data_dir.join("rule-crashes"),
     })
+}
+
+/// Replaces an address such as `0.0.0.0`, which a link cannot lead to.
+fn without_wildcard(text: String, host_name: &str) -> String {
+    let is_wildcard =
+        |host: &str| host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+    let Some(mut url) = Url::parse(&text).ok().filter(|url| url.host_str().is_some_and(is_wildcard)) else {
+        return text;
+    };
+    url.set_host(Some(host_name)).or_else(|_| url.set_host(Some("localhost"))).expect("the URL has a host");
+    url.as_str().trim_end_matches('/').to_owned()
 }
 
 /// Wraps an Alertmanager configuration in the format of the configuration API.
@@ -72,4 +89,20 @@ fn read_labels(value: &Value) -> Result<Labels, ConfigError> {
     let pairs = value.pairs()?;
     let labels = Labels::from_pairs(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     labels.map_err(|error| value.invalid(format!("pairs of label names and values, but {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_have_no_wildcard_address() {
+        for (url, host_name, expected) in [
+            ("http://0.0.0.0:9090", "node-1", "http://node-1:9090"),
+            ("https://[::]/saturn", "", "https://localhost/saturn"),
+            ("http://10.0.0.0:9090", "node-1", "http://10.0.0.0:9090"),
+        ] {
+            assert_eq!(without_wildcard(url.to_owned(), host_name), expected);
+        }
+    }
 }

@@ -60,6 +60,7 @@ pub(super) const CANARY_TENANT: &str = "canary.tenant";
 pub(super) const ALERTING_CONFIG_FILE: &str = "alerting.config-file";
 pub(super) const ALERTING_ALERTMANAGERS: &str = "alerting.alertmanagers";
 pub(super) const ALERTING_EXTERNAL_LABELS: &str = "alerting.external-labels";
+pub(super) const ALERTING_BACKLOG_WAIT: &str = "alerting.backlog-wait";
 pub(super) const ALERTING_EXTERNAL_URL: &str = "alerting.external-url";
 pub(super) const ALERTING_CONCURRENCY: &str = "alerting.evaluations";
 pub(super) const ALERTING_EVALUATE_RULES: &str = "alerting.evaluate-rules";
@@ -568,7 +569,17 @@ pub(super) const SETTINGS: &[Setting] = &[
         max: 1,
         default: "",
         help: "External URL of the cluster, used for links in notifications. Unset: derived from \
-               --http.listen.",
+               --http.listen, with the host name in place of a wildcard address.",
+    },
+    Setting {
+        flag: ALERTING_BACKLOG_WAIT,
+        kind: Kind::Duration,
+        unit: "milliseconds",
+        min: 0,
+        max: 3_600_000,
+        default: "10m",
+        help: "Maximum time that rules and posted alerts wait, after an outage of the cluster, for the data \
+               that clients have buffered. 0 disables the wait.",
     },
     Setting {
         flag: ALERTING_CONCURRENCY,

@@ -5,9 +5,11 @@
 //! all other agents as just seen, so an outage of the cluster does not make hosts look down.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::ops::Range;
 
 use saturn_formats::fleet::{AgentReport, FleetReport, Heartbeat, HeartbeatResponse};
-use saturn_model::{Labels, LabelsBuilder, METRIC_NAME, STALE_NAN_BITS};
+use saturn_model::{Labels, LabelsBuilder, METRIC_NAME, STALE_NAN_BITS, SeriesColumns};
+use saturn_ruler::rules::CATCH_UP_MS_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -16,6 +18,7 @@ use super::rollout::{Rollout, RolloutSpec, Version, selects};
 const FORGOTTEN_AFTER_MS: i64 = 7 * 86_400_000;
 /// The heartbeat interval that is assumed until an agent reports its own.
 const INTERVAL_MS: u32 = 60_000;
+const LAST_SEEN: &str = "saturn_agent_last_seen_timestamp_seconds";
 const CONFIGS_MAX: usize = 32;
 /// Size limit of all agents' entries, because a Raft group sends its entries in one message. Data that is
 /// only in memory counts a sixteenth.
@@ -72,6 +75,13 @@ fn encode_agent(agent: &AgentReport) -> String {
         agent.is_silent.then_some(agent.last_seen_ms)
     ))
     .to_string()
+}
+
+fn series_labels(agent: &AgentReport) -> LabelsBuilder {
+    let mut labels = LabelsBuilder::new();
+    agent.heartbeat.labels.iter().chain(&agent.tags).for_each(|(name, value)| _ = labels.set(name, value));
+    labels.set("instance", &agent.heartbeat.name).set("job", "saturn-agent");
+    labels
 }
 
 #[derive(Default)]
@@ -283,6 +293,26 @@ impl Inventory {
         }
     }
 
+    /// Treats every agent as unchanged during an outage of the cluster. Returns the samples that say so to
+    /// the rules which catch up on that time.
+    pub(crate) fn bridge(&mut self, outage_ms: Range<i64>) -> Vec<SeriesColumns> {
+        // The first evaluation that is caught up needs an earlier sample.
+        let start = outage_ms.start.max(outage_ms.end - CATCH_UP_MS_MAX - i64::from(INTERVAL_MS));
+        let times: Vec<i64> = (start..outage_ms.end).step_by(INTERVAL_MS as usize).collect();
+        let series = |Agent { report, .. }: &mut Agent| {
+            if !report.is_silent {
+                report.last_seen_ms = report.last_seen_ms.max(outage_ms.end);
+            }
+            let values = times.iter().map(|time| (report.last_seen_ms.min(*time) / 1000) as f64).collect();
+            SeriesColumns::floats(
+                series_labels(report).set(METRIC_NAME, LAST_SEEN).build(),
+                times.clone(),
+                values,
+            )
+        };
+        self.agents.values_mut().map(series).collect()
+    }
+
     /// Marks agents as silent, and advances rollouts.
     pub(crate) fn advance(&mut self, now_ms: i64) {
         let mut forgotten = Vec::new();
@@ -309,16 +339,10 @@ impl Inventory {
     /// last call.
     pub(crate) fn samples(&mut self) -> Vec<(Labels, f64)> {
         let mut samples = Vec::new();
-        for Agent { report: AgentReport { heartbeat, tags, last_seen_ms, is_silent, .. }, .. } in
-            self.agents.values()
-        {
-            let mut labels = LabelsBuilder::new();
-            heartbeat.labels.iter().chain(tags).for_each(|(name, value)| _ = labels.set(name, value));
-            labels.set("instance", &heartbeat.name).set("job", "saturn-agent");
-            samples.push((
-                labels.set(METRIC_NAME, "saturn_agent_last_seen_timestamp_seconds").build(),
-                (last_seen_ms / 1000) as f64,
-            ));
+        for Agent { report, .. } in self.agents.values() {
+            let (AgentReport { heartbeat, last_seen_ms, is_silent, .. }, mut labels) =
+                (report, series_labels(report));
+            samples.push((labels.set(METRIC_NAME, LAST_SEEN).build(), (last_seen_ms / 1000) as f64));
             if !is_silent && !heartbeat.facts.is_empty() {
                 samples.push((
                     labels.set(METRIC_NAME, "saturn_agent_clock_offset_seconds").build(),
@@ -422,5 +446,19 @@ mod tests {
         next.advance(FORGOTTEN_AFTER_MS + 6000);
         assert_eq!(next.take_changes(), [("agents/h0".to_owned(), None)]);
         assert_eq!(next.samples()[1].1.to_bits(), STALE_NAN_BITS);
+    }
+
+    #[test]
+    fn an_outage_neither_silences_nor_revives_an_agent() {
+        let mut inventory = Inventory::default();
+        for (number, now_ms) in [(0, 5000), (1, 190_000)] {
+            inventory.heartbeat(heartbeat(number), 2, now_ms).expect("room");
+        }
+        inventory.advance(200_000);
+        let values: Vec<_> =
+            inventory.bridge(200_000..350_000).into_iter().map(|series| series.values).collect();
+        assert_eq!(values, [[5.0, 5.0, 5.0], [200.0, 260.0, 320.0]]);
+        inventory.advance(355_000);
+        assert_eq!(inventory.report(|_| true, 0).silent, 1);
     }
 }

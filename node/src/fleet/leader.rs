@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use futures::StreamExt as _;
 use saturn_cluster::{Cluster, EntryKind, Leadership, Serving, StoreEntry};
+use saturn_ingest::AppendError;
 use saturn_model::{TenantId, TimestampMs};
 use saturn_promql::{SampleValue, VectorSample};
 
@@ -25,6 +26,7 @@ const TICK_INTERVAL: Duration = Duration::from_secs(5);
 const WRITE_AFTER: Duration = Duration::from_secs(14);
 const ENTRIES_PER_COMMIT: usize = 128;
 const SAMPLES_PER_WRITE: usize = 10_000;
+const SERIES_PER_WRITE: usize = 1000;
 const FLEET_CONCURRENCY: usize = 16;
 
 fn stored_version(cluster: &Cluster, tenant: &TenantId, leadership: Leadership) -> Result<u64> {
@@ -79,7 +81,7 @@ impl Fleet {
         }
         // The previous leader wrote these series, so they need stale markers when they end.
         inventory.samples();
-        Ok(LoadedFleet { leadership, inventory, written_at: None })
+        Ok(LoadedFleet { leadership, inventory, written_at: None, bridged: None })
     }
 
     /// Handles a request. Changes from heartbeats are stored on the next tick, unless the fleet is new.
@@ -121,6 +123,10 @@ impl Fleet {
             return Ok(());
         }
         let (timestamp, mut samples) = (TimestampMs(self.node.clock.now_ms()), Vec::new());
+        let outage =
+            self.outages.recent(tenant, leadership.shard).filter(|outage| fleet.bridged != Some(*outage));
+        let missed =
+            outage.map(|outage| fleet.inventory.bridge(outage.start.0..outage.end.0)).unwrap_or_default();
         fleet.inventory.advance(timestamp.0);
         fleet.save(cluster, tenant).await?;
         if fleet.written_at.is_none_or(|at| at.elapsed() > WRITE_AFTER) {
@@ -134,6 +140,12 @@ impl Fleet {
         let mut outcome = Ok(());
         for samples in samples.chunks(SAMPLES_PER_WRITE) {
             outcome = outcome.and(self.appender.append(tenant, samples).await);
+        }
+        for series in missed.chunks(SERIES_PER_WRITE) {
+            outcome = outcome.and(self.appender.append_series(tenant, series).await);
+        }
+        if outage.is_some() && !outcome.as_ref().is_err_and(AppendError::is_retryable) {
+            self.lock(tenant).await.iter_mut().for_each(|fleet| fleet.bridged = outage);
         }
         Ok(outcome?)
     }
