@@ -117,6 +117,11 @@ impl ApiError {
         self.status == StatusCode::NOT_FOUND
     }
 
+    /// Whether the same request may succeed later.
+    pub(crate) fn is_temporary(&self) -> bool {
+        matches!(self.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE)
+    }
+
     /// Whether the node rejected the request as harmful because it was not forced.
     pub(crate) fn is_harmful(&self) -> bool {
         self.status == StatusCode::CONFLICT

@@ -3,6 +3,7 @@
 
 mod files;
 pub(crate) mod live;
+mod test;
 
 use std::sync::Arc;
 
@@ -26,6 +27,13 @@ use files::ConfigFiles;
 pub(crate) enum AlertsCommand {
     #[command(flatten)]
     Live(live::LiveCommand),
+    /// Send a test notification to a receiver, and show the response of each integration.
+    #[command(after_help = "\
+Exits with code 1 if an integration fails.
+
+Example:
+  saturnctl alerts test on-call severity=critical")]
+    Test(test::TestArgs),
     /// Check, test and manage the Alertmanager configuration.
     #[command(subcommand)]
     Config(ConfigCommand),
@@ -73,6 +81,7 @@ struct RouteReport {
 pub(crate) async fn run(api: &ApiClient, command: &AlertsCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         AlertsCommand::Live(command) => live::run(api, command, output).await,
+        AlertsCommand::Test(args) => test::run(api, args, output).await,
         AlertsCommand::Config(ConfigCommand::Check(files)) => check(files, output),
         AlertsCommand::Config(ConfigCommand::Route(args)) => route(args, output),
         AlertsCommand::Config(ConfigCommand::Live(command)) => live::configure(api, command, output).await,

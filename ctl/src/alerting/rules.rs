@@ -4,6 +4,7 @@
 //! The exit codes are those of promtool, so that this can replace it in CI: 1 for errors and failed tests, 3
 //! for warnings.
 
+mod backfill;
 pub(crate) mod live;
 mod test;
 
@@ -47,6 +48,13 @@ Exits with code 3 if there are warnings.")]
     Lint(LintArgs),
     #[command(flatten)]
     Live(live::LiveCommand),
+    /// Evaluate stored recording rules over a past range, and store their results.
+    #[command(after_help = "\
+It is safe to interrupt and repeat. Existing samples are not deleted.
+
+Example:
+  saturnctl rules backfill web latency --last 7d")]
+    Backfill(backfill::BackfillArgs),
 }
 
 #[derive(Args)]
@@ -86,6 +94,7 @@ pub(crate) async fn run(api: &ApiClient, command: &RulesCommand, output: Output)
         RulesCommand::Check(args) => check(args, output),
         RulesCommand::Test(args) => test::run(args, output),
         RulesCommand::Lint(args) => lint(args, output),
+        RulesCommand::Backfill(args) => backfill::run(api, args, output).await,
         RulesCommand::Live(command) => live::run(api, command, output).await,
     }
 }

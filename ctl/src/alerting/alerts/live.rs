@@ -325,8 +325,8 @@ pub(crate) async fn configure(
         }
         ConfigurationCommand::Load { files, tenant } => {
             let body = serde_saphyr::to_string(&files.read()?.1)?;
-            api.request_plain((Method::POST, CONFIGURATION), tenant.name(), body).await?;
-            output::print_stderr("loaded the configuration\n");
+            let warnings = api.request_plain((Method::POST, CONFIGURATION), tenant.name(), body).await?;
+            output::print_stderr(&format!("{warnings}loaded the configuration\n"));
         }
         ConfigurationCommand::Delete(tenant) => {
             api.request_plain((Method::DELETE, CONFIGURATION), tenant.name(), String::new()).await?;
@@ -338,8 +338,8 @@ pub(crate) async fn configure(
         }
         ConfigurationCommand::Restore { version, tenant } => {
             let text = content_of(versions(api, Vec::new(), tenant).await?, *version)?;
-            api.request_plain((Method::POST, CONFIGURATION), tenant.name(), text).await?;
-            output::print_stderr(&format!("restored version {version}\n"));
+            let warnings = api.request_plain((Method::POST, CONFIGURATION), tenant.name(), text).await?;
+            output::print_stderr(&format!("{warnings}restored version {version}\n"));
         }
     }
     Ok(Exit::Success)

@@ -125,6 +125,11 @@ pub(crate) fn path(namespace: &str, group: Option<&str>) -> anyhow::Result<Strin
     Ok(url.path().to_owned())
 }
 
+/// Converts the API's listing of one namespace, whose first line is the name, to a rule file.
+pub(super) fn as_rule_file(listing: &str) -> String {
+    format!("groups:\n{}", listing.split_once('\n').map_or("", |(_, groups)| groups))
+}
+
 pub(crate) async fn run(api: &ApiClient, command: &LiveCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         LiveCommand::Ls(tenant) => list(api, tenant, output).await,
@@ -133,11 +138,8 @@ pub(crate) async fn run(api: &ApiClient, command: &LiveCommand, output: Output) 
                 Some(namespace) => path(namespace, group.as_deref())?,
                 None => "/config/v1/rules".to_owned(),
             };
-            let mut text = source.get(api, &path).await?;
-            if let (Some(_), None, Some((_namespace, groups))) = (namespace, group, text.split_once('\n')) {
-                text = format!("groups:\n{groups}");
-            }
-            output::print(&text)?;
+            let text = source.get(api, &path).await?;
+            output::print(&if namespace.is_some() && group.is_none() { as_rule_file(&text) } else { text })?;
             Ok(Exit::Success)
         }
         LiveCommand::Load(args) => store(api, args, output).await,

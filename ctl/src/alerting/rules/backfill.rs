@@ -1,0 +1,132 @@
+//! `saturnctl rules backfill`: has the cluster evaluate stored recording rules over a past range.
+
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, ensure};
+use clap::{ArgGroup, Args};
+use reqwest::Method;
+use saturn_ruler::rules::{backfill_order, parse_rule_file};
+use serde::{Deserialize, Serialize};
+
+use super::live::{as_rule_file, path};
+use crate::api::{ApiClient, ApiError, TenantArg};
+use crate::terminal::exit::Exit;
+use crate::terminal::output::Output;
+use crate::terminal::progress::Progress;
+use crate::terminal::table::pluralize;
+use crate::time::{DefaultRange, RangeArgs, rfc3339, unix_seconds};
+
+/// How long a request is retried while the cluster is unavailable or limits the rate.
+const RETRY_TIME: Duration = Duration::from_secs(300);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("from").args(["last", "start"]).required(true))]
+pub(crate) struct BackfillArgs {
+    /// Rule namespace, as shown by `saturnctl rules ls`.
+    namespace: String,
+    /// Name of the rule group. Defaults to all groups of the namespace.
+    group: Option<String>,
+    #[command(flatten)]
+    range: RangeArgs,
+    #[command(flatten)]
+    tenant: TenantArg,
+}
+
+/// The response to one request.
+#[derive(Deserialize)]
+struct BackfillStep {
+    evaluations: u64,
+    samples: u64,
+    /// The start of the next request, in Unix seconds.
+    next: Option<f64>,
+}
+
+/// The totals of one group.
+#[derive(Serialize)]
+struct BackfilledGroup {
+    namespace: String,
+    group: String,
+    evaluations: u64,
+    samples: u64,
+}
+
+pub(super) async fn run(api: &ApiClient, args: &BackfillArgs, output: Output) -> anyhow::Result<Exit> {
+    let (start, end) = args.range.bounds_ms(&DefaultRange::LAST_HOUR)?;
+    let names = match &args.group {
+        Some(name) => vec![name.clone()],
+        None => recording_groups(api, args).await?,
+    };
+    let mut done = Vec::new();
+    for name in names {
+        done.push(backfill_group(api, args, name, start..=end).await?);
+    }
+    output.print(&done, |done| {
+        let line = |BackfilledGroup { namespace, group, evaluations, samples }: &BackfilledGroup| {
+            format!(
+                "{namespace}/{group}: {}, {}\n",
+                pluralize(evaluations, "evaluation"),
+                pluralize(samples, "sample")
+            )
+        };
+        done.iter().map(line).collect()
+    })?;
+    Ok(Exit::Success)
+}
+
+/// The namespace's groups with recording rules, in the order of their dependencies.
+async fn recording_groups(api: &ApiClient, args: &BackfillArgs) -> anyhow::Result<Vec<String>> {
+    let text = api
+        .request_plain((Method::GET, &path(&args.namespace, None)?), args.tenant.name(), String::new())
+        .await?;
+    let mut file = parse_rule_file(&as_rule_file(&text))
+        .map_err(|errors| anyhow!("cannot read the stored rules: {errors:?}"))?;
+    file.groups.retain(|group| group.recording_rules().next().is_some());
+    ensure!(!file.groups.is_empty(), "namespace {} has no recording rules", args.namespace);
+    Ok(backfill_order(file.groups).into_iter().map(|group| group.name).collect())
+}
+
+async fn backfill_group(
+    api: &ApiClient,
+    args: &BackfillArgs,
+    group: String,
+    range: RangeInclusive<i64>,
+) -> anyhow::Result<BackfilledGroup> {
+    let (name, mut progress) = (format!("{}/{group}", args.namespace), Progress::start());
+    let mut totals = BackfilledGroup { namespace: args.namespace.clone(), group, evaluations: 0, samples: 0 };
+    let (mut next, mut succeeded) = (Some(*range.start()), Instant::now());
+    while let Some(start) = next {
+        let [done, all] =
+            [start, *range.end()].map(|time| usize::try_from((time - range.start()) / 1000).unwrap_or(0));
+        progress.show(
+            done,
+            all,
+            &format!("{name}: at {}, {}", rfc3339(start), pluralize(totals.samples, "sample")),
+        );
+        let form = [
+            ("namespace", totals.namespace.clone()),
+            ("group", totals.group.clone()),
+            ("start", unix_seconds(start)),
+            ("end", unix_seconds(*range.end())),
+        ];
+        let response = match api.query("/api/v1/alerting/backfill", args.tenant.name(), &form).await {
+            Err(error)
+                if error.downcast_ref().is_some_and(ApiError::is_temporary)
+                    && succeeded.elapsed() < RETRY_TIME =>
+            {
+                tokio::time::sleep(RETRY_PAUSE).await;
+                continue;
+            }
+            response => {
+                response.with_context(|| format!("cannot backfill {name} from {}", rfc3339(start)))?
+            }
+        };
+        let step: BackfillStep = serde_json::from_value(response.data)?;
+        totals.evaluations += step.evaluations;
+        totals.samples += step.samples;
+        (next, succeeded) = (step.next.map(|seconds| (seconds * 1000.0).round() as i64), Instant::now());
+    }
+    progress.clear();
+    Ok(totals)
+}
