@@ -174,8 +174,15 @@ impl HttpClient {
         let secret = inline_or_file(&provider.client_secret, &provider.client_secret_file)?;
         let client = Self::new(&HttpConfig { tls_config: provider.tls_config.clone(), ..self.http.clone() })
             .current()?;
-        let request = client.post(provider.token_url.0.clone()).basic_auth(&provider.client_id, secret);
-        let response: Value = json(send(request.form(&form).timeout(TIMEOUT)).await?).await?;
+        let post = || client.post(provider.token_url.0.clone()).timeout(TIMEOUT);
+        let mut response = send(post().basic_auth(&provider.client_id, secret.as_ref()).form(&form)).await;
+        if response.is_err() {
+            // Some providers accept the credentials only in the body.
+            form.insert("client_id".into(), provider.client_id.clone());
+            form.extend(secret.map(|secret| ("client_secret".into(), secret)));
+            response = send(post().form(&form)).await;
+        }
+        let response: Value = json(response?).await?;
         let token = response["access_token"].as_str().context("response has no access_token")?;
         let lifetime = Duration::from_secs(response["expires_in"].as_u64().unwrap_or(600).min(86_400));
         Ok(cached.insert((token.to_owned(), Instant::now() + lifetime / 2)).0.clone())
