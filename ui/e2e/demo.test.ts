@@ -85,3 +85,24 @@ test('an alert is created from a graph after a preview of the last week', async 
   await group.getByText('VeryBusy').waitFor();
   await close();
 });
+
+test('a receiver is tested and a recording rule is backfilled', async () => {
+  const { page, open, close } = await newSession();
+  await open('alerts/routes');
+  await page.getByRole('button', { name: 'Send a test notification to inbox' }).click();
+  await page.getByText('webhook: delivered').waitFor();
+  await open('alerts/rules');
+  await page.getByRole('button', { name: 'New group' }).click();
+  await page
+    .getByLabel('Rule group (YAML)')
+    .fill('{name: past, interval: 1m, rules: [{record: "demo:one", expr: vector(1)}]}');
+  await page.getByRole('button', { name: 'Save' }).click();
+  await page
+    .getByRole('row', { name: /demo:one/ })
+    .getByRole('button', { name: 'Backfill' })
+    .click();
+  await page.getByLabel('Duration until now').fill('1h');
+  await page.getByRole('button', { name: 'Start backfill' }).click();
+  await page.getByText(/Stored (59|60) samples/).waitFor();
+  await close();
+});

@@ -2,14 +2,18 @@
 <script lang="ts">
   import { get, describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
+  import { hasScope } from '../session.svelte';
   import { parseLabelPairs } from './labels';
+  import ReceiverTest from './ReceiverTest.svelte';
 
   let input = $state('severity=critical');
   let submitted = $state('severity=critical');
-  const request = $derived.by(() => {
-    const label = Object.entries(parseLabelPairs(submitted)).map(([name, value]) => `${name}=${value}`);
-    return get<{ receivers: string[]; timeline: string[] }>('api/v1/alerts/route', { label });
-  });
+  const labels = $derived(
+    Object.entries(parseLabelPairs(submitted)).map(([name, value]) => `${name}=${value}`),
+  );
+  const request = $derived(
+    get<{ receivers: string[]; timeline: string[] }>('api/v1/alerts/route', { label: labels }),
+  );
 </script>
 
 <form
@@ -29,13 +33,16 @@
 {:then { data }}
   <section class="card stack result">
     <p>
-      {#each data.receivers as receiver (receiver)}<span class="tag accent">{receiver}</span>
+      {#each new Set(data.receivers) as receiver (receiver)}<span class="tag accent">{receiver}</span>
       {/each}
     </p>
     <p class="quiet">
       Simulated notifications for two such alerts that fire one after the other and resolve four hours later:
     </p>
     <pre>{data.timeline.join('\n')}</pre>
+    {#if hasScope('rules')}
+      {#each new Set(data.receivers) as receiver (receiver)}<ReceiverTest {receiver} {labels} />{/each}
+    {/if}
   </section>
 {:catch error}
   <Notice kind="bad">{describeError(error)}</Notice>

@@ -11,12 +11,14 @@
   import { hasScope } from '../session.svelte';
   import { ago, formatDuration, time } from '../time.svelte';
   import { fetchRuleGroups, type RuleGroup } from './alerts';
+  import BackfillDialog from './BackfillDialog.svelte';
   import RuleEditor from './RuleEditor.svelte';
   import ExplainDialog from './ExplainDialog.svelte';
 
   let filter = $state('');
   let edited = $state.raw<{ namespace: string; group?: string }>();
   let explained = $state.raw<{ group: RuleGroup; rule: string }>();
+  let backfilled = $state.raw<RuleGroup>();
   let reloadCount = $state(0);
   const request = $derived.by(() => {
     void [time.range, reloadCount];
@@ -78,7 +80,7 @@
                 </td>
                 <td class="mono query">
                   <a href={link('explore', { q: rule.query })}>{rule.query}</a>{#if rule.lastError}<Notice
-                      kind="bad"
+                      kind={rule.health === 'err' ? 'bad' : 'warn'}
                     >
                       {rule.lastError}
                     </Notice>{/if}
@@ -93,6 +95,11 @@
                       onclick={() => (explained = { group, rule: rule.name })}
                     >
                       Explain
+                    </button>{:else if hasScope('rules')}<button
+                      class="small"
+                      onclick={() => (backfilled = group)}
+                    >
+                      Backfill
                     </button>{/if}
                 </td>
               </tr>
@@ -111,6 +118,7 @@
   <Notice kind="bad">{describeError(error)}</Notice>
 {/await}
 {#if edited}<RuleEditor {...edited} onclose={() => ((edited = undefined), (reloadCount += 1))} />{/if}
+{#if backfilled}<BackfillDialog group={backfilled} onclose={() => (backfilled = undefined)} />{/if}
 {#if explained}<ExplainDialog {...explained} onclose={() => (explained = undefined)} />{/if}
 
 <style>
