@@ -383,6 +383,18 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnRulesLate", alertstate="firing", severity="page", job="s", tenant="web"}', value: 1}
 
+  - name: SaturnRulesNotRecovered ignores the usual wait for a backlog
+    interval: 1m
+    input_series:
+      - {series: 'saturn_rule_groups_recovering{job="s", instance="a", tenant="web"}', values: '3x20'}
+      - {series: 'saturn_rule_groups_recovering{job="s", instance="a", tenant="db"}', values: '3x11 0x9'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 11m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnRulesNotRecovered", alertstate="firing", severity="page", job="s", tenant="web"}', value: 1}
+
   - name: SaturnRuleGroupQuarantined fires per tenant
     interval: 1m
     input_series:

@@ -123,6 +123,14 @@ httpRoute:
   # -- Host names.
   hosts: []
 
+alerting:
+  # -- Base URL of links in notifications. If empty, that of the Ingress, the HTTPRoute or the Service.
+  externalUrl: ""
+  # -- Private networks that receivers may be in, such as the Service network: [10.96.0.0/12].
+  privateNetworks: []
+  # -- Maximum time that rules wait for buffered samples after an outage. If empty, 10m.
+  backlogWait: ""
+
 networkPolicy:
   # -- Restricts the inter-node ports to the nodes of this cluster.
   enabled: true

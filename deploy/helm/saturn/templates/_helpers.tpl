@@ -43,6 +43,19 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- .Values.secret.existing | default (printf "%s-cluster" (include "saturn.fullname" .)) -}}
 {{- end -}}
 
+{{/* The base of links in notifications: the first host of the Ingress or the HTTPRoute, or else the Service. */}}
+{{- define "saturn.externalUrl" -}}
+{{- $urls := list -}}
+{{- if .Values.ingress.enabled -}}
+{{- range .Values.ingress.hosts }}{{ if not (contains "*" .) }}{{ $urls = append $urls (printf "%s://%s" (empty $.Values.ingress.tlsSecret | ternary "http" "https") .) }}{{ end }}{{ end -}}
+{{- end -}}
+{{- if .Values.httpRoute.enabled -}}
+{{- range .Values.httpRoute.hosts }}{{ if not (contains "*" .) }}{{ $urls = append $urls (printf "https://%s" .) }}{{ end }}{{ end -}}
+{{- end -}}
+{{- $service := printf "%s://%s.%s.svc:%d" (include "saturn.scheme" .) (include "saturn.fullname" .) .Release.Namespace (int .Values.service.port) -}}
+{{- coalesce (.Values.alerting).externalUrl (first $urls) $service -}}
+{{- end -}}
+
 {{/* The configuration file. Settings from the values take precedence. */}}
 {{- define "saturn.config" -}}
 {{- $join := printf "%s-nodes.%s.svc:7946" (include "saturn.fullname" .) .Release.Namespace -}}
@@ -51,7 +64,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- $_ := set $cluster "tls_dir" "/etc/saturn/tls" -}}
 {{- $_ := set $cluster "tls_optional" .Values.tls.optional -}}
 {{- end -}}
+{{- $alerting := dict "external_url" (include "saturn.externalUrl" .) -}}
+{{- with (.Values.alerting).privateNetworks }}{{ $_ := set $alerting "private_networks" (join "," .) }}{{ end -}}
+{{- with (.Values.alerting).backlogWait }}{{ $_ := set $alerting "backlog_wait" . }}{{ end -}}
 {{- $config := dict
+      "alerting" $alerting
       "data_dir" "/data"
       "http" (dict "listen" ":9090")
       "grpc" (dict "listen" ":9095")
