@@ -3,7 +3,7 @@
 //!
 //! - [`Cluster`]: `saturn` processes on loopback, which can be killed, stopped and restarted.
 //! - [`Agent`]: a `saturn-agent`.
-//! - [`Prometheus`], [`NodeExporter`]: the reference servers that results are compared with.
+//! - [`Prometheus`], [`Alertmanager`], [`NodeExporter`]: the reference servers that results are compared with.
 //! - [`Exporter`]: serves the metrics of the compliance queries, or custom ones.
 //! - [`PowerCutDisk`]: a disk that loses everything unsynced.
 //! - [`Faults`]: clock jumps and disk failures in running servers.
@@ -53,5 +53,5 @@ pub use servers::exporter::Exporter;
 pub use servers::logs::LogTolerance;
 pub use servers::object_store::ObjectStore;
 pub use servers::process::{Process, Signal, resident_bytes};
-pub use servers::reference::{NodeExporter, Prometheus, PrometheusOptions, external_binary};
+pub use servers::reference::{Alertmanager, NodeExporter, Prometheus, PrometheusOptions, external_binary};
 pub use wait::{eventually, now_ms};

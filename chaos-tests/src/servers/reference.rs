@@ -1,4 +1,4 @@
-//! The reference servers that results are compared with: Debian's Prometheus and node_exporter.
+//! The reference servers that results are compared with: Debian's Prometheus, Alertmanager and node_exporter.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -92,6 +92,51 @@ impl Prometheus {
                 && (line.contains("level=error") || line.contains("non-recoverable"))
         };
         log.lines().filter(is_error).map(str::to_owned).collect()
+    }
+}
+
+/// An Alertmanager without peers.
+#[derive(Debug)]
+pub struct Alertmanager {
+    _process: Process,
+    address: String,
+}
+
+impl Alertmanager {
+    /// The base of the links in its notifications.
+    pub const EXTERNAL_URL: &str = "http://alerts.example.com";
+
+    fn command() -> Result<Command> {
+        Ok(Command::new(external_binary("prometheus-alertmanager", "prometheus-alertmanager")?))
+    }
+
+    /// The minor version of the installed Alertmanager, such as 25 for 0.25.0.
+    pub fn minor_version() -> Result<u32> {
+        let text = String::from_utf8(Self::command()?.arg("--version").output()?.stdout)?;
+        Ok(text.split('.').nth(1).context("Alertmanager printed no version")?.parse()?)
+    }
+
+    /// Starts Alertmanager with a configuration and waits until it is ready. Its files go to `dir`.
+    pub async fn start(dir: &Path, config: &str) -> Result<Self> {
+        let (address, file) = (format!("127.0.0.1:{}", free_ports(1)[0]), dir.join("alertmanager.yml"));
+        std::fs::write(&file, config)?;
+        let mut command = Self::command()?;
+        command
+            .arg(format!("--config.file={}", file.display()))
+            .arg(format!("--storage.path={}", dir.join("alertmanager").display()))
+            .arg(format!("--web.listen-address={address}"))
+            .arg(format!("--web.external-url={}", Self::EXTERNAL_URL))
+            .arg("--cluster.listen-address=")
+            .env("AWS_EC2_METADATA_DISABLED", "true")
+            .env_remove("AWS_CA_BUNDLE");
+        let mut process = Process::spawn("alertmanager", &mut command, &dir.join("alertmanager.log"))?;
+        wait_ready(&mut process, &address, "/-/ready").await?;
+        Ok(Self { _process: process, address })
+    }
+
+    /// Its `HOST:PORT`.
+    pub fn address(&self) -> &str {
+        &self.address
     }
 }
 

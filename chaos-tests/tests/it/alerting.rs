@@ -1,13 +1,20 @@
 //! Black-box tests of rules, alerts and notifications, including real third-party tools.
 
 pub(crate) mod acknowledgement;
+pub(crate) mod backfill;
 pub(crate) mod config_api;
+pub(crate) mod differential;
+pub(crate) mod email;
 pub(crate) mod failover;
+pub(crate) mod http_settings;
 pub(crate) mod interop;
 pub(crate) mod late_samples;
 pub(crate) mod latency;
+mod mock_services;
+pub(crate) mod outage;
+pub(crate) mod receivers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
@@ -61,6 +68,28 @@ impl WebhookReceiver {
             acknowledge_url: body["acknowledgeURL"].as_str().unwrap_or_default().to_owned(),
         });
         webhook.received.lock().extend(received);
+    }
+
+    /// An Alertmanager configuration that sends each alert here without delay.
+    pub(crate) fn config(&self) -> String {
+        format!(
+            "{{route: {{receiver: hook, group_by: ['...'], group_wait: 0s, group_interval: 1s}}, \
+             receivers: [{{name: hook, webhook_configs: [{{url: '{}'}}]}}]}}",
+            self.url
+        )
+    }
+
+    /// Returns whether each notification of an alert was firing, by the alert's label values. Notifications
+    /// with the same idempotency key count once.
+    pub(crate) fn transitions(&self) -> BTreeMap<String, Vec<bool>> {
+        let (mut seen, mut transitions) = (BTreeSet::new(), BTreeMap::<String, Vec<bool>>::new());
+        for received in self.received() {
+            let alert = received.labels.into_values().collect::<Vec<_>>().join(" ");
+            if received.key.is_empty() || seen.insert((received.key, alert.clone())) {
+                transitions.entry(alert).or_default().push(received.is_firing);
+            }
+        }
+        transitions
     }
 
     /// Returns all alerts received so far, in order of arrival.

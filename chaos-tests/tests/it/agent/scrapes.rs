@@ -275,11 +275,15 @@ async fn targets_are_verified_and_get_current_credentials() -> Result<()> {
     let page = async move |headers: HeaderMap| {
         noted.lock().extend(headers["authorization"].to_str().map(str::to_owned))
     };
-    let plain = serve(
-        Router::new()
-            .route("/metrics", get(page))
-            .route("/token", post(async || r#"{"access_token": "granted"}"#)),
-    )
+    let plain = serve(Router::new().route("/metrics", get(page)).route(
+        "/token",
+        post(async |form: String| {
+            // This provider ignores credentials in the header.
+            form.contains("client_id=me")
+                .then_some(r#"{"access_token": "granted"}"#)
+                .ok_or(axum::http::StatusCode::UNAUTHORIZED)
+        }),
+    ))
     .await?;
     let job = |name: &str, key: &str, value: Value| {
         let (scheme, address) = if key == "tls_config" { ("https", &secure) } else { ("http", &plain) };

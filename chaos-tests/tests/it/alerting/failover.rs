@@ -2,7 +2,6 @@
 //! may be lost, and a repeated notification must have the same idempotency key. Without a quorum, no
 //! notification is sent.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -40,12 +39,7 @@ impl FailoverTest {
         cluster.tolerate(LogTolerance::Warnings);
         let webhook = WebhookReceiver::start().await?;
         let endpoint = cluster.endpoint(0, TENANT);
-        let config = format!(
-            "{{route: {{receiver: hook, group_by: ['...'], group_wait: 0s, group_interval: 1s}}, \
-             receivers: [{{name: hook, webhook_configs: [{{url: '{}'}}]}}]}}",
-            webhook.url
-        );
-        configure(&endpoint, &config).await?;
+        configure(&endpoint, &webhook.config()).await?;
         for id in 0..groups {
             let rule = format!("{{alert: Signal, expr: 'signal{{id=\"{id}\"}} > 0'}}");
             set_rules(&endpoint, "ns", &format!("{{name: g{id}, interval: {interval}, rules: [{rule}]}}"))
@@ -95,23 +89,11 @@ impl FailoverTest {
         .await
     }
 
-    /// Returns the states that the webhook received for each alert, deduplicated by idempotency key.
-    fn transitions(&self) -> BTreeMap<String, Vec<bool>> {
-        let (mut seen, mut transitions) = (BTreeSet::new(), BTreeMap::<String, Vec<bool>>::new());
-        for received in self.webhook.received() {
-            let id = received.labels["id"].clone();
-            if seen.insert((received.key, id.clone())) {
-                transitions.entry(id).or_default().push(received.is_firing);
-            }
-        }
-        transitions
-    }
-
     /// Waits until every state change of every alert has been notified, in order.
     async fn wait_all_notified(&self) -> Result<()> {
         let wanted: Vec<bool> = (0..self.changes).map(|change| change.is_multiple_of(2)).collect();
         eventually("every transition is reported", LIMIT, async || {
-            let transitions = self.transitions();
+            let transitions = self.webhook.transitions();
             let wrong = transitions.iter().find(|(_, received)| **received != wanted);
             ensure!(
                 wrong.is_none() && transitions.len() == self.groups,

@@ -137,6 +137,22 @@ fn agent_accepts_the_configuration_of_the_chart() -> Result<()> {
 }
 
 #[test]
+fn notification_links_lead_to_the_ingress_or_the_service() -> Result<()> {
+    for (values, expected) in [
+        ("alerting=null", "external_url: http://my-saturn.metrics.svc:9090"),
+        (
+            "ingress.enabled=true,ingress.hosts={*.example.com,a.example.com},ingress.tlsSecret=s",
+            "external_url: https://a.example.com",
+        ),
+        ("config.alerting.external_url=http://b.example.com", "external_url: http://b.example.com"),
+        ("alerting.privateNetworks={10.0.0.0/8,fd00::/8}", "private_networks: 10.0.0.0/8,fd00::/8"),
+    ] {
+        ensure!(render("1.35", &["--set", values])?.contains(expected), "{values}");
+    }
+    Ok(())
+}
+
+#[test]
 fn invalid_values_are_rejected_with_clear_errors() -> Result<()> {
     for (set, expected) in [
         ("replicas=0", "/replicas': minimum: got 0, want 1"),
