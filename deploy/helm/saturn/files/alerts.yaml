@@ -322,15 +322,6 @@ groups:
           description: '{{ $value }} rule groups of tenant {{ $labels.tenant }} record no series, resolve no alerts and do not detect missing data.'
           runbook_url: docs/alerts.md#saturnrulesnotrecovered
 
-      - alert: SaturnRulesNotRecovered
-        expr: sum by (cluster, namespace, job, tenant) (saturn_rule_groups_recovering) > 0
-        for: 15m
-        labels: {severity: page}
-        annotations:
-          summary: Rules of tenant {{ $labels.tenant }} have not recovered from an outage
-          description: '{{ $value }} rule groups of tenant {{ $labels.tenant }} record no series, resolve no alerts and do not detect missing data.'
-          runbook_url: docs/alerts.md#saturnrulesnotrecovered
-
       - alert: SaturnRuleGroupQuarantined
         expr: sum by (cluster, namespace, job, tenant) (saturn_rule_groups_quarantined) > 0
         labels: {severity: page}
