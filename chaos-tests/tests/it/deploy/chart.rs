@@ -145,9 +145,11 @@ fn notification_links_lead_to_the_ingress_or_the_service() -> Result<()> {
             "external_url: https://a.example.com",
         ),
         ("config.alerting.external_url=http://b.example.com", "external_url: http://b.example.com"),
+        (r"config.alerting\.external_url=http://c.example.com", "external_url: http://c.example.com"),
         ("alerting.privateNetworks={10.0.0.0/8,fd00::/8}", "private_networks: 10.0.0.0/8,fd00::/8"),
     ] {
-        ensure!(render("1.35", &["--set", values])?.contains(expected), "{values}");
+        let rendered = render("1.35", &["--set", values])?;
+        ensure!(rendered.contains(expected) && rendered.matches("external_url").count() == 1, "{values}");
     }
     Ok(())
 }

@@ -64,7 +64,8 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- $_ := set $cluster "tls_dir" "/etc/saturn/tls" -}}
 {{- $_ := set $cluster "tls_optional" .Values.tls.optional -}}
 {{- end -}}
-{{- $alerting := dict "external_url" (include "saturn.externalUrl" .) -}}
+{{- $alerting := dict -}}
+{{- if not (hasKey .Values.config "alerting.external_url") }}{{ $_ := set $alerting "external_url" (include "saturn.externalUrl" .) }}{{ end -}}
 {{- with (.Values.alerting).privateNetworks }}{{ $_ := set $alerting "private_networks" (join "," .) }}{{ end -}}
 {{- with (.Values.alerting).backlogWait }}{{ $_ := set $alerting "backlog_wait" . }}{{ end -}}
 {{- $config := dict
