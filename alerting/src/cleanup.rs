@@ -10,8 +10,8 @@ use saturn_cluster::store::{ShardStore, remove};
 use saturn_model::{Labels, METRIC_NAME, MemoryReservation, TimestampMs};
 use saturn_promql::{Value, VectorSample};
 use saturn_ruler::rules::{
-    GroupState, GroupStateEntry, OutgoingAlert, RemovedRules, RuleHealth, RuleKey, RuleQueryResult, Schedule,
-    firing_labels, parse_group,
+    GroupState, GroupStateEntry, OutgoingAlert, RemovedRules, RuleHealth, RuleKey, RuleQueryResult,
+    RuleState, Schedule, firing_labels, parse_group,
 };
 
 use crate::config::INTERVAL_MS;
@@ -113,16 +113,21 @@ impl Cleanup {
         let (name, rules) = (&self.group.name, &self.group.rules);
         let keys = rules.rules.iter().flat_map(|rule| rules.related_keys(rule)).collect();
         let (mut found, is_complete) = self.context.client.find_rules(name, keys).await;
+        let GroupProgress { state, cursor, .. } = self.group.progress.lock().clone();
+        // Provisional alerts are ahead of the cursor, and a successor must first catch up with them.
+        let alerts = state.rules.iter().flat_map(RuleState::all_alerts);
+        let known_until = alerts.map(|alert| alert.evaluated_at).fold(cursor, Ord::max);
+        let has_caught_up = |rule: &FoundRule| {
+            rule.is_sent
+                && rule.snapshot.state.health != RuleHealth::New
+                && rule.next_evaluation > known_until
+        };
         // A successor that has been removed too, after a later evaluation, cleans up after itself.
-        let next = self.group.schedule.next_after(self.group.progress.lock().cursor);
-        found.retain(|rule| {
-            !rule.is_removed || (rule.next_evaluation > next && rule.snapshot.state.health != RuleHealth::New)
-        });
+        let next = self.group.schedule.next_after(cursor);
+        found.retain(|rule| !rule.is_removed || (rule.next_evaluation > next && has_caught_up(rule)));
         let keys: BTreeSet<RuleKey> = found.iter().map(|rule| rule.snapshot.key).collect();
         let have_all_moved = rules.rules.iter().all(|rule| keys.contains(&rules.identity_of(rule)));
-        let are_all_ready = found
-            .iter()
-            .all(|rule| rule.is_removed || (rule.is_sent && rule.snapshot.state.health != RuleHealth::New));
+        let are_all_ready = found.iter().all(has_caught_up);
         // After an outage, a client may still be retrying the other half of a move.
         let is_recovering = self
             .context

@@ -94,6 +94,11 @@ impl AlertState {
         matches!(self, Self::Firing { .. })
     }
 
+    /// Whether the alert has been firing since `time` or earlier.
+    pub(super) fn has_fired_by(self, time: TimestampMs) -> bool {
+        matches!(self, Self::Firing { since, .. } if since <= time)
+    }
+
     /// Whether the alert is pending or firing.
     pub fn is_active(self) -> bool {
         !matches!(self, Self::Resolved { .. })

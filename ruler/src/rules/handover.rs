@@ -180,6 +180,11 @@ impl GroupState {
                 identical.iter().filter(|old| !old.state.is_new()).max_by_key(|old| old.evaluated_until);
             if let Some(old) = evaluated.or(identical.iter().min_by_key(|old| old.evaluated_until)) {
                 *state = RuleState { health: state.health.clone(), ..old.state.clone() };
+                // After several moves during one outage, any predecessor may have fired provisional alerts.
+                let provisional = identical.iter().flat_map(|other| other.state.provisional.values());
+                for alert in provisional.filter(|alert| !alert.state.has_fired_by(old.evaluated_until)) {
+                    state.provisional.entry(alert.labels.clone()).or_insert_with(|| alert.clone());
+                }
                 // If the old interval is longer, nothing is missing before the old group's next evaluation.
                 let next = TimestampMs(old.evaluated_until.0.saturating_add(old.interval_ms) - interval_ms);
                 moved.insert(index, old.evaluated_until.max(next.min(cursor)));

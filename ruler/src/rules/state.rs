@@ -132,8 +132,8 @@ impl RuleState {
 
     /// Moves the provisional alerts that fired up to `eval_time` to the regular ones.
     pub(super) fn confirm_provisional(&mut self, eval_time: TimestampMs) {
-        let is_reached = |_: &Labels, alert: &mut RuleAlert| matches!(alert.state, AlertState::Firing { since, .. } if since <= eval_time);
-        for (labels, alert) in self.provisional.extract_if(.., is_reached) {
+        for (labels, alert) in self.provisional.extract_if(.., |_, alert| alert.state.has_fired_by(eval_time))
+        {
             if !self.alerts.get(&labels).is_some_and(|regular| regular.state.is_firing()) {
                 self.alerts.insert(labels, alert);
             }

@@ -109,3 +109,21 @@ fn a_rule_that_moves_before_its_first_evaluation_keeps_its_due_ones() {
     assert!(state.inherit(&group, TimestampMs(9000), 1000, &found));
     assert_eq!(state.last_evaluation, Some(TimestampMs(2000)));
 }
+
+#[test]
+fn provisional_alerts_survive_several_moves_until_the_catch_up_has_passed_them() {
+    let group = group("{alert: A, expr: vector(time()) == 8}");
+    let snapshot = |state: &GroupState| {
+        let cursor = state.last_evaluation.expect("evaluated");
+        RuleSnapshot::new(group.identity_of(&group.rules[0]), &state.rules[0], cursor, 1000)
+    };
+    let (first, _) = run(&group, GroupState::new(&group), 1..=5);
+    let mut second = first.clone();
+    second.rules[0].provisional = run(&group, first.clone(), 8..=8).0.rules.remove(0).alerts;
+    let (caught_up, _) = run(&group, second.clone(), 6..=9);
+    for (found, expected) in [([&first, &second], 1), ([&second, &first], 1), ([&second, &caught_up], 0)] {
+        let mut state = GroupState::new(&group);
+        state.inherit(&group, TimestampMs(9000), 1000, &found.map(snapshot));
+        assert_eq!(state.rules[0].all_alerts().count(), expected);
+    }
+}
