@@ -146,7 +146,8 @@ impl Evaluator {
         if work::is_cancelled() {
             return Err(AlertingError::IncompleteResults);
         }
-        attempt.succeed();
+        // Some rules have not run, so this does not reset the crash count.
+        drop(attempt);
         let entries = state.apply(evaluation.finish().0, &mut regular);
         self.store.commit(self.stored.name.state_entries(entries)).await?;
         self.status.lock().provisional = Some(Provisional { state, queries: are_final.then_some(queries) });
