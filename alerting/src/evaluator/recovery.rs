@@ -1,7 +1,7 @@
 //! A group's recovery from an outage. While its regular evaluations wait for the clients' backlog, provisional
 //! evaluations fire alerts on fresh samples. The catch-up then stays behind the rules whose output it reads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use saturn_model::{TimestampMs, work};
@@ -14,6 +14,7 @@ use super::{AGE_MAX, CHECKPOINT_INTERVAL_MS, Evaluator};
 use crate::error::AlertingError;
 use crate::outages::tracker::Recovery;
 use crate::querier::RuleQuery;
+use crate::rule_index::FoundRule;
 
 /// Samples from this long before the observed end of an outage count as fresh, because it is observed late.
 const FRESH_MARGIN_MS: i64 = 3_000;
@@ -42,12 +43,7 @@ impl Evaluator {
         if !is_complete && waited_ms < LEADER_WAIT_MS {
             return Some(self.cursor());
         }
-        // In a cycle of groups, the one whose evaluation is next can always proceed.
-        found
-            .iter()
-            .filter(|rule| !rule.is_in_same_group && !rule.is_removed)
-            .map(|rule| rule.next_evaluation)
-            .min()
+        written_until(&found)
     }
 
     /// Returns the provisional query of each rule, and whether all nodes have named their recording rules.
@@ -153,5 +149,52 @@ impl Evaluator {
         self.status.lock().provisional = Some(Provisional { state, queries: are_final.then_some(queries) });
         self.set_state(regular);
         Ok(())
+    }
+}
+
+/// The next evaluation of the slowest of the rules that write a group's input. In a cycle of groups, the one
+/// whose evaluation is next can always proceed.
+fn written_until(writers: &[FoundRule]) -> Option<TimestampMs> {
+    // A removed rule may be moving. It counts until the other writers of its metric have inherited their state.
+    let mut is_continued = BTreeMap::new();
+    for rule in writers.iter().filter(|rule| !rule.is_removed) {
+        *is_continued.entry(rule.snapshot.key).or_insert(true) &=
+            rule.is_in_same_group || !rule.snapshot.state.is_new();
+    }
+    let counts = |rule: &&FoundRule| match rule.is_removed {
+        true => is_continued.get(&rule.snapshot.key) != Some(&true),
+        false => !rule.is_in_same_group,
+    };
+    writers.iter().filter(counts).map(|rule| rule.next_evaluation).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_ruler::rules::{RuleSnapshot, RuleState};
+
+    use super::*;
+
+    fn writer(next: i64, is_removed: bool, has_state: bool) -> FoundRule {
+        let (mut state, next_evaluation) = (RuleState::default(), TimestampMs(next));
+        state.resumes_after = has_state.then_some(next_evaluation);
+        let snapshot = RuleSnapshot::new(RuleKey::output("m"), &state, next_evaluation, 1);
+        FoundRule {
+            snapshot,
+            is_in_same_group: false,
+            is_removed,
+            is_sent: true,
+            next_evaluation,
+            definition: None,
+        }
+    }
+
+    #[test]
+    fn a_catch_up_does_not_overtake_a_moving_recording_rule() {
+        for (successor, expected) in
+            [(None, 10), (Some(writer(90, false, false)), 10), (Some(writer(20, false, true)), 20)]
+        {
+            let writers: Vec<_> = successor.into_iter().chain([writer(10, true, true)]).collect();
+            assert_eq!(written_until(&writers), Some(TimestampMs(expected)));
+        }
     }
 }

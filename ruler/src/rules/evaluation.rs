@@ -354,7 +354,7 @@ impl<'a> GroupEvaluation<'a> {
             }
         }
         let state = &mut self.after.rules[self.rule];
-        state.confirm_provisional(self.eval_time);
+        state.confirm_provisional(self.eval_time, |labels| result.contains_key(labels));
         let active_since = std::mem::take(&mut state.active_since);
         let after: RuleAlerts = advance(&state.alerts, &active_since, result, self.eval_time, rule);
         self.check_limit(after.values().filter(|alert| alert.state.is_active()).count(), "alerts")?;

@@ -14,6 +14,10 @@ use super::alert::{AlertState, RuleAlert, RuleAlerts, alert_series};
 use super::group::RuleGroup;
 use super::serial;
 
+/// A provisional evaluation recomputes recorded series, so it can fire an alert earlier than a regular one,
+/// which reads their last samples. The alert does not resolve for this long unless it has been confirmed.
+const CONFIRMATION_MS_MAX: i64 = 120_000;
+
 /// The state of a rule group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GroupState {
@@ -40,7 +44,7 @@ pub struct RuleState {
     #[serde(with = "serial::label_sets")]
     pub series: BTreeSet<Labels>,
     /// Alerts that fired in a [provisional evaluation](super::ProvisionalState). Each joins `alerts` when the
-    /// regular evaluations reach the time at which it fired.
+    /// regular evaluations confirm it.
     #[serde(default, serialize_with = "alerts_to_rows", deserialize_with = "alerts_from_rows")]
     pub provisional: RuleAlerts,
     /// The group skips the rule up to this time, because it has been evaluated that far before a move.
@@ -130,10 +134,21 @@ impl RuleState {
         self.health == RuleHealth::New && self.resumes_after.is_none() && self.provisional.is_empty()
     }
 
-    /// Moves the provisional alerts that fired up to `eval_time` to the regular ones.
-    pub(super) fn confirm_provisional(&mut self, eval_time: TimestampMs) {
-        for (labels, alert) in self.provisional.extract_if(.., |_, alert| alert.state.has_fired_by(eval_time))
-        {
+    /// Moves the provisional alerts that fired up to `eval_time` to the regular ones, once the regular
+    /// evaluations find them too or have had enough time to.
+    pub(super) fn confirm_provisional(
+        &mut self,
+        eval_time: TimestampMs,
+        is_in_result: impl Fn(&Labels) -> bool,
+    ) {
+        let is_due = |labels: &Labels, alert: &mut RuleAlert| {
+            let is_found = is_in_result(labels)
+                || self.alerts.get(labels).is_some_and(|regular| regular.state.is_active());
+            alert
+                .state
+                .has_fired_by(TimestampMs(eval_time.0 - if is_found { 0 } else { CONFIRMATION_MS_MAX }))
+        };
+        for (labels, alert) in self.provisional.extract_if(.., is_due).collect::<Vec<_>>() {
             if !self.alerts.get(&labels).is_some_and(|regular| regular.state.is_firing()) {
                 self.alerts.insert(labels, alert);
             }

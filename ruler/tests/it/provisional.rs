@@ -127,3 +127,20 @@ fn a_provisional_alert_survives_the_catch_up_and_then_resolves() {
     assert_eq!(ends, ["1970-01-01T00:01:00.000Z", "1970-01-01T00:00:08.000Z"]);
     assert!(regular.rules[0].provisional.is_empty());
 }
+
+#[test]
+fn an_alert_that_fired_ahead_of_its_recorded_input_waits_for_confirmation() {
+    let group = parse_group("{name: g, rules: [{alert: A, expr: x > 0}]}").expect("valid");
+    let step = |state: &GroupState, second: i64, values: &[f64]| {
+        evaluate_group(&group, state, TimestampMs(second * 1000), &mut store(&[("a", values)])).0
+    };
+    for (recorded, expected) in [([0.0, 0.0, 1.0, 0.0], 3), ([0.0; 4], 120)] {
+        let mut state = GroupState::new(&group);
+        state.rules[0].provisional = step(&state, 0, &[1.0]).rules.remove(0).alerts;
+        let resolved = (0..200).find(|second| {
+            state = step(&state, *second, &recorded);
+            !state.rules[0].all_alerts().any(|alert| alert.state.is_firing())
+        });
+        assert_eq!(resolved, Some(expected));
+    }
+}

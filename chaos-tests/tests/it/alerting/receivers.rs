@@ -155,9 +155,10 @@ fn request_counts(kind: &str) -> [usize; 2] {
     }
 }
 
-/// Alertmanager waits forever for two stalled services. Saturn must cope with all behaviours.
-fn alertmanager_delivers(behaviour: &str, kind: &str) -> bool {
-    !matches!((behaviour, kind), ("stalled", "telegram" | "sns"))
+/// Alertmanager waits forever for two stalled services, and its newer SNS client rejects redirects. Saturn
+/// must cope with all behaviours.
+fn alertmanager_delivers(behaviour: &str, kind: &str, version: u32) -> bool {
+    !matches!((behaviour, kind, version), ("stalled", "telegram" | "sns", _) | ("redirecting", "sns", 26..))
 }
 
 #[tokio::test]
@@ -176,7 +177,7 @@ async fn alertmanager_and_saturn_deliver_the_same_requests() -> Result<()> {
         for (kind, since, _) in services(&mocks, behaviour) {
             keys.push(["saturn", behaviour, kind]);
             keys.extend(
-                (since <= version && alertmanager_delivers(behaviour, kind))
+                (since <= version && alertmanager_delivers(behaviour, kind, version))
                     .then_some(["other", behaviour, kind]),
             );
         }
