@@ -11,7 +11,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use saturn_model::work::{CancelOnDrop, WorkBudget, WorkLimits};
 use saturn_model::{MemoryPool, TenantId};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, RwLock};
 use tracing::Instrument as _;
 
 use crate::fair_queue::{FairQueue, QueueLimits, Requester};
@@ -25,6 +25,8 @@ const IDLE_SHARES_MAX: usize = 1000;
 #[derive(Clone)]
 pub struct WorkPool {
     queue: FairQueue,
+    /// Each running turn holds a read lock.
+    turns: Arc<RwLock<()>>,
     memory: MemoryPool,
     shares: Arc<Mutex<HashMap<TenantId, MemoryPool>>>,
 }
@@ -47,14 +49,14 @@ impl WorkPool {
         let running = Gauge::default();
         let help = "Threads that are parsing requests, evaluating rules or expanding templates";
         registry.register("saturn_work_threads_busy", help, running.clone());
-        Self { queue: FairQueue::new(limits, running), memory, shares: Arc::default() }
+        Self { queue: FairQueue::new(limits, running), turns: Arc::default(), memory, shares: Arc::default() }
     }
 
     /// Returns a pool with the same threads whose budgets use another handle of the node's memory, and have
     /// their own shares of it. Requests then cannot take the memory that a tenant's alerts need.
     #[must_use]
     pub fn with_memory(&self, memory: MemoryPool) -> Self {
-        Self { queue: self.queue.clone(), memory, shares: Arc::default() }
+        Self { memory, shares: Arc::default(), ..self.clone() }
     }
 
     /// The tenant's share of the memory for requests.
@@ -78,6 +80,12 @@ impl WorkPool {
         WorkBudget::new(limits, [&self.memory, &self.share(tenant)])
     }
 
+    /// Waits for the running turns, and starts no more. Call this before the runtime shuts down, because a
+    /// turn that polls a timer after that panics.
+    pub async fn stop(&self) {
+        std::mem::forget(self.turns.write().await);
+    }
+
     /// Runs a future in the tenant's turns. Dropping the returned future cancels it at its next charge to a
     /// work budget. A panic is passed on to the caller.
     pub async fn run<F>(&self, tenant: &TenantId, future: F) -> F::Output
@@ -90,9 +98,10 @@ impl WorkPool {
         let mut future = Box::pin(future.in_current_span());
         loop {
             let permit = self.queue.acquire(requester.clone()).await.expect("the queue has no limit");
+            let running = Arc::clone(&self.turns).read_owned().await;
             let (waker, token) = (Waker::from(Arc::clone(&wakeup)), cancel.token());
             let turn = tokio::task::spawn_blocking(move || {
-                let _permit = permit;
+                let _held = (permit, running);
                 match token.run(|| future.as_mut().poll(&mut Context::from_waker(&waker))) {
                     Poll::Ready(output) => Ok(output),
                     Poll::Pending => Err(future),
@@ -117,6 +126,26 @@ mod tests {
     use saturn_model::work;
 
     use super::*;
+
+    #[tokio::test]
+    async fn no_turn_runs_after_the_pool_has_stopped() {
+        let pool = WorkPool::new(MemoryPool::unlimited(), &mut Registry::default());
+        let (events, mut received) = tokio::sync::mpsc::unbounded_channel();
+        let work = std::future::poll_fn(move |context| {
+            events.send("started").unwrap();
+            std::thread::sleep(Duration::from_millis(20));
+            events.send("ended").unwrap();
+            context.waker().wake_by_ref();
+            Poll::<()>::Pending
+        });
+        let derived = pool.with_memory(MemoryPool::unlimited());
+        tokio::spawn(async move { derived.run(&TenantId::new("a").unwrap(), work).await });
+        assert_eq!(received.recv().await, Some("started"));
+        pool.stop().await;
+        assert_eq!(std::iter::from_fn(|| received.try_recv().ok()).last(), Some("ended"));
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert!(received.is_empty());
+    }
 
     #[tokio::test]
     async fn busy_tenant_blocks_neither_the_runtime_nor_another_tenant_and_can_be_cancelled() {

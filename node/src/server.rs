@@ -38,6 +38,8 @@ use crate::{routes, rpc};
 
 /// How long requests in flight may take when the node stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// How long a stopping node waits for the threads of its work pool, before their work is cancelled.
+const WORK_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Pause between two attempts to write to a disk that failed; it doubles up to the largest.
 const DISK_PROBE_MIN: Duration = Duration::from_millis(500);
 /// Maximum pause between two such attempts.
@@ -231,9 +233,9 @@ pub(crate) async fn serve(
         let _ = tokio::time::timeout(DRAIN_MAX, close(&engine, &cluster)).await;
         return Err(restart_process());
     }
-    outcome.and(close(&engine, &cluster).await)?;
-    tracing::info!("stopped");
-    Ok(())
+    let outcome = outcome.and(close(&engine, &cluster).await);
+    let _ = tokio::time::timeout(WORK_WAIT_MAX, services.pipeline.pool.stop()).await;
+    outcome.inspect(|()| tracing::info!("stopped"))
 }
 
 fn cluster_options(config: &Config, moves_rate: MovesRate) -> ClusterOptions {
