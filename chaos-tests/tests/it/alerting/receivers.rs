@@ -126,7 +126,9 @@ fn values(requests: &[Accepted]) -> BTreeMap<String, String> {
     while let Some((path, value)) = open.pop() {
         match value {
             Value::Object(fields) => {
-                open.extend(fields.into_iter().map(|(name, value)| (format!("{path}/{name}"), value)))
+                // Alertmanager sends the `@type` of a Teams message card as `type`.
+                let child = |name: String| format!("{path}/{}", name.replace("@type", "type"));
+                open.extend(fields.into_iter().map(|(name, value)| (child(name), value)))
             }
             Value::Array(items) => {
                 open.extend(items.into_iter().enumerate().map(|(at, value)| (format!("{path}/{at}"), value)))
