@@ -147,6 +147,9 @@ impl Engine {
                 };
             }
             store.count_append(&appended);
+            for (ordinal, conflicts) in &appended.conflicts {
+                store.report_conflicts(&shard, *ordinal, *conflicts);
+            }
             if !appended.rejected.is_empty() {
                 store.rejected.add(&batch.tenant, labels_of(batch, &appended.rejected));
             }

@@ -34,6 +34,7 @@
 mod auxiliary;
 mod check;
 mod codec;
+mod conflicts;
 #[cfg(test)]
 #[path = "../tests/it/copy.rs"]
 mod copy;

@@ -7,11 +7,14 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
+use crate::conflicts::ConflictReporter;
+
 /// The engine's metrics. The client library appends `_total` to counter names in the exposition.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     pub(crate) appended_samples: Counter,
     pub(crate) duplicate_samples: Counter,
+    pub(crate) conflicts: ConflictReporter,
     pub(crate) unknown_series: Counter,
     pub(crate) rejected_series: Counter,
     pub(crate) dropped_exemplars: Counter,
@@ -58,6 +61,7 @@ impl Metrics {
         let metrics = Self {
             appended_samples: Counter::default(),
             duplicate_samples: Counter::default(),
+            conflicts: ConflictReporter::new(registry),
             unknown_series: Counter::default(),
             rejected_series: Counter::default(),
             dropped_exemplars: Counter::default(),

@@ -22,6 +22,7 @@ use crate::exchange::day_cache::{DayDigestCache, VerificationCache};
 use crate::exchange::window_hashes::WindowHashCache;
 
 use crate::auxiliary::AuxiliaryLimits;
+use crate::conflicts::Conflicts;
 use crate::head::activity::IdleThreshold;
 use crate::head::index::Dictionary;
 use crate::head::rejected_series::RejectionTracker;
@@ -235,6 +236,15 @@ impl Store {
         self.metrics.series.inc_by(gauge(appended.new_series as u64));
         self.metrics.dropped_exemplars.inc_by(appended.dropped.exemplars);
         self.metrics.dropped_metadata.inc_by(appended.dropped.metadata);
+    }
+
+    /// Reports the conflicts of a series that is in memory. Returns `false` if it is not.
+    pub(crate) fn report_conflicts(&self, shard: &Shard, ordinal: u32, conflicts: Conflicts) -> bool {
+        let index = shard.index.read();
+        let series = index.get(ordinal);
+        series
+            .inspect(|series| self.metrics.conflicts.report(series.tenant(), conflicts, || series.labels()))
+            .is_some()
     }
 
     pub(crate) fn auxiliary_limits(&self) -> AuxiliaryLimits {

@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use saturn_model::{Histogram, SeriesColumns, merge_histograms, resolve_histograms};
 
+use crate::conflicts::Conflicts;
+
 /// Bytes of a float sample in memory, time included.
 const SAMPLE_BYTES: usize = 16;
 
@@ -130,6 +132,21 @@ impl HistogramHead {
     /// Adds histograms of a series. Returns the number of new timestamps.
     pub(crate) fn append(&mut self, ordinal: u32, timestamps: &[i64], values: &[Arc<Histogram>]) -> usize {
         self.current.append(ordinal, timestamps, values)
+    }
+
+    /// The conflicts that appending these histograms would resolve.
+    pub(crate) fn conflicts(&self, ordinal: u32, timestamps: &[i64], values: &[Arc<Histogram>]) -> Conflicts {
+        let mut conflicts = Conflicts::default();
+        let mut order: Vec<usize> = (0..timestamps.len()).collect();
+        order.sort_by_key(|at| timestamps[*at]);
+        for same in order.chunk_by(|a, b| timestamps[*a] == timestamps[*b]) {
+            let timestamp = timestamps[same[0]];
+            let known = self.current.range(ordinal, timestamp, timestamp).1.first();
+            let first = known.unwrap_or(&values[same[0]]);
+            let others = &same[usize::from(known.is_none())..];
+            others.iter().for_each(|at| conflicts.compare_histograms(timestamp, first, &values[*at]));
+        }
+        conflicts
     }
 
     /// See [`HistogramBuffers::weight`]. Excludes histograms that are being flushed.

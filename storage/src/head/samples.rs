@@ -3,6 +3,7 @@
 //! Entries are separate from ordinals: a series whose samples were flushed and that gets no new ones takes no
 //! space here. A flush takes the whole head and a new one begins, so entries are never freed individually.
 
+use crate::conflicts::Conflicts;
 use crate::head::series_buffer::SeriesBuffer;
 
 /// The number of ordinals per directory block. Ordinals are in order of arrival, so series that are active at
@@ -41,13 +42,24 @@ impl HeadSamples {
 
     /// Adds samples in any order. Returns the number of new timestamps.
     pub(crate) fn append(&mut self, ordinal: u32, timestamps: &[i64], values: &[f64]) -> usize {
+        self.append_checked(ordinal, timestamps, values, &mut Conflicts::default())
+    }
+
+    /// Like [`HeadSamples::append`], and records the values that conflict with known ones.
+    pub(crate) fn append_checked(
+        &mut self,
+        ordinal: u32,
+        timestamps: &[i64],
+        values: &[f64],
+        conflicts: &mut Conflicts,
+    ) -> usize {
         if timestamps.is_empty() {
             return 0;
         }
         let entry = self.entry_index_or_insert(ordinal);
         let buffer = &mut self.entries[entry].buffer;
         let before = buffer.heap_bytes();
-        let new = buffer.append(timestamps, values);
+        let new = buffer.append(timestamps, values, conflicts);
         self.heap_bytes = self.heap_bytes + buffer.heap_bytes() - before;
         self.samples += new;
         new

@@ -8,6 +8,7 @@
 use saturn_model::{merge_columns, resolve};
 
 use crate::codec::HeadChunk;
+use crate::conflicts::Conflicts;
 
 /// Out-of-order samples are merged into the chunks once there are this many. This bounds the cost of
 /// inserting one.
@@ -61,8 +62,8 @@ impl SeriesBuffer {
     }
 
     /// Adds samples in any order. Returns the number of new timestamps.
-    pub(crate) fn append(&mut self, timestamps: &[i64], values: &[f64]) -> usize {
-        timestamps.iter().zip(values).filter(|(t, v)| self.insert(**t, **v)).count()
+    pub(crate) fn append(&mut self, timestamps: &[i64], values: &[f64], conflicts: &mut Conflicts) -> usize {
+        timestamps.iter().zip(values).filter(|(t, v)| self.insert(**t, **v, conflicts)).count()
     }
 
     /// Appends the samples from `start` to `end`, both inclusive, to the columns: times ascending.
@@ -117,12 +118,12 @@ impl SeriesBuffer {
 
     /// Adds a sample. Returns whether its timestamp is new.
     #[inline]
-    fn insert(&mut self, timestamp: i64, value: f64) -> bool {
-        self.open.append(timestamp, value) || self.insert_slowly(timestamp, value)
+    fn insert(&mut self, timestamp: i64, value: f64, conflicts: &mut Conflicts) -> bool {
+        self.open.append(timestamp, value) || self.insert_slowly(timestamp, value, conflicts)
     }
 
     /// Adds a sample that the open chunk does not accept.
-    fn insert_slowly(&mut self, timestamp: i64, value: f64) -> bool {
+    fn insert_slowly(&mut self, timestamp: i64, value: f64, conflicts: &mut Conflicts) -> bool {
         let (newest, last) = self.open.last().expect("an empty chunk takes every sample");
         if timestamp > newest {
             let full = std::mem::take(&mut self.open);
@@ -132,14 +133,16 @@ impl SeriesBuffer {
         }
         // A fast path for repeated requests.
         if timestamp == newest && resolve(last, value).to_bits() == last.to_bits() {
+            conflicts.compare(timestamp, last, value);
             return false;
         }
-        if let Some(found) = self.change_in_chunk(timestamp, value) {
+        if let Some(found) = self.change_in_chunk(timestamp, value, conflicts) {
             return found;
         }
         let late = &mut self.overflow.get_or_insert_default().late;
         match late.binary_search_by_key(&timestamp, |(t, _)| *t) {
             Ok(at) => {
+                conflicts.compare(timestamp, late[at].1, value);
                 late[at].1 = resolve(late[at].1, value);
                 return false;
             }
@@ -153,7 +156,7 @@ impl SeriesBuffer {
 
     /// If a chunk already has the timestamp, resolves the conflict there and returns `Some(false)`, because
     /// the timestamp is not new.
-    fn change_in_chunk(&mut self, timestamp: i64, value: f64) -> Option<bool> {
+    fn change_in_chunk(&mut self, timestamp: i64, value: f64, conflicts: &mut Conflicts) -> Option<bool> {
         let ends_before = |chunk: &HeadChunk| chunk.bounds().is_some_and(|(_, last)| last < timestamp);
         let at = self.sealed().partition_point(ends_before);
         let chunk = self.sealed().get(at).unwrap_or(&self.open);
@@ -163,6 +166,7 @@ impl SeriesBuffer {
         let (mut timestamps, mut values) = (Vec::new(), Vec::new());
         chunk.decode_into(&mut timestamps, &mut values);
         let found = timestamps.binary_search(&timestamp).ok()?;
+        conflicts.compare(timestamp, values[found], value);
         let resolved = resolve(values[found], value);
         if resolved.to_bits() != values[found].to_bits() {
             values[found] = resolved;
@@ -308,8 +312,8 @@ mod tests {
                 let known = model.len();
                 put(&mut model, &batch);
                 let (times, values) = columns(&batch);
-                prop_assert_eq!(buffer.append(&times, &values), model.len() - known);
-                prop_assert_eq!(buffer.append(&times, &values), 0, "a repeated batch changes nothing");
+                prop_assert_eq!(buffer.append(&times, &values, &mut Conflicts::default()), model.len() - known);
+                prop_assert_eq!(buffer.append(&times, &values, &mut Conflicts::default()), 0, "a repeated batch changes nothing");
             }
             prop_assert_eq!(read(&buffer, i64::MIN, i64::MAX), bits(model.clone()));
             let bounds = model.first_key_value().map(|(t, _)| *t).zip(model.last_key_value().map(|(t, _)| *t));
@@ -328,7 +332,7 @@ mod tests {
     #[test]
     fn ranges_include_both_ends() {
         let mut buffer = SeriesBuffer::default();
-        buffer.append(&[10, 20, 30], &[1.0, 2.0, 3.0]);
+        buffer.append(&[10, 20, 30], &[1.0, 2.0, 3.0], &mut Conflicts::default());
         let times = |start, end| read(&buffer, start, end).iter().map(|(t, _)| *t).collect::<Vec<_>>();
         assert_eq!(times(10, 20), [10, 20]);
         assert_eq!(times(11, 19), [0_i64; 0]);
@@ -340,7 +344,7 @@ mod tests {
     fn range_of_a_long_series_reads_only_its_own_chunks() {
         let times: Vec<i64> = (0..100_000).map(|i| i * 15_000).collect();
         let mut buffer = SeriesBuffer::default();
-        buffer.append(&times, &vec![1.0; times.len()]);
+        buffer.append(&times, &vec![1.0; times.len()], &mut Conflicts::default());
         assert!(buffer.sealed().len() > 100);
         for pair in buffer.sealed().windows(2) {
             let [(first, last), (next, _)] = [0, 1].map(|at| pair[at].bounds().expect("it has samples"));
@@ -353,7 +357,11 @@ mod tests {
     fn a_series_in_order_costs_its_record_and_few_bytes() {
         let mut buffer = SeriesBuffer::default();
         for i in 0..120_i32 {
-            buffer.append(&[1_700_000_000_000 + i64::from(i) * 15_000], &[f64::from(i * 10)]);
+            buffer.append(
+                &[1_700_000_000_000 + i64::from(i) * 15_000],
+                &[f64::from(i * 10)],
+                &mut Conflicts::default(),
+            );
         }
         assert_eq!(size_of::<SeriesBuffer>(), 72);
         assert!(buffer.overflow.is_none() && buffer.heap_bytes() <= 192, "{} bytes", buffer.heap_bytes());

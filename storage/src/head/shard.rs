@@ -22,6 +22,7 @@ use roaring::RoaringBitmap;
 use saturn_model::{Fingerprint, Histogram, InsertionOrderMap, Labels, ShardBatch, ShardId, TenantId};
 
 use crate::auxiliary::{AuxiliaryLimits, AuxiliaryRow, AuxiliaryStore, DropCounts};
+use crate::conflicts::Conflicts;
 use crate::error::StorageError;
 use crate::head::activity::{Activity, Eviction, IdleThreshold, LIVE_FOR_MS};
 use crate::head::copy::HeadCopy;
@@ -101,6 +102,8 @@ pub(crate) struct ShardAppendResult {
     /// Samples whose timestamp was not in the head.
     pub(crate) new_samples: usize,
     pub(crate) duplicates: usize,
+    /// The ordinals of the series with conflicting values.
+    pub(crate) conflicts: Vec<(u32, Conflicts)>,
     /// Growth of the head in samples, counting histograms by their weight.
     pub(crate) grown: i64,
     /// Growth of the head in bytes. May be negative.
@@ -208,7 +211,9 @@ impl Shard {
         }
         for (ordinal, range) in &plan.series {
             let (timestamps, values) = (&batch.timestamps[range.clone()], &batch.values[range.clone()]);
-            let new = head.samples.append(*ordinal, timestamps, values);
+            let mut conflicts = Conflicts::default();
+            let new = head.samples.append_checked(*ordinal, timestamps, values, &mut conflicts);
+            appended.conflicts.extend((conflicts.count > 0).then_some((*ordinal, conflicts)));
             appended.new_samples += new;
             appended.duplicates += range.len() - new;
         }
@@ -216,6 +221,8 @@ impl Shard {
         for (ordinal, range) in &plan.histograms {
             let columns = &batch.histograms;
             let (timestamps, values) = (&columns.timestamps[range.clone()], &columns.values[range.clone()]);
+            let conflicts = head.histograms.conflicts(*ordinal, timestamps, values);
+            appended.conflicts.extend((conflicts.count > 0).then_some((*ordinal, conflicts)));
             let new = head.append_histograms(*ordinal, timestamps, values, &mut appended);
             appended.duplicates += range.len() - new;
         }

@@ -9,6 +9,7 @@ use saturn_model::{GapAggregate, Histogram, SeriesColumns};
 
 use super::{DATA, Rocks, hex, read_options};
 use crate::codec::{self, DownsampledPart};
+use crate::conflicts::Conflicts;
 use crate::engine::archive::ArchiveRows as ArchivedRows;
 use crate::error::StorageError;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span};
@@ -30,6 +31,8 @@ pub(crate) struct SegmentReader<'a> {
     values: Vec<f64>,
     histograms: Vec<Arc<Histogram>>,
     bytes_read: u64,
+    /// If set, reads record the samples that conflict with those already in the columns.
+    pub(crate) conflicts: Option<Conflicts>,
 }
 
 /// The source of a reader's pages.
@@ -147,6 +150,7 @@ impl Rocks {
             values: Vec::new(),
             histograms: Vec::new(),
             bytes_read: 0,
+            conflicts: None,
         }
     }
 }
@@ -299,11 +303,13 @@ impl SegmentReader<'_> {
             }
             let times = &self.page.times(at).expect("they were just decoded")[from..to];
             let histograms = &self.histograms[from..to];
+            let mut merge = |times: &[i64], histograms: &[Arc<Histogram>]| {
+                self.conflicts.iter_mut().for_each(|found| found.find_histograms(columns, times, histograms));
+                columns.merge_histograms(times, histograms);
+            };
             match mask {
-                Some((mask, ordinal)) => {
-                    mask.visible(ordinal, times, histograms, |t, h| columns.merge_histograms(t, h));
-                }
-                None => columns.merge_histograms(times, histograms),
+                Some((mask, ordinal)) => mask.visible(ordinal, times, histograms, merge),
+                None => merge(times, histograms),
             }
             return Ok(());
         }
@@ -323,9 +329,13 @@ impl SegmentReader<'_> {
             return Err(self.corrupt("values are damaged"));
         }
         let times = &self.page.times(at).expect("they were just decoded")[from..to];
+        let mut merge = |times: &[i64], values: &[f64]| {
+            self.conflicts.iter_mut().for_each(|found| found.find(columns, times, values));
+            columns.merge(times, values);
+        };
         match mask {
-            Some((mask, ordinal)) => mask.visible(ordinal, times, &self.values, |t, v| columns.merge(t, v)),
-            None => columns.merge(times, &self.values),
+            Some((mask, ordinal)) => mask.visible(ordinal, times, &self.values, merge),
+            None => merge(times, &self.values),
         }
         Ok(())
     }

@@ -32,6 +32,7 @@ use std::time::Instant;
 use roaring::RoaringBitmap;
 use saturn_model::{SeriesColumns, ShardId};
 
+use crate::conflicts::Conflicts;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::{downsampled_days, verification};
@@ -592,7 +593,12 @@ fn compact_shard(
         let key = same[0].0;
         for (segment, mask, reader) in &mut sources {
             if let Some((_, ordinal)) = same.iter().find(|(_, ordinal)| segment.ordinals.contains(*ordinal)) {
+                reader.conflicts = Some(Conflicts::default());
                 reader.read(&key, *ordinal, &everything, mask, &mut columns).map_err(of_shard)?;
+                if let Some(conflicts) = reader.conflicts.filter(|conflicts| conflicts.count > 0) {
+                    disk_index::report_conflicts(store, &input.shard, *ordinal, conflicts)
+                        .map_err(of_shard)?;
+                }
             }
             if columns.timestamps.len() + columns.histograms.timestamps.len() > SERIES_SAMPLES_MAX {
                 return Err(CompactionError::TooDense(input.shard.id));

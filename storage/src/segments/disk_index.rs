@@ -14,6 +14,7 @@ use std::sync::Arc;
 use roaring::RoaringBitmap;
 use saturn_model::{Labels, MatchOp, Matcher, Selection, ShardId, TenantId, work};
 
+use crate::conflicts::Conflicts;
 use crate::engine::store::Store;
 use crate::error::{StorageError, check_cancelled};
 use crate::head::index::Index;
@@ -279,6 +280,21 @@ pub(crate) fn labels_of(
     })?;
     series_labels.sort_unstable_by_key(|series| series.ordinal);
     Ok(series_labels)
+}
+
+/// Reports the conflicts of a series that is in memory or on disk.
+pub(crate) fn report_conflicts(
+    store: &Store,
+    shard: &Shard,
+    ordinal: u32,
+    conflicts: Conflicts,
+) -> Result<(), StorageError> {
+    if store.report_conflicts(shard, ordinal, conflicts) {
+        return Ok(());
+    }
+    each_row(store, shard, &RoaringBitmap::from_iter([ordinal]), CacheHint::ReadOnce, |row| {
+        store.metrics.conflicts.report(&row.tenant, conflicts, || row.labels);
+    })
 }
 
 /// The keys and ordinals of these series in segment order. A series that was evicted and came back has one

@@ -25,6 +25,7 @@ use std::time::Instant;
 
 use saturn_model::SeriesColumns;
 
+use crate::conflicts::Conflicts;
 use crate::engine::signals::Wake;
 use crate::engine::store::Store;
 use crate::error::StorageError;
@@ -257,6 +258,11 @@ fn write_tables(
                     Samples { floats: (&timestamps, &values), histograms }
                 } else {
                     resolved.merge(&timestamps, &values);
+                    let mut conflicts = Conflicts::default();
+                    conflicts.find_histograms(&resolved, histograms.0, histograms.1);
+                    if conflicts.count > 0 {
+                        store.report_conflicts(shard, *ordinal, conflicts);
+                    }
                     resolved.merge_histograms(histograms.0, histograms.1);
                     Samples::of(&resolved)
                 };
