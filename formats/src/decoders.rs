@@ -20,6 +20,7 @@ mod settings;
 mod statsd;
 mod tags;
 mod text;
+mod timestamps;
 
 use std::sync::Arc;
 
@@ -31,6 +32,7 @@ pub use points::{DecodeError, Point, PointValue, Points, SkippedItems, Temporali
 pub use settings::{HaPairs, IngestSettings, duration};
 pub use statsd::{Statsd, StatsdDialect};
 pub use text::ExpositionFormat;
+pub use timestamps::WrongUnit;
 
 /// The format of a request body. StatsD is not among these, because it keeps state between requests: see
 /// [`Statsd`].

@@ -3,10 +3,12 @@
 //! - [`prometheus`]: remote write, remote read, and the other formats that Prometheus defines.
 //! - [`decoders`]: OTLP, InfluxDB, StatsD and all other ingestion protocols.
 //! - [`collection`]: the compact format that agents spool and send. [`fleet`]: their heartbeats.
+//! - [`deltas`]: the detection of repeated deltas.
 //! - [`snappy`]: block decompression that checks the claimed size before it allocates.
 //! - [`yaml`]: configuration files, with errors that give the line and the key.
 
 pub mod decoders;
+pub mod deltas;
 mod fields;
 pub mod fleet;
 pub mod prometheus;

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use saturn_cluster::Coordinator;
+use saturn_formats::decoders::WrongUnit;
 use saturn_formats::prometheus::remote_write::SeriesContents;
 use saturn_model::{
     Exemplar, Fingerprint, FingerprintCache, Histogram, InvalidHistogram, Limits, METRIC_NAME,
@@ -179,6 +180,7 @@ pub(crate) struct BatchBuilder<'a> {
     series_of_shard: usize,
     /// The accepted range of timestamps.
     timestamps: RangeInclusive<i64>,
+    now_ms: i64,
     /// The index in `writes` of each shard.
     write_of_shard: Vec<Option<usize>>,
     writes: Vec<(ShardBatch, Vec<u32>)>,
@@ -273,6 +275,7 @@ impl<'a> BatchBuilder<'a> {
             fingerprints: cache.for_request(),
             series_of_shard: request_bytes / SERIES_BYTES / shards.len() + 1,
             timestamps: allowed_times(limits, latest_ms),
+            now_ms: latest_ms,
             write_of_shard: vec![None; usize::from(shards.cluster_shards())],
             shards,
             writes: Vec::new(),
@@ -324,10 +327,12 @@ impl<'a> BatchBuilder<'a> {
         let mut current = CurrentSeries { batch, members, fingerprint, index: self.series, started: false };
         let mut out_of_range: Option<(TimestampMs, usize)> = None;
         let mut invalid: Option<(InvalidHistogram, usize)> = None;
-        let range = &self.timestamps;
+        let (range, now_ms) = (&self.timestamps, self.now_ms);
+        let is_valid =
+            |time: TimestampMs| range.contains(&time.0) && WrongUnit::detect_ms(time.0, now_ms).is_none();
         let written = &mut self.written;
         let contents = series.walk_samples(|sample| {
-            if !range.contains(&sample.timestamp.0) {
+            if !is_valid(sample.timestamp) {
                 out_of_range.get_or_insert((sample.timestamp, 0)).1 += 1;
                 return;
             }
@@ -336,7 +341,7 @@ impl<'a> BatchBuilder<'a> {
         })?;
         if contents.histograms > 0 {
             series.walk_histograms(|timestamp, histogram| match histogram {
-                Ok(_) if !range.contains(&timestamp.0) => {
+                Ok(_) if !is_valid(timestamp) => {
                     out_of_range.get_or_insert((timestamp, 0)).1 += 1;
                 }
                 Ok(histogram) => {
@@ -349,7 +354,7 @@ impl<'a> BatchBuilder<'a> {
         }
         if contents.exemplars > 0 {
             series.walk_exemplars(|exemplar| match exemplar {
-                Some(exemplar) if range.contains(&exemplar.timestamp.0) && !exemplar.is_too_long() => {
+                Some(exemplar) if is_valid(exemplar.timestamp) && !exemplar.is_too_long() => {
                     current.batch().push_exemplar(exemplar);
                     written.exemplars += 1;
                 }
@@ -362,19 +367,27 @@ impl<'a> BatchBuilder<'a> {
             let mut labels = Vec::new();
             series.labels_into(&mut labels)?;
             if let Some((timestamp, samples)) = out_of_range {
-                let reason = format!(
-                    "timestamp {timestamp} is out of range: expected {} to {} (tenant settings past_max \
-                     and future_max) (err-saturn-timestamp-out-of-range)",
-                    self.timestamps.start(),
-                    self.timestamps.end()
-                );
-                self.reject(&labels, samples, &reason);
+                self.reject(&labels, samples, &self.describe_invalid(timestamp));
             }
             if let Some((reason, samples)) = invalid {
                 self.reject(&labels, samples, &reason.to_string());
             }
         }
         Ok(is_started)
+    }
+
+    fn describe_invalid(&self, timestamp: TimestampMs) -> String {
+        WrongUnit::detect_ms(timestamp.0, self.now_ms).map_or_else(
+            || {
+                format!(
+                    "timestamp {timestamp} is out of range: expected {} to {} (tenant settings past_max and \
+                     future_max) (err-saturn-timestamp-out-of-range)",
+                    self.timestamps.start(),
+                    self.timestamps.end()
+                )
+            },
+            |wrong| wrong.to_string(),
+        )
     }
 
     fn fingerprint_of(&mut self, labels: &[(&str, &str)]) -> Result<Fingerprint, WireError> {

@@ -2,11 +2,13 @@
 //!
 //! 1. `protocols/` has a handler for each protocol. `sources/` reads sockets and Kafka instead.
 //! 2. `push.rs` applies the rate limits and admission control, and reads the body.
-//! 3. `zero_copy.rs` decodes plain remote write. All other formats become points, which `pipeline.rs` passes
-//!    through HA deduplication (`ha_tracker.rs`), relabeling, and the conversion of deltas (`deltas.rs`).
-//! 4. `batch_builder.rs` validates the series and splits them by shard, and `writer.rs` writes the batches.
+//! 3. `zero_copy.rs` decodes remote write. All other formats become points, which `pipeline.rs` passes through
+//!    relabeling and the conversion of deltas (`deltas.rs`).
+//! 4. `batch_builder.rs` validates the series and splits them by shard. `ha_tracker.rs` removes the duplicates of
+//!    HA pairs from the batches, and `writer.rs` writes them.
 //!
-//! HA elections and delta totals live on shard leaders: `rpc.rs` calls them, and `service.rs` handles the calls.
+//! Delta totals, HA pairs and Pushgateway groups (`pushgateway.rs`) live on shard leaders: `rpc.rs` calls them,
+//! `service.rs` handles the calls, and `leader_state/` has their state.
 //! [`Appender`] writes the samples that a node produces itself.
 
 mod admission;
@@ -22,17 +24,19 @@ mod metrics;
 mod pipeline;
 mod protocols;
 mod push;
+mod pushgateway;
 mod rpc;
 mod service;
 mod settings;
 mod sources;
 mod state;
+mod stored_samples;
 mod writer;
 mod zero_copy;
 
 pub use appender::{AppendError, Appender};
 pub use delays::{DelayHistogram, IngestDelays, add_delays, late_percent, rule_wait_ms};
-pub use rpc::REQUEST_PREFIX;
+pub use rpc::{GROUP_REQUEST_PREFIX, REQUEST_PREFIX};
 pub use settings::parse_settings;
 pub use sources::Sources;
 pub use sources::config::SourcesConfig;

@@ -55,8 +55,13 @@ pub(crate) struct WriteMetrics {
     /// Strings, events and missing values.
     pub(crate) ignored_values: Counter,
     pub(crate) ha_failovers: Counter,
+    pub(crate) ha_filled_samples: Counter,
+    pub(crate) ha_unchecked_samples: Counter,
+    pub(crate) kept_alive_samples: Counter,
     pub(crate) lost_datagrams: Counter,
     pub(crate) kafka_failures: Counter,
+    /// By topic.
+    pub(crate) kafka_skipped_records: Family<[(&'static str, String); 1], Counter>,
     /// By topic and partition.
     pub(crate) kafka_lag: Family<[(&'static str, String); 2], Gauge>,
     written_exemplars: Counter,
@@ -95,8 +100,12 @@ impl WriteMetrics {
             dropped_samples: Counter::default(),
             ignored_values: Counter::default(),
             ha_failovers: Counter::default(),
+            ha_filled_samples: Counter::default(),
+            ha_unchecked_samples: Counter::default(),
+            kept_alive_samples: Counter::default(),
             lost_datagrams: Counter::default(),
             kafka_failures: Counter::default(),
+            kafka_skipped_records: Family::default(),
             kafka_lag: Family::default(),
             written_exemplars: Counter::default(),
             written_metadata: Counter::default(),
@@ -104,16 +113,25 @@ impl WriteMetrics {
             write_duration_seconds: Histogram::new(exponential_buckets(0.000_5, 2.0, 15)),
             sample_age_seconds: Histogram::new(exponential_buckets(0.05, 4.0, 12)),
         };
-        let registry = registry.sub_registry_with_prefix("saturn_node");
-        registry.register("write_requests", "Write requests by result", metrics.writes.clone());
-        let samples = metrics.written_samples.clone();
+        metrics.register(registry.sub_registry_with_prefix("saturn_node"));
+        metrics
+    }
+
+    fn register(&self, registry: &mut Registry) {
+        registry.register("write_requests", "Write requests by result", self.writes.clone());
+        let samples = self.written_samples.clone();
         registry.register("written_samples", "Samples acknowledged", samples);
-        let samples = metrics.rejected_samples.clone();
+        let samples = self.rejected_samples.clone();
         registry.register("rejected_samples", "Samples rejected as invalid", samples);
         registry.register(
             "kafka_lag_records",
             "Kafka records that this node has not yet consumed, by partition",
-            metrics.kafka_lag.clone(),
+            self.kafka_lag.clone(),
+        );
+        registry.register(
+            "kafka_skipped_records",
+            "Kafka records that were skipped because nothing in them could be decoded, by topic",
+            self.kafka_skipped_records.clone(),
         );
         let mut counter = |name: &str, help: &str, counter: &Counter| {
             registry.register(name, help, counter.clone());
@@ -121,44 +139,59 @@ impl WriteMetrics {
         counter(
             "dropped_samples",
             "Samples dropped by relabeling or HA deduplication",
-            &metrics.dropped_samples,
+            &self.dropped_samples,
         );
         counter(
             "ignored_values",
             "Ignored non-numeric input, such as strings, events and missing values",
-            &metrics.ignored_values,
+            &self.ignored_values,
         );
-        counter("ha_failovers", "Failovers to another replica of an HA pair", &metrics.ha_failovers);
+        counter("ha_failovers", "Failovers to another replica of an HA pair", &self.ha_failovers);
+        counter(
+            "ha_filled_samples",
+            "Samples of an HA standby that were stored because the elected replica lacked them",
+            &self.ha_filled_samples,
+        );
+        counter(
+            "ha_unchecked_samples",
+            "Samples of HA pairs that were deduplicated without a check for gaps, for lack of memory or of a \
+             shard leader",
+            &self.ha_unchecked_samples,
+        );
+        counter(
+            "push_keep_alive_samples",
+            "Samples written to keep the values of Pushgateway groups alive",
+            &self.kept_alive_samples,
+        );
         counter(
             "lost_datagrams",
             "Datagrams dropped by the kernel because a listener could not keep up",
-            &metrics.lost_datagrams,
+            &self.lost_datagrams,
         );
         counter(
             "kafka_failures",
-            "Failed reads from Kafka; the node reconnects after each",
-            &metrics.kafka_failures,
+            "Failed reads from Kafka, including reads while a partition is stopped",
+            &self.kafka_failures,
         );
-        counter("written_exemplars", "Exemplars acknowledged", &metrics.written_exemplars);
-        counter("written_metadata", "Metadata entries acknowledged", &metrics.written_metadata);
+        counter("written_exemplars", "Exemplars acknowledged", &self.written_exemplars);
+        counter("written_metadata", "Metadata entries acknowledged", &self.written_metadata);
         counter(
             "refused_notes",
             "Invalid exemplars and metadata entries that were dropped",
-            &metrics.rejected_auxiliary,
+            &self.rejected_auxiliary,
         );
         registry.register_with_unit(
             "write_duration",
             "Duration of write requests, from receiving the headers to sending the response",
             Unit::Seconds,
-            metrics.write_duration_seconds.clone(),
+            self.write_duration_seconds.clone(),
         );
         registry.register_with_unit(
             "sample_age",
             "Age of the newest sample in each write request on arrival",
             Unit::Seconds,
-            metrics.sample_age_seconds.clone(),
+            self.sample_age_seconds.clone(),
         );
-        metrics
     }
 
     /// Starts to time a write request.

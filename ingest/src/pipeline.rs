@@ -1,18 +1,19 @@
-//! The pipeline for decoded points: HA deduplication, relabeling, conversion of deltas to totals, and the
+//! The pipeline for decoded points: relabeling, HA deduplication, conversion of deltas to totals, and the
 //! write.
 
 use std::sync::Arc;
 
-use saturn_formats::decoders::{Point, Points, Temporality};
+use saturn_formats::decoders::{Point, Points, Temporality, WrongUnit};
 use saturn_formats::prometheus::relabel::{LabelMap, relabel};
 use saturn_model::{append_label_pair, decode_label_pairs};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batch_builder::{WriteSummary, allowed_times};
 use super::writer::TenantWriter;
-use crate::deltas;
 use crate::error::IngestError;
-use crate::ha_tracker::{self, RequestElections};
+use crate::ha_tracker::replicas::{Replicas, ha_labels};
 use crate::leader_state::total::DeltaSource;
+use crate::{deltas, ha_tracker};
 
 /// The labels that start with `__` and are kept after relabeling.
 const KEPT_LABELS: [&str; 3] = ["__name__", "__type__", "__unit__"];
@@ -23,40 +24,80 @@ pub(crate) async fn write(
     sent: &Arc<Points>,
     source: DeltaSource,
 ) -> Result<WriteSummary, IngestError> {
-    let elections = ha_tracker::elect(writer, sent).await?;
-    let is_unchanged = elections.is_empty() && sent.settings.metric_relabel_configs.is_empty();
-    let points = if is_unchanged { Arc::clone(sent) } else { Arc::new(relabeled(writer, sent, &elections)?) };
+    let (points, replicas) = match relabeled(writer, sent)? {
+        Some((points, replicas)) => (Arc::new(points), replicas),
+        None => (Arc::clone(sent), Replicas::default()),
+    };
+    write_relabeled(writer, (&points, replicas), sent.iter().len(), source).await
+}
+
+/// Stores the points that remain of `sent` points after relabeling. `replicas` has the sender of each.
+pub(crate) async fn write_relabeled(
+    writer: &TenantWriter,
+    (points, mut replicas): (&Arc<Points>, Replicas),
+    sent: usize,
+    source: DeltaSource,
+) -> Result<WriteSummary, IngestError> {
     // The batch builder rejects the other deltas with a reason. A total with a wrong timestamp would block
     // all later deltas.
-    let times = allowed_times(&writer.tenant.limits, writer.ingest.clock.latest_ms());
-    let is_delta =
-        |point: &Point| matches!(point.temporality, Temporality::Delta(_)) && times.contains(&point.time_ms);
-    let mut written = writer.write_points(&points, |point| !is_delta(point)).await?;
-    let deltas = points.iter().filter(|(_, point)| is_delta(point)).collect();
+    let now_ms = writer.ingest.clock.latest_ms();
+    let times = allowed_times(&writer.tenant.limits, now_ms);
+    let is_delta = |point: &Point| {
+        matches!(point.temporality, Temporality::Delta(_))
+            && times.contains(&point.time_ms)
+            && WrongUnit::detect_ms(point.time_ms, now_ms).is_none()
+    };
+    let (batches, labels) = writer.build_points(points, |point| !is_delta(point))?;
+    let deltas: Vec<_> = points.iter().enumerate().filter(|(_, (_, point))| is_delta(point)).collect();
+    let (offered, deltas) = (deltas.len(), elected_deltas(writer, deltas, &replicas).await?);
+    replicas.keep(labels.indexes.iter().copied());
+    let mut written = ha_tracker::write(writer, batches, Arc::new(labels), replicas).await?;
+    written.dropped += sent - points.iter().len() + offered - deltas.len();
     written.join(deltas::add(writer, deltas, source).await?);
-    written.rejects.add_several(sent.skipped.count, &sent.skipped.messages);
-    written.dropped = sent.iter().len() - points.iter().len();
-    writer.ingest.metrics.ignored_values.inc_by(sent.skipped.ignored as u64);
+    written.rejects.add_several(points.skipped.count, &points.skipped.messages);
+    writer.ingest.metrics.ignored_values.inc_by(points.skipped.ignored as u64);
     Ok(written)
 }
 
-/// The points that remain after deduplication and relabeling, with their new labels.
-fn relabeled(
+/// Removes the deltas of HA standbys. Unlike a sample, a delta cannot fill a gap without the risk of counting
+/// events twice, so the terms of the election decide.
+async fn elected_deltas<'a>(
+    writer: &TenantWriter,
+    deltas: Vec<(usize, (&'a str, &'a Point))>,
+    replicas: &Replicas,
+) -> Result<Vec<(&'a str, &'a Point)>, IngestError> {
+    let replica_of = |at: usize| replicas.of_series.get(at).copied().flatten().map(usize::from);
+    let mut newest_ms = vec![None; replicas.names.len()];
+    for (at, (_, point)) in &deltas {
+        if let Some(replica) = replica_of(*at) {
+            newest_ms[replica] = newest_ms[replica].max(Some(point.time_ms));
+        }
+    }
+    let elections = ha_tracker::elections(writer, replicas, &newest_ms).await?;
+    let elected = deltas.into_iter().filter(|(at, (_, point))| {
+        replica_of(*at)
+            .is_none_or(|replica| elections[replica].is_elected(&replicas.names[replica][1], point.time_ms))
+    });
+    Ok(elected.map(|(_, delta)| delta).collect())
+}
+
+/// The points that remain after relabeling, with their new labels and their HA replicas. `None` if nothing
+/// changes.
+pub(crate) fn relabeled(
     writer: &TenantWriter,
     sent: &Points,
-    elections: &RequestElections<'_>,
-) -> Result<Points, IngestError> {
+) -> Result<Option<(Points, Replicas)>, IngestError> {
     let (rules, pairs) = (&sent.settings.metric_relabel_configs, &sent.settings.ha_pairs);
+    if rules.is_empty() && sent.iter().all(|(labels, _)| ha_labels(pairs, labels).is_none()) {
+        return Ok(None);
+    }
     let mut points = writer.buffer(sent.bytes() + writer.tenant.limits.write_decoded_bytes_max);
-    points.metadata.clone_from(&sent.metadata);
-    let mut encoded = String::new();
-    for (labels, point) in sent.iter() {
-        let counts = elections.is_elected(labels, point.time_ms);
-        if counts == Some(false) {
-            continue;
-        }
+    (points.metadata, points.skipped) = (sent.metadata.clone(), sent.skipped.clone());
+    let (mut replicas, mut encoded) = (Replicas::default(), String::new());
+    for (own, point) in sent.iter() {
+        let replica = ha_labels(pairs, own);
         let labels =
-            decode_label_pairs(labels).filter(|(name, _)| counts.is_none() || *name != pairs.replica_label);
+            decode_label_pairs(own).filter(|(name, _)| replica.is_none() || *name != pairs.replica_label);
         encoded.clear();
         if rules.is_empty() {
             labels.for_each(|(name, value)| append_label_pair(&mut encoded, name, value));
@@ -72,7 +113,14 @@ fn relabeled(
             });
             kept.for_each(|(name, value)| append_label_pair(&mut encoded, name, value));
         }
-        points.push_encoded(&encoded, point.clone())?;
+        let is_merged = matches!(point.temporality, Temporality::Delta(_)) && encoded != own;
+        let origin = if is_merged {
+            xxh3_64_with_seed(own.as_bytes(), point.origin) | Point::RELABELED
+        } else {
+            point.origin
+        };
+        points.push_encoded(&encoded, Point { origin, ..point.clone() })?;
+        replicas.push(pairs, replica)?;
     }
-    Ok(points)
+    Ok(Some((points, replicas)))
 }

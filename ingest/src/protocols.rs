@@ -48,7 +48,7 @@ impl Ingest {
 }
 
 fn write_routes() -> Router<Ingest> {
-    let pushgateway = post(text::push).put(text::push).delete(text::delete);
+    let pushgateway = post(text::push).put(text::push).delete(text::push);
     otlp_routes()
         .merge(at(&["/api/v1/write", "/api/v1/push", COMPACT_PATH], &post(remote_write::write)))
         .merge(at(&["/write", "/influx/write"], &post(influx::write_v1)))

@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts as _, Request};
 use axum::http::header::RETRY_AFTER;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use saturn_api::{BodyError, Caller, Charge, Permit, Requester, Resource, Tenant, read_body};
@@ -24,12 +24,12 @@ use tokio::sync::oneshot;
 use super::batch_builder::WriteSummary;
 use super::dictionaries::TenantDictionaries;
 use super::metrics::WriteOutcome;
-use super::pipeline;
 use super::writer::TenantWriter;
 use super::zero_copy::{self, RemoteWriteVersion};
 use crate::error::IngestError;
 use crate::leader_state::total::DeltaSource;
 use crate::state::Ingest;
+use crate::{pipeline, pushgateway};
 
 /// Extracts the message and its compression from a body.
 pub(crate) type Framing = fn(Payload) -> Result<Payload, IngestError>;
@@ -136,8 +136,11 @@ impl PushRequest {
             };
             // Let started writes continue first: their clients are waiting for the log.
             tokio::task::yield_now().await;
-            let written =
-                with_permit(permit, decode_and_write(&writer, format, &extra, message, memory)).await?;
+            let written = with_permit(
+                permit,
+                decode_and_write(&writer, (format, &parts.method), &extra, message, memory),
+            )
+            .await?;
             writer.charge(&charge, &written);
             Ok(written)
         };
@@ -162,7 +165,7 @@ pub(crate) async fn with_permit<T>(permit: Permit, work: impl Future<Output = T>
 
 async fn decode_and_write(
     writer: &TenantWriter,
-    format: IngestFormat,
+    (format, method): (IngestFormat, &Method),
     extra: &ExtraLabels,
     Payload { body, encoding }: Payload,
     memory: MemoryReservation,
@@ -175,9 +178,7 @@ async fn decode_and_write(
     if let Some(version) =
         RemoteWriteVersion::of(&format, &writer.settings, &request).filter(|_| extra.is_empty())
     {
-        return writer
-            .write(request.len(), |builder| zero_copy::decode(version, request, builder, memory))
-            .await;
+        return zero_copy::write(writer, version, request, memory).await;
     }
     let mut points = writer.buffer(bytes_max);
     if format == IngestFormat::Compact {
@@ -194,12 +195,15 @@ async fn decode_and_write(
             );
             return Err(IngestError { outcome: WriteOutcome::UnknownDictionary, ..error });
         }
-    } else {
+    } else if method != Method::DELETE {
         format.decode(&request, &mut points)?;
     }
     drop(request);
     points.set_labels(extra)?;
-    pipeline::write(writer, &Arc::new(points), DeltaSource::Client).await
+    match format {
+        IngestFormat::Push(_, group) => pushgateway::write(writer, method, (group, extra), points).await,
+        _ => pipeline::write(writer, &Arc::new(points), DeltaSource::Client).await,
+    }
 }
 
 /// A body over the size limit is a permanent error. The client should retry after all other errors.

@@ -1,9 +1,14 @@
 //! Requests to shard leaders, for the ingestion state that one node must hold for the whole cluster: the running
-//! totals of deltas, and the elected replica of each HA pair.
+//! totals of deltas, the state of each HA pair, and Pushgateway groups.
 //!
 //! Clients write to any node, and a majority confirms at most one leader of a shard.
 
-use saturn_model::Fingerprint;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message;
+use saturn_formats::decoders::{Point, PointValue, Temporality};
+use saturn_model::{Exemplar, Fingerprint, Histogram, Labels, TimestampMs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -12,35 +17,83 @@ use crate::error::IngestError;
 use crate::leader_state::total::DeltaSource;
 use crate::writer::TenantWriter;
 
-/// The prefix of these requests. It is followed by the tenant and a [`LeaderRequest`], encoded with postcard.
+/// The prefix of requests about deltas and HA pairs. It is followed by the tenant and a [`LeaderRequest`],
+/// encoded with postcard, and then by a protobuf extension. Responses also end with an extension. Older releases
+/// ignore extensions, and send empty ones.
 pub const REQUEST_PREFIX: &[u8] = b"ingest 1\n";
+/// The prefix of requests about Pushgateway groups. It is followed by a protobuf message.
+pub const GROUP_REQUEST_PREFIX: &[u8] = b"pushgateway 1\n";
 
 /// A request to a shard leader. Variants are encoded by their index, and index 2 is taken by the fleet service.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum LeaderRequest {
-    Add(AddDeltas),
-    Elect(ReplicaReport),
+pub(crate) enum LeaderRequest<'a> {
+    /// Its extension is [`DeltaOrigins`].
+    Add(#[serde(borrow)] AddDeltas<'a>),
+    /// Its extension is `Candidates`, and that of its response is [`Verdicts`].
+    Elect(#[serde(borrow)] ReplicaReport<'a>),
 }
 
 /// A request to add the deltas of one target.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct AddDeltas {
-    pub(crate) target: String,
+pub(crate) struct AddDeltas<'a> {
+    pub(crate) target: &'a str,
     #[serde(rename = "sender")]
     pub(crate) source: DeltaSource,
-    pub(crate) deltas: Vec<Delta>,
+    pub(crate) deltas: Vec<Delta<'a>>,
+}
+
+/// The origin of each delta of a request.
+#[derive(Message)]
+pub(crate) struct DeltaOrigins {
+    #[prost(fixed64, repeated, tag = "1")]
+    pub(crate) origins: Vec<u64>,
 }
 
 /// The wire form of a delta.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Delta {
-    pub(crate) labels: String,
-    pub(crate) times_ms: (i64, i64),
-    pub(crate) layout: u32,
-    pub(crate) float: f64,
+pub(crate) struct Delta<'a> {
+    pub(crate) labels: &'a str,
+    times_ms: (i64, i64),
+    layout: u32,
+    float: f64,
     /// Empty for a float.
-    pub(crate) histogram: Vec<u8>,
-    pub(crate) exemplars: Vec<(i64, f64, String)>,
+    histogram: Vec<u8>,
+    exemplars: Vec<(i64, f64, &'a str)>,
+}
+
+impl<'a> Delta<'a> {
+    pub(crate) fn of(labels: &'a str, point: &'a Point) -> Self {
+        let mut histogram = Vec::new();
+        if let Some(PointValue::Histogram(value)) = &point.value {
+            value.append_bytes(&mut histogram);
+        }
+        let exemplar =
+            |exemplar: &'a Exemplar| (exemplar.timestamp.0, exemplar.value, exemplar.labels.as_encoded());
+        Self {
+            labels,
+            times_ms: (point.start_ms, point.time_ms),
+            layout: if let Temporality::Delta(layout) = point.temporality { layout } else { 0 },
+            float: point.value.as_ref().map_or(0.0, PointValue::sum),
+            histogram,
+            exemplars: point.exemplars.iter().map(exemplar).collect(),
+        }
+    }
+
+    pub(crate) fn point(&self) -> Option<Point> {
+        let value = Some(match &self.histogram[..] {
+            [] => PointValue::Float(self.float),
+            mut bytes => PointValue::Histogram(Arc::new(Histogram::take_bytes(&mut bytes)?)),
+        });
+        let exemplars = self.exemplars.iter().filter_map(|(time_ms, value, labels)| {
+            Some(Exemplar {
+                timestamp: TimestampMs(*time_ms),
+                value: *value,
+                labels: Labels::from_encoded(labels).ok()?,
+            })
+        });
+        let ((start_ms, time_ms), temporality) = (self.times_ms, Temporality::Delta(self.layout));
+        Some(Point { time_ms, start_ms, value, temporality, origin: 0, exemplars: exemplars.collect() })
+    }
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -52,26 +105,51 @@ pub(crate) struct AddDeltasResponse {
 
 /// The newest sample of a replica, as reported to the leader.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct ReplicaReport {
-    pub(crate) cluster: String,
-    pub(crate) replica: String,
+pub(crate) struct ReplicaReport<'a> {
+    pub(crate) cluster: &'a str,
+    pub(crate) replica: &'a str,
     pub(crate) newest_ms: i64,
 }
 
-/// Sends a request to the leader of the shard of `key`. A request may be delivered twice.
-pub(crate) async fn call_leader<A: DeserializeOwned>(
+/// The number of a `Verdict` for each candidate.
+#[derive(Message)]
+pub(crate) struct Verdicts {
+    #[prost(bytes, tag = "1")]
+    pub(crate) verdicts: Vec<u8>,
+}
+
+/// Encodes a request or a response with its extension.
+pub(crate) fn encode(
+    prefix: &[u8],
+    message: &impl Serialize,
+    extension: &impl Message,
+) -> Result<Bytes, IngestError> {
+    let mut bytes = postcard::to_extend(message, prefix.to_vec()).map_err(IngestError::unavailable)?;
+    bytes.reserve(extension.encoded_len());
+    extension.encode(&mut bytes).map_err(IngestError::unavailable)?;
+    Ok(bytes.into())
+}
+
+/// Sends a request and its extension to the leader of the shard of `key`.
+pub(crate) async fn call_leader<A: DeserializeOwned, E: Message + Default>(
     writer: &TenantWriter,
     key: Fingerprint,
-    request: &LeaderRequest,
-) -> Result<A, IngestError> {
-    let request = postcard::to_extend(&(&writer.tenant.id, request), REQUEST_PREFIX.to_vec())
-        .map_err(IngestError::unavailable)?;
-    let response = writer
-        .serving
-        .cluster
-        .call_leader(key.shard(writer.tenant.write_shards.cluster_shards()), request.into())
-        .await;
-    postcard::from_bytes(&response.map_err(IngestError::unavailable)?).map_err(IngestError::unavailable)
+    (request, extension): (LeaderRequest<'_>, &impl Message),
+) -> Result<(A, E), IngestError> {
+    let response =
+        send(writer, key, encode(REQUEST_PREFIX, &(&writer.tenant.id, request), extension)?).await?;
+    let (response, extension) = postcard::take_from_bytes(&response).map_err(IngestError::unavailable)?;
+    Ok((response, E::decode(extension).map_err(IngestError::unavailable)?))
+}
+
+/// Sends an encoded request to the leader of the shard of `key`. It may be delivered twice.
+pub(crate) async fn send(
+    writer: &TenantWriter,
+    key: Fingerprint,
+    request: Bytes,
+) -> Result<Bytes, IngestError> {
+    let shard = key.shard(writer.tenant.write_shards.cluster_shards());
+    writer.serving.cluster.call_leader(shard, request).await.map_err(IngestError::unavailable)
 }
 
 #[cfg(test)]
@@ -81,15 +159,15 @@ mod tests {
     #[test]
     fn requests_keep_their_released_encoding() {
         let delta = Delta {
-            labels: "l".into(),
+            labels: "l",
             times_ms: (1, 2),
             layout: 3,
             float: 0.0,
             histogram: Vec::new(),
             exemplars: Vec::new(),
         };
-        let add = AddDeltas { target: "t".into(), source: DeltaSource::Listener(7), deltas: vec![delta] };
-        let report = ReplicaReport { cluster: "c".into(), replica: "r".into(), newest_ms: 5 };
+        let add = AddDeltas { target: "t", source: DeltaSource::Listener(7), deltas: vec![delta] };
+        let report = ReplicaReport { cluster: "c", replica: "r", newest_ms: 5 };
         let encode = |request| postcard::to_allocvec(&request).expect("encodes");
         assert_eq!(
             encode(LeaderRequest::Add(add)),

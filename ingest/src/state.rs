@@ -24,6 +24,10 @@ pub struct IngestConfig {
     pub fingerprints_max: usize,
     /// Maximum size of the cached dictionaries of agents.
     pub dictionaries_bytes_max: usize,
+    /// Number of series of HA pairs that the node tracks as a shard leader.
+    pub ha_series_max: usize,
+    /// Maximum size of the samples of HA standbys that wait for a decision.
+    pub ha_deferred_bytes_max: usize,
     /// The runtime that decodes and stores requests. Its threads have a lower priority than those that serve
     /// clients.
     pub workers: Handle,
@@ -44,6 +48,8 @@ pub struct Ingest {
     pub(crate) settings: Arc<SettingsCache>,
     pub(crate) dictionaries: Arc<DictionaryCache>,
     pub(crate) leaders: Arc<LeaderCache>,
+    /// The memory budget of the samples of HA standbys that wait for a decision.
+    pub(crate) deferred_memory: MemoryPool,
     pub(crate) workers: Handle,
 }
 
@@ -63,18 +69,14 @@ impl Ingest {
             admission: Arc::new(WriteAdmission::new(registry)),
             settings: Arc::default(),
             dictionaries: Arc::new(DictionaryCache::new(config.dictionaries_bytes_max)),
-            leaders: Arc::default(),
+            leaders: Arc::new(LeaderCache::new(config.ha_series_max)),
+            deferred_memory: MemoryPool::new(config.ha_deferred_bytes_max),
             workers: config.workers,
             state,
             clock,
             memory,
             limits,
         }
-    }
-
-    /// Runs the background tasks of the write path. Never returns.
-    pub async fn run(self) {
-        tokio::join!(self.admission.adapt(), self.series_cache.evict_idle(), self.leaders.evict_idle());
     }
 
     /// Returns a writer for samples that the node produces itself.

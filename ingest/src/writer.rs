@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use saturn_api::{ApiError, Charge};
+use saturn_api::{ApiError, Charge, Resource};
 use saturn_cluster::Serving;
 use saturn_formats::decoders::{DecodeError, IngestSettings, Point, PointValue, Points, Temporality};
 use saturn_formats::prometheus::remote_write::SeriesContents;
@@ -75,41 +75,28 @@ impl TenantWriter {
         )
     }
 
-    /// Writes the series that `fill` adds to the builder to the quorum of each shard. `bytes` is their
-    /// approximate size.
-    pub(crate) async fn write<L: LabelSource>(
+    /// Returns the batches of the series that `fill` adds to the builder. `bytes` is their approximate size.
+    pub(crate) fn build<L>(
         &self,
         bytes: usize,
         fill: impl FnOnce(BatchBuilder<'_>) -> Result<(Batches, L), WireError>,
-    ) -> Result<WriteSummary, IngestError> {
+    ) -> Result<(Batches, L), IngestError> {
         let Self { ingest, serving, tenant, .. } = self;
-        let _in_flight = serving.cluster.client_write();
-        let (batches, labels) = {
-            // The order matters: the cache must not be newer than the limits that validate new series.
-            let cache = ingest.series_cache.fingerprints(&serving.coordinator.tenants());
-            let tenant = serving.coordinator.tenant(&tenant.id);
-            let cache = cache.for_tenant(&tenant.id);
-            fill(BatchBuilder::new(&tenant, &cache, ingest.clock.latest_ms(), bytes))
-                .map_err(DecodeError::from)?
-        };
-        let now_ms = ingest.clock.now_ms();
-        if let Some(newest) = batches.newest() {
-            ingest.metrics.count_age(now_ms.saturating_sub(newest.0));
-        }
-        ingest.delays.observe(&tenant.id, &batches, now_ms);
-        let (written, rejected) =
-            batches.write(&serving.coordinator, Arc::new(labels)).await.map_err(IngestError::unavailable)?;
-        ingest.limits.count_rejected_series(&tenant.id, &rejected);
-        Ok(written)
+        // The order matters: the cache must not be newer than the limits that validate new series.
+        let cache = ingest.series_cache.fingerprints(&serving.coordinator.tenants());
+        let tenant = serving.coordinator.tenant(&tenant.id);
+        let cache = cache.for_tenant(&tenant.id);
+        Ok(fill(BatchBuilder::new(&tenant, &cache, ingest.clock.latest_ms(), bytes))
+            .map_err(DecodeError::from)?)
     }
 
-    /// Writes the selected points unchanged, and all metadata.
-    pub(crate) async fn write_points(
+    /// Returns the batches of the selected points and of all metadata.
+    pub(crate) fn build_points(
         &self,
         points: &Arc<Points>,
         is_wanted: impl Fn(&Point) -> bool,
-    ) -> Result<WriteSummary, IngestError> {
-        self.write(points.bytes(), |mut builder| {
+    ) -> Result<(Batches, PointLabels), IngestError> {
+        self.build(points.bytes(), |mut builder| {
             let mut indexes = Vec::with_capacity(points.iter().len());
             for (at, (labels, point)) in points.iter().enumerate().filter(|(_, (_, point))| is_wanted(point))
             {
@@ -122,9 +109,51 @@ impl TenantWriter {
                 }
             }
             points.metadata.values().for_each(|metadata| builder.add_metadata(metadata.clone()));
-            Ok((builder.finish(), PointLabels(Arc::clone(points), indexes)))
+            Ok((builder.finish(), PointLabels { points: Arc::clone(points), indexes }))
         })
-        .await
+    }
+
+    /// Writes a client's batches to the quorum of each shard, and records how late its samples are.
+    pub(crate) async fn write(
+        &self,
+        batches: Batches,
+        labels: Arc<dyn LabelSource>,
+    ) -> Result<WriteSummary, IngestError> {
+        let now_ms = self.ingest.clock.now_ms();
+        if let Some(newest) = batches.newest() {
+            self.ingest.metrics.count_age(now_ms.saturating_sub(newest.0));
+        }
+        self.ingest.delays.observe(&self.tenant.id, &batches, now_ms);
+        self.write_unobserved(batches, labels).await
+    }
+
+    /// Like [`TenantWriter::write`], for samples whose timestamps say nothing about the delays of clients.
+    pub(crate) async fn write_unobserved(
+        &self,
+        batches: Batches,
+        labels: Arc<dyn LabelSource>,
+    ) -> Result<WriteSummary, IngestError> {
+        let _in_flight = self.serving.cluster.client_write();
+        let (written, rejected) =
+            batches.write(&self.serving.coordinator, labels).await.map_err(IngestError::unavailable)?;
+        self.ingest.limits.count_rejected_series(&self.tenant.id, &rejected);
+        Ok(written)
+    }
+
+    /// Writes points unchanged.
+    pub(crate) async fn write_points(&self, points: &Arc<Points>) -> Result<WriteSummary, IngestError> {
+        let (batches, labels) = self.build_points(points, |_| true)?;
+        self.write(batches, Arc::new(labels)).await
+    }
+
+    /// Charges a write that no request is waiting for to the tenant.
+    pub(crate) fn charge_tenant(&self, written: &WriteSummary) {
+        self.charge(&Charge::of_tenant(&self.tenant, Resource::Samples), written);
+    }
+
+    /// Whether the tenant must get no new samples, because it is suspended or being deleted.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.tenant.is_suspended || self.serving.cluster.is_deleting(&self.tenant.id)
     }
 }
 
@@ -132,33 +161,26 @@ impl TenantWriter {
 fn zero_before(point: &Point) -> Option<Point> {
     let has_just_started =
         point.start_ms > 0 && (1..=JUST_STARTED_MS).contains(&point.time_ms.saturating_sub(point.start_ms));
-    let value = match point.value.as_ref().filter(|value| {
+    let value = point.value.as_ref().filter(|value| {
         point.temporality == Temporality::Cumulative && has_just_started && !value.is_stale()
-    })? {
-        PointValue::Float(_) => PointValue::Float(0.0),
-        PointValue::Histogram(histogram) => {
-            let Histogram { schema, zero_threshold, .. } = **histogram;
-            PointValue::Histogram(Arc::new(Histogram {
-                schema,
-                zero_threshold,
-                custom_values: Arc::clone(&histogram.custom_values),
-                ..Histogram::default()
-            }))
-        }
-    };
-    Some(Point { time_ms: point.start_ms, value: Some(value), ..Point::default() })
+    })?;
+    Some(Point { time_ms: point.start_ms, value: Some(value.zero()), ..Point::default() })
 }
 
 /// Points, and the indexes of those that the builder accepted.
-struct PointLabels(Arc<Points>, Vec<usize>);
+pub(crate) struct PointLabels {
+    points: Arc<Points>,
+    pub(crate) indexes: Vec<usize>,
+}
 
 impl LabelSource for PointLabels {
     fn labels(&self, series: u32) -> Labels {
-        Labels::from_encoded(self.0.labels(self.1[series as usize])).expect("the series was admitted")
+        Labels::from_encoded(self.points.labels(self.indexes[series as usize]))
+            .expect("the series was admitted")
     }
 
     fn held_bytes(&self) -> usize {
-        self.0.bytes()
+        self.points.bytes()
     }
 }
 

@@ -2,6 +2,7 @@
 //! path.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use saturn_formats::decoders::{IngestFormat, IngestSettings};
 use saturn_formats::prometheus::remote_write::{SeriesContents, TimeSeries, walk_metadata, walk_request};
@@ -11,7 +12,10 @@ use saturn_model::{
 };
 use saturn_replication::LabelSource;
 
-use super::batch_builder::{BatchBuilder, Batches, DecodedSeries};
+use super::batch_builder::{BatchBuilder, Batches, DecodedSeries, WriteSummary};
+use crate::error::IngestError;
+use crate::ha_tracker::{self, replicas::Replicas};
+use crate::writer::TenantWriter;
 
 /// The remote-write version of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,23 +27,48 @@ pub(crate) enum RemoteWriteVersion {
 }
 
 impl RemoteWriteVersion {
-    /// The version of a request, or `None` if it is another format or the tenant's settings would change its
-    /// series.
+    /// The version of a request, or `None` if it is another format or must be decoded into points.
     pub(crate) fn of(format: &IngestFormat, settings: &IngestSettings, request: &[u8]) -> Option<Self> {
         let version = match format {
             IngestFormat::RemoteWrite => Self::V1,
-            IngestFormat::RemoteWrite2 if !settings.created_timestamp_zero_ingestion => Self::V2,
+            IngestFormat::RemoteWrite2
+                if !settings.created_timestamp_zero_ingestion && !may_be_of_pair(settings, request) =>
+            {
+                Self::V2
+            }
             _ => return None,
         };
-        let pairs = &settings.ha_pairs;
-        let may_be_of_pair =
-            pairs.enabled && memchr::memmem::find(request, pairs.replica_label.as_bytes()).is_some();
-        (settings.metric_relabel_configs.is_empty() && !may_be_of_pair).then_some(version)
+        settings.metric_relabel_configs.is_empty().then_some(version)
     }
 }
 
+fn may_be_of_pair(IngestSettings { ha_pairs, .. }: &IngestSettings, request: &[u8]) -> bool {
+    ha_pairs.enabled && memchr::memmem::find(request, ha_pairs.replica_label.as_bytes()).is_some()
+}
+
+/// Stores a request. `memory` accounts for it.
+pub(crate) async fn write(
+    writer: &TenantWriter,
+    version: RemoteWriteVersion,
+    mut request: Vec<u8>,
+    memory: MemoryReservation,
+) -> Result<WriteSummary, IngestError> {
+    let (mut replicas, mut offsets) = Default::default();
+    if version == RemoteWriteVersion::V1 && may_be_of_pair(&writer.settings, &request) {
+        let _copy = writer.ingest.memory.reserve(request.len()).map_err(IngestError::unavailable)?;
+        (replicas, offsets) = Replicas::extract(&writer.settings.ha_pairs, &mut request)?;
+    }
+    let (batches, labels) =
+        writer.build(request.len(), |builder| decode(version, request, builder, memory))?;
+    let mut offsets = offsets.into_iter().enumerate();
+    replicas.keep(
+        labels.ranges.iter().filter_map(|(start, _)| Some(offsets.find(|(_, at)| *at == *start as usize)?.0)),
+    );
+    ha_tracker::write(writer, batches, Arc::new(labels), replicas).await
+}
+
 /// Finds the labels of a series in the request's bytes when a replica asks for them.
-pub(crate) struct RequestLabels {
+struct RequestLabels {
     request: Vec<u8>,
     /// The symbol table of a remote-write 2.0 request.
     symbols: Option<Symbols>,
@@ -69,7 +98,7 @@ impl LabelSource for RequestLabels {
 
 /// Adds every series of the request to the builder. `memory` accounts for the request for as long as a
 /// replica may ask for labels.
-pub(crate) fn decode(
+fn decode(
     version: RemoteWriteVersion,
     request: Vec<u8>,
     mut builder: BatchBuilder<'_>,
@@ -204,7 +233,6 @@ impl DecodedSeries for Resolved<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch_builder::WriteSummary;
     use saturn_formats::prometheus::remote_write::put_time_series;
     use saturn_model::varint::put_varint;
     use saturn_model::{Fingerprint, FingerprintCache, Limits, MemoryPool, MetricMetadata, TenantId};
@@ -321,6 +349,39 @@ mod tests {
         ] {
             assert!(text.contains(want), "{want} not in {text}");
         }
+    }
+
+    #[test]
+    fn timestamps_in_seconds_are_rejected() {
+        let split = split(&[(&[("__name__", "m")], &[sample(NOW / 1000, 1.0), sample(1000, 2.0)])]);
+        let text = split.written.rejects.describe();
+        assert!(
+            text.contains("timestamp 1700000000 appears to be in seconds: expected milliseconds"),
+            "{text}"
+        );
+        assert_eq!(split.shards[0].batch.timestamps, [1000]);
+    }
+
+    #[test]
+    fn only_series_of_ha_pairs_lose_their_replica_label() {
+        let (ok, mut request, mut expected) = ([sample(NOW, 1.0)], Vec::new(), Vec::new());
+        let long = "x".repeat(300);
+        for (labels, is_of_pair) in [
+            (vec![("__name__", "m"), ("__replica__", "a"), ("cluster", "eu"), ("z", &long)], true),
+            (vec![("cluster", &long), ("__name__", "m"), ("__replica__", "b")], true),
+            (vec![("__name__", "m"), ("__replica__", "a")], false),
+            (vec![("__name__", "m"), ("__replica__", ""), ("cluster", "eu")], false),
+            (vec![("__name__", "m"), ("__replica__", "a"), ("__replica__", "b"), ("cluster", "eu")], false),
+        ] {
+            put_time_series(&mut request, labels.iter().copied(), &ok);
+            put_time_series(
+                &mut expected,
+                labels.into_iter().filter(|(name, _)| !is_of_pair || *name != "__replica__"),
+                &ok,
+            );
+        }
+        let (replicas, _) = Replicas::extract(&IngestSettings::default().ha_pairs, &mut request).unwrap();
+        assert_eq!((request, replicas.of_series), (expected, vec![Some(0), Some(1), None, None, None]));
     }
 
     #[test]

@@ -78,6 +78,10 @@ pub struct Limits {
     pub history_bytes_max: u64,
     /// Maximum size of the agent inventory, remote configurations and HA elections, per shard.
     pub agents_bytes_max: u64,
+    /// Maximum size of the stored Pushgateway groups, per shard.
+    pub pushed_bytes_max: u64,
+    /// The interval at which the values of Pushgateway groups are written again. Zero: never.
+    pub push_keep_alive: Duration,
 }
 
 /// Numeric access to a limit of any type. Durations are in milliseconds.
@@ -121,7 +125,7 @@ impl Limit for Duration {
 
 impl Limits {
     /// Every limit with the name of its setting.
-    pub fn by_name(&mut self) -> [(&'static str, &mut dyn Limit); 34] {
+    pub fn by_name(&mut self) -> [(&'static str, &mut dyn Limit); 36] {
         [
             ("write_rate_max", &mut self.write_rate_max),
             ("write_burst_max", &mut self.write_burst_max),
@@ -157,6 +161,8 @@ impl Limits {
             ("annotations_bytes_max", &mut self.annotations_bytes_max),
             ("history_bytes_max", &mut self.history_bytes_max),
             ("agents_bytes_max", &mut self.agents_bytes_max),
+            ("pushed_bytes_max", &mut self.pushed_bytes_max),
+            ("push_keep_alive", &mut self.push_keep_alive),
         ]
     }
 
@@ -213,6 +219,8 @@ impl Default for Limits {
             annotations_bytes_max: 8 << 20,
             history_bytes_max: 24 << 20,
             agents_bytes_max: 128 << 20,
+            pushed_bytes_max: 8 << 20,
+            push_keep_alive: Duration::ZERO,
         }
     }
 }

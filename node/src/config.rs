@@ -285,6 +285,19 @@ impl Config {
         usize::try_from(entries).unwrap_or(usize::MAX).min(4 << 20)
     }
 
+    /// How many series of HA pairs the node tracks as a shard leader: a sixteenth of its memory.
+    pub(crate) fn ha_series_max(&self) -> usize {
+        const SERIES_BYTES: u64 = 256;
+        let series = self.memory_bytes_max.map_or(4 << 20, |bytes| bytes / 16 / SERIES_BYTES);
+        usize::try_from(series).unwrap_or(usize::MAX)
+    }
+
+    /// Maximum size of the samples of HA standbys that wait for a decision: a thirty-second of the memory.
+    pub(crate) fn ha_deferred_bytes_max(&self) -> usize {
+        let bytes = self.memory_bytes_max.map_or(512 << 20, |bytes| bytes / 32);
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+
     /// Maximum size of the cached series dictionaries of agents.
     pub(crate) fn dictionaries_bytes_max(&self) -> usize {
         self.memory_bytes_max.map_or(1 << 30, |bytes| usize::try_from(bytes / 8).unwrap_or(usize::MAX))

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use saturn_ingest::REQUEST_PREFIX;
+use saturn_ingest::{GROUP_REQUEST_PREFIX, REQUEST_PREFIX};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -31,6 +31,9 @@ pub(crate) fn route(body: &[u8]) -> &'static str {
     if let Some(body) = body.strip_prefix(REQUEST_PREFIX) {
         let is_fleet = matches!(postcard::from_bytes::<(&str, u32)>(body), Ok((_, fleet::REQUEST_VARIANT)));
         return if is_fleet { FLEET } else { INGEST };
+    }
+    if body.starts_with(GROUP_REQUEST_PREFIX) {
+        return INGEST;
     }
     match serde_json::from_slice(body).ok().and_then(variant) {
         Some(("Offers", _)) => RATE_LIMITS,
@@ -61,6 +64,7 @@ mod tests {
         for (body, service) in [
             ("ingest 1\n\x01a\x00", INGEST),
             ("ingest 1\n\x01a\x01", INGEST),
+            ("pushgateway 1\n\x0a\x01a", INGEST),
             ("ingest 1\n\x01a\x02\x07\"Clear\"", FLEET),
             (r#"{"Offers":{"from":"n","offers":[]}}"#, RATE_LIMITS),
             (r#"{"Archive":true}"#, ARCHIVER),

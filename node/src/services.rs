@@ -66,6 +66,8 @@ impl NodeServices {
         let ingest_config = IngestConfig {
             fingerprints_max: config.fingerprints_max(),
             dictionaries_bytes_max: config.dictionaries_bytes_max(),
+            ha_series_max: config.ha_series_max(),
+            ha_deferred_bytes_max: config.ha_deferred_bytes_max(),
             workers: workers.clone(),
         };
         let ingest = Ingest::new(context.clone(), ingest_config, Arc::clone(&limiter), registry);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The highest metadata version that this release supports.
-pub(crate) const SUPPORTED_VERSION: u32 = 8;
+pub(crate) const SUPPORTED_VERSION: u32 = 9;
 /// The first version with API keys.
 pub(crate) const API_KEYS_VERSION: u32 = 3;
 /// The first version in which the replication factor can change.
@@ -24,6 +24,8 @@ pub(crate) const INGEST_SETTINGS_VERSION: u32 = 7;
 /// The first version with tenant deletion, blocked queries, selectors of API keys, and Raft messages in
 /// chunks.
 pub(crate) const TENANT_ISOLATION_VERSION: u32 = 8;
+/// The first version with HA deduplication per series, origins of deltas, and Pushgateway groups.
+pub(crate) const INGEST_STATE_VERSION: u32 = 9;
 
 /// The metadata version that all members support, as far as this node knows. It only grows. Clones share it.
 #[derive(Clone, Debug, Default)]

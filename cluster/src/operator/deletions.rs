@@ -9,6 +9,12 @@ use crate::joining::stage::ServingState;
 use crate::shards::deletions::{commit, late_shards, selectors_bytes_max};
 
 impl Cluster {
+    /// A number that grows whenever this node learns of a deletion in any shard.
+    pub fn deletion_stamp(&self) -> u64 {
+        let Ok(leader_client) = self.leader_client() else { return 0 };
+        leader_client.placement.load().shards.iter().map(|record| record.deleted_through().0).sum()
+    }
+
     /// Deletes the selected samples on all replicas of all shards. Repeating a deletion is safe.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ use saturn_storage::KeyValue;
 
 use super::quota::{self, EntryKind, OverQuota, TenantEntries};
 use crate::handle::{Cluster, ClusterError};
-use crate::membership::metadata_version::SHARD_STORE_VERSION;
+use crate::membership::metadata_version::{INGEST_STATE_VERSION, SHARD_STORE_VERSION};
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{MetaCommand, ProposeError, StoreCommand, StoreEntry};
 use crate::services::registry::ServiceRequest;
@@ -50,6 +50,11 @@ impl Cluster {
             .into_iter()
             .map(|(shard, term)| Leadership { shard, term })
             .collect()
+    }
+
+    /// Whether all members send and handle the ingestion requests of metadata version 9.
+    pub fn has_ingest_state(&self) -> bool {
+        self.0.peer_health.metadata_version().get() >= INGEST_STATE_VERSION
     }
 
     /// Returns a read-only handle for a shard that has no quorum, if this node has a replica of it. Its

@@ -14,7 +14,10 @@ use serde::Deserialize;
 use crate::metadata::raft::StoreEntry;
 
 /// The first segments of the keys whose second segment is a tenant.
-const TENANT_ROOTS: [&str; 7] = ["desk", "past", "group", "event", "fleet", "fleets", "pairs"];
+const TENANT_ROOTS: [&str; 9] =
+    ["desk", "past", "group", "event", "fleet", "fleets", "pairs", "pushed", "deltas"];
+/// Maximum size of a tenant's delta journal per shard.
+const DELTA_JOURNAL_BYTES_MAX: u64 = 8 << 20;
 /// When old entries are deleted, this part of the limit is freed, so that it happens rarely.
 const FREED_PART: u64 = 10;
 
@@ -39,6 +42,10 @@ pub enum EntryKind {
     RecordedSeries,
     /// Agents, remote configurations and HA elections.
     Agents,
+    /// Pushgateway groups.
+    PushedGroups,
+    /// Records of deltas, which are only needed to recognize a retry after a failover.
+    DeltaJournal,
 }
 
 impl EntryKind {
@@ -58,6 +65,8 @@ impl EntryKind {
             ["event", ..] => Self::History,
             ["group", _, _, _, "state", "series", ..] => Self::RecordedSeries,
             ["fleet" | "pairs", ..] => Self::Agents,
+            ["pushed", ..] => Self::PushedGroups,
+            ["deltas", ..] => Self::DeltaJournal,
             _ => return None,
         })
     }
@@ -74,11 +83,14 @@ impl EntryKind {
             Self::History => ("history_bytes_max", limits.history_bytes_max),
             Self::RecordedSeries => ("rule_memory_max", limits.rule_memory_max as u64),
             Self::Agents => ("agents_bytes_max", limits.agents_bytes_max),
+            Self::PushedGroups => ("pushed_bytes_max", limits.pushed_bytes_max),
+            // It never rejects a request, so no message names a setting.
+            Self::DeltaJournal => ("", DELTA_JOURNAL_BYTES_MAX),
         }
     }
 
     fn drops_oldest(self) -> bool {
-        matches!(self, Self::Versions | Self::History | Self::RecordedSeries)
+        matches!(self, Self::Versions | Self::History | Self::RecordedSeries | Self::DeltaJournal)
     }
 }
 

@@ -5,8 +5,9 @@ use saturn_model::MetricType;
 use serde::Deserialize;
 
 use super::json::each_item;
-use super::points::{DecodeError, Point, Points, seconds_to_ms};
+use super::points::{DecodeError, Point, Points};
 use super::tags::{Rank, Tags};
+use super::timestamps::probably_seconds_to_ms;
 
 #[derive(Deserialize)]
 struct ValueList {
@@ -36,7 +37,10 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
         for (key, instance) in [&list.plugin, "type"].into_iter().zip(instances) {
             tags.push_tag(&points.settings, key, instance);
         }
-        let (shared, time_ms) = (tags.len(), list.time.map_or(points.now_ms, seconds_to_ms));
+        let (shared, time_ms) = (
+            tags.len(),
+            list.time.map_or(points.now_ms, |seconds| probably_seconds_to_ms(seconds, points.now_ms)),
+        );
         for ((value, kind), source) in list.values.iter().zip(&list.dstypes).zip(&list.dsnames) {
             let Some(value) = value else {
                 points.skipped.ignored += 1;

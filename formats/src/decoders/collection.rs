@@ -126,7 +126,14 @@ impl Collection {
         let value =
             (!is_absent(number)).then(|| histogram.map_or(PointValue::Float(number), PointValue::Histogram));
         let kind = if start_ms == 0 { Temporality::Unspecified } else { Temporality::Cumulative };
-        Point { time_ms: time_ms.unwrap_or(self.time_ms), start_ms, value, temporality: kind, exemplars }
+        Point {
+            time_ms: time_ms.unwrap_or(self.time_ms),
+            start_ms,
+            origin: 0,
+            value,
+            temporality: kind,
+            exemplars,
+        }
     }
 
     /// Returns a collection of the samples at `indexes`, whose series are in `dictionary`.

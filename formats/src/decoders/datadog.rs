@@ -7,9 +7,10 @@ use serde_json::value::RawValue;
 
 use super::json::{ITEM_BYTES_MAX, each_item};
 use super::message::FieldValue;
-use super::points::{DecodeError, ItemError, Point, Points, Temporality, seconds_to_ms};
+use super::points::{DecodeError, ItemError, Point, Points, Temporality};
 use super::settings::DeltaMode;
 use super::tags::Tags;
+use super::timestamps::probably_seconds_to_ms;
 
 /// The type of a delta. JSON and protobuf number the other types differently, and those are stored alike.
 const COUNT: i32 = 1;
@@ -139,7 +140,9 @@ impl Series {
         }
         points.metadata_mut(&name)?.kind = metric_type;
         for Sample { timestamp, value } in self.points {
-            let time_ms = timestamp.filter(|seconds| *seconds > 0.0).map_or(points.now_ms, seconds_to_ms);
+            let time_ms = timestamp
+                .filter(|seconds| *seconds > 0.0)
+                .map_or(points.now_ms, |seconds| probably_seconds_to_ms(seconds, points.now_ms));
             match value {
                 Some(value) => {
                     points.push(tags, Point { temporality: kind, ..Point::float(time_ms, value) })?

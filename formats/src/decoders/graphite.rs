@@ -1,7 +1,8 @@
 //! Decoder for Graphite's plaintext protocol: `path[;tag=value...] value [seconds]`.
 
-use super::points::{DecodeError, Point, Points, seconds_to_ms};
+use super::points::{DecodeError, Point, Points};
 use super::tags::Tags;
+use super::timestamps::probably_seconds_to_ms;
 
 pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
     let mut tags = Tags::default();
@@ -28,7 +29,8 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
         for (key, value) in parts.filter_map(|tag| tag.split_once('=')) {
             tags.push_tag(&points.settings, key, value);
         }
-        let time_ms = if seconds > 0.0 { seconds_to_ms(seconds) } else { points.now_ms };
+        let time_ms =
+            if seconds > 0.0 { probably_seconds_to_ms(seconds, points.now_ms) } else { points.now_ms };
         points.push(&mut tags, Point::float(time_ms, value))
     })
 }

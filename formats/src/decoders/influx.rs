@@ -4,8 +4,9 @@
 
 use std::borrow::Cow;
 
-use super::points::{DecodeError, ItemError, Point, Points, infer_ms, unparsed, utf8};
+use super::points::{DecodeError, ItemError, Point, Points, unparsed, utf8};
 use super::tags::{Rank, Tags};
+use super::timestamps::{WrongUnit, infer_ms};
 
 /// Maximum number of tags, and of fields, in a line.
 const PARTS_MAX: usize = 10_000;
@@ -62,6 +63,9 @@ impl Line<'_> {
             (None, _) => points.now_ms,
             (Some(time), None) => infer_ms(time),
             (Some(time), Some(unit)) => {
+                if let Some(wrong) = WrongUnit::detect(time, unit, points.now_ms) {
+                    return Err(ItemError::Rejected(format!("check the precision: {wrong}")));
+                }
                 time.checked_mul(unit).ok_or("time outside range: check the precision")?.div_euclid(1_000_000)
             }
         };

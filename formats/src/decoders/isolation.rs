@@ -105,7 +105,7 @@ impl ExtraLabels {
     }
 
     /// Appends the canonical encoding of `labels` with these labels set.
-    pub(super) fn encode_with(&self, labels: &str, out: &mut String) {
+    pub fn encode_with(&self, labels: &str, out: &mut String) {
         let mut own = decode_label_pairs(labels).peekable();
         for (name, value) in &self.0 {
             while let Some((own_name, own_value)) = own.next_if(|(own_name, _)| *own_name <= name.as_str()) {

@@ -8,8 +8,9 @@ use serde::de::{self, Deserializer as _, SeqAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::points::{DecodeError, ItemError, Point, Points, infer_ms, seconds_to_ms};
+use super::points::{DecodeError, ItemError, Point, Points};
 use super::tags::{Rank, Tags};
+use super::timestamps::{infer_float_ms, infer_ms};
 
 /// Maximum size of one list item. In memory it can take many times as much.
 pub(super) const ITEM_BYTES_MAX: usize = 1 << 20;
@@ -103,11 +104,10 @@ impl Metric {
         let value = value.ok_or_else(|| {
             ItemError::Rejected(format!("value {} of {} is not a number", self.value, self.name))
         })?;
-        let of_fraction = |time: f64| if time < 1e11 { seconds_to_ms(time) } else { infer_ms(time as i64) };
         let time_ms = match &self.timestamp {
             Value::Null => Some(points.now_ms),
             Value::String(text) => text.parse().ok().map(jiff::Timestamp::as_millisecond),
-            other => other.as_i64().map(infer_ms).or_else(|| other.as_f64().map(of_fraction)),
+            other => other.as_i64().map(infer_ms).or_else(|| other.as_f64().map(infer_float_ms)),
         };
         let time_ms = time_ms.ok_or_else(|| {
             ItemError::Rejected(format!(

@@ -15,6 +15,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use saturn_model::{METRIC_NAME, MetricType};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::message::FieldValue;
 use super::points::{DecodeError, ItemError, Point, Points, Temporality, utf8};
@@ -39,13 +40,14 @@ pub(super) fn decode_json(body: &[u8], points: &mut Points) -> Result<(), Decode
 
 pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
     let (settings, mut targets) = (Arc::clone(&points.settings), HashSet::new());
-    let mut reader = OtlpDecoder { settings: &settings.otlp, tags: Tags::default(), points };
+    let mut reader = OtlpDecoder { settings: &settings.otlp, tags: Tags::default(), origin: 0, points };
     FieldValue::Bytes(body, 0).each(1, |resource_metrics| {
         let ([resource], first) = (resource_metrics.get([1])?, reader.points.iter().len());
         let target = reader.resource(resource)?;
-        let shared = reader.tags.len();
+        let (shared, origin) = (reader.tags.len(), reader.origin);
         resource_metrics.each(2, |scope_metrics| {
             reader.tags.truncate(shared);
+            reader.origin = origin;
             reader.scope(scope_metrics)
         })?;
         target.map_or(Ok(()), |target| reader.target_info((target, first), &mut targets))
@@ -55,6 +57,8 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
 struct OtlpDecoder<'a> {
     settings: &'a OtlpSettings,
     tags: Tags,
+    /// A hash of the current resource and scope. Their attributes may not all become labels.
+    origin: u64,
     points: &'a mut Points,
 }
 
@@ -69,7 +73,10 @@ impl OtlpDecoder<'_> {
     fn resource(&mut self, resource: FieldValue<'_>) -> Result<Option<String>, DecodeError> {
         let (mut target, mut identity, mut has_others) = (Tags::default(), <[String; 3]>::default(), false);
         self.tags.truncate(0);
+        self.origin = 0;
         resource.each(1, |attribute| {
+            // The order of attributes has no meaning.
+            self.origin = self.origin.wrapping_add(xxh3_64(attribute.bytes()));
             ignore_rejection(attributes::read(attribute).and_then(|(key, value)| {
                 let identifying = IDENTIFYING.iter().position(|known| *known == key);
                 match identifying {
@@ -129,6 +136,7 @@ impl OtlpDecoder<'_> {
     fn scope(&mut self, scope_metrics: FieldValue<'_>) -> Result<(), DecodeError> {
         let [scope, schema_url] = scope_metrics.get([1, 3])?;
         let [name, version] = scope.get([1, 2])?;
+        self.origin = xxh3_64_with_seed(name.bytes(), self.origin) & !Point::RELABELED;
         if self.settings.promote_scope_metadata && !name.bytes().is_empty() {
             let own = [("name", name), ("version", version), ("schema_url", schema_url)];
             let mut push = |key: &str, value: &str| {
@@ -207,6 +215,7 @@ impl OtlpDecoder<'_> {
                     name: &name,
                     shape,
                     kind,
+                    origin: self.origin,
                     settings: self.settings,
                     tags: &mut self.tags,
                     points: self.points,

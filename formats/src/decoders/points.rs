@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::ops::Range;
 use std::sync::Arc;
 
 use saturn_model::{
@@ -91,6 +90,28 @@ impl PointValue {
     pub fn is_stale(&self) -> bool {
         is_stale_nan(self.sum())
     }
+
+    /// The number, or the count of the observations.
+    pub fn count(&self) -> f64 {
+        match self {
+            Self::Float(value) => *value,
+            Self::Histogram(histogram) => histogram.count,
+        }
+    }
+
+    /// The value that a counter or histogram like this one has before its first event.
+    #[must_use]
+    pub fn zero(&self) -> Self {
+        match self {
+            Self::Float(_) => Self::Float(0.0),
+            Self::Histogram(histogram) => Self::Histogram(Arc::new(Histogram {
+                schema: histogram.schema,
+                zero_threshold: histogram.zero_threshold,
+                custom_values: Arc::clone(&histogram.custom_values),
+                ..Histogram::default()
+            })),
+        }
+    }
 }
 
 /// The temporality of a value: how it relates to the earlier values of its series.
@@ -117,11 +138,18 @@ pub struct Point {
     pub value: Option<PointValue>,
     /// How the value relates to earlier ones.
     pub temporality: Temporality,
+    /// For a delta, a hash of what identifies its sender besides the labels, such as the OTLP resource. It is
+    /// 0 if there is nothing.
+    pub origin: u64,
     /// The point's exemplars.
     pub exemplars: Vec<Exemplar>,
 }
 
 impl Point {
+    /// The bit of an origin which says that relabeling changed the labels, so that several series may share
+    /// them.
+    pub const RELABELED: u64 = 1;
+
     /// Creates a float point.
     pub fn float(time_ms: i64, value: f64) -> Self {
         Self { time_ms, value: Some(PointValue::Float(value)), ..Self::default() }
@@ -153,7 +181,8 @@ pub struct Points {
     pub skipped: SkippedItems,
     /// The canonical label encodings, concatenated.
     labels: String,
-    points: Vec<(Range<usize>, Point)>,
+    /// Each point with the end of its labels, which begin where those of the previous point end.
+    points: Vec<(usize, Point)>,
     bytes: usize,
     bytes_max: usize,
     memory: MemoryReservation,
@@ -172,12 +201,15 @@ impl Points {
 
     /// Each point with the canonical encoding of its labels, in the order in which they came.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &Point)> {
-        self.points.iter().map(|(labels, point)| (&self.labels[labels.clone()], point))
+        let mut start = 0;
+        self.points
+            .iter()
+            .map(move |(end, point)| (&self.labels[std::mem::replace(&mut start, *end)..*end], point))
     }
 
     /// Returns the labels of the point at index `at`.
     pub fn labels(&self, at: usize) -> &str {
-        &self.labels[self.points[at].0.clone()]
+        &self.labels[at.checked_sub(1).map_or(0, |before| self.points[before].0)..self.points[at].0]
     }
 
     /// Returns the approximate memory that the points take.
@@ -193,7 +225,7 @@ impl Points {
     pub fn push_encoded(&mut self, labels: &str, point: Point) -> Result<(), DecodeError> {
         self.charge(labels.len() + size(&point))?;
         self.labels.push_str(labels);
-        self.points.push((self.labels.len() - labels.len()..self.labels.len(), point));
+        self.points.push((self.labels.len(), point));
         Ok(())
     }
 
@@ -208,13 +240,19 @@ impl Points {
         }
         let own = std::mem::take(&mut self.labels);
         self.memory.grow(own.len())?;
+        let mut own_start = 0;
         for at in 0..self.points.len() {
-            let (before, start) = (self.points[at].0.clone(), self.labels.len());
-            extra.encode_with(&own[before.clone()], &mut self.labels);
-            self.points[at].0 = start..self.labels.len();
+            let (before, start) = (&own[own_start..self.points[at].0], self.labels.len());
+            extra.encode_with(before, &mut self.labels);
+            own_start = std::mem::replace(&mut self.points[at].0, self.labels.len());
             self.charge((self.labels.len() - start).saturating_sub(before.len()))?;
         }
         Ok(())
+    }
+
+    /// Gives all points the same timestamp.
+    pub fn set_time(&mut self, time_ms: i64) {
+        self.tail(0).for_each(|point| point.time_ms = time_ms);
     }
 
     pub(super) fn push(&mut self, tags: &mut Tags, point: Point) -> Result<(), ItemError> {
@@ -223,9 +261,8 @@ impl Points {
         if tags.is_full() {
             return Err("series has more than 1000 labels or more than 16 MiB of labels".into());
         }
-        let start = self.labels.len();
         tags.encode(&mut self.labels);
-        self.points.push((start..self.labels.len(), point));
+        self.points.push((self.labels.len(), point));
         Ok(())
     }
 
@@ -304,9 +341,7 @@ impl Points {
 fn size(point: &Point) -> usize {
     let histogram =
         if let Some(PointValue::Histogram(histogram)) = &point.value { histogram.size_bytes() } else { 0 };
-    size_of::<(Range<usize>, Point)>()
-        + histogram
-        + point.exemplars.iter().map(Exemplar::size_bytes).sum::<usize>()
+    size_of::<(usize, Point)>() + histogram + point.exemplars.iter().map(Exemplar::size_bytes).sum::<usize>()
 }
 
 pub(super) fn utf8(bytes: &[u8]) -> Result<&str, ItemError> {
@@ -316,20 +351,4 @@ pub(super) fn utf8(bytes: &[u8]) -> Result<&str, ItemError> {
 /// Identifies a line in an error message, with the wording that Telegraf looks for.
 pub(super) fn unparsed(line: &[u8]) -> String {
     format!("unable to parse '{:.150}'", String::from_utf8_lossy(line))
-}
-
-/// Converts seconds to whole milliseconds. It adds a microsecond, because the nearest float may lie slightly
-/// below a decimal number.
-pub(super) fn seconds_to_ms(seconds: f64) -> i64 {
-    (seconds * 1000.0 + 0.001).floor() as i64
-}
-
-/// Converts a Unix timestamp to milliseconds, and infers its unit from its magnitude.
-pub(super) fn infer_ms(time: i64) -> i64 {
-    match time.unsigned_abs().checked_ilog10().unwrap_or(0) {
-        ..11 => time * 1000,
-        11..14 => time,
-        14..17 => time.div_euclid(1000),
-        17.. => time.div_euclid(1_000_000),
-    }
 }

@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use saturn_model::{Buckets, CounterResetHint, Histogram, MetricType};
 
-use super::points::{DecodeError, ItemError, Point, PointValue, Points, Temporality, seconds_to_ms};
+use super::points::{DecodeError, ItemError, Point, PointValue, Points, Temporality};
 use super::settings::DeltaMode;
 use super::tags::Tags;
+use super::timestamps::probably_seconds_to_ms;
 
 /// A series is emitted for this long after its last line.
 const IDLE_MAX_MS: i64 = 5 * 60_000;
@@ -206,7 +207,8 @@ impl<'a> Line<'a> {
             } else if let Some(list) = section.strip_prefix('#') {
                 list.split(',').for_each(|tag| tags.push_datadog_tag(settings, tag));
             } else if let Some(seconds) = section.strip_prefix('T') {
-                line.time_ms = Some(seconds_to_ms(seconds.parse().map_err(|_| "invalid timestamp")?));
+                let seconds = seconds.parse().map_err(|_| "invalid timestamp")?;
+                line.time_ms = Some(probably_seconds_to_ms(seconds, points.now_ms));
             }
             if ["#", "T", "c:", "e:", "card:"].iter().any(|mark| section.starts_with(mark)) {
                 line.dialect = StatsdDialect::Dogstatsd;

@@ -4,8 +4,9 @@
 use saturn_model::{Exemplar, Labels, METRIC_NAME, MetricType, TimestampMs};
 
 use super::message::FieldValue;
-use super::points::{DecodeError, ItemError, Point, Points, Temporality, seconds_to_ms, utf8};
+use super::points::{DecodeError, ItemError, Point, Points, Temporality, utf8};
 use super::tags::{Rank, Tags};
+use super::timestamps::{WrongUnit, infer_float_ms, seconds_to_ms};
 use crate::fields::FieldReader;
 use crate::prometheus::exposition::{SampleLine, format_bound, parse_quoted};
 
@@ -18,6 +19,13 @@ pub enum ExpositionFormat {
     OpenMetrics,
     /// Length-prefixed `MetricFamily` messages. Of a native histogram, only the count and the sum are read.
     Protobuf,
+}
+
+impl ExpositionFormat {
+    /// The unit of timestamps, in nanoseconds.
+    fn unit_ns(self) -> i64 {
+        if self == Self::OpenMetrics { 1_000_000_000 } else { 1_000_000 }
+    }
 }
 
 type Pairs = [(String, String)];
@@ -132,6 +140,9 @@ impl ExpositionDecoder {
             None => points.now_ms,
             Some(_) if !self.allows_timestamps => {
                 return Err("pushed metrics must not have timestamps".into());
+            }
+            Some(time) if WrongUnit::detect(time as i64, self.syntax.unit_ns(), points.now_ms).is_some() => {
+                infer_float_ms(time)
             }
             Some(seconds) if self.syntax == ExpositionFormat::OpenMetrics => seconds_to_ms(seconds),
             Some(ms) if ms.fract() == 0.0 => ms as i64,

@@ -183,6 +183,70 @@ pub fn walk_metadata(request: &[u8], mut visit: impl FnMut(MetricMetadata)) -> R
     Ok(())
 }
 
+/// Copies an (uncompressed) request, and omits the label `removed` from the series that also have the label
+/// `required`. Calls `visit` for each series with its offset in the copy, and with the values of the two
+/// labels if it has both.
+///
+/// # Errors
+/// [`WireError::Malformed`] where the bytes are no `WriteRequest`.
+pub fn without_label<'a>(
+    request: &'a [u8],
+    [required, removed]: [&str; 2],
+    mut visit: impl FnMut(usize, Option<[&'a str; 2]>),
+) -> Result<Vec<u8>, WireError> {
+    let (mut copy, mut fields) = (Vec::with_capacity(request.len()), FieldReader::new(request, 0));
+    loop {
+        let start = fields.at;
+        let series = match fields.next()? {
+            None => return Ok(copy),
+            Some(Field::Bytes(1, series)) => series,
+            Some(_) => {
+                copy.extend_from_slice(&request[start..fields.at]);
+                continue;
+            }
+        };
+        let found = find_labels(series, fields.offset_of(series), [required, removed])?;
+        let omitted = found.as_ref().map_or(0..0, |(_, field)| field.clone());
+        copy.push(TAG_1_BYTES);
+        put_varint(&mut copy, (series.len() - omitted.len()) as u64);
+        visit(copy.len(), found.map(|(values, _)| values));
+        copy.extend_from_slice(&series[..omitted.start]);
+        copy.extend_from_slice(&series[omitted.end..]);
+    }
+}
+
+/// The values of two labels, and the byte range of the second label in its series.
+type FoundLabels<'a> = ([&'a str; 2], std::ops::Range<usize>);
+
+/// Finds two labels of a series. Returns `None` unless each is there once, with a value.
+fn find_labels<'a>(
+    series: &'a [u8],
+    offset: usize,
+    names: [&str; 2],
+) -> Result<Option<FoundLabels<'a>>, WireError> {
+    let (mut fields, mut values, mut range) = (FieldReader::new(series, offset), [None; 2], 0..0);
+    loop {
+        let start = fields.at;
+        let label = match fields.next()? {
+            None => break,
+            Some(Field::Bytes(1, label)) => label,
+            Some(_) => continue,
+        };
+        if matches!(label, [TAG_1_BYTES, len @ 0..0x80, ..] if names.iter().all(|name| name.len() != usize::from(*len)))
+        {
+            continue;
+        }
+        let (name, value) = walk_label(label, fields.offset_of(label))?;
+        let Some(at) = names.iter().position(|wanted| *wanted == name) else { continue };
+        if values[at].replace(value).is_some() {
+            return Ok(None);
+        }
+        range = if at == 1 { start..fields.at } else { range };
+    }
+    let [first, second] = values.map(|value| value.filter(|value| !value.is_empty()));
+    Ok(first.zip(second).map(|(first, second)| ([first, second], range)))
+}
+
 /// Returns the end offset of the leading labels whose messages are shorter than 128 bytes. Nearly always,
 /// these are all of a series' labels.
 fn short_labels_end(series: &[u8]) -> usize {

@@ -1,11 +1,9 @@
-//! The election state of an HA pair: which replica's samples are stored for which time.
+//! The election state of an HA pair: which replica's samples are preferred, and since when.
 
 use serde::{Deserialize, Serialize};
 
 /// Number of terms that are remembered. The first one also covers all earlier time.
 const TERMS_MAX: usize = 16;
-/// The leader receives this many reports of the elected replica per failover timeout.
-const REPORTS_PER_TIMEOUT: i64 = 10;
 
 /// The terms of an HA pair's replicas.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -26,18 +24,16 @@ impl Election {
             .is_some_and(|(_, elected)| elected == replica)
     }
 
-    /// Whether the leader must be told of a replica's newest sample. If not, no later decision of the leader
-    /// affects that sample.
-    pub(crate) fn needs_report(&self, replica: &str, newest_ms: i64, timeout_ms: i64) -> bool {
-        let is_elected = self.is_elected(replica, i64::MAX);
-        newest_ms > self.newest_ms + if is_elected { timeout_ms / REPORTS_PER_TIMEOUT } else { timeout_ms }
+    /// The replica that is elected now.
+    pub(crate) fn elected(&self) -> &str {
+        self.terms.last().map_or("", |(_, replica)| replica)
     }
 
     /// Records a replica's newest sample, and fails over if the elected replica is behind by the timeout.
     pub(crate) fn observe(&mut self, replica: &str, newest_ms: i64, timeout_ms: i64) {
         if self.is_elected(replica, i64::MAX) {
             self.newest_ms = self.newest_ms.max(newest_ms);
-        } else if self.terms.is_empty() || self.needs_report(replica, newest_ms, timeout_ms) {
+        } else if self.terms.is_empty() || newest_ms > self.newest_ms + timeout_ms {
             self.terms.push((self.newest_ms + timeout_ms + 1, replica.to_owned()));
             self.terms.drain(..self.terms.len().saturating_sub(TERMS_MAX));
             self.newest_ms = newest_ms;

@@ -1,20 +1,31 @@
-//! The running total of one series' deltas, with detection of repeated deltas. This module does no I/O.
+//! The running total of one series' deltas. This module does no I/O.
+//!
+//! A new leader must recognize the deltas that a total includes. Usually the stored samples show them: a
+//! delta ends at a sample, starts at the previous one, and equals their difference. Any other delta, such as
+//! one that was overtaken, needs a [`JournalRecord`], which is committed before its sample is written. A
+//! record without a sample is void.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use saturn_formats::decoders::{Point, PointValue, Temporality};
-use saturn_model::{CountKind, SeriesColumns};
+use saturn_formats::deltas::{DeltaId, RecentDeltas, TOO_OLD, WINDOW_MS};
+use saturn_model::{CountKind, Exemplar};
 use serde::{Deserialize, Serialize};
 
-/// A total remembers the timestamps of its deltas for this long, and up to this number.
-const REMEMBERED_MS: i64 = 5 * 60_000;
-const REMEMBERED_MAX: usize = 1024;
+/// Journal records are kept for this long.
+pub(crate) const JOURNAL_RETENTION_MS: i64 = 3_600_000;
+/// An earlier start timestamp counts as unknown: a sample at that time would be outside most rate windows.
+const INTERVAL_MAX_MS: i64 = 5 * 60_000;
+/// A delta adjoins a sample if it starts within this time of it.
+const START_TOLERANCE_MS: i64 = 100;
+/// Without a start timestamp, a pause of this length is a gap, and the delta is assumed to take a second.
+const GAP_MS: i64 = 90_000;
+const ASSUMED_INTERVAL_MS: i64 = 1000;
 
-/// The origin of a series' deltas.
+/// The sender of a series' deltas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DeltaSource {
-    /// A single client, whose timestamps are authoritative.
+    /// A client, whose timestamps are authoritative.
     #[serde(rename = "Only")]
     Client,
     /// One of several StatsD listeners, identified by a random number. It may give a delta a later timestamp.
@@ -32,76 +43,246 @@ pub(crate) enum DeltaOutcome {
     Rejected(&'static str),
 }
 
-/// The cumulative value of a series, and its recent deltas.
+/// The properties of a request that affect how its deltas are added.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DeltaContext {
+    pub(crate) source: DeltaSource,
+    /// Whether start timestamps and origins tell deltas apart. They do not during an upgrade, because older
+    /// nodes neither send nor store them.
+    pub(crate) is_exact: bool,
+    /// The earliest timestamp that the tenant may write.
+    pub(crate) earliest_ms: i64,
+}
+
+/// The deltas that one sample of a total added.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct JournalRecord {
+    /// The timestamp of the sample.
+    pub(crate) time_ms: i64,
+    /// The origin of the deltas of later samples that have no record.
+    origin: Option<u64>,
+    deltas: Vec<DeltaId>,
+}
+
+/// A sample to write.
+#[derive(Debug)]
+pub(crate) struct TotalSample {
+    pub(crate) value: PointValue,
+    pub(crate) exemplars: Vec<Exemplar>,
+    pub(crate) record: JournalRecord,
+    /// Whether the record must be committed first.
+    pub(crate) needs_record: bool,
+}
+
+/// The sum and the count of a value.
+type Amount = [f64; 2];
+
+fn amount(value: &PointValue) -> Amount {
+    [value.sum(), value.count()]
+}
+
+/// Two consecutive samples, which stand for the delta between them.
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    times_ms: [i64; 2],
+    amounts: [Amount; 2],
+    /// `None` matches any origin.
+    origin: Option<u64>,
+}
+
+impl Step {
+    fn matches(&self, delta: &Point, added: Amount) -> bool {
+        let ([from_ms, to_ms], [before, after]) = (self.times_ms, self.amounts);
+        to_ms == delta.time_ms
+            && [before[0] + added[0], before[1] + added[1]] == after
+            && (delta.start_ms == 0 || (delta.start_ms - from_ms).abs() <= START_TOLERANCE_MS)
+    }
+}
+
+/// What a total that was read back knows besides its journal records.
 #[derive(Debug, Default)]
+struct Recovered {
+    steps: Vec<Step>,
+    /// The timestamps of void records. A sample at one of them needs a record that replaces the void one.
+    void_ms: Vec<i64>,
+}
+
+/// The cumulative value of a series, and its recent deltas.
+#[derive(Debug)]
 pub(crate) struct Total {
-    /// The last sample. It has no value before the first delta.
-    pub(crate) last: Point,
-    /// Unknown for a total that was read back from storage.
+    /// The timestamp of the last sample.
+    pub(crate) time_ms: i64,
+    /// `None` before the first delta.
+    pub(crate) value: Option<PointValue>,
+    /// Unknown for a total that was read back.
     layout: Option<u32>,
-    /// The timestamps of all deltas after `forgotten_ms`, with their sources if those are known.
-    remembered: VecDeque<(i64, Option<DeltaSource>)>,
-    forgotten_ms: i64,
+    /// The origin of the last delta, if it is known.
+    origin: Option<u64>,
+    /// The timestamp of the last sample that has a record.
+    recorded_ms: i64,
+    recent: RecentDeltas,
+    recovered: Option<Box<Recovered>>,
+}
+
+impl Default for Total {
+    fn default() -> Self {
+        let (value, layout, origin, recent, recovered) = Default::default();
+        Self { time_ms: -1, value, layout, origin, recorded_ms: i64::MIN, recent, recovered }
+    }
 }
 
 impl Total {
-    /// Continues from stored samples. Each sample stands for a delta with its timestamp.
-    pub(crate) fn of_samples(series: &SeriesColumns) -> Self {
-        let floats = series.timestamps.iter().zip(series.values.iter().copied().map(PointValue::Float));
-        let histograms = series
-            .histograms
-            .timestamps
-            .iter()
-            .zip(series.histograms.values.iter().cloned().map(PointValue::Histogram));
-        let mut samples: Vec<_> =
-            floats.chain(histograms).filter(|(_, value)| value.sum().is_finite()).collect();
-        samples.sort_by_key(|(time_ms, _)| **time_ms);
-        let mut total = Self::default();
-        samples.into_iter().for_each(|(time_ms, value)| total.set(*time_ms, value, None));
+    /// Continues from the stored samples and the journal records of a series, each in the order of writing.
+    pub(crate) fn recover(samples: &[(i64, PointValue)], journal: &[JournalRecord], now_ms: i64) -> Self {
+        let (mut total, mut recovered) = (Self::default(), Recovered::default());
+        let records: foldhash::HashMap<i64, &JournalRecord> =
+            journal.iter().map(|record| (record.time_ms, record)).collect();
+        for (time_ms, value) in samples.iter().filter(|(_, value)| value.sum().is_finite()) {
+            if let Some(record) = records.get(time_ms) {
+                record.deltas.iter().for_each(|id| total.recent.insert(*id));
+                (total.origin, total.recorded_ms) = (record.origin, *time_ms);
+            } else {
+                recovered.steps.push(total.step_to(*time_ms, value));
+            }
+            (total.time_ms, total.value) = (*time_ms, Some(value.clone()));
+        }
+        if total.value.is_some() {
+            // The records of older deltas may have expired.
+            let expired_ms = total.time_ms.min(now_ms - JOURNAL_RETENTION_MS);
+            total.recent.forget_until(expired_ms.max(total.time_ms - WINDOW_MS - 1));
+        }
+        recovered.steps.retain(|step| step.times_ms[1] >= total.time_ms - WINDOW_MS);
+        recovered.void_ms = records.into_keys().filter(|time_ms| *time_ms > total.time_ms).collect();
+        total.recovered = (recovered.steps.len() + recovered.void_ms.len() > 0).then(|| Box::new(recovered));
         total
     }
 
-    pub(crate) fn add(&mut self, delta: &Point, source: DeltaSource) -> DeltaOutcome {
-        let (Some(value), Temporality::Delta(layout)) = (&delta.value, delta.temporality) else {
+    /// Adds a delta, and appends the resulting samples to `unwritten`, which has only samples of this total.
+    pub(crate) fn add(
+        &mut self,
+        mut delta: Point,
+        context: DeltaContext,
+        unwritten: &mut Vec<TotalSample>,
+    ) -> DeltaOutcome {
+        let (Some(value), Temporality::Delta(layout)) = (delta.value.clone(), delta.temporality) else {
             return DeltaOutcome::Rejected("sample is not a delta");
         };
         if !value.sum().is_finite() {
             return DeltaOutcome::Rejected("delta must be a finite number");
         }
-        if delta.time_ms <= self.last.time_ms {
-            let is_same = |(time_ms, from): &(i64, Option<DeltaSource>)| {
-                *time_ms == delta.time_ms && from.is_none_or(|from| from == source)
-            };
-            return match source {
-                _ if self.remembered.iter().any(is_same) => DeltaOutcome::Repeated,
-                DeltaSource::Listener(_) if delta.time_ms > self.forgotten_ms => DeltaOutcome::Late,
-                _ => DeltaOutcome::Rejected("delta is older than the latest delta of the series"),
-            };
+        let start_ms = normalize(&mut delta, context);
+        let (id, is_client) = (DeltaId::of(&delta), context.source == DeltaSource::Client);
+        let is_late = delta.time_ms <= self.time_ms;
+        if is_late && self.includes(&delta, id, is_client && context.is_exact) {
+            return DeltaOutcome::Repeated;
+        } else if is_late && self.recent.is_too_old(delta.time_ms) {
+            return DeltaOutcome::Rejected(TOO_OLD);
+        } else if is_late && !is_client {
+            return DeltaOutcome::Late;
         }
-        if source == DeltaSource::Client && (1..self.last.start_ms).contains(&delta.start_ms) {
+        let continued = self.value.as_ref().filter(|_| self.layout.is_none_or(|known| known == layout));
+        let continued = continued.and_then(|total| sum(total, &value));
+        if is_late && continued.is_none() && self.value.is_some() {
             return DeltaOutcome::Rejected(
-                "delta starts before the start time of the series: check whether two clients send the same \
-                 labels",
+                "delta has other buckets than a newer delta of the series: check whether two clients send \
+                 the same labels",
             );
         }
-        let continues = self.layout.replace(layout).is_none_or(|known| known == layout);
-        let sum = self.last.value.as_ref().filter(|_| continues).and_then(|total| sum(total, value));
-        if sum.is_none() {
-            self.last.start_ms = delta.start_ms;
+        self.layout = Some(layout);
+        self.add_baseline(&delta, start_ms, (continued.is_none().then(|| value.zero()), context), unwritten);
+        let (added, total) = (amount(&value), continued.unwrap_or(value));
+        let is_evident = self.step_to(delta.time_ms, &total).matches(&delta, added)
+            && delta.time_ms > self.time_ms
+            && self.origin.is_none_or(|origin| origin == delta.origin)
+            && (delta.origin & Point::RELABELED == 0
+                || self.recorded_ms > delta.time_ms - JOURNAL_RETENTION_MS / 2);
+        if delta.time_ms > self.time_ms || unwritten.last().is_none_or(|last| last.record.deltas.is_empty()) {
+            self.push(delta.time_ms.max(self.time_ms + 1), total.clone(), unwritten);
         }
-        self.set(delta.time_ms, sum.unwrap_or_else(|| value.clone()), Some(source));
+        let sample = unwritten.last_mut().expect("it has the last sample");
+        if is_client {
+            (self.origin, sample.needs_record) = (Some(delta.origin), sample.needs_record || !is_evident);
+        }
+        if sample.needs_record {
+            (sample.record.origin, self.recorded_ms) = (self.origin, self.time_ms);
+        }
+        sample.record.deltas.push(id);
+        sample.exemplars.append(&mut delta.exemplars);
+        (sample.value, self.value) = (total.clone(), Some(total));
+        self.recent.insert(id);
         DeltaOutcome::Added
     }
 
-    fn set(&mut self, time_ms: i64, value: PointValue, source: Option<DeltaSource>) {
-        (self.last.time_ms, self.last.value, self.last.temporality) =
-            (time_ms, Some(value), Temporality::Cumulative);
-        self.remembered.push_back((time_ms, source));
-        while self.remembered.len() > REMEMBERED_MAX || self.remembered[0].0 < time_ms - REMEMBERED_MS {
-            self.forgotten_ms = self.remembered[0].0;
-            self.remembered.pop_front();
+    /// Adds a sample at the start of a delta's interval, unless there is one: `rate` and `increase` see a
+    /// delta only as the difference of two samples. If the total starts with the delta, `zero` is set.
+    fn add_baseline(
+        &mut self,
+        delta: &Point,
+        start_ms: i64,
+        (zero, context): (Option<PointValue>, DeltaContext),
+        unwritten: &mut Vec<TotalSample>,
+    ) {
+        let (has_gap, start_ms) = match start_ms {
+            0 => (delta.time_ms - self.time_ms > GAP_MS, delta.time_ms - ASSUMED_INTERVAL_MS),
+            _ => (start_ms - self.time_ms > START_TOLERANCE_MS, start_ms),
+        };
+        let time_ms = start_ms.max(self.time_ms + 1).max(context.earliest_ms);
+        if let Some(zero) = zero {
+            self.push(time_ms, zero, unwritten);
+        } else if let Some(total) = self.value.clone().filter(|_| has_gap && time_ms < delta.time_ms) {
+            self.push(time_ms, total, unwritten);
         }
     }
+
+    fn push(&mut self, time_ms: i64, value: PointValue, unwritten: &mut Vec<TotalSample>) {
+        let needs_record = self.recovered.as_ref().is_some_and(|known| known.void_ms.contains(&time_ms));
+        self.recovered.take_if(|known| {
+            let steps = known.steps.last().map(|step| step.times_ms[1]);
+            known.void_ms.iter().copied().chain(steps).all(|known_ms| known_ms < time_ms - WINDOW_MS)
+        });
+        (self.time_ms, self.value) = (time_ms, Some(value.clone()));
+        let record = JournalRecord { time_ms, origin: self.origin, deltas: Vec::new() };
+        unwritten.push(TotalSample { value, exemplars: Vec::new(), record, needs_record });
+    }
+
+    fn step_to(&self, time_ms: i64, value: &PointValue) -> Step {
+        let amounts = [self.value.as_ref().map_or([0.0; 2], amount), amount(value)];
+        Step { times_ms: [self.time_ms, time_ms], amounts, origin: self.origin }
+    }
+
+    fn includes(&mut self, delta: &Point, id: DeltaId, has_origin: bool) -> bool {
+        if self.recent.contains(id) {
+            return true;
+        }
+        let (Some(Recovered { steps, .. }), Some(value)) = (self.recovered.as_deref_mut(), &delta.value)
+        else {
+            return false;
+        };
+        let Ok(at) = steps.binary_search_by_key(&delta.time_ms, |step| step.times_ms[1]) else {
+            return false;
+        };
+        let step = &mut steps[at];
+        let is_same = step.matches(delta, amount(value))
+            && (!has_origin || step.origin.is_none_or(|origin| origin == delta.origin));
+        // A step stands for one delta, so the same value from another origin is a new delta.
+        step.origin = if is_same && has_origin { Some(delta.origin) } else { step.origin };
+        is_same
+    }
+}
+
+/// Clears the fields of a delta that must not tell it from others. Returns its usable start timestamp, or 0.
+fn normalize(delta: &mut Point, context: DeltaContext) -> i64 {
+    if let DeltaSource::Listener(number) = context.source {
+        // The intervals of several listeners overlap.
+        (delta.start_ms, delta.origin) = (0, u64::from(number) << 1);
+    }
+    let is_usable = delta.start_ms > 0 && (1..=INTERVAL_MAX_MS).contains(&(delta.time_ms - delta.start_ms));
+    let start_ms = if is_usable { delta.start_ms } else { 0 };
+    delta.start_ms = start_ms;
+    if !context.is_exact && context.source == DeltaSource::Client {
+        (delta.start_ms, delta.origin) = (0, 0);
+    }
+    start_ms
 }
 
 /// Adds two values. Returns `None` if their types or buckets are incompatible.
@@ -118,39 +299,4 @@ pub(crate) fn sum(a: &PointValue, b: &PointValue) -> Option<PointValue> {
 }
 
 #[cfg(test)]
-mod tests {
-    use saturn_model::Labels;
-
-    use super::*;
-
-    fn add(total: &mut Total, time_ms: i64, source: DeltaSource) -> (DeltaOutcome, f64) {
-        let outcome =
-            total.add(&Point { temporality: Temporality::Delta(0), ..Point::float(time_ms, 1.0) }, source);
-        (outcome, total.last.value.as_ref().map_or(0.0, PointValue::sum))
-    }
-
-    #[test]
-    fn a_total_that_was_read_back_knows_its_deltas() {
-        let total = &mut Total::of_samples(&SeriesColumns::floats(
-            Labels::empty(),
-            vec![10, 20, 25],
-            vec![4.0, 7.0, f64::NAN],
-        ));
-        assert_eq!(add(total, 10, DeltaSource::Client), (DeltaOutcome::Repeated, 7.0));
-        assert_eq!(add(total, 20, DeltaSource::Listener(1)), (DeltaOutcome::Repeated, 7.0));
-        assert!(matches!(add(total, 15, DeltaSource::Client), (DeltaOutcome::Rejected(_), 7.0)));
-        assert_eq!(add(total, 30, DeltaSource::Client), (DeltaOutcome::Added, 8.0));
-    }
-
-    #[test]
-    fn a_listener_resends_only_deltas_that_are_certainly_missing() {
-        let (total, [one, other]) = (&mut Total::default(), [1, 2].map(DeltaSource::Listener));
-        assert_eq!(add(total, 10, one), (DeltaOutcome::Added, 1.0));
-        assert_eq!(
-            [add(total, 10, one), add(total, 10, other)],
-            [(DeltaOutcome::Repeated, 1.0), (DeltaOutcome::Late, 1.0)]
-        );
-        assert_eq!(add(total, 11 + REMEMBERED_MS, other), (DeltaOutcome::Added, 2.0));
-        assert!(matches!(add(total, 10, one), (DeltaOutcome::Rejected(_), 2.0)));
-    }
-}
+mod tests;

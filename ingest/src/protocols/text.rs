@@ -1,7 +1,7 @@
 //! Handlers for Prometheus's exposition formats, at the import path of VictoriaMetrics and the paths of the
 //! Pushgateway.
 
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use percent_encoding::percent_decode_str;
@@ -30,12 +30,8 @@ pub(crate) async fn push(push: PushRequest) -> Response {
     let format = group
         .map(|group| IngestFormat::Push(syntax(&push), group))
         .ok_or_else(|| IngestError::invalid(wrong));
-    plain_response(push.store(format).await, StatusCode::OK)
-}
-
-/// Accepts a Pushgateway deletion without effect: Saturn holds no group state, and keeps the history.
-pub(crate) async fn delete() -> StatusCode {
-    StatusCode::ACCEPTED
+    let success = if push.parts.method == Method::DELETE { StatusCode::ACCEPTED } else { StatusCode::OK };
+    plain_response(push.store(format).await, success)
 }
 
 /// The grouping labels of a path. The path is split before it is decoded, so a value may contain `%2F`.

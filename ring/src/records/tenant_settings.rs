@@ -355,6 +355,21 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
         max: UNLIMITED,
         help: "Maximum size of the agent inventory, remote configurations and HA elections, per shard.",
     },
+    TenantSetting {
+        name: "pushed_bytes_max",
+        unit: SettingUnit::Bytes,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum size of the stored Pushgateway groups, per shard.",
+    },
+    TenantSetting {
+        name: "push_keep_alive",
+        unit: SettingUnit::Duration,
+        min: 0,
+        max: 4 * 60_000,
+        help: "Interval at which values pushed to the Pushgateway routes are written again, until they are \
+               replaced or deleted. 0s: disabled.",
+    },
 ];
 
 const WRITE_RATE: TenantSetting = TenantSetting {

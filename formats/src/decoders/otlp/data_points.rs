@@ -12,6 +12,7 @@ use crate::decoders::message::FieldValue;
 use crate::decoders::points::{ItemError, Point, PointValue, Points, Temporality};
 use crate::decoders::settings::OtlpSettings;
 use crate::decoders::tags::{Rank, Tags};
+use crate::decoders::timestamps::WrongUnit;
 
 /// The zero threshold that Prometheus uses if the client sends none.
 const ZERO_THRESHOLD: f64 = 1e-128;
@@ -50,6 +51,7 @@ pub(super) struct MetricConverter<'a> {
     pub(super) name: &'a str,
     pub(super) shape: MetricShape,
     pub(super) kind: Temporality,
+    pub(super) origin: u64,
     pub(super) settings: &'a OtlpSettings,
     pub(super) tags: &'a mut Tags,
     pub(super) points: &'a mut Points,
@@ -97,6 +99,9 @@ impl MetricConverter<'_> {
         let [_, _, start, time, count_or_double, sum, integer] = fields;
         if time.number() == 0 {
             return Err("data point has no timestamp".into());
+        }
+        if let Some(wrong) = WrongUnit::detect(time.number().cast_signed(), 1, self.points.now_ms) {
+            return Err(ItemError::rejected(wrong));
         }
         let context =
             PointContext { time_ms: ms(time), start_ms: ms(start), is_stale, tags: self.tags.len() };
@@ -213,8 +218,8 @@ impl MetricConverter<'_> {
     ) -> Result<(), ItemError> {
         let PointContext { time_ms, start_ms, is_stale, .. } = *context;
         let kind = if is_stale { Temporality::Unspecified } else { self.kind };
-        self.points
-            .push(self.tags, Point { time_ms, start_ms, value: Some(value), temporality: kind, exemplars })
+        let (value, origin) = (Some(value), self.origin);
+        self.points.push(self.tags, Point { time_ms, start_ms, value, temporality: kind, origin, exemplars })
     }
 }
 

@@ -1,0 +1,186 @@
+//! Offers the samples of a request to the leaders of their HA pairs, and collects the verdicts.
+
+use std::time::Duration;
+
+use foldhash::HashMap;
+use futures::{StreamExt as _, TryStreamExt as _};
+use saturn_model::{Fingerprint, Labels};
+use saturn_replication::{LabelSource, ShardWrite};
+
+use super::replicas::{Replicas, too_many};
+use crate::error::IngestError;
+use crate::leader_state::coverage::{History, SKEW_MAX_MS, Verdict};
+use crate::leader_state::election::Election;
+use crate::leader_state::pair::Candidates;
+use crate::rpc::{LeaderRequest, ReplicaReport, Verdicts, call_leader};
+use crate::stored_samples;
+use crate::writer::TenantWriter;
+
+/// Maximum number of concurrent calls per request.
+const CALL_CONCURRENCY: usize = 32;
+/// The stored samples are read from this long before the first undecided sample.
+const HISTORY_MS: i64 = 2 * SKEW_MAX_MS;
+
+/// The verdicts about the samples of some batches.
+pub(super) struct Decisions {
+    /// In the order of [`samples`].
+    pub(super) verdicts: Vec<Verdict>,
+    /// For each series of the request, whether it comes from a standby.
+    pub(super) is_standby: Vec<bool>,
+    /// The number of samples of standbys that are to be stored.
+    pub(super) filled: u64,
+}
+
+impl Decisions {
+    pub(super) fn keeps_everything(&self) -> bool {
+        self.verdicts.iter().all(|verdict| *verdict == Verdict::Store) && !self.is_standby.contains(&true)
+    }
+}
+
+/// The samples of a batch, first the floats and then the histograms: the index of the series in the batch, the
+/// timestamp, and the value or count.
+fn samples(write: &ShardWrite) -> impl Iterator<Item = (usize, i64, f64)> {
+    let floats = write.batch.series().flat_map(|(at, _, times, values)| {
+        times.iter().zip(values).map(move |(time_ms, value)| (at, *time_ms, *value))
+    });
+    let histograms = write.batch.histograms.iter().flat_map(|(at, times, values)| {
+        let counts = values.iter().map(|value| if value.is_stale() { value.sum } else { value.count });
+        times.iter().zip(counts).map(move |(time_ms, count)| (at as usize, *time_ms, count))
+    });
+    floats.chain(histograms)
+}
+
+/// The samples of one replica.
+#[derive(Default)]
+struct ReplicaSamples {
+    candidates: Candidates,
+    /// For each sample, its position among all verdicts, and the number of its series in the request.
+    positions: Vec<(usize, u32)>,
+}
+
+pub(super) async fn decide(
+    writer: &TenantWriter,
+    (shards, labels): (&[ShardWrite], &dyn LabelSource),
+    replicas: &Replicas,
+    waited: Duration,
+) -> Result<Decisions, IngestError> {
+    let mut offers: Vec<ReplicaSamples> = replicas.names.iter().map(|_| ReplicaSamples::default()).collect();
+    let mut verdicts = Vec::with_capacity(replicas.of_series.len());
+    for write in shards {
+        samples(write).for_each(|(at, time_ms, value)| {
+            if let Some(replica) = replicas.of_series[write.series[at] as usize] {
+                let offer = &mut offers[usize::from(replica)];
+                offer.candidates.push(write.batch.fingerprints[at].0 as u64, time_ms, value);
+                offer.positions.push((verdicts.len(), write.series[at]));
+            }
+            verdicts.push(Verdict::Store);
+        });
+    }
+    let waited_ms = i64::try_from(waited.as_millis()).unwrap_or(i64::MAX);
+    offers.iter_mut().for_each(|offer| offer.candidates.waited_ms = waited_ms);
+    let calls: Vec<_> = replicas
+        .names
+        .iter()
+        .zip(&offers)
+        .map(|(names, offer)| decide_replica(writer, names, offer, labels))
+        .collect();
+    let results: Vec<_> = futures::stream::iter(calls).buffered(CALL_CONCURRENCY).try_collect().await?;
+    let mut filled = 0;
+    for ((is_standby, decided), offer) in results.iter().zip(&offers) {
+        for (verdict, (position, _)) in decided.iter().zip(&offer.positions) {
+            verdicts[*position] = *verdict;
+            filled += u64::from(*is_standby && *verdict == Verdict::Store);
+        }
+    }
+    let is_standby = |replica: &Option<u16>| replica.is_some_and(|at| results[usize::from(at)].0);
+    Ok(Decisions { verdicts, is_standby: replicas.of_series.iter().map(is_standby).collect(), filled })
+}
+
+/// Returns whether the replica is a standby, and the verdicts about its samples.
+async fn decide_replica(
+    writer: &TenantWriter,
+    names: &[String; 2],
+    ReplicaSamples { candidates, positions }: &ReplicaSamples,
+    labels: &dyn LabelSource,
+) -> Result<(bool, Vec<Verdict>), IngestError> {
+    let newest_ms = candidates.times_ms.iter().copied().max().unwrap_or_default();
+    let (election, mut verdicts) = call(writer, names, newest_ms, candidates).await?;
+    let unknown: Vec<usize> =
+        (0..verdicts.len()).filter(|at| verdicts[*at] == Verdict::NeedsHistory).collect();
+    if !unknown.is_empty() {
+        let (mut again, mut series) =
+            (Candidates { waited_ms: candidates.waited_ms, ..Candidates::default() }, HashMap::default());
+        for at in unknown.iter().copied() {
+            again.push(candidates.series[at], candidates.times_ms[at], candidates.values[at]);
+            series.entry(candidates.series[at]).or_insert_with(|| labels.labels(positions[at].1));
+        }
+        let stored = add_histories(writer, &mut again, &series).await;
+        let (_, decided) = call(writer, names, newest_ms, &again).await?;
+        for ((at, verdict), (series, time_ms, value)) in unknown.into_iter().zip(decided).zip(again.iter()) {
+            // This is a retry, and its first write may not have reached a quorum.
+            let is_stored = stored.get(&series).is_some_and(|samples| samples.contains(&(time_ms, value)));
+            verdicts[at] = if is_stored { Verdict::Store } else { verdict };
+        }
+    }
+    Ok((election.elected() != names[1], verdicts))
+}
+
+/// Adds the histories of the candidates' series, and returns their stored samples.
+async fn add_histories(
+    writer: &TenantWriter,
+    candidates: &mut Candidates,
+    series: &HashMap<u64, Labels>,
+) -> HashMap<u64, Vec<(i64, f64)>> {
+    let from_ms = candidates.times_ms.iter().copied().min().unwrap_or_default() - HISTORY_MS;
+    // A few duplicates do less harm than rejecting the writes of a pair until the read succeeds.
+    let found = stored_samples::read(writer, series.values().collect(), from_ms).await.unwrap_or_default();
+    let mut stored = HashMap::default();
+    for (labels, samples) in found {
+        let series = Fingerprint::of(&writer.tenant.id, labels.as_encoded()).0 as u64;
+        let samples: Vec<_> = samples.iter().map(|(time_ms, value)| (*time_ms, value.count())).collect();
+        candidates.histories.insert(series, History::of(&samples));
+        stored.insert(series, samples);
+    }
+    candidates.history_from_ms = Some(from_ms);
+    stored
+}
+
+async fn call(
+    writer: &TenantWriter,
+    [cluster, replica]: &[String; 2],
+    newest_ms: i64,
+    candidates: &Candidates,
+) -> Result<(Election, Vec<Verdict>), IngestError> {
+    // A sample from the future must not win or keep an election.
+    let report = ReplicaReport { cluster, replica, newest_ms: newest_ms.min(writer.ingest.clock.now_ms()) };
+    let key = Fingerprint::of(&writer.tenant.id, cluster);
+    let (election, Verdicts { verdicts }) =
+        call_leader::<Option<Election>, _>(writer, key, (LeaderRequest::Elect(report), candidates)).await?;
+    let election = election.ok_or_else(|| too_many(&writer.settings.ha_pairs))?;
+    let verdicts: Option<Vec<_>> = verdicts.into_iter().map(Verdict::from_number).collect();
+    // During an upgrade, the leader sends no verdicts, and the election alone decides.
+    let verdicts =
+        verdicts.filter(|verdicts| verdicts.len() == candidates.series.len()).unwrap_or_else(|| {
+            let by_term = |time_ms: &i64| {
+                if election.is_elected(replica, *time_ms) { Verdict::Store } else { Verdict::Drop }
+            };
+            candidates.times_ms.iter().map(by_term).collect()
+        });
+    Ok((election, verdicts))
+}
+
+/// Reports the newest timestamp of each replica, if it has one, and returns the election of its pair.
+pub(crate) async fn elections(
+    writer: &TenantWriter,
+    replicas: &Replicas,
+    newest_ms: &[Option<i64>],
+) -> Result<Vec<Election>, IngestError> {
+    let mut elections = Vec::new();
+    for (names, newest_ms) in replicas.names.iter().zip(newest_ms) {
+        elections.push(match newest_ms {
+            Some(newest_ms) => call(writer, names, *newest_ms, &Candidates::default()).await?.0,
+            None => Election::default(),
+        });
+    }
+    Ok(elections)
+}

@@ -1,0 +1,95 @@
+//! Pushgateway groups. A push replaces the series of its group, and the replaced series get stale markers.
+//!
+//! The group's shard leader knows its series and orders its changes (`pushgateway/leader.rs`). The node that
+//! receives a push first has the leader apply it, and then writes the samples at the time that the leader chose.
+
+mod leader;
+
+use std::sync::Arc;
+
+use axum::http::Method;
+use prost::Message;
+use saturn_formats::decoders::Points;
+use saturn_formats::decoders::isolation::ExtraLabels;
+use saturn_model::{Fingerprint, LabelsBuilder};
+
+pub(crate) use self::leader::keep_alive;
+use crate::batch_builder::WriteSummary;
+use crate::error::IngestError;
+use crate::leader_state::total::DeltaSource;
+use crate::pipeline;
+use crate::rpc::{GROUP_REQUEST_PREFIX, send};
+use crate::writer::TenantWriter;
+
+/// The series that a change removes from its group, unless it has them again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+enum Replaces {
+    /// A push with invalid lines, which might have been the missing series.
+    Nothing = 0,
+    /// `POST`.
+    SameNames = 1,
+    /// `PUT` and `DELETE`.
+    All = 2,
+}
+
+/// A request to change a group.
+#[derive(Message)]
+pub(crate) struct GroupChange {
+    #[prost(string, tag = "1")]
+    pub(crate) tenant: String,
+    /// The canonical encoding of the grouping labels.
+    #[prost(string, tag = "2")]
+    group: String,
+    #[prost(enumeration = "Replaces", tag = "3")]
+    replaces: i32,
+    #[prost(int64, tag = "4")]
+    time_ms: i64,
+    /// The value of each series, by its canonical labels.
+    #[prost(btree_map = "string, double", tag = "5")]
+    series: std::collections::BTreeMap<String, f64>,
+}
+
+#[derive(Message)]
+pub(crate) struct GroupChanged {
+    /// The timestamp for the samples of the push.
+    #[prost(int64, tag = "1")]
+    time_ms: i64,
+    /// The reason why the change was rejected.
+    #[prost(string, optional, tag = "2")]
+    rejection: Option<String>,
+}
+
+/// Applies a push or a deletion to its group, and stores the pushed points.
+pub(crate) async fn write(
+    writer: &TenantWriter,
+    method: &Method,
+    (labels, extra): (Vec<(String, String)>, &ExtraLabels),
+    sent: Points,
+) -> Result<WriteSummary, IngestError> {
+    let (time_ms, sent_count) = (sent.now_ms, sent.iter().len());
+    let (mut points, replicas) = pipeline::relabeled(writer, &sent)?.unwrap_or((sent, Default::default()));
+    // Older leaders do not know groups, and the pushes of an HA pair would end each other's series.
+    if writer.serving.cluster.has_ingest_state() && replicas.is_empty() {
+        let (mut builder, mut group) = (LabelsBuilder::new(), String::new());
+        labels.iter().for_each(|(name, value)| _ = builder.set(name, value));
+        extra.encode_with(builder.build().as_encoded(), &mut group);
+        let replaces = match *method {
+            _ if points.skipped.count > 0 => Replaces::Nothing,
+            Method::POST => Replaces::SameNames,
+            _ => Replaces::All,
+        };
+        let series = points
+            .iter()
+            .filter_map(|(labels, point)| Some((labels.to_owned(), point.value.as_ref()?.sum())));
+        let (key, tenant) = (Fingerprint::of(&writer.tenant.id, &group), writer.tenant.id.to_string());
+        let change =
+            GroupChange { tenant, group, replaces: replaces.into(), time_ms, series: series.collect() };
+        let response =
+            send(writer, key, [GROUP_REQUEST_PREFIX, &change.encode_to_vec()].concat().into()).await?;
+        match GroupChanged::decode(response).map_err(IngestError::unavailable)? {
+            GroupChanged { rejection: Some(reason), .. } => return Err(IngestError::invalid(reason)),
+            GroupChanged { time_ms, .. } => points.set_time(time_ms),
+        }
+    }
+    pipeline::write_relabeled(writer, (&Arc::new(points), replicas), sent_count, DeltaSource::Client).await
+}
