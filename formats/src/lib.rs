@@ -5,6 +5,7 @@
 //! - [`collection`]: the compact format that agents spool and send. [`fleet`]: their heartbeats.
 //! - [`deltas`]: the detection of repeated deltas.
 //! - [`snappy`]: block decompression that checks the claimed size before it allocates.
+//! - [`text_file`]: files that users write, in UTF-8 or UTF-16.
 //! - [`yaml`]: configuration files, with errors that give the line and the key.
 
 pub mod decoders;
@@ -13,6 +14,7 @@ mod fields;
 pub mod fleet;
 pub mod prometheus;
 pub mod snappy;
+pub mod text_file;
 pub mod yaml;
 
 pub use decoders::collection;

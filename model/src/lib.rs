@@ -15,6 +15,7 @@
 //! - [`work`]: the budget for parsing, regular expressions and templates.
 //! - [`BoundedCache`]: a cache with a size limit in bytes.
 //! - [`format_bytes`], [`format_duration`]: sizes and durations in messages for users.
+//! - [`text`]: the encodings of the text that users write.
 //! - [`varint`]: the integer encoding that all formats use.
 //!
 //! This crate does no IO, reads no clock and depends on no other crate of the workspace.
@@ -33,6 +34,7 @@ mod metadata;
 mod sample;
 mod series;
 mod tenant;
+pub mod text;
 mod units;
 pub mod varint;
 mod wire_error;
