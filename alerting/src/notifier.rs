@@ -34,7 +34,9 @@ pub(crate) struct AlertNotifier {
 
 impl AlertNotifier {
     pub(crate) fn new(alertmanagers: Vec<String>, client: AlertingClient) -> anyhow::Result<Self> {
+        let tls = saturn_tls::ClientOptions { http2: true, ..Default::default() }.build()?;
         let http = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls)
             .timeout(EXTERNAL_TIMEOUT)
             .build()
             .context("cannot create an HTTP client")?;

@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
+use saturn_formats::text_file;
 use serde::Deserialize;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -78,9 +79,9 @@ impl Curve {
 /// The contents of the certificate and key files.
 #[derive(PartialEq)]
 pub(crate) struct TlsFiles {
-    certificate: Vec<u8>,
-    key: Vec<u8>,
-    client_authorities: Option<Vec<u8>>,
+    certificate: String,
+    key: String,
+    client_authorities: Option<String>,
 }
 
 /// A TLS acceptor with one server certificate.
@@ -98,7 +99,7 @@ impl TlsSettings {
     pub(crate) fn read(&self, path: &Path, directory: &Path) -> Result<TlsFiles, ConfigFileError> {
         let read = |file: &Path| {
             let file = directory.join(file);
-            std::fs::read(&file).map_err(|error| ConfigFileError::new(&file, error))
+            text_file::read(&file).map_err(|error| ConfigFileError::new(&file, error))
         };
         let needed = |key: &str, file: &Option<PathBuf>| match file {
             Some(file) => read(file),
@@ -117,7 +118,7 @@ impl TlsSettings {
             SettingError::InvalidCertificate { key: "cert_file", reason: error.to_string() }
         })?;
         let expires = own.validity().not_after.timestamp();
-        let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(SettingError::NoPrivateKey)?;
+        let identity = saturn_tls::identity(certificates, &files.key).map_err(SettingError::InvalidKey)?;
         let provider = Arc::new(self.provider()?);
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&self.versions()?)
@@ -126,7 +127,7 @@ impl TlsSettings {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
         };
-        let mut config = builder.with_single_cert(certificates, key).map_err(SettingError::KeyMismatch)?;
+        let mut config = builder.with_cert_resolver(identity);
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         if http2 {
             config.alpn_protocols.insert(0, b"h2".to_vec());
@@ -206,8 +207,8 @@ impl TlsSettings {
     }
 }
 
-fn certificates(key: &'static str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, SettingError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+fn certificates(key: &'static str, pem: &str) -> Result<Vec<CertificateDer<'static>>, SettingError> {
+    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
     match all {
         Ok(all) if !all.is_empty() => Ok(all),
         Ok(_) => Err(SettingError::NoCertificate(key)),

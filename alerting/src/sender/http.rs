@@ -6,9 +6,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use reqwest::header::{HOST, HeaderMap, HeaderName, LOCATION, RETRY_AFTER};
-use reqwest::{Certificate, Client, ClientBuilder, Identity, Method, Proxy, Response, Url, redirect, tls};
+use reqwest::{Client, ClientBuilder, Method, Proxy, Response, Url, redirect};
 use saturn_ruler::alertmanager::config::{Connection, HttpClientConfig, Secret, TlsConfig, TlsVersion};
 use saturn_ruler::alertmanager::payloads::{HttpRequest, ReceiverResponse, SendError};
+use saturn_tls::{ClientOptions, Trust};
 
 use crate::error::with_causes;
 use crate::networks::AllowedNetworks;
@@ -31,6 +32,7 @@ pub(super) struct HttpTransport {
 impl HttpTransport {
     pub(super) fn new(networks: AllowedNetworks) -> anyhow::Result<Self> {
         let client = builder()
+            .tls_backend_preconfigured(ClientOptions { http2: true, ..ClientOptions::default() }.build()?)
             .dns_resolver(networks.clone())
             .build()
             .context("cannot create an HTTP client for notifications")?;
@@ -123,7 +125,7 @@ impl HttpTransport {
         {
             return Ok(self.client.clone());
         }
-        let mut builder = with_tls(builder(), &connection.tls)?;
+        let (mut builder, mut http2) = (builder(), http.enable_http2);
         if proxy.is_some() && connection.proxy_url.is_empty() {
             // The operator's proxy may be private, but must not lead a tenant to private hosts.
             self.networks.check_resolved(url).await?;
@@ -139,10 +141,12 @@ impl HttpTransport {
             && let Some(name) = renamed.domain()
         {
             // HTTP/2 would send the server name as the authority.
-            builder = builder.resolve_to_addrs(name, &self.networks.resolve_url(url).await?).http1_only();
+            builder = builder.resolve_to_addrs(name, &self.networks.resolve_url(url).await?);
+            http2 = false;
             *url = renamed;
         }
-        if http.enable_http2 { builder } else { builder.http1_only() }.build().map_err(send_error)
+        let builder = with_tls(builder, &connection.tls, http2)?;
+        if http2 { builder } else { builder.http1_only() }.build().map_err(send_error)
     }
 }
 
@@ -166,23 +170,32 @@ fn with_headers(intercept: &Intercept, connection: &Connection) -> Result<Proxy,
     Ok(intercept.basic_auth().cloned().into_iter().fold(proxy, Proxy::custom_http_auth))
 }
 
-fn with_tls(mut builder: ClientBuilder, config: &TlsConfig) -> Result<ClientBuilder, SendError> {
-    if !config.ca.is_empty() {
-        builder =
-            builder.tls_certs_only(Certificate::from_pem_bundle(config.ca.as_bytes()).map_err(send_error)?);
-    }
-    if !config.cert.is_empty() {
-        let identity = Identity::from_pem(format!("{}\n{}", config.cert, config.key.reveal()).as_bytes());
-        builder = builder.identity(
-            identity.map_err(|_| SendError::permanent("tls_config has no valid certificate and key"))?,
-        );
-    }
-    if config.min_version == Some(TlsVersion::Tls13) {
-        builder = builder.tls_version_min(tls::Version::TLS_1_3);
-    } else if config.max_version == Some(TlsVersion::Tls12) {
-        builder = builder.tls_version_max(tls::Version::TLS_1_2);
-    }
-    Ok(builder.tls_danger_accept_invalid_certs(config.insecure_skip_verify))
+fn with_tls(builder: ClientBuilder, config: &TlsConfig, http2: bool) -> Result<ClientBuilder, SendError> {
+    let trust = if config.insecure_skip_verify {
+        Trust::Any
+    } else if config.ca.is_empty() {
+        Trust::System
+    } else {
+        let authorities = saturn_tls::certificates(&config.ca);
+        Trust::Only(authorities.map_err(|error| SendError::permanent(format!("tls_config.ca: {error}")))?)
+    };
+    let identity = (!config.cert.is_empty()).then(|| {
+        // Either setting may hold both the certificate and the key.
+        let pem = format!("{}\n{}", config.cert, config.key.reveal());
+        saturn_tls::certificates(&pem).and_then(|chain| saturn_tls::identity(chain, &pem)).map_err(|error| {
+            SendError::permanent(format!("tls_config has no valid certificate and key: {error}"))
+        })
+    });
+    let disable_tls12 = config.min_version == Some(TlsVersion::Tls13);
+    let options = ClientOptions {
+        trust,
+        identity: identity.transpose()?,
+        disable_tls12,
+        disable_tls13: !disable_tls12 && config.max_version == Some(TlsVersion::Tls12),
+        http2,
+        server_name: None,
+    };
+    Ok(builder.tls_backend_preconfigured(options.build().map_err(SendError::permanent)?))
 }
 
 /// The first [`RESPONSE_BYTES_MAX`] bytes of a response. A body that stalls does not undo its status.

@@ -193,7 +193,10 @@ fn node_name() -> ServerName<'static> {
 fn read(dir: &Path) -> Result<[Vec<u8>; 3], NodeTlsError> {
     let read = |name: &str| {
         let file = dir.join(name);
-        std::fs::read(&file).map_err(|error| NodeTlsError { text: error.to_string(), file })
+        let problem = |text: String| NodeTlsError { text, file: file.clone() };
+        let bytes = std::fs::read(&file).map_err(|error| problem(error.to_string()))?;
+        let text = saturn_model::text::decode(&bytes).map_err(|error| problem(error.to_string()))?;
+        Ok(text.into_owned().into_bytes())
     };
     let [authority, certificate, key] = FILES;
     Ok([read(authority)?, read(certificate)?, read(key)?])
