@@ -12,6 +12,7 @@ mod graphite;
 mod influx;
 pub mod isolation;
 mod json;
+pub mod json_lines;
 mod message;
 mod otlp;
 pub(crate) mod points;
@@ -22,11 +23,12 @@ mod tags;
 mod text;
 mod timestamps;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
-use saturn_model::MemoryPool;
+use saturn_model::{MemoryPool, WireError};
 
-pub use encoding::ContentEncoding;
+pub use encoding::{ContentEncoding, Decompressed, StreamDecompressor};
 pub use otlp::response::{ExportResponse, GRPC_EXPORT_PATH, unframe};
 pub use points::{DecodeError, Point, PointValue, Points, SkippedItems, Temporality};
 pub use settings::{HaPairs, IngestSettings, duration};
@@ -74,20 +76,56 @@ pub enum IngestFormat {
 }
 
 impl IngestFormat {
-    /// Decodes a body and adds its points.
+    /// Decodes a body and adds its points. Text may be UTF-8 or UTF-16, with or without a byte order mark.
     ///
     /// # Errors
     ///
     /// If it is malformed as a whole, or becomes too large.
     pub fn decode(&self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
+        if self.is_binary() {
+            return self.decode_as_is(body, points);
+        }
+        let body = points.transcode(body)?;
+        match self.decode_as_is(&body, points) {
+            // JSON with a syntax error has added no points, so it can be decoded again.
+            Err(error @ DecodeError::Wire(WireError::Invalid(_))) if self.is_json() => {
+                let text = saturn_model::text::Encoding::Utf8.decode(&body)?;
+                match saturn_model::text::replace_no_break_spaces(&text) {
+                    Cow::Owned(replaced) if replaced != text => {
+                        self.decode_as_is(replaced.as_bytes(), points)
+                    }
+                    _ => Err(error),
+                }
+            }
+            result => result,
+        }
+    }
+
+    fn is_binary(&self) -> bool {
+        matches!(
+            self,
+            Self::RemoteWrite
+                | Self::RemoteWrite2
+                | Self::Compact
+                | Self::Otlp
+                | Self::DatadogProtobuf
+                | Self::Text(ExpositionFormat::Protobuf)
+                | Self::Push(ExpositionFormat::Protobuf, _)
+        )
+    }
+
+    fn is_json(&self) -> bool {
+        matches!(self, Self::OtlpJson | Self::Collectd | Self::Datadog | Self::Json)
+    }
+
+    fn decode_as_is(&self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
         match self {
             Self::RemoteWrite => remote_write::decode(body, points),
             Self::RemoteWrite2 => remote_write::decode_2(body, points),
             Self::Compact if collection::decode_compact(body, &(), points)?.is_empty() => Ok(()),
-            Self::Compact => Err(saturn_model::WireError::Invalid(
-                "row refers to a dictionary that is not in the request".into(),
-            )
-            .into()),
+            Self::Compact => {
+                Err(WireError::Invalid("row refers to a dictionary that is not in the request".into()).into())
+            }
             Self::Otlp => otlp::decode(body, points),
             Self::OtlpJson => otlp::decode_json(body, points),
             Self::Influx { precision_ns, database } => {
@@ -121,9 +159,13 @@ pub fn fuzz(body: &[u8]) {
         settings.otlp.translation_strategy = settings::TranslationStrategy::NoUTF8EscapingWithSuffixes;
     }
     let mut points = Points::new(Arc::new(settings), 1, (BYTES_MAX, memory.empty_reservation()));
-    for encoding in
-        [ContentEncoding::Gzip, ContentEncoding::Deflate, ContentEncoding::Zstd, ContentEncoding::Snappy]
-    {
+    for encoding in [
+        ContentEncoding::Gzip,
+        ContentEncoding::Deflate,
+        ContentEncoding::Zstd,
+        ContentEncoding::Snappy,
+        ContentEncoding::Lz4,
+    ] {
         let _ = encoding.decompress(body, BYTES_MAX, &memory.empty_reservation());
     }
     for format in [
@@ -145,6 +187,7 @@ pub fn fuzz(body: &[u8]) {
     ] {
         let _ = format.decode(body, &mut points);
     }
+    let _ = json_lines::parse_line(body, 1);
     let mut statsd = Statsd::new(StatsdDialect::Statsd, BYTES_MAX);
     let _ = statsd.decode(body, &mut points).and_then(|()| statsd.flush(&mut points));
     for (labels, _) in points.iter() {

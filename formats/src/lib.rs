@@ -6,12 +6,14 @@
 //! - [`deltas`]: the detection of repeated deltas.
 //! - [`snappy`]: block decompression that checks the claimed size before it allocates.
 //! - [`text_file`]: files that users write, in UTF-8 or UTF-16.
-//! - [`yaml`]: configuration files, with errors that give the line and the key.
+//! - [`yaml`], [`json`]: configuration files, with errors that give the line and the key.
 
 pub mod decoders;
 pub mod deltas;
+mod expected;
 mod fields;
 pub mod fleet;
+pub mod json;
 pub mod prometheus;
 pub mod snappy;
 pub mod text_file;

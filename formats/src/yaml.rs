@@ -1,11 +1,24 @@
 //! Deserializes YAML configuration, with errors that give the line, the key and the expected value.
+//!
+//! As in Prometheus, a key without a value is not set. In a map of strings, such as labels, its value is the
+//! empty string. No-break spaces count as white space outside values.
+
+mod deserializer;
+mod spaces;
+pub mod tree;
 
 use std::fmt;
 
-use serde::Deserialize;
-use serde_saphyr::{Error, MessageFormatter as _, UserMessageFormatter};
+use serde::de::DeserializeOwned;
 
-const NO_BREAK_SPACE: char = '\u{a0}';
+use deserializer::{Mismatch, NodeReader};
+use tree::{Node, Position, Value};
+
+/// The tree may take this many bytes for each byte of text, and aliases may add [`ALIAS_BYTES_MAX`].
+const TREE_BYTES_PER_BYTE: usize = 64;
+const ALIAS_BYTES_MAX: usize = 16 << 20;
+/// The number of entries of a mapping that are tried as the cause of an error. Each try reads the document.
+const TRIED_ENTRIES_MAX: usize = 40;
 
 /// An error in a YAML document, displayed as `line 3: scrape_configs[0].job_name: expected a string`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,109 +45,77 @@ impl fmt::Display for YamlError {
 
 impl std::error::Error for YamlError {}
 
-/// Deserializes one YAML document.
+/// Deserializes one YAML document. An empty document is read like an empty mapping or list.
 ///
 /// # Errors
 ///
 /// If the text is not valid YAML or does not match `T`.
-pub fn from_str<'de, T: Deserialize<'de>>(text: &'de str) -> Result<T, YamlError> {
-    let mut track = serde_path_to_error::Track::new();
-    let result = serde_saphyr::with_deserializer_from_str(text, |deserializer| {
-        T::deserialize(serde_path_to_error::Deserializer::new(deserializer, &mut track))
-    });
-    result.map_err(|error| convert(text, &track.path().to_string(), &error))
+pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
+    let root = read_document(text)?;
+    let read = |hidden| T::deserialize(NodeReader { node: &root, hidden });
+    read(None).map_err(|error| {
+        let is_cause = |key: &Node| {
+            read(Some(key.id)).err().is_none_or(|other| {
+                // Hiding a required key causes an error of its own, which proves nothing.
+                other.message != format!("missing required key {:?}", key.text())
+                    && (other.message != error.message || other.key != error.key)
+            })
+        };
+        locate(&root, &error, &is_cause)
+    })
 }
 
-fn convert(text: &str, path: &str, error: &Error) -> YamlError {
-    let line = error.location().map(|location| location.line()).filter(|line| *line > 0);
-    let error = error.original_error();
-    let key = match error {
-        // The parser reads ahead, so the path of a syntax error may name an unrelated key.
-        Error::ExternalMessage { .. } => "",
-        Error::SerdeUnknownField { field, .. } => path.strip_suffix(field.as_str()).unwrap_or(path),
-        _ => path,
-    };
-    // The path is "." for the top level, and ends in "?" if a key could not be read.
-    let key = key.trim_end_matches(['.', '?']).to_owned();
-    let mut message = describe(error);
-    if let Some(number) = no_break_space_line(text, line.unwrap_or(u64::MAX)) {
-        message =
-            format!("{message}; line {number} has a no-break space (U+00A0): replace it with a normal space");
+/// Parses text that must have at most one document.
+///
+/// # Errors
+///
+/// If the text is not valid YAML, or has several documents.
+pub fn read_document(text: &str) -> Result<Node, YamlError> {
+    let error = |at: Position, message| YamlError { line: Some(at.line as u64), key: String::new(), message };
+    let document = tree::read(text, ALIAS_BYTES_MAX + TREE_BYTES_PER_BYTE * text.len())
+        .map_err(|syntax| error(syntax.at, format!("invalid YAML: {}", syntax.text)))?;
+    if let Some(at) = document.ignored_from {
+        return Err(error(at, "expected one YAML document, found several".to_owned()));
     }
-    YamlError { line, key, message }
+    let null = Value::Scalar { text: String::new(), plain: true };
+    Ok(document.root.unwrap_or(Node { id: 0, at: Position { line: 1, column: 1 }, value: null }))
 }
 
-fn describe(error: &Error) -> String {
-    match error {
-        Error::ExternalMessage { msg, .. } => format!("invalid YAML: {msg}"),
-        Error::NullIntoString { .. } => {
-            "expected a string, found no value: set a value or remove the key".to_owned()
+/// Finds the line and the key of an error. serde buffers the entries of a flattened struct and forgets where
+/// they were, so there the cause is the innermost entry without which the error goes away.
+fn locate(root: &Node, error: &Mismatch, is_cause: &dyn Fn(&Node) -> bool) -> YamlError {
+    let (mut line, id) = error.node.unwrap_or((root.at.line, root.id));
+    let mut key = error.key.clone();
+    let mut suspect = find(root, id).filter(|_| error.is_flattened);
+    while let Some(Node { value: Value::Map(entries), .. }) = suspect {
+        let mut candidates = entries.iter().take(TRIED_ENTRIES_MAX);
+        let Some((name, value)) = candidates.find(|(name, _)| is_cause(name)) else { break };
+        (line, suspect) = (name.at.line, Some(value));
+        if error.message.starts_with(&format!("unknown key {:?}", name.text())) {
+            break;
         }
-        Error::Unexpected { expected, .. } => format!("expected {}", describe_type(expected)),
-        Error::InvalidScalar { ty, .. } => format!("expected {}", describe_type(ty)),
-        Error::SerdeInvalidType { unexpected, expected, .. }
-        | Error::SerdeInvalidValue { unexpected, expected, .. } => {
-            format!("expected {}, found {}", describe_type(expected), describe_type(unexpected))
-        }
-        Error::SerdeUnknownField { field, expected, .. } => {
-            format!("unknown key {field:?}{}", alternatives(expected))
-        }
-        Error::SerdeUnknownVariant { variant, expected, .. } => {
-            format!("invalid value {variant:?}{}", alternatives(expected))
-        }
-        Error::SerdeMissingField { field, .. } => format!("missing required key {field:?}"),
-        Error::DuplicateMappingKey { key: Some(key), .. } => format!("duplicate key {key:?}"),
-        Error::DuplicateMappingKey { .. } => "duplicate key".to_owned(),
-        Error::MultipleDocuments { .. } => "expected one YAML document, found several".to_owned(),
-        Error::ExternallyTaggedEnumExpectedScalarOrMapping { .. } => "expected a single value".to_owned(),
-        Error::Message { msg, .. } if msg.starts_with("data did not match any variant") => {
-            "the value has the wrong type".to_owned()
-        }
-        _ => UserMessageFormatter.format_message(error).into_owned(),
+        key = if key.is_empty() { name.text().to_owned() } else { format!("{key}.{}", name.text()) };
     }
+    YamlError { line: Some(line as u64), key, message: error.message.clone() }
 }
 
-/// Translates the name of a Rust type or a parser event. Other descriptions are returned unchanged.
-fn describe_type(name: &str) -> &str {
-    match name {
-        "mapping start" | "map" | "a map" => "a mapping (key: value)",
-        "sequence start" | "sequence" | "a sequence" => "a list",
-        // The parser asks for a string scalar for numbers and booleans too.
-        "string scalar" => "a single value, not a list or a mapping",
-        "boolean" | "a boolean" => "true or false",
-        "u8" => "an integer from 0 to 255",
-        "u16" => "an integer from 0 to 65535",
-        "u32" => "an integer from 0 to 4294967295",
-        "u64" | "u128" | "usize" => "a non-negative integer",
-        "i8" | "i16" | "i32" | "i64" | "i128" | "isize" => "an integer",
-        "floating point" | "f32" | "f64" => "a number",
-        "unit value" | "Option value" => "no value",
-        _ if name.starts_with("struct ") => "a mapping (key: value)",
-        _ => name,
+fn find(node: &Node, id: usize) -> Option<&Node> {
+    match &node.value {
+        _ if node.id == id => Some(node),
+        Value::Scalar { .. } => None,
+        Value::List(items) => items.iter().find_map(|item| find(item, id)),
+        Value::Map(entries) => entries.iter().find_map(|(_, value)| find(value, id)),
     }
-}
-
-fn alternatives(names: &[&str]) -> String {
-    match names {
-        [] => String::new(),
-        [name] => format!(": expected {name}"),
-        _ => format!(": expected one of {}", names.join(", ")),
-    }
-}
-
-/// Finds the last line up to `line_max` that has a no-break space where YAML requires a normal one.
-/// Text that is copied from web pages often does, and the parser may only fail some lines later.
-fn no_break_space_line(text: &str, line_max: u64) -> Option<u64> {
-    let is_affected = |line: &str| {
-        let line = line.trim_start_matches([' ', '-']);
-        !line.starts_with('#') && (line.starts_with(NO_BREAK_SPACE) || line.contains(":\u{a0}"))
-    };
-    (1..=line_max).zip(text.lines()).filter(|(_, line)| is_affected(line)).map(|(number, _)| number).max()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use serde::Deserialize;
+
     use super::*;
+    use crate::prometheus::relabel::RelabelRule;
 
     #[derive(Debug, Default, Deserialize, PartialEq)]
     #[serde(deny_unknown_fields, default)]
@@ -147,16 +128,71 @@ mod tests {
     #[serde(deny_unknown_fields)]
     struct Job {
         name: String,
+        #[serde(default)]
+        labels: BTreeMap<String, String>,
+        #[serde(flatten)]
+        http: Http,
     }
 
-    fn error(text: &str) -> String {
-        from_str::<Config>(text).expect_err("invalid").to_string()
+    #[derive(Debug, Default, Deserialize, PartialEq)]
+    #[serde(default)]
+    struct Http {
+        password: String,
+        tls: Tls,
+    }
+
+    #[derive(Debug, Default, Deserialize, PartialEq)]
+    #[serde(deny_unknown_fields, default)]
+    struct Tls {
+        ca_file: String,
+        insecure: bool,
+    }
+
+    fn config(text: &str) -> Config {
+        from_str(text).expect(text)
     }
 
     #[test]
-    fn valid_yaml_is_deserialized() {
-        let expected = Config { limit: 5, jobs: vec![Job { name: "a".to_owned() }] };
-        assert_eq!(from_str::<Config>("limit: 5\njobs:\n- name: a\n"), Ok(expected));
+    fn scalars_take_the_type_of_their_key() {
+        let Config { limit, jobs } =
+            config("limit: 1e3\njobs: [{name: 1.0, password: 007, tls: {insecure: yes}}]");
+        assert_eq!((limit, &*jobs[0].name, &*jobs[0].http.password), (1000, "1.0", "007"));
+        assert!(jobs[0].http.tls.insecure);
+    }
+
+    #[test]
+    fn a_key_without_a_value_is_not_set() {
+        for text in ["", "# nothing\n", "---\n", "limit:\njobs:\n  # - name: a\n", "{limit: ~, jobs: null}"] {
+            assert_eq!(config(text), Config::default(), "{text:?}");
+        }
+        for rest in ["labels: ", "password: , tls: ", "tls: {ca_file: , insecure: null}"] {
+            assert_eq!(
+                config(&format!("jobs: [{{name: a, {rest}}}]")),
+                config("jobs: [{name: a}]"),
+                "{rest}"
+            );
+        }
+    }
+
+    #[test]
+    fn null_is_the_empty_string_in_labels_and_relabel_rules() {
+        let labels = |labels: &str| config(&format!("jobs: [{{name: a, labels: {labels}}}]"));
+        assert_eq!(labels("{a: null, b: }"), labels("{a: '', b: ''}"));
+        assert_ne!(labels("{a: null}"), labels("{a: 'null'}"));
+        let rule = |rest: &str| {
+            format!("{:?}", from_str::<RelabelRule>(&format!("target_label: a\n{rest}")).expect(rest))
+        };
+        assert!(rule("replacement:\naction:\n").contains("replacement: \"\", action: \"replace\""));
+    }
+
+    #[test]
+    fn saved_and_pasted_forms_are_read_alike() {
+        let text = "limit: 5\njobs:\n  - name: a # first\n    labels: {b: c, d: e}\n";
+        for form in
+            [format!("\u{feff}{text}\n\n---\n"), text.replace('\n', "\r\n"), text.replace(' ', "\u{a0}")]
+        {
+            assert_eq!(config(&form), config(text), "{form:?}");
+        }
     }
 
     #[test]
@@ -165,27 +201,21 @@ mod tests {
             ("jobs: []\nlimit: many\n", "line 2: limit: expected a non-negative integer"),
             ("jobs: a\n", "line 1: jobs: expected a list"),
             ("jobs:\n- a\n", "line 2: jobs[0]: expected a mapping (key: value)"),
+            ("jobs:\n- name: null\n", "line 2: jobs[0]: missing required key \"name\""),
+            ("limit: 1\njob:\n", "line 2: unknown key \"job\": expected one of limit, jobs"),
+            ("limit: 1\nlimit: 2\n", "line 2: duplicate key \"limit\""),
+            ("limit: 1\n---\nlimit: 2\n", "line 2: expected one YAML document, found several"),
+            ("jobs:\n- name: a\n  lables: {a: b}\n", "line 3: jobs[0]: unknown key \"lables\""),
             (
-                "jobs:\n- name: null\n",
-                "line 2: jobs[0].name: expected a string, found no value: set a value or remove the key",
+                "jobs:\n- name: a\n  password: b\n  tls:\n    ca_file: c\n    insecure: maybe\n",
+                "line 6: jobs[0].tls.insecure: expected true or false",
             ),
-            ("jobs:\n- nmae: a\n", "line 2: jobs[0]: unknown key \"nmae\": expected name"),
-            ("limit: 1\njob: []\n", "line 2: unknown key \"job\": expected one of limit, jobs"),
+            (
+                "jobs:\n- name: a\n  tls:\n    ca: c\n",
+                "line 4: jobs[0].tls: unknown key \"ca\": expected one of ca_file, insecure",
+            ),
         ] {
-            assert_eq!(error(text), expected);
+            assert_eq!(from_str::<Config>(text).expect_err(text).to_string(), expected);
         }
-    }
-
-    #[test]
-    fn a_missing_key_is_named() {
-        let message = error("jobs:\n- {}\n");
-        assert!(message.ends_with("jobs[0]: missing required key \"name\""), "{message}");
-    }
-
-    #[test]
-    fn a_no_break_space_is_reported() {
-        let message = error("limit:\u{a0}5\njobs: []\n");
-        assert!(message.contains("line 1 has a no-break space"), "{message}");
-        assert_eq!(no_break_space_line("# a:\u{a0}b\nname: 5\u{a0}km\n", 2), None);
     }
 }

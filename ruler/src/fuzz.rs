@@ -88,7 +88,7 @@ pub fn rule_file(data: &[u8]) {
 pub fn alertmanager_config(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let Ok(config) = AlertmanagerConfig::parse(&text) else {
-        let _ = (AlertmanagerConfig::locate_error(&text), TenantAlertmanagerConfig::parse(&text, NOW));
+        let _ = (AlertmanagerConfig::load(&text), TenantAlertmanagerConfig::parse(&text, NOW));
         return;
     };
     let upload = serde_json::json!({ "alertmanager_config": text }).to_string();

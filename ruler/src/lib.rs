@@ -10,4 +10,3 @@ pub mod alertmanager;
 pub mod fuzz;
 pub mod rules;
 pub mod template;
-mod yaml;

@@ -1,5 +1,8 @@
 //! Reads and validates the cluster's secret file, with types that keep the secrets out of logs. During a
 //! rotation there are two secrets.
+//!
+//! Secrets are bytes, and are not decoded as text: removing a byte order mark would change the keys of an
+//! existing cluster or archive.
 
 use std::fmt;
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -8,6 +11,7 @@ use std::ops::RangeInclusive;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use saturn_model::text::Encoding;
 use uuid::Uuid;
 
 /// How long a secret may be, in bytes, without white space around it.
@@ -34,6 +38,11 @@ impl Secrets {
     /// The bytes of each, for key derivation only.
     pub fn expose(&self) -> Vec<&[u8]> {
         self.0.iter().map(|secret| &secret[..]).collect()
+    }
+
+    /// Whether the first secret begins with a byte order mark, which an editor may have added unnoticed.
+    pub fn has_byte_order_mark(&self) -> bool {
+        self.0.first().is_some_and(|secret| Encoding::detect(secret).1 > 0)
     }
 }
 
@@ -92,6 +101,9 @@ pub enum SecretFileError {
         /// The file's permissions.
         mode: u32,
     },
+    /// The file's line endings are not single bytes.
+    #[error("is encoded as UTF-16 or UTF-32: save it as UTF-8 without a byte order mark")]
+    WideEncoding,
     /// The file has no secret, or too many.
     #[error("has {count} secrets: expected one line, or two during a rotation")]
     Count {
@@ -124,6 +136,9 @@ fn read(path: &Path) -> Result<Secrets, SecretFileError> {
     let secrets: Vec<(usize, &[u8])> = (1..).zip(lines).filter(|(_, secret)| !secret.is_empty()).collect();
     let wrong = secrets.iter().find(|(_, secret)| !SECRET_BYTES.contains(&secret.len()));
     if let Some((line, secret)) = wrong {
+        if Encoding::detect(&content).0 != Encoding::Utf8 {
+            return Err(SecretFileError::WideEncoding);
+        }
         return Err(SecretFileError::Length { line: *line, length: secret.len() });
     }
     if !(1..=SECRETS_MAX).contains(&secrets.len()) {
@@ -166,6 +181,17 @@ mod tests {
         assert!(matches!(read_with(&three, 0o600), Err(SecretFileError::Count { count: 3 })));
         let short = read_with(b"0123456789abcdef\nshort\n", 0o600).expect_err("refused");
         assert_eq!(short.to_string(), "has 5 bytes in line 2: expected 16 to 4096");
+    }
+
+    #[test]
+    fn other_encodings_are_reported_and_not_converted() {
+        let text = "\u{feff}0123456789abcdef";
+        let marked = read_with(text.as_bytes(), 0o600).expect("accepted");
+        assert_eq!(marked.expose(), [text.as_bytes()]);
+        assert!(marked.has_byte_order_mark());
+        assert!(!read_with(b"0123456789abcdef", 0o600).expect("accepted").has_byte_order_mark());
+        let utf16: Vec<u8> = format!("{text}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert!(matches!(read_with(&utf16, 0o600), Err(SecretFileError::WideEncoding)));
     }
 
     #[test]

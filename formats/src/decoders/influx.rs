@@ -4,7 +4,7 @@
 
 use std::borrow::Cow;
 
-use super::points::{DecodeError, ItemError, Point, Points, unparsed, utf8};
+use super::points::{DecodeError, ItemError, Point, Points, skip_blanks, unparsed, utf8, with_plain_spaces};
 use super::tags::{Rank, Tags};
 use super::timestamps::{WrongUnit, infer_ms};
 
@@ -35,7 +35,7 @@ pub(super) fn decode(
     tags.push(Rank::Inherited, &points.settings.influx.db_label, database);
     let shared = tags.len();
     loop {
-        body = body.trim_ascii_start();
+        body = skip_blanks(body);
         let first_line = || body.split(|byte| *byte == b'\n').next().unwrap_or_default();
         match body.first() {
             None => return Ok(()),
@@ -43,8 +43,17 @@ pub(super) fn decode(
             Some(_) => {
                 let mut rest = LineParser(body);
                 tags.truncate(shared);
-                let outcome = rest.line(&mut line).and_then(|()| line.store(precision_ns, &mut tags, points));
+                let mut outcome =
+                    rest.line(&mut line).and_then(|()| line.store(precision_ns, &mut tags, points));
                 let next = if outcome.is_ok() { rest.0 } else { &body[first_line().len()..] };
+                if matches!(outcome, Err(ItemError::Rejected(_)))
+                    && let Some(text) = with_plain_spaces(first_line())
+                {
+                    let mut line = Line::default();
+                    tags.truncate(shared);
+                    let parsed = LineParser(text.as_bytes()).line(&mut line);
+                    outcome = parsed.and_then(|()| line.store(precision_ns, &mut tags, points));
+                }
                 points.record_outcome(outcome, || unparsed(first_line()))?;
                 body = next;
             }

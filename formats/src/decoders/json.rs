@@ -8,7 +8,7 @@ use serde::de::{self, Deserializer as _, SeqAccess, Visitor};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::points::{DecodeError, ItemError, Point, Points};
+use super::points::{DecodeError, ItemError, Point, Points, utf8};
 use super::tags::{Rank, Tags};
 use super::timestamps::{infer_float_ms, infer_ms};
 
@@ -36,7 +36,10 @@ fn parse<'a, T: Deserialize<'a>>(item: &'a [u8]) -> Result<T, ItemError> {
     if item.len() > ITEM_BYTES_MAX {
         return Err("record is larger than 1 MiB".into());
     }
-    serde_json::from_slice(item).map_err(ItemError::rejected)
+    serde_json::from_slice(item).map_err(|error| match utf8(item) {
+        Ok(_) => ItemError::Rejected(crate::json::describe(&error)),
+        Err(invalid) => invalid,
+    })
 }
 
 /// A serde visitor that passes the items of a list to a function, until that returns false.

@@ -1,9 +1,11 @@
 //! The output of all decoders: samples with their labels, metric metadata, and rejected input.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
+use saturn_model::text::{self, EncodingProblem, TextError};
 use saturn_model::{
     Exemplar, Histogram, MemoryReservation, MetricMetadata, MetricType, OutOfMemory, WireError, is_stale_nan,
 };
@@ -11,6 +13,7 @@ use saturn_model::{
 use super::isolation::ExtraLabels;
 use super::settings::IngestSettings;
 use super::tags::Tags;
+use crate::json::JsonError;
 
 /// Maximum number of rejections whose message is kept.
 const MESSAGES_MAX: usize = 10;
@@ -32,7 +35,13 @@ pub enum DecodeError {
 
 impl From<serde_json::Error> for DecodeError {
     fn from(error: serde_json::Error) -> Self {
-        WireError::Invalid(format!("invalid JSON: {:.300}", error.to_string())).into()
+        WireError::Invalid(format!("invalid JSON: {:.300}", JsonError::from(error).to_string())).into()
+    }
+}
+
+impl From<TextError> for DecodeError {
+    fn from(error: TextError) -> Self {
+        WireError::Invalid(error.to_string()).into()
     }
 }
 
@@ -309,15 +318,29 @@ impl Points {
         }
     }
 
+    /// Removes a byte order mark and converts UTF-16. The converted copy counts against the memory budget.
+    pub(super) fn transcode<'a>(&mut self, body: &'a [u8]) -> Result<Cow<'a, [u8]>, DecodeError> {
+        let body = text::to_utf8(body)?;
+        if let Cow::Owned(copy) = &body {
+            self.memory.grow(copy.len())?;
+        }
+        Ok(body)
+    }
+
     /// Decodes each line that is not empty.
     pub(super) fn each_line(
         &mut self,
         body: &[u8],
         mut decode: impl FnMut(&str, &mut Self) -> Result<(), ItemError>,
     ) -> Result<(), DecodeError> {
-        for line in body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty())
-        {
-            let outcome = utf8(line).and_then(|line| decode(line, self));
+        let lines = body.split(|byte| *byte == b'\n').map(|line| skip_blanks(line).trim_ascii_end());
+        for line in lines.filter(|line| !line.is_empty()) {
+            let mut outcome = utf8(line).and_then(|line| decode(line, self));
+            if matches!(outcome, Err(ItemError::Rejected(_)))
+                && let Some(line) = with_plain_spaces(line)
+            {
+                outcome = decode(&line, self);
+            }
             self.record_outcome(outcome, || unparsed(line))?;
         }
         Ok(())
@@ -345,7 +368,28 @@ fn size(point: &Point) -> usize {
 }
 
 pub(super) fn utf8(bytes: &[u8]) -> Result<&str, ItemError> {
-    std::str::from_utf8(bytes).map_err(|_| "invalid UTF-8".into())
+    std::str::from_utf8(bytes)
+        .map_err(|error| ItemError::rejected(EncodingProblem::InvalidUtf8(bytes[error.valid_up_to()])))
+}
+
+/// Skips leading white space, no-break spaces, and the byte order marks of concatenated files.
+pub(super) fn skip_blanks(mut text: &[u8]) -> &[u8] {
+    loop {
+        match text.trim_ascii_start() {
+            [0xC2, 0xA0, rest @ ..] | [0xEF, 0xBB, 0xBF, rest @ ..] => text = rest,
+            rest => return rest,
+        }
+    }
+}
+
+/// Returns a rejected line with spaces in place of its no-break spaces, if it has any. Valid lines keep them,
+/// because they may be part of a tag value.
+#[cold]
+pub(super) fn with_plain_spaces(line: &[u8]) -> Option<String> {
+    match text::replace_no_break_spaces(std::str::from_utf8(line).ok()?) {
+        Cow::Owned(replaced) => Some(replaced.trim_end().to_owned()),
+        Cow::Borrowed(_) => None,
+    }
 }
 
 /// Identifies a line in an error message, with the wording that Telegraf looks for.

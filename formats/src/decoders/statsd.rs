@@ -93,7 +93,8 @@ impl Statsd {
     /// If those points exceed the size limit or the memory budget.
     pub fn decode(&mut self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
         let (mut tags, mut labels) = (Tags::default(), String::new());
-        points.each_line(body, |line, points| {
+        let body = points.transcode(body)?;
+        points.each_line(&body, |line, points| {
             if line.starts_with("_e{") || line.starts_with("_sc|") {
                 points.skipped.ignored += 1;
                 return Ok(());

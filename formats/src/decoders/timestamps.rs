@@ -67,6 +67,11 @@ impl WrongUnit {
         Some(Self { time, expected, actual })
     }
 
+    /// The timestamp in milliseconds, converted from the unit that it appears to be in.
+    pub fn corrected_ms(self) -> i64 {
+        infer_ms(self.time)
+    }
+
     /// Checks a timestamp in milliseconds.
     #[inline]
     pub fn detect_ms(time_ms: i64, now_ms: i64) -> Option<Self> {

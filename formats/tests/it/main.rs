@@ -1,5 +1,6 @@
-//! Conformance and differential tests of the decoders.
+//! Conformance, differential and encoding tests of the decoders.
 
 mod conformance;
 mod expected;
 mod otlp;
+mod saved_text;

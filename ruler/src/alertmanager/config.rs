@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use saturn_formats::yaml::tree::Node;
 use saturn_model::format_bytes;
 use saturn_model::work::{self, OverWork};
 use saturn_promql::quote;
@@ -17,7 +18,6 @@ use super::intervals::NamedInterval;
 use super::matchers::labels_bytes;
 use super::state::NotificationTarget;
 use super::yaml::{self, Decoder, KeyStatus, Step};
-use crate::yaml::Node;
 
 mod common;
 mod global;
@@ -25,7 +25,7 @@ mod http;
 mod receivers;
 mod route;
 
-pub use super::yaml::{ErrorLocation, InvalidConfig};
+pub use super::yaml::InvalidConfig;
 pub use common::{Credential, Secret, TlsConfig, TlsVersion};
 pub use global::GlobalConfig;
 pub use http::{BasicAuth, Connection, HttpClientConfig, JwtGrant, OAuth2};
@@ -76,30 +76,25 @@ struct Document {
 }
 
 impl AlertmanagerConfig {
-    /// Parses and validates a configuration as Alertmanager does.
+    /// Parses and validates a configuration. Errors give the line, the key and the expected value.
+    pub fn load(text: &str) -> Result<Self, InvalidConfig> {
+        let (root, mut decoder) = (Self::root(text)?, Decoder::default());
+        Self::decode(&mut decoder, &root).map_err(|error| InvalidConfig(decoder.explain(&root, &error)))
+    }
+
+    /// Like [`load`](Self::load), but with exactly the error messages of Alertmanager.
     pub fn parse(text: &str) -> Result<Self, InvalidConfig> {
+        Self::decode(&mut Decoder::default(), &Self::root(text)?).map_err(InvalidConfig)
+    }
+
+    fn root(text: &str) -> Result<Node, InvalidConfig> {
         if text.len() > CONFIG_BYTES_MAX {
             let (size, limit) = (format_bytes(text.len() as u64), format_bytes(CONFIG_BYTES_MAX as u64));
             return Err(InvalidConfig(format!("configuration of {size} exceeds the limit of {limit}")));
         }
         let root = yaml::parse(text).map_err(InvalidConfig)?;
         let root = root.filter(|root| !root.is_null());
-        let root = root.ok_or_else(|| InvalidConfig("no route provided in config".to_owned()))?;
-        let mut decoder = Decoder::default();
-        Self::decode(&mut decoder, &root).map_err(InvalidConfig)
-    }
-
-    /// Finds the line and the key of the error that [`parse`](Self::parse) returns for `text`, because most
-    /// of Alertmanager's messages have neither. Returns `None` if there is no error, or if it is a syntax
-    /// error or concerns the whole document.
-    pub fn locate_error(text: &str) -> Option<ErrorLocation> {
-        if text.len() > CONFIG_BYTES_MAX {
-            return None;
-        }
-        let root = yaml::parse(text).ok()??;
-        let mut decoder = Decoder::default();
-        Self::decode(&mut decoder, &root).err()?;
-        decoder.location(&root)
+        root.ok_or_else(|| InvalidConfig("no route provided in config".to_owned()))
     }
 
     fn decode(decoder: &mut Decoder, root: &Node) -> Result<Self, String> {
@@ -184,7 +179,7 @@ impl AlertmanagerConfig {
 
 /// The size of the section `global`, from which each integration copies its defaults.
 fn global_bytes(root: &Node) -> usize {
-    let crate::yaml::Value::Map(sections) = &root.value else { return 0 };
+    let saturn_formats::yaml::tree::Value::Map(sections) = &root.value else { return 0 };
     sections.iter().find(|(key, _)| key.text() == "global").map_or(0, |(_, section)| section.size().0)
 }
 

@@ -9,10 +9,10 @@ use std::sync::OnceLock;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::{TimeZone, TimeZoneDatabase};
+use saturn_formats::yaml::tree::Node;
 use saturn_model::TimestampMs;
 
 use super::yaml::{self, Decoder, InvalidConfig, KeyStatus};
-use crate::yaml::Node;
 
 const WEEKDAYS: [&str; 7] = ["sunday", "monday", "tuesday", "wednesday", "thursday", "friday", "saturday"];
 const MONTHS: [&str; 12] = [

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 
 use super::config::{Channel, Credential, Integration, Secret, SigV4, TemplateFields};
 use super::state::{Delivery, GroupNotification, NotificationTarget, ReportedAlert};
-use super::yaml;
+use super::yaml::{self, TypedNode as _};
 use crate::template::{NotificationTemplates, TemplateAlert, TemplateData, TemplateError};
 
 mod attachments;

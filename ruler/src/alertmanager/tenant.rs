@@ -48,7 +48,7 @@ impl TenantAlertmanagerConfig {
                          configuration endpoint";
             return Err(invalid(error.to_owned()));
         }
-        let config = AlertmanagerConfig::parse(&config).map_err(|error| invalid(error.0))?;
+        let config = AlertmanagerConfig::load(&config).map_err(|error| invalid(error.0))?;
         let unsupported = config.unsupported_features();
         if !unsupported.is_empty() {
             return Err(invalid(unsupported.join("\n")));
@@ -84,6 +84,6 @@ fn decode_upload(text: &str) -> Result<(BTreeMap<String, String>, String), Strin
         }
         Ok(KeyStatus::Decoded)
     })?;
-    decoder.finish()?;
+    decoder.finish().map_err(|error| decoder.explain(&root, &error))?;
     Ok((files, config))
 }

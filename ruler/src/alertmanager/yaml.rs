@@ -5,11 +5,9 @@
 //! collected and reported together, and any other error stops decoding immediately.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
+use saturn_formats::yaml::tree::{self, Node, Value};
 use saturn_promql::{parse_duration, quote};
-
-use crate::yaml::{self, Node, Value};
 
 /// Maximum size of a document in bytes, with aliases expanded.
 const BYTES_MAX: usize = 16 << 20;
@@ -17,25 +15,20 @@ const BYTES_MAX: usize = 16 << 20;
 const ERRORS_MAX: usize = 10;
 /// Maximum number of warnings about keys.
 const WARNINGS_MAX: usize = 100;
+/// The heading of the errors that did not stop decoding.
+const COLLECTED_ERRORS: &str = "yaml: unmarshal errors:";
 
 /// An invalid configuration. The messages match Alertmanager's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidConfig(pub String);
 
-/// The location of an error in a configuration, displayed as `line 7 (receivers[0].name)`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ErrorLocation {
+/// The location of an error in a configuration.
+struct ErrorLocation {
     /// The one-based line number.
-    pub line: usize,
+    line: usize,
     /// The path of the key, such as `receivers[0].webhook_configs[0].url`.
-    pub key: String,
-}
-
-impl fmt::Display for ErrorLocation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {} ({})", self.line, self.key.escape_debug())
-    }
+    key: String,
 }
 
 /// One element of the path from the root of a document to a node.
@@ -61,8 +54,17 @@ pub(crate) enum Scalar<'a> {
     Text(&'a str),
 }
 
-impl Node {
-    pub(crate) fn scalar(&self) -> Option<Scalar<'_>> {
+/// Gives the scalars of a node their types.
+pub(crate) trait TypedNode {
+    /// The value of a scalar; `None` for a list or a map.
+    fn scalar(&self) -> Option<Scalar<'_>>;
+
+    /// Converts the node to JSON, for parts of a configuration that have no schema.
+    fn to_json(&self) -> serde_json::Value;
+}
+
+impl TypedNode for Node {
+    fn scalar(&self) -> Option<Scalar<'_>> {
         match &self.value {
             Value::Scalar { text, plain: true } => Some(resolve(text)),
             Value::Scalar { text, plain: false } => Some(Scalar::Text(text)),
@@ -70,8 +72,7 @@ impl Node {
         }
     }
 
-    /// Converts the node to JSON, for parts of a configuration that have no schema.
-    pub(crate) fn to_json(&self) -> serde_json::Value {
+    fn to_json(&self) -> serde_json::Value {
         match &self.value {
             Value::Scalar { .. } => match self.scalar() {
                 Some(Scalar::Bool(value)) => value.into(),
@@ -138,7 +139,7 @@ fn number(text: &str) -> Option<Scalar<'_>> {
 
 /// Parses the first document in `text`. Returns `None` if it is empty.
 pub(crate) fn parse(text: &str) -> Result<Option<Node>, String> {
-    match yaml::read(text, BYTES_MAX) {
+    match tree::read(text, BYTES_MAX) {
         Ok(document) => Ok(document.root),
         Err(malformed) => Err(format!("yaml: line {}: {}", malformed.at.line, malformed.text)),
     }
@@ -156,6 +157,8 @@ pub(crate) enum KeyStatus {
 pub(crate) struct Decoder {
     /// The first errors.
     errors: Vec<String>,
+    /// The same errors with their keys, and without the names of Alertmanager's Go types.
+    explanations: Vec<String>,
     error_count: usize,
     /// The path of the first of `errors`.
     first_error: Option<Vec<Step>>,
@@ -178,11 +181,35 @@ impl Decoder {
             return Ok(());
         }
         self.path = self.first_error.take().unwrap_or_default();
-        Err(format!("yaml: unmarshal errors:\n  {}", self.errors.join("\n  ")))
+        Err(format!("{COLLECTED_ERRORS}\n  {}", self.errors.join("\n  ")))
+    }
+
+    /// Rewrites the error that decoding returned for users. Most of Alertmanager's messages give no line, and
+    /// the others name Go types.
+    pub(crate) fn explain(&self, root: &Node, error: &str) -> String {
+        if error.starts_with(COLLECTED_ERRORS) {
+            return self.explanations.join("\n");
+        }
+        let is_about_url = error.starts_with("unsupported scheme ");
+        let problem =
+            if is_about_url { "expected a URL that begins with http:// or https://" } else { error };
+        match self.location(root) {
+            Some(ErrorLocation { line, key }) => format!("line {line}: {}: {problem}", key.escape_debug()),
+            None => problem.to_owned(),
+        }
+    }
+
+    /// The path of the node that is being decoded, such as `receivers[0].name`.
+    fn key(&self) -> String {
+        let segment = |step: &Step| match step {
+            Step::Key(name) => format!(".{name}"),
+            Step::Index(index) => format!("[{index}]"),
+        };
+        self.path.iter().map(segment).collect::<String>().trim_start_matches('.').to_owned()
     }
 
     /// Follows the path of the last error as far as it exists in the document.
-    pub(crate) fn location(&self, root: &Node) -> Option<ErrorLocation> {
+    fn location(&self, root: &Node) -> Option<ErrorLocation> {
         let (mut node, mut line, mut key) = (root, None, String::new());
         for step in &self.path {
             let child = match (step, &node.value) {
@@ -207,21 +234,19 @@ impl Decoder {
         if node.is_null() || self.warnings.len() >= WARNINGS_MAX {
             return;
         }
-        let segment = |step: &Step| match step {
-            Step::Key(name) => format!(".{name}"),
-            Step::Index(index) => format!("[{index}]"),
-        };
-        let key: String = self.path.iter().map(segment).collect();
-        self.warnings.push(format!("line {}: {} {text}", node.at.line, key.trim_start_matches('.')));
+        self.warnings.push(format!("line {}: {} {text}", node.at.line, self.key()));
     }
 
-    /// Records an error that does not stop decoding.
-    fn record(&mut self, message: String) {
+    /// Records an error that does not stop decoding, in Alertmanager's words and in plain ones.
+    fn record(&mut self, node: &Node, message: &str, explanation: &str) {
         if self.errors.is_empty() {
             self.first_error = Some(self.path.clone());
         }
         if self.errors.len() < ERRORS_MAX {
-            self.errors.push(message);
+            let (line, key) = (node.at.line, self.key());
+            let key = if key.is_empty() { key } else { format!("{}: ", key.escape_debug()) };
+            self.errors.push(format!("line {line}: {message}"));
+            self.explanations.push(format!("line {line}: {key}{explanation}"));
         }
         self.error_count += 1;
     }
@@ -246,7 +271,16 @@ impl Decoder {
             Value::Scalar { .. } => format!(" `{text}`"),
             _ => String::new(),
         };
-        self.record(format!("line {}: cannot unmarshal {tag}{displayed} into {expected}", node.at.line));
+        let explanation = match expected {
+            "string" => "expected a single value, not a list or a mapping",
+            "bool" => "expected true or false",
+            "time.Duration" => "expected a duration such as 30s",
+            _ if expected.starts_with("[]") => "expected a list",
+            _ if expected.starts_with("uint") => "expected a non-negative integer",
+            _ if expected.starts_with("int") => "expected an integer",
+            _ => "expected a mapping (key: value)",
+        };
+        self.record(node, &format!("cannot unmarshal {tag}{displayed} into {expected}"), explanation);
     }
 
     /// Calls `read` for each key and value of a map, in document order. Returns `true` if the map is present
@@ -269,9 +303,9 @@ impl Decoder {
             let name = key.text();
             self.path.push(Step::key(name));
             if !seen.insert(name) {
-                self.record(format!("line {}: field {name} already set in type {type_name}", key.at.line));
+                self.record(key, &format!("field {name} already set in type {type_name}"), "duplicate key");
             } else if read(self, name, value)? == KeyStatus::Unknown {
-                self.record(format!("line {}: field {name} not found in type {type_name}", key.at.line));
+                self.record(key, &format!("field {name} not found in type {type_name}"), "unknown key");
             }
             self.path.truncate(depth);
         }
@@ -297,7 +331,7 @@ impl Decoder {
             }
             _ => {
                 if !node.is_null() {
-                    self.wrong_type(node, type_name);
+                    self.wrong_type(node, &format!("[]{}", type_name.trim_start_matches("[]")));
                 }
                 Ok(Vec::new())
             }

@@ -2,9 +2,8 @@
 
 use std::fmt;
 
+use saturn_formats::yaml::tree::Position;
 use serde::Serialize;
-
-use crate::yaml::Position;
 
 /// One error in a rule file.
 ///

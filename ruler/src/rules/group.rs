@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use saturn_formats::yaml::tree::Position;
 use saturn_model::{Labels, METRIC_NAME};
 use saturn_promql::format_duration;
 use serde::{Serialize, Serializer};
-
-use crate::yaml::Position;
 
 /// A group of rules that are evaluated sequentially on the same schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -34,6 +33,9 @@ pub struct RuleGroup {
     /// Whether evaluation times are exact multiples of the interval, without a phase (a Mimir option).
     #[serde(rename = "align_evaluation_time_on_interval", skip_serializing_if = "is_false")]
     pub is_aligned: bool,
+    /// A Thanos option, which is kept as written and has no effect: rules never use partial results.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partial_response_strategy: Option<String>,
 }
 
 /// A recording or alerting rule.

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use saturn_formats::yaml::tree::Position;
 use saturn_model::{METRIC_NAME, MatchOp};
 use saturn_promql::ast::{BinaryOp, Call, DurationSetting, Expr, ExprKind};
 use saturn_promql::{format_duration, parse};
 use serde::Serialize;
 
 use super::group::{Rule, RuleGroup, RuleKind};
-use crate::yaml::Position;
 
 /// Functions that need at least two samples in their range.
 const TWO_SAMPLE_FUNCTIONS: [&str; 7] =

@@ -5,13 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use saturn_formats::yaml::tree::{self, Document, Node, Position, Value};
+use saturn_model::text::{self, TextError};
 use saturn_model::{METRIC_NAME, work};
 use saturn_promql::{parse, parse_duration};
 
 use super::error::RuleFileError;
 use super::group::{AlertingOptions, Rule, RuleGroup, RuleKind};
 use crate::template::check_rule_template;
-use crate::yaml::{self, Document, Node, Position, Value};
 
 /// Maximum size of a file in bytes, with aliases expanded.
 const BYTES_MAX: usize = 64 << 20;
@@ -20,7 +21,7 @@ const RULE_BYTES: usize = 2 << 10;
 /// Names in errors are shortened to this number of characters, because each error repeats them.
 const NAME_CHARS_MAX: usize = 200;
 
-const GROUP_KEYS: [&str; 9] = [
+const GROUP_KEYS: [&str; 10] = [
     "name",
     "interval",
     "query_offset",
@@ -30,6 +31,7 @@ const GROUP_KEYS: [&str; 9] = [
     "source_tenants",
     "align_evaluation_time_on_interval",
     "evaluation_delay",
+    "partial_response_strategy",
 ];
 const RULE_KEYS: [&str; 7] = ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations"];
 
@@ -42,6 +44,15 @@ pub struct RuleFile {
     pub groups: Vec<RuleGroup>,
     /// The position of a second YAML document, which is ignored.
     pub ignored_from: Option<Position>,
+}
+
+/// Like [`parse_rule_file`], for the content of a file in UTF-8 or UTF-16. Another encoding is an error in the
+/// file.
+pub fn parse_rule_bytes(bytes: &[u8]) -> Result<RuleFile, Vec<RuleFileError>> {
+    let invalid = |TextError { line, problem }| {
+        vec![RuleFileError::new(Position { line, column: 1 }, problem.to_string())]
+    };
+    parse_rule_file(&text::decode(bytes).map_err(invalid)?)
 }
 
 /// Parses and validates a rule file.
@@ -99,7 +110,7 @@ pub fn parse_group(text: &str) -> Result<RuleGroup, Vec<RuleFileError>> {
 }
 
 fn parse_yaml(text: &str) -> Result<Document, Vec<RuleFileError>> {
-    yaml::read(text, BYTES_MAX)
+    tree::read(text, BYTES_MAX)
         .map_err(|error| vec![RuleFileError::new(error.at, format!("invalid YAML: {}", error.text))])
 }
 
@@ -262,6 +273,18 @@ impl Decoder {
         }
     }
 
+    /// Thanos accepts its two strategies in any case.
+    fn partial_response_strategy(&mut self, node: &Node) -> Option<String> {
+        let text = Some(self.string(node)).filter(|text| !text.is_empty())?;
+        if !["warn", "abort"].iter().any(|known| known.eq_ignore_ascii_case(&text)) {
+            self.add_error(
+                node.at,
+                format!("invalid partial_response_strategy {text:?}: expected warn or abort"),
+            );
+        }
+        Some(text)
+    }
+
     fn group(&mut self, node: &Node) -> GroupNode {
         let mut read = GroupNode { at: node.at, ..GroupNode::default() };
         let group = &mut read.group;
@@ -280,6 +303,9 @@ impl Decoder {
                         self.list(value).iter().map(|tenant| self.string(tenant)).collect();
                 }
                 "align_evaluation_time_on_interval" => group.is_aligned = self.flag(value),
+                "partial_response_strategy" => {
+                    group.partial_response_strategy = self.partial_response_strategy(value)
+                }
                 _ => {
                     let rules =
                         self.list(value).iter().take_while(|_| work::charge_bytes(RULE_BYTES).is_ok());

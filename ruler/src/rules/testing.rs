@@ -110,9 +110,7 @@ pub fn parse_test_file(text: &str) -> Result<TestFile, String> {
     if text.trim().is_empty() {
         return Err("the file is empty".into());
     }
-    let options = serde_saphyr::options! { with_snippet: false };
-    let file = serde_saphyr::from_str_with_options(text, options);
-    let mut file: TestFile = file.map_err(|error| describe_yaml_error(&error))?;
+    let mut file: TestFile = saturn_formats::yaml::from_str(text).map_err(|error| error.to_string())?;
     if file.evaluation_interval_ms == 0 {
         file.evaluation_interval_ms = MINUTE_MS;
     }
@@ -125,29 +123,6 @@ pub fn parse_test_file(text: &str) -> Result<TestFile, String> {
     match order.iter().enumerate().find(|(index, name)| order[..*index].contains(name)) {
         Some((_, name)) => Err(format!("group name repeated in evaluation order: {name}")),
         None => Ok(file),
-    }
-}
-
-/// Words a deserialization error like the errors of rule files.
-fn describe_yaml_error(error: &serde_saphyr::Error) -> String {
-    use serde_saphyr::{Error, MessageFormatter as _, UserMessageFormatter};
-
-    let message = match error.original_error() {
-        Error::NullIntoString { .. } => "expected a string, found no value".to_owned(),
-        Error::Unexpected { expected: "mapping start", .. } => "expected a mapping (key: value)".to_owned(),
-        Error::Unexpected { expected: "sequence start", .. } => "expected a list".to_owned(),
-        Error::Unexpected { expected: "string scalar", .. } => "expected a single value".to_owned(),
-        Error::InvalidScalar { ty: "boolean", .. } => "expected true or false".to_owned(),
-        Error::InvalidScalar { .. } => "expected a number".to_owned(),
-        Error::SerdeUnknownField { field, expected, .. } => {
-            format!("unknown key {field:?}: expected one of {}", expected.join(", "))
-        }
-        Error::SerdeMissingField { field, .. } => format!("missing required key {field:?}"),
-        other => UserMessageFormatter.format_message(other).into_owned(),
-    };
-    match error.location() {
-        Some(location) => format!("line {}: {message}", location.line()),
-        None => message,
     }
 }
 

@@ -2,7 +2,9 @@
 
 use saturn_model::TimestampMs;
 use saturn_promql::promqltest::{TestStore, parse_metric, parse_series_values};
-use saturn_ruler::rules::{GroupState, RuleFileError, RuleHealth, parse_group, parse_rule_file};
+use saturn_ruler::rules::{
+    GroupState, RuleFileError, RuleHealth, parse_group, parse_rule_bytes, parse_rule_file,
+};
 use saturn_test_support::conformance;
 use serde_json::Value;
 
@@ -158,4 +160,29 @@ fn groups_round_trip_through_yaml() {
         rule.at = original.at;
     }
     assert_eq!(back, group, "{written}");
+}
+
+#[test]
+fn the_partial_response_strategy_of_thanos_is_kept() {
+    let text =
+        |strategy| format!("name: g\npartial_response_strategy: {strategy}\nrules: [{{record: a, expr: b}}]");
+    let group = parse_group(&text("WARN")).expect("valid");
+    let stored = parse_group(&group.to_yaml()).expect("valid");
+    assert_eq!(stored.partial_response_strategy.as_deref(), Some("WARN"));
+    let errors = parse_group(&text("ignore")).expect_err("invalid");
+    assert!(errors[0].to_string().contains("expected warn or abort"), "{errors:?}");
+}
+
+#[test]
+fn saved_and_pasted_files_give_the_same_rules() {
+    let text = "groups:\n  - name: g\n    rules:\n      - alert: A\n        expr: |\n          a{town=\"Köln\"} > 1\n";
+    let query = |bytes: &[u8]| parse_rule_bytes(bytes).map(|file| file.groups[0].rules[0].query.clone());
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [utf16, windows.into_bytes(), text.replace(' ', "\u{a0}").into_bytes()] {
+        assert_eq!(query(&bytes).expect("valid"), "a{town=\"Köln\"} > 1");
+    }
+    let latin1: Vec<u8> = text.chars().map(|character| character as u8).collect();
+    let errors = query(&latin1).expect_err("invalid");
+    assert!(errors[0].at.line == 6 && errors[0].to_string().contains("invalid UTF-8"), "{errors:?}");
 }

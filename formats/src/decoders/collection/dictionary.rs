@@ -79,6 +79,11 @@ impl Dictionary {
         self.id
     }
 
+    /// Returns the labels that all series have.
+    pub fn common_labels(&self) -> &Labels {
+        &self.common
+    }
+
     /// Returns all labels of the series at index `at`, sorted.
     pub(super) fn labels(&self, at: usize) -> impl Iterator<Item = (&str, &str)> {
         let (mut own, mut common) =

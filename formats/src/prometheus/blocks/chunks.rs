@@ -1,7 +1,7 @@
 //! Reads Prometheus's chunks of floats and of native histograms. `remote_read.rs` and `histogram_chunks.rs` write them.
 
-use saturn_model::varint::{take_varint, unzigzag};
-use saturn_model::{CUSTOM_BUCKETS_SCHEMA, WireError, is_stale_nan};
+use saturn_model::varint::unzigzag;
+use saturn_model::{CUSTOM_BUCKETS_SCHEMA, STALE_NAN_BITS, WireError, is_stale_nan};
 
 use crate::prometheus::histogram::{BucketSpan, PbHistogram};
 use crate::prometheus::remote_read::{PbSample, TimeSeries};
@@ -21,8 +21,11 @@ pub fn decode_chunk(encoding: i32, bytes: &[u8], series: &mut TimeSeries) -> Res
     let mut bits = BitReader { bytes, at: 0 };
     let decoded = match encoding {
         1 => floats(&mut bits, &mut series.samples),
-        2 => integer_histograms(&mut bits, &mut series.histograms),
-        3 => float_histograms(&mut bits, &mut series.histograms),
+        2 => integer_histograms(&mut bits, HistogramHeader::plain, &mut series.histograms),
+        3 => float_histograms(&mut bits, HistogramHeader::plain, &mut series.histograms),
+        4 => xor2_floats(&mut bits, &mut series.samples),
+        5 => integer_histograms(&mut bits, HistogramHeader::with_start_times, &mut series.histograms),
+        6 => float_histograms(&mut bits, HistogramHeader::with_start_times, &mut series.histograms),
         _ => {
             return Err(WireError::Invalid(format!(
                 "unsupported chunk encoding {encoding}: start the server that wrote the block and import \
@@ -48,20 +51,33 @@ impl BitReader<'_> {
         u64::try_from(wide >> (end.next_multiple_of(8) - end) & ((1 << count) - 1)).ok()
     }
 
-    /// Reads a varint. The reader must be at a byte boundary.
     fn varint(&mut self) -> Option<u64> {
-        let mut at = self.at / 8;
-        let value = take_varint(self.bytes, &mut at);
-        self.at = at * 8;
-        value
+        let mut value = 0;
+        for shift in (0..64).step_by(7) {
+            let byte = self.take(8)?;
+            value |= (byte & 0x7f) << shift;
+            if byte < 0x80 {
+                return Some(value);
+            }
+        }
+        None
+    }
+
+    /// Counts one bits up to the next zero bit, but at most `max`.
+    fn ones(&mut self, max: usize) -> Option<usize> {
+        let mut ones = 0;
+        while ones < max && self.take(1)? == 1 {
+            ones += 1;
+        }
+        Some(ones)
     }
 
     fn size(&mut self, sizes: &[u32]) -> Option<u32> {
-        let mut ones = 0;
-        while ones + 1 < sizes.len() && self.take(1)? == 1 {
-            ones += 1;
-        }
-        Some(sizes[ones])
+        Some(sizes[self.ones(sizes.len() - 1)?])
+    }
+
+    fn twos_complement(&mut self, size: u32) -> Option<i64> {
+        Some((self.take(size)? << (64 - size)).cast_signed() >> (64 - size))
     }
 
     fn unsigned(&mut self) -> Option<u64> {
@@ -90,17 +106,57 @@ impl XorDecoder {
         let value = match self.last {
             None => bits.take(64)?,
             Some(last) if bits.take(1)? == 0 => last,
-            Some(last) => {
-                if bits.take(1)? == 1 {
-                    let leading = u32::try_from(bits.take(5)?).ok()?;
-                    self.significant =
-                        u32::try_from(bits.take(6)?).ok().filter(|count| *count > 0).unwrap_or(64);
-                    self.trailing = 64_u32.checked_sub(leading + self.significant)?;
-                }
-                last ^ bits.take(self.significant)? << self.trailing
+            Some(_) => {
+                let has_new_window = bits.take(1)? == 1;
+                return self.changed(bits, has_new_window);
             }
         };
         Some(f64::from_bits(*self.last.insert(value)))
+    }
+
+    /// Decodes a value that differs from the last one.
+    fn changed(&mut self, bits: &mut BitReader<'_>, has_new_window: bool) -> Option<f64> {
+        if has_new_window {
+            let leading = u32::try_from(bits.take(5)?).ok()?;
+            self.significant = u32::try_from(bits.take(6)?).ok().filter(|count| *count > 0).unwrap_or(64);
+            self.trailing = 64_u32.checked_sub(leading + self.significant)?;
+        }
+        let value = self.last? ^ bits.take(self.significant)? << self.trailing;
+        Some(f64::from_bits(*self.last.insert(value)))
+    }
+
+    /// Decodes a value of an XOR2 chunk. Stale markers have their own code, and later values do not refer to
+    /// them.
+    fn next_xor2(&mut self, bits: &mut BitReader<'_>) -> Option<f64> {
+        match bits.ones(3)? {
+            0 => self.last.map(f64::from_bits),
+            3 => Some(f64::from_bits(STALE_NAN_BITS)),
+            ones => self.changed(bits, ones == 2),
+        }
+    }
+}
+
+/// Says which samples of a chunk are followed by a start timestamp. Imports do not keep those.
+#[derive(Clone, Copy, Default)]
+struct StartTimes {
+    has_first: bool,
+    /// The index from which all samples have one, or 0 if none does.
+    changed_at: u64,
+}
+
+impl StartTimes {
+    fn read(bits: &mut BitReader<'_>) -> Option<Self> {
+        Some(Self { has_first: bits.take(1)? == 1, changed_at: bits.take(7)? })
+    }
+
+    /// Skips the start timestamp of the sample with the index `at`, if it has one.
+    fn skip(self, bits: &mut BitReader<'_>, at: u64) -> Option<()> {
+        if at == 0 && self.has_first {
+            bits.varint()?;
+        } else if (1..=at).contains(&self.changed_at) {
+            bits.unsigned()?;
+        }
+        Some(())
     }
 }
 
@@ -144,9 +200,56 @@ fn floats(bits: &mut BitReader<'_>, samples: &mut Vec<PbSample>) -> Option<()> {
     Some(())
 }
 
+/// Decodes an XOR2 chunk. From the third sample on, one prefix describes both the timestamp and the value.
+fn xor2_floats(bits: &mut BitReader<'_>, samples: &mut Vec<PbSample>) -> Option<()> {
+    let (len, start_times) = (bits.take(16)?, StartTimes::read(bits)?);
+    let (mut time, mut xor) =
+        (DeltaOfDeltaDecoder::default(), XorDecoder { significant: 64, ..XorDecoder::default() });
+    for at in 0..len {
+        let (stored_time, value) = match at {
+            0 => (unzigzag(bits.varint()?), xor.next(bits)?),
+            1 => (bits.varint()?.cast_signed(), xor.next_xor2(bits)?),
+            _ => match bits.ones(5)? {
+                0 => (0, f64::from_bits(xor.last?)),
+                1 => (0, bits.take(1).and_then(|flag| xor.changed(bits, flag == 1))?),
+                2 => (bits.twos_complement(13)?, xor.next_xor2(bits)?),
+                3 => (bits.twos_complement(20)?, xor.next_xor2(bits)?),
+                4 => (bits.twos_complement(64)?, xor.next_xor2(bits)?),
+                _ => (0, f64::from_bits(STALE_NAN_BITS)),
+            },
+        };
+        if at == 0 && is_stale_nan(value) {
+            xor.last = Some(0);
+        }
+        start_times.skip(bits, at)?;
+        samples.push(PbSample { value, timestamp: time.add(stored_time) });
+    }
+    Some(())
+}
+
+/// The first three bytes of a histogram chunk.
+struct HistogramHeader {
+    len: u64,
+    is_gauge: bool,
+    start_times: StartTimes,
+}
+
+type HeaderReader = fn(&mut BitReader<'_>) -> Option<HistogramHeader>;
+
+impl HistogramHeader {
+    fn plain(bits: &mut BitReader<'_>) -> Option<Self> {
+        let (len, flags) = (bits.take(16)?, bits.take(8)?);
+        Some(Self { len, is_gauge: flags >> 6 == u64::from(GAUGE), start_times: StartTimes::default() })
+    }
+
+    fn with_start_times(bits: &mut BitReader<'_>) -> Option<Self> {
+        let (flags, len) = (bits.take(2)?, bits.take(14)?);
+        Some(Self { len, is_gauge: flags == u64::from(GAUGE), start_times: StartTimes::read(bits)? })
+    }
+}
+
 /// Reads the layout that all histograms of a chunk share, and their numbers of positive and negative buckets.
-fn layout(bits: &mut BitReader<'_>) -> Option<(PbHistogram, [usize; 2])> {
-    let is_gauge = bits.take(8)? >> 6 == u64::from(GAUGE);
+fn layout(bits: &mut BitReader<'_>, is_gauge: bool) -> Option<(PbHistogram, [usize; 2])> {
     let zero_threshold = match bits.take(8)? {
         0 => 0.0,
         255 => f64::from_bits(bits.take(64)?),
@@ -185,17 +288,22 @@ fn layout(bits: &mut BitReader<'_>) -> Option<(PbHistogram, [usize; 2])> {
     (buckets[0] + buckets[1] <= 8 * bits.bytes.len()).then_some((shared, buckets))
 }
 
-fn integer_histograms(bits: &mut BitReader<'_>, histograms: &mut Vec<PbHistogram>) -> Option<()> {
-    let len = bits.take(16)?;
-    let (shared, buckets) = layout(bits)?;
+fn integer_histograms(
+    bits: &mut BitReader<'_>,
+    header: HeaderReader,
+    histograms: &mut Vec<PbHistogram>,
+) -> Option<()> {
+    let HistogramHeader { len, is_gauge, start_times } = header(bits)?;
+    let (shared, buckets) = layout(bits, is_gauge)?;
     let [mut positive, mut negative] = buckets.map(|count| vec![DeltaOfDeltaDecoder::default(); count]);
     let ([mut time, mut count, mut zeros], mut sum) =
         ([DeltaOfDeltaDecoder::default(); 3], XorDecoder::default());
-    for _ in 0..len {
+    for at in 0..len {
         let timestamp = time.next(bits)?;
         let (count_int, zero_count_int) = (Some(count.next_count(bits)?), Some(zeros.next_count(bits)?));
         let sum = sum.next(bits)?;
         if is_stale_nan(sum) {
+            start_times.skip(bits, at)?;
             histograms.push(PbHistogram { timestamp, sum, ..PbHistogram::default() });
             continue;
         }
@@ -203,6 +311,7 @@ fn integer_histograms(bits: &mut BitReader<'_>, histograms: &mut Vec<PbHistogram
             side.iter_mut().map(|bucket| bucket.next(bits)).collect::<Option<_>>()
         };
         let (positive_deltas, negative_deltas) = (side(&mut positive)?, side(&mut negative)?);
+        start_times.skip(bits, at)?;
         histograms.push(PbHistogram {
             timestamp,
             count_int,
@@ -216,23 +325,29 @@ fn integer_histograms(bits: &mut BitReader<'_>, histograms: &mut Vec<PbHistogram
     Some(())
 }
 
-fn float_histograms(bits: &mut BitReader<'_>, histograms: &mut Vec<PbHistogram>) -> Option<()> {
-    let len = bits.take(16)?;
-    let (shared, buckets) = layout(bits)?;
+fn float_histograms(
+    bits: &mut BitReader<'_>,
+    header: HeaderReader,
+    histograms: &mut Vec<PbHistogram>,
+) -> Option<()> {
+    let HistogramHeader { len, is_gauge, start_times } = header(bits)?;
+    let (shared, buckets) = layout(bits, is_gauge)?;
     let [mut positive, mut negative] = buckets.map(|count| vec![XorDecoder::default(); count]);
     let (mut time, [mut count, mut zeros, mut sum]) =
         (DeltaOfDeltaDecoder::default(), [XorDecoder::default(); 3]);
-    for _ in 0..len {
+    for at in 0..len {
         let timestamp = time.next(bits)?;
         let (count_float, zero_count_float) = (Some(count.next(bits)?), Some(zeros.next(bits)?));
         let sum = sum.next(bits)?;
         if is_stale_nan(sum) {
+            start_times.skip(bits, at)?;
             histograms.push(PbHistogram { timestamp, sum, ..PbHistogram::default() });
             continue;
         }
         let mut side =
             |side: &mut [XorDecoder]| side.iter_mut().map(|bucket| bucket.next(bits)).collect::<Option<_>>();
         let (positive_counts, negative_counts) = (side(&mut positive)?, side(&mut negative)?);
+        start_times.skip(bits, at)?;
         histograms.push(PbHistogram {
             timestamp,
             count_float,
@@ -251,7 +366,7 @@ mod tests {
     use std::sync::Arc;
 
     use proptest::prelude::*;
-    use saturn_model::{Buckets, CounterResetHint, Histogram, STALE_NAN_BITS};
+    use saturn_model::{Buckets, CounterResetHint, Histogram};
 
     use super::*;
     use crate::prometheus::histogram_chunks::histogram_chunks;
@@ -300,6 +415,49 @@ mod tests {
         }
     }
 
+    fn decode_hex(encoding: i32, hex: &str) -> TimeSeries {
+        let data = (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hex"));
+        decode(&[Chunk { encoding, data: data.collect(), ..Chunk::default() }])
+    }
+
+    /// The encoder of Prometheus 3.14 wrote the chunks in this test and the next, with start timestamps.
+    #[test]
+    fn xor2_chunks_are_decoded() {
+        let chunk = "000a85d00f7ff0000000000002e8078827c22bff5099fff00074001e3e8ff8e2384a802001f1c47800000000\
+                     021a8063fc96c47bfffffffffde0c98707eff63333333333337f21f36800";
+        let stale = f64::from_bits(STALE_NAN_BITS);
+        let times = [1000, 6000, 11_000, 16_000, 21_000, 21_904, 22_808, 100_000, 9_000_000, 9_000_001];
+        let values = [stale, 1.0, 1.0, 3.0, 2.0, 2.0, stale, 3.0, stale, 0.1].map(f64::to_bits);
+        let samples = decode_hex(4, chunk).samples;
+        assert!(
+            samples
+                .iter()
+                .map(|sample| (sample.timestamp, sample.value.to_bits()))
+                .eq(times.into_iter().zip(values)),
+            "{samples:?}"
+        );
+    }
+
+    #[test]
+    fn histogram_chunks_with_start_timestamps_are_decoded() {
+        let integers = "000582008c65178fa263ff00000000000008c7a01fc7d12612fffc4a358764f7060c5effc8000000000007c7\
+                        d01e3e80";
+        let floats = "000582008c65178fa100200000000000000000000000000000ffc0000000000000ffc0000000000001000000\
+                      0000000003a01fc7d1ac3ec25fffc25fffd80da85cb58775877583f706309d009b17bff2000000000001f1f4\
+                      078fa0";
+        for (encoding, chunk) in [(5, integers), (6, floats)] {
+            let histograms = decode_hex(encoding, chunk).histograms;
+            assert!(histograms.iter().map(|got| got.timestamp).eq([1000, 2000, 3000, 4000, 5000]));
+            for (got, sum) in histograms.iter().zip([1.0, 2.0, 5.0]) {
+                let positive = Buckets::from_indexed([(1, sum), (2, sum + 1.0)]);
+                let want =
+                    Histogram { schema: 1, count: 2.0 * sum + 1.0, sum, positive, ..Histogram::default() };
+                assert!(got.to_model().expect("valid").total_cmp(&want).is_eq(), "{got:?}");
+            }
+            assert!(histograms[3..].iter().all(|got| is_stale_nan(got.sum)));
+        }
+    }
+
     proptest! {
         #[test]
         fn chunks_hold_every_float(
@@ -314,7 +472,7 @@ mod tests {
         }
 
         #[test]
-        fn random_bytes_do_not_panic(encoding in 0..5, bytes in any::<Vec<u8>>()) {
+        fn random_bytes_do_not_panic(encoding in 0..8, bytes in any::<Vec<u8>>()) {
             let _ = decode_chunk(encoding, &bytes, &mut TimeSeries::default());
         }
     }

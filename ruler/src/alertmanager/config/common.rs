@@ -2,10 +2,10 @@
 
 use std::fmt;
 
+use saturn_formats::yaml::tree::Node;
 use saturn_promql::quote;
 
-use super::super::yaml::{Decoder, KeyStatus, Scalar};
-use crate::yaml::Node;
+use super::super::yaml::{Decoder, KeyStatus, Scalar, TypedNode as _};
 
 /// A string that must not appear in logs, errors or API responses.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]

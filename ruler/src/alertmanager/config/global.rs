@@ -1,9 +1,10 @@
 //! The `global` section of an Alertmanager configuration: defaults for all receivers.
 
+use saturn_formats::yaml::tree::Node;
+
 use super::super::yaml::{Decoder, KeyStatus};
 use super::common::{Credential, Secret, TlsConfig};
 use super::http::HttpClientConfig;
-use crate::yaml::Node;
 
 /// The `global` section: defaults for all receivers.
 #[derive(Clone, Debug)]

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::super::yaml::{Decoder, KeyStatus};
+use saturn_formats::yaml::tree::{Node, Value};
+
+use super::super::yaml::{Decoder, KeyStatus, TypedNode as _};
 use super::common::{Credential, Secret, TlsConfig};
-use crate::yaml::{Node, Value};
 
 /// Credentials for HTTP basic authentication.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -2,12 +2,13 @@
 //!
 //! The string fields of a channel are templates unless their documentation says otherwise.
 
+use saturn_formats::yaml::tree::Node;
+
 use super::super::state::NotificationTarget;
 use super::super::yaml::{Decoder, KeyStatus};
 use super::common::Credential;
 use super::global::GlobalConfig;
 use super::http::HttpClientConfig;
-use crate::yaml::Node;
 
 mod attachments;
 mod chats;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use saturn_formats::yaml::tree::Node;
 use saturn_model::MatchOp;
 use saturn_promql::quote;
 
 use super::super::go_compat::compile_anchored;
 use super::super::matchers::{LabelSet, Matcher, MatcherSyntax, parse_matchers};
 use super::super::yaml::{Decoder, KeyStatus, Step};
-use crate::yaml::Node;
 
 /// A route as configured. Unset values are inherited from the parent route.
 #[derive(Clone, Debug, Default)]

@@ -111,17 +111,26 @@ receivers:
 }
 
 #[test]
-fn errors_are_located_by_line_and_key() {
-    let locate = |text: &str| AlertmanagerConfig::locate_error(text).map(|location| location.to_string());
+fn errors_give_the_line_the_key_and_the_expected_value() {
     let valid = "receivers:\n- name: a\nroute:\n  receiver: a\n";
-    assert_eq!(locate(valid), None);
+    assert!(AlertmanagerConfig::load(valid).is_ok());
     for (more, expected) in [
-        ("  routes:\n  - receiver: a\n  - receiver: b\n", "line 7 (route.routes[1].receiver)"),
-        ("  group_wait: soon\n", "line 5 (route.group_wait)"),
-        ("  group_wiat: 1s\n", "line 5 (route.group_wiat)"),
-        ("global:\n  slack_api_url: example\n", "line 6 (global.slack_api_url)"),
+        (
+            "  routes:\n  - receiver: a\n  - receiver: b\n",
+            "line 7: route.routes[1].receiver: undefined receiver",
+        ),
+        ("  group_wait: soon\n", "line 5: route.group_wait: not a valid duration"),
+        ("  group_wiat: 1s\n", "line 5: route.group_wiat: unknown key"),
+        ("  group_by: job\n", "line 5: route.group_by: expected a list"),
+        ("  continue: maybe\n", "line 5: route.continue: expected true or false"),
+        ("global: a\n", "line 5: global: expected a mapping"),
+        (
+            "global:\n  slack_api_url: example\n",
+            "line 6: global.slack_api_url: expected a URL that begins with",
+        ),
     ] {
-        assert_eq!(locate(&format!("{valid}{more}")).as_deref(), Some(expected));
+        let error = AlertmanagerConfig::load(&format!("{valid}{more}")).expect_err(more).to_string();
+        assert!(error.starts_with(expected), "{error}");
     }
 }
 

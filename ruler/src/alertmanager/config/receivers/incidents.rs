@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::super::common::Credential;
 use super::super::global::GlobalConfig;
 use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, default_if_empty};
+use crate::alertmanager::yaml::TypedNode as _;
 
 /// Settings for PagerDuty (`pagerduty_configs`).
 #[derive(Clone, Debug)]

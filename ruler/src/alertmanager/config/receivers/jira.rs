@@ -2,6 +2,7 @@
 
 use super::super::global::GlobalConfig;
 use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, call_template, default_if_empty};
+use crate::alertmanager::yaml::TypedNode as _;
 
 /// Settings for Jira (`jira_configs`).
 #[derive(Clone, Debug, Default)]

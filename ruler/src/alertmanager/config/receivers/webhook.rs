@@ -2,6 +2,7 @@
 
 use super::super::common::{Credential, check_url};
 use super::{Channel, CommonSettings, Decoder, KeyStatus, Node, check_required};
+use crate::alertmanager::yaml::TypedNode as _;
 
 /// Settings for a webhook that receives notifications as JSON (`webhook_configs`).
 #[derive(Clone, Debug, Default)]

@@ -1,8 +1,7 @@
-//! Parses YAML into a tree with source positions, for rule files and Alertmanager configurations.
+//! Parses YAML into a tree with source positions. Every YAML file and body is read through it.
 //!
-//! serde stops at the first error, so this module builds the tree from the events of the underlying parser
-//! instead. It resolves aliases and merge keys (`<<`), and counts their expansion against the limits.
-//! Duplicate keys are preserved.
+//! It resolves aliases and merge keys (`<<`), and counts their expansion against the limits. Duplicate keys are
+//! preserved. Callers that report several errors at once, as for rule files, walk the tree themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,6 +9,8 @@ use std::fmt;
 use saturn_model::work;
 use serde::Serialize;
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
+
+use super::spaces;
 
 /// Maximum nesting depth with aliases expanded, so that callers can walk the tree recursively.
 const DEPTH_MAX: usize = 100;
@@ -33,37 +34,49 @@ impl fmt::Display for Position {
 
 /// A YAML value with its position.
 #[derive(Clone, Debug)]
-pub(crate) struct Node {
+pub struct Node {
     /// The node's sequence number in the document. An alias has the id of the node that it refers to.
-    pub(crate) id: usize,
-    pub(crate) at: Position,
-    pub(crate) value: Value,
+    pub id: usize,
+    /// Where the node begins.
+    pub at: Position,
+    /// The content.
+    pub value: Value,
 }
 
 /// The content of a [`Node`]. Scalars are kept as strings until a decoder needs a type.
 #[derive(Clone, Debug)]
-pub(crate) enum Value {
-    Scalar { text: String, plain: bool },
+pub enum Value {
+    /// A single value.
+    Scalar {
+        /// The text, with quotes and escape sequences resolved.
+        text: String,
+        /// Whether it was written without quotes, so that it may be a null, a number or a boolean.
+        plain: bool,
+    },
+    /// A sequence.
     List(Vec<Node>),
+    /// A mapping, as keys and values in the order of the document.
     Map(Vec<(Node, Node)>),
 }
 
 impl Node {
     /// The text as written; empty for a list or a map.
-    pub(crate) fn text(&self) -> &str {
+    pub fn text(&self) -> &str {
         if let Value::Scalar { text, .. } = &self.value { text } else { "" }
     }
 
-    pub(crate) fn is_null(&self) -> bool {
+    /// Whether the value is missing, `~` or `null`.
+    pub fn is_null(&self) -> bool {
         matches!(self.plain(), Some("" | "~" | "null" | "Null" | "NULL"))
     }
 
-    fn plain(&self) -> Option<&str> {
+    /// The text of a scalar without quotes.
+    pub(super) fn plain(&self) -> Option<&str> {
         if let Value::Scalar { text, plain: true } = &self.value { Some(text) } else { None }
     }
 
     /// Returns the counted size in bytes of the node and its descendants, and its nesting depth.
-    pub(crate) fn size(&self) -> (usize, usize) {
+    pub fn size(&self) -> (usize, usize) {
         let add = |(bytes, depth): (usize, usize), child: &Self| {
             let (more, below) = child.size();
             (bytes + more, depth.max(below + 1))
@@ -80,35 +93,71 @@ impl Node {
 
 /// The first YAML document of the input.
 #[derive(Debug)]
-pub(crate) struct Document {
+pub struct Document {
     /// The root node; `None` for empty input.
-    pub(crate) root: Option<Node>,
+    pub root: Option<Node>,
     /// The position of a second document, which is ignored.
-    pub(crate) ignored_from: Option<Position>,
+    pub ignored_from: Option<Position>,
 }
 
 /// A YAML syntax error or an exceeded limit.
 #[derive(Debug)]
-pub(crate) struct YamlError {
-    pub(crate) at: Position,
-    pub(crate) text: String,
+pub struct SyntaxError {
+    /// Where the parser stopped.
+    pub at: Position,
+    /// The problem, without its position.
+    pub text: String,
 }
 
 /// Parses the first document in `text`. Its nodes may total at most `bytes_max` bytes.
-pub(crate) fn read(text: &str, bytes_max: usize) -> Result<Document, YamlError> {
-    let mut builder = Builder { bytes_max, ..Builder::default() };
-    for next in Parser::new_from_str(text) {
-        let (event, span) = next.map_err(|error| YamlError {
-            at: Position { line: error.marker().line(), column: error.marker().col() + 1 },
-            text: error.info().to_string(),
-        })?;
+///
+/// # Errors
+///
+/// If the text is not valid YAML, or exceeds a limit or the work budget.
+pub fn read(text: &str, bytes_max: usize) -> Result<Document, SyntaxError> {
+    let text = spaces::normalize(text.trim_start_matches('\u{feff}'));
+    let (mut builder, mut next_document) = (Builder { bytes_max, ..Builder::default() }, None);
+    for next in Parser::new_from_str(&text) {
+        let (event, span) = match next {
+            Ok(next) => next,
+            Err(_) if next_document.is_some() => {
+                return Ok(Document { root: builder.root, ignored_from: next_document });
+            }
+            Err(error) => {
+                let at = Position { line: error.marker().line(), column: error.marker().col() + 1 };
+                return Err(SyntaxError { at, text: with_hint(error.info().to_string()) });
+            }
+        };
         let at = Position { line: span.start.line(), column: span.start.col() + 1 };
-        if matches!(event, Event::DocumentStart { .. }) && builder.root.is_some() {
-            return Ok(Document { root: builder.root, ignored_from: Some(at) });
+        match &event {
+            Event::DocumentStart { .. } if builder.root.is_some() => next_document = Some(at),
+            _ if next_document.is_none() => builder.event(&event, at)?,
+            // A trailing `---` begins an empty document, in which nothing is lost.
+            Event::Scalar { value, .. } if matches!(&**value, "" | "~") => {}
+            Event::Scalar { .. } | Event::SequenceStart { .. } | Event::MappingStart { .. } => {
+                return Ok(Document { root: builder.root, ignored_from: next_document });
+            }
+            _ => {}
         }
-        builder.event(&event, at)?;
     }
     Ok(Document { root: builder.root, ignored_from: None })
+}
+
+/// Adds the usual remedy to the parser's messages, which use the terms of the YAML specification.
+fn with_hint(message: String) -> String {
+    const HINTS: [(&str, &str); 6] = [
+        ("mapping values are not allowed", "check the indentation, and quote values that contain \": \""),
+        ("did not find expected key", "check the indentation, and quote values that begin with { or ["),
+        ("did not find expected '-'", "check the indentation"),
+        ("expected ':'", "expected `key: value`"),
+        ("unknown escape character", "use single quotes around values that contain a backslash"),
+        ("tab", "indent with spaces"),
+    ];
+    let has = |words: &str| message.starts_with(words) || message.contains(&format!(" {words}"));
+    match HINTS.iter().find(|(words, _)| has(words)) {
+        Some((_, hint)) => format!("{message}: {hint}"),
+        None => message,
+    }
 }
 
 /// A list or map that has not been closed yet.
@@ -131,7 +180,7 @@ struct Builder {
 }
 
 impl Builder {
-    fn event(&mut self, event: &Event<'_>, at: Position) -> Result<(), YamlError> {
+    fn event(&mut self, event: &Event<'_>, at: Position) -> Result<(), SyntaxError> {
         let (value, anchor) = match event {
             Event::Scalar { value: text, style, anchor_id, .. } => {
                 let plain = matches!(style, ScalarStyle::Plain { .. });
@@ -147,7 +196,7 @@ impl Builder {
                 return self.add(node, anchor);
             }
             Event::Alias { anchor_id, .. } => {
-                let unknown = || YamlError {
+                let unknown = || SyntaxError {
                     at,
                     text: "recursive alias: an anchor cannot contain an alias to itself".into(),
                 };
@@ -168,7 +217,7 @@ impl Builder {
     }
 
     /// Checks the size and depth limits for a node that is about to be added to the open collections.
-    fn count(&mut self, node: &Node, at: Position) -> Result<(), YamlError> {
+    fn count(&mut self, node: &Node, at: Position) -> Result<(), SyntaxError> {
         let (bytes, depth) = node.size();
         self.bytes += bytes;
         // Decoders copy the strings, and build structures of a similar size as the nodes.
@@ -182,11 +231,11 @@ impl Builder {
         } else {
             return Ok(());
         };
-        Err(YamlError { at, text })
+        Err(SyntaxError { at, text })
     }
 
     /// Adds a finished node to its parent, or makes it the root.
-    fn add(&mut self, node: Node, anchor: usize) -> Result<(), YamlError> {
+    fn add(&mut self, node: Node, anchor: usize) -> Result<(), SyntaxError> {
         if anchor != 0 {
             self.count(&node, node.at)?;
             self.anchors.insert(anchor, node.clone());
@@ -206,7 +255,7 @@ impl Builder {
 }
 
 /// Resolves merge keys: returns the map's own entries, followed by the entries from `<<` whose keys it lacks.
-fn merged(entries: Vec<(Node, Node)>) -> Result<Vec<(Node, Node)>, YamlError> {
+fn merged(entries: Vec<(Node, Node)>) -> Result<Vec<(Node, Node)>, SyntaxError> {
     let (merges, mut own): (Vec<_>, Vec<_>) =
         entries.into_iter().partition(|(key, _)| key.plain() == Some("<<"));
     let mut seen: BTreeSet<String> = own.iter().map(|(key, _)| key.text().to_owned()).collect();
@@ -216,7 +265,7 @@ fn merged(entries: Vec<(Node, Node)>) -> Result<Vec<(Node, Node)>, YamlError> {
     });
     for source in sources {
         let Value::Map(inherited) = source.value else {
-            return Err(YamlError { at: source.at, text: "`<<` needs a mapping or a list of them".into() });
+            return Err(SyntaxError { at: source.at, text: "`<<` needs a mapping or a list of them".into() });
         };
         own.extend(inherited.into_iter().filter(|(key, _)| seen.insert(key.text().to_owned())));
     }
@@ -238,6 +287,20 @@ mod tests {
         let pairs: Vec<_> = entries.iter().map(|(key, value)| (key.text(), value.text())).collect();
         assert_eq!(pairs, [("a", "3"), ("b", "1"), ("c", "2")]);
         assert!(error_message("<<: 1").contains("needs a mapping"));
+    }
+
+    #[test]
+    fn only_a_second_document_with_content_is_reported() {
+        let ignored_line = |text| read(text, 1 << 20).expect("valid").ignored_from.map(|at| at.line);
+        assert_eq!(ignored_line("---\na: 1\n---\n# nothing\n"), None);
+        assert_eq!(ignored_line("a: 1\n---\nb: 2\n"), Some(2));
+    }
+
+    #[test]
+    fn syntax_errors_suggest_a_remedy() {
+        assert!(error_message("a: b: c\n").contains("quote values that contain"));
+        assert!(error_message("a: \"\\d+\"\n").contains("use single quotes"));
+        assert!(error_message("a:\n\tb: c\n").contains("indent with spaces"));
     }
 
     #[test]
