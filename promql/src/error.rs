@@ -8,7 +8,7 @@ use crate::{SourceError, Span};
 
 /// An error from parsing or checking a query.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{at}: parse error: {message}")]
+#[error("{at}: parse error: {message}{}", hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default())]
 pub struct ParseError {
     /// The kind of error.
     pub kind: ParseErrorKind,
@@ -18,6 +18,8 @@ pub struct ParseError {
     pub at: LineColumn,
     /// The message, which matches Prometheus's.
     pub message: String,
+    /// The PromQL equivalent, if the query looks like MetricsQL.
+    pub hint: Option<String>,
 }
 
 /// Kinds of parse errors.

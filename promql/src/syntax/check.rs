@@ -32,7 +32,7 @@ type CheckResult<T> = Result<T, ParseError>;
 impl Checker<'_> {
     fn fail<T>(&self, span: Span, message: impl Into<String>) -> CheckResult<T> {
         let at = span.line_column(self.query);
-        Err(ParseError { kind: ParseErrorKind::Check, span, at, message: message.into() })
+        Err(ParseError { kind: ParseErrorKind::Check, span, at, message: message.into(), hint: None })
     }
 
     /// Checks `expr` and returns its type.

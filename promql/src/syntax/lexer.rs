@@ -4,6 +4,8 @@
 //! the query. As in Prometheus, the parser reports that error only if it gets that far. Lexing takes linear
 //! time.
 
+use saturn_model::text::is_no_break_space;
+
 use crate::Span;
 use crate::syntax::ast::BinaryOp;
 use crate::syntax::token::{Keyword, Token, TokenKind, reserved_word};
@@ -112,9 +114,10 @@ impl Lexer<'_> {
         &self.text[self.start..self.at]
     }
 
+    /// Unlike Prometheus, it also skips no-break spaces, which queries copied from web pages contain.
     fn skip_whitespace(&mut self) {
         loop {
-            self.accept_run(|c| matches!(c, ' ' | '\t' | '\n' | '\r'));
+            self.accept_run(|c| matches!(c, ' ' | '\t' | '\n' | '\r') || is_no_break_space(c));
             if self.peek() != Some('#') {
                 return;
             }
@@ -415,6 +418,12 @@ mod tests {
 
     fn kinds(text: &str) -> Vec<TokenKind> {
         lex(text).into_iter().map(|token| token.kind).collect()
+    }
+
+    #[test]
+    fn no_break_spaces_separate_tokens() {
+        let query = " sum by (job) (rate(a{b = 'c'}[ 5m ])) > 1 ";
+        assert_eq!(kinds(&query.replace(' ', "\u{a0}")), kinds(query));
     }
 
     #[test]

@@ -19,6 +19,7 @@ use crate::syntax::ast::{
 };
 use crate::syntax::check::{check, check_selector};
 use crate::syntax::lexer::lex;
+use crate::syntax::metricsql::with_hint;
 use crate::syntax::token::{Keyword, Token, TokenKind};
 
 /// The precedence of a sign, which binds more tightly than any binary operator except `^`.
@@ -31,6 +32,10 @@ pub fn parse(query: &str) -> Result<Expr, ParseError> {
 
 /// Parses and checks a query.
 pub fn parse_with_limits(query: &str, limits: &ParseLimits) -> Result<Expr, ParseError> {
+    whole_query(query, limits).map_err(|error| with_hint(query, error))
+}
+
+fn whole_query(query: &str, limits: &ParseLimits) -> ParseResult<Expr> {
     let mut parser = Parser::new(query, limits)?;
     if parser.peek() == &TokenKind::EndOfInput {
         return Err(parser.syntax_error(Span::default(), "no expression found in input"));
@@ -45,7 +50,7 @@ pub fn parse_with_limits(query: &str, limits: &ParseLimits) -> Result<Expr, Pars
 
 /// Parses a series selector, as in the API's `match[]`. At least one matcher must not match the empty string.
 pub fn parse_selector(text: &str) -> Result<Vec<Matcher>, ParseError> {
-    let (selector, span) = lone_selector(text)?;
+    let (selector, span) = lone_selector(text).map_err(|error| with_hint(text, error))?;
     check_selector(&selector, span, text)?;
     Ok(selector.matchers)
 }
@@ -53,7 +58,7 @@ pub fn parse_selector(text: &str) -> Result<Vec<Matcher>, ParseError> {
 /// Parses a selector that restricts other selectors. All of its matchers may match the empty string, as in
 /// `{env!="dev"}`.
 pub fn parse_label_filter(text: &str) -> Result<Vec<Matcher>, ParseError> {
-    Ok(lone_selector(text)?.0.matchers)
+    Ok(lone_selector(text).map_err(|error| with_hint(text, error))?.0.matchers)
 }
 
 fn lone_selector(text: &str) -> ParseResult<(VectorSelector, Span)> {
@@ -164,7 +169,7 @@ impl<'a> Parser<'a> {
     // Errors.
 
     pub(super) fn error(&self, kind: ParseErrorKind, span: Span, message: impl Into<String>) -> ParseError {
-        ParseError { kind, span, at: span.line_column(self.query), message: message.into() }
+        ParseError { kind, span, at: span.line_column(self.query), message: message.into(), hint: None }
     }
 
     pub(super) fn syntax_error(&self, span: Span, message: impl Into<String>) -> ParseError {

@@ -55,7 +55,8 @@ fn errors_have_a_line_and_a_column() {
     assert_eq!(error("a b"), "1:3: parse error: unexpected identifier \"b\"");
     assert_eq!(
         error("rate(up)"),
-        "1:6: parse error: expected type range vector in call to function \"rate\", got instant vector"
+        "1:6: parse error: expected type range vector in call to function \"rate\", got instant vector; \
+         unlike MetricsQL, PromQL requires a range, such as up[5m]"
     );
     assert_eq!(parse("1 == 1").expect_err("invalid").kind, ParseErrorKind::Check);
     assert!(error("up{a=~\"(\"}").starts_with("1:4: parse error: invalid regular expression"));
