@@ -24,10 +24,8 @@ pub(crate) enum SettingError {
     NoCertificate(&'static str),
     #[error("{key} has an invalid certificate: {reason}")]
     InvalidCertificate { key: &'static str, reason: String },
-    #[error("key_file contains no PEM private key: {0}")]
-    NoPrivateKey(rustls::pki_types::pem::Error),
-    #[error("cert_file and key_file do not match: {0}")]
-    KeyMismatch(rustls::Error),
+    #[error("key_file cannot be used with cert_file: {0}")]
+    InvalidKey(saturn_tls::TlsError),
     #[error("incompatible TLS settings: {0}")]
     ConflictingTlsSettings(rustls::Error),
     #[error("min_version is greater than max_version")]
@@ -54,7 +52,7 @@ pub(crate) enum SettingError {
     #[error("invalid URL {url:?}: {reason}")]
     InvalidUrl { url: String, reason: String },
     #[error("keys_file is not a valid JSON Web Key Set: {0}")]
-    InvalidKeySet(serde_json::Error),
+    InvalidKeySet(saturn_formats::json::JsonError),
     #[error("keys_file contains no RS256, ES256 or EdDSA key")]
     NoSupportedKey,
     #[error("keys_file contains no PEM public key (RSA, P-256 or Ed25519)")]

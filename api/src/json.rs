@@ -1,5 +1,7 @@
 //! Parses JSON bodies into trees within the work budget.
 
+use saturn_formats::json::JsonError;
+use saturn_model::text::replace_no_break_spaces;
 use saturn_model::work;
 use serde_json::Value;
 
@@ -13,7 +15,7 @@ const MEMBER_BYTES: usize = 128;
 /// # Errors
 ///
 /// If the text is not valid JSON, or the work budget is exceeded.
-pub fn parse_json(text: &str) -> Result<Value, serde_json::Error> {
+pub fn parse_json(text: &str) -> Result<Value, JsonError> {
     let (mut bytes, mut is_in_string, mut is_escaped) = (text.len(), false, false);
     for byte in text.bytes() {
         match byte {
@@ -27,6 +29,6 @@ pub fn parse_json(text: &str) -> Result<Value, serde_json::Error> {
             _ => {}
         }
     }
-    work::charge_bytes(bytes).map_err(serde::de::Error::custom)?;
-    serde_json::from_str(text)
+    work::charge_bytes(bytes).map_err(<serde_json::Error as serde::de::Error>::custom)?;
+    Ok(serde_json::from_str(&replace_no_break_spaces(text))?)
 }

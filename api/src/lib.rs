@@ -9,6 +9,7 @@ mod auth;
 mod body;
 mod client;
 mod config_error;
+mod cors;
 mod error;
 mod fair_queue;
 mod filters;
@@ -23,6 +24,7 @@ mod params;
 mod pipeline;
 mod response;
 mod sampling;
+mod text_body;
 mod tls;
 mod work_pool;
 
@@ -36,6 +38,7 @@ pub use auth::tenant::{Tenant, Tenants};
 pub use auth::web_config::WebConfig;
 pub use body::{BodyError, read_body};
 pub use config_error::ConfigFileError;
+pub use cors::CorsPolicy;
 pub use error::{ApiError, jittered_retry_after};
 pub use fair_queue::{FairQueue, Permit, QueueFull, QueueLimits, Requester};
 pub use filters::Filtering;
@@ -54,4 +57,5 @@ pub use pipeline::{AdminApi, Pipeline, RouteGroup};
 pub use response::{
     CHUNK_BYTES, ListFrame, Warnings, forwarded, success, success_of, success_streamed, to_json,
 };
+pub use text_body::TextBody;
 pub use work_pool::WorkPool;

@@ -171,10 +171,27 @@ enum ParseError {
     Overflow(String),
 }
 
+/// The earliest and the latest time of Prometheus, with which clients request an unbounded range. They send
+/// them in RFC 3339 or in seconds.
+const UNBOUNDED_TIMES: [(&str, f64); 2] = [
+    ("-292273086-05-16T16:47:06Z", -9_223_309_901_257_974.0),
+    ("292277025-08-18T07:12:54.999999999Z", 9_223_309_901_257_974.0),
+];
+/// The largest magnitude of a time or duration in milliseconds. It is exact in a float, and leaves room for
+/// arithmetic.
+const MS_MAX: f64 = 9e15;
+
 /// Parses Unix seconds with an optional fraction, or an RFC 3339 time.
 fn parse_time(text: &str) -> Result<TimestampMs, ParseError> {
     let invalid = || ParseError::Time(text.to_owned());
-    if let Ok(seconds) = text.parse::<f64>() {
+    let seconds = text.parse::<f64>().ok();
+    for (formatted, bound) in UNBOUNDED_TIMES {
+        // The seconds of the latest time round up or down, depending on the client.
+        if text == formatted || seconds.is_some_and(|seconds| (seconds - bound).abs() <= 2.0) {
+            return Ok(TimestampMs((MS_MAX - 1000.0).copysign(bound) as i64));
+        }
+    }
+    if let Some(seconds) = seconds {
         return float_to_ms(seconds).map(TimestampMs).ok_or_else(invalid);
     }
     let time: jiff::Timestamp = text.parse().map_err(|_| invalid())?;
@@ -193,7 +210,7 @@ fn parse_duration_param(text: &str) -> Result<i64, ParseError> {
 /// Converts seconds to whole milliseconds, if the result is exact in a float.
 fn float_to_ms(seconds: f64) -> Option<i64> {
     let ms = (seconds * 1000.0).round();
-    (ms.abs() < 9e15).then_some(ms as i64)
+    (ms.abs() < MS_MAX).then_some(ms as i64)
 }
 
 /// Maximum number of parameters of a request.
@@ -216,6 +233,16 @@ mod tests {
         assert_eq!(parse_time("2015-07-01T20:10:51.781Z"), Ok(TimestampMs(1_435_781_451_781)));
         for bad in ["", "yesterday", "NaN", "1e300", "inf"] {
             assert!(parse_time(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn the_bounds_of_prometheus_are_the_earliest_and_latest_time() {
+        for text in ["-292273086-05-16T16:47:06Z", "-9223309901257974"] {
+            assert_eq!(parse_time(text), parse_time("-8999999999999"), "{text}");
+        }
+        for text in ["292277025-08-18T07:12:54.999999999Z", "9223309901257974", "9223309901257976"] {
+            assert_eq!(parse_time(text), Ok(TimestampMs(8_999_999_999_999_000)), "{text}");
         }
     }
 

@@ -11,6 +11,7 @@ use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::Uri;
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
+use saturn_ring::AccessScope;
 use tower::ServiceBuilder;
 
 use crate::auth::authenticator::Authenticator;
@@ -30,6 +31,19 @@ use crate::work_pool::WorkPool;
 
 /// The prefixes below which every route of the API also exists.
 const PREFIXES: [&str; 3] = ["/prometheus", "/api/prom", "/t/{tenant}"];
+
+/// The prefixes of VictoriaMetrics's cluster version below which the routes with this permission also exist.
+/// Proxies grant access by these prefixes, so each has only its own kind of routes.
+fn account_prefixes(permission: Permission) -> &'static [&'static str] {
+    match permission {
+        // The public routes with prefixes are those that InfluxDB clients call before they write.
+        Permission::Tenant(AccessScope::Write) | Permission::Public => {
+            &["/insert/{account}", "/insert/{account}/prometheus"]
+        }
+        Permission::Tenant(AccessScope::Read) => &["/select/{account}/prometheus"],
+        _ => &[],
+    }
+}
 
 /// Whether the admin endpoints are enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,7 +148,9 @@ impl Pipeline {
             if group.is_root_only {
                 root = root.merge(self.with_layers(group));
             } else {
-                api = api.merge(self.with_layers(group));
+                let (prefixes, routes) = (account_prefixes(group.permission), self.with_layers(group));
+                root = prefixes.iter().fold(root, |root, prefix| root.nest(prefix, routes.clone()));
+                api = api.merge(routes);
             }
         }
         let router = PREFIXES.iter().fold(root, |router, prefix| router.nest(prefix, api.clone())).merge(api);

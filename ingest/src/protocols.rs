@@ -5,6 +5,7 @@ mod collectd;
 mod datadog;
 mod influx;
 mod json;
+mod json_lines;
 mod otlp;
 mod remote_write;
 mod text;
@@ -28,6 +29,8 @@ impl Ingest {
     pub fn routes(&self) -> Vec<RouteGroup> {
         vec![
             self.write_group(write_routes()),
+            // VictoriaMetrics accepts remote write at its prefix alone.
+            self.write_group(at(&["/insert/{account}/prometheus"], &post(remote_write::write))).root_only(),
             RouteGroup::new(Permission::Public, Filtering::Applied, influx_probe_routes()),
         ]
     }
@@ -50,12 +53,16 @@ impl Ingest {
 fn write_routes() -> Router<Ingest> {
     let pushgateway = post(text::push).put(text::push).delete(text::push);
     otlp_routes()
-        .merge(at(&["/api/v1/write", "/api/v1/push", COMPACT_PATH], &post(remote_write::write)))
+        .merge(at(
+            &["/api/v1/write", "/api/v1/push", "/api/prom/push", "/api/v1/receive", COMPACT_PATH],
+            &post(remote_write::write),
+        ))
         .merge(at(&["/write", "/influx/write"], &post(influx::write_v1)))
         .merge(at(
             &["/api/v2/write", "/influx/api/v2/write", "/api/v1/push/influx/write"],
             &post(influx::write_v2),
         ))
+        .route("/api/v1/import", post(json_lines::import).put(json_lines::import))
         .route("/api/v1/import/prometheus", post(text::import).put(text::import))
         .merge(at(&["/metrics/{*group}", "/api/v1/import/prometheus/metrics/{*group}"], &pushgateway))
         .route("/api/v1/metrics", post(json::write))

@@ -27,8 +27,8 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use saturn_alerting::AlertingConfig;
-use saturn_api::{AdminApi, SitePolicy, WebConfig};
-use saturn_cluster::{NodeRole, NodeTls, SecretFile};
+use saturn_api::{AdminApi, CorsPolicy, SitePolicy, WebConfig};
+use saturn_cluster::{NodeRole, NodeTls, SecretFile, Secrets};
 use saturn_ingest::SourcesConfig;
 use saturn_model::{TenantId, format_bytes};
 use saturn_ring::REPLICATION_FACTORS;
@@ -45,6 +45,8 @@ pub(crate) use value::Origin;
 
 /// The file in the data directory where a standalone node keeps the secret that it generated.
 const OWN_SECRET_FILE: &str = "cluster-secret";
+/// Maximum size of a configuration file.
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,6 +103,8 @@ pub(crate) struct Config {
     pub(crate) allows_anonymous: bool,
     /// The sites whose pages may use the node.
     pub(crate) sites: SitePolicy,
+    /// The origins whose pages may read responses.
+    pub(crate) cors: CorsPolicy,
     /// Maximum rate at which the node receives moving shards. `None` means unlimited.
     pub(crate) moves_bytes_per_second: Option<NonZeroU64>,
     /// How long a stopping node still accepts requests.
@@ -249,6 +253,7 @@ impl Config {
             web,
             allows_anonymous,
             sites: sites::read(&raw)?,
+            cors: sites::read_cors(&raw)?,
             moves_bytes_per_second: NonZeroU64::new(raw.value(settings::MOVES_RATE).integer()?),
             shutdown_delay: raw.value(settings::SHUTDOWN_DELAY).duration()?,
             admin: if raw.value(settings::ENABLE_ADMIN_API).switch()? {
@@ -361,6 +366,22 @@ impl Config {
         )))
     }
 
+    /// Warns about secrets that differ from what an editor shows.
+    pub(crate) fn warn_about_byte_order_marks(&self) {
+        let cluster = self.secret.as_ref().map(|file| &file.secrets);
+        let archive = self.archive.as_ref().and_then(|archive| archive.secrets.as_ref());
+        for (flag, secrets) in
+            [(settings::CLUSTER_SECRET_FILE, cluster), (settings::ARCHIVE_KEY_FILE, archive)]
+        {
+            if secrets.is_some_and(Secrets::has_byte_order_mark) {
+                tracing::warn!(
+                    "the file of --{flag} begins with a byte order mark, which is part of the secret: a copy \
+                     without the mark does not match"
+                );
+            }
+        }
+    }
+
     /// Whether unauthenticated clients on other hosts can use the HTTP API.
     pub(crate) fn is_open(&self) -> bool {
         !self.http_listen.ip().is_loopback() && self.allows_anonymous && !self.web.requires_authentication()
@@ -465,11 +486,6 @@ impl RawSettings {
     fn add_file(&mut self, path: &Path) -> Result<(), ConfigError> {
         let problem = |line, text| ConfigError::Yaml { path: path.to_owned(), line, text };
         let text = read_file(settings::CONFIG_FILE, path)?;
-        if text.len() as u64 > yaml::CONFIG_FILE_BYTES_MAX {
-            let text =
-                format!("the file is larger than the limit of {}", format_bytes(yaml::CONFIG_FILE_BYTES_MAX));
-            return Err(problem(1, text));
-        }
         let mut lines = HashMap::new();
         for entry in yaml::read(&text).map_err(|found| problem(found.line, found.text))? {
             let setting = SETTINGS.iter().find(|setting| setting.yaml_paths().any(|path| path == entry.path));
@@ -500,14 +516,24 @@ impl RawSettings {
     }
 }
 
-/// Reads the file that a setting names, up to one byte more than the size limit.
+/// Reads the text file that a setting names.
 fn read_file(flag: &'static str, path: &Path) -> Result<String, ConfigError> {
     let read = || {
-        let mut text = String::new();
-        std::fs::File::open(path)?.take(yaml::CONFIG_FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-        Ok(text)
+        let mut bytes = Vec::new();
+        std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+        Ok(bytes)
     };
-    read().map_err(|source| ConfigError::File { flag, path: path.to_owned(), source })
+    let bytes = read().map_err(|source| ConfigError::File { flag, path: path.to_owned(), source })?;
+    let problem = |line, text| ConfigError::Yaml { path: path.to_owned(), line, text };
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(problem(
+            1,
+            format!("the file is larger than the limit of {}", format_bytes(FILE_BYTES_MAX)),
+        ));
+    }
+    let text =
+        saturn_model::text::decode(&bytes).map_err(|error| problem(error.line, error.problem.to_string()))?;
+    Ok(text.into_owned())
 }
 
 #[cfg(test)]

@@ -119,6 +119,7 @@ fn identify(config: &Config, listeners: &Listeners) -> anyhow::Result<(DataDir, 
         node = %me.id, zone = %me.zone, http = %me.http_addr, grpc = %me.grpc_addr, gossip = %me.gossip_addr,
         data = %config.data_dir.display(), "starting"
     );
+    config.warn_about_byte_order_marks();
     Ok((data, me))
 }
 
@@ -182,7 +183,7 @@ pub(crate) async fn serve(
     let _open = TaskGuard::spawn("authentication warning", warn_if_unauthenticated(config.clone()));
     let _web =
         TaskGuard::spawn("web configuration", web.watch(Arc::clone(&node.registry), node.audit.clone()));
-    let mut http = tokio::spawn(listener.serve(http, router, until_true(drained)));
+    let mut http = tokio::spawn(listener.serve(http, config.cors.apply(router), until_true(drained)));
     let watching = memory::watch(node.memory.clone(), reloader.memory_bytes_max());
     let _memory = TaskGuard::spawn("memory budget", watching);
     // Health, readiness and metrics work already. The other nodes do not know this node yet.

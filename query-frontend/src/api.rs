@@ -2,13 +2,16 @@
 
 mod ast;
 pub(crate) mod exemplars;
+pub(crate) mod export;
 pub(crate) mod federate;
 pub(crate) mod lists;
 pub(crate) mod query;
 pub(crate) mod remote_read;
 mod results;
+mod scan;
 mod trace;
 pub(crate) mod unsupported;
+pub(crate) mod user_limits;
 
 use std::sync::Arc;
 

@@ -14,7 +14,7 @@ use prometheus_client::registry::Registry;
 use saturn_api::{LabelFilters, QueueLimits};
 use saturn_model::work::{self, CancelOnDrop, WorkBudget};
 use saturn_model::{
-    GapAggregate, Limit as _, Limits, MemoryPool, MemoryReservation, OutOfMemory, QueryWindows, Resolutions,
+    GapAggregate, Limits, MemoryPool, MemoryReservation, OutOfMemory, QueryWindows, Resolutions,
     SampleBudget, Selection, SelectionEstimate, SeriesColumns, TenantId, TimestampMs, format_duration,
 };
 use saturn_promql::ast::{Expr, ExprKind};
@@ -674,6 +674,20 @@ pub(crate) fn parse(request: &QueryRequest) -> Result<Expr, QueryError> {
     Ok(expr)
 }
 
+/// Rejects a time range that exceeds the tenant's limit.
+pub(crate) fn check_range(range_ms: u64, range_max: Duration) -> Result<(), QueryError> {
+    let range = Duration::from_millis(range_ms);
+    if range <= range_max {
+        return Ok(());
+    }
+    Err(QueryError::Execution(format!(
+        "query time range of {} exceeds the limit of {} (tenant setting query_range_max): select a shorter \
+         time range (err-saturn-query-range-limit)",
+        format_duration(range),
+        format_duration(range_max)
+    )))
+}
+
 /// Validates the time parameters, with the error messages of Prometheus.
 pub(crate) fn params(request: &QueryRequest) -> Result<EvalParams, QueryError> {
     let mut params = match request.time {
@@ -695,15 +709,7 @@ pub(crate) fn params(request: &QueryRequest) -> Result<EvalParams, QueryError> {
                         .into(),
                 ));
             }
-            let range_max = request.context.limits.query_range_max.get();
-            if end.0.abs_diff(start.0) > range_max {
-                let range = format_duration(Duration::from_millis(end.0.abs_diff(start.0)));
-                let range_max = format_duration(Duration::from_millis(range_max));
-                return Err(QueryError::Execution(format!(
-                    "query time range of {range} exceeds the limit of {range_max} (tenant setting \
-                     query_range_max): select a shorter time range (err-saturn-query-range-limit)"
-                )));
-            }
+            check_range(end.0.abs_diff(start.0), request.context.limits.query_range_max)?;
             EvalParams::range(start, end, step_ms)
         }
     };

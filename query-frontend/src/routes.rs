@@ -6,8 +6,8 @@ use saturn_api::{Filtering, Permission, RouteGroup, form_routes};
 use saturn_ring::AccessScope;
 
 use super::routing;
-use crate::api::lists::{cardinality, metadata, search};
-use crate::api::{QueryApi, exemplars, federate, query, remote_read, unsupported};
+use crate::api::lists::{active_series, cardinality, metadata, search};
+use crate::api::{QueryApi, exemplars, export, federate, query, remote_read, unsupported, user_limits};
 
 impl QueryApi {
     /// The routes of the query API.
@@ -64,6 +64,12 @@ fn read_routes() -> Router<QueryApi> {
             "/api/v1/cardinality/label_values",
             get(cardinality::label_values).post(cardinality::label_values),
         )
+        .route(
+            "/api/v1/cardinality/active_series",
+            get(active_series::active_series).post(active_series::active_series),
+        )
+        .route("/api/v1/export", get(export::export).post(export::export))
+        .route("/api/v1/user_limits", get(user_limits::user_limits))
         .route("/federate", get(federate::federate));
     // Remote read has its own compression.
     form_routes(reading).route("/api/v1/read", post(remote_read::read))

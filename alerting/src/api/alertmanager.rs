@@ -7,7 +7,7 @@ use axum::http::header::CACHE_CONTROL;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get};
-use saturn_api::{ApiError, Caller, Params, Tenant, parse_json};
+use saturn_api::{ApiError, Caller, Params, Tenant, TextBody, parse_json};
 use saturn_cluster::documents::Document;
 use saturn_model::work;
 use saturn_ruler::alertmanager::notifier::AlertSource;
@@ -60,7 +60,7 @@ pub(super) async fn read(
 pub(crate) async fn post_alerts(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
-    body: String,
+    TextBody(body): TextBody,
 ) -> Result<Response, ApiError> {
     match json(&body) {
         Ok(alerts) => {
@@ -74,7 +74,7 @@ pub(crate) async fn post_alerts(
 pub(crate) async fn post_silence(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
-    body: String,
+    TextBody(body): TextBody,
 ) -> Result<Response, ApiError> {
     let new_id = Uuid::new_v4().to_string();
     match json(&body) {
@@ -125,7 +125,7 @@ async fn set(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     caller: Caller,
-    text: String,
+    TextBody(text): TextBody,
 ) -> Result<Response, ApiError> {
     let request = TenantRequest::SetConfiguration { text: Some(text.clone()), by: caller.name };
     if let Err(rejection) = alerting.client.call_tenant_store::<()>(&tenant.id, request).await? {

@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get};
-use saturn_api::{ApiError, Caller, Params, Tenant, Tenants, Warnings, success_of};
+use saturn_api::{ApiError, Caller, Params, Tenant, Tenants, TextBody, Warnings, success_of};
 use saturn_ingest::{DelayHistogram, late_percent};
 use saturn_model::{TenantId, work};
 use saturn_ruler::rules::{
@@ -233,7 +233,7 @@ async fn set_group(
     Tenant(tenant): Tenant,
     Path(NamespacePath { namespace }): Path<NamespacePath>,
     caller: Caller,
-    text: String,
+    TextBody(text): TextBody,
 ) -> Result<Response, ApiError> {
     let request = TenantRequest::SetRules { namespace, text, by: caller.name };
     Ok(alerting

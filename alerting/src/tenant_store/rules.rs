@@ -52,6 +52,14 @@ impl TenantStore {
             let text = format!("source_tenants contains {other:?}: rules can only query their own tenant");
             return Err(RequestError::rejected(400, text));
         }
+        // Nodes of earlier releases could not parse the stored group.
+        let is_upgraded =
+            || self.context.client.state.cluster().is_ok_and(|cluster| cluster.has_ingest_state());
+        if group.partial_response_strategy.is_some() && !is_upgraded() {
+            let text = "partial_response_strategy requires that all nodes are upgraded: retry afterwards, or \
+                        remove the key";
+            return Err(RequestError::rejected(400, text.to_owned()));
+        }
         let group_key = (namespace.to_owned(), group.name);
         let old = state.rules.get(&group_key).and_then(|document| document.text.as_deref());
         let live = state.rules.values().filter(|document| document.text.is_some()).count();

@@ -340,7 +340,8 @@ impl Issuer {
 /// An HTTP client that does not follow redirects.
 pub(crate) fn client() -> Result<Client, ProviderError> {
     let builder = Client::builder().redirect(redirect::Policy::none()).timeout(FETCH_TIMEOUT);
-    Ok(builder.build()?)
+    let tls = saturn_tls::ClientOptions::default().build().expect("the default options are valid");
+    Ok(builder.tls_backend_preconfigured(tls).build()?)
 }
 
 pub(crate) async fn fetch<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Result<T, ProviderError> {
@@ -371,7 +372,8 @@ pub(crate) fn check_url(text: &str) -> Result<(), SettingError> {
 /// Parses a key file: a JSON Web Key Set, or one key in PEM.
 fn parse_keys(file: &[u8]) -> Result<Vec<TokenKey>, SettingError> {
     if file.trim_ascii_start().starts_with(b"{") {
-        let set: JwkSet = serde_json::from_slice(file).map_err(SettingError::InvalidKeySet)?;
+        let set: JwkSet = saturn_formats::json::from_str(&String::from_utf8_lossy(file))
+            .map_err(SettingError::InvalidKeySet)?;
         let keys = supported_keys(&set);
         return if keys.is_empty() { Err(SettingError::NoSupportedKey) } else { Ok(keys) };
     }

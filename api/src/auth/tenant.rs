@@ -1,7 +1,8 @@
 //! Finds the tenant of a request.
 //!
 //! The tenant can be in the headers `X-Scope-OrgID` and `THANOS-TENANT`, in the user name of basic authentication, and in the path
-//! `/t/<tenant>/`; if there are several, they must agree. The caller's credential must cover it. Without any, it is the
+//! (`/t/<tenant>/`, or VictoriaMetrics's `/insert/<account>/` and `/select/<account>/`); if there are several, they must agree.
+//! The caller's credential must cover it. Without any, it is the
 //! only tenant of the credential, or the cluster's default tenant. Queries can name several tenants: `a|b`.
 
 use std::collections::BTreeSet;
@@ -18,7 +19,7 @@ use saturn_ring::Grant;
 use super::caller::Caller;
 use crate::error::ApiError;
 
-/// Tenant headers of VictoriaMetrics. Its tenants are pairs of numbers, which do not map to names.
+/// Tenant headers of VictoriaMetrics. Saturn reads its tenants only from the path.
 const NUMBERED_TENANT_HEADERS: [&str; 2] = ["AccountID", "ProjectID"];
 /// Separates the tenants of a federated query.
 const SEPARATOR: char = '|';
@@ -121,14 +122,15 @@ pub(crate) async fn requested_names(
     from_user: Option<String>,
 ) -> Result<BTreeSet<TenantId>, ApiError> {
     let path = RawPathParams::from_request_parts(parts, &()).await.ok();
-    let from_path =
-        path.as_ref().and_then(|p| p.iter().find(|(name, _)| *name == "tenant")).map(|(_, value)| value);
+    let in_path = |wanted| path.as_ref()?.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value);
+    let of_account = in_path("account").map(account_tenant).transpose()?;
+    let from_path = of_account.or_else(|| in_path("tenant").map(str::to_owned));
     let [mimir, thanos] = TENANT_HEADERS.map(|name| from_header(&parts.headers, name));
     let sources = [
         ("the X-Scope-OrgID header", mimir?),
         ("the THANOS-TENANT header", thanos?),
         ("the basic authentication username", from_user),
-        ("the path", from_path.map(str::to_owned)),
+        ("the path", from_path),
     ];
     let Some(text) = agreed_name(&sources)? else {
         let numbered = NUMBERED_TENANT_HEADERS.into_iter().find(|name| parts.headers.contains_key(*name));
@@ -157,6 +159,21 @@ pub(crate) async fn requested_names(
         ))),
         Some(other) => Err(ApiError::forbidden(format!(
             "credentials are not valid for tenant {other} (err-saturn-tenant-forbidden)"
+        ))),
+    }
+}
+
+/// The name of a VictoriaMetrics tenant `ACCOUNT[:PROJECT]`. The project defaults to 0, and a tenant name
+/// cannot contain a colon, so `7` and `7:0` are the tenant `7`, and `7:2` is `7-2`.
+fn account_tenant(text: &str) -> Result<String, ApiError> {
+    let (account, project) = text.split_once(':').unwrap_or((text, "0"));
+    match (account.parse::<u32>(), project.parse::<u32>()) {
+        (Ok(account), Ok(0)) => Ok(account.to_string()),
+        (Ok(account), Ok(project)) => Ok(format!("{account}-{project}")),
+        _ => Err(ApiError::bad_data(format!(
+            "invalid tenant {:?} in the path: expected the numbers ACCOUNT or ACCOUNT:PROJECT; for a tenant \
+             name, use the prefix /t/TENANT",
+            format!("{text:.80}")
         ))),
     }
 }
@@ -216,6 +233,16 @@ mod tests {
     use saturn_ring::AccessScope;
 
     use super::*;
+
+    #[test]
+    fn accounts_and_projects_map_to_tenant_names() {
+        for (text, name) in [("0", "0"), ("7:0", "7"), ("007", "7"), ("7:2", "7-2")] {
+            assert_eq!(account_tenant(text).ok().as_deref(), Some(name));
+        }
+        for text in ["multitenant", "1|2", "1:", "1:2:3", "-1", "4294967296"] {
+            assert!(account_tenant(text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn sources_that_disagree_are_rejected() {

@@ -14,6 +14,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use saturn_formats::text_file;
 use saturn_proto::audit::AuditEntry;
 use serde::Deserialize;
 
@@ -234,7 +235,7 @@ struct Files {
 
 impl Files {
     fn read(path: &Path) -> Result<Self, ConfigFileError> {
-        let text = std::fs::read_to_string(path).map_err(|error| ConfigFileError::new(path, error))?;
+        let text = text_file::read(path).map_err(|error| ConfigFileError::new(path, error))?;
         let settings: Settings =
             saturn_formats::yaml::from_str(&text).map_err(|error| ConfigFileError::new(path, error))?;
         let directory = path.parent().unwrap_or(Path::new("."));
@@ -244,8 +245,8 @@ impl Files {
         let secret = settings.sign_in.iter().filter_map(|sign_in| sign_in.client_secret_file.as_ref());
         let read = |file: &PathBuf| {
             let path = directory.join(file);
-            let content = std::fs::read(&path).map_err(|error| ConfigFileError::new(&path, error))?;
-            Ok((file.clone(), content))
+            let content = text_file::read(&path).map_err(|error| ConfigFileError::new(&path, error))?;
+            Ok((file.clone(), content.into_bytes()))
         };
         let named = keys.chain(secret).map(read).collect::<Result<_, _>>()?;
         Ok(Self { settings, certificates, named })

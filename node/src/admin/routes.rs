@@ -29,6 +29,7 @@ pub(crate) fn routes(admin: &AdminState) -> Vec<RouteGroup> {
 fn probes(admin: AdminState) -> Router {
     Router::new()
         .route("/-/ready", get(status::ready))
+        .route("/ready", get(status::mimir_ready))
         .route("/-/healthy", get(status::healthy))
         .with_state(admin)
 }

@@ -43,6 +43,12 @@ pub(crate) async fn ready(State(admin): State<AdminState>) -> Response {
     }
 }
 
+/// `GET /ready`: like `/-/ready`, with Mimir's response text.
+pub(crate) async fn mimir_ready(admin: State<AdminState>) -> Response {
+    let response = ready(admin).await;
+    if response.status().is_success() { "ready".into_response() } else { response }
+}
+
 /// `GET /api/v1/notifications`: the problems that `/-/ready` names, in the format of Prometheus's
 /// notifications.
 pub(crate) async fn notifications(State(admin): State<AdminState>) -> Result<Response, ApiError> {

@@ -19,7 +19,7 @@ const MIB: u64 = 1 << 20;
 pub(crate) struct ArchiveConfig {
     /// The URL has no credentials; those come from the environment.
     pub(crate) url: String,
-    secrets: Option<Secrets>,
+    pub(super) secrets: Option<Secrets>,
     allows_unencrypted: bool,
     /// Retention of the archive. `None` means forever.
     pub(crate) retention: Option<Duration>,

@@ -19,7 +19,6 @@ const HINTS: &[(&str, &str)] = &[
         "the OTLP receiver is always enabled, at /api/v1/otlp/v1/metrics; remove the flag",
     ),
     ("web.read-timeout", "Saturn uses fixed timeouts for slow connections; remove the flag"),
-    ("web.cors.origin", "Saturn does not send CORS headers; add them in a reverse proxy"),
     ("web.", "Saturn's web server has no such setting; remove the flag"),
     ("storage.tsdb.path", "use --data-dir"),
     ("storage.tsdb.retention", "use --storage.tsdb.retention.time"),

@@ -54,6 +54,7 @@ pub(super) const SHARDS_PER_TENANT: &str = "shuffle-sharding.shards-per-tenant";
 pub(super) const SHARDS_OF_TENANTS: &str = "shuffle-sharding.tenants";
 pub(super) const MOVES_RATE: &str = "moves.bytes-per-second";
 pub(super) const WEB_CONFIG_FILE: &str = "web.config.file";
+pub(super) const CORS_ORIGIN: &str = "web.cors.origin";
 pub(super) const ENABLE_ADMIN_API: &str = "web.enable-admin-api";
 pub(super) const SHUTDOWN_DELAY: &str = "shutdown.delay";
 pub(super) const CANARY_TENANT: &str = "canary.tenant";
@@ -501,6 +502,16 @@ pub(super) const SETTINGS: &[Setting] = &[
         default: "",
         help: "Web configuration file in Prometheus's format, with the users and the TLS certificate of the \
                HTTP API. Changes take effect within seconds. Unset: plain HTTP without users.",
+    },
+    Setting {
+        flag: CORS_ORIGIN,
+        kind: Kind::Regex,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "",
+        help: "Fully anchored regular expression for the origins whose pages may read responses of the API \
+               (CORS). Unset: no CORS headers are sent.",
     },
     Setting {
         flag: ENABLE_ADMIN_API,

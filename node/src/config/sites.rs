@@ -1,9 +1,9 @@
 //! Settings that say which web sites may use the node.
 
 use reqwest::Url;
-use saturn_api::SitePolicy;
+use saturn_api::{CorsPolicy, SitePolicy};
 
-use super::settings::{ALERTING_EXTERNAL_URL, ALLOWED_HOSTS, ALLOWED_ORIGINS, HTTP_LISTEN};
+use super::settings::{ALERTING_EXTERNAL_URL, ALLOWED_HOSTS, ALLOWED_ORIGINS, CORS_ORIGIN, HTTP_LISTEN};
 use super::{ConfigError, RawSettings};
 
 /// Reads the settings. The node's external URL is always allowed.
@@ -17,4 +17,9 @@ pub(super) fn read(raw: &RawSettings) -> Result<SitePolicy, ConfigError> {
     }
     let is_loopback = raw.value(HTTP_LISTEN).listen_address()?.ip().is_loopback();
     Ok(SitePolicy { hosts: is_loopback.then_some(hosts), origins })
+}
+
+pub(super) fn read_cors(raw: &RawSettings) -> Result<CorsPolicy, ConfigError> {
+    let Some(value) = raw.explicit(CORS_ORIGIN) else { return Ok(CorsPolicy::default()) };
+    CorsPolicy::new(&value.text).map_err(|_| value.invalid(value.setting.expected()))
 }

@@ -12,6 +12,6 @@ pub(super) fn read(raw: &RawSettings) -> Result<SourcesConfig, ConfigError> {
     let invalid = |reason: String| {
         ConfigError::Conflict(format!("cannot use {} (--{SOURCES_FILE}): {reason}", path.display()))
     };
-    let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
+    let text = saturn_formats::text_file::read(&path).map_err(|error| invalid(error.to_string()))?;
     saturn_formats::yaml::from_str(&text).map_err(|error| invalid(error.to_string()))
 }

@@ -1,18 +1,12 @@
 //! Parses the configuration file into settings, each with its line number.
 //!
 //! The file holds mappings, scalars and lists of scalars. Scalars remain strings, like flags and environment
-//! variables, so that `value.rs` validates them all. Anchors, aliases, tags and multiple documents are
-//! rejected.
+//! variables, so that `value.rs` validates them all.
 
-use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
+use saturn_formats::yaml::read_document;
+use saturn_formats::yaml::tree::{Node, Value};
 
 use super::settings::SETTINGS;
-
-/// Maximum size of the configuration file.
-pub(super) const CONFIG_FILE_BYTES_MAX: u64 = 1 << 20;
-
-/// Maximum nesting depth. It is above that of any known key, so that an unknown key can still be named.
-const DEPTH_MAX: usize = 8;
 
 /// Top-level keys of `prometheus.yml` that Saturn does not have.
 const PROMETHEUS_KEYS: [&str; 6] =
@@ -52,151 +46,54 @@ fn prometheus_error(text: &str) -> Option<YamlError> {
 }
 
 fn read_entries(text: &str) -> Result<Vec<Entry>, YamlError> {
-    let mut reader = Reader::default();
-    for next in Parser::new_from_str(text) {
-        let (event, span) =
-            next.map_err(|error| YamlError { line: error.marker().line(), text: error.to_string() })?;
-        reader.event(&event, span.start.line())?;
-    }
-    Ok(reader.entries)
+    let root = read_document(text).map_err(|error| YamlError {
+        line: error.line.and_then(|line| usize::try_from(line).ok()).unwrap_or(1),
+        text: error.message,
+    })?;
+    let mut entries = Vec::new();
+    read_section("", &root, &mut entries)?;
+    Ok(entries)
 }
 
-/// A collection that is open at the current position.
-#[derive(Debug)]
-enum Open {
-    /// A mapping; the key whose value comes next, if one was read.
-    Mapping { key: Option<String>, seen: Vec<String> },
-    /// A list, with the line of its start and the items so far.
-    List { line: usize, items: Vec<String> },
+fn error_at(node: &Node, text: String) -> YamlError {
+    YamlError { line: node.at.line, text }
 }
 
-#[derive(Debug, Default)]
-struct Reader {
-    open: Vec<Open>,
-    documents: usize,
-    entries: Vec<Entry>,
-}
-
-impl Reader {
-    fn event(&mut self, event: &Event<'_>, line: usize) -> Result<(), YamlError> {
-        let fail = |text: &str| Err(YamlError { line, text: text.to_owned() });
-        match event {
-            Event::DocumentStart { .. } => {
-                self.documents += 1;
-                if self.documents > 1 {
-                    fail("expected one document: remove the second `---`")
-                } else {
-                    Ok(())
-                }
-            }
-            Event::Scalar { anchor_id: anchor, tag, .. }
-            | Event::SequenceStart { anchor_id: anchor, tag, .. }
-            | Event::MappingStart { anchor_id: anchor, tag, .. }
-                if *anchor != 0 || tag.is_some() =>
-            {
-                fail("anchors and tags are not supported")
-            }
-            Event::Alias { .. } | Event::UnresolvedAlias { .. } => fail("aliases are not supported"),
-            Event::Scalar { value: text, style, .. } => self.scalar(text, *style, line),
-            Event::MappingStart { .. } => self.open_mapping(line),
-            Event::SequenceStart { .. } => self.open_list(line),
-            Event::MappingEnd { .. } => {
-                self.open.pop();
-                self.value_ended();
-                Ok(())
-            }
-            Event::SequenceEnd { .. } => {
-                if let Some(Open::List { line, items }) = self.open.pop() {
-                    self.entry(line, items.join(","))?;
-                }
-                self.value_ended();
-                Ok(())
-            }
-            _ => Ok(()),
+/// Adds the settings below the dotted path `section`. A key without a value is not set.
+fn read_section(section: &str, node: &Node, entries: &mut Vec<Entry>) -> Result<(), YamlError> {
+    let pairs = match &node.value {
+        Value::Map(pairs) => pairs,
+        _ if node.is_null() => return Ok(()),
+        _ if section.is_empty() => {
+            return Err(error_at(node, "expected settings, one `key: value` per line".to_owned()));
         }
-    }
-
-    fn scalar(&mut self, text: &str, style: ScalarStyle, line: usize) -> Result<(), YamlError> {
-        let null = matches!(style, ScalarStyle::Plain { .. }) && matches!(text, "" | "~" | "null");
-        let prefix = self.path();
-        match self.open.last_mut() {
-            // An empty file is a document with an empty scalar.
-            None if null => Ok(()),
-            None => Err(YamlError { line, text: "expected settings, one `key: value` per line".to_owned() }),
-            Some(Open::List { items, .. }) => {
-                items.push(text.to_owned());
-                Ok(())
-            }
-            Some(Open::Mapping { key: key @ None, seen }) => {
-                if seen.iter().any(|other| other == text) {
-                    return Err(YamlError {
-                        line,
-                        text: format!("key {:?} is set twice", joined(&prefix, text)),
-                    });
-                }
-                check_key(&joined(&prefix, text), line)?;
-                seen.push(text.to_owned());
-                *key = Some(text.to_owned());
-                Ok(())
-            }
-            Some(Open::Mapping { key: Some(_), .. }) => {
-                if !null {
-                    self.entry(line, text.to_owned())?;
-                }
-                self.value_ended();
-                Ok(())
-            }
+        _ => return Err(error_at(node, format!("{section:?} needs nested keys, not a value"))),
+    };
+    for (index, (key, value)) in pairs.iter().enumerate() {
+        let path = joined(section, scalar(key)?);
+        if pairs[..index].iter().any(|(other, _)| other.text() == key.text()) {
+            return Err(error_at(key, format!("key {path:?} is set twice")));
         }
-    }
-
-    fn open_mapping(&mut self, line: usize) -> Result<(), YamlError> {
-        let path = self.path();
-        if is_setting(&path) {
-            return Err(YamlError { line, text: format!("{path:?} needs a value, not a mapping") });
-        }
-        self.push(Open::Mapping { key: None, seen: Vec::new() }, line)
-    }
-
-    fn open_list(&mut self, line: usize) -> Result<(), YamlError> {
-        if !matches!(self.open.last(), Some(Open::Mapping { key: Some(_), .. })) {
-            return Err(YamlError { line, text: "a list can only be the value of a key".to_owned() });
-        }
-        self.push(Open::List { line, items: Vec::new() }, line)
-    }
-
-    fn push(&mut self, open: Open, line: usize) -> Result<(), YamlError> {
-        let in_list = matches!(self.open.last(), Some(Open::List { .. }));
-        let as_key = matches!(self.open.last(), Some(Open::Mapping { key: None, .. }));
-        if in_list || as_key || self.open.len() == DEPTH_MAX {
-            return Err(YamlError { line, text: "a mapping or a list is not allowed here".to_owned() });
-        }
-        self.open.push(open);
-        Ok(())
-    }
-
-    /// Marks the value of the innermost mapping's key as complete.
-    fn value_ended(&mut self) {
-        if let Some(Open::Mapping { key, .. }) = self.open.last_mut() {
-            *key = None;
-        }
-    }
-
-    fn entry(&mut self, line: usize, value: String) -> Result<(), YamlError> {
-        let path = self.path();
+        check_key(&path, key.at.line)?;
         if !is_setting(&path) {
-            return Err(YamlError { line, text: format!("{path:?} needs nested keys, not a value") });
+            read_section(&path, value, entries)?;
+            continue;
         }
-        self.entries.push(Entry { path, line, value });
-        Ok(())
+        let text = match &value.value {
+            Value::Map(_) => return Err(error_at(value, format!("{path:?} needs a value, not a mapping"))),
+            Value::List(items) => items.iter().map(scalar).collect::<Result<Vec<_>, _>>()?.join(","),
+            Value::Scalar { .. } if value.is_null() => continue,
+            Value::Scalar { text, .. } => text.clone(),
+        };
+        entries.push(Entry { path, line: value.at.line, value: text });
     }
+    Ok(())
+}
 
-    /// The dotted path of the current key.
-    fn path(&self) -> String {
-        let keys = self.open.iter().filter_map(|open| match open {
-            Open::Mapping { key, .. } => key.as_deref(),
-            Open::List { .. } => None,
-        });
-        keys.collect::<Vec<_>>().join(".")
+fn scalar(node: &Node) -> Result<&str, YamlError> {
+    match &node.value {
+        Value::Scalar { text, .. } => Ok(text),
+        _ => Err(error_at(node, "expected a single value, not a list or a mapping".to_owned())),
     }
 }
 
@@ -281,6 +178,12 @@ mod tests {
     }
 
     #[test]
+    fn aliases_and_no_break_spaces_are_resolved() {
+        assert_eq!(entries("node:\n\u{a0} id:\u{a0}&a b\n  zone: *a\n").len(), 2);
+        assert_eq!(entries("node: {id: &a b, zone: *a}"), entries("node: {id: b, zone: b}"));
+    }
+
+    #[test]
     fn unknown_keys_come_with_line_and_suggestion() {
         let suggested = |text: &str, line: usize, wrong: &str, right: &str| {
             assert_eq!(problem(text), (line, format!("unknown key {wrong:?}, did you mean {right:?}?")));
@@ -312,12 +215,11 @@ mod tests {
         assert_eq!(problem("node: a\n").1, "\"node\" needs nested keys, not a value");
         assert_eq!(problem("node: [a]\n").1, "\"node\" needs nested keys, not a value");
         assert_eq!(problem("data_dir: {a: b}\n").1, "\"data_dir\" needs a value, not a mapping");
-        assert_eq!(problem("[a, b]\n").1, "a list can only be the value of a key");
+        assert_eq!(problem("[a, b]\n").1, "expected settings, one `key: value` per line");
         assert_eq!(problem("word\n").1, "expected settings, one `key: value` per line");
-        assert_eq!(problem("cluster: {join: [[a]]}\n").1, "a list can only be the value of a key");
-        assert!(problem("cluster: {join: [{a: b}]}\n").1.contains("not a mapping"));
-        assert_eq!(problem("{{a: b}: c}\n").1, "a mapping or a list is not allowed here");
-        assert_eq!(problem("node:\n  id: &a b\n").0, 2);
+        for nested in ["cluster: {join: [[a]]}\n", "cluster: {join: [{a: b}]}\n", "{{a: b}: c}\n"] {
+            assert_eq!(problem(nested).1, "expected a single value, not a list or a mapping");
+        }
         assert_eq!(problem("node: {id: a}\n---\nnode: {id: b}\n").0, 2);
         assert_eq!(problem("node:\n\tid: a\n").0, 2);
         assert!(problem("data_dir: [a\n").0 >= 1);

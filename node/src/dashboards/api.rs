@@ -7,8 +7,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::{Router, routing};
 use saturn_api::{
-    ApiError, Caller, Filtering, Params, Permission, RouteGroup, Tenant, UrlParams, Warnings, form_routes,
-    parse_json, success_of,
+    ApiError, Caller, Filtering, Params, Permission, RouteGroup, Tenant, TextBody, UrlParams, Warnings,
+    form_routes, parse_json, success_of,
 };
 use saturn_cluster::clock;
 use saturn_cluster::documents::Document;
@@ -110,7 +110,7 @@ async fn set(
     tenant: Tenant,
     caller: Caller,
     UrlParams(params): UrlParams,
-    body: String,
+    TextBody(body): TextBody,
 ) -> Result<Response, ApiError> {
     let mut json: Value = parse_json(&body)
         .map_err(|error| ApiError::bad_data(format!("the dashboard is not valid JSON: {error}")))?;

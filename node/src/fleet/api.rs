@@ -8,7 +8,9 @@ use axum::Router;
 use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::response::Response;
 use axum::routing::{delete, get, post};
-use saturn_api::{ApiError, Caller, Filtering, Params, Permission, RouteGroup, Tenant, Warnings, success_of};
+use saturn_api::{
+    ApiError, Caller, Filtering, Params, Permission, RouteGroup, Tenant, TextBody, Warnings, success_of,
+};
 use saturn_formats::fleet::{HEARTBEAT_PATH, Heartbeat};
 use saturn_formats::prometheus::exposition::is_legacy_name;
 use saturn_model::format_bytes;
@@ -137,7 +139,7 @@ async fn set_config(
     caller: Caller,
     Path(NamePath { name }): Path<NamePath>,
     Query(params): Query<Vec<(String, String)>>,
-    text: String,
+    TextBody(text): TextBody,
 ) -> ApiResult {
     if !is_legacy_name(&name, '-') || name.len() > NAME_BYTES_MAX {
         return Err(ApiError::bad_data(format!(

@@ -1,9 +1,11 @@
 //! `/federate`: the newest sample of each selected series, in the text exposition format 0.0.4.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use axum::extract::State;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::HeaderMap;
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::response::{IntoResponse as _, Response};
 use saturn_api::{ApiError, Params, Tenant};
 use saturn_cluster::Serving;
@@ -11,6 +13,7 @@ use saturn_model::{Labels, METRIC_NAME, Selection, TimestampMs, is_stale_nan, wo
 use saturn_replication::Freshness;
 
 use super::QueryApi;
+use super::lists::names::{Escaping, NameKind};
 use crate::admission::QueryContext;
 use crate::fanout::describe_missing;
 
@@ -21,14 +24,14 @@ const LOOKBACK_MS: i64 = 300_000;
 pub(crate) async fn federate(
     State(api): State<QueryApi>,
     Tenant(tenant): Tenant,
+    headers: HeaderMap,
     params: Params,
 ) -> Result<Response, ApiError> {
     let Serving { coordinator, .. } = &*api.state.serving()?;
     let (_permit, budget) =
         (api.frontend.admit(&QueryContext::of_tenant(&tenant)).await?, api.frontend.budget(&tenant.limits));
     let now = api.clock.now_ms();
-    // Sorted by name first, because an exposition keeps the series of a metric together.
-    let mut newest: BTreeMap<(String, Labels), (i64, f64)> = BTreeMap::new();
+    let mut newest: BTreeMap<Labels, (i64, f64)> = BTreeMap::new();
     for matchers in params.selectors()? {
         let (start, end) = (TimestampMs(now - LOOKBACK_MS + 1), TimestampMs(now));
         let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
@@ -46,80 +49,112 @@ pub(crate) async fn federate(
                 continue;
             }
             let last = series.timestamps.last().copied().zip(series.values.last().copied());
-            let name = series.labels.metric_name().to_owned();
-            if let Some((timestamp, value)) = last.filter(|(_, v)| !is_stale_nan(*v) && !name.is_empty()) {
-                newest.insert((name, series.labels), (timestamp, value));
+            let has_name = !series.labels.metric_name().is_empty();
+            if let Some(sample) = last.filter(|(_, value)| !is_stale_nan(*value) && has_name) {
+                newest.insert(series.labels, sample);
             }
         }
     }
-    let content_type = "text/plain; version=0.0.4; charset=utf-8; escaping=values";
-    let text = exposition(&newest);
+    let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
+    let escaping = Escaping::accepted(accept.unwrap_or_default());
+    let content_type = format!("text/plain; version=0.0.4; charset=utf-8; escaping={}", escaping.name());
+    let text = exposition(&newest, escaping);
     work::reserve_bytes(text.len())?;
     Ok(([(CONTENT_TYPE, content_type)], text).into_response())
 }
 
-fn exposition(newest: &BTreeMap<(String, Labels), (i64, f64)>) -> String {
-    let mut text = String::new();
-    let mut last_name = "";
-    for ((name, labels), (timestamp, value)) in newest {
+fn exposition(newest: &BTreeMap<Labels, (i64, f64)>, escaping: Escaping) -> String {
+    // Sorted by name first, because an exposition keeps the series of a metric together.
+    let mut lines = BTreeMap::new();
+    let (legacy, others): (Vec<_>, Vec<_>) = newest.iter().partition(|(labels, _)| {
+        labels.iter().all(|(name, value)| {
+            NameKind::Label.is_legacy(name) && (name != METRIC_NAME || NameKind::Metric.is_legacy(value))
+        })
+    });
+    for (labels, sample) in legacy.into_iter().chain(others) {
+        // If escaping makes two labels or two series equal, the reversible scheme keeps them apart.
+        let series = series_text(labels, escaping).filter(|series| !lines.contains_key(series));
+        lines.extend(series.or_else(|| series_text(labels, Escaping::Values)).map(|series| (series, sample)));
+    }
+    let (mut text, mut last_name) = (String::new(), "");
+    for ((name, series), (timestamp, value)) in &lines {
         if name != last_name {
-            text.push_str(&format!("# TYPE {} untyped\n", quoted_unless_legacy(name)));
+            text.push_str(&format!("# TYPE {name} untyped\n"));
             last_name = name;
         }
-        text.push_str(&line(name, labels, *timestamp, *value));
+        text.push_str(&format!("{series} {} {timestamp}\n", saturn_promql::format_value(*value)));
     }
     text
 }
 
-fn line(name: &str, labels: &Labels, timestamp: i64, value: f64) -> String {
-    let escape = |value: &str| value.replace('\\', r"\\").replace('\n', r"\n").replace('"', r#"\""#);
-    let legacy_name = is_legacy_name(name);
-    let mut pairs: Vec<String> = labels
-        .iter()
-        .filter(|(label, _)| *label != METRIC_NAME)
-        .map(|(label, value)| format!("{}=\"{}\"", quoted_unless_legacy(label), escape(value)))
-        .collect();
+/// The metric name and the whole series as they are written. `None` if two labels get the same name.
+fn series_text(labels: &Labels, escaping: Escaping) -> Option<(String, String)> {
+    let written = |kind: NameKind, name| match escaping.escape(kind, name) {
+        name if kind.is_legacy(&name) => name,
+        name => Cow::from(quoted(&name)),
+    };
+    let mut values = BTreeMap::new();
+    for (name, value) in labels.iter() {
+        if values.insert(written(NameKind::Label, name), value).is_some() {
+            return None;
+        }
+    }
+    values.remove(METRIC_NAME);
     // A series without an instance gets an empty one, so that the scraping side does not add its own.
-    if labels.get("instance").is_none() {
-        pairs.push("instance=\"\"".into());
-        pairs.sort();
-    }
-    if !legacy_name {
-        pairs.insert(0, quoted_unless_legacy(name));
-    }
-    let name = if legacy_name { name } else { "" };
-    format!("{name}{{{}}} {} {timestamp}\n", pairs.join(","), saturn_promql::format_value(value))
+    values.entry("instance".into()).or_default();
+    let pairs: Vec<_> = values.iter().map(|(name, value)| format!("{name}={}", quoted(value))).collect();
+    let (name, pairs) = (written(NameKind::Metric, labels.metric_name()), pairs.join(","));
+    let series =
+        if name.starts_with('"') { format!("{{{name},{pairs}}}") } else { format!("{name}{{{pairs}}}") };
+    Some((name.into_owned(), series))
 }
 
-fn is_legacy_name(name: &str) -> bool {
-    let first = |c: char| c.is_ascii_alphabetic() || c == '_' || c == ':';
-    name.chars().next().is_some_and(first) && name.chars().all(|c| first(c) || c.is_ascii_digit())
-}
-
-fn quoted_unless_legacy(name: &str) -> String {
-    if is_legacy_name(name) { name.to_owned() } else { format!("{name:?}") }
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', r"\\").replace('\n', r"\n").replace('"', r#"\""#))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn text(series: &[&[(&str, &str)]], escaping: Escaping) -> String {
+        let labels = series.iter().map(|pairs| Labels::from_pairs(pairs.iter().copied()).expect("valid"));
+        exposition(&labels.map(|labels| (labels, (1000, f64::INFINITY))).collect(), escaping)
+    }
+
     #[test]
-    fn groups_by_name_and_adds_an_empty_instance() {
-        let labels = |pairs: &[(&'static str, &'static str)]| {
-            Labels::from_pairs(pairs.iter().copied()).expect("valid")
-        };
-        let of = |labels: Labels| (labels.metric_name().to_owned(), labels);
-        let newest = BTreeMap::from([
-            (of(labels(&[("__name__", "up"), ("job", "a\"b")])), (1000, 1.0)),
-            (of(labels(&[("__name__", "my.metric"), ("instance", "i")])), (2000, f64::INFINITY)),
-        ]);
+    fn names_are_quoted_only_if_the_scraper_allows_utf8() {
+        let series: [&[_]; 2] = [
+            &[("__name__", "up"), ("job", "a\"b")],
+            &[("__name__", "my.metric"), ("a:b", "c"), ("instance", "i")],
+        ];
+        let up = "# TYPE up untyped\nup{instance=\"\",job=\"a\\\"b\"} +Inf 1000\n";
         assert_eq!(
-            exposition(&newest),
-            "# TYPE \"my.metric\" untyped\n\
-             {\"my.metric\",instance=\"i\"} +Inf 2000\n\
-             # TYPE up untyped\n\
-             up{instance=\"\",job=\"a\\\"b\"} 1 1000\n"
+            text(&series, Escaping::AllowUtf8),
+            format!(
+                "# TYPE \"my.metric\" untyped\n{{\"my.metric\",\"a:b\"=\"c\",instance=\"i\"}} +Inf 1000\n{up}"
+            )
+        );
+        assert_eq!(
+            text(&series, Escaping::Underscores),
+            format!("# TYPE my_metric untyped\nmy_metric{{a_b=\"c\",instance=\"i\"}} +Inf 1000\n{up}")
+        );
+    }
+
+    #[test]
+    fn escaping_merges_neither_series_nor_labels() {
+        let series: [&[_]; 3] = [
+            &[("__name__", "a.b")],
+            &[("__name__", "a_b")],
+            &[("__name__", "a_b"), ("x.y", "1"), ("x_y", "2")],
+        ];
+        assert_eq!(
+            text(&series, Escaping::Underscores),
+            "# TYPE U__a_2e_b untyped\n\
+             U__a_2e_b{instance=\"\"} +Inf 1000\n\
+             # TYPE a_b untyped\n\
+             a_b{U__x_2e_y=\"1\",instance=\"\",x_y=\"2\"} +Inf 1000\n\
+             a_b{instance=\"\"} +Inf 1000\n"
         );
     }
 }

@@ -33,8 +33,9 @@ const DECODED_BYTES: usize = 60;
 const SAMPLES: i32 = 0;
 const STREAMED_XOR_CHUNKS: i32 = 1;
 const STREAM_TYPE: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
-/// Maximum number of chunks per frame. With 120 samples each, a frame stays well below the usual 1 MiB.
-const FRAME_CHUNKS_MAX: usize = 500;
+/// A frame ends once its chunks have this size, as in Prometheus. It must not end earlier, because
+/// Prometheus's client treats each frame as a separate series.
+const FRAME_BYTES: usize = 1 << 20;
 
 /// Responds in the first supported response type of the client's list, or with samples if there is no list.
 pub(crate) async fn read(
@@ -180,21 +181,42 @@ fn chunks_of(series: &SeriesColumns) -> Vec<Chunk> {
 }
 
 fn frames_of(series: &SeriesColumns, query_index: i64) -> Vec<Vec<u8>> {
-    let chunks = chunks_of(series);
-    let labels = labels_to_messages(&series.labels);
-    chunks
-        .chunks(FRAME_CHUNKS_MAX)
-        .map(|chunks| {
-            let series = ChunkedSeries { labels: labels.clone(), chunks: chunks.to_vec() };
-            frame(&ChunkedReadResponse { chunked_series: vec![series], query_index })
-        })
-        .collect()
+    let (mut frames, mut chunks, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut remaining = chunks_of(series).into_iter().peekable();
+    while let Some(chunk) = remaining.next() {
+        bytes += chunk.encoded_len();
+        chunks.push(chunk);
+        if bytes >= FRAME_BYTES || remaining.peek().is_none() {
+            let series = ChunkedSeries {
+                labels: labels_to_messages(&series.labels),
+                chunks: std::mem::take(&mut chunks),
+            };
+            frames.push(frame(&ChunkedReadResponse { chunked_series: vec![series], query_index }));
+            bytes = 0;
+        }
+    }
+    frames
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use saturn_model::{Histogram, Labels};
+
+    #[test]
+    fn frames_are_split_by_size() {
+        let sizes = |value: fn(i32) -> f64| -> Vec<usize> {
+            let series = SeriesColumns::floats(
+                Labels::empty(),
+                (0..200_000).collect(),
+                (0..200_000).map(value).collect(),
+            );
+            frames_of(&series, 0).iter().map(Vec::len).collect()
+        };
+        assert_eq!(sizes(|_| 1.0).len(), 1);
+        let sizes = sizes(|at| f64::from(at).sin());
+        assert!(sizes.len() == 2 && (FRAME_BYTES..FRAME_BYTES + 10_000).contains(&sizes[0]), "{sizes:?}");
+    }
 
     #[test]
     fn float_and_histogram_chunks_alternate() {

@@ -36,12 +36,36 @@ async fn other_sites_are_rejected_until_they_are_allowed() -> Result<()> {
         "{doctor}"
     );
 
-    let allowed =
-        ["--http.allowed-origins=http://app.example.com", "--http.allowed-hosts=saturn.example.com"];
+    ensure!(cors_origin(&page, "GET").await?.is_none() && cors_origin(&page, "OPTIONS").await?.is_none());
+
+    let allowed = [
+        "--http.allowed-origins=http://app.example.com",
+        "--http.allowed-hosts=saturn.example.com",
+        r"--web.cors.origin=http://(app|reader)\.example\.com",
+    ];
     restart_with(&mut cluster, &allowed).await?;
     write(&page).await?.check(204, "")?;
     rebound.get("/api/v1/labels", &[]).await?.check(200, "")?;
+    let reader = cluster.endpoint(0, "shop").with_header("Origin", "http://reader.example.com");
+    let other = cluster.endpoint(0, "shop").with_header("Origin", "http://app.example.com.other.test");
+    for method in ["OPTIONS", "GET"] {
+        ensure!(cors_origin(&reader, method).await?.as_deref() == Some("http://reader.example.com"));
+        ensure!(cors_origin(&other, method).await?.is_none());
+    }
+    write(&reader).await?.check(403, "--http.allowed-origins")?;
     cluster.finish().await
+}
+
+/// Returns the origin that may read a response, after checking the other CORS headers.
+async fn cors_origin(page: &Endpoint, method: &str) -> Result<Option<String>> {
+    let request = page.request(method, "/api/v1/labels")?.header("Access-Control-Request-Method", "GET");
+    let response = request.send().await?;
+    let header = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
+    let Some(origin) = header("access-control-allow-origin") else { return Ok(None) };
+    let allowed = header("access-control-allow-headers").unwrap_or_default();
+    ensure!(response.status() == 200 && header("access-control-allow-credentials").is_none(), "{response:?}");
+    ensure!(method == "GET" || (allowed.contains("authorization") && allowed.contains("x-scope-orgid")));
+    Ok(Some(origin.to_owned()))
 }
 
 /// Routes a tenant's alerts to a webhook, and posts an alert.

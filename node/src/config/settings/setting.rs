@@ -56,6 +56,8 @@ pub(crate) enum Kind {
     Networks,
     /// Comma-separated host names or origins, or `*`.
     Sites,
+    /// A regular expression in RE2 syntax.
+    Regex,
     /// An object store URL such as `s3://BUCKET/PREFIX`, or the path of a directory.
     Bucket,
 }
@@ -140,6 +142,7 @@ impl Setting {
             Kind::Urls if *max == 1 => "an address such as https://saturn.example.com".to_owned(),
             Kind::Urls => format!("{min} to {max} addresses http://HOST:PORT"),
             Kind::Sites => format!("{min} to {max} entries without a path, or *"),
+            Kind::Regex => "a regular expression, in which .* matches anything".to_owned(),
             Kind::Networks => format!("{min} to {max} networks such as 10.0.0.0/8"),
             Kind::Bucket => {
                 "s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or the path of a directory"
@@ -182,6 +185,7 @@ impl Setting {
             Kind::Urls if self.max == 1 => "URL",
             Kind::Urls => "URL,...",
             Kind::Sites => "NAME,...",
+            Kind::Regex => "REGEX",
             Kind::Networks => "NETWORK,...",
             Kind::Bucket => "URL",
         }
