@@ -251,8 +251,7 @@ pub(crate) async fn run(api: &ApiClient, args: &AgentsArgs, output: Output) -> a
             )?;
         }
         AgentsCommand::Config(ConfigCommand::Set { name, file, filter, step, at_once }) => {
-            let text = String::from_utf8(read(file)?)
-                .with_context(|| format!("{} is not valid UTF-8 text", file.display()))?;
+            let text = read(file)?;
             let stored = send(
                 Method::POST,
                 path("configs", name, &filter.with(&[("step", step), ("at_once", &at_once.to_string())])),

@@ -9,9 +9,10 @@ use clap::Args;
 use reqwest::header::{
     AUTHORIZATION, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
 };
-use reqwest::{Certificate, Method, StatusCode};
+use reqwest::{Method, StatusCode};
 use saturn_formats::snappy;
 use saturn_proto::operator;
+use saturn_tls::{ClientOptions, Trust};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -64,8 +65,8 @@ pub(crate) struct Credentials {
     pub(crate) tenant: Option<String>,
     /// Extra headers, for proxies.
     pub(crate) headers: HeaderMap,
-    /// CA certificates to trust in addition to those of the system.
-    pub(crate) authorities: Vec<Certificate>,
+    /// The server certificates to accept.
+    pub(crate) trust: Trust,
 }
 
 /// HTTP client for one node.
@@ -145,11 +146,12 @@ impl ApiClient {
             value.set_sensitive(true);
             headers.insert(AUTHORIZATION, value);
         }
+        let tls = ClientOptions { trust: credentials.trust.clone(), ..ClientOptions::default() };
         let http = reqwest::Client::builder()
             .timeout(TIMEOUT)
             .connect_timeout(CONNECT_TIMEOUT)
             .default_headers(headers)
-            .tls_certs_merge(credentials.authorities.clone())
+            .tls_backend_preconfigured(tls.build()?)
             .build()?;
         let with_scheme =
             if address.contains("://") { address.to_owned() } else { format!("http://{address}") };

@@ -164,10 +164,9 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
         }
         DashboardCommand::Load { files, tenant } => {
             for file in files {
-                let body = String::from_utf8(read(file)?)
-                    .with_context(|| format!("{} is not valid UTF-8 text", file.display()))?;
+                let body = read(file)?;
                 // If the file is not a dashboard, the node reports the error.
-                let errors = query_errors(&serde_json::from_str(&body).unwrap_or_default());
+                let errors = query_errors(&saturn_formats::json::from_str(&body).unwrap_or_default());
                 let stored = api.request_plain((Method::POST, PATH), tenant.name(), body).await;
                 let stored = stored.with_context(|| format!("cannot store {}", file.display()))?;
                 let stored: Value = serde_json::from_str(&stored)?;

@@ -23,8 +23,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 use clap::{Parser, Subcommand};
-use reqwest::Certificate;
 use reqwest::header::{HeaderName, HeaderValue};
+use saturn_model::text::Encoding;
 use saturn_proto::report::ReloadReport;
 
 use crate::access::{audit, certificate, key};
@@ -171,8 +171,16 @@ async fn main() -> ExitCode {
     exit.into()
 }
 
-fn read(file: &Path) -> anyhow::Result<Vec<u8>> {
-    std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))
+/// Reads a text file in UTF-8 or UTF-16.
+fn read(file: &Path) -> anyhow::Result<String> {
+    saturn_formats::text_file::read(file).with_context(|| format!("cannot read {}", file.display()))
+}
+
+/// Reads an API key or a password: the first line that is not blank, trimmed.
+fn read_password(file: &Path) -> anyhow::Result<String> {
+    let text = read(file)?;
+    let line = text.lines().map(str::trim).find(|line| !line.is_empty());
+    line.map(str::to_owned).with_context(|| format!("{} contains no secret", file.display()))
 }
 
 /// Loads the credentials. Any credential on the command line replaces all of those in the profile.
@@ -185,23 +193,20 @@ fn credentials(cli: &Cli, profile: &Profile) -> anyhow::Result<Credentials> {
     } else {
         profile.clone()
     };
-    let text = |file: &Path| {
-        String::from_utf8(read_secret(file)?)
-            .with_context(|| format!("{} is not valid UTF-8 text", file.display()))
-    };
-    let password = password_file.as_deref().map(text).transpose()?;
+    let password = password_file.as_deref().map(read_password).transpose()?;
     let ca_file = cli.ca_file.as_deref().or(profile.ca_file.as_deref());
-    let authorities = ca_file.map(|file| {
-        let found = Certificate::from_pem_bundle(&read(file)?).ok().filter(|found| !found.is_empty());
+    let trust = ca_file.map(|file| {
+        let pem = read(file)?;
+        let found = saturn_tls::certificates(&pem).ok().map(saturn_tls::Trust::SystemAnd);
         found.with_context(|| format!("{} contains no PEM certificate", file.display()))
     });
     Ok(Credentials {
         secret: secret_file.as_deref().map(read_secret).transpose()?,
-        key: key_file.as_deref().map(text).transpose()?,
+        key: key_file.as_deref().map(read_password).transpose()?,
         user: user.zip(password),
         tenant: profile.tenant.clone(),
         headers: cli.header.iter().cloned().collect(),
-        authorities: authorities.transpose()?.unwrap_or_default(),
+        trust: trust.transpose()?.unwrap_or_default(),
     })
 }
 
@@ -210,9 +215,16 @@ fn read_secret(file: &Path) -> anyhow::Result<Vec<u8>> {
     Ok(read_secrets(file)?.swap_remove(0))
 }
 
-/// All secrets of a file, at least one.
+/// All secrets of a file, at least one. Like the nodes, it takes them as bytes and does not decode them.
 fn read_secrets(file: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
-    let content = read(file)?;
+    let content = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+    if Encoding::detect(&content) != (Encoding::Utf8, 0) {
+        output::print_stderr(&format!(
+            "warning: {} has a byte order mark or is UTF-16, which changes the secret: unless the nodes use \
+             the same file, save it as UTF-8 without a byte order mark\n",
+            file.display()
+        ));
+    }
     let lines = content.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let secrets: Vec<Vec<u8>> = lines.filter(|line| !line.is_empty()).map(<[u8]>::to_vec).collect();
     if secrets.is_empty() {

@@ -37,7 +37,7 @@ impl Profile {
     /// Loads the profile with this name, or the default one. Without a file, returns an empty profile.
     pub(crate) fn read(name: Option<&str>) -> anyhow::Result<Self> {
         let Some(path) = path() else { return Ok(Self::default()) };
-        let text = match std::fs::read_to_string(&path) {
+        let text = match saturn_formats::text_file::read(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && name.is_none() => {
                 return Ok(Self::default());
             }

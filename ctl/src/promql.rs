@@ -104,9 +104,7 @@ pub(crate) async fn run(api: &ApiClient, command: &PromqlCommand, output: Output
 }
 
 async fn diff(api: &ApiClient, args: &DiffArgs, output: Output) -> anyhow::Result<Exit> {
-    let text = std::fs::read_to_string(&args.queries)
-        .with_context(|| format!("cannot read {}", args.queries.display()))?;
-    let queries: Vec<DiffQuery> = serde_json::from_str(&text)
+    let queries: Vec<DiffQuery> = saturn_formats::json::from_str(&crate::read(&args.queries)?)
         .with_context(|| format!("{} is not a JSON list of queries", args.queries.display()))?;
     let reference = ApiClient::foreign(&args.reference, &args.reference_header)?;
     let other = args.test.as_ref().map(|address| ApiClient::foreign(address, &[])).transpose()?;

@@ -173,10 +173,7 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
         TenantCommand::Resume { name } => return lifecycle::suspend(api, name, false, output).await,
         TenantCommand::Delete(args) => return lifecycle::delete(api, args).await,
         TenantCommand::Ingest { whose: target, file, reset } => {
-            let read = |file: &PathBuf| {
-                std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
-            };
-            let text = file.as_ref().map(read).transpose()?.or(reset.then(String::new));
+            let text = file.as_deref().map(crate::read).transpose()?.or(reset.then(String::new));
             let in_force = ingest(api, target.tenant.as_deref(), text).await?;
             output.print(&in_force, |text| {
                 if text.is_empty() { "# Nothing is set.\n".to_owned() } else { text.clone() }

@@ -16,6 +16,7 @@ use rcgen::{
 use saturn_proto::operator::NODE_NAME;
 use serde::Serialize;
 
+use crate::read;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, print_stderr};
 use crate::time::duration;
@@ -99,8 +100,6 @@ fn create(dir: &Path, hosts: &[String], expires: Duration) -> anyhow::Result<Cre
         write(&ca_key_file, &authority.key().serialize_pem(), 0o600)?;
         write(&ca_file, &authority.pem(), 0o644)?;
     }
-    let read =
-        |file: &Path| fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()));
     let key = KeyPair::from_pem(&read(&ca_key_file)?)
         .with_context(|| format!("{} has no private key", ca_key_file.display()))?;
     let authority = Issuer::from_ca_cert_pem(&read(&ca_file)?, key)

@@ -11,15 +11,16 @@ mod test;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use saturn_ruler::rules::{LintWarning, RuleFileError, RuleGroup, RuleLinter, parse_rule_file};
+use saturn_ruler::rules::{LintWarning, RuleFileError, RuleGroup, RuleLinter, parse_rule_bytes};
 use serde::Serialize;
 
 use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::pluralize;
-use crate::{read, time};
+use crate::time;
 use test::TestArgs;
 
 #[derive(Subcommand)]
@@ -101,8 +102,8 @@ pub(crate) async fn run(api: &ApiClient, command: &RulesCommand, output: Output)
 
 /// Loads a rule file.
 fn load(path: &Path) -> anyhow::Result<CheckedRuleFile> {
-    let text = String::from_utf8_lossy(&read(path)?).into_owned();
-    let (file, mistakes) = match parse_rule_file(&text) {
+    let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let (file, mistakes) = match parse_rule_bytes(&bytes) {
         Ok(file) => (file, Vec::new()),
         Err(mistakes) => (Default::default(), mistakes),
     };

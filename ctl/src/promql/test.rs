@@ -37,7 +37,7 @@ pub(crate) fn run(args: &TestArgs, output: Output) -> anyhow::Result<Exit> {
         NameRemovalArg::Delayed => NameRemoval::Delayed,
         NameRemovalArg::Immediate => NameRemoval::Immediate,
     };
-    let run = |file: &PathBuf| match std::fs::read_to_string(file) {
+    let run = |file: &PathBuf| match saturn_formats::text_file::read(file) {
         Ok(text) => run_script(&text, name_removal),
         Err(e) => ScriptReport {
             failures: vec![ScriptFailure { line: 0, text: format!("cannot read the file: {e}") }],

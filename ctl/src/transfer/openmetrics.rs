@@ -3,11 +3,14 @@
 
 use std::collections::HashMap;
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
+use std::io::{BufReader, BufWriter, Write as _};
 
 use anyhow::{Context as _, bail};
+use saturn_formats::decoders::WrongUnit;
 use saturn_formats::prometheus::exposition::{SampleLine, put_line};
 use saturn_formats::prometheus::remote_read::{PbSample, TimeSeries, labels_to_messages};
+use saturn_formats::text_file::LineReader;
+use saturn_model::text::replace_no_break_spaces;
 use saturn_model::{Labels, is_stale_nan};
 
 use super::prometheus::read_slice;
@@ -80,8 +83,12 @@ pub(super) async fn import(
         _ => Box::new(File::open(&args.file).with_context(|| format!("cannot read {name}"))?),
     };
     let (mut collected, mut count, mut ended) = (HashMap::new(), 0, false);
-    for (number, line) in (1..).zip(BufReader::new(reader).lines()) {
-        let line = line.with_context(|| format!("cannot read {name}"))?;
+    let unreadable = || format!("cannot read {name}");
+    let mut lines = LineReader::new(BufReader::new(reader)).with_context(unreadable)?;
+    let (mut buffer, mut number, now_ms) = (String::new(), 0_u64, jiff::Timestamp::now().as_millisecond());
+    while lines.read_line(&mut buffer).with_context(unreadable)? {
+        number += 1;
+        let line = replace_no_break_spaces(&buffer);
         let line = line.trim();
         if ended && !line.is_empty() {
             bail!("{name}, line {number}: unexpected text after # EOF");
@@ -92,11 +99,7 @@ pub(super) async fn import(
         }
         let parsed = SampleLine::parse(line).and_then(|line| {
             let seconds = line.time.ok_or("the sample has no timestamp")?;
-            Ok((
-                line.series(&[]).map_err(|_| "invalid labels")?,
-                line.value,
-                (seconds * 1000.0).round() as i64,
-            ))
+            Ok((line.series(&[]).map_err(|_| "invalid labels")?, line.value, timestamp_ms(seconds, now_ms)))
         });
         let (labels, value, timestamp) =
             parsed.map_err(|reason| anyhow::anyhow!("{name}, line {number}: {reason}: {line}"))?;
@@ -117,6 +120,12 @@ pub(super) async fn import(
     write(&mut collected, writer).await
 }
 
+/// Converts a timestamp that should be in seconds. Files in Prometheus's text format have milliseconds.
+fn timestamp_ms(seconds: f64, now_ms: i64) -> i64 {
+    WrongUnit::detect(seconds as i64, 1_000_000_000, now_ms)
+        .map_or((seconds * 1000.0).round() as i64, WrongUnit::corrected_ms)
+}
+
 async fn write(
     collected: &mut HashMap<Labels, Vec<PbSample>>,
     writer: &mut RemoteWriter<'_>,
@@ -128,4 +137,18 @@ async fn write(
             .await?;
     }
     writer.send().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timestamps_in_another_unit_are_converted() {
+        const NOW_MS: i64 = 1_800_000_000_000;
+        for time in [1_799_999_999.5, 1_799_999_999_500.0, 1_799_999_999_500_000.0] {
+            assert_eq!(timestamp_ms(time, NOW_MS), NOW_MS - 500, "{time}");
+        }
+        assert_eq!(timestamp_ms(60.0, NOW_MS), 60_000);
+    }
 }

@@ -1,13 +1,14 @@
 //! Reads an Alertmanager configuration file and the template files that it refers to.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use saturn_ruler::alertmanager::config::AlertmanagerConfig;
 use serde::{Deserialize, Serialize};
 
+use crate::read;
 use crate::terminal::output::print_stderr;
 
 #[derive(Args)]
@@ -28,27 +29,16 @@ pub(super) struct ConfigBundle {
     pub(super) template_files: BTreeMap<String, String>,
 }
 
-fn read_string(path: &Path) -> anyhow::Result<String> {
-    String::from_utf8(crate::read(path)?).with_context(|| format!("{} is not valid UTF-8", path.display()))
-}
-
 impl ConfigFiles {
     pub(super) fn read(&self) -> anyhow::Result<(AlertmanagerConfig, ConfigBundle)> {
-        let text = read_string(&self.file)?;
-        let bundle = serde_saphyr::from_str::<ConfigBundle>(&text).ok();
+        let text = read(&self.file)?;
+        let bundle = saturn_formats::yaml::from_str::<ConfigBundle>(&text).ok();
         let has_templates = bundle.is_some();
         let mut texts =
             bundle.unwrap_or(ConfigBundle { alertmanager_config: text, template_files: BTreeMap::new() });
-        let config = AlertmanagerConfig::parse(&texts.alertmanager_config).with_context(|| {
-            let file = self.file.display();
-            match AlertmanagerConfig::locate_error(&texts.alertmanager_config) {
-                Some(location) if has_templates => {
-                    format!("alertmanager_config in {file} is invalid at {location}")
-                }
-                Some(location) => format!("{file} is invalid at {location}"),
-                None => format!("{file} is invalid"),
-            }
-        })?;
+        let part = if has_templates { "alertmanager_config in " } else { "" };
+        let config = AlertmanagerConfig::load(&texts.alertmanager_config)
+            .with_context(|| format!("{part}{} is invalid", self.file.display()))?;
         let mut paths = self.template.clone();
         for pattern in config.templates.iter().filter(|_| !has_templates) {
             let pattern = self.file.with_file_name(pattern).display().to_string();
@@ -62,7 +52,7 @@ impl ConfigFiles {
             paths.extend(matches);
         }
         for path in paths {
-            let (name, text) = (path.file_name().unwrap_or_default().to_string_lossy(), read_string(&path)?);
+            let (name, text) = (path.file_name().unwrap_or_default().to_string_lossy(), read(&path)?);
             let known = texts.template_files.entry(name.to_string()).or_insert_with(|| text.clone());
             ensure!(*known == text, "two template files are named {name}: rename one");
         }

@@ -64,8 +64,7 @@ impl FileResult {
 }
 
 fn run_file(path: &Path, explain: Explain) -> anyhow::Result<Vec<TestReport>> {
-    let text = String::from_utf8(read(path)?).context("the file is not valid UTF-8 text")?;
-    let file = parse_test_file(&text).map_err(anyhow::Error::msg)?;
+    let file = parse_test_file(&read(path)?).map_err(anyhow::Error::msg)?;
     let dir = path.parent().unwrap_or(Path::new(""));
     let mut groups: Vec<RuleGroup> = Vec::new();
     for pattern in &file.rule_files {
