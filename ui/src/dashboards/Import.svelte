@@ -8,6 +8,7 @@
   import { saveDashboard } from './model/api';
   import { allPanels, type DashboardJson, type CompatibilityIssue, parseDashboard } from './model/grafana';
   import { checkCompatibility } from './model/compatibility';
+  import { decodeText } from './model/text';
 
   interface ImportItem {
     name: string;
@@ -20,16 +21,18 @@
   let text = $state('');
   let isDragOver = $state(false);
 
-  function parseImport(name: string, text: string): ImportItem {
+  function parseImport(name: string, content: string | Uint8Array): ImportItem {
     try {
-      const dashboard = parseDashboard(text);
+      const dashboard = parseDashboard(typeof content === 'string' ? content : decodeText(content));
       return { name, dashboard, issues: checkCompatibility(dashboard), errorMessage: '', uid: '' };
     } catch (error) {
       return { name, issues: [], errorMessage: describeError(error), uid: '' };
     }
   }
   async function importFiles(files: FileList | null | undefined): Promise<void> {
-    const parsed = [...(files ?? [])].map(async (file) => parseImport(file.name, await file.text()));
+    const parsed = [...(files ?? [])].map(async (file) =>
+      parseImport(file.name, new Uint8Array(await file.arrayBuffer())),
+    );
     imports = [...imports, ...(await Promise.all(parsed))];
   }
   function updateItem(old: ImportItem, change: Partial<ImportItem>): void {

@@ -8,6 +8,7 @@
   import { asList, asObject, type PanelJson, type Target } from './model/grafana';
   import Panel from './Panel.svelte';
   import type { VariableValues } from './model/variables';
+  import { parseJson } from './model/text';
 
   interface Props {
     panel: PanelJson;
@@ -62,7 +63,7 @@
 
   function applyJson(): void {
     try {
-      draft = JSON.parse(json) as PanelJson;
+      draft = parseJson(json) as PanelJson;
       errorMessage = '';
     } catch (error) {
       errorMessage = `Invalid JSON: ${String(error)}`;

@@ -3,6 +3,7 @@
  *
  * Unsupported properties are preserved and reported, so that a dashboard can be exported back to Grafana.
  */
+import { parseJson } from './text';
 
 export type Json = Record<string, unknown>;
 
@@ -169,7 +170,7 @@ export function regexOf(pattern: string, isAnchored = true): RegExp {
 export function parseDashboard(text: string): DashboardJson {
   let json: unknown;
   try {
-    json = JSON.parse(text);
+    json = parseJson(text);
   } catch (error) {
     throw new Error(`Invalid JSON: ${error instanceof Error ? error.message : 'parse error'}`);
   }
