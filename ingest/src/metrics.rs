@@ -60,8 +60,7 @@ pub(crate) struct WriteMetrics {
     pub(crate) kept_alive_samples: Counter,
     pub(crate) lost_datagrams: Counter,
     pub(crate) kafka_failures: Counter,
-    /// By topic.
-    pub(crate) kafka_skipped_records: Family<[(&'static str, String); 1], Counter>,
+    pub(crate) kafka_skipped_records: Counter,
     /// By topic and partition.
     pub(crate) kafka_lag: Family<[(&'static str, String); 2], Gauge>,
     written_exemplars: Counter,
@@ -105,7 +104,7 @@ impl WriteMetrics {
             kept_alive_samples: Counter::default(),
             lost_datagrams: Counter::default(),
             kafka_failures: Counter::default(),
-            kafka_skipped_records: Family::default(),
+            kafka_skipped_records: Counter::default(),
             kafka_lag: Family::default(),
             written_exemplars: Counter::default(),
             written_metadata: Counter::default(),
@@ -127,11 +126,6 @@ impl WriteMetrics {
             "kafka_lag_records",
             "Kafka records that this node has not yet consumed, by partition",
             self.kafka_lag.clone(),
-        );
-        registry.register(
-            "kafka_skipped_records",
-            "Kafka records that were skipped because nothing in them could be decoded, by topic",
-            self.kafka_skipped_records.clone(),
         );
         let mut counter = |name: &str, help: &str, counter: &Counter| {
             registry.register(name, help, counter.clone());
@@ -172,6 +166,11 @@ impl WriteMetrics {
             "kafka_failures",
             "Failed reads from Kafka, including reads while a partition is stopped",
             &self.kafka_failures,
+        );
+        counter(
+            "kafka_skipped_records",
+            "Kafka records that were skipped because nothing in them could be decoded",
+            &self.kafka_skipped_records,
         );
         counter("written_exemplars", "Exemplars acknowledged", &self.written_exemplars);
         counter("written_metadata", "Metadata entries acknowledged", &self.written_metadata);

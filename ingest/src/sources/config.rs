@@ -51,6 +51,9 @@ pub(crate) struct TopicConfig {
     pub(crate) group: Option<String>,
     #[serde(default = "seconds::<45>", deserialize_with = "duration")]
     pub(crate) session_timeout: Duration,
+    /// Whether a record in an unsupported version of the format is skipped, instead of stopping its partition.
+    #[serde(default)]
+    pub(crate) skip_unsupported_versions: bool,
     pub(crate) tls: Option<KafkaTls>,
     pub(crate) sasl: Option<KafkaSasl>,
 }

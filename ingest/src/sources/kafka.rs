@@ -3,6 +3,9 @@
 //! Offsets are committed only when all earlier records are durable on a quorum, or permanently rejected.
 //! After a failure the node continues from the committed offsets, and so may read records twice. That is
 //! harmless: a sample without a timestamp gets that of its record.
+//!
+//! A record in a newer version of its format is not invalid, and all records after it are likely to be the
+//! same. It stops its partition, so that they stay in the topic.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use krafka::Kafka;
 use krafka::auth::{AuthConfig, TlsConfig};
-use krafka::consumer::{AutoOffsetReset, Consumer, ConsumerRecord};
+use krafka::consumer::{AutoOffsetReset, Consumer, ConsumerRecord, IsolationLevel};
 use saturn_cluster::tasks::until_true;
 use saturn_formats::decoders::isolation::TENANT_HEADERS;
 use saturn_formats::decoders::{ContentEncoding, ExpositionFormat, IngestFormat, Points};
@@ -31,7 +34,13 @@ const RECORD_BYTES_MAX: usize = 32 << 20;
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 pub(crate) async fn run(source: Source, config: TopicConfig) {
-    let mut topic = Topic { source: &source, config: &config, consumer: None, reported: Vec::new() };
+    let mut topic = Topic {
+        source: &source,
+        config: &config,
+        consumer: None,
+        reported: Vec::new(),
+        stopped: HashMap::new(),
+    };
     let reading = async {
         // A node that cannot store samples must not take partitions from nodes that can.
         source.buffer(&config.tenant).await;
@@ -57,11 +66,14 @@ struct Topic<'a> {
     consumer: Option<Consumer>,
     /// The labels under which the lag is reported.
     reported: Vec<[(&'static str, String); 2]>,
+    /// The reason for each stopped partition.
+    stopped: HashMap<i32, String>,
 }
 
 impl Topic<'_> {
     async fn leave(&mut self) {
         self.report(Vec::new());
+        self.stopped.clear();
         if let Some(consumer) = self.consumer.take() {
             // If this fails, the group notices after the session timeout.
             let _ = tokio::time::timeout(LEAVE_TIMEOUT, consumer.close()).await;
@@ -74,10 +86,28 @@ impl Topic<'_> {
             self.consumer = Some(connect(self.config).await?);
             return Ok(());
         };
-        let records = consumer.poll(POLL_TIMEOUT).await?;
+        let (topic, mut records) = (&self.config.topic, consumer.poll(POLL_TIMEOUT).await?);
         if !records.is_empty() {
+            let unsupported = first_unsupported(self.config, &records);
+            records.retain(|record| {
+                unsupported.get(&record.partition).is_none_or(|(offset, _)| record.offset < *offset)
+            });
+            for (partition, (offset, reason)) in unsupported {
+                consumer.seek(topic, partition, offset).await?;
+                consumer.pause(topic, &[partition]).await;
+                self.stopped.insert(partition, format!("partition {partition}, offset {offset}: {reason}"));
+            }
             self.store(&records).await;
             consumer.commit().await.context("cannot commit Kafka offsets")?;
+        }
+        if !self.stopped.is_empty() {
+            // A rebalance takes partitions away, and their next consumer stops at the same record.
+            let paused = consumer.paused_partitions().await;
+            self.stopped.retain(|partition, _| paused.contains(&(topic.clone(), *partition)));
+        }
+        if let Some(reason) = self.stopped.values().next() {
+            self.source.ingest.metrics.kafka_failures.inc();
+            self.source.warn("cannot read from Kafka; the partition is stopped", reason);
         }
         let lags = consumer.lag().await.into_iter().filter_map(|(of, lag)| Some((of.partition, lag.lag?)));
         self.report(lags.collect());
@@ -118,17 +148,43 @@ impl Topic<'_> {
                     let (named, position) = (points.skipped.messages.len(), || {
                         format!("partition {}, offset {}", record.partition, record.offset)
                     });
+                    let (samples, invalid) = (points.iter().len(), points.skipped.count);
                     match tenant_of(config, record).and_then(|_| decode(config.format, record, &mut points)) {
                         Ok(()) => points.skipped.messages[named..]
                             .iter_mut()
                             .for_each(|text| *text = format!("{}: {text}", position())),
                         Err(error) => reject(&mut points, format!("{}: {error}", position())),
                     }
+                    if points.iter().len() == samples && points.skipped.count > invalid {
+                        source.ingest.metrics.kafka_skipped_records.inc();
+                    }
                 }
                 source.store(&tenant, points, DeltaSource::Client).await;
             }
         }
     }
+}
+
+/// Returns the offset of each partition's first record that must stop it, with the reason.
+fn first_unsupported(config: &TopicConfig, records: &[ConsumerRecord]) -> HashMap<i32, (i64, String)> {
+    let mut found = HashMap::new();
+    for record in records.iter().filter(|_| !config.skip_unsupported_versions) {
+        if let Err(error) = check_version(config.format, record) {
+            found.entry(record.partition).or_insert_with(|| (record.offset, error.to_string()));
+        }
+    }
+    found
+}
+
+fn check_version(format: RecordFormat, record: &ConsumerRecord) -> anyhow::Result<()> {
+    let header = record.header("Version").flatten().filter(|_| format == RecordFormat::Mimir);
+    let version = header.and_then(|bytes| bytes[..].try_into().ok()).map_or(0, u32::from_be_bytes);
+    ensure!(
+        version <= 1,
+        "Mimir record version {version} is not supported: set -ingest-storage.kafka.producer-record-version=1 in Mimir \
+         (err-saturn-kafka-record-version)"
+    );
+    Ok(())
 }
 
 fn tenant_of(config: &TopicConfig, record: &ConsumerRecord) -> anyhow::Result<TenantId> {
@@ -144,6 +200,7 @@ fn tenant_of(config: &TopicConfig, record: &ConsumerRecord) -> anyhow::Result<Te
 }
 
 fn decode(format: RecordFormat, record: &ConsumerRecord, points: &mut Points) -> anyhow::Result<()> {
+    check_version(format, record)?;
     let Some(value) = &record.value else { return Ok(()) };
     let format = match format {
         RecordFormat::RemoteWrite => {
@@ -153,14 +210,7 @@ fn decode(format: RecordFormat, record: &ConsumerRecord, points: &mut Points) ->
                 encoding.decompress(value, RECORD_BYTES_MAX, &MemoryPool::unlimited().empty_reservation())?;
             return Ok(IngestFormat::RemoteWrite.decode(&request, points)?);
         }
-        RecordFormat::Mimir => {
-            let is_known = record
-                .header("Version")
-                .flatten()
-                .is_none_or(|version| matches!(version[..], [0, 0, 0, 0 | 1]));
-            ensure!(is_known, "unsupported Mimir record version: expected 0 or 1");
-            IngestFormat::RemoteWrite
-        }
+        RecordFormat::Mimir => IngestFormat::RemoteWrite,
         RecordFormat::OtlpProto => IngestFormat::Otlp,
         RecordFormat::OtlpJson => IngestFormat::OtlpJson,
         RecordFormat::Influx => IngestFormat::Influx { precision_ns: None, database: String::new() },
@@ -188,6 +238,7 @@ async fn connect(config: &TopicConfig) -> anyhow::Result<Consumer> {
     let consumer = kafka
         .consumer(config.group.clone().unwrap_or_else(|| format!("saturn-{}", config.topic)))
         .enable_auto_commit(false)
+        .isolation_level(IsolationLevel::ReadCommitted)
         .auto_offset_reset(AutoOffsetReset::Earliest)
         .session_timeout(config.session_timeout)
         .heartbeat_interval(config.session_timeout / 10)
@@ -202,11 +253,11 @@ async fn connect(config: &TopicConfig) -> anyhow::Result<Consumer> {
 }
 
 fn sasl(KafkaSasl { mechanism, username, password_file }: &KafkaSasl) -> anyhow::Result<AuthConfig> {
-    let password = std::fs::read_to_string(password_file)
+    let password = saturn_formats::text_file::read_secret(password_file)
         .with_context(|| format!("cannot read {}", password_file.display()))?;
     Ok(match mechanism {
-        SaslMechanism::Plain => AuthConfig::sasl_plain(username, password.trim()),
-        SaslMechanism::ScramSha256 => AuthConfig::sasl_scram_sha256(username, password.trim()),
-        SaslMechanism::ScramSha512 => AuthConfig::sasl_scram_sha512(username, password.trim()),
+        SaslMechanism::Plain => AuthConfig::sasl_plain(username, password),
+        SaslMechanism::ScramSha256 => AuthConfig::sasl_scram_sha256(username, password),
+        SaslMechanism::ScramSha512 => AuthConfig::sasl_scram_sha512(username, password),
     })
 }
