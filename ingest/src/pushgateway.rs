@@ -4,6 +4,7 @@
 //! receives a push first has the leader apply it, and then writes the samples at the time that the leader chose.
 
 mod leader;
+mod messages;
 
 use std::sync::Arc;
 
@@ -14,50 +15,14 @@ use saturn_formats::decoders::isolation::ExtraLabels;
 use saturn_model::{Fingerprint, LabelsBuilder};
 
 pub(crate) use self::leader::keep_alive;
+pub(crate) use self::messages::GroupChange;
+use self::messages::{GroupChanged, Replaces};
 use crate::batch_builder::WriteSummary;
 use crate::error::IngestError;
 use crate::leader_state::total::DeltaSource;
 use crate::pipeline;
 use crate::rpc::{GROUP_REQUEST_PREFIX, send};
 use crate::writer::TenantWriter;
-
-/// The series that a change removes from its group, unless it has them again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
-enum Replaces {
-    /// A push with invalid lines, which might have been the missing series.
-    Nothing = 0,
-    /// `POST`.
-    SameNames = 1,
-    /// `PUT` and `DELETE`.
-    All = 2,
-}
-
-/// A request to change a group.
-#[derive(Message)]
-pub(crate) struct GroupChange {
-    #[prost(string, tag = "1")]
-    pub(crate) tenant: String,
-    /// The canonical encoding of the grouping labels.
-    #[prost(string, tag = "2")]
-    group: String,
-    #[prost(enumeration = "Replaces", tag = "3")]
-    replaces: i32,
-    #[prost(int64, tag = "4")]
-    time_ms: i64,
-    /// The value of each series, by its canonical labels.
-    #[prost(btree_map = "string, double", tag = "5")]
-    series: std::collections::BTreeMap<String, f64>,
-}
-
-#[derive(Message)]
-pub(crate) struct GroupChanged {
-    /// The timestamp for the samples of the push.
-    #[prost(int64, tag = "1")]
-    time_ms: i64,
-    /// The reason why the change was rejected.
-    #[prost(string, optional, tag = "2")]
-    rejection: Option<String>,
-}
 
 /// Applies a push or a deletion to its group, and stores the pushed points.
 pub(crate) async fn write(

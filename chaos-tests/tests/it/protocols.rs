@@ -5,6 +5,7 @@ mod clients;
 mod expected;
 mod failover;
 mod kafka;
+mod pushgateway;
 mod recorded;
 mod responses;
 
@@ -22,7 +23,9 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// Starts a cluster with one node for each of these ingest source configurations.
 async fn cluster_with(sources: &[Value]) -> Result<Cluster> {
     let extra_args =
-        ["--storage.tsdb.retention.time=forever", "--cluster.shards=8"].map(str::to_owned).to_vec();
+        ["--storage.tsdb.retention.time=forever", "--cluster.shards=8", "--web.enable-admin-api"]
+            .map(str::to_owned)
+            .to_vec();
     let mut cluster =
         Cluster::new(ClusterOptions { nodes: sources.len(), extra_args, ..ClusterOptions::default() })?;
     cluster.tolerate(LogTolerance::Warnings);

@@ -8,7 +8,7 @@ use saturn_cluster::{Cluster, Leadership, StoreEntry, store};
 use saturn_formats::decoders::Point;
 use saturn_model::{Fingerprint, METRIC_NAME, STALE_NAN_BITS, TenantId, decode_label_pairs};
 
-use super::{GroupChange, GroupChanged, Replaces};
+use super::messages::{GroupChange, GroupChanged, Replaces};
 use crate::batch_builder::WriteSummary;
 use crate::error::IngestError;
 use crate::leader_state::groups::{Group, Groups, KEY_PREFIX, ShardGroups, StoredGroup};

@@ -202,7 +202,9 @@ pub(crate) async fn execute() -> Result<()> {
     for (at, (name, ..)) in PROTOCOLS.into_iter().enumerate() {
         let stored =
             tenant(at).query("sum(count_over_time(http_server_part7_requests_total[1d]))", now_ms()).await?;
-        ensure!(stored.single()? == (samples * TURNS / METRICS as i64).to_string(), "{name}: {stored:?}");
+        // A total begins with a zero sample.
+        let per_series = ROUNDS * TURNS + i64::from(name.ends_with("deltas"));
+        ensure!(stored.single()? == (per_series * (HOSTS * SERIES) as i64).to_string(), "{name}: {stored:?}");
         println!("| {name} | {:.0} | {:.1} x |", costs[at], costs[at] / costs[0]);
     }
     system.stop().await.map(drop)

@@ -76,15 +76,17 @@ async fn each_delta_counts_once_whichever_node_dies() -> Result<()> {
     };
     tokio::try_join!(sending, killing)?;
     let sent = sent.into_inner();
-    for query in ["orders_total", "count_over_time(orders_total[1h])", "histogram_count(wait)"] {
+    for query in ["orders_total", "count_over_time(orders_total[1h]) - 1", "histogram_count(wait)"] {
         wait_for_value(&nodes[0], &format!("count({query} == {sent})"), &TARGETS.to_string()).await?;
     }
+    wait_for_value(&nodes[0], "sum(min_over_time(orders_total[1h])) + sum(min_over_time(hits[1h]))", "0")
+        .await?;
     wait_for_value(&nodes[0], "sum(resets(orders_total[1h])) + sum(resets(hits[1h]))", "0").await?;
     cluster.finish().await
 }
 
 #[tokio::test]
-async fn one_replica_of_an_ha_pair_is_accepted_at_a_time() -> Result<()> {
+async fn an_ha_pair_has_one_sample_for_each_interval_that_a_replica_covered() -> Result<()> {
     let mut cluster = cluster_with(&[json!({}), json!({}), json!({})]).await?;
     let nodes: Vec<Endpoint> = (0..3).map(|index| cluster.endpoint(index, "shop")).collect();
     let start_ms = now_ms() - 600_000;
@@ -98,34 +100,71 @@ async fn one_replica_of_an_ha_pair_is_accepted_at_a_time() -> Result<()> {
         .await
     };
     let stored = async |wanted: &[u32]| {
-        let result = nodes[0].query("up[1h]", now_ms()).await?.complete()?;
-        let values = result.result[0]["values"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(|pair| pair[1].as_str()?.parse::<u32>().ok());
-        ensure!(
-            values.eq(wanted.iter().copied())
-                && result.result[0]["metric"] == json!({"__name__": "up", "cluster": "eu"}),
-            "{result:?}"
-        );
-        Ok(())
+        eventually("the samples are stored", LIMIT, async || {
+            let result = nodes[0].query("up[1h]", now_ms()).await?.complete()?;
+            let values = result.result[0]["values"].as_array().into_iter().flatten();
+            let values = values.filter_map(|pair| pair[1].as_str()?.parse::<u32>().ok());
+            ensure!(
+                values.eq(wanted.iter().copied())
+                    && result.result[0]["metric"] == json!({"__name__": "up", "cluster": "eu"}),
+                "{result:?}"
+            );
+            Ok(Some(()))
+        })
+        .await
     };
-    for second in (0..80).step_by(10) {
-        if second <= 20 {
+    // The elected replica misses one scrape, and then stops.
+    for second in (0..130).step_by(10) {
+        if second <= 60 && second != 40 {
             scrape("a", second).await?;
         }
         scrape("b", second + 4).await?;
     }
-    stored(&[0, 10, 20, 54, 64, 74]).await?;
-    // The elected replica survives the death of the shard leader. The first replica was only cut off, and
-    // fills the gap.
+    stored(&[0, 10, 20, 30, 44, 50, 60, 74, 84, 94, 104, 114, 124]).await?;
+    // A new leader knows the covered times from storage. The first replica was only cut off, and its backlog
+    // has just the scrapes that the second one missed.
     cluster.kill9_all()?;
     cluster.restart_all().await?;
-    for second in (30..90).step_by(10) {
+    scrape("b", 154).await?;
+    for second in (70..160).step_by(10) {
         scrape("a", second).await?;
     }
-    scrape("b", 84).await?;
-    stored(&[0, 10, 20, 30, 40, 50, 54, 64, 74, 84]).await?;
+    stored(&[0, 10, 20, 30, 44, 50, 60, 74, 84, 94, 104, 114, 124, 130, 140, 154]).await?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn irregular_deltas_count_once_across_a_restart_and_deletion_resets_the_total() -> Result<()> {
+    let mut cluster = cluster_with(&[json!({})]).await?;
+    let (shop, start_ms) = (cluster.endpoint(0, "shop"), now_ms() - 120_000);
+    let send = async |second: i64, value: i64| {
+        let [start, time] = [second - 10, second].map(|second| (start_ms + second * 1000) * 1_000_000);
+        let point = json!({"startTimeUnixNano": start, "timeUnixNano": time, "asInt": value});
+        let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": [point]});
+        let body =
+            json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": "orders", "sum": sum}]}]}]});
+        eventually("the delta is taken", LIMIT, async || {
+            let response = post(&shop, "/v1/metrics", JSON, body.to_string()).await?;
+            Ok((response.status != 503).then_some(response.text))
+        })
+        .await
+    };
+    // The third delta has the time of the second, and the fourth was overtaken.
+    let deltas = [(10, 100), (30, 1), (30, 2), (20, 40)];
+    for round in 0..2 {
+        for (second, value) in deltas {
+            ensure!(send(second, value).await? == "{}");
+        }
+        wait_for_value(&shop, "orders_total - min_over_time(orders_total[1h])", "143").await?;
+        if round == 0 {
+            cluster.kill9(0)?;
+            cluster.restart(0).await?;
+        }
+    }
+    ensure!(send(-600, 1).await?.contains("err-saturn-delta-too-old"));
+    let form = [("match[]", "orders_total".to_owned())];
+    shop.post_form("/api/v1/admin/tsdb/delete_series", &form).await?.check(204, "")?;
+    ensure!(send(60, 5).await? == "{}");
+    wait_for_value(&shop, "sum_over_time(orders_total[1h]) + count_over_time(orders_total[1h])", "7").await?;
     cluster.finish().await
 }

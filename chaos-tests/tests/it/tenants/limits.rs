@@ -65,6 +65,9 @@ const TESTED_ELSEWHERE: &[&str] = &[
     "annotations_bytes_max",
     "history_bytes_max",
     "agents_bytes_max",
+    // In `protocols/pushgateway.rs`.
+    "pushed_bytes_max",
+    "push_keep_alive",
 ];
 
 /// Returns a string that cannot be compressed to less than two thirds of its size.

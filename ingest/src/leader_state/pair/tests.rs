@@ -10,6 +10,7 @@ use saturn_model::{MemoryPool, STALE_NAN_BITS, is_stale_nan};
 use super::*;
 
 const TIMEOUT_MS: i64 = 30_000;
+const SERIES_MAX: usize = 4;
 const STALE: f64 = f64::from_bits(STALE_NAN_BITS);
 
 /// A node that offers the samples of one series, and the leader.
@@ -23,12 +24,13 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        let pair = Pair::new(Election::default(), i64::MIN, MemoryPool::new(1).empty_reservation());
+        let pair = Pair::new(Election::default(), i64::MIN, MemoryPool::new(SERIES_MAX).empty_reservation());
         Self { pair, stored: BTreeMap::new(), deferred: Vec::new(), now_ms: 0 }
     }
 
     fn change_leader(&mut self) {
-        self.pair = Pair::new(self.pair.election.clone(), i64::MAX, MemoryPool::new(1).empty_reservation());
+        self.pair =
+            Pair::new(self.pair.election.clone(), i64::MAX, MemoryPool::new(SERIES_MAX).empty_reservation());
     }
 
     fn send(&mut self, replica: &'static str, time_ms: i64, value: f64) {
@@ -220,6 +222,7 @@ fn a_stale_marker_is_stored_only_if_both_replicas_lost_the_series() {
 fn series_beyond_the_limit_follow_the_election() {
     let (mut cluster, mut candidates) = (Cluster::new(), Candidates::default());
     cluster.send("a", 0, 1.0);
+    cluster.pair.reservation.resize(SERIES_MAX);
     candidates.push(8, 0, 1.0);
     let verdicts = ["a", "b"].map(|replica| cluster.pair.judge(replica, candidates.clone(), TIMEOUT_MS)[0]);
     assert_eq!((verdicts, cluster.pair.unchecked), ([Verdict::Store, Verdict::Drop], 2));
