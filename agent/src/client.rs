@@ -4,12 +4,13 @@
 mod tls;
 
 use std::cell::RefCell;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, anyhow, ensure};
 use reqwest::redirect::Policy;
 use reqwest::{Method, NoProxy, Proxy, RequestBuilder, Response};
+use saturn_formats::text_file;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -27,8 +28,12 @@ pub(crate) fn inline_or_file(
     file: &Option<PathBuf>,
 ) -> anyhow::Result<Option<String>> {
     let Some(file) = file else { return Ok(text.clone()) };
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-    Ok(Some(text.trim().to_owned()))
+    read_secret(file).map(Some)
+}
+
+/// Returns the trimmed content of a file.
+pub(crate) fn read_secret(file: impl AsRef<Path>) -> anyhow::Result<String> {
+    text_file::read_secret(&file).with_context(|| format!("cannot read {}", file.as_ref().display()))
 }
 
 /// Formats a JSON string, number or boolean as a plain string. Other values give an empty string.
@@ -54,6 +59,13 @@ pub(crate) fn root_cause(error: reqwest::Error) -> anyhow::Error {
 pub(crate) async fn send(request: RequestBuilder) -> anyhow::Result<Response> {
     let response = request.send().await.map_err(root_cause)?;
     ensure!(response.status() == 200, "server returned HTTP status {}", response.status());
+    Ok(response)
+}
+
+/// Like [`send`], for APIs that explain an error in the response body.
+pub(crate) async fn send_with_reason(request: RequestBuilder) -> anyhow::Result<Response> {
+    let response = request.send().await.map_err(root_cause)?;
+    ensure!(response.status() == 200, "server returned HTTP status {}", error_message(response).await);
     Ok(response)
 }
 
@@ -111,7 +123,9 @@ impl HttpClient {
             .pool_idle_timeout(Duration::from_mins(5))
             .tcp_keepalive(Duration::from_secs(70));
         if let Some(proxy) = proxy_url {
-            builder = builder.proxy(Proxy::all(proxy.0.clone())?.no_proxy(NoProxy::from_string(no_proxy)));
+            let proxy = Proxy::all(proxy.0.clone())?.no_proxy(NoProxy::from_string(no_proxy));
+            let headers = self.proxy_headers().context("invalid proxy_connect_header")?;
+            builder = builder.proxy(if headers.is_empty() { proxy } else { proxy.headers(headers) });
         } else if !proxy_from_environment {
             builder = builder.no_proxy();
         }
@@ -119,6 +133,16 @@ impl HttpClient {
             builder = builder.unix_socket(socket.clone());
         }
         Ok(self.cached.borrow_mut().insert((builder.build()?, changed)).0.clone())
+    }
+
+    fn proxy_headers(&self) -> anyhow::Result<http::HeaderMap> {
+        let mut headers = http::HeaderMap::new();
+        for (name, values) in &self.http.proxy_connect_header {
+            for value in values {
+                headers.try_append(name.parse::<http::HeaderName>()?, value.parse()?)?;
+            }
+        }
+        Ok(headers)
     }
 
     pub(crate) async fn get(&self, address: &HttpUrl) -> anyhow::Result<RequestBuilder> {
@@ -129,7 +153,7 @@ impl HttpClient {
         self.request(Method::POST, address).await
     }
 
-    async fn request(&self, method: Method, address: &HttpUrl) -> anyhow::Result<RequestBuilder> {
+    pub(crate) async fn request(&self, method: Method, address: &HttpUrl) -> anyhow::Result<RequestBuilder> {
         let http = &self.http;
         let token = match &http.oauth2 {
             Some(provider) => {
@@ -141,18 +165,16 @@ impl HttpClient {
         for (name, header) in &http.http_headers {
             let mut values = [&header.values[..], &header.secrets].concat();
             for file in &header.files {
-                values.extend(inline_or_file(&None, &Some(file.clone()))?);
+                values.push(read_secret(file)?);
             }
             request = values.into_iter().fold(request, |request, value| request.header(name, value));
         }
         Ok(if let Some(token) = token {
             request.bearer_auth(token)
         } else if let Some(basic) = &http.basic_auth {
-            let user = inline_or_file(&basic.username.as_ref().map(scalar_string), &basic.username_file)?;
-            request.basic_auth(
-                user.unwrap_or_default(),
-                inline_or_file(&basic.password.as_ref().map(scalar_string), &basic.password_file)?,
-            )
+            let user = inline_or_file(&basic.username, &basic.username_file)?;
+            request
+                .basic_auth(user.unwrap_or_default(), inline_or_file(&basic.password, &basic.password_file)?)
         } else if let Some(other) = &http.authorization {
             let secret = inline_or_file(&other.credentials, &other.credentials_file)?.unwrap_or_default();
             request
@@ -172,8 +194,7 @@ impl HttpClient {
         form.insert("grant_type".into(), "client_credentials".into());
         form.extend((!provider.scopes.is_empty()).then(|| ("scope".into(), provider.scopes.join(" "))));
         let secret = inline_or_file(&provider.client_secret, &provider.client_secret_file)?;
-        let client = Self::new(&HttpConfig { tls_config: provider.tls_config.clone(), ..self.http.clone() })
-            .current()?;
+        let client = Self::new(&provider.http_config(&self.http)).current()?;
         let post = || client.post(provider.token_url.0.clone()).timeout(TIMEOUT);
         let mut response = send(post().basic_auth(&provider.client_id, secret.as_ref()).form(&form)).await;
         if response.is_err() {

@@ -4,6 +4,7 @@
 pub(crate) mod agent;
 pub(crate) mod discovery;
 pub(crate) mod http;
+mod inline_http;
 pub(crate) mod job;
 mod remote;
 pub(crate) mod units;
@@ -42,6 +43,7 @@ pub(crate) struct Config {
 /// A `remote_write` entry. The destination does not have to be Saturn.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
+#[serde(remote = "Self")]
 pub(crate) struct RemoteWrite {
     pub(crate) url: HttpUrl,
     name: Option<String>,
@@ -57,9 +59,11 @@ pub(crate) struct RemoteWrite {
     round_robin_dns: Option<IgnoredAny>,
     pub(crate) send_exemplars: Option<bool>,
     pub(crate) send_native_histograms: Option<bool>,
-    #[serde(flatten)]
+    #[serde(skip)]
     pub(crate) http: http::HttpConfig,
 }
+
+inline_http::inline_http!(RemoteWrite);
 
 impl RemoteWrite {
     pub(crate) fn name(&self) -> String {
@@ -69,10 +73,7 @@ impl RemoteWrite {
 
 /// Parses YAML. Errors give the line number and the key. They do not quote the line, which may contain a
 /// secret.
-pub(crate) fn parse<T: DeserializeOwned + Default>(text: &str) -> anyhow::Result<T> {
-    if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
-        return Ok(T::default());
-    }
+pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> anyhow::Result<T> {
     Ok(saturn_formats::yaml::from_str(text)?)
 }
 
@@ -83,7 +84,8 @@ fn host_name() -> String {
 /// Reads a file and substitutes `${NAME}` for `HOSTNAME` and for each environment variable without lowercase
 /// letters. Other references are kept, because relabel rules use the same syntax for capture groups.
 pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
-    let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text =
+        saturn_formats::text_file::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     let variables =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let variables = variables
@@ -190,6 +192,16 @@ impl Config {
         Ok(())
     }
 
+    /// Fails if there is nowhere to send samples. Commands that send nothing do not need a destination.
+    pub(crate) fn ensure_destination(&self) -> anyhow::Result<()> {
+        ensure!(
+            !self.agent.endpoints.is_empty() || !self.remote_write.is_empty(),
+            "no destination configured: set agent.endpoints or remote_write, or pass --endpoint \
+             (err-saturn-agent-no-destination)"
+        );
+        Ok(())
+    }
+
     /// The collection interval for host metrics.
     pub(crate) fn interval(&self) -> Duration {
         self.agent.interval.unwrap_or(ConfigDuration::seconds(15)).0
@@ -238,7 +250,11 @@ impl Config {
                 ("round_robin_dns", one.round_robin_dns),
             ]
         });
-        for (key, _) in server_keys.into_iter().chain(queue_keys).filter(|(_, value)| value.is_some()) {
+        let job_keys =
+            self.scrape_configs.iter().map(|job| ("scrape_failure_log_file", job.scrape_failure_log_file));
+        for (key, _) in
+            server_keys.into_iter().chain(queue_keys).chain(job_keys).filter(|(_, value)| value.is_some())
+        {
             tracing::warn!(key, "ignoring a Prometheus setting that does not apply to the agent");
         }
     }
@@ -255,16 +271,78 @@ mod tests {
             ("agent:\n  interval: soon", "invalid duration \"soon\""),
             ("agent: {endpoints: ['saturn:9090']}", "http://HOST:PORT"),
             ("remote_write: [{url: 'saturn:9090'}]", "remote_write[0].url: invalid URL: expected http://"),
-            ("agent: {proxy_url: 'proxy:3128'}", "invalid URL in proxy_url: expected http://"),
+            ("agent: {proxy_url: 'proxy:3128'}", "line 1: agent.proxy_url: invalid URL: expected http://"),
             ("agent: {spool: {max_bytes: 3 apples}}", "invalid size"),
             ("agent: {aggregate: [{match: a, interval: 1m, outputs: [median]}]}", "median"),
-            ("scrape_configs: [{job_name: a, ec2_sd_configs: []}]", "ec2_sd_configs"),
+            (
+                "scrape_configs:\n- job_name: a\n  azure_sd_configs: [{port: 1}]\n  scheme: http",
+                "line 3: scrape_configs[0]: azure_sd_configs is unsupported: provide these targets through http_sd_configs",
+            ),
+            (
+                "scrape_configs:\n- job_name: a\n  schem: b",
+                "line 3: scrape_configs[0]: unknown key \"schem\"",
+            ),
+            ("remote_write: [{url: 'http://a', sigv4: {region: b}}]", "sigv4 is unsupported"),
+            ("agent:\n  tls_config:\n    max_version: TLS11", "line 3: agent.tls_config.max_version"),
+            (
+                "scrape_configs: [{job_name: a, docker_sd_configs: [{host: /a.sock}]}]",
+                "expected unix:///PATH",
+            ),
+            ("scrape_configs: [{job_name: a, ec2_sd_configs: [{filters: [{name: b}]}]}]", "has no values"),
+            (
+                "scrape_configs: [{job_name: a, kubernetes_sd_configs: [{role: pod, kubeconfig_file: b, api_server: 'http://c'}]}]",
+                "kubeconfig_file cannot be combined",
+            ),
             ("scrape_configs: [{job_name: a}, {job_name: a}]", "duplicate name \"a\""),
             ("scrape_configs: [{job_name: a, scrape_interval: 1s, scrape_timeout: 2s}]", "greater than"),
         ] {
             let error = format!("{:#}", Config::new(text, None).err().expect(text));
             assert!(error.contains(named), "{error}");
         }
+    }
+
+    #[test]
+    fn http_settings_keep_their_spelling_and_may_be_empty() {
+        let text = "
+global:
+  external_labels:
+remote_write:
+scrape_configs:
+  - job_name: a
+    scrape_failure_log_file: failures.log
+    basic_auth: {username: 007, password: 1e3, password_file: ''}
+    proxy_url: ''
+    proxy_connect_header: {X-Zone: [1]}
+    bearer_token_file:
+    http_headers:
+    enable_http2:
+    tls_config: {max_version: TLS12, ca_file: '', insecure_skip_verify: yes}
+    relabel_configs:
+    consul_sd_configs: [{username: b, password: 010, services: ~, tls_config: ~}]
+    kubernetes_sd_configs: [{role: pod, kubeconfig_file: '', namespaces: ~, attach_metadata: {deployment: true}}]
+    static_configs:
+      - targets:
+        labels:
+          rack:";
+        let job = Config::new(text, None).expect("valid").scrape_configs.remove(0);
+        let login = |http: &http::HttpConfig| {
+            let basic = http.basic_auth.clone().expect("set");
+            [basic.username, basic.password].map(Option::unwrap_or_default)
+        };
+        assert_eq!([&job.http, &job.consul_sd_configs[0].http].map(login), [["007", "1e3"], ["b", "010"]]);
+        assert!(!job.http.references_files() && job.http.proxy_url.is_none());
+        assert!(job.http.tls_config.insecure_skip_verify);
+    }
+
+    #[test]
+    fn a_null_replacement_removes_the_label() {
+        let text = "scrape_configs:\n- job_name: a\n  relabel_configs:\n  - target_label: rack\n    source_labels: [rack]\n    replacement:";
+        let job = Config::new(text, None).expect("valid").scrape_configs.remove(0);
+        let mut labels = [("rack".into(), "7".into())].into();
+        assert!(
+            saturn_formats::prometheus::relabel::relabel(&job.relabel_configs, &mut labels)
+                && labels.is_empty()
+        );
     }
 
     #[test]

@@ -14,9 +14,10 @@ mod text;
 #[cfg(test)]
 mod tests;
 
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use saturn_formats::collection::SampleDetail;
 use saturn_formats::decoders::ExpositionFormat;
+use saturn_model::text::{Encoding, decode, replace_no_break_spaces};
 
 /// Terminates each line of a shape. This byte never occurs in UTF-8.
 const END: u8 = 0xff;
@@ -79,10 +80,19 @@ impl Exposition {
         if syntax == ExpositionFormat::Protobuf {
             return protobuf::read(self, body, options);
         }
-        match str::from_utf8(body) {
-            Ok(body) => text::read(self, body, options),
-            Err(error) => bail!("invalid UTF-8 at byte {}", error.valid_up_to()),
-        }
+        let (encoding, mark) = Encoding::detect(body);
+        text::read(self, &encoding.decode(&body[mark..])?, options)
+    }
+
+    /// Parses a text file or a script's output. Unlike a scrape, it may have CRLF line endings and no-break
+    /// spaces.
+    pub(crate) fn parse_user_text(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
+        let text = decode(bytes)?;
+        self.parse(
+            replace_no_break_spaces(&text).as_bytes(),
+            ExpositionFormat::Classic,
+            ParseOptions::default(),
+        )
     }
 
     pub(crate) fn is_within_limit(&self, options: ParseOptions) -> bool {

@@ -5,8 +5,10 @@
 //! - `output.rs` writes every collection to a spool (`spool.rs`) for each receiver, and sends it from there.
 //! - `lifecycle.rs` starts and stops these components according to `config.rs`. `fleet.rs` sends heartbeats
 //!   and tries out remote configurations.
-//! - `health.rs` tracks problems, and `status.rs` reports them. `inspect.rs` has the read-only commands.
+//! - `health.rs` tracks problems, and `status.rs` reports them. `check.rs` and `inspect.rs` have the
+//!   read-only commands.
 
+mod check;
 mod client;
 mod clock;
 mod config;
@@ -64,8 +66,12 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Validate the configuration file.
-    Check,
+    /// Check that the agent can start on this host with the configuration file.
+    Check {
+        /// Instead, check that the agent would accept this remote configuration on top of its own.
+        #[arg(long, value_name = "FILE", value_parser = |path: &str| std::path::absolute(path))]
+        remote: Option<PathBuf>,
+    },
     /// Show the status of the running agent. Exits with 1 if it reports a problem.
     Status,
     /// Collect the host metrics once and print them.
@@ -111,16 +117,16 @@ impl Cli {
 
     /// Runs a subcommand and returns its output.
     async fn execute(&self, command: &Command) -> anyhow::Result<String> {
-        let (mut config, mut text) = (self.read()?.1, String::new());
+        let ((local, mut config), mut text) = (self.read()?, String::new());
         match command {
-            Command::Check => {
-                text = format!(
-                    "{} is valid\n",
-                    self.file
-                        .as_ref()
-                        .context("no configuration file to check: pass --config.file")?
-                        .display()
-                )
+            Command::Check { remote: Some(file) } => {
+                Config::new(&local, Some(&config::read(file)?))
+                    .with_context(|| format!("invalid remote configuration {}", file.display()))?;
+                text = format!("{} is valid\n", file.display());
+            }
+            Command::Check { remote: None } => {
+                let name = self.file.as_deref().unwrap_or("--endpoint".as_ref()).display();
+                text = format!("{name} {}\n", check::verdict(&local, &config)?);
             }
             Command::Status => {
                 let path = lifecycle::status_socket(&config);
@@ -241,7 +247,7 @@ mod tests {
         let page = std::fs::read_to_string("../docs/agent/configuration.md").expect("the page");
         let (_, fields) =
             include_str!("config/agent.rs").split_once("struct Settings {").expect("the section");
-        let fields = fields.lines().take_while(|line| !line.contains("flatten"));
+        let fields = fields.lines().take_while(|line| !line.contains("serde(skip)"));
         for (key, _) in fields.filter_map(|line| line.trim().strip_prefix("pub(crate) ")?.split_once(':')) {
             assert!(page.contains(&format!("`{key}`")), "docs/agent/configuration.md lacks {key}");
         }

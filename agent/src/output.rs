@@ -12,7 +12,6 @@ mod rewrite;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use anyhow::ensure;
 use futures::future::join_all;
 use saturn_formats::collection::{Collection, Dictionary};
 
@@ -40,6 +39,7 @@ pub(crate) struct Output {
 impl Output {
     /// Opens the spools and starts their queues.
     pub(crate) fn start(config: Rc<Config>) -> anyhow::Result<Rc<Self>> {
+        config.ensure_destination()?;
         let health = Rc::default();
         let entries = config
             .agent
@@ -49,11 +49,6 @@ impl Output {
             .into_iter()
             .chain((0..config.remote_write.len()).map(Some));
         let receivers: Vec<_> = entries.map(|entry| Receiver::open(&config, entry, &health)).collect();
-        ensure!(
-            !receivers.is_empty(),
-            "no destination configured: set agent.endpoints or remote_write, or pass --endpoint \
-             (err-saturn-agent-no-destination)"
-        );
         let (aggregator, (pool, series)) = (Aggregator::open(&config).into(), Default::default());
         let output = Rc::new(Self { config, health, pool, receivers, aggregator, series });
         for at in 0..output.receivers.len() {

@@ -13,7 +13,7 @@ mod segment;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use saturn_formats::collection::{Collection, Dictionary};
+use saturn_model::Labels;
 
 use crate::config::agent::SpoolConfig as Settings;
 use crate::health::Health;
@@ -131,10 +132,23 @@ impl Spool {
         collections.first().map(|collection| collection.time_ms)
     }
 
-    /// The dictionary of a source's last regular collection, from this run or an earlier one. Returns `None`
-    /// if it equals `now`.
-    pub(crate) fn previous_dictionary(&self, source: u64, now: &Dictionary) -> Option<Arc<Dictionary>> {
-        self.dictionaries.get(source, self.dictionaries.latest_id(source).filter(|id| *id != now.id())?)
+    /// The series that end because `source` has the dictionary `now` from `time_ms` on, with the time for their
+    /// stale markers. They were in its last regular collection, from this run or an earlier one, and no other
+    /// source has them.
+    pub(crate) fn ended_series(
+        &mut self,
+        source: u64,
+        now: &Dictionary,
+        time_ms: i64,
+    ) -> Option<(Vec<Labels>, i64)> {
+        let before = self.dictionaries.latest_id(source).filter(|id| *id != now.id())?;
+        let before = self.dictionaries.get(source, before)?;
+        let mut seen: HashSet<_> = now.iter().map(|series| series.labels).collect();
+        let gone = before.iter().filter(|series| series.is_tracked && seen.insert(series.labels.clone()));
+        let mut gone =
+            Some(gone.map(|series| series.labels).collect::<Vec<_>>()).filter(|gone| !gone.is_empty())?;
+        let time_ms = self.dictionaries.retain_ended(source, before.common_labels(), &mut gone, time_ms);
+        (!gone.is_empty()).then_some((gone, time_ms))
     }
 
     /// The sources from earlier runs that have produced no collection in this run.

@@ -8,10 +8,14 @@ use std::path::PathBuf;
 use serde::Deserialize;
 
 use super::http::HttpConfig;
+use super::inline_http::inline_http;
 use super::units::{ByteSize, ConfigDuration, HttpUrl, Selector};
+
+inline_http!(Settings);
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[serde(remote = "Self")]
 pub(crate) struct Settings {
     pub(crate) endpoints: Vec<EndpointConfig>,
     pub(crate) endpoints_per_tenant: Option<std::num::NonZeroUsize>,
@@ -39,7 +43,7 @@ pub(crate) struct Settings {
     pub(crate) gateway: Option<GatewayConfig>,
     pub(crate) heartbeat_interval: Option<ConfigDuration>,
     pub(crate) remote: RemoteSettings,
-    #[serde(flatten)]
+    #[serde(skip)]
     pub(crate) http: HttpConfig,
 }
 

@@ -3,27 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
+use serde::de::MapAccess;
 
-use super::units::HttpUrl;
+use super::units::{HttpUrl, unless_empty};
 
-/// Parses a URL and names `key` in the error. The YAML parser cannot, because [`HttpConfig`] is flattened.
-fn parse_url<E: serde::de::Error>(key: &str, text: String) -> Result<HttpUrl, E> {
-    HttpUrl::try_from(text)
-        .map_err(|_| E::custom(format!("invalid URL in {key}: expected {}", HttpUrl::EXPECTED)))
-}
-
-fn deserialize_proxy_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<HttpUrl>, D::Error> {
-    Option::<String>::deserialize(deserializer)?.map(|text| parse_url("proxy_url", text)).transpose()
-}
-
-fn deserialize_token_url<'de, D: Deserializer<'de>>(deserializer: D) -> Result<HttpUrl, D::Error> {
-    parse_url("oauth2.token_url", String::deserialize(deserializer)?)
-}
-
-#[derive(Clone, Default, Deserialize)]
-#[serde(default)]
-#[serde(rename = "Http")]
+/// These settings have no section of their own. `inline_http.rs` reads them from the enclosing one.
+#[derive(Clone, Default)]
 pub(crate) struct HttpConfig {
     pub(crate) basic_auth: Option<BasicAuth>,
     pub(crate) authorization: Option<Authorization>,
@@ -31,23 +17,40 @@ pub(crate) struct HttpConfig {
     pub(crate) bearer_token_file: Option<PathBuf>,
     pub(crate) oauth2: Option<Box<OAuth2>>,
     pub(crate) tls_config: TlsConfig,
-    #[serde(deserialize_with = "deserialize_proxy_url")]
     pub(crate) proxy_url: Option<HttpUrl>,
     pub(crate) no_proxy: String,
     pub(crate) proxy_from_environment: bool,
+    pub(crate) proxy_connect_header: BTreeMap<String, Vec<String>>,
     pub(crate) follow_redirects: Option<bool>,
     pub(crate) http_headers: BTreeMap<String, Header>,
-    #[serde(rename = "enable_http2")]
-    pub(crate) _enable_http2: bool,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename = "Http", rename_all = "snake_case")]
+pub(super) enum HttpKey {
+    BasicAuth,
+    Authorization,
+    BearerToken,
+    BearerTokenFile,
+    Oauth2,
+    TlsConfig,
+    ProxyUrl,
+    NoProxy,
+    ProxyFromEnvironment,
+    ProxyConnectHeader,
+    FollowRedirects,
+    HttpHeaders,
+    EnableHttp2,
 }
 
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct BasicAuth {
-    /// A JSON value instead of a string, because tenant ids are often numbers.
-    pub(crate) username: Option<serde_json::Value>,
+    pub(crate) username: Option<String>,
+    #[serde(deserialize_with = "unless_empty")]
     pub(crate) username_file: Option<PathBuf>,
-    pub(crate) password: Option<serde_json::Value>,
+    pub(crate) password: Option<String>,
+    #[serde(deserialize_with = "unless_empty")]
     pub(crate) password_file: Option<PathBuf>,
 }
 
@@ -56,23 +59,54 @@ pub(crate) struct BasicAuth {
 pub(crate) struct Authorization {
     pub(crate) r#type: Option<String>,
     pub(crate) credentials: Option<String>,
+    #[serde(deserialize_with = "unless_empty")]
     pub(crate) credentials_file: Option<PathBuf>,
 }
 
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct OAuth2 {
-    #[serde(deserialize_with = "deserialize_token_url")]
     pub(crate) token_url: HttpUrl,
+    #[serde(rename = "grant_type")]
+    _grant_type: Option<GrantType>,
     pub(crate) client_id: String,
     pub(crate) client_secret: Option<String>,
+    #[serde(default, deserialize_with = "unless_empty")]
     pub(crate) client_secret_file: Option<PathBuf>,
     #[serde(default)]
     pub(crate) scopes: Vec<String>,
     #[serde(default)]
     pub(crate) endpoint_params: BTreeMap<String, String>,
     #[serde(default)]
-    pub(crate) tls_config: TlsConfig,
+    tls_config: TlsConfig,
+    #[serde(default, deserialize_with = "unless_empty")]
+    proxy_url: Option<HttpUrl>,
+    #[serde(default)]
+    no_proxy: String,
+    #[serde(default)]
+    proxy_from_environment: bool,
+    #[serde(default)]
+    proxy_connect_header: BTreeMap<String, Vec<String>>,
+}
+
+impl OAuth2 {
+    /// The settings for token requests. Without a proxy of their own, they use that of `outer`.
+    pub(crate) fn http_config(&self, outer: &HttpConfig) -> HttpConfig {
+        let mut http = HttpConfig { tls_config: self.tls_config.clone(), ..outer.clone() };
+        if self.proxy_url.is_some() || self.proxy_from_environment {
+            http.proxy_url.clone_from(&self.proxy_url);
+            http.no_proxy.clone_from(&self.no_proxy);
+            http.proxy_from_environment = self.proxy_from_environment;
+            http.proxy_connect_header.clone_from(&self.proxy_connect_header);
+        }
+        http
+    }
+}
+
+#[derive(Clone, Copy, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum GrantType {
+    ClientCredentials,
 }
 
 #[derive(Clone, Default, Deserialize)]
@@ -88,14 +122,26 @@ pub(crate) struct Header {
 #[serde(rename = "Tls")]
 pub(crate) struct TlsConfig {
     pub(crate) ca: Option<String>,
+    #[serde(deserialize_with = "unless_empty")]
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) cert: Option<String>,
+    #[serde(deserialize_with = "unless_empty")]
     pub(crate) cert_file: Option<PathBuf>,
     pub(crate) key: Option<String>,
+    #[serde(deserialize_with = "unless_empty")]
     pub(crate) key_file: Option<PathBuf>,
     pub(crate) server_name: Option<String>,
     pub(crate) insecure_skip_verify: bool,
     pub(crate) min_version: Option<String>,
+    pub(crate) max_version: Option<TlsVersion>,
+}
+
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+pub(crate) enum TlsVersion {
+    #[serde(rename = "TLS12")]
+    Tls12,
+    #[serde(rename = "TLS13")]
+    Tls13,
 }
 
 impl TlsConfig {
@@ -105,6 +151,39 @@ impl TlsConfig {
 }
 
 impl HttpConfig {
+    /// Reads the next value of `map` into the setting `key`.
+    pub(super) fn read_value<'de, A: MapAccess<'de>>(
+        &mut self,
+        key: HttpKey,
+        map: &mut A,
+    ) -> Result<(), A::Error> {
+        fn value<'de, T: Deserialize<'de> + Default, A: MapAccess<'de>>(map: &mut A) -> Result<T, A::Error> {
+            map.next_value::<Option<T>>().map(Option::unwrap_or_default)
+        }
+        #[derive(Deserialize)]
+        #[serde(transparent)]
+        struct ProxyUrl(#[serde(deserialize_with = "unless_empty")] Option<HttpUrl>);
+
+        let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
+        match key {
+            HttpKey::BasicAuth => self.basic_auth = map.next_value()?,
+            HttpKey::Authorization => self.authorization = map.next_value()?,
+            HttpKey::BearerToken => self.bearer_token = non_empty(value(map)?),
+            HttpKey::BearerTokenFile => self.bearer_token_file = non_empty(value(map)?).map(PathBuf::from),
+            HttpKey::Oauth2 => self.oauth2 = map.next_value()?,
+            HttpKey::TlsConfig => self.tls_config = value(map)?,
+            HttpKey::ProxyUrl => self.proxy_url = map.next_value::<ProxyUrl>()?.0,
+            HttpKey::NoProxy => self.no_proxy = value(map)?,
+            HttpKey::ProxyFromEnvironment => self.proxy_from_environment = value(map)?,
+            HttpKey::ProxyConnectHeader => self.proxy_connect_header = value(map)?,
+            HttpKey::FollowRedirects => self.follow_redirects = map.next_value()?,
+            HttpKey::HttpHeaders => self.http_headers = value(map)?,
+            // The client always uses HTTP/1.1.
+            HttpKey::EnableHttp2 => _ = value::<bool, A>(map)?,
+        }
+        Ok(())
+    }
+
     pub(super) fn secret_files(&self) -> impl Iterator<Item = &PathBuf> {
         let mut files = vec![&self.bearer_token_file, &self.tls_config.key_file];
         files.extend(self.basic_auth.iter().flat_map(|basic| [&basic.username_file, &basic.password_file]));
@@ -125,6 +204,7 @@ impl HttpConfig {
             || self.oauth2.is_some()
             || self.tls_config.key.is_some()
             || self.proxy_url.is_some()
+            || !self.proxy_connect_header.is_empty()
             || !self.http_headers.is_empty()
     }
 }

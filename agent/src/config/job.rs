@@ -8,11 +8,14 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::discovery::{
-    ConsulSdConfig, DnsRecordType, DnsSdConfig, EtcdSdConfig, FileSdConfig, HttpSdConfig, KubernetesSdConfig,
-    Role, TargetGroup, ZooKeeperSdConfig,
+    ConsulSdConfig, DnsRecordType, DnsSdConfig, DockerSdConfig, Ec2SdConfig, EtcdSdConfig, FileSdConfig,
+    HttpSdConfig, KubernetesSdConfig, TargetGroup, ZooKeeperSdConfig,
 };
 use super::http::HttpConfig;
+use super::inline_http::inline_http;
 use super::units::{ByteSize, ConfigDuration};
+
+inline_http!(Job);
 
 const DEFAULT_INTERVAL: ConfigDuration = ConfigDuration::seconds(60);
 const DEFAULT_TIMEOUT: ConfigDuration = ConfigDuration::seconds(10);
@@ -45,6 +48,7 @@ pub(crate) struct Global {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
+#[serde(remote = "Self")]
 pub(crate) struct Job {
     pub(crate) job_name: String,
     pub(crate) scrape_interval: Option<ConfigDuration>,
@@ -85,7 +89,10 @@ pub(crate) struct Job {
     pub(crate) serverset_sd_configs: Vec<ZooKeeperSdConfig>,
     pub(crate) nerve_sd_configs: Vec<ZooKeeperSdConfig>,
     pub(crate) etcd_sd_configs: Vec<EtcdSdConfig>,
-    #[serde(flatten)]
+    pub(crate) docker_sd_configs: Vec<DockerSdConfig>,
+    pub(crate) ec2_sd_configs: Vec<Ec2SdConfig>,
+    pub(crate) scrape_failure_log_file: Option<IgnoredAny>,
+    #[serde(skip)]
     pub(crate) http: HttpConfig,
     #[serde(skip)]
     pub(crate) remote: Option<RemoteJob>,
@@ -139,6 +146,8 @@ impl Job {
             .chain(self.consul_sd_configs.iter().map(|one| &one.http))
             .chain(self.kubernetes_sd_configs.iter().map(|one| &one.http))
             .chain(self.etcd_sd_configs.iter().map(|one| &one.http))
+            .chain(self.docker_sd_configs.iter().map(|one| &one.http))
+            .chain(self.ec2_sd_configs.iter().map(|one| &one.http))
     }
 
     /// Fills in unset values from `global`, and validates the job.
@@ -176,13 +185,14 @@ impl Job {
                 "dns_sd_configs requires a port unless its type is SRV"
             );
         }
-        for kubernetes in &self.kubernetes_sd_configs {
+        for filter in self.ec2_sd_configs.iter().flat_map(|ec2| &ec2.filters) {
             ensure!(
-                kubernetes.own_node().is_none() || matches!(kubernetes.role, Role::Pod | Role::Node),
-                "only the pod and node roles are available while NODE_NAME is set: add `cluster: true` to \
-                 the kubernetes_sd_configs entry"
+                !filter.values.is_empty(),
+                "the filter {:?} in ec2_sd_configs has no values",
+                filter.name
             );
         }
-        Ok(())
+        self.consul_sd_configs.iter_mut().try_for_each(ConsulSdConfig::apply_defaults)?;
+        self.kubernetes_sd_configs.iter().try_for_each(KubernetesSdConfig::check)
     }
 }

@@ -21,10 +21,14 @@ fn check_permissions(remote: &Config, allowed: &[RemotePermission]) -> anyhow::R
     let jobs = || remote.scrape_configs.iter();
     let (clients, consuls) =
         (|| jobs().flat_map(Job::http_configs), || jobs().flat_map(|job| &job.consul_sd_configs));
-    let has_credentials =
-        clients().any(HttpConfig::has_credentials) || consuls().any(|consul| consul.token.is_some());
+    let has_credentials = clients().any(HttpConfig::has_credentials)
+        || consuls().any(|consul| consul.token.is_some() || consul.username.is_some() || consul.password.is_some())
+        // EC2 discovery uses the host's AWS credentials even if it sets none.
+        || jobs().any(|job| !job.ec2_sd_configs.is_empty());
     let has_paths = remote.agent.textfile.is_some()
         || jobs().any(|job| !job.file_sd_configs.is_empty())
+        || jobs().flat_map(|job| &job.docker_sd_configs).any(|docker| docker.host.socket.is_some())
+        || jobs().flat_map(|job| &job.kubernetes_sd_configs).any(|one| one.kubeconfig_file.is_some())
         || clients().any(HttpConfig::references_files)
         || consuls().any(|consul| consul.token_file.is_some());
     for (is_needed, permission, word) in [
@@ -81,6 +85,7 @@ pub(super) fn overlay(local: &mut Config, text: &str) -> anyhow::Result<()> {
     }
     local.scrape_configs.retain(|job| remote.scrape_configs.iter().all(|new| new.job_name != job.job_name));
     for job in &mut remote.scrape_configs {
+        job.kubernetes_sd_configs.iter_mut().for_each(|one| one.is_remote = true);
         job.remote = Some(RemoteJob {
             host: local_agent.instance.clone(),
             may_open_sockets: local_agent.remote.allow.contains(&RemotePermission::Paths),
@@ -113,8 +118,19 @@ mod tests {
                 "scrape_configs: [{job_name: a, http_headers: {labels: {files: [/etc/shadow]}}}]",
                 "contains paths",
             ),
-            ("scrape_configs: [{job_name: a, authorization: [Bearer, null, /etc/shadow]}]", "contains paths"),
-            ("scrape_configs: [{job_name: a, tls_config: [null, /etc/shadow]}]", "contains paths"),
+            (
+                "scrape_configs: [{job_name: a, authorization: [Bearer, null, /etc/shadow]}]",
+                "expected a mapping",
+            ),
+            ("scrape_configs: [{job_name: a, tls_config: [null, /etc/shadow]}]", "expected a mapping"),
+            (
+                "scrape_configs: [{job_name: a, docker_sd_configs: [{host: 'unix:///a.sock'}]}]",
+                "contains paths",
+            ),
+            (
+                "scrape_configs: [{job_name: a, kubernetes_sd_configs: [{role: pod, kubeconfig_file: a}]}]",
+                "contains paths",
+            ),
             (
                 "scrape_configs: [{job_name: a, consul_sd_configs: [{token_file: /etc/shadow}]}]",
                 "contains paths",
@@ -128,6 +144,17 @@ mod tests {
             let error =
                 overlaid("agent: {remote: {allow: [credentials]}}", text).err().expect(text).to_string();
             assert!(error.contains(named), "{error}");
+        }
+    }
+
+    #[test]
+    fn remote_config_needs_permission_for_credentials() {
+        for entry in ["ec2_sd_configs: [{region: a}]", "consul_sd_configs: [{username: a}]"] {
+            let text = format!("scrape_configs: [{{job_name: a, {entry}}}]");
+            assert!(
+                overlaid("", &text).is_err_and(|error| error.to_string().contains("contains credentials"))
+            );
+            overlaid("agent: {remote: {allow: [credentials]}}", &text).expect("allowed");
         }
     }
 

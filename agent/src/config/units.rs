@@ -5,7 +5,17 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use saturn_formats::prometheus::exposition::parse_quoted;
 use saturn_model::{Labels, METRIC_NAME, MatchOp, Matcher};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+
+/// Deserializes an optional value. As in Prometheus, an empty string means that it is not set.
+pub(super) fn unless_empty<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
+where
+    D: Deserializer<'de>,
+    T: TryFrom<String, Error: std::fmt::Display>,
+{
+    let text = Option::<String>::deserialize(deserializer)?.filter(|text| !text.is_empty());
+    text.map(T::try_from).transpose().map_err(serde::de::Error::custom)
+}
 
 /// A duration, such as `15s` or `1h30m`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
@@ -67,7 +77,7 @@ pub(crate) struct HttpUrl(pub(crate) url::Url);
 
 impl HttpUrl {
     /// The expected form, for error messages. They omit the value, which may contain a password.
-    pub(super) const EXPECTED: &str = "http://HOST:PORT or https://HOST:PORT";
+    const EXPECTED: &str = "http://HOST:PORT or https://HOST:PORT";
 
     /// Returns the URL with `path` appended to its path.
     pub(crate) fn join_path(&self, path: &str) -> Self {

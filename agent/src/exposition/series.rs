@@ -118,6 +118,10 @@ struct SeriesParser<'a> {
     options: ParseOptions,
     series: Vec<ExposedSeries>,
     family: Option<Arc<MetricMetadata>>,
+    /// The earlier families, by name.
+    families: HashMap<String, Arc<MetricMetadata>>,
+    /// Whether a family got more metadata after some of its series.
+    has_late_metadata: bool,
     /// The current family's series that belong together, keyed by their labels without name suffix and bound.
     groups: HashMap<Box<str>, Vec<usize>>,
 }
@@ -130,6 +134,8 @@ impl Exposition {
             options,
             series: Vec::new(),
             family: None,
+            families: HashMap::new(),
+            has_late_metadata: false,
             groups: HashMap::new(),
         };
         let mut lines = 0..;
@@ -142,25 +148,72 @@ impl Exposition {
                 };
                 outcome.map_err(|problem| anyhow!("{problem} while parsing: {:?}", format!("{text:.200}")))
             });
+        parser.apply_late_metadata();
         (parser.series, outcome)
     }
 }
 
+/// Whether a family of this type has series with this suffix.
+fn has_suffix(kind: MetricType, suffix: &str) -> bool {
+    match kind {
+        _ if suffix.is_empty() => true,
+        MetricType::Counter => matches!(suffix, "_total" | "_created"),
+        MetricType::Histogram => matches!(suffix, "_bucket" | "_sum" | "_count" | "_created"),
+        MetricType::Summary => matches!(suffix, "_sum" | "_count" | "_created"),
+        MetricType::GaugeHistogram => matches!(suffix, "_bucket" | "_gsum" | "_gcount"),
+        MetricType::Info => suffix == "_info",
+        _ => false,
+    }
+}
+
 impl SeriesParser<'_> {
+    fn end_family(&mut self) {
+        self.families.extend(self.family.take().map(|family| (family.metric.clone(), family)));
+        self.groups.clear();
+    }
+
+    /// Gives each series the metadata of its family from anywhere in the exposition, because the `# TYPE` and
+    /// `# HELP` lines may follow the samples.
+    fn apply_late_metadata(&mut self) {
+        self.end_family();
+        if self.families.is_empty() {
+            return;
+        }
+        for one in &mut self.series {
+            let family = match &one.metadata {
+                Some(_) if !self.has_late_metadata => continue,
+                Some(known) => self.families.get(&known.metric),
+                None => decode_label_pairs(&one.labels).find(|(name, _)| *name == METRIC_NAME).and_then(
+                    |(_, name)| {
+                        SUFFIXES.into_iter().find_map(|suffix| {
+                            self.families
+                                .get(name.strip_suffix(suffix)?)
+                                .filter(|family| has_suffix(family.kind, suffix))
+                        })
+                    },
+                ),
+            };
+            one.metadata = family.cloned();
+        }
+    }
+
     fn metadata(&mut self, comment: &str) -> anyhow::Result<()> {
         let is_open_metrics = self.exposition.is_open_metrics;
         let (word, rest) =
             comment.trim_start_matches(BLANKS).split_at_checked(4).context("expected HELP or TYPE")?;
         let (metric, text) = parse_name(rest.trim_start_matches(BLANKS), ':').map_err(anyhow::Error::msg)?;
         let text = text.strip_prefix(BLANKS).unwrap_or(text);
-        if self.family.take_if(|family| family.metric != metric).is_some() {
-            self.groups.clear();
+        if self.family.as_ref().is_some_and(|family| family.metric != metric) {
+            self.end_family();
         }
-        let new = || {
-            MetricMetadata { metric, kind: MetricType::Unknown, help: String::new(), unit: String::new() }
-                .into()
-        };
-        let family = Arc::make_mut(self.family.get_or_insert_with(new));
+        let family = self.family.get_or_insert_with(|| {
+            self.families.remove(&metric).unwrap_or_else(|| {
+                MetricMetadata { metric, kind: MetricType::Unknown, help: String::new(), unit: String::new() }
+                    .into()
+            })
+        });
+        self.has_late_metadata |= Arc::strong_count(family) > 1;
+        let family = Arc::make_mut(family);
         match word {
             "HELP" => {
                 let quote = if is_open_metrics { "\"" } else { "\\\"" };

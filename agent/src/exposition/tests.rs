@@ -201,3 +201,43 @@ proptest! {
         prop_assert_eq!(collection_of(&exposition, ParseOptions::default()).0.dictionary.series(0).labels, labels);
     }
 }
+
+#[test]
+fn metadata_after_the_samples_applies() {
+    let body = "# HELP a First.\na 1\nb_bucket{le=\"1\"} 1\nb_count 1\nc_count 1\n# TYPE b histogram\n\
+                # TYPE c gauge\n# TYPE a counter\nb_sum 1\n";
+    let mut exposition = Exposition::default();
+    exposition.parse(body.as_bytes(), ExpositionFormat::Classic, ParseOptions::default()).expect("valid");
+    let describe = |one: series::ExposedSeries| {
+        one.metadata
+            .map_or("-".to_owned(), |family| format!("{} {:?} {}", family.metric, family.kind, family.help))
+    };
+    assert_eq!(
+        exposition.series(ParseOptions::default()).0.into_iter().map(describe).collect::<Vec<_>>(),
+        ["a Counter First.", "b Histogram ", "b Histogram ", "-", "b Histogram "]
+    );
+}
+
+#[test]
+fn the_way_a_text_is_saved_does_not_change_its_series() {
+    let plain = "# TYPE a gauge\na{town=\"Köln\"} 1\n";
+    let parsed = |bytes: &[u8], is_scrape| {
+        let mut exposition = Exposition::default();
+        if is_scrape {
+            exposition.parse(bytes, ExpositionFormat::Classic, ParseOptions::default())
+        } else {
+            exposition.parse_user_text(bytes)
+        }
+        .map(|()| (exposition.shape_hash(), exposition.values))
+        .map_err(|error| error.to_string())
+    };
+    let (expected, marked) = (parsed(plain.as_bytes(), true), format!("\u{feff}{plain}"));
+    let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for is_scrape in [false, true] {
+        assert_eq!(parsed(marked.as_bytes(), is_scrape), expected);
+        assert_eq!(parsed(&utf16, is_scrape), expected);
+        let error = parsed(b"a 1\nb{town=\"K\xf6ln\"} 1\n", is_scrape).expect_err("Windows-1252");
+        assert!(error.starts_with("line 2: invalid UTF-8"), "{error}");
+    }
+    assert_eq!(parsed(plain.replace('\n', "\r\n").replace(' ', "\u{a0}").as_bytes(), false), expected);
+}

@@ -31,7 +31,10 @@ pub(super) fn read(exposition: &mut Exposition, mut rest: &str, options: ParseOp
         } else {
             sample(exposition, rest)
         };
-        rest = outcome.map_err(|problem| anyhow!("{problem} while parsing: {:?}", format!("{line:.200}")))?;
+        rest = outcome.map_err(|problem| {
+            let problem = if line.ends_with('\r') { "expected LF line endings, found CRLF" } else { problem };
+            anyhow!("{problem} while parsing: {:?}", format!("{line:.200}"))
+        })?;
     }
     ensure!(!exposition.is_open_metrics, "data does not end with # EOF");
     Ok(())

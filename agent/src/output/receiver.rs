@@ -2,7 +2,6 @@
 //! relabelling to each collection, and adds stale markers.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -158,22 +157,16 @@ impl Receiver {
     }
 
     /// Writes stale markers for the series that were in the source's previous collection but are not in
-    /// `now`.
+    /// `now`, unless another source continues them.
     pub(super) fn mark_stale(&self, source: u64, now: &Dictionary, time_ms: i64) {
-        let Some(before) = self.queues.spool.borrow().previous_dictionary(source, now) else { return };
-        let mut seen: HashSet<_> = now.iter().map(|series| series.labels).collect();
-        let gone = before.iter().filter(|series| series.is_tracked && seen.insert(series.labels.clone()));
-        let gone: Vec<_> = gone.map(|series| DictionaryEntry::new(series.labels)).collect();
-        if !gone.is_empty() {
-            let markers = vec![f64::from_bits(STALE_NAN_BITS); gone.len()];
-            self.queues.enqueue(
-                Collection {
-                    is_regular: false,
-                    ..Collection::new(source, Dictionary::new(gone).into(), time_ms, markers)
-                },
-                QueueKind::Live,
-            );
-        }
+        let Some((gone, time_ms)) = self.queues.spool.borrow_mut().ended_series(source, now, time_ms) else {
+            return;
+        };
+        let markers = vec![f64::from_bits(STALE_NAN_BITS); gone.len()];
+        let gone = Dictionary::new(gone.into_iter().map(DictionaryEntry::new).collect());
+        let markers =
+            Collection { is_regular: false, ..Collection::new(source, gone.into(), time_ms, markers) };
+        self.queues.enqueue(markers, QueueKind::Live);
     }
 
     pub(super) fn forget(&self, source: u64) {

@@ -3,6 +3,9 @@
 
 mod consul;
 mod dns;
+mod docker;
+mod ec2;
+mod etcd;
 mod kubernetes;
 mod lists;
 mod zookeeper;
@@ -57,9 +60,11 @@ impl DiscoveredTargets {
         all.sink("static_configs").set(targets_of_groups(&job.static_configs, &[]));
         all.add("file_sd_configs", &job.file_sd_configs, lists::files);
         all.add("http_sd_configs", &job.http_sd_configs, lists::http);
-        all.add("etcd_sd_configs", &job.etcd_sd_configs, lists::etcd);
+        all.add("etcd_sd_configs", &job.etcd_sd_configs, etcd::run);
         all.add("dns_sd_configs", &job.dns_sd_configs, dns::run);
         all.add("consul_sd_configs", &job.consul_sd_configs, consul::run);
+        all.add("docker_sd_configs", &job.docker_sd_configs, docker::run);
+        all.add("ec2_sd_configs", &job.ec2_sd_configs, ec2::run);
         all.add("kubernetes_sd_configs", &job.kubernetes_sd_configs, kubernetes::run);
         all.add("serverset_sd_configs", &job.serverset_sd_configs, |settings, sink| {
             zookeeper::run(settings, sink, zookeeper::serverset)
@@ -147,7 +152,11 @@ fn targets_of_groups(groups: &[TargetGroup], extra: &[(&str, &str)]) -> Vec<Labe
     let each =
         groups.iter().flat_map(|group| group.targets.iter().flatten().map(move |address| (group, address)));
     let targets = each.map(|(group, address)| {
-        let pairs = group.labels.iter().flatten().map(|(name, value)| (&name[..], &value[..]));
+        let pairs = group
+            .labels
+            .iter()
+            .flatten()
+            .map(|(name, value)| (&name[..], value.as_deref().unwrap_or_default()));
         let pairs = pairs.chain(extra.iter().copied()).chain([(ADDRESS, &address[..])]);
         labels_of(&pairs.map(|(name, value)| (name.into(), value.into())).collect())
     });

@@ -142,6 +142,7 @@ impl PushSource {
                 &self.output,
             );
         }
+        self.totals.borrow_mut().submit_zeros(&self.output);
     }
 
     async fn run(self: Rc<Self>) {

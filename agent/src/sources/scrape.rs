@@ -5,7 +5,7 @@ pub(crate) mod group;
 mod scraper;
 pub(crate) mod target;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -33,12 +33,14 @@ pub(crate) fn start(output: &Rc<Output>) {
     let jobs = &output.config.scrape_configs;
     let Some(shortest) = jobs.iter().map(Job::interval).min() else { return };
     let group = Rc::new(AgentGroup::new(&output.config.agent.instance, shortest.0));
+    let all_targets = Rc::default();
     for (at, job) in jobs.iter().enumerate() {
         let (output, group) = (Rc::clone(output), Rc::clone(&group));
         spawn_local(
             Rc::new(ScrapePool {
                 output,
                 group,
+                all_targets: Rc::clone(&all_targets),
                 job_index: at,
                 client: HttpClient::new(&job.http),
                 accept: fetch::accept(job),
@@ -58,6 +60,8 @@ pub(crate) fn start(output: &Rc<Output>) {
 struct ScrapePool {
     output: Rc<Output>,
     group: Rc<AgentGroup>,
+    /// The current targets of all jobs, by id.
+    all_targets: Rc<RefCell<HashMap<u64, Rc<Target>>>>,
     /// The index of the job in the configuration.
     job_index: usize,
     client: HttpClient,
@@ -117,19 +121,39 @@ impl ScrapePool {
             let Some(gone) = target.take_if(|target| desired.get(id) != Some(target)) else { continue };
             task.abort();
             self.forget(*id, &gone);
-            let (id, time_ms) = (*id, self.schedule(*id, &gone).next_after(clock::now_ms()));
-            // Delay the stale markers, because the target may come back.
-            *task = self.output.spawn(async move |output| {
-                tokio::time::sleep(gone.interval.0.mul_f64(2.1)).await;
-                output.end_source(id, time_ms);
-            });
+            self.all_targets.borrow_mut().remove(id);
+            let time_ms = self.schedule(*id, &gone).next_after(clock::now_ms());
+            *task = spawn_local(Rc::clone(self).end_target(*id, gone, time_ms)).abort_handle();
         }
         for (id, target) in desired {
             if tasks.get(&id).is_none_or(|(running, _)| running.is_none()) {
                 let target = Rc::new(target);
+                self.all_targets.borrow_mut().insert(id, Rc::clone(&target));
                 let task = spawn_local(Rc::clone(self).scrape(id, Rc::clone(&target))).abort_handle();
                 tasks.insert(id, (Some(target), task)).inspect(|(_, ending)| ending.abort());
             }
+        }
+    }
+
+    /// Ends the series of a target that is gone, as of `time_ms`. The stale markers are delayed, because the
+    /// target may come back, or a target with the same labels in any job may continue its series.
+    async fn end_target(self: Rc<Self>, id: u64, gone: Rc<Target>, time_ms: i64) {
+        tokio::time::sleep(gone.interval.0.mul_f64(2.1)).await;
+        loop {
+            let successors: Vec<u64> = self
+                .all_targets
+                .borrow()
+                .iter()
+                .filter(|(_, other)| other.labels == gone.labels)
+                .map(|(id, _)| *id)
+                .collect();
+            if !successors.iter().all(|other| self.group.owns(*other)) {
+                return self.output.hand_over(id);
+            } else if successors.iter().all(|other| self.output.health.targets.borrow().contains_key(other)) {
+                return self.output.end_source(id, time_ms);
+            }
+            // Only a successor's first scrape shows which series it continues.
+            tokio::time::sleep(gone.interval.0).await;
         }
     }
 

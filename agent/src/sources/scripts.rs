@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Resource, Rlimit, Signal};
-use saturn_formats::decoders::{ExpositionFormat, IngestFormat, PointValue, Points};
-use saturn_model::{METRIC_NAME, MemoryPool, decode_label_pairs};
+use saturn_formats::decoders::{IngestFormat, PointValue, Points};
+use saturn_model::{METRIC_NAME, MemoryPool, decode_label_pairs, text};
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
@@ -97,12 +97,12 @@ async fn run(script: &Script) -> anyhow::Result<Exposition> {
     let mut metrics = Exposition::default();
     match (script.format, status.code()) {
         (ScriptFormat::Nagios, Some(state @ 0..=3)) => {
-            nagios(&mut metrics, &script.name, state, &String::from_utf8_lossy(&output))
+            // The state counts even if the plugin prints its message in another encoding.
+            let output = text::decode(&output).unwrap_or_else(|_| String::from_utf8_lossy(&output));
+            nagios(&mut metrics, &script.name, state, &output);
         }
-        (ScriptFormat::Prometheus, Some(0)) => {
-            metrics.parse(&output, ExpositionFormat::Classic, ParseOptions::default())?
-        }
-        (ScriptFormat::Influx, Some(0)) => influx(&mut metrics, &output)?,
+        (ScriptFormat::Prometheus, Some(0)) => metrics.parse_user_text(&output)?,
+        (ScriptFormat::Influx, Some(0)) => influx(&mut metrics, text::decode(&output)?.as_bytes())?,
         _ => bail!("command failed with {status}"),
     }
     metrics.series(ParseOptions::default()).1.map(|()| metrics)

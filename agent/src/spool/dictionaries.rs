@@ -1,14 +1,18 @@
 //! Stores the dictionaries of regular collections, one file each, with a symlink from each source to its
 //! latest dictionary.
 //!
-//! After a restart, the symlinks tell the agent which series have disappeared in the meantime.
+//! After a restart, the symlinks tell the agent which series have disappeared in the meantime. The latest
+//! dictionaries also tell it which series another source continues.
 
+use std::cell::OnceCell;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use saturn_formats::collection::Dictionary;
 use saturn_formats::snappy;
+use saturn_model::Labels;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::fs_util;
 
@@ -22,11 +26,23 @@ pub(super) fn unpack(packed: &[u8]) -> Option<Arc<Dictionary>> {
     Dictionary::from_bytes(&snappy::decompress(packed, usize::MAX).ok()?).ok().map(Arc::new)
 }
 
+#[derive(Default)]
 struct SourceState {
     id: u128,
     /// `None` until the source produces a collection in this run.
     dictionary: Option<Arc<Dictionary>>,
     collections: u8,
+    /// The earliest time for this source's stale markers, because another source wrote some of the same series
+    /// until then.
+    shared_until_ms: i64,
+    /// The labels that all series have, cached for a dictionary that is only on disk.
+    common_labels: OnceCell<Labels>,
+    /// The sorted hashes of the series, computed only if another source may have the same series.
+    hashes: OnceCell<Box<[u64]>>,
+}
+
+fn hash(labels: &Labels) -> u64 {
+    xxh3_64(labels.as_encoded().as_bytes())
 }
 
 pub(super) struct Dictionaries {
@@ -47,8 +63,7 @@ impl Dictionaries {
         for source in links.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()) {
             let target = this.link(source).read_link().unwrap_or_default();
             let id = target.file_name().and_then(|name| u128::from_str_radix(name.to_str()?, 16).ok());
-            this.sources
-                .insert(source, SourceState { id: id.unwrap_or_default(), dictionary: None, collections: 0 });
+            this.sources.insert(source, SourceState { id: id.unwrap_or_default(), ..SourceState::default() });
         }
         this
     }
@@ -95,15 +110,65 @@ impl Dictionaries {
             .collect()
     }
 
+    /// Removes the series that another source has from `gone`, the series that `source` ends at `time_ms`. They
+    /// all have the labels `common`. Returns the time for the stale markers of the remaining series.
+    ///
+    /// Receivers accept samples in any order, so a marker would cut a gap into the other source's samples. The
+    /// last source that has a series ends it.
+    pub(super) fn retain_ended(
+        &mut self,
+        source: u64,
+        common: &Labels,
+        gone: &mut Vec<Labels>,
+        time_ms: i64,
+    ) -> i64 {
+        let time_ms = self.sources.get(&source).map_or(time_ms, |state| time_ms.max(state.shared_until_ms));
+        let mut continuing = Vec::new();
+        for (other, state) in self.sources.iter().filter(|(other, _)| **other != source) {
+            let load = || self.get(*other, state.id);
+            let other_common = match &state.dictionary {
+                Some(dictionary) => dictionary.common_labels(),
+                None => state.common_labels.get_or_init(|| {
+                    load().map(|dictionary| dictionary.common_labels().clone()).unwrap_or_default()
+                }),
+            };
+            // This rules out nearly all sources, because they differ in `instance` or `job`.
+            if other_common.iter().any(|(name, value)| common.get(name).is_some_and(|own| own != value)) {
+                continue;
+            }
+            let hashes = state.hashes.get_or_init(|| {
+                let mut hashes: Box<[u64]> = load()
+                    .iter()
+                    .flat_map(|dictionary| dictionary.iter())
+                    .map(|series| hash(&series.labels))
+                    .collect();
+                hashes.sort_unstable();
+                hashes
+            });
+            let before = gone.len();
+            gone.retain(|labels| hashes.binary_search(&hash(labels)).is_err());
+            continuing.extend((gone.len() < before).then_some(*other));
+        }
+        for other in continuing {
+            self.sources
+                .entry(other)
+                .and_modify(|state| state.shared_until_ms = state.shared_until_ms.max(time_ms));
+        }
+        time_ms
+    }
+
     /// Records a regular collection. Returns its sequence number, and the number of bytes written for its
     /// dictionary.
     pub(super) fn record(&mut self, source: u64, dictionary: &Arc<Dictionary>) -> (u8, usize) {
         let id = dictionary.id();
         let collections = self.sources.get(&source).map_or(0, |state| state.collections.wrapping_add(1));
-        let before = self
-            .sources
-            .insert(source, SourceState { id, dictionary: Some(Arc::clone(dictionary)), collections });
-        if before.is_some_and(|before| before.id == id && before.dictionary.is_some()) && self.has_file(id) {
+        let state = self.sources.entry(source).or_default();
+        let is_unchanged = state.id == id && state.dictionary.is_some();
+        if !is_unchanged {
+            *state = SourceState { id, shared_until_ms: state.shared_until_ms, ..SourceState::default() };
+        }
+        (state.dictionary, state.collections) = (Some(Arc::clone(dictionary)), collections);
+        if is_unchanged && self.has_file(id) {
             return (collections, 0);
         }
         let _ = std::fs::remove_file(self.link(source));
@@ -138,5 +203,42 @@ impl Dictionaries {
         for (id, _) in unused {
             let _ = std::fs::remove_file(self.file(id));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_formats::collection::DictionaryEntry;
+
+    use super::*;
+
+    fn series(instance: &str, names: &[&str]) -> Vec<Labels> {
+        let labels = |name| Labels::from_pairs([("__name__", name), ("instance", instance)]).expect("valid");
+        names.iter().copied().map(labels).collect()
+    }
+
+    #[test]
+    fn the_last_source_of_a_series_ends_it() -> anyhow::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let mut all = Dictionaries::open(directory.path());
+        all.directories().iter().try_for_each(std::fs::create_dir)?;
+        let sources = [series("a", &["x", "y"]), series("a", &["y", "z"]), series("b", &["x", "y"])];
+        for (source, labels) in (0..).zip(&sources) {
+            all.record(
+                source,
+                &Dictionary::new(labels.iter().cloned().map(DictionaryEntry::new).collect()).into(),
+            );
+        }
+        // The second round has the dictionaries only on disk, as after a reload.
+        for mut all in [all, Dictionaries::open(directory.path())] {
+            let common = Labels::from_pairs([("instance", "a")])?;
+            let mut gone = sources[0].clone();
+            assert_eq!((all.retain_ended(0, &common, &mut gone, 20), gone), (20, series("a", &["x"])));
+            all.sources.remove(&0);
+            // A backdated marker must not precede the last sample of the source that ended first.
+            let mut gone = sources[1].clone();
+            assert_eq!((all.retain_ended(1, &common, &mut gone, 10), gone), (20, sources[1].clone()));
+        }
+        Ok(())
     }
 }

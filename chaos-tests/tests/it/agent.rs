@@ -1,11 +1,14 @@
 //! Black-box tests of `saturn-agent`, run against real peers or recordings of them.
 
+mod check;
+mod cloud;
 mod delivery;
 mod discovery;
 mod fleet;
 mod host;
 mod pushed;
 mod scrapes;
+mod staleness;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -157,10 +160,17 @@ async fn the_examples_of_the_documentation_are_valid() -> Result<()> {
     for page in ["collect", "deliver", "fleet"] {
         for block in std::fs::read_to_string(format!("../docs/agent/{page}.md"))?.split("```yaml\n").skip(1) {
             let example = block.split("```").next().unwrap_or_default();
-            Agent::new(serde_saphyr::from_str(example)?)?
-                .output(&["check"])
-                .await
-                .context(example.to_owned())?;
+            let mut config: Value = serde_saphyr::from_str(example)?;
+            // `check` also needs a destination, and listeners that are available on this host.
+            if config["agent"]["endpoints"].is_null() {
+                config["agent"]["endpoints"] = json!(["http://127.0.0.1:1"]);
+            }
+            for listener in ["listen", "gateway/listen", "statsd/listen", "statsd/socket"] {
+                if let Some(value) = config.pointer_mut(&format!("/agent/{listener}")) {
+                    *value = if listener.ends_with("socket") { "statsd" } else { "127.0.0.1:0" }.into();
+                }
+            }
+            Agent::new(config)?.output(&["check"]).await.context(example.to_owned())?;
         }
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! Kubernetes service discovery: lists and watches the objects that a role needs. `roles.rs` converts them to
-//! targets.
+//! targets, and `kubeconfig.rs` reads `kubeconfig_file`.
 
+mod kubeconfig;
 mod roles;
 
 use std::cell::RefCell;
@@ -17,6 +18,7 @@ use crate::client::{self, HttpClient, scalar_string};
 use crate::config::discovery::{KubernetesSdConfig, Role};
 use crate::config::http::{HttpConfig, TlsConfig};
 use crate::config::units::HttpUrl;
+use kubeconfig::Connection;
 
 const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
@@ -32,6 +34,12 @@ impl Objects {
 
     fn insert(&mut self, kind: Role, mut object: Value) {
         object.pointer_mut("/metadata/managedFields").map(Value::take);
+        if matches!(kind, Role::ReplicaSet | Role::Job) {
+            // Only their owners are needed, and a cluster has many of them.
+            for pointer in ["/spec", "/status", "/metadata/labels", "/metadata/annotations"] {
+                object.pointer_mut(pointer).map(Value::take);
+            }
+        }
         self.0.insert(Self::key(kind, &object), object.to_string().into());
     }
 
@@ -59,12 +67,15 @@ fn resource_scopes(settings: &KubernetesSdConfig, server: &HttpUrl) -> anyhow::R
     if matches!(settings.role, Role::Endpoints | Role::EndpointSlice) {
         kinds.extend([Role::Service, Role::Pod]);
     }
+    if kinds.contains(&Role::Pod) {
+        kinds.extend(settings.attach_metadata.deployment.then_some(Role::ReplicaSet));
+        kinds.extend(settings.attach_metadata.cronjob.then_some(Role::Job));
+    }
     kinds.extend(settings.attach_metadata.node.then_some(Role::Node));
     kinds.extend(settings.attach_metadata.namespace.then_some(Role::Namespace));
     let mut namespaces = settings.namespaces.names.clone();
     if settings.namespaces.own_namespace {
-        namespaces
-            .extend(client::inline_or_file(&None, &Some(format!("{SERVICE_ACCOUNT_DIR}/namespace").into()))?);
+        namespaces.push(client::read_secret(format!("{SERVICE_ACCOUNT_DIR}/namespace"))?);
     }
     let mut all = Vec::new();
     for kind in kinds {
@@ -76,6 +87,8 @@ fn resource_scopes(settings: &KubernetesSdConfig, server: &HttpUrl) -> anyhow::R
             Role::Endpoints => ("/api/v1", "endpoints", None),
             Role::EndpointSlice => ("/apis/discovery.k8s.io/v1", "endpointslices", None),
             Role::Ingress => ("/apis/networking.k8s.io/v1", "ingresses", None),
+            Role::ReplicaSet => ("/apis/apps/v1", "replicasets", None),
+            Role::Job => ("/apis/batch/v1", "jobs", None),
         };
         let selectors = || settings.selectors.iter().filter(|selector| selector.role == kind);
         let own_node = node_field.zip(settings.own_node()).map(|(field, node)| format!("{field}={node}"));
@@ -104,13 +117,17 @@ fn resource_scopes(settings: &KubernetesSdConfig, server: &HttpUrl) -> anyhow::R
     Ok(all)
 }
 
-fn connect(settings: &KubernetesSdConfig) -> anyhow::Result<(HttpClient, HttpUrl)> {
-    if let Some(server) = &settings.api_server {
-        return Ok((HttpClient::new(&settings.http), server.clone()));
+async fn connect(settings: &KubernetesSdConfig) -> anyhow::Result<Connection> {
+    if let Some(path) = &settings.kubeconfig_file {
+        let connection = kubeconfig::load(path, !settings.is_remote).await;
+        return connection.with_context(|| format!("kubeconfig_file {}", path.display()));
+    } else if let Some(server) = &settings.api_server {
+        return Ok(Connection { http: settings.http.clone(), server: server.clone(), renew_after: None });
     }
     let [host, port] = ["HOST", "PORT"].map(|part| std::env::var(format!("KUBERNETES_SERVICE_{part}")).ok());
-    let (host, port) =
-        host.zip(port).context("not running in Kubernetes: set api_server in kubernetes_sd_configs")?;
+    let (host, port) = host
+        .zip(port)
+        .context("not running in Kubernetes: set api_server or kubeconfig_file in kubernetes_sd_configs")?;
     let tls_config =
         TlsConfig { ca_file: Some(format!("{SERVICE_ACCOUNT_DIR}/ca.crt").into()), ..TlsConfig::default() };
     let http = HttpConfig {
@@ -118,7 +135,8 @@ fn connect(settings: &KubernetesSdConfig) -> anyhow::Result<(HttpClient, HttpUrl
         tls_config,
         ..HttpConfig::default()
     };
-    Ok((HttpClient::new(&http), format!("https://{}", super::host_and_port(&host, &port)).try_into()?))
+    let server = format!("https://{}", super::host_and_port(&host, &port)).try_into()?;
+    Ok(Connection { http, server, renew_after: None })
 }
 
 struct Informer {
@@ -202,22 +220,23 @@ impl Informer {
 
 pub(super) async fn run(settings: &KubernetesSdConfig, sink: Sink<'_>) {
     let attempt = async || {
-        let (client, server) = connect(settings)?;
+        let Connection { http, server, renew_after } = connect(settings).await?;
         let (informer, scopes) = (
-            Informer { client, objects: RefCell::default(), changed: Notify::new() },
+            Informer { client: HttpClient::new(&http), objects: RefCell::default(), changed: Notify::new() },
             resource_scopes(settings, &server)?,
         );
         let versions = try_join_all(scopes.iter().map(|scope| informer.list(scope))).await?;
         let publishing = async {
             loop {
                 informer.changed.notified().await;
-                sink.set(roles::targets(settings.role, &informer.objects.borrow()));
+                sink.set(roles::targets(settings, &informer.objects.borrow()));
                 tokio::time::sleep(WATCH_PAUSE).await;
             }
         };
         tokio::select! {
             biased;
             never = publishing => never,
+            () = tokio::time::sleep(renew_after.unwrap_or_default()), if renew_after.is_some() => Ok(()),
             ended = try_join_all(scopes.iter().zip(versions).map(|(scope, version)| informer.watch(scope, version))) => ended.map(drop),
         }
     };

@@ -4,7 +4,6 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use saturn_formats::decoders::ExpositionFormat;
 
 use super::files::Roots;
 use crate::exposition::{Exposition, ParseOptions};
@@ -31,7 +30,7 @@ fn read(path: &Path, size: u64) -> anyhow::Result<Exposition> {
         FILE_BYTES_MAX >> 20
     );
     let mut metrics = Exposition::default();
-    metrics.parse(&std::fs::read(path)?, ExpositionFormat::Classic, ParseOptions::default())?;
+    metrics.parse_user_text(&std::fs::read(path)?)?;
     ensure!(metrics.details.is_empty(), "samples in text files must not have timestamps");
     metrics.series(ParseOptions::default()).1.map(|()| metrics)
 }

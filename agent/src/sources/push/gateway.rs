@@ -265,7 +265,7 @@ impl Gateway {
         points.set_labels(extra)?;
         let (deltas, others): (Vec<_>, _) =
             series_of(&points).partition(|(_, point)| matches!(point.temporality, Temporality::Delta(_)));
-        self.source.totals.borrow_mut().add_once(deltas, output);
+        self.source.totals.borrow_mut().add_once(deltas, &mut points.skipped, output);
         self.source.submit(others, queue);
         check_disk()?;
         let syncs: Vec<_> = spools().map(|spool| spool.sync_task()).collect();

@@ -9,12 +9,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use saturn_formats::collection::{self, Collection, DictionaryEntry};
-use saturn_formats::decoders::{Point, PointValue, Points, Temporality};
+use saturn_formats::decoders::{Point, PointValue, Points, SkippedItems, Temporality};
+use saturn_formats::deltas::{DeltaId, RecentDeltas, TOO_OLD};
 use saturn_model::{Buckets, CountKind, Histogram, Labels, MemoryPool};
 
 use crate::clock::{hash, now_ms};
 use crate::fs_util;
-use crate::output::Output;
+use crate::output::{Output, QueueKind};
 
 const SERIES_MAX: usize = 20_000;
 /// The time after which an idle series ends.
@@ -22,19 +23,31 @@ const IDLE_MS_MAX: i64 = 5 * 60_000;
 
 struct Total {
     series: DictionaryEntry,
-    /// The current value, with the timestamp of the last delta.
+    /// The current value, with the timestamp of the newest delta.
     point: Point,
+    recent: RecentDeltas,
+    /// The timestamp of the zero sample, or 0.
+    started_ms: i64,
     until_ms: i64,
 }
 
 pub(super) struct Totals {
     path: PathBuf,
     totals: BTreeMap<Labels, Total>,
+    /// The time of the last collection.
+    collected_ms: i64,
+    /// The first samples of new totals, until they are submitted. Without them, `rate` and `increase` would
+    /// miss the first delta.
+    zeros: Vec<(DictionaryEntry, Point)>,
 }
 
 /// Creates an unlimited point buffer, for data that the agent has produced or limited itself.
 pub(super) fn unlimited_points() -> Points {
     Points::new(Arc::default(), now_ms(), (usize::MAX, MemoryPool::unlimited().empty_reservation()))
+}
+
+fn source_id() -> u64 {
+    hash(&["totals"])
 }
 
 /// Adds two values. Returns `None` if their types or bucket layouts are incompatible.
@@ -65,10 +78,9 @@ fn sum(a: &PointValue, b: &PointValue) -> Option<PointValue> {
 
 impl Totals {
     pub(super) fn open(output: &Output) -> Self {
-        let (mut this, mut points) = (
-            Self { path: output.config.agent.spool.path.join("totals"), totals: BTreeMap::new() },
-            unlimited_points(),
-        );
+        let path = output.config.agent.spool.path.join("totals");
+        let mut this = Self { path, totals: BTreeMap::new(), collected_ms: now_ms() - 2, zeros: Vec::new() };
+        let mut points = unlimited_points();
         // If the saved totals cannot be read, counters restart, and their start timestamps show that.
         let _ = collection::decode_compact(
             &fs_util::read_state(&this.path).unwrap_or_default(),
@@ -77,45 +89,85 @@ impl Totals {
         );
         collection::series_of(&points)
             .for_each(|(series, point)| this.add(series, point, IDLE_MS_MAX, output));
+        this.totals.values_mut().for_each(|total| total.recent.forget_until(total.point.time_ms));
         this
     }
 
-    /// Adds the deltas of a request that the client may have repeated. As on a node, a delta counts only if
-    /// it is newer than its total.
-    pub(super) fn add_once(&mut self, mut deltas: Vec<(DictionaryEntry, Point)>, output: &Output) {
+    /// Adds the deltas of a request that the client may have repeated. As on a node, each delta counts once.
+    pub(super) fn add_once(
+        &mut self,
+        mut deltas: Vec<(DictionaryEntry, Point)>,
+        rejected: &mut SkippedItems,
+        output: &Output,
+    ) {
         deltas.sort_by_key(|(_, point)| point.time_ms);
         for (series, point) in deltas {
-            if self.totals.get(&series.labels).is_some_and(|total| point.time_ms <= total.point.time_ms) {
+            let (id, labels) = (DeltaId::of(&point), series.labels.clone());
+            let recent = self.totals.get(&labels).map(|total| &total.recent);
+            let is_too_old = recent.is_some_and(|recent| recent.is_too_old(id.time_ms));
+            if is_too_old {
+                rejected.count += 1;
+                if rejected.messages.is_empty() {
+                    rejected.messages.push(format!("{}: {TOO_OLD}", labels.metric_name()));
+                }
+            }
+            if is_too_old || recent.is_some_and(|recent| recent.contains(id)) {
                 output.health.count("deltas_ignored_total", 1);
-            } else {
-                self.add(series, point, IDLE_MS_MAX, output);
+                continue;
+            }
+            self.add(series, point, IDLE_MS_MAX, output);
+            if let Some(total) = self.totals.get_mut(&labels) {
+                total.recent.insert(id);
             }
         }
+        self.submit_zeros(output);
     }
 
     /// Adds a delta, or sets any other value. The series is then kept for `ttl_ms`.
     pub(super) fn add(&mut self, series: DictionaryEntry, mut point: Point, ttl_ms: i64, output: &Output) {
         let Some(value) = point.value.as_ref().filter(|value| value.sum().is_finite()) else { return };
-        match self.totals.get(&series.labels).map(|total| &total.point) {
-            None if self.totals.len() >= SERIES_MAX => {
-                output.health.count("statsd_overflow_total", 1);
-                let name = series.labels.metric_name();
-                return output.health.report_problem(
-                    "pushed series",
-                    format!(
-                        "limit of {SERIES_MAX} series reached, rejecting new series such as {name}: reduce \
-                         label cardinality (err-saturn-agent-pushed-series-limit)"
-                    ),
-                );
-            }
-            Some(total) if matches!(point.temporality, Temporality::Delta(_)) => {
-                if let Some(sum) = total.value.as_ref().and_then(|total| sum(total, value)) {
-                    (point.value, point.start_ms) = (Some(sum), total.start_ms);
-                }
-            }
-            _ => {}
+        let before = self.totals.remove(&series.labels);
+        if before.is_none() && self.totals.len() >= SERIES_MAX {
+            output.health.count("statsd_overflow_total", 1);
+            let name = series.labels.metric_name();
+            return output.health.report_problem(
+                "pushed series",
+                format!(
+                    "limit of {SERIES_MAX} series reached, rejecting new series such as {name}: reduce \
+                     label cardinality (err-saturn-agent-pushed-series-limit)"
+                ),
+            );
         }
-        self.totals.insert(series.labels.clone(), Total { series, point, until_ms: now_ms() + ttl_ms });
+        let mut started_ms = before.as_ref().map_or(0, |total| total.started_ms);
+        if matches!(point.temporality, Temporality::Delta(_)) {
+            let total = before.as_ref().map(|total| &total.point);
+            if let Some((sum, total)) =
+                total.and_then(|total| Some((sum(total.value.as_ref()?, value)?, total)))
+            {
+                (point.value, point.start_ms) = (Some(sum), total.start_ms);
+                point.time_ms = point.time_ms.max(total.time_ms);
+            } else {
+                let zero = Point { value: Some(value.zero()), ..Point::float(self.collected_ms + 1, 0.0) };
+                // Of two starts within one interval, only the first can have a sample.
+                if before.as_ref().is_none_or(|total| total.started_ms < zero.time_ms) {
+                    self.zeros.push((series.clone(), zero));
+                }
+                started_ms = self.collected_ms + 1;
+            }
+        }
+        let recent = before.map(|total| total.recent).unwrap_or_default();
+        self.totals.insert(
+            series.labels.clone(),
+            Total { series, point, recent, started_ms, until_ms: now_ms() + ttl_ms },
+        );
+    }
+
+    /// Submits the first samples of the totals that have started since the last call.
+    pub(super) fn submit_zeros(&mut self, output: &Output) {
+        if !self.zeros.is_empty() {
+            let zeros = Collection::from_points(source_id(), self.collected_ms + 1, self.zeros.drain(..));
+            output.submit_to(Collection { is_regular: false, ..zeros }, QueueKind::Live);
+        }
     }
 
     pub(super) fn save(&self, output: &Output) {
@@ -136,6 +188,7 @@ impl Totals {
     }
 
     pub(super) fn collection(&mut self, time_ms: i64, output: &Output) -> Collection {
+        self.collected_ms = time_ms;
         self.totals.retain(|_, total| total.until_ms > time_ms);
         if self.totals.len() < SERIES_MAX {
             output.health.clear_problem("pushed series");
@@ -147,6 +200,6 @@ impl Totals {
                 Point { time_ms, exemplars: std::mem::take(&mut point.exemplars), ..point.clone() },
             )
         });
-        Collection::from_points(hash(&["totals"]), time_ms, points)
+        Collection::from_points(source_id(), time_ms, points)
     }
 }

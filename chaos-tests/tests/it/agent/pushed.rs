@@ -99,14 +99,14 @@ async fn a_gateway_sorts_labels_and_ignores_no_isolation_parameter() -> Result<(
 }
 
 #[tokio::test]
-async fn a_gateway_counts_a_repeated_batch_of_deltas_once() -> Result<()> {
+async fn a_gateway_counts_each_delta_once_from_zero() -> Result<()> {
     let (receiver, listen, began_ms) = (Receiver::start().await?, free_address(), now_ms());
     let mut config = receiver.config(json!([]));
     config["agent"]["gateway"] = json!({"listen": listen});
     let _agent = Agent::start(config)?;
     let gateway = Endpoint::plain(&format!("http://{listen}"));
     until("the gateway listens", async || gateway.get("/", &[]).await.map(drop)).await?;
-    for batch in [[2, 1], [2, 1], [10, 20]] {
+    for batch in [[2, 1], [2, 1], [10, 20], [4, 5]] {
         let points = batch.map(|n| json!({"timeUnixNano": format!("{}000000", began_ms + n), "asDouble": n}));
         let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": points});
         let body =
@@ -114,7 +114,9 @@ async fn a_gateway_counts_a_repeated_batch_of_deltas_once() -> Result<()> {
         let request = gateway.request("POST", "/v1/metrics")?.header("content-type", "application/json");
         ensure!(gateway.send(request.body(body.to_string())).await?.status == 200);
     }
-    receiver.ends_with("orders_total", 33.0).await?;
+    receiver.ends_with("orders_total", 42.0).await?;
+    let samples = receiver.samples_of("orders_total");
+    ensure!(samples[0].1 == 0.0 && samples[0].0 < samples[1].0, "{samples:?}");
     receiver.ends_with("saturn_agent_deltas_ignored_total", 2.0).await
 }
 

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::Objects;
 use crate::client::scalar_string;
-use crate::config::discovery::Role;
+use crate::config::discovery::{AttachMetadata, KubernetesSdConfig, Role};
 use crate::sources::discovery::{MetaLabels, entries, items};
 
 /// Node address types, in order of preference.
@@ -17,7 +17,8 @@ const PORT: [(&str, &str); 2] = [("name", "/name"), ("protocol", "/protocol")];
 const TARGET_REF: [(&str, &str); 2] =
     [("address_target_kind", "/targetRef/kind"), ("address_target_name", "/targetRef/name")];
 
-pub(super) fn targets(role: Role, objects: &Objects) -> Vec<Labels> {
+pub(super) fn targets(settings: &KubernetesSdConfig, objects: &Objects) -> Vec<Labels> {
+    let (role, attach) = (settings.role, &settings.attach_metadata);
     let each = objects.all(role).flat_map(|object| {
         let (mut meta, namespace) = (MetaLabels::new("kubernetes"), &object["metadata"]["namespace"]);
         meta.set("namespace", scalar_string(namespace));
@@ -26,12 +27,12 @@ pub(super) fn targets(role: Role, objects: &Objects) -> Vec<Labels> {
             .inspect(|namespace| add_object_labels(&mut meta, "namespace", namespace));
         match role {
             Role::Node => node(meta, &object).into_iter().collect(),
-            Role::Pod => pod(meta, &object, objects),
+            Role::Pod => pod(meta, &object, objects, attach),
             Role::Service => service(meta, &object),
-            Role::Endpoints => endpoints(meta, &object, objects),
-            Role::EndpointSlice => endpoint_slice(meta, &object, objects),
+            Role::Endpoints => endpoints(meta, &object, objects, attach),
+            Role::EndpointSlice => endpoint_slice(meta, &object, objects, attach),
             Role::Ingress => ingress(meta, &object),
-            Role::Namespace => Vec::new(),
+            Role::Namespace | Role::ReplicaSet | Role::Job => Vec::new(),
         }
     });
     each.collect()
@@ -54,6 +55,10 @@ fn add_node_labels(meta: &mut MetaLabels, name: &Value, objects: &Objects) {
 fn node(mut meta: MetaLabels, node: &Value) -> Option<Labels> {
     add_object_labels(&mut meta, "node", node);
     meta.copy("node_", node, &[("provider_id", "/spec/providerID")]);
+    for condition in items(&node["status"]["conditions"]) {
+        let [kind, status] = ["type", "status"].map(|key| scalar_string(&condition[key]).to_lowercase());
+        meta.set(&format!("node_condition_{kind}"), status);
+    }
     meta.labels.insert("instance".into(), scalar_string(&node["metadata"]["name"]).into());
     let addresses = items(&node["status"]["addresses"]);
     addresses.clone().rev().for_each(|one| {
@@ -66,7 +71,11 @@ fn node(mut meta: MetaLabels, node: &Value) -> Option<Labels> {
     ))
 }
 
-fn add_pod_labels(meta: &mut MetaLabels, pod: &Value) {
+fn controller_of(object: &Value) -> Option<&Value> {
+    items(&object["metadata"]["ownerReferences"]).find(|owner| owner["controller"] == true)
+}
+
+fn add_pod_labels(meta: &mut MetaLabels, pod: &Value, objects: &Objects, attach: &AttachMetadata) {
     add_object_labels(meta, "pod", pod);
     meta.copy("pod_", &pod["status"], &[("ip", "/podIP"), ("host_ip", "/hostIP"), ("phase", "/phase")]);
     meta.copy("pod_", pod, &[("node_name", "/spec/nodeName"), ("uid", "/metadata/uid")]);
@@ -75,9 +84,19 @@ fn add_pod_labels(meta: &mut MetaLabels, pod: &Value) {
         "pod_ready",
         ready.map_or("unknown".to_owned(), |ready| scalar_string(&ready["status"]).to_lowercase()),
     );
-    if let Some(owner) = items(&pod["metadata"]["ownerReferences"]).find(|owner| owner["controller"] == true)
-    {
-        meta.copy("pod_controller_", owner, &[("kind", "/kind"), ("name", "/name")]);
+    let Some(owner) = controller_of(pod) else { return };
+    meta.copy("pod_controller_", owner, &[("kind", "/kind"), ("name", "/name")]);
+    let (role, expected_kind, prefix) = match owner["kind"].as_str() {
+        Some("ReplicaSet") => (Role::ReplicaSet, "Deployment", "pod_deployment_"),
+        Some("Job") => (Role::Job, "CronJob", "pod_cronjob_"),
+        _ => return,
+    };
+    if role == Role::Job && attach.job {
+        meta.copy("pod_job_", owner, &[("name", "/name")]);
+    }
+    let controller = objects.get(role, &pod["metadata"]["namespace"], &owner["name"]).unwrap_or_default();
+    if let Some(owner) = controller_of(&controller).filter(|owner| owner["kind"] == expected_kind) {
+        meta.copy(prefix, owner, &[("name", "/name")]);
     }
 }
 
@@ -102,10 +121,16 @@ fn ports_of(meta: &MetaLabels, pod: &Value) -> Vec<(MetaLabels, String)> {
     all
 }
 
-fn pod(mut meta: MetaLabels, pod: &Value, objects: &Objects) -> Vec<Labels> {
+fn pod(mut meta: MetaLabels, pod: &Value, objects: &Objects, attach: &AttachMetadata) -> Vec<Labels> {
     let Some(ip) = pod["status"]["podIP"].as_str() else { return Vec::new() };
-    add_pod_labels(&mut meta, pod);
-    add_node_labels(&mut meta, &pod["spec"]["nodeName"], objects);
+    if attach.node {
+        // A selector for nodes also excludes the pods on other nodes.
+        let Some(node) = objects.get(Role::Node, &Value::Null, &pod["spec"]["nodeName"]) else {
+            return Vec::new();
+        };
+        add_object_labels(&mut meta, "node", &node);
+    }
+    add_pod_labels(&mut meta, pod, objects, attach);
     ports_of(&meta, pod).into_iter().map(|(meta, port)| meta.into_target(ip, &port)).collect()
 }
 
@@ -118,6 +143,12 @@ fn add_service_labels(meta: &mut MetaLabels, service: &Value) {
         ("loadbalancer_ip", "/loadBalancerIP"),
     ];
     meta.copy("service_", &service["spec"], &pointers);
+    let ingresses = items(&service["status"]["loadBalancer"]["ingress"]);
+    let ips: Vec<_> =
+        ingresses.filter_map(|ingress| ingress["ip"].as_str()).filter(|ip| !ip.is_empty()).collect();
+    if !ips.is_empty() {
+        meta.set("service_loadbalancer_ip", ips.join(","));
+    }
 }
 
 fn service(mut meta: MetaLabels, service: &Value) -> Vec<Labels> {
@@ -141,7 +172,12 @@ struct Backend<'a> {
 
 /// Builds the targets of the backends with their pods' labels, plus a target for each pod port that the
 /// service does not list.
-fn with_pods(shared: &MetaLabels, backends: Vec<Backend<'_>>, objects: &Objects) -> Vec<Labels> {
+fn with_pods(
+    shared: &MetaLabels,
+    backends: Vec<Backend<'_>>,
+    objects: &Objects,
+    attach: &AttachMetadata,
+) -> Vec<Labels> {
     let (mut targets, mut unlisted) = (Vec::new(), BTreeMap::new());
     for Backend { mut meta, endpoint, ip, port } in backends {
         let (owner, port) = (&endpoint["targetRef"], scalar_string(&port["port"]));
@@ -154,7 +190,7 @@ fn with_pods(shared: &MetaLabels, backends: Vec<Backend<'_>>, objects: &Objects)
             objects.get(Role::Pod, &owner["namespace"], &owner["name"]).filter(|_| owner["kind"] == "Pod")
         {
             let mut of_pod = shared.clone();
-            add_pod_labels(&mut of_pod, &pod);
+            add_pod_labels(&mut of_pod, &pod, objects, attach);
             let ports = ports_of(&of_pod, &pod);
             meta.labels.extend(
                 ports
@@ -175,7 +211,12 @@ fn with_pods(shared: &MetaLabels, backends: Vec<Backend<'_>>, objects: &Objects)
     targets
 }
 
-fn endpoints(mut shared: MetaLabels, object: &Value, objects: &Objects) -> Vec<Labels> {
+fn endpoints(
+    mut shared: MetaLabels,
+    object: &Value,
+    objects: &Objects,
+    attach: &AttachMetadata,
+) -> Vec<Labels> {
     let (metadata, mut backends) = (&object["metadata"], Vec::new());
     add_object_labels(&mut shared, "endpoints", object);
     objects
@@ -198,16 +239,28 @@ fn endpoints(mut shared: MetaLabels, object: &Value, objects: &Objects) -> Vec<L
             }
         }
     }
-    with_pods(&shared, backends, objects)
+    with_pods(&shared, backends, objects, attach)
 }
 
-fn endpoint_slice(mut shared: MetaLabels, slice: &Value, objects: &Objects) -> Vec<Labels> {
+fn endpoint_slice(
+    mut shared: MetaLabels,
+    slice: &Value,
+    objects: &Objects,
+    attach: &AttachMetadata,
+) -> Vec<Labels> {
     let (metadata, mut backends) = (&slice["metadata"], Vec::new());
     add_object_labels(&mut shared, "endpointslice", slice);
     shared.copy("endpointslice_", slice, &[("address_type", "/addressType")]);
     let service =
         objects.get(Role::Service, &metadata["namespace"], &metadata["labels"]["kubernetes.io/service-name"]);
-    service.inspect(|service| add_service_labels(&mut shared, service));
+    if let Some(service) = &service {
+        // A dual-stack service has a slice for each address family, which would scrape each pod twice.
+        let families = items(&service["spec"]["ipFamilies"]).as_slice();
+        if families.len() > 1 && families[0] != slice["addressType"] {
+            return Vec::new();
+        }
+        add_service_labels(&mut shared, service);
+    }
     for endpoint in items(&slice["endpoints"]) {
         for port in items(&slice["ports"]) {
             let mut meta = shared.clone();
@@ -220,6 +273,10 @@ fn endpoint_slice(mut shared: MetaLabels, slice: &Value, objects: &Objects) -> V
                 &[("node_name", "/nodeName"), ("hostname", "/hostname"), ("zone", "/zone")],
             );
             meta.copy_all("endpointslice_endpoint_conditions_", &endpoint["conditions"]);
+            for (name, value) in entries(&endpoint["deprecatedTopology"]) {
+                meta.set(&format!("endpointslice_endpoint_topology_{name}"), scalar_string(value));
+                meta.set(&format!("endpointslice_endpoint_topology_present_{name}"), true);
+            }
             backends.extend(items(&endpoint["addresses"]).map(|ip| Backend {
                 meta: meta.clone(),
                 endpoint,
@@ -228,7 +285,7 @@ fn endpoint_slice(mut shared: MetaLabels, slice: &Value, objects: &Objects) -> V
             }));
         }
     }
-    with_pods(&shared, backends, objects)
+    with_pods(&shared, backends, objects, attach)
 }
 
 fn ingress(mut meta: MetaLabels, ingress: &Value) -> Vec<Labels> {
@@ -249,4 +306,76 @@ fn ingress(mut meta: MetaLabels, ingress: &Value) -> Vec<Labels> {
         }
     }
     targets
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The values of one meta label in all targets.
+    fn values(settings: &str, objects: &Objects, name: &str) -> Vec<String> {
+        let targets = targets(&saturn_formats::yaml::from_str(settings).expect("valid"), objects);
+        let name = format!("__meta_kubernetes_{name}");
+        targets.iter().map(|labels| labels.get(&name).unwrap_or("-").to_owned()).collect()
+    }
+
+    fn owned(name: &str, kind: &str, owner: &str) -> Value {
+        let owners =
+            json!([{"kind": "Other", "name": "x"}, {"kind": kind, "name": owner, "controller": true}]);
+        json!({
+            "metadata": {"name": name, "namespace": "n", "ownerReferences": owners},
+            "spec": {"containers": [{}], "nodeName": format!("node-{name}")},
+            "status": {"podIP": "10.0.0.1"},
+        })
+    }
+
+    #[test]
+    fn pods_get_their_deployment_job_and_cron_job() {
+        let mut objects = Objects::default();
+        objects.insert(Role::Pod, owned("a", "ReplicaSet", "web-1"));
+        objects.insert(Role::Pod, owned("b", "Job", "backup-1"));
+        objects.insert(Role::Pod, owned("c", "ReplicaSet", "canary-1"));
+        objects.insert(Role::ReplicaSet, owned("web-1", "Deployment", "web"));
+        objects.insert(Role::ReplicaSet, owned("canary-1", "Rollout", "canary"));
+        objects.insert(Role::Job, owned("backup-1", "CronJob", "backup"));
+        objects.insert(Role::Node, json!({"metadata": {"name": "node-b"}}));
+        let all = "{role: pod, attach_metadata: {deployment: true, job: true, cronjob: true}}";
+        assert_eq!(values(all, &objects, "pod_deployment_name"), ["web", "-", "-"]);
+        assert_eq!(values(all, &objects, "pod_job_name"), ["-", "backup-1", "-"]);
+        assert_eq!(values(all, &objects, "pod_cronjob_name"), ["-", "backup", "-"]);
+        assert_eq!(values("role: pod", &objects, "pod_job_name"), ["-"; 3]);
+        assert_eq!(values("{role: pod, attach_metadata: {node: true}}", &objects, "node_name"), ["node-b"]);
+    }
+
+    #[test]
+    fn conditions_topology_and_load_balancers_are_labels() {
+        let mut objects = Objects::default();
+        let status = json!({"addresses": [{"type": "Hostname", "address": "a"}], "conditions": [{"type": "DiskPressure", "status": "False"}]});
+        objects.insert(Role::Node, json!({"status": status}));
+        assert_eq!(values("role: node", &objects, "node_condition_diskpressure"), ["false"]);
+
+        let status = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}, {"hostname": "a"}, {"ip": "192.0.2.2"}]}});
+        let spec = json!({"ports": [{"port": 1}], "ipFamilies": ["IPv6", "IPv4"]});
+        objects.insert(Role::Service, json!({"metadata": {"name": "s"}, "spec": spec, "status": status}));
+        assert_eq!(values("role: service", &objects, "service_loadbalancer_ip"), ["192.0.2.1,192.0.2.2"]);
+
+        for family in ["IPv4", "IPv6"] {
+            objects.insert(
+                Role::EndpointSlice,
+                json!({
+                    "metadata": {"name": family, "labels": {"kubernetes.io/service-name": "s"}},
+                    "addressType": family,
+                    "ports": [{"port": 1}],
+                    "endpoints": [{"addresses": ["a"], "deprecatedTopology": {"a/b": family}}],
+                }),
+            );
+        }
+        assert_eq!(values("role: endpointslice", &objects, "endpointslice_endpoint_topology_a_b"), ["IPv6"]);
+        assert_eq!(
+            values("role: endpointslice", &objects, "endpointslice_endpoint_topology_present_a_b"),
+            ["true"]
+        );
+    }
 }
