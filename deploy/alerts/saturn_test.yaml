@@ -213,6 +213,23 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnDatagramsLost", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnKafkaFails", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
+  - name: alerts on discarded samples ignore a single conflict, but not a skipped record
+    interval: 1m
+    input_series:
+      - {series: 'saturn_tenant_conflicting_samples_total{job="s", instance="a", tenant="web"}', values: '0+5x30'}
+      - {series: 'saturn_tenant_conflicting_samples_total{job="s", instance="a", tenant="db"}', values: '0 1x30'}
+      - {series: 'saturn_node_ha_unchecked_samples_total{job="s", instance="a"}', values: '0+5x30'}
+      - {series: 'saturn_node_ha_unchecked_samples_total{job="s", instance="b"}', values: '0 5x30'}
+      - {series: 'saturn_node_kafka_skipped_records_total{job="s", instance="a"}', values: '0 1x30'}
+      - {series: 'saturn_node_kafka_skipped_records_total{job="s", instance="b"}', values: '0x30'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnSamplesConflict", alertstate="firing", severity="ticket", job="s", tenant="web"}', value: 1}
+          - {labels: 'ALERTS{alertname="SaturnHaGapsUnchecked", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+          - {labels: 'ALERTS{alertname="SaturnKafkaRecordsSkipped", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+
   - name: SaturnArchiveBehind fires after hours without progress
     interval: 10m
     input_series:

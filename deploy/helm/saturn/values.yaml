@@ -123,6 +123,11 @@ httpRoute:
   # -- Host names.
   hosts: []
 
+cors:
+  # -- Regular expression for the origins whose pages may read responses of the API. If empty, no CORS headers
+  # are sent.
+  origin: ""
+
 alerting:
   # -- Base URL of links in notifications. If empty, that of the Ingress, the HTTPRoute or the Service.
   externalUrl: ""

@@ -155,6 +155,14 @@ fn notification_links_lead_to_the_ingress_or_the_service() -> Result<()> {
 }
 
 #[test]
+fn cors_is_off_unless_an_origin_is_set() -> Result<()> {
+    ensure!(!render("1.35", &[])?.contains("cors:"));
+    let rendered = render("1.35", &["--set=cors.origin=https://a"])?;
+    ensure!(rendered.contains("      cors:\n        origin: https://a\n"), "{rendered}");
+    Ok(())
+}
+
+#[test]
 fn invalid_values_are_rejected_with_clear_errors() -> Result<()> {
     for (set, expected) in [
         ("replicas=0", "/replicas': minimum: got 0, want 1"),

@@ -274,6 +274,10 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
         .await?
         .check(403, "")?;
     endpoint.write(&[Series::new(&[("__name__", "late")], &[(now_ms() - 40_000, 1.0)])]).await?;
+    let conflict_ms = now_ms();
+    for value in [1.0, 2.0] {
+        endpoint.write(&[Series::new(&[("__name__", "conflict")], &[(conflict_ms, value)])]).await?;
+    }
     let (exposition, all) = eventually("all metrics that rules and panels name", LIMIT, async || {
         // A counter with a result label appears with the first result.
         let written = endpoint.write(&[Series::new(&[("__name__", "m")], &[(now_ms(), 1.0)])]).await?;

@@ -189,6 +189,24 @@ groups:
           description: For 15 minutes, cluster {{ $labels.job }} has rejected requests or samples of tenant {{ $labels.tenant }} because of the limit {{ $labels.limit }}.
           runbook_url: docs/alerts.md#saturntenantlimited
 
+      - alert: SaturnSamplesConflict
+        expr: sum by (cluster, namespace, job, tenant) (rate(saturn_tenant_conflicting_samples_total[5m])) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: Tenant {{ $labels.tenant }} sends conflicting samples
+          description: For 15 minutes, series of tenant {{ $labels.tenant }} have received different values for the same timestamp. Only the larger value is kept.
+          runbook_url: docs/alerts.md#saturnsamplesconflict
+
+      - alert: SaturnHaGapsUnchecked
+        expr: rate(saturn_node_ha_unchecked_samples_total[5m]) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot fill the gaps of HA pairs"
+          description: Node {{ $labels.instance }} deduplicates {{ $value | humanize }} samples per second without checking for gaps. If the elected replica misses scrapes, they stay missing.
+          runbook_url: docs/alerts.md#saturnhagapsunchecked
+
       - alert: SaturnMemoryShort
         expr: rate(saturn_node_request_memory_refused_total[5m]) > 0
         for: 15m
@@ -232,6 +250,14 @@ groups:
           summary: "{{ $labels.instance }} cannot read from Kafka"
           description: Node {{ $labels.instance }} has failed to read a Kafka topic for 10 minutes. Unread records are safe until the topic's retention expires.
           runbook_url: docs/alerts.md#saturnkafkafails
+
+      - alert: SaturnKafkaRecordsSkipped
+        expr: increase(saturn_node_kafka_skipped_records_total[1h]) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} skips Kafka records"
+          description: Node {{ $labels.instance }} could not decode {{ $value | humanize }} Kafka records in the last hour, and has committed their offsets.
+          runbook_url: docs/alerts.md#saturnkafkarecordsskipped
 
       - alert: SaturnArchiveBehind
         expr: time() - saturn_archive_done_timestamp_seconds > 3 * 3600

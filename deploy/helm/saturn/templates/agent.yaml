@@ -6,6 +6,15 @@
 {{- $agent := dict "endpoints" (list $url) "instance" "${NODE_NAME}" "bearer_token_file" "/etc/saturn-agent/secret/key" }}
 {{- if .Values.tls.secret }}{{ $_ := set $agent "tls_config" (dict "ca_file" "/etc/saturn-agent/secret/ca.crt") }}{{ end }}
 {{- $config := toYaml (mergeOverwrite (dict "agent" $agent) (deepCopy .Values.agent.config)) }}
+{{- /* The agent gets access only to the metadata that its jobs attach. */}}
+{{- $attached := dict }}
+{{- range .Values.agent.config.scrape_configs }}
+{{- range .kubernetes_sd_configs }}
+{{- range $key, $enabled := .attach_metadata }}
+{{- if $enabled }}{{ $_ := set $attached $key true }}{{ end }}
+{{- end }}
+{{- end }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -27,6 +36,15 @@ metadata:
   labels: {{- include "saturn.labels" . | nindent 4 }}
 rules:
   - {apiGroups: [""], resources: [pods, nodes], verbs: [list, watch]}
+  {{- if $attached.namespace }}
+  - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
+  {{- end }}
+  {{- if $attached.deployment }}
+  - {apiGroups: [apps], resources: [replicasets], verbs: [list, watch]}
+  {{- end }}
+  {{- if $attached.cronjob }}
+  - {apiGroups: [batch], resources: [jobs], verbs: [list, watch]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
