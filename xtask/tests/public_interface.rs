@@ -7,7 +7,7 @@ use saturn_test_support::interface;
 use syn::{Attribute, Item, LitStr, Token};
 
 /// The sources whose serde types are seen by users: responses, command output and configuration files.
-const PUBLIC_TYPES: [&str; 21] = [
+const PUBLIC_TYPES: [&str; 22] = [
     "agent/src/config.rs",
     "agent/src/config",
     "agent/src/output/aggregate.rs",
@@ -27,6 +27,7 @@ const PUBLIC_TYPES: [&str; 21] = [
     "formats/src/prometheus/relabel.rs",
     "proto/src/report.rs",
     "formats/src/decoders/json.rs",
+    "formats/src/decoders/json_lines.rs",
     "formats/src/decoders/settings.rs",
     "ruler/src/rules/api.rs",
 ];
