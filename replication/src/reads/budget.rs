@@ -5,8 +5,7 @@
 //! smaller than that, so a query is rejected only if it really exceeds the budget.
 
 use std::collections::HashMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use saturn_model::{Footprint, OverBudget, SampleBudget, SeriesColumns, ShardId};
@@ -20,7 +19,8 @@ pub struct BudgetTracker {
     budget: Arc<SampleBudget>,
     /// The largest response so far for each shard.
     by_shard: Mutex<HashMap<ShardId, Footprint>>,
-    stopped: AtomicBool,
+    /// The error for replicas that are still sending, once the read has stopped.
+    stopped: OnceLock<PeerError>,
 }
 
 /// Stops the replicas that are still sending when it is dropped.
@@ -41,7 +41,7 @@ pub struct SelectSink {
 
 impl BudgetTracker {
     pub(crate) fn new(budget: Arc<SampleBudget>) -> Self {
-        Self { budget, by_shard: Mutex::default(), stopped: AtomicBool::new(false) }
+        Self { budget, by_shard: Mutex::default(), stopped: OnceLock::new() }
     }
 
     /// Charges the budget for a shard's response that has grown to this size.
@@ -58,7 +58,7 @@ impl BudgetTracker {
 
     /// Signals that the read needs no more data.
     pub(crate) fn stop(&self) {
-        self.stopped.store(true, Ordering::Relaxed);
+        self.stopped.get_or_init(|| PeerError::Timeout);
     }
 }
 
@@ -77,13 +77,13 @@ impl SelectSink {
     /// [`PeerError::OverBudget`] if the query may not hold that much, and [`PeerError::Timeout`] if the query
     /// has ended. In both cases the caller must stop reading and drop its data.
     pub fn charge(&self, shard: ShardId, footprint: Footprint) -> Result<(), PeerError> {
-        if self.budget_tracker.stopped.load(Ordering::Relaxed) {
-            return Err(PeerError::Timeout);
+        let stopped = &self.budget_tracker.stopped;
+        if let Some(error) = stopped.get() {
+            return Err(error.clone());
         }
-        self.budget_tracker.charge(shard, footprint).map_err(|over| {
-            self.budget_tracker.stop();
-            PeerError::OverBudget(over)
-        })
+        // All replicas report the same cause, because any of their errors may reach the caller first.
+        let stop = |over| stopped.get_or_init(|| PeerError::OverBudget(over)).clone();
+        self.budget_tracker.charge(shard, footprint).map_err(stop)
     }
 
     /// Delivers the responses of complete shards.
@@ -124,6 +124,6 @@ mod tests {
         assert_eq!(one.charge(ShardId(1), held(7)), Ok(()));
         let over = OverBudget::Samples { samples_max: 10 };
         assert_eq!(one.charge(ShardId(2), held(1)), Err(PeerError::OverBudget(over)));
-        assert_eq!(other.charge(ShardId(0), held(1)), Err(PeerError::Timeout));
+        assert_eq!(other.charge(ShardId(0), held(1)), Err(PeerError::OverBudget(over)));
     }
 }
