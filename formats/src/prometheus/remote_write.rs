@@ -195,6 +195,7 @@ pub fn without_label<'a>(
     mut visit: impl FnMut(usize, Option<[&'a str; 2]>),
 ) -> Result<Vec<u8>, WireError> {
     let (mut copy, mut fields) = (Vec::with_capacity(request.len()), FieldReader::new(request, 0));
+    let mut previous = [None; 2];
     loop {
         let start = fields.at;
         let series = match fields.next()? {
@@ -205,7 +206,7 @@ pub fn without_label<'a>(
                 continue;
             }
         };
-        let found = find_labels(series, fields.offset_of(series), [required, removed])?;
+        let found = find_labels(series, fields.offset_of(series), [required, removed], &mut previous)?;
         let omitted = found.as_ref().map_or(0..0, |(_, field)| field.clone());
         copy.push(TAG_1_BYTES);
         put_varint(&mut copy, (series.len() - omitted.len()) as u64);
@@ -219,25 +220,42 @@ pub fn without_label<'a>(
 type FoundLabels<'a> = ([&'a str; 2], std::ops::Range<usize>);
 
 /// Finds two labels of a series. Returns `None` unless each is there once, with a value.
+///
+/// `previous` has the message and the value of each label as it was last found. They rarely change in a request.
 fn find_labels<'a>(
     series: &'a [u8],
     offset: usize,
     names: [&str; 2],
+    previous: &mut [Option<(&'a [u8], &'a str)>; 2],
 ) -> Result<Option<FoundLabels<'a>>, WireError> {
     let (mut fields, mut values, mut range) = (FieldReader::new(series, offset), [None; 2], 0..0);
     loop {
         let start = fields.at;
-        let label = match fields.next()? {
-            None => break,
-            Some(Field::Bytes(1, label)) => label,
-            Some(_) => continue,
+        let label = match &series[start..] {
+            [TAG_1_BYTES, len @ 0..0x80, rest @ ..] if rest.len() >= usize::from(*len) => {
+                fields.at += 2 + usize::from(*len);
+                &rest[..usize::from(*len)]
+            }
+            _ => match fields.next()? {
+                None => break,
+                Some(Field::Bytes(1, label)) => label,
+                Some(_) => continue,
+            },
         };
         if matches!(label, [TAG_1_BYTES, len @ 0..0x80, ..] if names.iter().all(|name| name.len() != usize::from(*len)))
         {
             continue;
         }
-        let (name, value) = walk_label(label, fields.offset_of(label))?;
-        let Some(at) = names.iter().position(|wanted| *wanted == name) else { continue };
+        let (at, value) = match *previous {
+            [Some((message, value)), _] if message == label => (0, value),
+            [_, Some((message, value))] if message == label => (1, value),
+            _ => {
+                let (name, value) = walk_label(label, fields.offset_of(label))?;
+                let Some(at) = names.iter().position(|wanted| *wanted == name) else { continue };
+                previous[at] = Some((label, value));
+                (at, value)
+            }
+        };
         if values[at].replace(value).is_some() {
             return Ok(None);
         }

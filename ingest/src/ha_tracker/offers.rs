@@ -66,6 +66,10 @@ pub(super) async fn decide(
 ) -> Result<Decisions, IngestError> {
     let mut offers: Vec<ReplicaSamples> = replicas.names.iter().map(|_| ReplicaSamples::default()).collect();
     let mut verdicts = Vec::with_capacity(replicas.of_series.len());
+    if let [only] = &mut offers[..] {
+        only.candidates.reserve(replicas.of_series.len());
+        only.positions.reserve(replicas.of_series.len());
+    }
     for write in shards {
         samples(write).for_each(|(at, time_ms, value)| {
             if let Some(replica) = replicas.of_series[write.series[at] as usize] {

@@ -87,7 +87,7 @@ impl Interval {
         if 3 * ms < 2 * self.ms {
             self.streak = self.streak.min(0) - 1;
         } else if 2 * ms < 3 * self.ms {
-            (self.confirmations, self.streak) = (self.confirmations.saturating_add(1), 0);
+            *self = Self { ms, confirmations: self.confirmations.saturating_add(1), streak: 0 };
         } else {
             self.streak = self.streak.max(0) + 1;
         }
@@ -95,6 +95,15 @@ impl Interval {
         if self.ms == 0 || self.streak <= -shorter_max || self.streak >= LONGER_MAX {
             *self = Self { ms, confirmations: 1, streak: 0 };
         }
+    }
+
+    /// The most common gap between stored samples. Other gaps are missed scrapes or changes of the replica.
+    fn of_gaps(mut gaps_ms: Vec<i64>) -> Self {
+        gaps_ms.sort_unstable();
+        let alike = gaps_ms.chunk_by(|shorter, longer| longer - shorter <= shorter / 100);
+        let common = alike.rev().max_by_key(|gaps| gaps.len()).unwrap_or_default();
+        let ms = common.get(common.len() / 2).map_or(0, |ms| INTERVAL_MAX_MS.min(*ms));
+        Self { ms, confirmations: u32::try_from(common.len()).unwrap_or(u32::MAX), streak: 0 }
     }
 
     fn is_certain(self) -> bool {
@@ -121,14 +130,12 @@ pub(crate) struct History {
 impl History {
     /// Summarizes samples in ascending order, without stale markers.
     pub(crate) fn of(samples: &[(i64, f64)]) -> Self {
-        let mut history = Self::default();
-        for pair in samples.windows(2) {
-            history.interval.observe(pair[1].0 - pair[0].0);
-            history.decreased_ms = if pair[1].1 < pair[0].1 { Some(pair[1].0) } else { history.decreased_ms };
-        }
-        history
-            .runs
-            .extend(samples.iter().map(|(time_ms, value)| Run::of(*time_ms, *value, UNKNOWN_REPLICA)));
+        let pairs = || samples.windows(2);
+        let mut history = Self {
+            runs: samples.iter().map(|(time_ms, value)| Run::of(*time_ms, *value, UNKNOWN_REPLICA)).collect(),
+            interval: Interval::of_gaps(pairs().map(|pair| pair[1].0 - pair[0].0).collect()),
+            decreased_ms: pairs().rfind(|pair| pair[1].1 < pair[0].1).map(|pair| pair[1].0),
+        };
         merge_runs(&mut history.runs, history.interval);
         history
     }
@@ -156,8 +163,8 @@ fn merge_runs(runs: &mut Vec<Run>, interval: Interval) {
 struct Progress {
     time_ms: i64,
     value: f64,
-    /// The difference to the replica's previous value.
-    step: f64,
+    /// The difference to the replica's previous value, if it has offered one.
+    step: Option<f64>,
     replica: u32,
     /// Whether the sample is a stale marker.
     has_ended: bool,
@@ -202,14 +209,16 @@ impl Coverage {
         self.runs.splice(..0, runs);
         self.known_from_ms = self.known_from_ms.min(from_ms);
         self.decreased_ms = self.decreased_ms.max(decreased_ms.unwrap_or(i64::MIN));
-        if interval.confirmations > self.interval.confirmations {
+        if interval.is_certain() && interval.confirmations > self.interval.confirmations {
             self.interval = interval;
         }
     }
 
     /// Forgets the oldest runs if there are too many.
     pub(crate) fn trim(&mut self) {
-        if let Some(last) = self.runs.drain(..self.runs.len().saturating_sub(RUNS_MAX)).next_back() {
+        if self.runs.len() > RUNS_MAX
+            && let Some(last) = self.runs.drain(..self.runs.len() - RUNS_MAX).next_back()
+        {
             self.known_from_ms = self.known_from_ms.max(last.to_ms + 1);
         }
     }
@@ -217,7 +226,7 @@ impl Coverage {
     /// Decides about a sample. The same sample may be offered again.
     pub(crate) fn judge(&mut self, time_ms: i64, value: f64, offer: &Offer) -> Verdict {
         self.is_used = true;
-        let own = self.observe(time_ms, value, offer);
+        self.observe(time_ms, value, offer);
         let interval_ms = if self.interval.ms > 0 { self.interval.ms } else { 2 * offer.timeout_ms };
         if !offer.has_history && time_ms - interval_ms < self.known_from_ms {
             return Verdict::NeedsHistory;
@@ -245,21 +254,26 @@ impl Coverage {
         if !(has_passed || is_overdue || is_final) {
             return Verdict::Undecided;
         }
-        if self.is_skewed((time_ms, value), own.step * (SKEW_MAX_MS / interval_ms) as f64, (before, after)) {
-            return Verdict::Drop;
+        if before.is_some() || after.is_some() {
+            // Until a replica has offered two samples, any difference may be due to the clocks.
+            let step = self.progress.iter().filter_map(|progress| progress.step).reduce(f64::max);
+            let rise = step.map_or(f64::INFINITY, |step| step * (SKEW_MAX_MS / interval_ms) as f64);
+            if self.is_skewed((time_ms, value), rise, (before, after)) {
+                return if step.is_some() || is_final { Verdict::Drop } else { Verdict::Undecided };
+            }
         }
         self.insert(next, Run::of(time_ms, value, offer.replica));
         Verdict::Store
     }
 
-    /// Records the progress of the sender, and returns it.
-    fn observe(&mut self, time_ms: i64, value: f64, offer: &Offer) -> Progress {
+    /// Records the progress of the sender.
+    fn observe(&mut self, time_ms: i64, value: f64, offer: &Offer) {
         let (replica, has_ended) = (offer.replica, is_stale_nan(value));
         let Some(own) = self.progress.iter_mut().find(|progress| progress.replica == replica) else {
             let replaceable = self.progress.iter_mut().filter(|progress| progress.replica != offer.elected);
             let own = replaceable.min_by_key(|progress| progress.time_ms).expect("only one is elected");
-            *own = Progress { time_ms, value, step: 0.0, replica, has_ended };
-            return *own;
+            *own = Progress { time_ms, value, step: None, replica, has_ended };
+            return;
         };
         if time_ms > own.time_ms {
             if !has_ended && !own.has_ended {
@@ -269,9 +283,8 @@ impl Coverage {
                 self.decreased_ms = self.decreased_ms.max(time_ms);
             }
             let value = if has_ended { own.value } else { value };
-            *own = Progress { time_ms, value, step: value - own.value, replica, has_ended };
+            *own = Progress { time_ms, value, step: Some(value - own.value), replica, has_ended };
         }
-        *own
     }
 
     /// A stale marker is stored only if the series has ended on the other replica, too.

@@ -1,7 +1,5 @@
 //! An HA pair on its shard leader: the election, and the coverage of each series. This module does no I/O.
 
-use std::collections::hash_map::Entry;
-
 use foldhash::HashMap;
 use prost::Message;
 use saturn_model::MemoryReservation;
@@ -32,6 +30,12 @@ pub(crate) struct Candidates {
 }
 
 impl Candidates {
+    pub(crate) fn reserve(&mut self, samples: usize) {
+        self.series.reserve(samples);
+        self.times_ms.reserve(samples);
+        self.values.reserve(samples);
+    }
+
     pub(crate) fn push(&mut self, series: u64, time_ms: i64, value: f64) {
         self.series.push(series);
         self.times_ms.push(time_ms);
@@ -50,7 +54,10 @@ impl Candidates {
 /// The state of an HA pair.
 pub(crate) struct Pair {
     pub(crate) election: Election,
-    series: HashMap<u64, Coverage>,
+    /// In the order of their first samples. Senders mostly repeat that order, which avoids cache misses.
+    series: Vec<(u64, Coverage)>,
+    /// The index of each series.
+    indexes: HashMap<u64, usize>,
     /// One byte for each series.
     reservation: MemoryReservation,
     /// Series that are not in memory may have stored samples before this time.
@@ -65,7 +72,14 @@ fn replica_number(name: &str) -> u32 {
 
 impl Pair {
     pub(crate) fn new(election: Election, horizon_ms: i64, reservation: MemoryReservation) -> Self {
-        Self { election, series: HashMap::default(), reservation, horizon_ms, unchecked: 0 }
+        Self {
+            election,
+            series: Vec::new(),
+            indexes: HashMap::default(),
+            reservation,
+            horizon_ms,
+            unchecked: 0,
+        }
     }
 
     /// Decides about the samples of a replica.
@@ -83,13 +97,17 @@ impl Pair {
             has_history: candidates.history_from_ms.is_some(),
         };
         let mut histories = std::mem::take(&mut candidates.histories);
-        let mut judge = |(series, time_ms, value)| {
-            let coverage = match self.series.entry(series) {
-                Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) if self.reservation.grow(1).is_ok() => {
-                    new.insert(Coverage::new(self.horizon_ms, time_ms))
+        let mut next = 0;
+        let judge = |(series, time_ms, value)| {
+            let is_next = self.series.get(next).is_some_and(|(known, _)| *known == series);
+            let at = match if is_next { Some(next) } else { self.indexes.get(&series).copied() } {
+                Some(at) => at,
+                None if self.reservation.grow(1).is_ok() => {
+                    self.indexes.insert(series, self.series.len());
+                    self.series.push((series, Coverage::new(self.horizon_ms, time_ms)));
+                    self.series.len() - 1
                 }
-                Entry::Vacant(_) => {
+                None => {
                     (self.horizon_ms, self.unchecked) =
                         (self.horizon_ms.max(time_ms + 1), self.unchecked + 1);
                     return if self.election.is_elected(replica, time_ms) {
@@ -99,21 +117,27 @@ impl Pair {
                     };
                 }
             };
+            next = at + 1;
+            let coverage = &mut self.series[at].1;
             match candidates.history_from_ms {
                 Some(from_ms) => coverage.load(from_ms, histories.remove(&series).unwrap_or_default()),
                 None => coverage.trim(),
             }
             coverage.judge(time_ms, value, &offer)
         };
-        candidates.iter().map(&mut judge).collect()
+        candidates.iter().map(judge).collect()
     }
 
     /// Forgets the series that had no sample since the last call.
     pub(crate) fn evict_idle(&mut self) {
-        for (_, idle) in self.series.extract_if(|_, coverage| !std::mem::take(&mut coverage.is_used)) {
+        let before = self.series.len();
+        for (_, idle) in self.series.extract_if(.., |(_, coverage)| !std::mem::take(&mut coverage.is_used)) {
             self.horizon_ms = self.horizon_ms.max(idle.newest_ms() + 1);
         }
-        self.series.shrink_to(2 * self.series.len());
+        if self.series.len() < before {
+            self.series.shrink_to(2 * self.series.len());
+            self.indexes = self.series.iter().enumerate().map(|(at, (series, _))| (*series, at)).collect();
+        }
         self.reservation.resize(self.series.len());
     }
 }

@@ -114,7 +114,12 @@ fn run(
     arrivals.sort_unstable();
     let mut cluster = Cluster::new();
     for (at, (arrival_ms, true_ms, skew_ms, name)) in arrivals.into_iter().enumerate() {
-        if changes.contains(&at) {
+        // A new leader infers the interval from recent samples, which is impossible just after an outage of both.
+        let recent =
+            cluster.stored.range(true_ms - 600_000..).zip(cluster.stored.range(true_ms - 600_000..).skip(1));
+        let scrapes_in_a_row =
+            recent.filter(|((earlier, _), (later, _))| **later - **earlier == interval_ms).count();
+        if changes.contains(&at) && scrapes_in_a_row >= 4 {
             cluster.change_leader();
         }
         cluster.advance_to(arrival_ms);

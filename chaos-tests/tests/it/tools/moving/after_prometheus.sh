@@ -26,5 +26,6 @@ test "$(grep EMPTY said)" = 'EMPTY    typo'
 refuses 'tenant unset --tenant to retention' saturnctl import prometheus "$OLD" --last 1y --tenant to
 refuses 'cannot reach http://127.0.0.1:1:' saturnctl import prometheus http://ann:secret@127.0.0.1:1 --last 1h
 
-sample 'm{cluster="c",__replica__="a"}' 0 | saturnctl import openmetrics -
-sample 'm{cluster="c",__replica__="b"}' 600 | saturnctl import openmetrics - 2>&1 | grep 'dropped 1 sample'
+sample 'm{cluster="c",__replica__="a"}' 0 | tee elected.txt | saturnctl import openmetrics -
+sed 's/"a"/"b"/' elected.txt | saturnctl import openmetrics - 2>&1 | grep 'dropped 1 sample'
+sample 'm{cluster="c",__replica__="b"}' 600 | saturnctl import openmetrics - | grep 'imported 1 sample'
