@@ -261,3 +261,39 @@ fn sasl(KafkaSasl { mechanism, username, password_file }: &KafkaSasl) -> anyhow:
         SaslMechanism::ScramSha512 => AuthConfig::sasl_scram_sha512(username, password),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use krafka::Record;
+    use krafka::testing::FakeBroker;
+
+    use super::*;
+
+    /// The broker of the black-box tests does not report aborted transactions, so this uses the library's.
+    #[tokio::test]
+    async fn aborted_transactions_are_skipped() -> anyhow::Result<()> {
+        let broker = FakeBroker::start().await?;
+        broker.create_topic("lines", 1);
+        let kafka = Kafka::builder(broker.bootstrap_servers()).connect().await?;
+        let producer = kafka.producer().build_transactional("test").await?;
+        for (line, is_committed) in [("a value=1", false), ("b value=1", true)] {
+            producer.begin()?;
+            let _ = producer.send(Record::new("lines", line)).await?;
+            if is_committed { producer.commit().await? } else { producer.abort().await? }
+        }
+        let text = format!(
+            "{{brokers: ['{}'], topic: lines, format: influx, tenant: a}}",
+            broker.bootstrap_servers()
+        );
+        let consumer = connect(&saturn_formats::yaml::from_str(&text)?).await?;
+        let first = tokio::time::timeout(Duration::from_secs(30), async {
+            loop {
+                if let Some(record) = consumer.poll(POLL_TIMEOUT).await?.into_iter().next() {
+                    return anyhow::Ok(record);
+                }
+            }
+        });
+        assert_eq!(first.await??.value.as_deref(), Some(&b"b value=1"[..]));
+        Ok(())
+    }
+}

@@ -96,18 +96,6 @@ def produce_versions(broker, *records):
     assert producer.flush(30) == 0
 
 
-def produce_transactions(broker):
-    from confluent_kafka import Producer
-
-    producer = Producer({"bootstrap.servers": broker, "transactional.id": "test"})
-    producer.init_transactions(30)
-    for name, end in [("aborted", producer.abort_transaction), ("committed", producer.commit_transaction)]:
-        producer.begin_transaction()
-        producer.produce("lines", f"{name} value=1", partition=0)
-        assert producer.flush(30) == 0
-        end(30)
-
-
 def committed(broker, topic):
     from confluent_kafka import Consumer, TopicPartition
 

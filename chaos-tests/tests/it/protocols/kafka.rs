@@ -66,13 +66,12 @@ async fn no_record_is_lost_or_stored_twice() -> Result<()> {
 }
 
 #[tokio::test]
-async fn unsupported_versions_stop_their_partition_and_aborted_records_are_skipped() -> Result<()> {
+async fn unsupported_versions_stop_their_partition() -> Result<()> {
     let (dir, address) = (tempfile::tempdir()?, format!("127.0.0.1:{}", free_ports(1)[0]));
     let store = ObjectStore::start(dir.path()).await?;
     let _broker = broker(&address, &store, dir.path())?;
     eventually("the topic is there", LIMIT, async || python(&["create_topic", &address, "mimir"]).map(Some))
         .await?;
-    python(&["create_topic", &address, "lines"])?;
     let record = |partition: u8, version: u8, name: &str| {
         let request = encode(&[Series::new(&[("__name__", name)], &[(now_ms(), 1.0)])]);
         let hex: Vec<String> = request.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -81,20 +80,21 @@ async fn unsupported_versions_stop_their_partition_and_aborted_records_are_skipp
     let records =
         [record(0, 1, "before"), record(0, 2, "newer"), record(0, 1, "after"), record(1, 1, "beside")];
     python(&["produce_versions", &address, &records[0], &records[1], &records[2], &records[3]])?;
-    python(&["produce_transactions", &address])?;
     let sources = |skip: bool| {
-        let topic = |name, format| json!({"brokers": [address], "topic": name, "format": format, "tenant": "shop", "session_timeout": "6s", "skip_unsupported_versions": skip});
-        json!({"kafka": [topic("mimir", "mimir"), topic("lines", "influx")]})
+        json!({"kafka": [{
+            "brokers": [address], "topic": "mimir", "format": "mimir", "tenant": "shop", "session_timeout": "6s",
+            "skip_unsupported_versions": skip,
+        }]})
     };
     let mut cluster = cluster_with(&[sources(false)]).await?;
     let shop = cluster.endpoint(0, "shop");
-    wait_for_value(&shop, "before * beside * committed", "1").await?;
+    wait_for_value(&shop, "before * beside", "1").await?;
     eventually("the partition is reported", LIMIT, async || {
         let is_logged = cluster.log_text(0)?.contains("partition 0, offset 1: Mimir record version 2");
         Ok((is_logged && python(&["committed", &address, "mimir"])? == "2").then_some(()))
     })
     .await?;
-    let skipped = shop.query("newer or after or aborted", now_ms()).await?.complete()?;
+    let skipped = shop.query("newer or after", now_ms()).await?.complete()?;
     ensure!(skipped.is_empty(), "{skipped:?}");
 
     cluster.terminate(0).await?;
