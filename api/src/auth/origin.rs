@@ -3,9 +3,10 @@
 
 use std::net::IpAddr;
 
-use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, ORIGIN};
 use axum::http::request::Parts;
 use axum::http::uri::{Authority, Uri};
+use axum::http::{Method, Version};
 use saturn_ring::AccessScope;
 
 use super::permission::Permission;
@@ -57,6 +58,13 @@ fn authority(parts: &Parts) -> Option<&str> {
     header(parts, HOST.as_str()).or(parts.uri.authority().map(Authority::as_str))
 }
 
+/// Whether a request is a gRPC call. A page cannot imitate one, because browsers send `Origin` with every POST.
+fn is_grpc(parts: &Parts) -> bool {
+    (parts.version, &parts.method) == (Version::HTTP_2, &Method::POST)
+        && header(parts, CONTENT_TYPE.as_str()).is_some_and(|text| text.starts_with("application/grpc"))
+        && !parts.headers.contains_key(ORIGIN)
+}
+
 impl SitePolicy {
     /// Rejects a request without credentials for an unknown host name. Another site can make its own name
     /// resolve to this host (DNS rebinding), and its pages could then read the responses.
@@ -67,7 +75,7 @@ impl SitePolicy {
         let is_allowed = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
             || host.rsplit('.').next().is_some_and(|last| last.eq_ignore_ascii_case("localhost"))
             || allowed.iter().any(|name| name == ANY || name.eq_ignore_ascii_case(host));
-        if is_allowed { Ok(()) } else { Err(ForeignSite::Host(host.to_owned())) }
+        if is_allowed || is_grpc(parts) { Ok(()) } else { Err(ForeignSite::Host(host.to_owned())) }
     }
 
     /// Rejects a change that a page of another site requests (CSRF).
@@ -119,6 +127,20 @@ mod tests {
         for host in ["other.test:9090", "localhost.other.test", "127.0.0.1.other.test"] {
             assert!(policy.check_host(&post(&[("host", host)])).is_err(), "{host}");
         }
+    }
+
+    #[test]
+    fn grpc_clients_may_use_any_host_name() {
+        let policy = SitePolicy { hosts: Some(Vec::new()), origins: Vec::new() };
+        let is_allowed = |version, headers: &[(&str, &str)]| {
+            let mut parts = post(&[&[("host", "saturn")], headers].concat());
+            parts.version = version;
+            policy.check_host(&parts).is_ok()
+        };
+        let grpc = ("content-type", "application/grpc");
+        assert!(is_allowed(Version::HTTP_2, &[grpc]));
+        assert!(!is_allowed(Version::HTTP_2, &[grpc, ("origin", "http://saturn")]));
+        assert!(!is_allowed(Version::HTTP_2, &[]) && !is_allowed(Version::HTTP_11, &[grpc]));
     }
 
     #[test]
