@@ -94,7 +94,7 @@ fn zstd_decoder<R: BufRead>(input: R) -> io::Result<zstd::Decoder<'static, R>> {
     Ok(decoder)
 }
 
-/// Reads all LZ4 frames of a body. The library's decoder reports the end of the data after each frame.
+/// Reads all LZ4 frames of a body. A decoder reads one frame, and its buffers fit only that frame's block size.
 struct Lz4Frames<'a>(lz4_flex::frame::FrameDecoder<&'a [u8]>);
 
 impl Read for Lz4Frames<'_> {
@@ -102,9 +102,11 @@ impl Read for Lz4Frames<'_> {
         loop {
             let left = self.0.get_ref().len();
             let len = self.0.read(buffer)?;
-            if len > 0 || self.0.get_ref().len() == left {
+            let rest = *self.0.get_ref();
+            if len > 0 || rest.len() == left {
                 return Ok(len);
             }
+            self.0 = lz4_flex::frame::FrameDecoder::new(rest);
         }
     }
 }
