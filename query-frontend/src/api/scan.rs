@@ -156,7 +156,8 @@ impl Scan {
         if let Some(text) = describe_missing(&response.completeness).into_iter().next() {
             return Err(ApiError::unavailable(text));
         }
-        if response.value.truncated {
+        // The limit applies to each shard, so the merged list can be longer.
+        if response.value.truncated || response.value.items.len() > limit {
             return Err(ApiError::execution(format!(
                 "selector matches more than {limit} series (tenant setting query_series_max) \
                  (err-saturn-query-series-limit)"
