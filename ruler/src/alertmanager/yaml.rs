@@ -193,7 +193,10 @@ impl Decoder {
         let is_about_url = error.starts_with("unsupported scheme ");
         let problem =
             if is_about_url { "expected a URL that begins with http:// or https://" } else { error };
-        match self.location(root) {
+        // A message that names its top-level section needs no location, and stays equal to Mimir's.
+        let names_section =
+            |key: &str| !key.contains(['.', '[']) && error.starts_with(&format!("root {key} "));
+        match self.location(root).filter(|location| !names_section(&location.key)) {
             Some(ErrorLocation { line, key }) => format!("line {line}: {}: {problem}", key.escape_debug()),
             None => problem.to_owned(),
         }
