@@ -100,7 +100,9 @@ async fn check_in_effect(cluster: &Cluster, dir: &Path, contents: &FixtureConten
 }
 
 async fn open_data_directories(dir: &Path, contents: &FixtureContents) -> Result<()> {
-    let options = ClusterOptions { data_dirs: fixture::data_dirs(dir), ..fixture::options(dir)? };
+    let mut options = ClusterOptions { data_dirs: fixture::data_dirs(dir), ..fixture::options(dir)? };
+    // The time since the fixture was made is an outage, after which rules would wait for buffered samples.
+    options.extra_args.push("--alerting.backlog-wait=0".to_owned());
     let mut cluster = Cluster::start_with(options).await?;
     // The nodes were down for a long time, so they do not trust their clocks, and retention waits for that.
     cluster.tolerate(LogTolerance::Warnings);

@@ -3,6 +3,7 @@
 
 use std::io::Write as _;
 use std::net::{TcpStream, UdpSocket};
+use std::slice::from_ref;
 
 use anyhow::{Context as _, Result, ensure};
 use prost::Message as _;
@@ -45,6 +46,36 @@ fn wanted(case: &Value) -> Vec<Value> {
         .map(|one| &one["stored"])
         .chain([&case["stored_after_one_interval"]]);
     lists.flat_map(items).cloned().collect()
+}
+
+/// Compares stored samples with a recording. The recordings of deltas lack the zero samples with which Saturn
+/// begins each total.
+fn compare_stored(name: &str, mut found: Vec<Value>, case: &Value) -> Result<()> {
+    let wanted = wanted(case);
+    if ["statsd", "datadog", "delta"].iter().any(|sender| name.contains(sender)) {
+        let is_zero = |sample: &Value| sample["v"] == "0" || sample["h"]["count"] == 0.0;
+        let is_recorded = |sample: &Value| {
+            wanted.iter().any(|one| compare(from_ref(sample), from_ref(one), CompareMode::Stored).is_ok())
+        };
+        let is_known = |sample: &Value| wanted.iter().any(|one| one["labels"] == sample["labels"]);
+        found.retain(|sample| !(is_zero(sample) && is_known(sample)) || is_recorded(sample));
+    }
+    compare(&found, &wanted, CompareMode::Stored).context(name.to_owned())
+}
+
+/// The recorded receiver drops deltas that are out of order or overlap. Saturn counts them all.
+async fn check_all_deltas_count(endpoint: &Endpoint, case: &Value) -> Result<()> {
+    let mut sum = 0_u64;
+    for request in items(&case["requests"]) {
+        let response = post(endpoint, "/v1/metrics", JSON, request.to_string()).await?;
+        ensure!(response.status == 200 && !response.text.contains("rejected"), "{response:?}");
+        let metric = &request["resourceMetrics"][0]["scopeMetrics"][0]["metrics"][0];
+        sum += text(&metric["sum"]["dataPoints"][0]["asInt"]).parse::<u64>()?;
+    }
+    let totals: Vec<u64> =
+        stored(endpoint).await?.iter().map(|sample| text(&sample["v"]).parse()).collect::<Result<_, _>>()?;
+    ensure!(totals.is_sorted() && totals.first() == Some(&0) && totals.last() == Some(&sum), "{totals:?}");
+    Ok(())
 }
 
 /// Returns all recordings, each with its own tenant.
@@ -111,8 +142,7 @@ async fn conformance_requests_are_stored_as_recorded() -> Result<()> {
         if tenant == "collectd-json-store-rates" {
             continue;
         }
-        compare(&stored(&cluster.endpoint(0, &tenant)).await?, &wanted(&case), CompareMode::Stored)
-            .context(tenant)?;
+        compare_stored(&tenant, stored(&cluster.endpoint(0, &tenant)).await?, &case)?;
     }
     let cases = read("otlp-cases.json")?;
     conformance::assert_compared(items(&cases).len(), 67);
@@ -122,6 +152,10 @@ async fn conformance_requests_are_stored_as_recorded() -> Result<()> {
             set_ingest(&cluster, &tenant, &otlp_settings(case).to_string())?;
         }
         let endpoint = cluster.endpoint(0, &tenant);
+        if name == "delta_to_cumulative" {
+            check_all_deltas_count(&endpoint, case).await?;
+            continue;
+        }
         for (request, expected) in items(&case["requests"]).iter().zip(items(&case["expect"])) {
             let response = post(&endpoint, "/v1/metrics", JSON, request.to_string()).await?;
             let answer: Value = serde_json::from_str(&response.text)?;
@@ -132,7 +166,7 @@ async fn conformance_requests_are_stored_as_recorded() -> Result<()> {
                 "{name}: {response:?}"
             );
         }
-        compare(&stored(&endpoint).await?, &wanted(case), CompareMode::Stored).context(name)?;
+        compare_stored(&name, stored(&endpoint).await?, case)?;
     }
     cluster.finish().await
 }
@@ -171,7 +205,7 @@ async fn conformance_lines_are_stored_as_recorded_also_by_a_node_that_stops() ->
     for (tenant, case) in recordings {
         let mut found = stored(&cluster.endpoint(0, &tenant)).await?;
         found.retain(|sample| sample["labels"]["__name__"] != "last");
-        compare(&found, &wanted(&case), CompareMode::Stored).context(tenant)?;
+        compare_stored(&tenant, found, &case)?;
     }
     cluster.finish().await
 }
