@@ -33,6 +33,8 @@ use crate::shards::deletions;
 
 /// Interval between reconciliation passes.
 const RECONCILE_EVERY: Duration = Duration::from_millis(500);
+/// How long a voter waits for another one to create their group.
+const BOOTSTRAP_TAKEOVER: Duration = Duration::from_secs(10);
 /// Time between two comparisons of the placement with some other node.
 const COMPARE_EVERY: Duration = Duration::from_secs(3);
 /// Pause after a committed change could not be stored.
@@ -121,7 +123,7 @@ impl Reconciler {
             || self.leader_client.groups.control().find(voter).is_some_and(|s| s.liveness == Liveness::Alive)
     }
 
-    /// Creates the groups of a new cluster, each on its first live voter.
+    /// Creates the groups of a new cluster.
     fn bootstrap_groups(&self) {
         let placement = self.leader_client.placement.load();
         let mut to_bootstrap = Vec::new();
@@ -161,7 +163,8 @@ impl Reconciler {
             return None;
         }
         let voters = voters_of(nodes, &placement.members)?;
-        should_bootstrap_group(id.0, self.leader_client.voter, &voters, |voter| self.is_alive(voter))
+        let (me, waited) = (self.leader_client.voter, self.started.elapsed());
+        is_turn_to_bootstrap(id.0, (me, &voters), waited, |voter| self.is_alive(voter))
             .then_some((id, voters))
     }
 
@@ -453,4 +456,30 @@ async fn pull_from(
     }
     let theirs = wire::placement_from_bytes(&reply.placement)?;
     leader_client.adopt(theirs).await
+}
+
+/// A group is created by its first live voter, or by any voter after `BOOTSTRAP_TAKEOVER`. The first one may not
+/// be allowed to: a founding node that learns of the cluster late cannot tell that it is not a replacement.
+fn is_turn_to_bootstrap<V: Copy + Ord>(
+    group: u32,
+    (me, voters): (V, &BTreeSet<V>),
+    waited: Duration,
+    is_alive: impl Fn(V) -> bool,
+) -> bool {
+    let is_candidate = |voter| (voter == me || waited < BOOTSTRAP_TAKEOVER) && is_alive(voter);
+    should_bootstrap_group(group, me, voters, is_candidate)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_voters_create_a_group_if_the_first_does_not() {
+        let voters = BTreeSet::from([1, 2, 3]);
+        let creators = |waited| {
+            voters.iter().filter(|me| is_turn_to_bootstrap(1, (**me, &voters), waited, |_| true)).count()
+        };
+        assert_eq!([Duration::ZERO, BOOTSTRAP_TAKEOVER].map(creators), [1, 3]);
+    }
 }
