@@ -24,7 +24,11 @@ struct Line<'a> {
 
 /// A parser over the rest of a body. The body is not split into lines first, because strings may contain line
 /// breaks.
-struct LineParser<'a>(&'a [u8]);
+struct LineParser<'a> {
+    rest: &'a [u8],
+    /// The whole body if it is valid UTF-8, which saves checking each word. Otherwise empty.
+    text: &'a str,
+}
 
 pub(super) fn decode(
     mut body: &[u8],
@@ -33,7 +37,7 @@ pub(super) fn decode(
 ) -> Result<(), DecodeError> {
     let (mut line, mut tags) = (Line::default(), Tags::default());
     tags.push(Rank::Inherited, &points.settings.influx.db_label, database);
-    let shared = tags.len();
+    let (shared, text) = (tags.len(), std::str::from_utf8(body).unwrap_or_default());
     loop {
         body = skip_blanks(body);
         let first_line = || body.split(|byte| *byte == b'\n').next().unwrap_or_default();
@@ -41,17 +45,17 @@ pub(super) fn decode(
             None => return Ok(()),
             Some(b'#') => body = &body[first_line().len()..],
             Some(_) => {
-                let mut rest = LineParser(body);
+                let mut parser = LineParser { rest: body, text };
                 tags.truncate(shared);
                 let mut outcome =
-                    rest.line(&mut line).and_then(|()| line.store(precision_ns, &mut tags, points));
-                let next = if outcome.is_ok() { rest.0 } else { &body[first_line().len()..] };
+                    parser.line(&mut line).and_then(|()| line.store(precision_ns, &mut tags, points));
+                let next = if outcome.is_ok() { parser.rest } else { &body[first_line().len()..] };
                 if matches!(outcome, Err(ItemError::Rejected(_)))
                     && let Some(text) = with_plain_spaces(first_line())
                 {
                     let mut line = Line::default();
                     tags.truncate(shared);
-                    let parsed = LineParser(text.as_bytes()).line(&mut line);
+                    let parsed = LineParser { rest: text.as_bytes(), text: &text }.line(&mut line);
                     outcome = parsed.and_then(|()| line.store(precision_ns, &mut tags, points));
                 }
                 points.record_outcome(outcome, || unparsed(first_line()))?;
@@ -104,28 +108,30 @@ impl Line<'_> {
 
 impl<'a> LineParser<'a> {
     fn skip(&mut self, byte: u8) -> bool {
-        self.0.strip_prefix(&[byte]).map(|rest| self.0 = rest).is_some()
+        self.rest.strip_prefix(&[byte]).map(|rest| self.rest = rest).is_some()
     }
 
     /// Skips blanks, and says whether the line ends there.
     fn is_at_end(&mut self) -> bool {
         while self.skip(b' ') || self.skip(b'\r') {}
-        matches!(self.0.first(), None | Some(b'\n'))
+        matches!(self.rest.first(), None | Some(b'\n'))
     }
 
     /// Parses and unescapes a token up to a comma, a blank or `end`. `missing` is the error if it is empty.
     fn word(&mut self, end: u8, missing: &str) -> Result<Cow<'a, str>, ItemError> {
         let (mut len, mut is_escaped) = (0, false);
         loop {
-            match self.0[len..] {
+            match self.rest[len..] {
                 [b'\\', b',' | b' ' | b'=', ..] => (len, is_escaped) = (len + 2, true),
                 [] | [b',' | b' ' | b'\n' | b'\r', ..] => break,
                 [next, ..] if next == end => break,
                 _ => len += 1,
             }
         }
-        let word = utf8(&self.0[..len])?;
-        self.0 = &self.0[len..];
+        let start = self.text.len().checked_sub(self.rest.len());
+        let checked = start.and_then(|start| self.text.get(start..start + len));
+        let word = checked.map_or_else(|| utf8(&self.rest[..len]), Ok)?;
+        self.rest = &self.rest[len..];
         match word {
             "" => Err(missing.into()),
             _ if is_escaped => Ok(word.replace("\\,", ",").replace("\\ ", " ").replace("\\=", "=").into()),
@@ -137,14 +143,14 @@ impl<'a> LineParser<'a> {
     fn skip_string(&mut self) -> Result<(), ItemError> {
         let mut len = 0;
         loop {
-            match self.0.get(len).filter(|_| len <= STRING_BYTES_MAX).ok_or("unbalanced quotes")? {
+            match self.rest.get(len).filter(|_| len <= STRING_BYTES_MAX).ok_or("unbalanced quotes")? {
                 b'\\' => len += 2,
                 b'"' => break,
                 _ => len += 1,
             }
         }
-        self.0 = &self.0[len + 1..];
-        if matches!(self.0.first(), None | Some(b',' | b' ' | b'\n' | b'\r')) {
+        self.rest = &self.rest[len + 1..];
+        if matches!(self.rest.first(), None | Some(b',' | b' ' | b'\n' | b'\r')) {
             Ok(())
         } else {
             Err("unbalanced quotes".into())

@@ -23,7 +23,7 @@ pub(super) fn each_item<'a, T: Deserialize<'a>>(
 ) -> Result<(), DecodeError> {
     let (mut at, mut result) = (0, Ok(()));
     let items = ItemVisitor(|item: &'a RawValue| {
-        let outcome = parse(item.get().as_bytes()).and_then(|item| decode(item, points));
+        let outcome = parse(item.get()).and_then(|item| decode(item, points));
         result = points.record_outcome(outcome, || format!("{name}[{at}]"));
         at += 1;
         result.is_ok()
@@ -32,14 +32,11 @@ pub(super) fn each_item<'a, T: Deserialize<'a>>(
     result.and(read.map_err(DecodeError::from))
 }
 
-fn parse<'a, T: Deserialize<'a>>(item: &'a [u8]) -> Result<T, ItemError> {
+fn parse<'a, T: Deserialize<'a>>(item: &'a str) -> Result<T, ItemError> {
     if item.len() > ITEM_BYTES_MAX {
         return Err("record is larger than 1 MiB".into());
     }
-    serde_json::from_slice(item).map_err(|error| match utf8(item) {
-        Ok(_) => ItemError::Rejected(crate::json::describe(&error)),
-        Err(invalid) => invalid,
-    })
+    serde_json::from_str(item).map_err(|error| ItemError::Rejected(crate::json::describe(&error)))
 }
 
 /// A serde visitor that passes the items of a list to a function, until that returns false.
@@ -90,7 +87,8 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
 }
 
 pub(super) fn decode_adapter(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
-    let outcome = parse(body).and_then(|metric: Metric| metric.store(&mut Tags::default(), points));
+    let outcome =
+        utf8(body).and_then(parse).and_then(|metric: Metric| metric.store(&mut Tags::default(), points));
     points.record_outcome(outcome, || "record".to_owned())
 }
 

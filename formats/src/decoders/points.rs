@@ -333,7 +333,9 @@ impl Points {
         body: &[u8],
         mut decode: impl FnMut(&str, &mut Self) -> Result<(), ItemError>,
     ) -> Result<(), DecodeError> {
-        let lines = body.split(|byte| *byte == b'\n').map(|line| skip_blanks(line).trim_ascii_end());
+        let (ends, mut start) = (memchr::memchr_iter(b'\n', body).chain([body.len()]), 0);
+        let lines = ends.map(|end| &body[std::mem::replace(&mut start, end + 1)..end]);
+        let lines = lines.map(|line| skip_blanks(line).trim_ascii_end());
         for line in lines.filter(|line| !line.is_empty()) {
             let mut outcome = utf8(line).and_then(|line| decode(line, self));
             if matches!(outcome, Err(ItemError::Rejected(_)))

@@ -121,10 +121,19 @@ fn field(message: FieldType, name: &str) -> Option<(u64, FieldType)> {
 }
 
 pub(super) fn to_protobuf(body: &[u8]) -> serde_json::Result<Vec<u8>> {
-    let (mut out, mut json) = (Vec::new(), serde_json::Deserializer::from_slice(body));
-    if !body.is_empty() {
-        json.deserialize_map(FieldWriter { number: 0, kind: FieldType::Request, out: &mut out })?;
+    // One check of the whole body is faster than one for each string.
+    match std::str::from_utf8(body) {
+        Ok("") => Ok(Vec::new()),
+        Ok(text) => convert(serde_json::Deserializer::from_str(text)),
+        Err(_) => convert(serde_json::Deserializer::from_slice(body)),
     }
+}
+
+fn convert<'a>(
+    mut json: serde_json::Deserializer<impl serde_json::de::Read<'a>>,
+) -> serde_json::Result<Vec<u8>> {
+    let mut out = Vec::new();
+    json.deserialize_map(FieldWriter { number: 0, kind: FieldType::Request, out: &mut out })?;
     json.end().map(|()| out)
 }
 
