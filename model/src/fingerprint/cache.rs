@@ -20,6 +20,9 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use super::insertion_order_map::InsertionOrderMap;
 use crate::{Fingerprint, TenantId};
 
+/// For longer input, XXH3 first derives a table from the seed, which takes longer than hashing in chunks.
+const CHUNK_BYTES: usize = 240;
+
 /// Bounded fingerprint cache that all requests share. When it is full, entries without recent use are
 /// evicted.
 #[derive(Debug)]
@@ -110,7 +113,8 @@ impl TenantFingerprints {
 impl RequestFingerprints<'_> {
     /// Computes the cache key for raw label bytes.
     pub fn key(&self, label_bytes: &[u8]) -> LabelBytesKey {
-        LabelBytesKey(xxh3_128_with_seed(label_bytes, self.tenant.seed))
+        let chain = |key: u128, chunk| key ^ xxh3_128_with_seed(chunk, self.tenant.seed ^ key as u64);
+        LabelBytesKey(label_bytes.chunks(CHUNK_BYTES).fold(0, chain))
     }
 
     /// Returns the fingerprint if an earlier request cached it and it has not been evicted.
@@ -148,6 +152,16 @@ mod tests {
 
     fn tenant(name: &str) -> TenantId {
         TenantId::new(name).expect("valid")
+    }
+
+    #[test]
+    fn keys_of_long_labels_depend_on_every_chunk_and_on_their_order() {
+        let of_tenant = FingerprintCache::new(10).for_tenant(&tenant("a"));
+        let request = of_tenant.for_request();
+        let texts = ["a", "aa", "aaa", "ab", "ba", "bb", "aab", "aba", "baa"];
+        let long = |text: &str| text.bytes().flat_map(|byte| [byte; CHUNK_BYTES]).collect::<Vec<_>>();
+        let keys = std::collections::BTreeSet::from(texts.map(|text| request.key(&long(text)).0));
+        assert_eq!(keys.len(), texts.len());
     }
 
     /// Looks up the series in one request, as a client's write would.
