@@ -293,6 +293,13 @@ impl<'a> BatchBuilder<'a> {
         Batches { shards: self.writes.into_iter().map(into_write).collect(), written: self.written }
     }
 
+    /// Like [`Self::add`], but returns `None` and adds nothing unless the series' fingerprint is cached.
+    pub(crate) fn add_cached(&mut self, series: &impl DecodedSeries) -> Result<Option<bool>, WireError> {
+        let key = series.label_bytes().map(|bytes| self.fingerprints.key(bytes));
+        let cached = key.and_then(|key| self.fingerprints.get(key));
+        cached.map(|fingerprint| self.admit(series, fingerprint)).transpose()
+    }
+
     /// Adds the valid part of a series, and returns whether there is any. If so, a replica may ask for its
     /// labels.
     ///

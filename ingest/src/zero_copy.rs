@@ -1,6 +1,8 @@
 //! Zero-copy decoding of remote-write requests whose series are stored unchanged. Most samples take this
 //! path.
 
+mod ha_pairs;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -12,9 +14,10 @@ use saturn_model::{
 };
 use saturn_replication::LabelSource;
 
+use self::ha_pairs::{PairDecoder, StoredLabels};
 use super::batch_builder::{BatchBuilder, Batches, DecodedSeries, WriteSummary};
 use crate::error::IngestError;
-use crate::ha_tracker::{self, replicas::Replicas};
+use crate::ha_tracker;
 use crate::writer::TenantWriter;
 
 /// The remote-write version of a request.
@@ -50,21 +53,20 @@ fn may_be_of_pair(IngestSettings { ha_pairs, .. }: &IngestSettings, request: &[u
 pub(crate) async fn write(
     writer: &TenantWriter,
     version: RemoteWriteVersion,
-    mut request: Vec<u8>,
+    request: Vec<u8>,
     memory: MemoryReservation,
 ) -> Result<WriteSummary, IngestError> {
-    let (mut replicas, mut offsets) = Default::default();
-    if version == RemoteWriteVersion::V1 && may_be_of_pair(&writer.settings, &request) {
-        let _copy = writer.ingest.memory.reserve(request.len()).map_err(IngestError::unavailable)?;
-        (replicas, offsets) = Replicas::extract(&writer.settings.ha_pairs, &mut request)?;
-    }
+    let has_pairs = version == RemoteWriteVersion::V1 && may_be_of_pair(&writer.settings, &request);
+    let mut pairs = has_pairs.then(|| PairDecoder::new(&writer.settings.ha_pairs));
     let (batches, labels) =
-        writer.build(request.len(), |builder| decode(version, request, builder, memory))?;
-    let mut offsets = offsets.into_iter().enumerate();
-    replicas.keep(
-        labels.ranges.iter().filter_map(|(start, _)| Some(offsets.find(|(_, at)| *at == *start as usize)?.0)),
-    );
-    ha_tracker::write(writer, batches, Arc::new(labels), replicas).await
+        writer.build(request.len(), |builder| decode((version, pairs.as_mut()), request, builder, memory))?;
+    match pairs.map(PairDecoder::finish).transpose()? {
+        None => writer.write(batches, Arc::new(labels)).await,
+        Some(replicas) => {
+            let labels = StoredLabels(labels, Arc::clone(&writer.settings));
+            ha_tracker::write(writer, batches, Arc::new(labels), replicas).await
+        }
+    }
 }
 
 /// Finds the labels of a series in the request's bytes when a replica asks for them.
@@ -99,7 +101,7 @@ impl LabelSource for RequestLabels {
 /// Adds every series of the request to the builder. `memory` accounts for the request for as long as a
 /// replica may ask for labels.
 fn decode(
-    version: RemoteWriteVersion,
+    (version, pairs): (RemoteWriteVersion, Option<&mut PairDecoder<'_>>),
     request: Vec<u8>,
     mut builder: BatchBuilder<'_>,
     memory: MemoryReservation,
@@ -107,7 +109,7 @@ fn decode(
     let mut ranges = Vec::new();
     let symbols = match version {
         RemoteWriteVersion::V1 => {
-            decode_v1(&request, &mut builder, &mut ranges)?;
+            decode_v1(&request, pairs, &mut builder, &mut ranges)?;
             None
         }
         RemoteWriteVersion::V2 => {
@@ -121,11 +123,16 @@ fn decode(
 
 fn decode_v1(
     request: &[u8],
+    mut pairs: Option<&mut PairDecoder<'_>>,
     builder: &mut BatchBuilder<'_>,
     ranges: &mut Vec<(u32, u32)>,
 ) -> Result<(), WireError> {
     let contents = walk_request(request, |series| {
-        if builder.add(&series)? {
+        let is_added = match &mut pairs {
+            None => builder.add(&series)?,
+            Some(pairs) => pairs.add(builder, series)?,
+        };
+        if is_added {
             ranges.push(series.range());
         }
         Ok(())
@@ -277,7 +284,7 @@ mod tests {
         let builder = BatchBuilder::new(tenant, &cache, NOW, request.len());
         let memory = MemoryPool::unlimited().empty_reservation();
         let (Batches { shards, written }, labels) =
-            decode(RemoteWriteVersion::V1, request, builder, memory).expect("well-formed");
+            decode((RemoteWriteVersion::V1, None), request, builder, memory).expect("well-formed");
         Split { shards, labels, written }
     }
 
@@ -364,24 +371,39 @@ mod tests {
 
     #[test]
     fn only_series_of_ha_pairs_lose_their_replica_label() {
-        let (ok, mut request, mut expected) = ([sample(NOW, 1.0)], Vec::new(), Vec::new());
-        let long = "x".repeat(300);
-        for (labels, is_of_pair) in [
-            (vec![("__name__", "m"), ("__replica__", "a"), ("cluster", "eu"), ("z", &long)], true),
-            (vec![("cluster", &long), ("__name__", "m"), ("__replica__", "b")], true),
-            (vec![("__name__", "m"), ("__replica__", "a")], false),
-            (vec![("__name__", "m"), ("__replica__", ""), ("cluster", "eu")], false),
-            (vec![("__name__", "m"), ("__replica__", "a"), ("__replica__", "b"), ("cluster", "eu")], false),
-        ] {
-            put_time_series(&mut request, labels.iter().copied(), &ok);
-            put_time_series(
-                &mut expected,
-                labels.into_iter().filter(|(name, _)| !is_of_pair || *name != "__replica__"),
-                &ok,
-            );
+        let (ok, long) = ([sample(NOW, 1.0)], "x".repeat(300));
+        let series = [
+            (vec![("__name__", "m"), ("__replica__", "a"), ("cluster", "eu"), ("z", &long)], Some(0)),
+            (vec![("__name__", "m"), ("__replica__", "a"), ("cluster", "eu")], Some(0)),
+            (vec![("cluster", "eu"), ("__name__", "n"), ("__replica__", "b")], Some(1)),
+            (vec![("__name__", "m"), ("__replica__", "a")], None),
+            (vec![("__name__", "o"), ("__replica__", ""), ("cluster", "eu")], None),
+            (vec![("__name__", "p"), ("__replica__", "a"), ("cluster", "eu")], Some(0)),
+        ];
+        let mut request = Vec::new();
+        let twice = [("__name__", "m"), ("__replica__", "a"), ("__replica__", "b"), ("cluster", "eu")];
+        put_time_series(&mut request, twice.into_iter(), &ok);
+        series.iter().for_each(|(labels, _)| put_time_series(&mut request, labels.iter().copied(), &ok));
+        let (tenant, settings) = (tenant("t", 0, 1), Arc::new(IngestSettings::default()));
+        let cache = fingerprints().for_tenant(&tenant.id);
+        // The second time, the series are cached.
+        for _ in 0..2 {
+            let (mut pairs, memory) =
+                (PairDecoder::new(&settings.ha_pairs), MemoryPool::unlimited().empty_reservation());
+            let builder = BatchBuilder::new(&tenant, &cache, NOW, request.len());
+            let (batches, labels) =
+                decode((RemoteWriteVersion::V1, Some(&mut pairs)), request.clone(), builder, memory).unwrap();
+            let labels = StoredLabels(labels, Arc::clone(&settings));
+            assert!(batches.written.rejects.describe().contains("duplicate label name"));
+            assert_eq!(pairs.finish().unwrap().of_series, series.each_ref().map(|(_, replica)| *replica));
+            for (at, (sent, replica)) in series.iter().enumerate() {
+                let kept = sent.iter().filter(|(name, _)| replica.is_none() || *name != "__replica__");
+                let expected = Labels::from_pairs(kept.copied()).unwrap();
+                assert_eq!(labels.labels(at as u32), expected);
+                let fingerprint = Fingerprint::of(&tenant.id, expected.as_encoded());
+                assert_eq!(batches.shards[0].batch.fingerprints[at], fingerprint);
+            }
         }
-        let (replicas, _) = Replicas::extract(&IngestSettings::default().ha_pairs, &mut request).unwrap();
-        assert_eq!((request, replicas.of_series), (expected, vec![Some(0), Some(1), None, None, None]));
     }
 
     #[test]
@@ -513,7 +535,8 @@ mod tests {
         let cache = cache.for_tenant(&tenant.id);
         let builder = BatchBuilder::new(&tenant, &cache, NOW, request.len());
         let memory = MemoryPool::unlimited().empty_reservation();
-        let (two, labels) = decode(RemoteWriteVersion::V2, request, builder, memory).expect("well-formed");
+        let (two, labels) =
+            decode((RemoteWriteVersion::V2, None), request, builder, memory).expect("well-formed");
         let one = split(&[(&[("__name__", "m"), ("job", "a")], &[sample(5, 0.0)])]);
         assert_eq!(two.shards[0].batch.fingerprints, one.shards[0].batch.fingerprints);
         assert_eq!(two.shards[0].batch.timestamps, one.shards[0].batch.timestamps);
@@ -527,8 +550,13 @@ mod tests {
         assert!(request.len() < 200_000);
         let (cache, memory) =
             (fingerprints().for_tenant(&tenant.id), MemoryPool::unlimited().empty_reservation());
-        let refused =
-            decode(RemoteWriteVersion::V2, request, BatchBuilder::new(&tenant, &cache, NOW, 1), memory).err();
+        let refused = decode(
+            (RemoteWriteVersion::V2, None),
+            request,
+            BatchBuilder::new(&tenant, &cache, NOW, 1),
+            memory,
+        )
+        .err();
         assert!(matches!(refused, Some(WireError::TooLarge { .. })), "{refused:?}");
     }
 }

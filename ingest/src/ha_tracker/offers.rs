@@ -58,6 +58,21 @@ struct ReplicaSamples {
     positions: Vec<(usize, u32)>,
 }
 
+impl ReplicaSamples {
+    /// Adds a batch with one float per series. Its first verdict is at the position `first`.
+    fn extend(&mut self, ShardWrite { batch, series }: &ShardWrite, first: usize) {
+        self.candidates.series.extend(batch.fingerprints.iter().map(|fingerprint| fingerprint.0 as u64));
+        self.candidates.times_ms.extend_from_slice(&batch.timestamps);
+        self.candidates.values.extend_from_slice(&batch.values);
+        self.positions.extend((first..first + series.len()).zip(series.iter().copied()));
+    }
+}
+
+/// This is how Prometheus sends nearly all samples.
+fn has_one_float_per_series(ShardWrite { batch, .. }: &ShardWrite) -> bool {
+    batch.histograms.is_empty() && batch.sample_counts.iter().all(|count| *count == 1)
+}
+
 pub(super) async fn decide(
     writer: &TenantWriter,
     (shards, labels): (&[ShardWrite], &dyn LabelSource),
@@ -70,7 +85,13 @@ pub(super) async fn decide(
         only.candidates.reserve(replicas.of_series.len());
         only.positions.reserve(replicas.of_series.len());
     }
+    let has_one_sender = offers.len() == 1 && !replicas.of_series.contains(&None);
     for write in shards {
+        if has_one_sender && has_one_float_per_series(write) {
+            offers[0].extend(write, verdicts.len());
+            verdicts.resize(verdicts.len() + write.series.len(), Verdict::Store);
+            continue;
+        }
         samples(write).for_each(|(at, time_ms, value)| {
             if let Some(replica) = replicas.of_series[write.series[at] as usize] {
                 let offer = &mut offers[usize::from(replica)];
@@ -96,8 +117,16 @@ pub(super) async fn decide(
             filled += u64::from(*is_standby && *verdict == Verdict::Store);
         }
     }
-    let is_standby = |replica: &Option<u16>| replica.is_some_and(|at| results[usize::from(at)].0);
-    Ok(Decisions { verdicts, is_standby: replicas.of_series.iter().map(is_standby).collect(), filled })
+    let is_standby = if results.iter().any(|(is_standby, _)| *is_standby) {
+        replicas
+            .of_series
+            .iter()
+            .map(|replica| replica.is_some_and(|at| results[usize::from(at)].0))
+            .collect()
+    } else {
+        vec![false; replicas.of_series.len()]
+    };
+    Ok(Decisions { verdicts, is_standby, filled })
 }
 
 /// Returns whether the replica is a standby, and the verdicts about its samples.

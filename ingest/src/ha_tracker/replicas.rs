@@ -2,7 +2,6 @@
 
 use foldhash::HashMap;
 use saturn_formats::decoders::HaPairs;
-use saturn_formats::prometheus::remote_write::without_label;
 use saturn_model::decode_label_pairs;
 
 use crate::error::IngestError;
@@ -52,10 +51,18 @@ impl Replicas {
 
     /// Adds a series with these values of the cluster and replica labels.
     pub(crate) fn push(&mut self, settings: &HaPairs, labels: Option<[&str; 2]>) -> Result<(), IngestError> {
-        let index =
-            labels.map(|labels| self.index_of(labels).ok_or_else(|| too_many(settings))).transpose()?;
+        let index = self.index(settings, labels)?;
         self.of_series.push(index);
         Ok(())
+    }
+
+    /// The index of the replica with these values of the cluster and replica labels. A new one is added.
+    pub(crate) fn index(
+        &mut self,
+        settings: &HaPairs,
+        labels: Option<[&str; 2]>,
+    ) -> Result<Option<u16>, IngestError> {
+        labels.map(|labels| self.index_of(labels).ok_or_else(|| too_many(settings))).transpose()
     }
 
     fn index_of(&mut self, labels: [&str; 2]) -> Option<u16> {
@@ -79,22 +86,5 @@ impl Replicas {
         if !self.is_empty() {
             self.of_series = indexes.map(|at| self.of_series[at]).collect();
         }
-    }
-
-    /// Removes the replica label from a remote-write 1.0 request. Also returns the offset of each series.
-    pub(crate) fn extract(
-        settings: &HaPairs,
-        request: &mut Vec<u8>,
-    ) -> Result<(Self, Vec<usize>), IngestError> {
-        let (mut replicas, mut offsets, mut result) = (Self::default(), Vec::new(), Ok(()));
-        let names = [settings.cluster_label.as_str(), settings.replica_label.as_str()];
-        let copy = without_label(request, names, |offset, labels| {
-            offsets.push(offset);
-            if result.is_ok() {
-                result = replicas.push(settings, labels);
-            }
-        });
-        *request = copy.map_err(IngestError::invalid)?;
-        result.map(|()| (replicas, offsets))
     }
 }
