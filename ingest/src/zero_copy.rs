@@ -382,7 +382,7 @@ mod tests {
         ];
         let mut request = Vec::new();
         let twice = [("__name__", "m"), ("__replica__", "a"), ("__replica__", "b"), ("cluster", "eu")];
-        put_time_series(&mut request, twice.into_iter(), &ok);
+        put_time_series(&mut request, twice, &ok);
         series.iter().for_each(|(labels, _)| put_time_series(&mut request, labels.iter().copied(), &ok));
         let (tenant, settings) = (tenant("t", 0, 1), Arc::new(IngestSettings::default()));
         let cache = fingerprints().for_tenant(&tenant.id);
