@@ -13,7 +13,6 @@ use saturn_model::{Exemplar, Histogram, InvalidHistogram, Labels, Sample, Timest
 use saturn_replication::LabelSource;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::RequestLabels;
 use crate::batch_builder::{BatchBuilder, DecodedSeries};
 use crate::error::IngestError;
 use crate::ha_tracker::replicas::{Replicas, ha_labels};
@@ -133,9 +132,9 @@ impl DecodedSeries for StoredSeries<'_> {
 }
 
 /// The labels of a request's series, without the replica label of those from a pair.
-pub(super) struct StoredLabels(pub(super) RequestLabels, pub(super) Arc<IngestSettings>);
+pub(super) struct StoredLabels<L>(pub(super) L, pub(super) Arc<IngestSettings>);
 
-impl LabelSource for StoredLabels {
+impl<L: LabelSource> LabelSource for StoredLabels<L> {
     fn labels(&self, series: u32) -> Labels {
         let (labels, settings) = (self.0.labels(series), &self.1.ha_pairs);
         if ha_labels(settings, labels.as_encoded()).is_none() {
