@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use saturn_model::ShardId;
 use saturn_proto::operator;
 use saturn_replication::{CoordinatorSettings as ReplicationSettings, PlacementHandle};
 use saturn_ring::{KeyRing, Membership, MembershipConfig, Placement};
@@ -20,7 +21,7 @@ use crate::joining::stage::{
     ClusterOptions, ClusterSockets, JoinStage, LocalNode, ServingHandles, ServingState,
 };
 use crate::joining::{JoinContext, RestartRequired, formation, recovery, registration};
-use crate::membership::data_dir::NodeRole;
+use crate::membership::data_dir::{NodeRemoved, NodeRole};
 use crate::membership::durability::{DurablePositions, LostShards};
 use crate::membership::gossip::{self, GossipRequest, GossipView};
 use crate::membership::peer_health::PeerHealth;
@@ -30,6 +31,7 @@ use crate::metadata::reconciler::{self, Reconciler};
 use crate::metadata::stalled_voters;
 use crate::metadata::tenant_sync::{self, TenantSync};
 use crate::operator::blocked::BlockedLog;
+use crate::operator::ignored_flags::IgnoredFlag;
 use crate::operator::ring_status::RingStatus;
 use crate::peer_service::{self, PeerService};
 use crate::peers::clients::{Connections, Coordinator, NodePeers};
@@ -210,6 +212,7 @@ impl ClusterInner {
             // Joining fails if gossip has stopped. In that case, gossip's error is the real cause.
             failed = self.join(seeds_now) => match failed {
                 Err(_) if self.gossip.is_closed() => Some(exit_error((&mut gossip).await, "gossip")),
+                Err(error) if self.options.rejoins && error.is::<NodeRemoved>() => Some(self.rejoin()),
                 failed => failed.err(),
             },
             () = self.restart.notified() => Some(RestartRequired.into()),
@@ -223,6 +226,15 @@ impl ClusterInner {
         until_ended(grpc).await;
         until_ended(gossip).await;
         self.positions.save(&self.node.data.positions_path());
+    }
+
+    /// Prepares a removed node to join as a new one, and returns the error that restarts it.
+    fn rejoin(&self) -> anyhow::Error {
+        tracing::warn!("this node was removed from the cluster; restarting to join it as a new node");
+        let engine = &self.node.engine;
+        let has_samples = engine.stats().head_samples > 0
+            || (0..self.options.shards).any(|shard| !engine.windows_on_disk(ShardId(shard)).is_empty());
+        self.node.data.record_removal(has_samples).err().unwrap_or_else(|| RestartRequired.into())
     }
 
     /// Prepares the gossip task, the gRPC server and the seed resolver.
@@ -332,19 +344,10 @@ impl ClusterInner {
                 TenantSync::new(leader_client.clone(), peer_health, clock, engine, own, selector);
             let _tenant_sync = TaskGuard::spawn("tenant settings", tenant_sync.run());
             tenant_sync::wait_until_initialized(&placement).await;
-            tenant_sync::log_ignored_flags(&self.options.tenant_flags, &placement.load().tenants);
+            self.ring.ignored_flags().iter().for_each(IgnoredFlag::log);
             let catch_up = Arc::clone(self.peer_health.catch_up());
             if was_member && placement.load().replication_factor > 1 {
                 catch_up.record_missed(self.node.clock.now_ms());
-            }
-            let (wanted, kept) = (self.options.replication_factor, placement.load().replication_factor);
-            if wanted != kept {
-                tracing::info!(
-                    wanted,
-                    kept,
-                    "the cluster's replication factor differs from --cluster.replication-factor, which \
-                     applies only to a new cluster: change it with `saturnctl ring replication`"
-                );
             }
             tokio::time::sleep(Intervals::get().serving_delay).await;
             let ServingState { handles, mover, .. } = &*self.start_serving(&leader_client, &peers);

@@ -6,6 +6,7 @@ pub(crate) mod blocked;
 pub(crate) mod canary;
 pub(crate) mod deletions;
 pub(crate) mod health;
+pub(crate) mod ignored_flags;
 pub(crate) mod members;
 pub(crate) mod recovery;
 pub(crate) mod ring_status;

@@ -148,6 +148,12 @@ pub struct NodeReport {
     /// The tenants whose deletion is not finished.
     #[serde(default)]
     pub deleting_tenants: Vec<String>,
+    /// The machine that the node runs on, if `--node.host` is set.
+    #[serde(default)]
+    pub host: Option<String>,
+    /// Descriptions of the flags that have no effect, because the cluster has stored another value.
+    #[serde(default)]
+    pub ignored_flags: Vec<String>,
 }
 
 /// The settings of a tenant, or the defaults.

@@ -14,7 +14,7 @@ use saturn_ring::{
 };
 
 use crate::joining::{JoinContext, PULL_TIMEOUT, RestartRequired};
-use crate::membership::data_dir::removed_error;
+use crate::membership::data_dir::NodeRemoved;
 use crate::membership::durability::{LostShards, position_from};
 use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::metadata::leader_client::LeaderClient;
@@ -131,7 +131,7 @@ pub(crate) async fn become_member(
         let wanted =
             PlacementMember { zone: context.me.zone.clone(), generation: context.me.generation, ..wanted };
         let why = match listed {
-            None if context.data.was_member() => bail!(removed_error(&context.me.id)),
+            None if context.data.was_member() => bail!(NodeRemoved(context.me.id.clone())),
             Some(listed) if *listed == wanted => match confirm(leader_client).await {
                 Ok(()) => {
                     if is_replacement(leader_client, context) {
@@ -144,7 +144,7 @@ pub(crate) async fn become_member(
                     }
                     return context.data.remember_membership();
                 }
-                Err(ConfirmError::Rejected(reason)) => bail!(reason),
+                Err(ConfirmError::Rejected(error)) => return Err(error),
                 Err(ConfirmError::Unavailable(why)) => why,
             },
             Some(listed) if Some(listed.generation) == former => {
@@ -242,7 +242,7 @@ pub(crate) async fn become_frontend(
             Ok(_) => {
                 bail!("node {me} is a member that stores samples: start this frontend with another --node.id")
             }
-            Err(ConfirmError::Rejected(reason)) => bail!(reason),
+            Err(ConfirmError::Rejected(error)) => return Err(error),
             Err(ConfirmError::Unavailable(why)) => why,
         };
         context.waiting_for.send_replace(format!("waiting for a response from the cluster: {why}"));
@@ -262,7 +262,7 @@ fn is_replacement(leader_client: &LeaderClient, context: &JoinContext) -> bool {
 /// The reason why a node is not confirmed.
 enum ConfirmError {
     /// The cluster does not know the node as the member that it claims to be.
-    Rejected(String),
+    Rejected(anyhow::Error),
     /// No member could decide.
     Unavailable(String),
 }
@@ -271,10 +271,10 @@ enum ConfirmError {
 async fn confirm(leader_client: &LeaderClient) -> Result<(), ConfirmError> {
     let reply = request_verdict(leader_client).await?;
     match reply.verdict() {
-        Verdict::NotAMember => Err(ConfirmError::Rejected(removed_error(&leader_client.me))),
+        Verdict::NotAMember => Err(ConfirmError::Rejected(NodeRemoved(leader_client.me.clone()).into())),
         Verdict::OtherGeneration => {
             let error = MemberError::OtherGeneration(leader_client.me.clone());
-            Err(ConfirmError::Rejected(error.to_string()))
+            Err(ConfirmError::Rejected(error.into()))
         }
         Verdict::Unknown | Verdict::Member => {
             adopt_from(leader_client, &reply).await.map_err(ConfirmError::Unavailable)
@@ -317,7 +317,7 @@ async fn request_verdict(leader_client: &LeaderClient) -> Result<ConfirmReply, C
             }
         };
         if reply.spoken > SUPPORTED_VERSION {
-            return Err(ConfirmError::Rejected(format!(
+            return Err(ConfirmError::Rejected(anyhow::anyhow!(
                 "the cluster uses metadata version {}, but this version of saturn supports only up to \
                  {SUPPORTED_VERSION}: upgrade this node (err-saturn-metadata-version)",
                 reply.spoken

@@ -35,6 +35,10 @@ pub struct ClusterOptions {
     pub expected: usize,
     /// Number of replicas of each shard.
     pub replication_factor: u8,
+    /// Whether the operator has set the replication factor, so that a difference from the cluster's matters.
+    pub has_replication_factor: bool,
+    /// Whether a node that was removed from the cluster joins it again as a new node.
+    pub rejoins: bool,
     /// Number of shards.
     pub shards: u16,
     /// Share of data that this node should hold, relative to the others of its zone.

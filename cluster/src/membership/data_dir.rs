@@ -21,6 +21,20 @@ use crate::runtime::files::replace_file;
 
 /// Version of the data directory's layout.
 const FORMAT: u32 = 1;
+/// Exists from the moment a node learns that it was removed until it has started as a new node.
+const REMOVAL_FILE: &str = "removal.json";
+/// The files that belong to one membership. The audit log is not among them.
+const MEMBER_FILES: [&str; 9] = [
+    "storage",
+    "raft",
+    "placement.json",
+    "member",
+    "losses.json",
+    "repair.json",
+    "positions.json",
+    "recovery.json",
+    "node.json",
+];
 
 /// The contents of `node.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -40,6 +54,13 @@ pub(crate) struct DiskLosses {
     pub(crate) needs_repair: bool,
     /// The directory's generation before the last loss.
     pub(crate) former: Option<Uuid>,
+}
+
+/// The contents of [`REMOVAL_FILE`].
+#[derive(Serialize, Deserialize)]
+struct Removal {
+    generation: Uuid,
+    has_samples: bool,
 }
 
 /// The role of a node in its cluster.
@@ -68,6 +89,7 @@ impl DataDir {
             .mode(0o700)
             .create(path)
             .with_context(|| format!("cannot create the data directory {}", path.display()))?;
+        set_aside(path).with_context(|| format!("cannot reset the data directory {}", path.display()))?;
         let file = path.join("node.json");
         let node = if file.exists() {
             read_node_file(&file)?
@@ -97,6 +119,12 @@ impl DataDir {
     pub(crate) fn record_loss(&self) -> anyhow::Result<()> {
         let noticed = self.load_losses()?.noticed.saturating_add(1);
         self.save_losses(DiskLosses { noticed, needs_repair: true, former: Some(self.generation.0) })
+    }
+
+    /// Makes the next [`DataDir::open`] start a new node. The old files are kept if they contain samples.
+    pub(crate) fn record_removal(&self, has_samples: bool) -> anyhow::Result<()> {
+        let removal = Removal { generation: self.generation.0, has_samples };
+        replace_file(&self.path.join(REMOVAL_FILE), &serde_json::to_vec_pretty(&removal)?)
     }
 
     /// Records that this directory replaces a lost one and still has to copy its data.
@@ -231,12 +259,39 @@ fn read_node_file(file: &Path) -> anyhow::Result<NodeFile> {
     Ok(node)
 }
 
-/// Returns the error message for a node that was removed from the cluster.
-pub(crate) fn removed_error(me: &NodeId) -> String {
-    format!(
-        "node {me} was removed from the cluster: to rejoin, start the node with an empty --data-dir \
-         (err-saturn-node-removed)"
-    )
+/// The error of a node that was removed from the cluster.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "node {0} was removed from the cluster: to rejoin, start the node with an empty --data-dir or with \
+     --cluster.rejoin (err-saturn-node-removed)"
+)]
+pub(crate) struct NodeRemoved(pub(crate) NodeId);
+
+/// Moves the files of a removed member out of the way, if [`DataDir::record_removal`] has asked for that. It can be
+/// interrupted and repeated.
+fn set_aside(path: &Path) -> anyhow::Result<()> {
+    let file = path.join(REMOVAL_FILE);
+    if !file.exists() {
+        return Ok(());
+    }
+    let Removal { generation, has_samples } = serde_json::from_slice(&fs::read(&file)?)?;
+    let target = path.join(format!("removed-{generation}"));
+    fs::create_dir_all(&target)?;
+    for name in MEMBER_FILES.into_iter().filter(|name| path.join(name).exists()) {
+        fs::rename(path.join(name), target.join(name))?;
+    }
+    if has_samples {
+        tracing::warn!(
+            directory = %target.display(),
+            "kept the samples that this node had when it was removed; the cluster does not use them"
+        );
+    } else {
+        fs::remove_dir_all(&target)?;
+    }
+    let directory = fs::File::open(path)?;
+    directory.sync_all()?;
+    fs::remove_file(&file)?;
+    Ok(directory.sync_all()?)
 }
 
 #[cfg(test)]
@@ -277,6 +332,27 @@ mod tests {
         fs::write(dir.path().join("losses.json"), br#"{"noticed": 3, "is_lacking": false}"#).expect("writes");
         let losses = DiskLosses { noticed: 3, needs_repair: false, former: None };
         assert_eq!(data.load_losses().expect("reads"), losses);
+    }
+
+    #[test]
+    fn a_removed_member_starts_anew_and_keeps_its_samples_aside() {
+        for has_samples in [false, true] {
+            let dir = tempfile::tempdir().expect("temporary directory");
+            let open = || DataDir::open(dir.path(), &NodeId::new("n1").expect("valid")).expect("opens");
+            let old = open();
+            old.remember_membership().expect("writes");
+            fs::create_dir(old.storage_path()).expect("made");
+            fs::create_dir(dir.path().join("audit")).expect("made");
+            old.record_removal(has_samples).expect("writes");
+            let new = open();
+            assert!(new.generation != old.generation && !new.was_member() && !new.storage_path().exists());
+            assert!(dir.path().join("audit").exists());
+            assert_eq!(
+                dir.path().join(format!("removed-{}/storage", old.generation.0)).exists(),
+                has_samples
+            );
+            assert_eq!(open().generation, new.generation);
+        }
     }
 
     #[test]

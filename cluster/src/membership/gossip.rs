@@ -204,7 +204,7 @@ fn log_event(event: &MembershipEvent) {
             );
         }
         MembershipEvent::Replaced { new, .. } => {
-            tracing::info!(node = %new.id, zone = %new.zone, address = %new.gossip_addr, "member restarted");
+            tracing::info!(node = %new.id, zone = %new.zone, address = %new.gossip_addr, "member restarted or rejoined");
         }
         MembershipEvent::PlacementVersion { member, version } => {
             tracing::debug!(node = %member.id, version, "member reported the version of its placement");

@@ -23,7 +23,7 @@ use saturn_ring::{
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::membership::data_dir::removed_error;
+use crate::membership::data_dir::NodeRemoved;
 use crate::membership::gossip;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{BootstrapPhase, GroupId, GroupStatus, MetaCommand, Voter};
@@ -413,7 +413,7 @@ fn check_membership(placement: &Placement, me: &NodeId, voter: Voter) -> anyhow:
             "the cluster has replaced this data directory of node {me} with another one: to use this node \
              again, start it with an empty --data-dir and another --node.id"
         ),
-        None => bail!(removed_error(me)),
+        None => bail!(NodeRemoved(me.clone())),
     }
 }
 

@@ -50,32 +50,6 @@ pub struct TenantFlag {
     pub value: u64,
 }
 
-/// Logs the flags of this node that are ignored, because the cluster has other values.
-pub(crate) fn log_ignored_flags(flags: &[TenantFlag], tenants: &TenantConfigs) {
-    if !tenants.is_initialized() {
-        return;
-    }
-    for TenantFlag { flag, tenant, setting, value } in flags {
-        let name = |tenant: &Option<TenantId>| tenant.as_ref().map_or("", TenantId::as_str).to_owned();
-        let (here, cluster) = match setting.and_then(TenantSetting::by_name) {
-            Some(setting) => {
-                (setting.format_value(*value), setting.format_value(tenants.value(tenant.as_ref(), setting)))
-            }
-            None => (name(tenant), name(&tenants.default_tenant)),
-        };
-        if here != cluster {
-            tracing::warn!(
-                flag,
-                tenant = name(tenant),
-                here,
-                cluster,
-                "ignoring a flag that differs from the cluster's tenant setting: remove the flag, or change \
-                 the setting with `saturnctl tenant set` (err-saturn-flag-ignored)"
-            );
-        }
-    }
-}
-
 /// Waits until the cluster has initialised its tenant settings. The wait is limited, because members of older
 /// releases cannot initialise them.
 pub(crate) async fn wait_until_initialized(placement: &PlacementHandle) {

@@ -83,10 +83,7 @@ impl Cluster {
         grant: Grant,
         lifetime: Option<Duration>,
     ) -> Result<IssuedKey, ClusterError> {
-        if !grant.selectors.is_empty() {
-            self.require_tenant_isolation("API keys cannot have selectors")?;
-        }
-        grant.tenants.iter().flatten().try_for_each(|tenant| self.ensure_not_deleting(Some(tenant)))?;
+        self.check_grant(&grant)?;
         let keys = self.keys()?;
         let mut id = random_hex::<4>()?;
         while keys.contains_key(&id) {
@@ -100,6 +97,47 @@ impl Cluster {
         // The client may use the key at once, and with any node.
         self.change_key(&id, KeyChange::Create(key)).await?;
         Ok(new)
+    }
+
+    /// Returns the key that has this name, grant and secret, or `None` if the key with this id already does. An
+    /// existing key keeps its expiry time and its settings.
+    ///
+    /// # Errors
+    ///
+    /// If the cluster cannot have such a key now.
+    pub fn changed_key(
+        &self,
+        id: &str,
+        name: String,
+        grant: Grant,
+        digest: SecretDigest,
+    ) -> Result<Option<ApiKey>, ClusterError> {
+        self.check_grant(&grant)?;
+        let keys = self.keys()?;
+        let key = match keys.get(id) {
+            Some(old) => ApiKey { name, grant, digest, ..old.clone() },
+            None => {
+                let (created_ms, settings) = (clock::unix_ms(), BTreeMap::new());
+                ApiKey { name, grant, created_ms, expires_ms: None, digest, former: None, settings }
+            }
+        };
+        Ok(Some(key).filter(|key| keys.get(id) != Some(key)))
+    }
+
+    /// Stores the result of [`Self::changed_key`].
+    ///
+    /// # Errors
+    ///
+    /// If the cluster cannot commit the change now, or has too many keys.
+    pub async fn put_key(&self, id: &str, key: ApiKey) -> Result<(), ClusterError> {
+        self.change_key(id, KeyChange::Create(key)).await.map(drop)
+    }
+
+    fn check_grant(&self, grant: &Grant) -> Result<(), ClusterError> {
+        if !grant.selectors.is_empty() {
+            self.require_tenant_isolation("API keys cannot have selectors")?;
+        }
+        grant.tenants.iter().flatten().try_for_each(|tenant| self.ensure_not_deleting(Some(tenant)))
     }
 
     /// Gives a key a new secret. The previous one is accepted for `overlap`.

@@ -26,6 +26,8 @@ pub struct ClusterHealth {
     pub resent_segments_ratio: Option<f64>,
     /// When its certificate for other nodes expires, in Unix seconds.
     pub certificate_expires: Option<i64>,
+    /// Descriptions of its flags that have no effect.
+    pub ignored_flags: Vec<String>,
 }
 
 impl Cluster {
@@ -44,6 +46,7 @@ impl Cluster {
             unreachable: peer_health.unreachable(),
             resent_segments_ratio: peer_health.packet_loss().high_ratio(),
             certificate_expires: self.0.options.tls.as_ref().map(NodeTls::expires),
+            ignored_flags: self.0.ring.ignored_flags().iter().map(ToString::to_string).collect(),
         }
     }
 

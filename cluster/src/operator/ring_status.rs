@@ -21,6 +21,7 @@ use crate::joining::stage::{ClusterOptions, JoinStage, LocalNode};
 use crate::membership::gossip::GossipView;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::raft::{GroupId, RaftGroups};
+use crate::operator::ignored_flags::{IgnoredFlag, ignored_flags};
 
 /// Builds the ring report on demand.
 #[derive(Clone)]
@@ -31,8 +32,7 @@ pub(crate) struct RingStatus {
     /// Wall-clock time of the process's start, to which gossip's times are relative.
     started: jiff::Timestamp,
     /// The operator's settings, shown until the cluster is formed.
-    wanted_replication_factor: u8,
-    wanted_shards: u16,
+    options: Arc<ClusterOptions>,
     planned: PlannedMoves,
 }
 
@@ -77,8 +77,7 @@ impl RingStatus {
             stage,
             peer_health,
             started: jiff::Timestamp::now() - up,
-            wanted_replication_factor: options.replication_factor,
-            wanted_shards: options.shards,
+            options: Arc::new(options.clone()),
             planned: PlannedMoves::default(),
         }
     }
@@ -125,8 +124,8 @@ impl RingStatus {
         RingReport {
             cluster: placement.map(|p| p.cluster.to_string()),
             placement_version: placement.map_or(0, |p| p.version),
-            replication_factor: placement.map_or(self.wanted_replication_factor, |p| p.replication_factor),
-            shards: placement.map_or(self.wanted_shards, Placement::shard_count),
+            replication_factor: placement.map_or(self.options.replication_factor, |p| p.replication_factor),
+            shards: placement.map_or(self.options.shards, Placement::shard_count),
             under_replicated_shards: (0..).zip(&alive).filter(is_under_replicated).count(),
             replicas_without_state: stalled.len(),
             shards_without_quorum: alive.iter().filter(|(alive, _, quorum)| alive < quorum).count(),
@@ -141,6 +140,10 @@ impl RingStatus {
             metadata_voters: self.metadata_voters(),
             members: members.collect(),
         }
+    }
+
+    pub(crate) fn ignored_flags(&self) -> Vec<IgnoredFlag> {
+        self.placement().map(|placement| ignored_flags(&self.options, &placement)).unwrap_or_default()
     }
 
     /// Whether this node can reach a quorum of the replicas of any shard.
@@ -300,6 +303,11 @@ impl Collector for RingStatus {
                 report.under_replicated_shards,
             ),
             ("saturn_ring_shards_without_quorum", "Shards without a quorum", report.shards_without_quorum),
+            (
+                "saturn_node_ignored_flags",
+                "Flags that have no effect, because the cluster has stored another value",
+                self.ignored_flags().len(),
+            ),
         ] {
             let gauge = ConstGauge::new(i64::try_from(count).unwrap_or(i64::MAX));
             gauge.encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;

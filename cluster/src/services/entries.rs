@@ -7,6 +7,7 @@
 //! [`Service`](crate::Service).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use saturn_model::{Limits, ShardId, TenantId};
@@ -19,6 +20,9 @@ use crate::membership::metadata_version::{INGEST_STATE_VERSION, SHARD_STORE_VERS
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{MetaCommand, ProposeError, StoreCommand, StoreEntry};
 use crate::services::registry::ServiceRequest;
+
+/// Timeout of a service request.
+const SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// This node's leadership of a shard's Raft group in one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -228,7 +232,7 @@ impl Cluster {
     /// If no leader responds.
     pub async fn call_leader(&self, shard: ShardId, request: Bytes) -> Result<Bytes, ClusterError> {
         let leader_client = self.leader_client()?;
-        let call = |node| self.call_node(&leader_client, node, Some(shard), request.clone());
+        let call = |node| self.call_node(&leader_client, node, Some(shard), request.clone(), SERVICE_TIMEOUT);
         leader_client.call_leader(shard.into(), call).await.map_err(ClusterError::from)
     }
 
@@ -250,7 +254,8 @@ impl Cluster {
         let responses = members.into_iter().map(|node| {
             let request = request.clone();
             async move {
-                let response = self.call_node(leader_client, node.clone(), None, request).await;
+                let response =
+                    self.call_node(leader_client, node.clone(), None, request, SERVICE_TIMEOUT).await;
                 (node, response.map_err(ClusterError::from))
             }
         });
@@ -263,7 +268,21 @@ impl Cluster {
     ///
     /// If it does not respond.
     pub async fn call_member(&self, node: NodeId, request: Bytes) -> Result<Bytes, ClusterError> {
-        Ok(self.call_node(&self.leader_client()?, node, None, request).await?)
+        self.call_member_within(node, request, SERVICE_TIMEOUT).await
+    }
+
+    /// Like [`Self::call_member`], with another timeout.
+    ///
+    /// # Errors
+    ///
+    /// If the member does not respond.
+    pub async fn call_member_within(
+        &self,
+        node: NodeId,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, ClusterError> {
+        Ok(self.call_node(&self.leader_client()?, node, None, request, timeout).await?)
     }
 
     /// Returns the other live voters of a shard's Raft group. Each of them could become its leader.
@@ -288,6 +307,7 @@ impl Cluster {
         node: NodeId,
         shard: Option<ShardId>,
         request: Bytes,
+        timeout: Duration,
     ) -> Result<Bytes, ProposeError> {
         if node == leader_client.me {
             return self
@@ -297,6 +317,6 @@ impl Cluster {
                 .dispatch(leader_client, ServiceRequest { shard, body: request })
                 .await;
         }
-        leader_client.groups.control().call_service(&node, shard, request).await
+        leader_client.groups.control().call_service(&node, shard, request, timeout).await
     }
 }

@@ -47,6 +47,8 @@ const REPAIR_EVERY: Duration = Duration::from_secs(15 * 60);
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// After a comparison, the next one for missed writes waits this many times its duration.
 const COOLDOWN_FACTOR: u32 = 4;
+/// A comparison can be slow for a passing reason, so the node does not wait longer than this while it lacks writes.
+const COOLDOWN_MAX: Duration = Duration::from_secs(120);
 /// Initial pause before another attempt to copy back lost data. It doubles up to the maximum.
 const RECOVER_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Maximum pause before another attempt to copy back lost data.
@@ -177,7 +179,7 @@ impl Repairer {
             let settled = i64::try_from(WRITE_SETTLE_TIME.as_millis()).expect("it is short");
             let until = TimestampMs(self.clock.now_ms() - settled);
             let stats = self.compare(None, until, RepairScope::Incremental).await;
-            cooldown = (began.elapsed() * COOLDOWN_FACTOR).min(REPAIR_EVERY);
+            cooldown = (began.elapsed() * COOLDOWN_FACTOR).min(COOLDOWN_MAX);
             if stats.failed == 0 {
                 self.markers.record_full_round();
                 began.checked_sub(WRITE_SETTLE_TIME).inspect(|until| catch_up.caught_up(*until));

@@ -418,6 +418,27 @@ pub const TENANT_SETTING_ALIASES: [(&str, &str); 4] = [
     ("parquet_export", PARQUET_EXPORT),
 ];
 
+impl SettingUnit {
+    /// Parses a value as operators write it. `duration_ms` parses a Prometheus duration.
+    ///
+    /// # Errors
+    /// A description of the expected form.
+    pub fn parse(self, text: &str, duration_ms: fn(&str) -> Option<i64>) -> Result<u64, &'static str> {
+        let duration = || duration_ms(text).and_then(|ms| u64::try_from(ms).ok());
+        match (self, text) {
+            (Self::Count | Self::Bytes, "unlimited") => Ok(UNLIMITED),
+            (Self::Count | Self::Bytes, _) => text.parse().map_err(|_| "a whole number"),
+            (Self::Retention, "forever") => Ok(FOREVER),
+            (Self::Retention, _) => duration().ok_or("a duration such as 30d, or forever"),
+            (Self::Duration, _) => duration().ok_or("a duration such as 10m"),
+            (Self::Durability, "fsync") | (Self::Boolean, "no") => Ok(0),
+            (Self::Durability, "interval") | (Self::Boolean, "yes") => Ok(1),
+            (Self::Durability, _) => Err("fsync or interval"),
+            (Self::Boolean, _) => Err("yes or no"),
+        }
+    }
+}
+
 impl TenantSetting {
     /// Replaces an alias with the name of its setting, and keeps any selector.
     pub fn resolve_alias(name: &str) -> String {

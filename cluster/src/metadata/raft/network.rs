@@ -35,8 +35,6 @@ const PUSH_TIMEOUT: Duration = Duration::from_secs(5);
 const PUSH_ALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of a forwarded proposal. It is longer than the timeout on the leader.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(7);
-/// Timeout of a service request.
-const SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Additional timeout of a Raft message for each chunk of its size.
 const STORE_TIME_PER_CHUNK: Duration = Duration::from_millis(500);
 /// Pauses between attempts to reach an unresponsive voter. The last one repeats.
@@ -177,15 +175,16 @@ impl ControlClient {
         node: &NodeId,
         shard: Option<ShardId>,
         request: bytes::Bytes,
+        timeout: Duration,
     ) -> Result<bytes::Bytes, ProposeError> {
         use peer::ask_reply::Outcome;
         let unavailable = |text: &str| ProposeError::Unavailable(format!("{node}: {text}"));
         let mut client = self.client(node).map_err(ProposeError::Unavailable)?;
         let shard = shard.map(|shard| u32::from(shard.0));
         let message = peer::AskRequest { cluster: self.cluster_bytes(), shard, question: request };
-        let reply = tokio::time::timeout(SERVICE_TIMEOUT, client.ask(message)).await;
-        let reply = reply
-            .map_err(|_| unavailable(&format!("no response within {}", format_duration(SERVICE_TIMEOUT))))?;
+        let reply = tokio::time::timeout(timeout, client.ask(message)).await;
+        let reply =
+            reply.map_err(|_| unavailable(&format!("no response within {}", format_duration(timeout))))?;
         match reply.map_err(|status| unavailable(status.message()))?.into_inner().outcome {
             Some(Outcome::Answer(response)) => Ok(response),
             Some(Outcome::Leader(leader)) => Err(ProposeError::NotLeader(NodeId::new(&leader).ok())),
