@@ -102,7 +102,7 @@ impl ApiError {
     }
 
     /// 500 with Prometheus's message for disabled admin endpoints.
-    pub(crate) fn admin_disabled() -> Self {
+    pub fn admin_disabled() -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "unavailable", "admin APIs disabled")
     }
 

@@ -52,6 +52,9 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// The response to a plain HTTP request on a TLS port, as in Go's HTTP server.
 const NO_TLS_RESPONSE: &[u8] =
     b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
+/// The response to a plain HTTP write on a TLS port. Senders would drop their samples after a 400.
+const NO_TLS_WRITE_RESPONSE: &[u8] =
+    b"HTTP/1.0 503 Service Unavailable\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 /// Time between pings to a silent HTTP/2 client.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// Open files that are reserved for other uses than HTTP connections.
@@ -65,6 +68,7 @@ pub struct HttpListener {
     permits_max: Arc<AtomicUsize>,
     memory: MemoryPool,
     web: WebConfig,
+    is_tls_optional: bool,
     open: Gauge,
     rejected: Counter,
 }
@@ -105,12 +109,18 @@ impl HttpListener {
         let allowed = effective_limit(connections_max);
         let (permits, permits_max) = (Arc::new(Semaphore::new(allowed)), Arc::new(AtomicUsize::new(allowed)));
         let (open, rejected) = (Gauge::default(), Counter::default());
-        let listener = Self { permits, permits_max, memory, web, open, rejected };
+        let listener = Self { permits, permits_max, memory, web, is_tls_optional: false, open, rejected };
         let registry = registry.sub_registry_with_prefix("saturn_http");
         registry.register("connections", "Open HTTP connections", listener.open.clone());
         let help = "HTTP connections rejected because of the connection limit or low memory";
         registry.register("connections_refused", help, listener.rejected.clone());
         listener
+    }
+
+    /// Sets whether plain HTTP is served even if the web configuration enables TLS.
+    #[must_use]
+    pub fn with_optional_tls(self, is_tls_optional: bool) -> Self {
+        Self { is_tls_optional, ..self }
     }
 
     /// Changes the connection limit. Open connections stay; if there are too many, new ones are accepted once
@@ -153,6 +163,7 @@ impl HttpListener {
                     let http = Connection {
                         router: router.clone(),
                         web: self.web.current(),
+                        is_tls_optional: self.is_tls_optional,
                         watcher: connections.watcher(),
                     };
                     tokio::spawn(serve_connection(stream, permit, http));
@@ -184,10 +195,10 @@ async fn serve_connection(stream: TcpStream, permit: ConnectionPermit, http: Con
     let bytes = CONNECTION_BYTES + if http.web.tls.is_some() { TLS_BYTES } else { 0 };
     let Ok(_buffers) = permit.memory.reserve(bytes) else { return };
     let web = Arc::clone(&http.web);
-    match &web.tls {
+    match web.tls.as_ref().filter(|_| first[0] == TLS_HANDSHAKE || !http.is_tls_optional) {
         None => http.serve(stream, Client { address, names: Arc::default() }, first == *HTTP2_PREFACE).await,
         // Boxed, so that plain connections, which can be many, do not reserve the space.
-        Some(_) if first[0] != TLS_HANDSHAKE => Box::pin(reject_plain_http(stream)).await,
+        Some(_) if first[0] != TLS_HANDSHAKE => Box::pin(reject_plain_http(stream, first[0])).await,
         Some(tls) => {
             let Ok(Ok((stream, names))) = timeout(FIRST_BYTES_TIMEOUT, Box::pin(tls.accept(stream))).await
             else {
@@ -201,10 +212,11 @@ async fn serve_connection(stream: TcpStream, permit: ConnectionPermit, http: Con
 }
 
 /// Tells a plain HTTP client that the port needs TLS.
-async fn reject_plain_http(mut stream: TcpStream) {
+async fn reject_plain_http(mut stream: TcpStream, first: u8) {
     // Unread bytes would reset the connection before the client has read the response.
     let _ = timeout(FIRST_BYTES_TIMEOUT, stream.read(&mut [0; 4096])).await;
-    let _ = stream.write_all(NO_TLS_RESPONSE).await;
+    let is_write = first == b'P';
+    let _ = stream.write_all(if is_write { NO_TLS_WRITE_RESPONSE } else { NO_TLS_RESPONSE }).await;
 }
 
 /// Waits for the first bytes without consuming them.
@@ -226,6 +238,7 @@ async fn first_bytes(stream: &TcpStream) -> io::Result<[u8; HTTP2_PREFACE.len()]
 struct Connection {
     router: Router,
     web: Arc<ActiveWebConfig>,
+    is_tls_optional: bool,
     watcher: Watcher,
 }
 
@@ -236,7 +249,7 @@ impl Connection {
         client: Client,
         is_http2: bool,
     ) {
-        let Self { router, web, watcher } = self;
+        let Self { router, web, watcher, .. } = self;
         let response = hyper::service::service_fn(move |request: Request<Incoming>| {
             let mut request = request.map(|body| Body::new(PacedBody::new(body)));
             request.extensions_mut().insert(client.clone());
