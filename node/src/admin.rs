@@ -1,6 +1,8 @@
 //! Status and admin API: the node, the ring, tenants, API keys, the archive and the storage.
 
 pub(crate) mod archive;
+pub(crate) mod forwarding;
+pub(crate) mod inventories;
 pub(crate) mod keys;
 pub(crate) mod queries;
 pub(crate) mod ring;
@@ -42,6 +44,7 @@ pub(crate) struct AdminState {
 pub(crate) struct NodeInfo {
     pub(crate) node_id: NodeId,
     pub(crate) zone: Zone,
+    pub(crate) host: Option<String>,
     /// When the process started.
     pub(crate) started: jiff::Timestamp,
 }

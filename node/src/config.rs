@@ -66,6 +66,8 @@ pub(crate) struct Config {
     pub(crate) node_id: String,
     /// Failure domain of this node.
     pub(crate) zone: String,
+    /// The machine that this node runs on.
+    pub(crate) host: Option<String>,
     /// Whether this node stores samples or is only a frontend.
     pub(crate) role: NodeRole,
     /// Address of the HTTP API.
@@ -82,6 +84,10 @@ pub(crate) struct Config {
     pub(crate) expected: usize,
     /// Number of replicas of each sample.
     pub(crate) replication_factor: u8,
+    /// Whether the replication factor was set explicitly.
+    pub(crate) has_replication_factor: bool,
+    /// Whether this node joins the cluster as a new node after it was removed.
+    pub(crate) rejoins: bool,
     /// Number of shards.
     pub(crate) shards: u16,
     pub(crate) weight: u32,
@@ -99,6 +105,8 @@ pub(crate) struct Config {
     pub(crate) connections_max: usize,
     /// Users and TLS of the HTTP API.
     pub(crate) web: WebConfig,
+    /// Whether the HTTP API serves plain HTTP besides HTTPS.
+    pub(crate) is_web_tls_optional: bool,
     /// Whether the HTTP API accepts requests without credentials if the web configuration has no users.
     pub(crate) allows_anonymous: bool,
     /// The sites whose pages may use the node.
@@ -203,6 +211,19 @@ pub(crate) fn command() -> Command {
         .args(args)
 }
 
+/// The subcommand that calls [`check`].
+pub(crate) fn check_command() -> Command {
+    Command::new("check").about(
+        "Check the keys and values of the settings, and exit. The files and hosts that they name are not checked",
+    )
+}
+
+/// Checks each setting on its own. Unlike [`Config::from_matches`], this works on any machine.
+pub(crate) fn check(matches: &ArgMatches, env: &dyn Fn(&str) -> Option<String>) -> Result<(), ConfigError> {
+    let raw = RawSettings::collect(matches, env)?;
+    SETTINGS.iter().filter_map(|setting| raw.explicit(setting.flag)).try_for_each(Value::check)
+}
+
 impl Config {
     /// Reads the settings from a command line that [`command`] parsed, and the environment. An
     /// environment variable that is empty counts as unset.
@@ -233,13 +254,16 @@ impl Config {
         let mut config = Self {
             data_dir,
             node_id: node_id(&raw)?,
-            zone: raw.value(settings::NODE_ZONE).name()?,
+            zone: zone(&raw)?,
+            host: raw.explicit(settings::NODE_HOST).map(Value::name).transpose()?,
             role: role(&raw, join.is_empty())?,
             http_listen,
             grpc_listen,
             gossip_listen: address(settings::GOSSIP_LISTEN)?,
             advertise: raw.explicit(settings::CLUSTER_ADVERTISE).map(Value::host).transpose()?,
             replication_factor: replication_factor(&raw, join.is_empty())?,
+            has_replication_factor: raw.explicit(settings::CLUSTER_REPLICATION_FACTOR).is_some(),
+            rejoins: raw.value(settings::CLUSTER_REJOIN).switch()?,
             join,
             expected: raw.value(settings::CLUSTER_EXPECT).integer()?,
             shards: raw.value(settings::CLUSTER_SHARDS).integer()?,
@@ -251,6 +275,7 @@ impl Config {
             memory_bytes_max,
             connections_max: raw.value(settings::CONNECTIONS_MAX).integer()?,
             web,
+            is_web_tls_optional: raw.value(settings::WEB_TLS_OPTIONAL).switch()?,
             allows_anonymous,
             sites: sites::read(&raw)?,
             cors: sites::read_cors(&raw)?,
@@ -318,6 +343,7 @@ impl Config {
     fn list(&self, raw: &RawSettings) -> EffectiveSettings {
         let text = |setting: &Setting| match setting.flag {
             settings::NODE_ID => self.node_id.clone(),
+            settings::NODE_ZONE => self.zone.clone(),
             settings::ALLOW_ANONYMOUS => self.allows_anonymous.to_string(),
             settings::CLUSTER_REPLICATION_FACTOR => self.replication_factor.to_string(),
             flag => raw.value(flag).text,
@@ -393,6 +419,18 @@ fn node_id(raw: &RawSettings) -> Result<String, ConfigError> {
         return value.name();
     }
     Value { setting: settings::named(settings::NODE_ID), text: host_name(), origin: Origin::Default }.name()
+}
+
+fn zone(raw: &RawSettings) -> Result<String, ConfigError> {
+    let zone = raw.value(settings::NODE_ZONE);
+    match raw.explicit(settings::NODE_ZONE_FILE).filter(|_| raw.explicit(settings::NODE_ZONE).is_none()) {
+        None => zone.name(),
+        Some(file) => {
+            let path = file.path()?;
+            let text = read_file(settings::NODE_ZONE_FILE, &path)?.trim().to_owned();
+            Value { text, origin: Origin::File { path, line: 1 }, ..zone }.name()
+        }
+    }
 }
 
 fn host_name() -> String {

@@ -33,26 +33,29 @@ use crate::server::Runtimes;
 
 /// Exit code for an invalid command line or configuration, as usual in Unix tools.
 const EXIT_USAGE: u8 = 2;
+const VERSION_WITHOUT_UI: &str = concat!(env!("CARGO_PKG_VERSION"), " (built without the web UI)");
 /// How long a stopping node tries to send its last spans.
 const SPAN_EXPORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Niceness of the worker threads. When the CPU is saturated, they get a third of the time of other threads.
 const WORKER_NICENESS: i32 = 5;
 
 fn main() -> ExitCode {
-    let matches = config::matches(config::command().subcommand(demo::command()));
+    let command = config::command().subcommands([demo::command(), config::check_command()]);
+    let matches =
+        config::matches(if ui::is_embedded() { command } else { command.version(VERSION_WITHOUT_UI) });
     process::memory::tune_allocator();
     let runtime = || tokio::runtime::Runtime::new().expect("the system gives threads to a new process");
     if let Some(("demo", matches)) = matches.subcommand() {
         return report(runtime().block_on(demo::run(demo::Options::from_matches(matches))));
     }
-    let read = move || Config::from_matches(&matches, &|name| std::env::var(name).ok());
+    let env = |name: &str| std::env::var(name).ok();
+    if matches.subcommand_name() == Some("check") {
+        return config::check(&matches, &env).map_or_else(report_invalid, |()| ExitCode::SUCCESS);
+    }
+    let read = move || Config::from_matches(&matches, &env);
     let config = match read() {
         Ok(config) => config,
-        Err(ConfigError::Usage(usage)) => usage.exit(),
-        Err(e) => {
-            print_error(&anyhow::Error::new(e));
-            return ExitCode::from(EXIT_USAGE);
-        }
+        Err(error) => return report_invalid(error),
     };
     // Gossip and Raft have their own threads, so that heavy queries cannot cause elections.
     let control = runtime();
@@ -77,6 +80,14 @@ fn main() -> ExitCode {
         outcome
     });
     report(outcome)
+}
+
+fn report_invalid(error: ConfigError) -> ExitCode {
+    if let ConfigError::Usage(usage) = error {
+        usage.exit();
+    }
+    print_error(&anyhow::Error::new(error));
+    ExitCode::from(EXIT_USAGE)
 }
 
 fn report(outcome: anyhow::Result<()>) -> ExitCode {

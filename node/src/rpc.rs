@@ -9,13 +9,16 @@ use saturn_ingest::{GROUP_REQUEST_PREFIX, REQUEST_PREFIX};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::admin::{forwarding, inventories};
 use crate::fleet;
 
+pub(crate) const ADMIN: &str = "admin";
 pub(crate) const ALERTING: &str = "alerting";
 pub(crate) const ARCHIVER: &str = "archiver";
 pub(crate) const DASHBOARDS: &str = "dashboards";
 pub(crate) const FLEET: &str = "fleet";
 pub(crate) const INGEST: &str = "ingest";
+pub(crate) const INVENTORIES: &str = "inventories";
 pub(crate) const RATE_LIMITS: &str = "rate limits";
 pub(crate) const TENANT_DELETION: &str = "tenant deletion";
 
@@ -32,8 +35,13 @@ pub(crate) fn route(body: &[u8]) -> &'static str {
         let is_fleet = matches!(postcard::from_bytes::<(&str, u32)>(body), Ok((_, fleet::REQUEST_VARIANT)));
         return if is_fleet { FLEET } else { INGEST };
     }
-    if body.starts_with(GROUP_REQUEST_PREFIX) {
-        return INGEST;
+    let prefixes = [
+        (GROUP_REQUEST_PREFIX, INGEST),
+        (forwarding::REQUEST_PREFIX, ADMIN),
+        (inventories::REQUEST_PREFIX, INVENTORIES),
+    ];
+    if let Some((_, service)) = prefixes.into_iter().find(|(prefix, _)| body.starts_with(prefix)) {
+        return service;
     }
     match serde_json::from_slice(body).ok().and_then(variant) {
         Some(("Offers", _)) => RATE_LIMITS,
@@ -65,6 +73,8 @@ mod tests {
             ("ingest 1\n\x01a\x00", INGEST),
             ("ingest 1\n\x01a\x01", INGEST),
             ("pushgateway 1\n\x0a\x01a", INGEST),
+            ("admin 1\n\x0a\x03GET", ADMIN),
+            ("inventory 1\n\x0a\x01a", INVENTORIES),
             ("ingest 1\n\x01a\x02\x07\"Clear\"", FLEET),
             (r#"{"Offers":{"from":"n","offers":[]}}"#, RATE_LIMITS),
             (r#"{"Archive":true}"#, ARCHIVER),

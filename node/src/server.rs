@@ -34,7 +34,7 @@ use crate::process::metrics::ProcessMetrics;
 use crate::process::signals::StopSignals;
 use crate::reload::{ReadSettings, Reloader};
 use crate::services::{Host, NodeServices};
-use crate::{routes, rpc};
+use crate::{routes, rpc, ui};
 
 /// How long requests in flight may take when the node stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -120,6 +120,12 @@ fn identify(config: &Config, listeners: &Listeners) -> anyhow::Result<(DataDir, 
         data = %config.data_dir.display(), "starting"
     );
     config.warn_about_byte_order_marks();
+    if !ui::is_embedded() {
+        tracing::warn!(
+            "this program was built without the web UI; the API is complete. To get the UI, install a release \
+             package or run `make build`"
+        );
+    }
     Ok((data, me))
 }
 
@@ -163,13 +169,9 @@ pub(crate) async fn serve(
     let sockets = ClusterSockets { grpc: grpc.into_std()?, gossip: gossip.into_std()? };
     let (node, opening) = Node::new(&config, me, data, Handle::current());
     let (draining, drained) = watch::channel(false);
-    let web = config.web.clone();
-    let listener = HttpListener::new(
-        config.connections_max,
-        node.memory.clone(),
-        web.clone(),
-        &mut node.registry.lock(),
-    );
+    let (web, memory) = (config.web.clone(), node.memory.clone());
+    let listener = HttpListener::new(config.connections_max, memory, web.clone(), &mut node.registry.lock())
+        .with_optional_tls(config.is_web_tls_optional);
     let reloader =
         Reloader::new(config.clone(), read_settings, log_level, listener.clone(), &mut node.registry.lock());
     let reloader = Arc::new(reloader);
@@ -245,6 +247,8 @@ fn cluster_options(config: &Config, moves_rate: MovesRate) -> ClusterOptions {
         join: config.join.clone(),
         expected: config.expected,
         replication_factor: config.replication_factor,
+        has_replication_factor: config.has_replication_factor,
+        rejoins: config.rejoins,
         shards: config.shards,
         weight: config.weight,
         secret: config.secret.clone(),

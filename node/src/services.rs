@@ -13,8 +13,10 @@ use saturn_query_frontend::{FrontendConfig, QueryApi};
 use saturn_ring::Member;
 use tokio::runtime::Handle;
 
+use crate::admin::forwarding::ForwardedRequests;
+use crate::admin::inventories::Inventories;
 use crate::admin::status::DiskProbe;
-use crate::admin::{AdminState, NodeInfo};
+use crate::admin::{self, AdminState, NodeInfo};
 use crate::archiver::{ArchiveService, Archiver};
 use crate::canary::Canary;
 use crate::config::Config;
@@ -110,6 +112,7 @@ impl NodeServices {
             info: Arc::new(NodeInfo {
                 node_id: me.id.clone(),
                 zone: me.zone.clone(),
+                host: config.host.clone(),
                 started: jiff::Timestamp::now(),
             }),
             reloader,
@@ -139,6 +142,9 @@ impl NodeServices {
 
     /// Lets the services handle the requests of other nodes.
     pub(crate) fn register(&self, services: &Services) {
+        let forwarded = admin::routes::forwarded(&self.admin, self.pipeline.admin_api);
+        services.register(rpc::ADMIN, Arc::new(ForwardedRequests(forwarded)));
+        services.register(rpc::INVENTORIES, Arc::new(Inventories(self.admin.state.clone())));
         services.register(rpc::ALERTING, Arc::clone(&self.alerting) as _);
         services.register(rpc::DASHBOARDS, Arc::clone(&self.dashboards) as _);
         services.register(rpc::FLEET, Arc::clone(&self.fleet) as _);

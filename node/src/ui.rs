@@ -30,6 +30,11 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 /// Cache policy of files whose names change with their content.
 const IMMUTABLE: &str = "public, max-age=31536000, immutable";
 
+/// Whether the web UI was built before this program.
+pub(crate) fn is_embedded() -> bool {
+    Assets::get("index.html").is_some()
+}
+
 /// The routes of the web UI. Links in alerts lead to `/graph` and `/query`, the paths of Prometheus's
 /// expression browser.
 pub(crate) fn routes() -> Router {

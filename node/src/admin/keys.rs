@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use saturn_api::{ApiError, Params, Warnings, check_selectors, success_of};
-use saturn_cluster::{IssuedKey, clock};
+use saturn_cluster::{Cluster, IssuedKey, clock};
 use saturn_model::TenantId;
 use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport};
 use saturn_ring::{AccessScope, ApiKey, Grant, TenantSetting};
@@ -16,6 +17,7 @@ use super::{AdminState, tenants};
 
 /// Maximum length of a key's name.
 const NAME_CHARS_MAX: usize = 200;
+const ID_BYTES_MAX: usize = 32;
 
 /// `GET /api/v1/admin/keys`: all keys, without their secrets. `lastUsed` is the last use on this node.
 pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, ApiError> {
@@ -43,25 +45,49 @@ pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, Ap
 /// `all_tenants=true`. It expires after `expires`, if given, and reads only series that match a `selector`,
 /// if there are any.
 pub(crate) async fn create(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
+    let (name, grant) = name_and_grant(&params)?;
+    let lifetime = duration_parameter(&params, "expires")?;
+    let new = admin.state.cluster()?.create_key(name, grant, lifetime).await?;
+    Ok(success_of(&new_key_report(new), &Warnings::default()))
+}
+
+fn name_and_grant(params: &Params) -> Result<(String, Grant), ApiError> {
     let name = params.get("name").map(str::trim).unwrap_or_default();
     if name.is_empty() || name.chars().count() > NAME_CHARS_MAX || name.chars().any(char::is_control) {
         let text = format!("expected a descriptive name of up to {NAME_CHARS_MAX} characters");
         return Err(ApiError::parameter("name", &text));
     }
     let selectors = params.all("selector").map(str::to_owned).collect();
-    let grant = Grant { scopes: scopes(&params)?, tenants: tenants(&params)?, selectors };
+    let grant = Grant { scopes: scopes(params)?, tenants: tenants(params)?, selectors };
     check_selectors(&grant.selectors).map_err(|reason| ApiError::parameter("selector", &reason))?;
     // Rules can read all series, and writes are not restricted.
     if !grant.selectors.is_empty() && grant.scopes != [AccessScope::Read].into() {
         return Err(ApiError::parameter("selector", "a key with selectors can only have the scope read"));
     }
-    let lifetime = duration_parameter(&params, "expires")?;
-    let new = admin.state.cluster()?.create_key(name.to_owned(), grant, lifetime).await?;
-    Ok(success_of(&new_key_report(new), &Warnings::default()))
+    Ok((name.to_owned(), grant))
+}
+
+/// Creates or changes a key whose secret the client has chosen. Returns whether it differs from the stored key.
+async fn put(cluster: &Cluster, id: &str, params: &Params) -> Result<bool, ApiError> {
+    if !(1..=ID_BYTES_MAX).contains(&id.len()) || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
+        return Err(ApiError::bad_data(format!(
+            "invalid key ID: expected up to {ID_BYTES_MAX} letters and digits"
+        )));
+    }
+    let digest = params.get("digest").and_then(|text| BASE64_STANDARD.decode(text).ok()?.try_into().ok());
+    let digest = digest
+        .ok_or_else(|| ApiError::parameter("digest", "expected the SHA-256 of the secret in Base64"))?;
+    let (name, grant) = name_and_grant(params)?;
+    let Some(key) = cluster.changed_key(id, name, grant, digest)? else { return Ok(false) };
+    if params.get("dry_run") != Some("true") {
+        cluster.put_key(id, key).await?;
+    }
+    Ok(true)
 }
 
 /// `POST /api/v1/admin/keys/ID/ACTION`: `rotate` gives the key a new secret and accepts the old one for
-/// `overlap`; `revoke` revokes it; `set` changes its settings with `set=NAME=VALUE` or `unset=NAME`.
+/// `overlap`; `revoke` revokes it; `set` changes its settings with `set=NAME=VALUE` or `unset=NAME`. `put`
+/// creates or changes it, with the parameters for a new key and the `digest` of its secret.
 pub(crate) async fn change(
     State(admin): State<AdminState>,
     Path((id, action)): Path<(String, String)>,
@@ -81,8 +107,12 @@ pub(crate) async fn change(
             cluster.set_key(&id, tenants::changes(&params, TenantSetting::key_setting)?).await?;
             list(State(admin)).await
         }
+        "put" => {
+            let is_changed = put(&cluster, &id, &params).await?;
+            Ok(success_of(&serde_json::json!({"isChanged": is_changed}), &Warnings::default()))
+        }
         other => {
-            Err(ApiError::not_found(format!("unknown action {other:?}: expected rotate, revoke or set")))
+            Err(ApiError::not_found(format!("unknown action {other:?}: expected rotate, revoke, set or put")))
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
@@ -27,13 +27,18 @@ pub(crate) async fn healthy() -> &'static str {
 }
 
 /// `GET /-/ready`: 200 when this node can serve reads and writes. The body names problems that do not prevent
-/// that.
-pub(crate) async fn ready(State(admin): State<AdminState>) -> Response {
+/// that. With `recovered=true`, a node is not ready while it copies back lost data, so that an orchestrator does not
+/// stop another node meanwhile.
+pub(crate) async fn ready(State(admin): State<AdminState>, RawQuery(query): RawQuery) -> Response {
     let unavailable = |why: &str| {
         (StatusCode::SERVICE_UNAVAILABLE, format!("Service Unavailable: {why}\n")).into_response()
     };
     let phase = admin.state.0.borrow().clone();
     let Lifecycle::Serving(serving) = &phase else { return unavailable(&phase.waiting_for()) };
+    let needs_recovery = query.is_some_and(|query| query.split('&').any(|pair| pair == "recovered=true"));
+    if let (true, shards @ 1..) = (needs_recovery, serving.cluster.health().lost_shards) {
+        return unavailable(&format!("copying the lost data of {shards} shards from the other replicas"));
+    }
     match serving.cluster.check_ready() {
         Ok(notices) => {
             let notices: String = notices.iter().map(|remark| format!("{remark}\n")).collect();
@@ -44,8 +49,8 @@ pub(crate) async fn ready(State(admin): State<AdminState>) -> Response {
 }
 
 /// `GET /ready`: like `/-/ready`, with Mimir's response text.
-pub(crate) async fn mimir_ready(admin: State<AdminState>) -> Response {
-    let response = ready(admin).await;
+pub(crate) async fn mimir_ready(admin: State<AdminState>, query: RawQuery) -> Response {
+    let response = ready(admin, query).await;
     if response.status().is_success() { "ready".into_response() } else { response }
 }
 
@@ -209,6 +214,8 @@ pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, Ap
         blocked: cluster.blocked(),
         rule_problems: admin.alerting.problems(),
         deleting_tenants: cluster.deleting_tenants().iter().map(ToString::to_string).collect(),
+        host: admin.info.host.clone(),
+        ignored_flags: health.ignored_flags,
     };
     Ok(success_of(&report, &Warnings::default()))
 }

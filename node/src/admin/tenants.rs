@@ -11,7 +11,7 @@ use saturn_api::{ApiError, Params, Warnings, success_of};
 use saturn_ingest::parse_settings;
 use saturn_model::TenantId;
 use saturn_query_frontend::blocked_query;
-use saturn_ring::{FOREVER, SettingUnit, TenantChanges, TenantSetting, UNLIMITED};
+use saturn_ring::{SettingUnit, TenantChanges, TenantSetting};
 
 use super::AdminState;
 use crate::tenant_deletion;
@@ -173,27 +173,9 @@ fn tenant_in(path: &RawPathParams) -> Result<Option<TenantId>, ApiError> {
 
 /// Parses the value of a setting.
 fn value(name: &str, text: &str, unit: SettingUnit) -> Result<u64, ApiError> {
-    let wrong = |expected: &str| {
+    unit.parse(text, |text| saturn_promql::parse_duration(text).ok()).map_err(|expected| {
         ApiError::parameter("set", &format!("invalid value {text:?} for {name}: expected {expected}"))
-    };
-    let duration = || saturn_promql::parse_duration(text).ok().and_then(|ms| u64::try_from(ms).ok());
-    match unit {
-        SettingUnit::Count | SettingUnit::Bytes if text == "unlimited" => Ok(UNLIMITED),
-        SettingUnit::Count | SettingUnit::Bytes => text.parse().map_err(|_| wrong("a whole number")),
-        SettingUnit::Retention if text == "forever" => Ok(FOREVER),
-        SettingUnit::Retention => duration().ok_or_else(|| wrong("a duration such as 30d, or forever")),
-        SettingUnit::Duration => duration().ok_or_else(|| wrong("a duration such as 10m")),
-        SettingUnit::Durability => match text {
-            "fsync" => Ok(0),
-            "interval" => Ok(1),
-            _ => Err(wrong("fsync or interval")),
-        },
-        SettingUnit::Boolean => match text {
-            "no" => Ok(0),
-            "yes" => Ok(1),
-            _ => Err(wrong("yes or no")),
-        },
-    }
+    })
 }
 
 #[cfg(test)]

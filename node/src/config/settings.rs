@@ -18,6 +18,8 @@ pub(super) const DATA_DIR: &str = "data-dir";
 pub(super) const ROLES: &str = "roles";
 pub(super) const NODE_ID: &str = "node.id";
 pub(super) const NODE_ZONE: &str = "node.zone";
+pub(super) const NODE_ZONE_FILE: &str = "node.zone-file";
+pub(super) const NODE_HOST: &str = "node.host";
 pub(super) const HTTP_LISTEN: &str = "http.listen";
 pub(super) const CONNECTIONS_MAX: &str = "http.max-connections";
 pub(super) const ALLOW_ANONYMOUS: &str = "http.allow-anonymous";
@@ -34,6 +36,7 @@ pub(super) const CLUSTER_WEIGHT: &str = "cluster.weight";
 pub(super) const CLUSTER_SECRET_FILE: &str = "cluster.secret-file";
 pub(super) const CLUSTER_TLS_DIR: &str = "cluster.tls-dir";
 pub(super) const CLUSTER_TLS_OPTIONAL: &str = "cluster.tls-optional";
+pub(super) const CLUSTER_REJOIN: &str = "cluster.rejoin";
 pub(super) const MEMORY_MAX: &str = "memory.max";
 pub(super) const RETENTION_TIME: &str = "storage.tsdb.retention.time";
 pub(super) const RETENTION_30M_TIME: &str = "storage.retention.half-hours";
@@ -54,6 +57,7 @@ pub(super) const SHARDS_PER_TENANT: &str = "shuffle-sharding.shards-per-tenant";
 pub(super) const SHARDS_OF_TENANTS: &str = "shuffle-sharding.tenants";
 pub(super) const MOVES_RATE: &str = "moves.bytes-per-second";
 pub(super) const WEB_CONFIG_FILE: &str = "web.config.file";
+pub(super) const WEB_TLS_OPTIONAL: &str = "web.tls-optional";
 pub(super) const CORS_ORIGIN: &str = "web.cors.origin";
 pub(super) const ENABLE_ADMIN_API: &str = "web.enable-admin-api";
 pub(super) const SHUTDOWN_DELAY: &str = "shutdown.delay";
@@ -145,6 +149,25 @@ pub(super) const SETTINGS: &[Setting] = &[
         default: "default",
         help: "Failure domain of this node, such as a rack or availability zone. Replicas are placed in \
                different zones if there are enough zones.",
+    },
+    Setting {
+        flag: NODE_ZONE_FILE,
+        kind: Kind::Path,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "",
+        help: "File that contains the zone, read at startup unless --node.zone is set. Unset: no file is read.",
+    },
+    Setting {
+        flag: NODE_HOST,
+        kind: Kind::Name,
+        unit: "bytes",
+        min: 1,
+        max: 253,
+        default: "",
+        help: "Machine on which this node runs. `saturnctl doctor` fails if two replicas of a shard are on nodes \
+               that name the same machine, or name machines in the same zone. Unset: this is not checked.",
     },
     Setting {
         flag: HTTP_LISTEN,
@@ -305,6 +328,16 @@ pub(super) const SETTINGS: &[Setting] = &[
         default: "false",
         help: "Also allow connections with nodes that have no --cluster.tls-dir. Use this while you enable \
                TLS with a rolling restart.",
+    },
+    Setting {
+        flag: CLUSTER_REJOIN,
+        kind: Kind::Switch,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "false",
+        help: "If this node was removed from the cluster, join it again as a new node instead of exiting. \
+               Samples that are still on its disk are moved to a subdirectory.",
     },
     Setting {
         flag: MEMORY_MAX,
@@ -502,6 +535,15 @@ pub(super) const SETTINGS: &[Setting] = &[
         default: "",
         help: "Web configuration file in Prometheus's format, with the users and the TLS certificate of the \
                HTTP API. Changes take effect within seconds. Unset: plain HTTP without users.",
+    },
+    Setting {
+        flag: WEB_TLS_OPTIONAL,
+        kind: Kind::Switch,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "false",
+        help: "Also serve plain HTTP if --web.config.file enables TLS. Use this until all clients use HTTPS.",
     },
     Setting {
         flag: CORS_ORIGIN,

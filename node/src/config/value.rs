@@ -60,6 +60,30 @@ impl Value {
         }
     }
 
+    /// Checks the value as far as that needs no file, no DNS lookup and no other setting.
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        match self.setting.kind {
+            Kind::Path => self.path().map(drop),
+            Kind::Name => self.name().map(drop),
+            Kind::Tenant => self.tenant().map(drop),
+            Kind::AddressList => self.address_list().map(drop),
+            Kind::Integer => self.integer::<u64>().map(drop),
+            Kind::Choice(_) => self.choice().map(drop),
+            Kind::Retention => self.retention().map(drop),
+            Kind::Duration => self.duration().map(drop),
+            Kind::Switch => self.switch().map(drop),
+            Kind::Pairs => self.pairs().map(drop),
+            Kind::Urls => self.urls().map(drop),
+            Kind::Networks => self.networks().map(drop),
+            Kind::Address
+            | Kind::Host
+            | Kind::ShuffleShardSize
+            | Kind::Sites
+            | Kind::Regex
+            | Kind::Bucket => Ok(()),
+        }
+    }
+
     pub(super) fn path(&self) -> Result<PathBuf, ConfigError> {
         if self.text.is_empty() {
             Err(self.invalid(self.setting.expected()))
