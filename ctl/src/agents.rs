@@ -208,6 +208,11 @@ fn configs(all: &[ConfigReport]) -> String {
     )
 }
 
+/// Removes an agent from the fleet.
+pub(crate) async fn retire(api: &ApiClient, tenant: Option<&str>, name: &str) -> anyhow::Result<()> {
+    api.request_plain((Method::DELETE, &path("hosts", name, &[])), tenant, String::new()).await.map(drop)
+}
+
 pub(crate) async fn run(api: &ApiClient, args: &AgentsArgs, output: Output) -> anyhow::Result<Exit> {
     let tenant = args.tenant.as_deref();
     let report = async |parameters: &[_]| {
@@ -237,7 +242,7 @@ pub(crate) async fn run(api: &ApiClient, args: &AgentsArgs, output: Output) -> a
             output::print_stderr(&format!("tagged {name}\n"));
         }
         AgentsCommand::Retire { name } => {
-            send(Method::DELETE, path("hosts", name, &[]), String::new()).await?;
+            retire(api, tenant, name).await?;
             output::print_stderr(&format!("retired {name}\n"));
         }
         AgentsCommand::Config(ConfigCommand::Ls) => {

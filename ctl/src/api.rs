@@ -12,6 +12,7 @@ use reqwest::header::{
 use reqwest::{Method, StatusCode};
 use saturn_formats::snappy;
 use saturn_proto::operator;
+use saturn_proto::report::MemberReport;
 use saturn_tls::{ClientOptions, Trust};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -33,6 +34,21 @@ pub(crate) struct TenantArg {
 impl TenantArg {
     pub(crate) fn name(&self) -> Option<&str> {
         self.tenant.as_deref().filter(|name| !name.is_empty())
+    }
+}
+
+/// The node that a command applies to.
+#[derive(Args)]
+pub(crate) struct NodeArg {
+    /// Node to use, as shown by `saturnctl ring status`. Defaults to the node at --address.
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+}
+
+impl NodeArg {
+    /// Returns a client whose requests this node handles.
+    pub(crate) fn select(&self, api: &ApiClient) -> ApiClient {
+        ApiClient { node: self.node.clone(), ..api.clone() }
     }
 }
 
@@ -70,6 +86,7 @@ pub(crate) struct Credentials {
 }
 
 /// HTTP client for one node.
+#[derive(Clone)]
 pub(crate) struct ApiClient {
     http: reqwest::Client,
     /// The node's address without a password, for error messages.
@@ -83,6 +100,19 @@ pub(crate) struct ApiClient {
     tenant: Option<String>,
     /// Whether the address comes from --address.
     is_own: bool,
+    /// The node to which requests are forwarded.
+    node: Option<String>,
+}
+
+/// A request did not reach the node to which it was to be forwarded.
+#[derive(Debug, thiserror::Error)]
+enum NotForwarded {
+    #[error(
+        "the node at --address runs an older version and cannot forward requests: use the node's own address"
+    )]
+    Unsupported,
+    #[error("{0}")]
+    Failed(String),
 }
 
 /// The response envelope of Prometheus's HTTP API.
@@ -116,6 +146,16 @@ pub(crate) struct ApiError {
 impl ApiError {
     pub(crate) fn is_not_found(&self) -> bool {
         self.status == StatusCode::NOT_FOUND
+    }
+
+    /// Whether the credentials lack a permission.
+    pub(crate) fn is_forbidden(&self) -> bool {
+        self.status == StatusCode::FORBIDDEN
+    }
+
+    /// Whether the node found the request invalid or over a limit.
+    pub(crate) fn is_rejection(&self) -> bool {
+        matches!(self.status.as_u16(), 400 | 409 | 413 | 422)
     }
 
     /// Whether the same request may succeed later.
@@ -158,7 +198,7 @@ impl ApiClient {
         let base = with_scheme.trim_end_matches('/').to_owned();
         let address = without_password(&base);
         let tenant = credentials.tenant.clone();
-        Ok(Self { http, address, base, authorization, is_operator: false, tenant, is_own: true })
+        Ok(Self { http, address, base, authorization, is_operator: false, tenant, is_own: true, node: None })
     }
 
     /// Creates a client for a server of another system.
@@ -170,31 +210,49 @@ impl ApiClient {
 
     /// Returns a client with admin authorization, which can also read the data of suspended tenants.
     pub(crate) fn as_operator(&self) -> Self {
-        Self { is_operator: true, ..self.to(self.base.clone()) }
+        Self { is_operator: true, ..self.clone() }
     }
 
     fn to(&self, base: String) -> Self {
-        let (http, authorization, tenant) =
-            (self.http.clone(), self.authorization.clone(), self.tenant.clone());
-        Self {
-            http,
-            address: without_password(&base),
-            base,
-            authorization,
-            is_operator: self.is_operator,
-            tenant,
-            is_own: self.is_own,
+        Self { address: without_password(&base), base, ..self.clone() }
+    }
+
+    /// Returns a client that uses `http` or `https` instead of the scheme of the address.
+    pub(crate) fn with_scheme(&self, scheme: &str) -> Self {
+        self.to(format!("{scheme}://{}", self.base.split_once("://").map_or("", |(_, rest)| rest)))
+    }
+
+    /// Makes requests to a member. The node at --address forwards them. If it cannot, because one of the two
+    /// runs an older version or the member has not joined yet, they go to the member's own address.
+    pub(crate) async fn on_member<T>(
+        &self,
+        member: &MemberReport,
+        call: impl AsyncFn(&Self) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let error = match call(&Self { node: Some(member.id.clone()), ..self.clone() }).await {
+            Err(error) if error.is::<NotForwarded>() => error,
+            outcome => return outcome,
+        };
+        let Some(address) = &member.http_address else { return Err(error) };
+        let scheme = self.address.split("://").next().unwrap_or("http");
+        match call(&self.to(format!("{scheme}://{address}"))).await {
+            Err(_) if matches!(error.downcast_ref(), Some(NotForwarded::Failed(_))) => Err(error),
+            outcome => outcome,
         }
     }
 
-    /// Returns a client with the same credentials for another node, at `HOST:PORT`.
-    pub(crate) fn at(&self, address: &str) -> Self {
-        let scheme = self.address.split("://").next().unwrap_or("http");
-        self.to(format!("{scheme}://{address}"))
+    /// The name or address of the node that handles the requests.
+    pub(crate) fn node(&self) -> &str {
+        self.node.as_ref().unwrap_or(&self.address)
     }
 
     pub(crate) fn address(&self) -> &str {
         &self.address
+    }
+
+    /// The tenant that the profile names.
+    pub(crate) fn profile_tenant(&self) -> Option<&str> {
+        self.tenant.as_deref()
     }
 
     /// The tenant of requests for which a command names none.
@@ -359,13 +417,26 @@ impl ApiClient {
 
     /// Sends a request. Returns the status, whether a part of the cluster did not respond, and the body.
     async fn send(&self, request: reqwest::RequestBuilder) -> anyhow::Result<(StatusCode, bool, String)> {
+        let request =
+            request.query(self.node.as_ref().map(|node| (operator::NODE_PARAMETER, node)).as_slice());
         let response = request.send().await.map_err(|e| self.unreachable(e))?;
         let status = response.status();
+        let is_misdirected = self.node.is_some() && !response.headers().contains_key(operator::NODE_HEADER);
         let is_incomplete = response.headers().get(CACHE_CONTROL).is_some_and(|value| value == "no-store");
         let text = response
             .text()
             .await
             .with_context(|| format!("the response from {} was interrupted", self.address))?;
+        if is_misdirected && !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            let failure = serde_json::from_str::<Envelope>(&text)
+                .ok()
+                .filter(|_| status == StatusCode::SERVICE_UNAVAILABLE);
+            if status.is_success() || status == StatusCode::NOT_FOUND || failure.is_some() {
+                return Err(failure
+                    .map_or(NotForwarded::Unsupported, |envelope| NotForwarded::Failed(envelope.error))
+                    .into());
+            }
+        }
         Ok((status, is_incomplete, text))
     }
 

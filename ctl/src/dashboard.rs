@@ -1,5 +1,7 @@
 //! `saturnctl dashboard`: loads and prints dashboards as files, and adds annotations to their graphs.
 
+pub(crate) mod files;
+
 use std::path::PathBuf;
 
 use anyhow::Context as _;
@@ -8,13 +10,13 @@ use reqwest::Method;
 use serde_json::Value;
 
 use crate::api::{ApiClient, TenantArg};
-use crate::read;
 use crate::terminal::exit::{Exit, report_warnings};
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::{format_table, pluralize};
 use crate::time::{self, Time};
+use files::DashboardFile;
 
-const PATH: &str = "/api/v1/dashboards";
+pub(crate) const PATH: &str = "/api/v1/dashboards";
 
 #[derive(Subcommand)]
 pub(crate) enum DashboardCommand {
@@ -36,7 +38,7 @@ pub(crate) enum DashboardCommand {
 Example:
   saturnctl dashboard load dashboards/*.json --tenant payments")]
     Load {
-        /// Dashboard JSON file.
+        /// Dashboard JSON file, ConfigMap manifest, folder, or - for standard input.
         #[arg(required = true)]
         files: Vec<PathBuf>,
         #[command(flatten)]
@@ -98,7 +100,7 @@ fn text(value: &Value) -> String {
 
 /// The API path of a dashboard. Grafana's UIDs consist of letters, digits, `-` and `_`, so they need no
 /// escaping.
-fn path_of(uid: &str) -> String {
+pub(crate) fn path_of(uid: &str) -> String {
     format!("{PATH}/{uid}")
 }
 
@@ -163,23 +165,15 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
             return Ok(report_warnings(&response.warnings));
         }
         DashboardCommand::Load { files, tenant } => {
-            for file in files {
-                let body = read(file)?;
-                // If the file is not a dashboard, the node reports the error.
-                let errors = query_errors(&saturn_formats::json::from_str(&body).unwrap_or_default());
-                let stored = api.request_plain((Method::POST, PATH), tenant.name(), body).await;
-                let stored = stored.with_context(|| format!("cannot store {}", file.display()))?;
-                let stored: Value = serde_json::from_str(&stored)?;
-                output::print_stderr(&format!(
-                    "{}: {} version {}\n",
-                    file.display(),
-                    text(&stored["data"]["uid"]),
-                    stored["data"]["version"]
-                ));
-                for query_error in errors {
+            for DashboardFile { origin, json, .. } in files::load(files)? {
+                let stored = api.request_plain((Method::POST, PATH), tenant.name(), json.to_string()).await;
+                let stored: Value =
+                    serde_json::from_str(&stored.with_context(|| format!("cannot store {origin}"))?)?;
+                let (uid, version) = (text(&stored["data"]["uid"]), &stored["data"]["version"]);
+                output::print_stderr(&format!("{origin}: {uid} version {version}\n"));
+                for query_error in query_errors(&json) {
                     output::print_stderr(&format!(
-                        "warning: {}: {query_error}. Rewrite the query in PromQL and load the file again\n",
-                        file.display()
+                        "warning: {origin}: {query_error}. Rewrite the query in PromQL and load the file again\n"
                     ));
                 }
             }

@@ -8,8 +8,11 @@ mod access;
 mod agents;
 mod alerting;
 mod api;
+mod apply;
 mod cluster;
 mod dashboard;
+mod documents;
+mod kubernetes;
 mod profile;
 mod promql;
 mod query;
@@ -29,7 +32,7 @@ use saturn_proto::report::ReloadReport;
 
 use crate::access::{audit, certificate, key};
 use crate::alerting::{alerts, rules};
-use crate::api::{ApiClient, Credentials};
+use crate::api::{ApiClient, Credentials, NodeArg};
 use crate::cluster::{archive, clock, doctor, maintenance, ring, shard, storage};
 use crate::profile::Profile;
 use crate::query::series;
@@ -114,16 +117,19 @@ enum Command {
     /// Create, list, rotate and revoke API keys.
     #[command(subcommand)]
     Key(key::KeyCommand),
+    /// Make the cluster match files: replication factor, tenants, keys, rules, Alertmanager configurations and
+    /// dashboards.
+    Apply(apply::ApplyArgs),
     /// Check the health of all nodes: reachability, clocks, disks and replication.
     Doctor,
-    /// Compare the shards on the node at --address with their other replicas, and copy missing samples to it.
+    /// Compare the shards on a node with their other replicas, and copy missing samples to it.
     Repair(shard::RepairArgs),
-    /// Flush the in-memory samples of the node at --address to disk.
+    /// Flush the in-memory samples of a node to disk.
     Flush(maintenance::MaintenanceArgs),
-    /// Apply retention and run all due compactions on the node at --address now.
+    /// Apply retention and run all due compactions on a node now.
     Compact(maintenance::MaintenanceArgs),
-    /// Reload the configuration of the node at --address.
-    Reload,
+    /// Reload the configuration of a node.
+    Reload(NodeArg),
     /// Confirm node clocks after a clock jump.
     #[command(subcommand)]
     Clock(clock::ClockCommand),
@@ -160,6 +166,9 @@ enum Command {
     /// Compare query results between two servers, run PromQL test scripts, or expand a query.
     #[command(subcommand)]
     Promql(promql::PromqlCommand),
+    /// Run the tasks of the Helm chart in a Kubernetes pod.
+    #[command(subcommand)]
+    Kubernetes(kubernetes::KubernetesCommand),
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -238,7 +247,11 @@ async fn run(cli: Cli) -> anyhow::Result<Exit> {
     let address = cli.address.as_ref().or(profile.address.as_ref()).map_or(ADDRESS, String::as_str);
     // Defer errors, because offline commands need no credentials: `certificate create` creates the file that
     // SATURN_CA_FILE names.
-    let api = credentials(&cli, &profile).and_then(|login| ApiClient::new(address, &login));
+    let connect = || credentials(&cli, &profile).and_then(|login| ApiClient::new(address, &login));
+    if let Command::Kubernetes(command) = &cli.command {
+        return kubernetes::run(&connect, command).await;
+    }
+    let api = connect();
     match cli.command {
         Command::Query(command) => query::run(&api?, &command, cli.output).await,
         Command::Series(args) => series::series(&api?, &args, cli.output).await,
@@ -248,11 +261,13 @@ async fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Metrics(command) => metrics::run(&api?, &command, cli.output).await,
         Command::Tenant(command) => tenant::run(&api?, &command, cli.output).await,
         Command::Key(command) => key::run(&api?, &command, cli.output).await,
+        Command::Apply(args) => apply::run(api, &args, cli.output).await,
+        Command::Kubernetes(_) => unreachable!("it is handled above"),
         Command::Doctor => doctor::run(&api?, cli.output).await,
         Command::Repair(args) => shard::repair(&api?, &args, cli.output).await,
         Command::Flush(args) => maintenance::run(&api?, "flush", &args, cli.output).await,
         Command::Compact(args) => maintenance::run(&api?, "compact", &args, cli.output).await,
-        Command::Reload => reload(&api?, cli.output).await,
+        Command::Reload(node) => reload(&node.select(&api?), cli.output).await,
         Command::Clock(command) => clock::run(&api?, &command, cli.output).await,
         Command::Certificate(command) => certificate::run(&command, cli.output),
         Command::Audit(command) => audit::run(&command, cli.output),

@@ -16,7 +16,7 @@ use saturn_ring::{RETENTION, split_selector};
 
 use crate::api::ApiClient;
 use crate::terminal::exit::{Exit, UsageError};
-use crate::terminal::output::{Output, confirm};
+use crate::terminal::output::{Output, confirm, print_stderr};
 use crate::terminal::table::format_table;
 
 #[derive(Subcommand)]
@@ -205,10 +205,8 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
         }
         TenantCommand::Set { settings, whose: target, yes, .. } => {
             let form = pairs("set", settings);
-            if !yes
-                && std::io::stdin().is_terminal()
-                && !confirm_shorter_retention(api, target, &form).await?
-            {
+            let sets_retention = settings.iter().any(|setting| setting.starts_with(RETENTION));
+            if sets_retention && !yes && !confirm_shorter_retention(api, target, &form).await? {
                 return Ok(Exit::Refused);
             }
             change(api, target, &form).await?
@@ -222,7 +220,7 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
 }
 
 /// The settings of a tenant, or the defaults for all tenants.
-async fn settings_of(api: &ApiClient, tenant: Option<&str>) -> anyhow::Result<TenantReport> {
+pub(crate) async fn settings_of(api: &ApiClient, tenant: Option<&str>) -> anyhow::Result<TenantReport> {
     if let Some(name) = tenant {
         return api.admin_report(&path_of(name)?, &[]).await;
     }
@@ -242,11 +240,21 @@ async fn confirm_shorter_retention(
     let current = settings_of(api, target.tenant.as_deref()).await?;
     let proposed = change(api, target, &[form, &[("dry_run", "true".to_owned())]].concat()).await?;
     let shorter = shortened(&current, &proposed);
-    Ok(shorter.is_empty() || confirm(&format!("{shorter}Older samples will be deleted. Continue?"))?)
+    Ok(shorter.is_empty() || confirm_deletion(&shorter, false)?)
+}
+
+/// Asks whether to shorten the retentions in `shorter`. Without a terminal, or with `is_confirmed`, it only warns.
+pub(crate) fn confirm_deletion(shorter: &str, is_confirmed: bool) -> anyhow::Result<bool> {
+    let text = format!("{shorter}Older samples will be deleted.");
+    if is_confirmed || !std::io::stdin().is_terminal() {
+        print_stderr(&format!("warning: {text}\n"));
+        return Ok(true);
+    }
+    confirm(&format!("{text} Continue?"))
 }
 
 /// A line for each retention that gets shorter. One setting can change several.
-fn shortened(current: &TenantReport, proposed: &TenantReport) -> String {
+pub(crate) fn shortened(current: &TenantReport, proposed: &TenantReport) -> String {
     let named = |name: &str| current.settings.iter().find(|setting| setting.name == name);
     let ms = |value: &str| parse_duration(value).unwrap_or(i64::MAX);
     let line = |new: &TenantSettingReport| {
@@ -258,7 +266,11 @@ fn shortened(current: &TenantReport, proposed: &TenantReport) -> String {
 }
 
 /// Returns the ingest settings of a tenant or of all tenants, after replacing them with `new` if given.
-async fn ingest(api: &ApiClient, tenant: Option<&str>, new: Option<String>) -> anyhow::Result<String> {
+pub(crate) async fn ingest(
+    api: &ApiClient,
+    tenant: Option<&str>,
+    new: Option<String>,
+) -> anyhow::Result<String> {
     let path = match tenant {
         Some(name) => format!("{INGEST}/{}", TenantId::new(name)?),
         None => INGEST.to_owned(),
@@ -275,8 +287,16 @@ async fn change(
     target: &TenantTarget,
     form: &[(&str, String)],
 ) -> anyhow::Result<TenantReport> {
-    let path = target.tenant.as_deref().map_or_else(|| Ok(TENANTS.to_owned()), path_of)?;
-    api.admin_post(&path, form).await
+    change_settings(api, target.tenant.as_deref(), form).await
+}
+
+/// Changes the settings of a tenant, or the defaults for all tenants.
+pub(crate) async fn change_settings(
+    api: &ApiClient,
+    tenant: Option<&str>,
+    form: &[(&str, String)],
+) -> anyhow::Result<TenantReport> {
+    api.admin_post(&tenant.map_or_else(|| Ok(TENANTS.to_owned()), path_of)?, form).await
 }
 
 fn path_of(name: &str) -> Result<String, UsageError> {

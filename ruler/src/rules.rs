@@ -51,7 +51,7 @@ pub use fresh_query::{RecordedMetrics, RecordingDefinition, fresh_query};
 pub use group::{AlertingOptions, Rule, RuleGroup, RuleKind, namespaces_to_yaml};
 pub use handover::{RemovedRules, RuleKey, RuleSnapshot};
 pub use lint::{LintWarning, RuleLinter};
-pub use load::{RuleFile, parse_group, parse_rule_bytes, parse_rule_file};
+pub use load::{RuleFile, parse_group, parse_rule_bytes, parse_rule_file, parse_rule_node};
 pub use provisional::ProvisionalState;
 pub use schedule::{CATCH_UP_MS_MAX, MissedEvaluations, Schedule};
 pub use sending::{

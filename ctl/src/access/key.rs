@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Context as _;
 use clap::Subcommand;
 use saturn_proto::report::{KeyReport, MemberReport, NewKeyReport, RevokedKeyReport, RingReport};
 
@@ -40,6 +41,13 @@ Examples:
         #[arg(long, value_name = "SELECTOR")]
         selector: Vec<String>,
     },
+    /// Print a random API key for a key file of `saturnctl apply`. Needs no server.
+    #[command(after_help = "\
+The key is accepted only once it is applied.
+
+Example:
+  saturnctl key generate > prometheus.key")]
+    Generate,
     /// List all API keys and when each was last used.
     Ls,
     /// Generate a new secret for a key and print it.
@@ -86,7 +94,7 @@ Example:
     },
 }
 
-const KEYS: &str = "/api/v1/admin/keys";
+pub(crate) const KEYS: &str = "/api/v1/admin/keys";
 
 pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
@@ -107,6 +115,11 @@ pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -
             let form = [("overlap", overlap.clone())];
             show_new(&api.admin_post(&format!("{KEYS}/{id}/rotate"), &form).await?, output)
         }
+        KeyCommand::Generate => {
+            let (id, key) = generate()?;
+            output.print(&NewKeyReport { id, key }, |new| format!("{}\n", new.key))?;
+            Ok(Exit::Success)
+        }
         KeyCommand::Ls => list(api, output).await,
         KeyCommand::Set { id, settings } => change(api, id, ("set", settings), output).await,
         KeyCommand::Unset { id, settings } => change(api, id, ("unset", settings), output).await,
@@ -124,6 +137,21 @@ pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -
             Ok(Exit::Incomplete)
         }
     }
+}
+
+/// Returns this many random bytes in hexadecimal.
+pub(crate) fn random_hex<const BYTES: usize>() -> anyhow::Result<String> {
+    let mut bytes = [0; BYTES];
+    getrandom::fill(&mut bytes).context("cannot generate random bytes")?;
+    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
+/// Returns the ID and the full text of a random key. The ID is longer than those that nodes choose, because
+/// nothing checks that it is unused.
+pub(crate) fn generate() -> anyhow::Result<(String, String)> {
+    let id = random_hex::<8>()?;
+    let key = format!("saturn_{id}_{}", random_hex::<32>()?);
+    Ok((id, key))
 }
 
 /// Revokes a new key that lacks its selectors. Version 0.2.0 ignores them, so the key could read all series.
@@ -188,9 +216,7 @@ async fn last_uses(
     api: &ApiClient,
     member: &MemberReport,
 ) -> anyhow::Result<BTreeMap<String, Option<String>>> {
-    let address =
-        member.http_address.as_ref().ok_or_else(|| anyhow::anyhow!("the node's address is unknown"))?;
-    let keys: Vec<KeyReport> = api.at(address).admin_report(KEYS, &[]).await?;
+    let keys: Vec<KeyReport> = api.on_member(member, async |api| api.admin_report(KEYS, &[]).await).await?;
     Ok(keys.into_iter().map(|key| (key.id, key.last_used)).collect())
 }
 

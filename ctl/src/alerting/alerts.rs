@@ -1,7 +1,7 @@
 //! `saturnctl alerts`: checks an Alertmanager configuration and shows its routing, without a server.
 //! `live.rs` has the commands for the alerts of a running cluster.
 
-mod files;
+pub(crate) mod files;
 pub(crate) mod live;
 mod test;
 

@@ -5,15 +5,15 @@
 //! for warnings.
 
 mod backfill;
+pub(crate) mod files;
 pub(crate) mod live;
 mod test;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::{Args, Subcommand};
-use saturn_ruler::rules::{LintWarning, RuleFileError, RuleGroup, RuleLinter, parse_rule_bytes};
+use saturn_ruler::rules::{LintWarning, RuleGroup, RuleLinter};
 use serde::Serialize;
 
 use crate::api::ApiClient;
@@ -21,6 +21,7 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::pluralize;
 use crate::time;
+use files::{CheckedRuleFile, load};
 use test::TestArgs;
 
 #[derive(Subcommand)]
@@ -60,7 +61,7 @@ Example:
 
 #[derive(Args)]
 pub(crate) struct RuleFiles {
-    /// Rule file.
+    /// Rule file, PrometheusRule manifest, folder, or - for standard input.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
 }
@@ -74,22 +75,6 @@ pub(crate) struct LintArgs {
     interval: Duration,
 }
 
-/// The content and errors of a loaded rule file.
-#[derive(Debug, Serialize)]
-#[serde(rename = "Checked")]
-struct CheckedRuleFile {
-    file: String,
-    /// The namespace that the file declares, or else the file's name.
-    #[serde(skip)]
-    namespace: String,
-    #[serde(skip)]
-    groups: Vec<RuleGroup>,
-    rules: usize,
-    mistakes: Vec<RuleFileError>,
-    /// The line at which a second YAML document begins. That document is ignored.
-    ignored_from_line: Option<usize>,
-}
-
 pub(crate) async fn run(api: &ApiClient, command: &RulesCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
         RulesCommand::Check(args) => check(args, output),
@@ -100,26 +85,8 @@ pub(crate) async fn run(api: &ApiClient, command: &RulesCommand, output: Output)
     }
 }
 
-/// Loads a rule file.
-fn load(path: &Path) -> anyhow::Result<CheckedRuleFile> {
-    let bytes = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let (file, mistakes) = match parse_rule_bytes(&bytes) {
-        Ok(file) => (file, Vec::new()),
-        Err(mistakes) => (Default::default(), mistakes),
-    };
-    let stem = || path.file_stem().unwrap_or(path.as_os_str()).to_string_lossy().into_owned();
-    Ok(CheckedRuleFile {
-        namespace: file.namespace.unwrap_or_else(stem),
-        file: path.display().to_string(),
-        rules: file.groups.iter().map(|group| group.rules.len()).sum(),
-        groups: file.groups,
-        mistakes,
-        ignored_from_line: file.ignored_from.map(|at| at.line),
-    })
-}
-
 fn check(args: &RuleFiles, output: Output) -> anyhow::Result<Exit> {
-    let files = args.files.iter().map(|path| load(path)).collect::<anyhow::Result<Vec<CheckedRuleFile>>>()?;
+    let files = load(&args.files)?;
     output.print(&files, |files| files.iter().map(describe).collect())?;
     Ok(report_errors(&files))
 }
@@ -136,16 +103,18 @@ fn report_errors(files: &[CheckedRuleFile]) -> Exit {
 }
 
 /// Formats errors as `FILE:LINE:COLUMN: text`, which editors and CI understand.
-fn describe(checked: &CheckedRuleFile) -> String {
+pub(crate) fn describe(checked: &CheckedRuleFile) -> String {
     let CheckedRuleFile { file, groups, rules, mistakes, ignored_from_line, .. } = checked;
     if !mistakes.is_empty() {
         return mistakes.iter().map(|error| format!("{file}:{}: {}\n", error.at, error.text)).collect();
     }
     let ignored = ignored_from_line.map(|line| {
-        format!("{file}:{line}: warning: the second YAML document, which starts here, is ignored\n")
+        format!(
+            "{file}:{line}: warning: the YAML document that starts here is not a rule file, and is ignored\n"
+        )
     });
     let summary = format!("{file}: {} in {}\n", pluralize(rules, "rule"), pluralize(groups.len(), "group"));
-    let federated = groups.iter().filter(|group| !group.source_tenants.is_empty()).map(|group| {
+    let federated = groups_of(checked).filter(|group| !group.source_tenants.is_empty()).map(|group| {
         format!(
             "{file}: warning: group {:?} sets source_tenants, but rules can query only their own tenant\n",
             group.name
@@ -154,21 +123,24 @@ fn describe(checked: &CheckedRuleFile) -> String {
     ignored.into_iter().chain(federated).chain([summary]).collect()
 }
 
+fn groups_of(file: &CheckedRuleFile) -> impl Iterator<Item = &RuleGroup> + Clone {
+    file.groups.iter().map(|named| &named.group)
+}
+
 fn lint(args: &LintArgs, output: Output) -> anyhow::Result<Exit> {
-    let files =
-        args.files.files.iter().map(|path| load(path)).collect::<anyhow::Result<Vec<CheckedRuleFile>>>()?;
+    let files = load(&args.files.files)?;
     if files.iter().any(|file| !file.mistakes.is_empty()) {
         let invalid = files.iter().filter(|file| !file.mistakes.is_empty());
         output::print_stderr(&invalid.map(describe).collect::<String>());
         return Ok(report_errors(&files));
     }
     let interval_ms = i64::try_from(args.interval.as_millis()).unwrap_or(i64::MAX / 8);
-    let linter = RuleLinter::new(files.iter().flat_map(|file| &file.groups), interval_ms);
+    let linter = RuleLinter::new(files.iter().flat_map(groups_of), interval_ms);
     let found: Vec<LintReport<'_>> = files
         .iter()
         .map(|file| LintReport {
             file: &file.file,
-            warnings: file.groups.iter().flat_map(|group| linter.lint(group)).collect(),
+            warnings: groups_of(file).flat_map(|group| linter.lint(group)).collect(),
         })
         .collect();
     output.print(&found, |found| {

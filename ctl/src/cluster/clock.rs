@@ -39,7 +39,5 @@ pub(crate) async fn run(api: &ApiClient, command: &ClockCommand, output: Output)
 }
 
 async fn confirm(api: &ApiClient, member: &MemberReport) -> anyhow::Result<String> {
-    let address = member.http_address.as_ref();
-    let address = address.ok_or_else(|| anyhow::anyhow!("the node's address is unknown"))?;
-    api.at(address).admin_post("/api/v1/admin/clock/confirm", &[]).await
+    api.on_member(member, async |api| api.admin_post("/api/v1/admin/clock/confirm", &[]).await).await
 }

@@ -1,14 +1,15 @@
 //! `saturnctl doctor`: checks the health of a cluster.
 //!
-//! It checks that every member is ready and reachable from this host and from the other members, that the
-//! clocks agree, that every node's storage accepts writes and is up to date, how long a durable write takes,
-//! and that every shard has all of its replicas.
+//! It checks that every member is ready and reachable from the other members, that the clocks agree, that every
+//! node's storage accepts writes and is up to date, how long a durable write takes, and that every shard has all
+//! of its replicas, on different hosts and in different zones.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use saturn_model::format_duration;
 use saturn_proto::report::{
-    ArchiveNodeReport, ArchiveReport, BlockedReport, MemberReport, NodeReport, RingReport,
+    ArchiveNodeReport, ArchiveReport, BlockedReport, MemberReport, NodeReport, RingReport, ShardReport,
 };
 use serde::Serialize;
 
@@ -26,7 +27,7 @@ const FSYNC_MS_MAX: f64 = 100.0;
 /// A certificate that expires sooner than this is a warning.
 const CERTIFICATE_SECONDS_MIN: i64 = 14 * 86_400;
 /// Timeout for a member's response.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -54,10 +55,17 @@ fn finding(verdict: Severity, subject: &str, check: &'static str, detail: impl I
 pub(crate) async fn run(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
     let report: RingReport = api.report(ring::STATUS).await?;
     let mut findings = vec![finding(Severity::Ok, api.address(), "reachable", "responds")];
-    for member in &report.members {
-        findings.extend(check_member(api, member, &report.members).await);
+    let checks = report.members.iter().map(|member| check_member(api, member, &report.members));
+    let mut locations = BTreeMap::new();
+    for (found, node) in futures::future::join_all(checks).await {
+        findings.extend(found);
+        locations.extend(node.and_then(|node| Some((node.id, [node.host?, node.zone]))));
     }
     findings.push(replication(&report));
+    if report.cluster.is_some() && !locations.is_empty() {
+        let shards: Vec<ShardReport> = api.report("/api/v1/status/shards").await?;
+        findings.push(placement(shards.iter().map(|shard| &shard.slots[..]), &locations));
+    }
     // A cluster without an archive responds with an error.
     if let Ok(archive) = api.report::<ArchiveReport>(archive::STATUS).await {
         findings.extend(archive.nodes.iter().flat_map(archive_findings));
@@ -89,33 +97,66 @@ fn archive_findings(node: &ArchiveNodeReport) -> Vec<Finding> {
     upload.chain(restore).collect()
 }
 
-async fn check_member(api: &ApiClient, member: &MemberReport, members: &[MemberReport]) -> Vec<Finding> {
+/// Returns the findings about a member, and its report if it responded.
+async fn check_member(
+    api: &ApiClient,
+    member: &MemberReport,
+    members: &[MemberReport],
+) -> (Vec<Finding>, Option<NodeReport>) {
+    let unreachable = |detail: String| (vec![finding(Severity::Fail, &member.id, "reachable", detail)], None);
     let Some(address) = &member.http_address else {
-        let detail = "not seen since the node at --address started";
-        return vec![finding(Severity::Fail, &member.id, "reachable", detail)];
+        return unreachable("not seen since the node at --address started".into());
     };
-    let sent_at = Instant::now();
-    let sent_unix_ms = now_ms();
-    let call = async { api.at(address).report::<NodeReport>("/api/v1/status/node").await };
-    let mut report = match tokio::time::timeout(MEMBER_TIMEOUT, call).await {
-        Ok(Ok(report)) => report,
+    let call = api.on_member(member, async |api| {
+        let (sent_at, sent_unix_ms) = (Instant::now(), now_ms());
+        let report: NodeReport = api.report("/api/v1/status/node").await?;
+        Ok((report, sent_unix_ms, i64::try_from(sent_at.elapsed().as_millis()).unwrap_or(i64::MAX)))
+    });
+    let state = &member.state;
+    match tokio::time::timeout(MEMBER_TIMEOUT, call).await {
+        Ok(Ok((mut report, sent_unix_ms, round_trip_ms))) => {
+            // The member may not know yet that another member was removed.
+            report.unreachable.retain(|peer, _| members.iter().any(|member| member.id == *peer));
+            (evaluate_report(&member.id, address, &report, sent_unix_ms, round_trip_ms), Some(report))
+        }
         Ok(Err(e)) => {
-            let detail = format!("no response from {address} (gossip: {}): {}", member.state, e.root_cause());
-            return vec![finding(Severity::Fail, &member.id, "reachable", detail)];
+            unreachable(format!("no response from {address} (gossip: {state}): {}", e.root_cause()))
         }
-        Err(_) => {
+        Err(_) => unreachable(format!(
+            "no response from {address} within {} (gossip: {state})",
+            format_duration(MEMBER_TIMEOUT)
+        )),
+    }
+}
+
+/// Checks that no two replicas of a shard are on one host or in one zone. `locations` has the host and the zone
+/// of each node that reports a host.
+fn placement<'a>(
+    shards: impl Iterator<Item = &'a [String]> + Clone,
+    locations: &BTreeMap<String, [String; 2]>,
+) -> Finding {
+    for (index, kind) in ["host", "zone"].into_iter().enumerate() {
+        let (mut count, mut shared) = (0, BTreeSet::new());
+        for slots in shards.clone() {
+            // While the replication factor changes, one node fills several slots.
+            let nodes: BTreeSet<&String> = slots.iter().collect();
+            let mut seen = BTreeSet::new();
+            let places = nodes.into_iter().filter_map(|node| Some(locations.get(node)?[index].as_str()));
+            let repeated: Vec<&str> = places.filter(|place| !seen.insert(*place)).collect();
+            count += usize::from(!repeated.is_empty());
+            shared.extend(repeated);
+        }
+        if count > 0 {
             let detail = format!(
-                "no response from {address} within {} (gossip: {})",
-                format_duration(MEMBER_TIMEOUT),
-                member.state
+                "several replicas of {} share the {kind} {}, so its failure can stop writes and lose samples. \
+                 Unless shards are still moving, spread the nodes over more {kind}s",
+                pluralize(count, "shard"),
+                Vec::from_iter(shared).join(", ")
             );
-            return vec![finding(Severity::Fail, &member.id, "reachable", detail)];
+            return finding(Severity::Fail, "cluster", "placement", detail);
         }
-    };
-    let round_trip_ms = i64::try_from(sent_at.elapsed().as_millis()).unwrap_or(i64::MAX);
-    // The member may not know yet that another member was removed.
-    report.unreachable.retain(|peer, _| members.iter().any(|member| member.id == *peer));
-    evaluate_report(&member.id, address, &report, sent_unix_ms, round_trip_ms)
+    }
+    finding(Severity::Ok, "cluster", "placement", "no two replicas of a shard share a host or a zone")
 }
 
 /// Derives findings from a member's report. Its clock was read at some point between the request and the
@@ -218,6 +259,7 @@ fn reported_problems(id: &str, report: &NodeReport) -> Vec<Finding> {
             format!("may be missing writes since {since}; it is catching up from the other replicas"),
         );
     }
+    report.ignored_flags.iter().for_each(|flag| add(Severity::Warn, "settings", flag.clone()));
     report.rule_problems.iter().for_each(|problem| add(Severity::Warn, "rules", problem.clone()));
     for tenant in &report.deleting_tenants {
         add(Severity::Warn, "tenants", format!("the deletion of tenant {tenant} is not finished"));
@@ -290,8 +332,6 @@ fn describe(findings: &[Finding]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
     fn report(unix_ms: i64, fsync_ms: Option<f64>) -> NodeReport {
@@ -317,6 +357,8 @@ mod tests {
             blocked: Vec::new(),
             rule_problems: Vec::new(),
             deleting_tenants: Vec::new(),
+            host: None,
+            ignored_flags: Vec::new(),
         }
     }
 
@@ -360,6 +402,23 @@ mod tests {
             assert!(text.contains(part), "{part} is not in:\n{text}");
         }
         assert!(text.ends_with("4 failed, 3 warnings.\n"), "{text}");
+    }
+
+    #[test]
+    fn replicas_must_not_share_a_host_or_a_zone() {
+        let nodes = [("a", "h1", "z1"), ("b", "h2", "z2"), ("c", "h1", "z3"), ("d", "h4", "z2")];
+        let locations =
+            nodes.map(|(node, host, zone)| (node.to_owned(), [host, zone].map(str::to_owned))).into();
+        for (slots, verdict, text) in [
+            (["a", "b", "unknown"], Severity::Ok, "no two"),
+            (["a", "a", "b"], Severity::Ok, "no two"),
+            (["a", "b", "c"], Severity::Fail, "1 shard share the host h1"),
+            (["a", "b", "d"], Severity::Fail, "1 shard share the zone z2"),
+        ] {
+            let slots = slots.map(str::to_owned);
+            let found = placement([&slots[..]].into_iter(), &locations);
+            assert!(found.verdict == verdict && found.detail.contains(text), "{found:?}");
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 
-use crate::api::ApiClient;
+use crate::api::{ApiClient, NodeArg};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 use crate::time::duration;
@@ -16,6 +16,8 @@ pub(crate) struct MaintenanceArgs {
     /// Stop waiting after this time. The node continues its work.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "1h")]
     timeout: Duration,
+    #[command(flatten)]
+    node: NodeArg,
 }
 
 /// Runs a maintenance operation. `operation` is the last part of the endpoint's path.
@@ -25,8 +27,9 @@ pub(crate) async fn run(
     args: &MaintenanceArgs,
     output: Output,
 ) -> anyhow::Result<Exit> {
+    let api = args.node.select(api);
     api.trigger(&format!("/api/v1/admin/tsdb/{operation}"), args.timeout).await?;
     let report = json!({"operation": operation, "address": api.address()});
-    output.print(&report, |_| format!("{}: {operation} done.\n", api.address()))?;
+    output.print(&report, |_| format!("{}: {operation} done.\n", api.node()))?;
     Ok(Exit::Success)
 }

@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use saturn_proto::report::{RepairReport, RingReport, ShardReport, SlotMoveReport};
 
-use crate::api::ApiClient;
+use crate::api::{ApiClient, NodeArg};
 use crate::cluster::ring::{self, describe_history};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
@@ -41,6 +41,8 @@ pub(crate) struct RepairArgs {
     /// Repair only this shard.
     #[arg(long, value_name = "NUMBER")]
     shard: Option<u16>,
+    #[command(flatten)]
+    node: NodeArg,
 }
 
 pub(crate) async fn run(api: &ApiClient, command: &ShardCommand, output: Output) -> anyhow::Result<Exit> {
@@ -114,6 +116,7 @@ pub(crate) async fn repair(api: &ApiClient, args: &RepairArgs, output: Output) -
         Some(shard) => vec![shard],
         None => (0..api.report::<RingReport>(ring::STATUS).await?.shards).collect(),
     };
+    let api = args.node.select(api);
     let mut report = RepairReport { shards: 0, failed: 0, taken: 0 };
     let mut progress = Progress::start();
     for (done, shard) in shards.iter().enumerate() {

@@ -39,11 +39,10 @@ enum SortOrder {
 async fn all_queries(api: &ApiClient) -> anyhow::Result<(Vec<QueryReport>, Exit)> {
     let ring: RingReport = api.report(ring::STATUS).await?;
     let (mut queries, mut exit) = (Vec::new(), Exit::Success);
-    for member in &ring.members {
-        let found = match &member.http_address {
-            Some(address) => api.at(address).report::<Vec<QueryReport>>("/api/v1/status/queries").await,
-            None => Err(anyhow::anyhow!("the node's address is unknown")),
-        };
+    let list = async |api: &ApiClient| api.report::<Vec<QueryReport>>("/api/v1/status/queries").await;
+    let lists =
+        futures::future::join_all(ring.members.iter().map(|member| api.on_member(member, &list))).await;
+    for (member, found) in ring.members.iter().zip(lists) {
         match found {
             Ok(found) => queries.extend(found),
             Err(error) => {
@@ -81,11 +80,11 @@ pub(super) async fn kill(api: &ApiClient, id: &str) -> anyhow::Result<Exit> {
     let node = id.rsplit_once('.').map_or(id, |(node, _)| node);
     let ring: RingReport = api.report(ring::STATUS).await?;
     let member = ring.members.iter().find(|member| member.id == node);
-    let address = member.and_then(|member| member.http_address.as_ref());
-    let address = address.ok_or_else(|| {
+    let member = member.ok_or_else(|| {
         anyhow::anyhow!("query {id} is not running: list running queries with `saturnctl query running`")
     })?;
-    let _: String = api.at(address).admin_post(&format!("/api/v1/admin/queries/{id}/kill"), &[]).await?;
+    let path = format!("/api/v1/admin/queries/{id}/kill");
+    let _: String = api.on_member(member, async |api| api.admin_post(&path, &[]).await).await?;
     print_stderr(&format!("canceled query {id}\n"));
     Ok(Exit::Success)
 }

@@ -42,8 +42,6 @@ pub struct RuleFile {
     pub namespace: Option<String>,
     /// The groups, in file order.
     pub groups: Vec<RuleGroup>,
-    /// The position of a second YAML document, which is ignored.
-    pub ignored_from: Option<Position>,
 }
 
 /// Like [`parse_rule_file`], for the content of a file in UTF-8 or UTF-16. Another encoding is an error in the
@@ -55,15 +53,15 @@ pub fn parse_rule_bytes(bytes: &[u8]) -> Result<RuleFile, Vec<RuleFileError>> {
     parse_rule_file(&text::decode(bytes).map_err(invalid)?)
 }
 
-/// Parses and validates a rule file.
+/// Parses and validates a rule file. As in Prometheus, only its first YAML document counts.
 pub fn parse_rule_file(text: &str) -> Result<RuleFile, Vec<RuleFileError>> {
-    let document = parse_yaml(text)?;
+    parse_yaml(text)?.root.as_ref().map_or_else(|| Ok(RuleFile::default()), parse_rule_node)
+}
+
+/// Validates a part of a YAML document that has the form of a rule file.
+pub fn parse_rule_node(root: &Node) -> Result<RuleFile, Vec<RuleFileError>> {
     let mut decoder = Decoder::default();
-    let root = document
-        .root
-        .as_ref()
-        .map(|root| decoder.mapping(root, &["groups", "namespace"]))
-        .unwrap_or_default();
+    let root = decoder.mapping(root, &["groups", "namespace"]);
     let (root, mut namespace): (Vec<_>, Vec<_>) = root.into_iter().partition(|entry| entry.key == "groups");
     let namespace = namespace.pop().map(|entry| decoder.string(entry.value)).filter(|name| !name.is_empty());
     let groups = root.into_iter().flat_map(|entry| decoder.list(entry.value)).collect::<Vec<&Node>>();
@@ -74,7 +72,7 @@ pub fn parse_rule_file(text: &str) -> Result<RuleFile, Vec<RuleFileError>> {
     match decoder.errors.is_empty() {
         true => {
             let groups = groups.into_iter().map(|node| node.group).collect();
-            Ok(RuleFile { namespace, groups, ignored_from: document.ignored_from })
+            Ok(RuleFile { namespace, groups })
         }
         false => Err(decoder.errors),
     }

@@ -17,7 +17,7 @@ use crate::terminal::table::{format_table, pluralize};
 use crate::time::{self, DefaultRange, RangeArgs, now_ms, rfc3339, unix_seconds};
 
 /// The API path of a tenant's Alertmanager configuration.
-const CONFIGURATION: &str = "/am/api/v1/alerts";
+pub(crate) const CONFIGURATION: &str = "/am/api/v1/alerts";
 
 #[derive(Subcommand)]
 pub(crate) enum LiveCommand {

@@ -1,6 +1,5 @@
 //! Commands for the rules of a running cluster: listing, reading, loading, deleting, history and restore.
 
-use std::collections::HashMap;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
@@ -11,11 +10,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use similar::TextDiff;
 
-use super::{load, report_errors};
+use super::files::{self, CheckedRuleFile, NamedGroup};
+use super::report_errors;
 use crate::api::{ApiClient, TenantArg, parse_label};
 use crate::terminal::exit::{Exit, UsageError, report_warnings};
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::{format_table, pluralize};
+
+/// The path of all groups of a tenant.
+pub(crate) const ALL_RULES: &str = "/config/v1/rules";
 
 #[derive(Subcommand)]
 pub(crate) enum LiveCommand {
@@ -25,6 +28,8 @@ pub(crate) enum LiveCommand {
     Get(GetArgs),
     /// Upload the groups in rule files. Each replaces the existing group with the same name.
     #[command(after_help = "\
+Groups that the files no longer have are kept. `saturnctl apply --prune` deletes them.
+
 Example:
   saturnctl rules load alerts.yml --namespace web")]
     Load(LoadArgs),
@@ -77,11 +82,11 @@ pub(crate) struct GroupArgs {
 
 #[derive(Args)]
 pub(crate) struct LoadArgs {
-    /// Rule file.
+    /// Rule file, PrometheusRule manifest, folder, or - for standard input.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// Namespace for the groups. Defaults to each file's `namespace` key, or else its name without the
-    /// extension.
+    /// Namespace for the groups. Defaults to each file's `namespace` key, NAMESPACE/NAME of a manifest, or else
+    /// the file's name without the extension.
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
     /// Add this label to all groups, such as the external label site=eu. Repeatable.
@@ -136,7 +141,7 @@ pub(crate) async fn run(api: &ApiClient, command: &LiveCommand, output: Output) 
         LiveCommand::Get(GetArgs { namespace, group, source }) => {
             let path = match namespace {
                 Some(namespace) => path(namespace, group.as_deref())?,
-                None => "/config/v1/rules".to_owned(),
+                None => ALL_RULES.to_owned(),
             };
             let text = source.get(api, &path).await?;
             output::print(&if namespace.is_some() && group.is_none() { as_rule_file(&text) } else { text })?;
@@ -238,32 +243,39 @@ struct StoredGroup {
 }
 
 async fn store(api: &ApiClient, args: &LoadArgs, output: Output) -> anyhow::Result<Exit> {
-    let files = args.files.iter().map(|path| load(path)).collect::<anyhow::Result<Vec<_>>>()?;
+    let mut files = files::load(&args.files)?;
     if files.iter().any(|file| !file.mistakes.is_empty()) {
         output::print_stderr(&files.iter().map(super::describe).collect::<String>());
         return Ok(report_errors(&files));
     }
-    let (mut groups, mut origins) = (Vec::new(), HashMap::new());
-    for file in &files {
-        let namespace = args.namespace.as_ref().unwrap_or(&file.namespace);
-        for group in file.groups.iter().filter(|group| !group.rules.is_empty()) {
-            if let Some(other) = origins.insert((namespace, &group.name), &file.file) {
-                anyhow::bail!(
-                    "{other} and {} both define the group {namespace}/{}: load each file with its own \
-                     --namespace",
-                    file.file,
-                    group.name
-                );
-            }
-            let labels = args.label.iter().cloned().chain(group.labels.clone()).collect();
-            groups.push((namespace.clone(), RuleGroup { labels, ..group.clone() }));
-        }
+    if let Some(namespace) = &args.namespace {
+        files.iter_mut().for_each(|file| file.set_namespace(namespace));
     }
+    files::resolve_collisions(&mut files)?;
+    let namespaces: Vec<String> = files.iter().flat_map(CheckedRuleFile::namespaces).collect();
+    let groups: Vec<NamedGroup> = files.into_iter().flat_map(|file| file.groups).collect();
     let mut stored = Vec::new();
-    for (namespace, group) in groups {
-        api.request_plain((Method::POST, &path(&namespace, None)?), args.tenant.name(), group.to_yaml())
-            .await?;
-        stored.push(StoredGroup { namespace, rules: group.rules.len(), group: group.name });
+    for NamedGroup { namespace, group, .. } in groups.iter().filter(|named| !named.group.rules.is_empty()) {
+        let labels = args.label.iter().cloned().chain(group.labels.clone()).collect();
+        let text = RuleGroup { labels, ..group.clone() }.to_yaml();
+        api.request_plain((Method::POST, &path(namespace, None)?), args.tenant.name(), text).await?;
+        stored.push(StoredGroup {
+            namespace: namespace.clone(),
+            rules: group.rules.len(),
+            group: group.name.clone(),
+        });
+    }
+    // The credentials may allow changing rules, but not reading them.
+    let listing = api.request_plain((Method::GET, ALL_RULES), args.tenant.name(), String::new()).await;
+    for (namespace, group) in listing.and_then(|text| files::parse_listing(&text)).unwrap_or_default() {
+        let is_loaded = stored.iter().any(|one| one.namespace == namespace && one.group == group.name);
+        if !is_loaded && namespaces.contains(&namespace) {
+            output::print_stderr(&format!(
+                "warning: the group {0:?} is not in the files, and still runs. To delete it, run: saturnctl rules \
+                 delete {namespace:?} {0:?}\n",
+                group.name
+            ));
+        }
     }
     output.print(&stored, |stored| {
         let line = |one: &StoredGroup| {

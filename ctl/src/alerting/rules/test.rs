@@ -74,12 +74,11 @@ fn run_file(path: &Path, explain: Explain) -> anyhow::Result<Vec<TestReport>> {
         if found.is_empty() {
             output::print_error(&format!("{}: no file matches {pattern}", path.display()));
         }
-        for rules in found {
-            let checked = load(&rules)?;
+        for checked in if found.is_empty() { Vec::new() } else { load(&found)? } {
             if !checked.mistakes.is_empty() {
                 bail!("a rule file has errors:\n{}", describe_rules(&checked).trim_end());
             }
-            groups.extend(checked.groups);
+            groups.extend(checked.groups.into_iter().map(|named| named.group));
         }
     }
     Ok(file.run(&groups, explain))

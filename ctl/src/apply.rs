@@ -1,0 +1,114 @@
+//! `saturnctl apply`: makes the cluster match files.
+//!
+//! `apply/declared.rs` reads and validates the files without a server. `apply/plan.rs` compares them with the
+//! cluster, and only then is anything changed. The cluster keeps an inventory of the objects that were applied
+//! (`apply/inventory.rs`), and only those are pruned.
+
+pub(crate) mod declared;
+pub(crate) mod inventory;
+pub(crate) mod plan;
+mod settings;
+
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use clap::Args;
+
+use crate::api::{ApiClient, TenantArg};
+use crate::documents;
+use crate::tenant::confirm_deletion;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{self, Output, print_stderr};
+use crate::terminal::table::pluralize;
+use declared::Declared;
+use plan::{Plan, PlanOptions, Prune};
+
+#[derive(Args)]
+#[command(after_help = "\
+Reads cluster settings, rule files, Alertmanager configurations and dashboards, also in Kubernetes manifests.
+Files below tenants/NAME/ in a folder belong to that tenant.
+
+Examples:
+  saturnctl apply monitoring/ --prune --dry-run
+  kubectl get prometheusrules -A -o yaml | saturnctl apply - --tenant infra")]
+pub(crate) struct ApplyArgs {
+    /// File, folder, or - for standard input.
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Show the changes as a diff, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Only validate the files. Needs no server.
+    #[arg(long, conflicts_with_all = ["dry_run", "prune"])]
+    check: bool,
+    /// Delete the objects that were applied under the same --name and are no longer in the files.
+    #[arg(long)]
+    prune: bool,
+    /// Name of this set of files, for --prune. Defaults to `default`, or `tenant-NAME` if a tenant is set.
+    #[arg(long, value_name = "NAME", value_parser = inventory::parse_name)]
+    name: Option<String>,
+    /// Allow a lower replication factor.
+    #[arg(long)]
+    force: bool,
+    /// Do not ask for confirmation before shortening retention, which deletes samples.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    tenant: TenantArg,
+}
+
+pub(crate) async fn run(
+    api: anyhow::Result<ApiClient>,
+    args: &ApplyArgs,
+    output: Output,
+) -> anyhow::Result<Exit> {
+    let files = documents::read(&args.files)?;
+    // Otherwise a failed command before a pipe would prune everything.
+    ensure!(
+        files.iter().any(|file| !file.bytes.trim_ascii().is_empty()),
+        "the input is empty: expected .yml, .yaml or .json files"
+    );
+    let mut declared = Declared::read(&files)?;
+    declared.skipped.iter().for_each(|what| print_stderr(&format!("skipped {what}\n")));
+    if args.check {
+        print_stderr(&format!(
+            "{} valid\n",
+            if files.len() == 1 { "1 file is".into() } else { format!("{} files are", files.len()) }
+        ));
+        return Ok(Exit::Success);
+    }
+    let api = api?;
+    let tenant = args.tenant.name().or(api.profile_tenant());
+    if declared.needs_tenant() {
+        declared.set_tenant(&match tenant {
+            Some(tenant) => tenant.to_owned(),
+            None => api.default_tenant().await?,
+        })?;
+    }
+    let name =
+        args.name.clone().or_else(|| Some(format!("tenant-{}", tenant?))).unwrap_or_else(|| "default".into());
+    let prune = if args.prune { Prune::All } else { Prune::Nothing };
+    let plan =
+        Plan::new(&api, &declared, &PlanOptions { name: &name, prune, may_lower_replication: args.force })
+            .await?;
+    plan.warnings.iter().for_each(|warning| print_stderr(&format!("warning: {warning}\n")));
+    if args.dry_run {
+        output.print(&plan.changes, |changes| {
+            let diffs: String = changes.iter().map(|change| format!("{change}\n{}", change.diff)).collect();
+            format!("{diffs}{} to make, {} unchanged\n", pluralize(changes.len(), "change"), plan.unchanged)
+        })?;
+        return Ok(Exit::Success);
+    }
+    if !plan.shorter_retention.is_empty() && !confirm_deletion(&plan.shorter_retention, args.yes)? {
+        return Ok(Exit::Refused);
+    }
+    let mut done = Vec::new();
+    let outcome = plan.execute(&api, |change| done.push(change)).await;
+    output.print(&done, |done| {
+        let lines: String = done.iter().map(|change| format!("{change}\n")).collect();
+        format!("{lines}{} made, {} unchanged\n", pluralize(done.len(), "change"), plan.unchanged)
+    })?;
+    let rejections = outcome?;
+    rejections.iter().for_each(|rejection| output::print_error(rejection));
+    Ok(if rejections.is_empty() { Exit::Success } else { Exit::Failure })
+}

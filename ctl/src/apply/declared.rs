@@ -1,0 +1,308 @@
+//! Reads and validates the files of `saturnctl apply`, without a server.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::path::Path;
+
+use anyhow::{Context as _, bail, ensure};
+use saturn_formats::yaml::{self, tree::Node};
+use saturn_model::TenantId;
+use saturn_ring::REPLICATION_FACTORS;
+use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
+
+use super::inventory::Object;
+use super::settings::{ClusterSettings, KeySettings, TenantSettings, check_setting};
+use crate::alerting::alerts::files::ConfigBundle;
+use crate::alerting::rules::{self, files::CheckedRuleFile};
+use crate::dashboard::files::DashboardFile;
+use crate::documents::{self, Content, Document, InputFile};
+
+/// Stands for the tenant of the command until that is known. No tenant has this name.
+const UNSET_TENANT: &str = "";
+
+/// The value of an object as the API takes it, and the file that declares it.
+pub(super) struct Declaration {
+    pub(super) origin: String,
+    pub(super) text: String,
+}
+
+/// Everything that the files declare.
+#[derive(Default)]
+pub(crate) struct Declared {
+    pub(super) replication_factor: Option<u8>,
+    /// All objects but keys.
+    pub(super) objects: BTreeMap<Object, Declaration>,
+    /// The keys by name. Their files are read later, so that they need not exist for a check.
+    pub(super) keys: BTreeMap<String, KeySettings>,
+    /// Descriptions of the documents for other programs.
+    pub(crate) skipped: Vec<String>,
+}
+
+/// The documents of one tenant whose names depend on each other.
+#[derive(Default)]
+struct TenantFiles {
+    rules: Vec<CheckedRuleFile>,
+    dashboards: Vec<DashboardFile>,
+}
+
+/// The tenant of a file below `tenants/NAME/`.
+fn tenant_of(file: &InputFile) -> anyhow::Result<String> {
+    let folders: Vec<_> = file.below.iter().filter_map(|path| path.parent()).flat_map(Path::iter).collect();
+    let Some(pair) = folders.windows(2).find(|pair| pair[0] == "tenants") else {
+        return Ok(UNSET_TENANT.into());
+    };
+    Ok(TenantId::new(&pair[1].to_string_lossy()).with_context(|| file.name())?.to_string())
+}
+
+impl Declared {
+    /// Reads files. The error lists the problems of all of them.
+    pub(crate) fn read(files: &[InputFile]) -> anyhow::Result<Self> {
+        let (mut declared, mut tenants) = (Self::default(), BTreeMap::<String, TenantFiles>::new());
+        let mut errors = Vec::new();
+        for file in files {
+            let documents = file.documents().with_context(|| file.name());
+            match tenant_of(file).and_then(|tenant| Ok((tenant, documents?))) {
+                Ok((tenant, documents)) => {
+                    let of_tenant = tenants.entry(tenant.clone()).or_default();
+                    let added = documents
+                        .into_iter()
+                        .map(|document| declared.add(file, document, (&tenant, of_tenant)));
+                    errors.extend(added.filter_map(Result::err));
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        errors.extend(
+            tenants.into_iter().filter_map(|(tenant, files)| declared.add_tenant(&tenant, files).err()),
+        );
+        let errors: Vec<String> = errors.iter().map(|error| format!("{error:#}")).collect();
+        ensure!(errors.is_empty(), "nothing was changed, because of these errors:\n{}", errors.join("\n"));
+        Ok(declared)
+    }
+
+    fn add(
+        &mut self,
+        file: &InputFile,
+        document: Document,
+        (tenant, files): (&str, &mut TenantFiles),
+    ) -> anyhow::Result<()> {
+        let origin = document.origin.clone();
+        match document.content {
+            Content::Rules(..) => rules::files::add_document(&mut files.rules, file, document),
+            Content::Dashboard(json) => {
+                files.dashboards.push(DashboardFile::new(
+                    (file, origin, document.manifest),
+                    json,
+                    &files.dashboards,
+                )?);
+            }
+            Content::Alertmanager(text, templates) => {
+                let (_, mut bundle) = ConfigBundle::new((&origin, &file.path), text, templates)?;
+                // Its position in the file is no change.
+                bundle.alertmanager_config = bundle.alertmanager_config.trim_start_matches('\n').to_owned();
+                let text = serde_saphyr::to_string(&bundle)?;
+                TenantAlertmanagerConfig::parse_stored(&text).with_context(|| origin.clone())?;
+                self.insert(Object::Alertmanager(tenant.to_owned()), Declaration { origin, text })?;
+            }
+            Content::Settings(text) => self.add_settings(file, &text).context(origin)?,
+            Content::Foreign(what) => self.skipped.push(format!("{origin}: {what}")),
+            Content::Unknown(text) => {
+                let root = yaml::read_document(&text).with_context(|| origin.clone())?;
+                let key = documents::yaml::entries(&root)
+                    .first()
+                    .map(|(key, _)| format!("unknown key {:?}: ", key.text()));
+                bail!(
+                    "{origin}: line {}: {}expected rule groups, an Alertmanager configuration, a dashboard, a \
+                     Kubernetes manifest, or the keys replication_factor, defaults, tenants or keys",
+                    root.at.line,
+                    key.unwrap_or_default()
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn add_tenant(
+        &mut self,
+        tenant: &str,
+        TenantFiles { mut rules, dashboards }: TenantFiles,
+    ) -> anyhow::Result<()> {
+        let errors: String =
+            rules.iter().filter(|file| !file.mistakes.is_empty()).map(rules::describe).collect();
+        ensure!(errors.is_empty(), "{}", errors.trim_end());
+        rules::files::resolve_collisions(&mut rules)?;
+        for file in rules {
+            for named in file.groups.into_iter().filter(|named| !named.group.rules.is_empty()) {
+                let declaration = Declaration { origin: file.file.clone(), text: named.group.to_yaml() };
+                self.insert(
+                    Object::RuleGroup(tenant.to_owned(), named.namespace, named.group.name),
+                    declaration,
+                )?;
+            }
+        }
+        for DashboardFile { origin, uid, json } in dashboards {
+            self.insert(
+                Object::Dashboard(tenant.to_owned(), uid),
+                Declaration { origin, text: json.to_string() },
+            )?;
+        }
+        Ok(())
+    }
+
+    fn add_settings(&mut self, file: &InputFile, text: &str) -> anyhow::Result<()> {
+        let (settings, root) = (yaml::from_str::<ClusterSettings>(text)?, yaml::read_document(text)?);
+        if let Some(factor) = settings.replication_factor {
+            ensure!(REPLICATION_FACTORS.contains(&factor), "replication_factor: expected 1, 3 or 5");
+            ensure!(self.replication_factor.replace(factor).is_none(), "replication_factor is set twice");
+        }
+        self.add_tenant_settings(file, None, settings.defaults, &root)?;
+        for (tenant, own) in settings.tenants {
+            TenantId::new(&tenant).context("tenants")?;
+            self.add_tenant_settings(file, Some(tenant), own, &root)?;
+        }
+        for (name, mut key) in settings.keys {
+            key.check().with_context(|| locate(&root, &["keys", &name]).0)?;
+            key.file = file.path.with_file_name(&key.file);
+            ensure!(self.keys.insert(name.clone(), key).is_none(), "key {name:?} is declared twice");
+        }
+        Ok(())
+    }
+
+    fn add_tenant_settings(
+        &mut self,
+        file: &InputFile,
+        tenant: Option<String>,
+        own: TenantSettings,
+        root: &Node,
+    ) -> anyhow::Result<()> {
+        let path = tenant.as_ref().map_or_else(|| vec!["defaults"], |tenant| vec!["tenants", tenant]);
+        for (name, text) in &own.settings {
+            let at = || locate(root, &[&path[..], &["settings", name]].concat()).0;
+            let (name, text) = check_setting(name, text).with_context(at)?;
+            self.insert(Object::Setting(tenant.clone(), name), Declaration { origin: file.name(), text })?;
+        }
+        if let Some(node) = own.ingest.and(locate(root, &[&path[..], &["ingest"]].concat()).1) {
+            let text = documents::yaml::format(node, |_| false);
+            self.insert(Object::Ingest(tenant.clone()), Declaration { origin: file.name(), text })?;
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, object: Object, declaration: Declaration) -> anyhow::Result<()> {
+        match self.objects.entry(object) {
+            Entry::Vacant(entry) => _ = entry.insert(declaration),
+            Entry::Occupied(entry) => {
+                let object = entry.key().to_string();
+                let object = object.strip_suffix(" of tenant ").unwrap_or(&object);
+                bail!("{} and {} both declare the {object}", entry.get().origin, declaration.origin)
+            }
+        }
+        Ok(())
+    }
+
+    /// All objects but keys.
+    pub(crate) fn objects(&self) -> impl Iterator<Item = &Object> {
+        self.objects.keys()
+    }
+
+    /// Whether some objects are not below `tenants/NAME/`.
+    pub(crate) fn needs_tenant(&self) -> bool {
+        self.objects()
+            .any(|object| tenant_field(&mut object.clone()).is_some_and(|tenant| tenant == UNSET_TENANT))
+    }
+
+    /// Sets the tenant of the objects that are not below `tenants/NAME/`.
+    pub(crate) fn set_tenant(&mut self, name: &str) -> anyhow::Result<()> {
+        TenantId::new(name)?;
+        for (mut object, declaration) in std::mem::take(&mut self.objects) {
+            if let Some(tenant) = tenant_field(&mut object).filter(|tenant| *tenant == UNSET_TENANT) {
+                name.clone_into(tenant);
+            }
+            self.insert(object, declaration)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the objects of `other`.
+    pub(crate) fn merge(&mut self, other: Self) -> anyhow::Result<()> {
+        other.objects.into_iter().try_for_each(|(object, declaration)| self.insert(object, declaration))
+    }
+}
+
+fn tenant_field(object: &mut Object) -> Option<&mut String> {
+    match object {
+        Object::Alertmanager(tenant) | Object::RuleGroup(tenant, ..) | Object::Dashboard(tenant, _) => {
+            Some(tenant)
+        }
+        Object::Setting(..) | Object::Ingest(_) | Object::Key(_) => None,
+    }
+}
+
+/// Returns the line and the keys of a path for an error, and the value at the path.
+fn locate<'a>(root: &'a Node, path: &[&str]) -> (String, Option<&'a Node>) {
+    let node = path.iter().try_fold(root, |node, key| documents::yaml::get(node, key));
+    (format!("line {}: {}", node.unwrap_or(root).at.line, path.join(".")), node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(files: &[(&str, &str)]) -> anyhow::Result<Declared> {
+        let file = |(path, text): &(&str, &str)| InputFile {
+            path: path.into(),
+            below: Some(path.into()),
+            bytes: text.as_bytes().into(),
+        };
+        Declared::read(&files.iter().map(file).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn folders_name_the_tenants() -> anyhow::Result<()> {
+        let rules = "groups: [{name: g, rules: [{record: a, expr: b}]}]";
+        let settings = "tenants: {b: {settings: {retention_5m: 7d, suspended: false}, ingest: {ha_pairs: {enabled: no}}}}";
+        let mut declared =
+            read(&[("x.yml", rules), ("tenants/a/more/x.yml", rules), ("tenants/s.yml", settings)])?;
+        declared.set_tenant("demo")?;
+        let names: Vec<_> = declared.objects.keys().map(Object::to_string).collect();
+        let expected = [
+            "setting retention_five_minutes of tenant b",
+            "setting suspended of tenant b",
+            "ingest settings of tenant b",
+            "rule group x/g of tenant a",
+            "rule group x/g of tenant demo",
+        ];
+        assert_eq!(names, expected);
+        Ok(())
+    }
+
+    #[test]
+    fn errors_name_the_file_and_the_key() {
+        for (text, expected) in [
+            ("replication_factor: 2", "f.yml: replication_factor: expected 1, 3 or 5"),
+            (
+                "tenants:\n  a:\n    settings: {retention: long}",
+                "f.yml: line 3: tenants.a.settings.retention: invalid value \"long\"",
+            ),
+            ("defaults: {settings: {retentoin: 1d}}", "defaults.settings.retentoin: unknown setting"),
+            (
+                "defaults: {settings: {retention: 1s}}",
+                "defaults.settings.retention: invalid value 1s: expected",
+            ),
+            ("defaults: {ingest: {ha_pair: {}}}", "unknown key \"ha_pair\""),
+            ("keys: {a: {file: b, scopes: [write]}}", "keys.a: expected either tenants or all_tenants"),
+            ("keys: {a: {file: b, scopes: [wirte], tenants: [c]}}", "keys.a.scopes[0]"),
+            ("tenant: {}", "f.yml: line 1: unknown key \"tenant\": expected rule groups"),
+            ("groups: [{name: g, rules: [{record: a, expr: '('}]}]", "f.yml:1:46: group \"g\""),
+            ("route: {receiver: missing}", "f.yml is invalid"),
+            ("{\"panels\": []}", "f.yml: invalid dashboard"),
+            (
+                "defaults: {settings: {shards: 1}}\n---\ndefaults: {settings: {shards: 2}}",
+                "both declare the setting shards",
+            ),
+        ] {
+            let error = format!("{:#}", read(&[("f.yml", text)]).err().expect(text));
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The objects that `saturnctl apply` manages, and the inventories in which the cluster lists them.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use crate::api::ApiClient;
+
+/// Number of entries that one request changes.
+const ENTRIES_PER_REQUEST: usize = 200;
+
+/// An object that can be pruned. The first field of most is the tenant, and `None` stands for the defaults.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Object {
+    Setting(Option<String>, String),
+    Ingest(Option<String>),
+    /// A key by its ID.
+    Key(String),
+    Alertmanager(String),
+    /// A group by its namespace and name.
+    RuleGroup(String, String, String),
+    Dashboard(String, String),
+}
+
+impl Object {
+    /// The entry in an inventory: a JSON list of the kind and the fields.
+    pub(super) fn encode(&self) -> String {
+        fn or_empty(tenant: &Option<String>) -> &str {
+            tenant.as_deref().unwrap_or_default()
+        }
+        let parts: Vec<&str> = match self {
+            Self::Setting(tenant, name) => vec!["setting", or_empty(tenant), name],
+            Self::Ingest(tenant) => vec!["ingest", or_empty(tenant)],
+            Self::Key(id) => vec!["key", id],
+            Self::Alertmanager(tenant) => vec!["alertmanager", tenant],
+            Self::RuleGroup(tenant, namespace, name) => vec!["rules", tenant, namespace, name],
+            Self::Dashboard(tenant, uid) => vec!["dashboard", tenant, uid],
+        };
+        serde_json::Value::from(parts).to_string()
+    }
+
+    /// Returns `None` for an entry that a newer version wrote.
+    pub(super) fn decode(entry: &str) -> Option<Self> {
+        let parts: Vec<String> = serde_json::from_str(entry).ok()?;
+        let unless_empty = |tenant: &String| Some(tenant.clone()).filter(|tenant| !tenant.is_empty());
+        let (kind, fields) = parts.split_first()?;
+        Some(match (&kind[..], fields) {
+            ("setting", [tenant, name]) => Self::Setting(unless_empty(tenant), name.clone()),
+            ("ingest", [tenant]) => Self::Ingest(unless_empty(tenant)),
+            ("key", [id]) => Self::Key(id.clone()),
+            ("alertmanager", [tenant]) => Self::Alertmanager(tenant.clone()),
+            ("rules", [tenant, namespace, name]) => {
+                Self::RuleGroup(tenant.clone(), namespace.clone(), name.clone())
+            }
+            ("dashboard", [tenant, uid]) => Self::Dashboard(tenant.clone(), uid.clone()),
+            _ => return None,
+        })
+    }
+}
+
+/// Names a tenant, or the defaults.
+pub(super) fn owner(tenant: Option<&str>) -> String {
+    tenant.map_or_else(|| "all tenants".to_owned(), |tenant| format!("tenant {tenant}"))
+}
+
+impl fmt::Display for Object {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Setting(tenant, name) => write!(f, "setting {name} of {}", owner(tenant.as_deref())),
+            Self::Ingest(tenant) => write!(f, "ingest settings of {}", owner(tenant.as_deref())),
+            Self::Key(id) => write!(f, "key {id}"),
+            Self::Alertmanager(tenant) => write!(f, "Alertmanager configuration of tenant {tenant}"),
+            Self::RuleGroup(tenant, namespace, name) => {
+                write!(f, "rule group {namespace}/{name} of tenant {tenant}")
+            }
+            Self::Dashboard(tenant, uid) => write!(f, "dashboard {uid} of tenant {tenant}"),
+        }
+    }
+}
+
+/// Validates the name of an inventory, which becomes part of a URL.
+pub(super) fn parse_name(text: &str) -> Result<String, String> {
+    let is_valid = text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && text.chars().all(|next| next.is_ascii_alphanumeric() || "._-".contains(next));
+    is_valid.then(|| text.to_owned()).ok_or_else(|| "expected letters, digits, '.', '_' and '-'".to_owned())
+}
+
+/// A named set of strings that the cluster stores.
+pub(crate) struct Inventory<'a>(pub(crate) &'a ApiClient, pub(crate) &'a str);
+
+impl Inventory<'_> {
+    fn path(&self) -> String {
+        format!("/api/v1/admin/inventories/{}", self.1)
+    }
+
+    pub(crate) async fn entries(&self) -> anyhow::Result<BTreeSet<String>> {
+        self.0.admin_report(&self.path(), &[]).await
+    }
+
+    pub(crate) async fn add(&self, entries: impl IntoIterator<Item = String>) -> anyhow::Result<()> {
+        self.change(entries.into_iter().map(|entry| ("add", entry)).collect()).await
+    }
+
+    pub(crate) async fn remove(&self, entries: impl IntoIterator<Item = String>) -> anyhow::Result<()> {
+        self.change(entries.into_iter().map(|entry| ("remove", entry)).collect()).await
+    }
+
+    async fn change(&self, form: Vec<(&str, String)>) -> anyhow::Result<()> {
+        for part in form.chunks(ENTRIES_PER_REQUEST) {
+            self.0.admin_post::<()>(&self.path(), part).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_keep_their_stored_form() {
+        for entry in [
+            r#"["setting","","retention"]"#,
+            r#"["ingest","a"]"#,
+            r#"["key","1f"]"#,
+            r#"["alertmanager","a"]"#,
+            r#"["rules","a","b/c","d"]"#,
+            r#"["dashboard","a","u"]"#,
+        ] {
+            assert_eq!(Object::decode(entry).expect(entry).encode(), entry);
+        }
+        assert_eq!(Object::decode(r#"["future","a"]"#), None);
+    }
+}

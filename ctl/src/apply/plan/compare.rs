@@ -1,0 +1,306 @@
+//! Compares each kind of object with the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, ensure};
+use reqwest::Method;
+use saturn_formats::yaml;
+use saturn_proto::report::{KeyReport, PlanReport, RingReport, TenantReport};
+use saturn_ring::RETENTION;
+use serde_json::Value;
+
+use super::{Plan, Request, is};
+use crate::access::key::KEYS;
+use crate::alerting::alerts::{files::ConfigBundle, live::CONFIGURATION};
+use crate::alerting::rules;
+use crate::api::{ApiClient, ApiError};
+use crate::apply::declared::Declared;
+use crate::apply::inventory::{Object, owner};
+use crate::apply::settings::KeyForm;
+use crate::cluster::ring;
+use crate::{dashboard, documents, tenant};
+
+/// The diff hides the values of Alertmanager keys that contain one of these words.
+const SECRET_WORDS: [&str; 8] =
+    ["password", "secret", "key", "token", "url", "credentials", "headers", "webhook_id"];
+
+/// Reads the files of the keys. Returns their parameters by ID.
+pub(super) fn read_keys(declared: &Declared) -> anyhow::Result<BTreeMap<String, KeyForm>> {
+    let mut keys = BTreeMap::new();
+    for (name, key) in &declared.keys {
+        if let Some((id, form)) = key.read(name).with_context(|| format!("keys.{name}"))? {
+            ensure!(keys.insert(id.clone(), form).is_none(), "keys.{name}: another key has the same ID {id}");
+        }
+    }
+    Ok(keys)
+}
+
+impl Plan {
+    pub(super) async fn compare_replication(
+        &mut self,
+        api: &ApiClient,
+        wanted: u8,
+        may_lower: bool,
+    ) -> anyhow::Result<()> {
+        let current = api.report::<RingReport>(ring::STATUS).await?.replication_factor;
+        if wanted == current {
+            self.unchanged += 1;
+        } else if wanted < current && !may_lower {
+            self.warnings.push(format!(
+                "the replication factor stays {current}. To lower it, run `saturnctl ring replication {wanted}`"
+            ));
+        } else {
+            let factor = ("factor", wanted.to_string());
+            let parameters = [("action", "replication".to_owned()), factor.clone()];
+            api.report_with::<PlanReport>("/api/v1/status/ring/plan", None, &parameters).await?;
+            let request = Request::Admin("/api/v1/admin/ring/replication".into(), vec![factor]);
+            self.push(
+                "replication factor",
+                [current, wanted].map(|factor| Some(format!("{factor}\n"))),
+                request,
+            );
+        }
+        Ok(())
+    }
+
+    /// The settings of a tenant change together, because they constrain each other.
+    pub(super) async fn compare_settings(
+        &mut self,
+        api: &ApiClient,
+        declared: &Declared,
+        pruned: &[Object],
+    ) -> anyhow::Result<()> {
+        let mut forms: BTreeMap<Option<&str>, Vec<(&str, String)>> = BTreeMap::new();
+        for (object, text) in changes(declared, pruned) {
+            if let Object::Setting(tenant, name) = object {
+                let parameter =
+                    text.map_or_else(|| ("unset", name.clone()), |text| ("set", format!("{name}={text}")));
+                forms.entry(tenant.as_deref()).or_default().push(parameter);
+            }
+        }
+        for (tenant, mut form) in forms {
+            let (object, current) =
+                (format!("settings of {}", owner(tenant)), tenant::settings_of(api, tenant).await?);
+            let preview = async |form: &[(&str, String)]| {
+                if form.is_empty() {
+                    return Ok(current.clone());
+                }
+                let form = [form, &[("dry_run", "true".to_owned())]].concat();
+                tenant::change_settings(api, tenant, &form).await.with_context(|| object.clone())
+            };
+            let mut proposed = preview(&form).await?;
+            let count = form.len();
+            let keeping: Vec<_> = form
+                .iter()
+                .filter(|(action, name)| *action == "set" || !name.starts_with(RETENTION))
+                .cloned()
+                .collect();
+            if keeping.len() < count {
+                let kept = preview(&keeping).await?;
+                if !tenant::shortened(&kept, &proposed).is_empty() {
+                    self.warnings.push(format!(
+                        "the retention of {} is no longer declared, but stays, because the default would delete samples",
+                        owner(tenant)
+                    ));
+                    (form, proposed) = (keeping, kept);
+                }
+            }
+            let [old, new] = [&current, &proposed].map(own_settings);
+            if old == new {
+                self.unchanged += 1;
+                continue;
+            }
+            let lines = tenant::shortened(&current, &proposed);
+            self.shorter_retention.extend(lines.lines().map(|line| format!("{}: {line}\n", owner(tenant))));
+            let path =
+                format!("/api/v1/admin/tenants{}", tenant.map(|name| format!("/{name}")).unwrap_or_default());
+            self.push(object, [Some(old), Some(new)], Request::Admin(path, form));
+        }
+        self.compare_ingest(api, declared, pruned).await
+    }
+
+    async fn compare_ingest(
+        &mut self,
+        api: &ApiClient,
+        declared: &Declared,
+        pruned: &[Object],
+    ) -> anyhow::Result<()> {
+        // A tenant without its own settings shows the defaults, so it looks unchanged when those change.
+        let is_ingest = |(object, _): &(&Object, _)| matches!(object, Object::Ingest(_));
+        let (all, mut do_defaults_change): (BTreeMap<_, _>, _) =
+            (changes(declared, pruned).filter(is_ingest).collect(), false);
+        for (object, text) in all {
+            let Object::Ingest(tenant) = object else { continue };
+            let current = tenant::ingest(api, tenant.as_deref(), None).await?;
+            if text == Some(&current) && !do_defaults_change {
+                self.unchanged += 1;
+                continue;
+            }
+            do_defaults_change |= tenant.is_none();
+            let path = format!(
+                "/api/v1/admin/ingest{}",
+                tenant.as_ref().map(|name| format!("/{name}")).unwrap_or_default()
+            );
+            let parameter = text.map_or(("reset", "true".to_owned()), |text| ("text", text.clone()));
+            self.push(object, [Some(current), text.cloned()], Request::Admin(path, vec![parameter]));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn compare_keys(
+        &mut self,
+        api: &ApiClient,
+        keys: BTreeMap<String, KeyForm>,
+        pruned: &[Object],
+    ) -> anyhow::Result<()> {
+        if keys.is_empty() && !pruned.iter().any(|object| matches!(object, Object::Key(_))) {
+            return Ok(());
+        }
+        let stored: Vec<KeyReport> = api.admin_report(KEYS, &[]).await?;
+        for (id, form) in keys {
+            let (path, object) = (format!("{KEYS}/{id}/put"), format!("key {id} ({})", form[0].1));
+            let preview = [&form[..], &[("dry_run", "true".to_owned())]].concat();
+            let preview: Value = api.admin_post(&path, &preview).await.with_context(|| object.clone())?;
+            if preview["isChanged"] == false {
+                self.unchanged += 1;
+                continue;
+            }
+            let texts =
+                [stored.iter().find(|key| key.id == id).map(describe_key), Some(describe_form(&form))];
+            self.push(object, texts, Request::Admin(path, form));
+        }
+        for key in stored.iter().filter(|key| pruned.contains(&Object::Key(key.id.clone()))) {
+            let request = Request::Admin(format!("{KEYS}/{}/revoke", key.id), Vec::new());
+            self.push(format!("key {} ({})", key.id, key.name), [Some(describe_key(key)), None], request);
+        }
+        Ok(())
+    }
+
+    /// Compares Alertmanager configurations, rule groups and dashboards. Deletions come last, so that the alerts
+    /// of a renamed group keep firing.
+    pub(super) async fn compare_documents(
+        &mut self,
+        api: &ApiClient,
+        declared: &Declared,
+        pruned: &[Object],
+    ) -> anyhow::Result<()> {
+        let (mut groups, mut listed) = (BTreeMap::new(), BTreeSet::new());
+        for (object, new) in changes(declared, pruned) {
+            let get = async |path: &str, tenant: &str| match api
+                .request_plain((Method::GET, path), Some(tenant), String::new())
+                .await
+            {
+                Err(error) if is(&error, ApiError::is_not_found) => Ok(None),
+                outcome => outcome.map(Some).with_context(|| format!("cannot read the {object}")),
+            };
+            let (tenant, [to_store, to_delete], old) = match object {
+                Object::Alertmanager(tenant) => {
+                    let old = get(CONFIGURATION, tenant)
+                        .await?
+                        .map(|text| yaml::from_str::<ConfigBundle>(&text))
+                        .transpose()?;
+                    let old = old.map(|mut bundle| {
+                        bundle.alertmanager_config =
+                            bundle.alertmanager_config.trim_start_matches('\n').to_owned();
+                        serde_saphyr::to_string(&bundle)
+                    });
+                    (tenant, [CONFIGURATION; 2].map(str::to_owned), old.transpose()?)
+                }
+                Object::RuleGroup(tenant, namespace, name) => {
+                    if listed.insert(tenant) {
+                        let listing = get(rules::live::ALL_RULES, tenant).await?.unwrap_or_default();
+                        for (namespace, group) in rules::files::parse_listing(&listing)? {
+                            groups.insert(
+                                Object::RuleGroup(tenant.clone(), namespace, group.name.clone()),
+                                group.to_yaml(),
+                            );
+                        }
+                    }
+                    let paths =
+                        [rules::live::path(namespace, None)?, rules::live::path(namespace, Some(name))?];
+                    (tenant, paths, groups.remove(object))
+                }
+                Object::Dashboard(tenant, uid) => {
+                    let path = dashboard::path_of(uid);
+                    let response: Option<Value> =
+                        get(&path, tenant).await?.as_deref().map(serde_json::from_str).transpose()?;
+                    // A built-in dashboard has version 0, and cannot be deleted.
+                    let stored = response.filter(|response| response["data"]["version"] != 0);
+                    (
+                        tenant,
+                        [dashboard::PATH.to_owned(), path],
+                        stored.map(|response| response["data"]["dashboard"].to_string()),
+                    )
+                }
+                Object::Setting(..) | Object::Ingest(_) | Object::Key(_) => continue,
+            };
+            if old.as_ref() == new {
+                self.unchanged += usize::from(new.is_some());
+                continue;
+            }
+            let (method, path) =
+                if new.is_some() { (Method::POST, to_store) } else { (Method::DELETE, to_delete) };
+            let request = Request::Tenant {
+                method,
+                path,
+                tenant: tenant.clone(),
+                body: new.cloned().unwrap_or_default(),
+            };
+            self.push(object, [old.as_ref(), new].map(|text| text.map(|text| shown(object, text))), request);
+        }
+        Ok(())
+    }
+}
+
+/// The declared objects with their texts, and then the pruned ones without.
+fn changes<'a>(
+    declared: &'a Declared,
+    pruned: &'a [Object],
+) -> impl Iterator<Item = (&'a Object, Option<&'a String>)> {
+    let wanted = declared.objects.iter().map(|(object, declaration)| (object, Some(&declaration.text)));
+    wanted.chain(pruned.iter().map(|object| (object, None)))
+}
+
+/// The settings that a tenant, or the defaults, do not inherit.
+fn own_settings(report: &TenantReport) -> String {
+    let origin = if report.tenant.is_some() { "tenant" } else { "all tenants" };
+    let own = report.settings.iter().filter(|setting| setting.origin == origin);
+    own.map(|setting| format!("{}: {}\n", setting.name, setting.value)).collect()
+}
+
+fn describe_key(key: &KeyReport) -> String {
+    let mut form = vec![("name", key.name.clone())];
+    form.extend(key.tenants.is_none().then(|| ("all_tenants", "true".to_owned())));
+    for (name, values) in [
+        ("scope", &key.scopes),
+        ("tenant", &key.tenants.clone().unwrap_or_default()),
+        ("selector", &key.selectors),
+    ] {
+        form.extend(values.iter().map(|value| (name, value.clone())));
+    }
+    describe_form(&form)
+}
+
+fn describe_form(form: &KeyForm) -> String {
+    let lines =
+        form.iter().filter(|(name, _)| *name != "digest").map(|(name, value)| format!("{name}: {value}\n"));
+    lines.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+/// A document as the diff shows it.
+fn shown(object: &Object, text: &str) -> String {
+    match object {
+        Object::Dashboard(..) => {
+            serde_json::from_str::<Value>(text).map(|json| format!("{json:#}\n")).unwrap_or_default()
+        }
+        Object::Alertmanager(_) => without_secrets(text).unwrap_or_default(),
+        _ => text.to_owned(),
+    }
+}
+
+fn without_secrets(bundle: &str) -> Option<String> {
+    let ConfigBundle { alertmanager_config, template_files } = yaml::from_str(bundle).ok()?;
+    let root = yaml::read_document(&alertmanager_config).ok()?;
+    let config = documents::yaml::format(&root, |key| SECRET_WORDS.iter().any(|word| key.contains(word)));
+    Some(template_files.iter().fold(config, |text, (name, template)| format!("{text}# {name}\n{template}\n")))
+}

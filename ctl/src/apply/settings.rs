@@ -1,0 +1,117 @@
+//! The cluster settings file of `saturnctl apply`: the replication factor, tenant settings and API keys.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, bail, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use saturn_formats::decoders::IngestSettings;
+use saturn_model::TenantId;
+use saturn_ring::{AccessScope, SettingUnit, TenantSetting};
+use serde::Deserialize;
+use sha2::{Digest as _, Sha256};
+
+/// A shorter secret could be guessed from its hash.
+const SECRET_CHARS_MIN: usize = 32;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct ClusterSettings {
+    pub(super) replication_factor: Option<u8>,
+    pub(super) defaults: TenantSettings,
+    pub(super) tenants: BTreeMap<String, TenantSettings>,
+    /// The keys by name.
+    pub(super) keys: BTreeMap<String, KeySettings>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct TenantSettings {
+    pub(super) settings: BTreeMap<String, String>,
+    pub(super) ingest: Option<IngestSettings>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct KeySettings {
+    /// Relative to the settings file.
+    pub(super) file: PathBuf,
+    scopes: Vec<AccessScope>,
+    #[serde(default)]
+    tenants: Vec<String>,
+    #[serde(default)]
+    all_tenants: bool,
+    #[serde(default)]
+    selectors: Vec<String>,
+    /// Whether the key is skipped if its file does not exist.
+    #[serde(default)]
+    optional: bool,
+}
+
+/// Validates a tenant setting. Returns its name and value as the API expects them.
+pub(super) fn check_setting(name: &str, text: &str) -> anyhow::Result<(String, String)> {
+    let name = TenantSetting::resolve_alias(name);
+    let setting =
+        TenantSetting::by_name(&name).context("unknown setting: `saturnctl tenant show` lists all")?;
+    // Tools that rewrite YAML turn `yes` into `true`.
+    let text = match (setting.unit, text) {
+        (SettingUnit::Boolean, "true") => "yes",
+        (SettingUnit::Boolean, "false") => "no",
+        _ => text,
+    };
+    match setting.unit.parse(text, |text| saturn_promql::parse_duration(text).ok()) {
+        Ok(value) if setting.accepts(value) => Ok((name, text.to_owned())),
+        Ok(_) => bail!(
+            "invalid value {text}: expected {} to {}",
+            setting.format_value(setting.min),
+            setting.format_value(setting.max)
+        ),
+        Err(expected) => bail!("invalid value {text:?}: expected {expected}"),
+    }
+}
+
+impl KeySettings {
+    pub(super) fn check(&self) -> anyhow::Result<()> {
+        ensure!(!self.scopes.is_empty(), "scopes is empty: expected read, write, rules or admin");
+        ensure!(self.tenants.is_empty() == self.all_tenants, "expected either tenants or all_tenants: true");
+        self.tenants.iter().try_for_each(|tenant| TenantId::new(tenant).map(drop))?;
+        ensure!(
+            self.selectors.is_empty() || self.scopes == [AccessScope::Read],
+            "a key with selectors can only have the scope read"
+        );
+        for selector in &self.selectors {
+            saturn_promql::parse_selector(selector)
+                .with_context(|| format!("invalid selector {selector}"))?;
+        }
+        Ok(())
+    }
+
+    /// Reads the key's file. Returns its ID and the parameters that store it, or `None` if it is skipped.
+    pub(super) fn read(&self, name: &str) -> anyhow::Result<Option<(String, KeyForm)>> {
+        if self.optional && !self.file.exists() {
+            return Ok(None);
+        }
+        let key = crate::read_password(&self.file)?;
+        let parts = key.strip_prefix("saturn_").and_then(|rest| rest.split_once('_'));
+        let (id, secret) = parts
+            .filter(|(id, _)| !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric()))
+            .filter(|(_, secret)| secret.len() >= SECRET_CHARS_MIN && secret.bytes().all(|byte| byte.is_ascii_graphic()))
+            .with_context(|| {
+                format!(
+                    "{} has no API key: expected saturn_ID_SECRET with a secret of at least {SECRET_CHARS_MIN} \
+                     characters, as `saturnctl key generate` prints",
+                    self.file.display()
+                )
+            })?;
+        let mut form =
+            vec![("name", name.to_owned()), ("digest", BASE64_STANDARD.encode(Sha256::digest(secret)))];
+        form.extend(self.scopes.iter().map(|scope| ("scope", scope.name().to_owned())));
+        form.extend(self.tenants.iter().map(|tenant| ("tenant", tenant.clone())));
+        form.extend(self.all_tenants.then(|| ("all_tenants", "true".to_owned())));
+        form.extend(self.selectors.iter().map(|selector| ("selector", selector.clone())));
+        Ok(Some((id.to_owned(), form)))
+    }
+}
+
+/// The parameters of a request that stores a key.
+pub(super) type KeyForm = Vec<(&'static str, String)>;

@@ -1,0 +1,275 @@
+//! Reads the files, folders and standard input that commands are given, and finds the documents in them.
+//!
+//! A file may hold several YAML documents, and each may be a Kubernetes manifest that wraps others
+//! (`documents/manifests.rs`). The kind of a document follows from its keys, not from the name of its file.
+
+mod manifests;
+pub(crate) mod yaml;
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use saturn_formats::yaml::read_document;
+use saturn_formats::yaml::tree::{Node, Value};
+use saturn_model::text::{self, TextError};
+
+/// The extensions of the files that are read from a folder.
+const EXTENSIONS: [&str; 4] = ["yml", "yaml", "json", "rules"];
+/// Deeper folders probably come from a loop of symbolic links.
+const DEPTH_MAX: usize = 32;
+/// The top-level keys of the cluster settings.
+const SETTINGS_KEYS: [&str; 4] = ["replication_factor", "defaults", "tenants", "keys"];
+
+/// A file and its content.
+pub(crate) struct InputFile {
+    pub(crate) path: PathBuf,
+    /// The path below the folder that was given. `None` if the file itself was given.
+    pub(crate) below: Option<PathBuf>,
+    pub(crate) bytes: Vec<u8>,
+}
+
+/// One document of a file.
+pub(crate) struct Document {
+    /// The file, and the entry of a ConfigMap or Secret. Line numbers refer to this.
+    pub(crate) origin: String,
+    /// The Kubernetes namespace and name of its manifest, such as `shop/alerts`.
+    pub(crate) manifest: Option<String>,
+    pub(crate) content: Content,
+}
+
+/// The content of a document. Texts begin with blank lines, so that their line numbers are those of the file.
+pub(crate) enum Content {
+    /// A tree in the form of a rule file, and the namespace if it comes from a listing of several.
+    Rules(Node, Option<String>),
+    Dashboard(serde_json::Value),
+    /// A configuration, and its templates if they came in the same manifest.
+    Alertmanager(String, Option<Vec<(String, String)>>),
+    /// The cluster settings of `saturnctl apply`.
+    Settings(String),
+    /// Something for another program, such as a Deployment or a rule test. The text says what it is.
+    Foreign(String),
+    /// Invalid YAML, or a document of no known kind.
+    Unknown(String),
+}
+
+impl Content {
+    /// The YAML text, for the kinds that keep it.
+    pub(crate) fn text(&self) -> Option<&str> {
+        match self {
+            Self::Alertmanager(text, _) | Self::Settings(text) | Self::Unknown(text) => Some(text),
+            Self::Rules(..) | Self::Dashboard(_) | Self::Foreign(_) => None,
+        }
+    }
+}
+
+/// Reads files, all files below folders, and standard input for `-`.
+pub(crate) fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<InputFile>> {
+    let mut files = Vec::new();
+    for path in paths {
+        if path.as_os_str() == "-" {
+            let mut bytes = Vec::new();
+            std::io::stdin().read_to_end(&mut bytes).context("cannot read standard input")?;
+            files.push(InputFile { path: "stdin".into(), below: None, bytes });
+        } else if path.is_dir() {
+            read_folder(path, Path::new(""), &mut files)?;
+        } else {
+            files.push(InputFile::read(path.clone(), None)?);
+        }
+    }
+    Ok(files)
+}
+
+/// Hidden entries are skipped. Those include the versions of a mounted ConfigMap.
+fn read_folder(root: &Path, below: &Path, files: &mut Vec<InputFile>) -> anyhow::Result<()> {
+    let folder = root.join(below);
+    ensure!(
+        below.iter().count() < DEPTH_MAX,
+        "{} is nested too deeply: check for a link loop",
+        folder.display()
+    );
+    let entries =
+        std::fs::read_dir(&folder).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+    let mut names: Vec<_> = entries.with_context(|| format!("cannot read {}", folder.display()))?;
+    names.retain(|name| !name.as_encoded_bytes().starts_with(b"."));
+    names.sort();
+    for name in names {
+        let (path, below) = (folder.join(&name), below.join(name));
+        if path.is_dir() {
+            read_folder(root, &below, files)?;
+        } else if has_known_extension(&path) {
+            files.push(InputFile::read(path, Some(below))?);
+        }
+    }
+    Ok(())
+}
+
+fn has_known_extension(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|extension| EXTENSIONS.iter().any(|known| extension.eq_ignore_ascii_case(known)))
+}
+
+impl InputFile {
+    fn read(path: PathBuf, below: Option<PathBuf>) -> anyhow::Result<Self> {
+        let bytes = std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+        Ok(Self { path, below, bytes })
+    }
+
+    pub(crate) fn name(&self) -> String {
+        self.path.display().to_string()
+    }
+
+    /// The file's name without its extension.
+    pub(crate) fn stem(&self) -> String {
+        self.path.file_stem().unwrap_or(self.path.as_os_str()).to_string_lossy().into_owned()
+    }
+
+    /// Returns the documents. Fails if the file is neither UTF-8 nor UTF-16.
+    pub(crate) fn documents(&self) -> Result<Vec<Document>, TextError> {
+        Ok(parse(&self.name(), &text::decode(&self.bytes)?))
+    }
+}
+
+fn parse(origin: &str, text: &str) -> Vec<Document> {
+    let document = |content| Document { origin: origin.to_owned(), manifest: None, content };
+    if let Some(json) = saturn_formats::json::from_str(text).ok().filter(is_dashboard) {
+        return vec![document(Content::Dashboard(json))];
+    }
+    let each = yaml::split(text).into_iter().flat_map(|text| match read_document(&text) {
+        Ok(root) if root.is_null() => Vec::new(),
+        Ok(root) if manifests::is_manifest(&root) => manifests::unwrap(origin, &root),
+        Ok(root) => classify(root, text).into_iter().map(document).collect(),
+        Err(_) => vec![document(Content::Unknown(text))],
+    });
+    each.collect()
+}
+
+fn is_dashboard(json: &serde_json::Value) -> bool {
+    ["panels", "rows", "dashboard", "title", "schemaVersion"].iter().any(|key| json.get(key).is_some())
+}
+
+fn classify(root: Node, text: String) -> Vec<Content> {
+    let has = |key: &str| yaml::get(&root, key).is_some();
+    let content = if let Some(namespaces) = rule_listing(&root) {
+        return namespaces;
+    } else if has("groups") || matches!(&root.value, Value::Map(entries) if entries.is_empty()) {
+        Content::Rules(root, None)
+    } else if is_group(&root) {
+        Content::Rules(as_rule_file(Node { value: Value::List(vec![root.clone()]), ..root }), None)
+    } else if has("route") || has("receivers") || has("alertmanager_config") {
+        Content::Alertmanager(text, None)
+    } else if SETTINGS_KEYS.into_iter().any(has) {
+        Content::Settings(text)
+    } else if has("tests") && has("rule_files") {
+        Content::Foreign("a rule test".into())
+    } else {
+        Content::Unknown(text)
+    };
+    vec![content]
+}
+
+fn is_group(node: &Node) -> bool {
+    yaml::get(node, "name").is_some() && yaml::get(node, "rules").is_some()
+}
+
+/// Reads the groups by namespace that `saturnctl rules get` prints. A misspelled `groups` is not a namespace.
+fn rule_listing(root: &Node) -> Option<Vec<Content>> {
+    let entries = yaml::entries(root);
+    let is_namespace = |key: &Node| strsim::damerau_levenshtein(&key.text().to_lowercase(), "groups") > 2;
+    let has_groups = |list: &Node| !yaml::items(list).is_empty() && yaml::items(list).iter().all(is_group);
+    let is_listing =
+        entries.iter().all(|(_, list)| has_groups(list)) && entries.iter().any(|(key, _)| is_namespace(key));
+    let rules =
+        |(key, list): &(Node, Node)| Content::Rules(as_rule_file(list.clone()), Some(key.text().to_owned()));
+    is_listing.then(|| entries.iter().map(rules).collect())
+}
+
+/// Wraps a list of groups in a mapping with the key `groups`.
+pub(crate) fn as_rule_file(groups: Node) -> Node {
+    let (id, at) = (groups.id, groups.at);
+    let key = Node { id, at, value: Value::Scalar { text: "groups".into(), plain: true } };
+    Node { id, at, value: Value::Map(vec![(key, groups)]) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn kinds(text: &str) -> Vec<String> {
+        let describe = |Document { origin, manifest, content }| {
+            let kind = match content {
+                Content::Rules(_, namespace) => {
+                    format!("rules{}", namespace.map(|name| format!(" {name}")).unwrap_or_default())
+                }
+                Content::Dashboard(_) => "dashboard".into(),
+                Content::Alertmanager(_, templates) => {
+                    format!("alertmanager {}", templates.unwrap_or_default().len())
+                }
+                Content::Settings(_) => "settings".into(),
+                Content::Foreign(what) => what,
+                Content::Unknown(_) => "unknown".into(),
+            };
+            format!("{origin} {} {kind}", manifest.as_deref().unwrap_or("-"))
+        };
+        parse("f", text).into_iter().map(describe).collect()
+    }
+
+    #[test]
+    fn the_kind_of_a_document_follows_from_its_keys() {
+        for (text, expected) in [
+            ("groups: []\n---\n# nothing\n---\nroute: {}\n---", &["f - rules", "f - alertmanager 0"][..]),
+            (
+                "web: [{name: a, rules: []}]\ngroup: [{name: a, rules: []}]",
+                &["f - rules web", "f - rules group"],
+            ),
+            ("tenants: [{name: a, rules: []}]", &["f - rules tenants"]),
+            ("group: [{name: a, rules: []}]", &["f - unknown"]),
+            ("name: a\nrules: []", &["f - rules"]),
+            ("tenants: {a: {}}", &["f - settings"]),
+            ("rule_files: [a]\ntests: []", &["f - a rule test"]),
+            (r#"{"dashboard": {"title": "a"}}"#, &["f - dashboard"]),
+            ("a: [", &["f - unknown"]),
+            ("", &[]),
+        ] {
+            assert_eq!(kinds(text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn manifests_are_unwrapped() {
+        let text = r#"
+apiVersion: v1
+kind: List
+items:
+  - {apiVersion: monitoring.coreos.com/v1, kind: PrometheusRule, metadata: {name: a, namespace: shop}, spec: {groups: []}}
+  - {apiVersion: apps/v1, kind: Deployment, metadata: {name: b}}
+  - apiVersion: v1
+    kind: ConfigMap
+    metadata: {name: c}
+    data: {d.json: '{"title": "d"}', e.yaml: 'groups: []', other.yaml: 'route: /', notes.txt: 'groups: []'}
+  - {apiVersion: v1, kind: Secret, metadata: {name: g}, data: {alertmanager.yaml: cm91dGU6IHt9, h.tmpl: ""}}
+"#;
+        let expected = [
+            "f shop/a rules",
+            "f b Deployment b",
+            "f[c:d.json] c/d dashboard",
+            "f[c:e.yaml] c/e rules",
+            "f[g:alertmanager.yaml] g/alertmanager alertmanager 1",
+        ];
+        assert_eq!(kinds(text), expected);
+    }
+
+    #[test]
+    fn folders_are_read_in_order_without_hidden_and_other_files() -> anyhow::Result<()> {
+        let folder = tempfile::tempdir()?;
+        for name in ["b.yml", "a/c.JSON", "..data/d.yml", "README.md", ".e.yml"] {
+            let path = folder.path().join(name);
+            std::fs::create_dir_all(path.parent().unwrap())?;
+            std::fs::write(path, "")?;
+        }
+        let found: Vec<_> =
+            read(&[folder.path().into()])?.into_iter().filter_map(|file| file.below).collect();
+        assert_eq!(found, ["a/c.JSON", "b.yml"].map(PathBuf::from));
+        Ok(())
+    }
+}

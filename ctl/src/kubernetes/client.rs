@@ -1,0 +1,105 @@
+//! A client of the Kubernetes API that uses the pod's service account.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
+use reqwest::{RequestBuilder, StatusCode};
+use saturn_tls::{ClientOptions, Trust};
+use serde_json::Value;
+
+const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Asks for a list with only the metadata of its objects.
+const METADATA_LIST: &str =
+    "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
+
+pub(super) struct KubernetesClient {
+    http: reqwest::Client,
+    server: String,
+}
+
+impl KubernetesClient {
+    pub(super) fn new() -> anyhow::Result<Self> {
+        let [host, port] =
+            ["HOST", "PORT"].map(|part| std::env::var(format!("KUBERNETES_SERVICE_{part}")).ok());
+        let (host, port) = host.zip(port).context("this command must run in a Kubernetes pod")?;
+        let host = if host.contains(':') { format!("[{host}]") } else { host };
+        let authority = crate::read(&Path::new(SERVICE_ACCOUNT).join("ca.crt"))?;
+        let trust = Trust::SystemAnd(
+            saturn_tls::certificates(&authority).context("invalid ca.crt of the service account")?,
+        );
+        let tls = ClientOptions { trust, ..ClientOptions::default() }.build()?;
+        let http =
+            reqwest::Client::builder().timeout(TIMEOUT).no_proxy().tls_backend_preconfigured(tls).build()?;
+        Ok(Self { http, server: format!("https://{host}:{port}") })
+    }
+
+    /// Returns an object, or `None` if it does not exist.
+    pub(super) async fn get(&self, path: &str) -> anyhow::Result<Option<Value>> {
+        self.send(path, self.http.get(format!("{}{path}", self.server)), StatusCode::NOT_FOUND).await
+    }
+
+    /// Lists the objects that match a label selector. Returns `None` if their kind is not installed.
+    pub(super) async fn list(&self, path: &str, selector: &str) -> anyhow::Result<Option<Vec<Value>>> {
+        self.list_as("application/json", path, selector).await
+    }
+
+    /// Lists the metadata of the nodes that match a label selector.
+    pub(super) async fn nodes(&self, selector: &str) -> anyhow::Result<Vec<Value>> {
+        let nodes =
+            self.list_as(METADATA_LIST, "/api/v1/nodes", selector).await?.context("the API has no nodes")?;
+        Ok(nodes.into_iter().map(|mut node| node["metadata"].take()).collect())
+    }
+
+    async fn list_as(&self, accept: &str, path: &str, selector: &str) -> anyhow::Result<Option<Vec<Value>>> {
+        let (mut items, mut next) = (Vec::new(), String::new());
+        loop {
+            let parameters = [("labelSelector", selector), ("limit", "500"), ("continue", &next)];
+            let request =
+                self.http.get(format!("{}{path}", self.server)).query(&parameters).header(ACCEPT, accept);
+            let Some(mut list) = self.send(path, request, StatusCode::NOT_FOUND).await? else {
+                return Ok(None);
+            };
+            items.append(list["items"].as_array_mut().unwrap_or(&mut Vec::new()));
+            list["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut next);
+            if next.is_empty() {
+                return Ok(Some(items));
+            }
+        }
+    }
+
+    /// Creates an object in a collection. Returns false if it already exists.
+    pub(super) async fn create(&self, path: &str, object: &Value) -> anyhow::Result<bool> {
+        let request =
+            self.http.post(format!("{}{path}", self.server)).header(CONTENT_TYPE, "application/json");
+        Ok(self.send(path, request.body(object.to_string()), StatusCode::CONFLICT).await?.is_some())
+    }
+
+    /// Returns `None` if the response has the status `expected`.
+    async fn send(
+        &self,
+        path: &str,
+        request: RequestBuilder,
+        expected: StatusCode,
+    ) -> anyhow::Result<Option<Value>> {
+        // The kubelet replaces the token regularly.
+        let token = crate::read_password(&Path::new(SERVICE_ACCOUNT).join("token"))?;
+        let response = request.bearer_auth(token).send().await.context("cannot reach the Kubernetes API")?;
+        let status = response.status();
+        if status == expected {
+            return Ok(None);
+        }
+        let body = response.bytes().await.context("the response of the Kubernetes API was interrupted")?;
+        let body = serde_json::from_slice::<Value>(&body);
+        if !status.is_success() {
+            let body = body.unwrap_or_default();
+            bail!(
+                "the Kubernetes API returned {status} for {path}: {}",
+                body["message"].as_str().unwrap_or_default()
+            );
+        }
+        Ok(Some(body.context("invalid response from the Kubernetes API")?))
+    }
+}

@@ -1,0 +1,91 @@
+//! Syncs PrometheusRule objects into tenants. The groups of an object get the namespace `NAMESPACE/NAME`.
+
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+
+use crate::api::ApiClient;
+use crate::apply::declared::Declared;
+use crate::apply::plan::Prune;
+use crate::documents::InputFile;
+use crate::kubernetes::client::KubernetesClient;
+use crate::kubernetes::release::RuleSync;
+
+const PATH: &str = "/apis/monitoring.coreos.com/v1/prometheusrules";
+
+/// The hash of the objects that were synced last, and the errors of the invalid ones.
+pub(super) type Synced = Option<(u64, Vec<String>)>;
+
+/// An invalid object keeps the groups that it had, and does not hold up the others.
+pub(super) async fn sync(
+    api: &ApiClient,
+    (settings, inventory): (&RuleSync, &str),
+    synced: &mut Synced,
+) -> anyhow::Result<()> {
+    let objects = KubernetesClient::new()?.list(PATH, &settings.selector).await?.unwrap_or_default();
+    let mut hasher = DefaultHasher::new();
+    objects.iter().for_each(|object| {
+        ["uid", "resourceVersion"].map(|key| object["metadata"][key].as_str()).hash(&mut hasher)
+    });
+    if synced.as_ref().is_none_or(|(hash, _)| *hash != hasher.finish()) {
+        let (declared, invalid, errors) = read(settings, &objects);
+        super::apply(api, &declared, inventory, Prune::Except(&invalid)).await?;
+        *synced = Some((hasher.finish(), errors));
+    }
+    let errors = synced.as_ref().map(|(_, errors)| errors.join("; ")).unwrap_or_default();
+    ensure!(errors.is_empty(), "{errors}");
+    Ok(())
+}
+
+/// Returns the groups of the valid objects, and the namespaces and errors of the others.
+fn read(settings: &RuleSync, objects: &[Value]) -> (Declared, BTreeSet<String>, Vec<String>) {
+    let (mut all, mut invalid, mut errors) = (Declared::default(), BTreeSet::new(), Vec::new());
+    for object in objects {
+        let [namespace, name] =
+            ["namespace", "name"].map(|key| object["metadata"][key].as_str().unwrap_or_default());
+        let (tenant, name) = (
+            settings.namespace_tenants.get(namespace).unwrap_or(&settings.tenant),
+            format!("{namespace}/{name}"),
+        );
+        let bytes = json!({"namespace": name, "groups": object["spec"]["groups"]}).to_string().into();
+        let file = InputFile { path: format!("PrometheusRule {name}").into(), below: None, bytes };
+        let added = Declared::read(&[file]).and_then(|mut declared| {
+            declared.set_tenant(tenant)?;
+            all.merge(declared)
+        });
+        if let Err(error) = added {
+            errors.push(format!("{error:#}").replace('\n', " "));
+            invalid.insert(name);
+        }
+    }
+    (all, invalid, errors)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invalid_object_is_named_and_the_others_are_kept() {
+        let object = |name: &str, query: &str| {
+            let groups = json!([{"name": "g", "rules": [{"alert": "A", "expr": query}]}]);
+            json!({"metadata": {"namespace": "shop", "name": name}, "spec": {"groups": groups}})
+        };
+        let settings = RuleSync {
+            selector: String::new(),
+            tenant: "a".into(),
+            namespace_tenants: [("shop".into(), "b".into())].into(),
+        };
+        let (declared, invalid, errors) = read(&settings, &[object("bad", "("), object("good", "up")]);
+        assert_eq!(
+            declared.objects().map(ToString::to_string).collect::<Vec<_>>(),
+            ["rule group shop/good/g of tenant b"]
+        );
+        assert!(
+            invalid.contains("shop/bad") && errors[0].contains("PrometheusRule shop/bad:1:"),
+            "{errors:?}"
+        );
+    }
+}

@@ -1,0 +1,68 @@
+//! The file in which the chart describes a release to the hook and the controller.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use serde::Deserialize;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct Release {
+    pub(super) namespace: String,
+    /// The name of the StatefulSet. Its pods are the nodes.
+    pub(super) name: String,
+    pub(super) replicas: usize,
+    pub(super) shards: u16,
+    /// Whether the operator confirms that the nodes to remove are drained.
+    pub(super) drained: bool,
+    pub(super) storage_size: String,
+    pub(super) storage_class: String,
+    /// The commands that validate the configuration files of the release, by the values that they come from.
+    pub(super) checks: BTreeMap<String, Vec<String>>,
+    /// The folder for `saturnctl apply`.
+    pub(super) declarations: PathBuf,
+    /// Whether objects that are no longer declared are deleted.
+    pub(super) prune: bool,
+    /// The Secrets to create if they are missing, by name.
+    pub(super) secrets: BTreeMap<String, GeneratedSecret>,
+    /// The labels of those Secrets.
+    pub(super) labels: BTreeMap<String, String>,
+    /// The tenant of the agents on the Kubernetes nodes, if there are any.
+    pub(super) agent_tenant: Option<String>,
+    pub(super) rule_sync: Option<RuleSync>,
+}
+
+/// A Secret whose entries all have the same random value.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct GeneratedSecret {
+    pub(super) entries: Vec<String>,
+    pub(super) is_api_key: bool,
+}
+
+/// Which PrometheusRule objects are synced, and into which tenants.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct RuleSync {
+    pub(super) selector: String,
+    pub(super) tenant: String,
+    /// Other tenants by Kubernetes namespace.
+    pub(super) namespace_tenants: BTreeMap<String, String>,
+}
+
+impl Release {
+    pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
+        saturn_formats::yaml::from_str(&crate::read(path)?).with_context(|| path.display().to_string())
+    }
+
+    /// The number of the pod that runs a member.
+    pub(super) fn ordinal(&self, member: &str) -> Option<usize> {
+        member.strip_prefix(&self.name)?.strip_prefix('-')?.parse().ok()
+    }
+
+    /// The name of the inventory in which this release records something.
+    pub(super) fn inventory(&self, purpose: &str) -> String {
+        format!("kubernetes.{}.{}.{purpose}", self.namespace, self.name)
+    }
+}
