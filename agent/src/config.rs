@@ -142,11 +142,18 @@ impl Config {
         global.scrape_interval = global.scrape_interval.or(agent.interval);
         let is_daemon_set =
             ["KUBERNETES_SERVICE_HOST", "NODE_NAME"].iter().all(|name| std::env::var_os(name).is_some());
-        if is_daemon_set
-            && agent.pods == AutoMode::Auto
-            && jobs.iter().all(|job| job.kubernetes_sd_configs.is_empty())
+        let has_own_discovery = jobs.iter().any(|job| !job.kubernetes_sd_configs.is_empty());
+        if agent.pods == AutoMode::On || (agent.pods == AutoMode::Auto && is_daemon_set && !has_own_discovery)
         {
-            jobs.push(parse(include_str!("config/pods.yml"))?);
+            let mut job: Job = parse(include_str!("config/pods.yml"))?;
+            for label in agent
+                .pod_labels
+                .iter()
+                .map(|label| label.replace(|next: char| !next.is_ascii_alphanumeric(), "_"))
+            {
+                job.relabel_configs.push(parse(&format!("{{source_labels: [__meta_kubernetes_pod_label_{label}], regex: (.+), target_label: '{label}'}}"))?);
+            }
+            jobs.push(job);
         }
         jobs.iter_mut()
             .try_for_each(|job| job.apply_defaults(global).with_context(|| format!("job {:?}", job.job_name)))

@@ -14,7 +14,7 @@ pub(crate) struct Health {
     /// The current problems by subject, each with the time at which it was last logged.
     problems: RefCell<BTreeMap<String, (String, Instant)>>,
     /// For each target id, the index of its job and whether its last scrape succeeded.
-    pub(crate) targets: RefCell<HashMap<u64, (usize, bool)>>,
+    pub(crate) targets: RefCell<HashMap<u64, (Option<usize>, bool)>>,
     /// The internal metrics, by name without the `saturn_agent_` prefix.
     pub(crate) metrics: RefCell<BTreeMap<&'static str, f64>>,
 }

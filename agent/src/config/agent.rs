@@ -31,6 +31,9 @@ pub(crate) struct Settings {
     pub(crate) processes: Option<ProcessesConfig>,
     pub(crate) containers: AutoMode,
     pub(crate) pods: AutoMode,
+    /// The pod labels that the series of annotated pods get.
+    pub(crate) pod_labels: Vec<String>,
+    pub(crate) monitors: Option<MonitorsConfig>,
     pub(crate) textfile: Option<Textfile>,
     pub(crate) exec: Vec<Script>,
     pub(crate) aggregate: Vec<Aggregation>,
@@ -77,6 +80,22 @@ pub(crate) enum WriteProtocol {
 pub(crate) struct HostConfig {
     pub(crate) profile: Profile,
     pub(crate) job: Option<String>,
+    /// Directories whose mount points are not reported.
+    pub(crate) exclude_mounts: Vec<String>,
+}
+
+/// The settings for ServiceMonitor and PodMonitor objects.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct MonitorsConfig {
+    /// A label selector for the objects.
+    pub(crate) selector: String,
+    /// Whether the objects may refer to Secrets and ConfigMaps in their namespace.
+    pub(crate) read_secrets: bool,
+    /// Whether the objects may refer to the agent's files, including its service account token.
+    pub(crate) read_files: bool,
+    pub(crate) api_server: Option<String>,
+    pub(crate) kubeconfig_file: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd, Deserialize, clap::ValueEnum)]
@@ -131,6 +150,7 @@ pub(crate) enum Resource {
 pub(crate) enum AutoMode {
     #[default]
     Auto,
+    On,
     Off,
 }
 

@@ -24,7 +24,7 @@ const DEFAULT_TIMEOUT: ConfigDuration = ConfigDuration::seconds(10);
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Global {
     pub(crate) external_labels: BTreeMap<String, String>,
-    pub(super) scrape_interval: Option<ConfigDuration>,
+    pub(crate) scrape_interval: Option<ConfigDuration>,
     pub(super) scrape_timeout: Option<ConfigDuration>,
     pub(super) scrape_protocols: Option<Vec<ScrapeProtocol>>,
     pub(super) body_size_limit: Option<ByteSize>,
@@ -151,7 +151,7 @@ impl Job {
     }
 
     /// Fills in unset values from `global`, and validates the job.
-    pub(super) fn apply_defaults(&mut self, global: &Global) -> anyhow::Result<()> {
+    pub(crate) fn apply_defaults(&mut self, global: &Global) -> anyhow::Result<()> {
         fn inherit<T: Clone>(own: &mut Option<T>, global: &Option<T>) {
             *own = own.take().or_else(|| global.clone());
         }

@@ -36,7 +36,7 @@ impl HealthSnapshot {
             .enumerate()
             .filter(|(_, job)| job.interval().0 + job.timeout().0 < config.agent.remote.probation.0);
         let up = jobs.map(|(at, job)| {
-            (job.job_name.clone(), targets.values().filter(|target| **target == (at, true)).count())
+            (job.job_name.clone(), targets.values().filter(|target| **target == (Some(at), true)).count())
         });
         Self { up: up.collect(), series: output.series(), resident_bytes: status::resident_bytes() }
     }

@@ -6,7 +6,7 @@ mod dns;
 mod docker;
 mod ec2;
 mod etcd;
-mod kubernetes;
+pub(crate) mod kubernetes;
 mod lists;
 mod zookeeper;
 

@@ -136,7 +136,7 @@ impl HostCollector {
     fn refresh(&mut self) {
         self.refreshed_at = Some(Instant::now());
         self.files.refresh();
-        if self.config.agent.containers == AutoMode::Auto {
+        if self.config.agent.containers != AutoMode::Off {
             self.containers.discover(&self.files.roots);
         }
         let is_on = self.config.agent.host.profile != Profile::Off;
@@ -158,7 +158,10 @@ impl HostCollector {
         let Self { files, metrics, .. } = self;
         let (began, outcome) = (Instant::now(), self.cpus.collect(files, metrics));
         put_outcome(metrics, "cpu", began, outcome);
-        let (began, outcome) = (Instant::now(), self.filesystems.collect(files, metrics));
+        let (began, outcome) = (
+            Instant::now(),
+            self.filesystems.collect(files, &self.config.agent.host.exclude_mounts, metrics),
+        );
         put_outcome(metrics, "filesystem", began, outcome);
         for ((name, each_collection, _), cached) in COLLECTORS.iter().zip(&self.cached) {
             let Some(cached) = cached else { continue };

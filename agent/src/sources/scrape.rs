@@ -2,6 +2,7 @@
 
 mod fetch;
 pub(crate) mod group;
+mod monitors;
 mod scraper;
 pub(crate) mod target;
 
@@ -11,12 +12,14 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
+use saturn_model::Labels;
 use tokio::task::{AbortHandle, spawn_local};
 
 use super::discovery::DiscoveredTargets;
 use crate::client::HttpClient;
 use crate::clock::{self, Schedule, hash};
 use crate::config::job::Job;
+use crate::config::units::ConfigDuration;
 use crate::output::Output;
 use group::AgentGroup;
 use scraper::Scraper;
@@ -30,30 +33,68 @@ const START_OFFSETS: u64 = 100;
 const SERIES_MAX: usize = 100_000;
 
 pub(crate) fn start(output: &Rc<Output>) {
-    let jobs = &output.config.scrape_configs;
-    let Some(shortest) = jobs.iter().map(Job::interval).min() else { return };
-    let group = Rc::new(AgentGroup::new(&output.config.agent.instance, shortest.0));
-    let all_targets = Rc::default();
-    for (at, job) in jobs.iter().enumerate() {
-        let (output, group) = (Rc::clone(output), Rc::clone(&group));
-        spawn_local(
-            Rc::new(ScrapePool {
-                output,
-                group,
-                all_targets: Rc::clone(&all_targets),
-                job_index: at,
-                client: HttpClient::new(&job.http),
-                accept: fetch::accept(job),
-                targets: 0.into(),
-            })
-            .run(),
-        );
+    let config = &output.config;
+    let of_monitors = config
+        .agent
+        .monitors
+        .as_ref()
+        .map(|_| config.global.scrape_interval.unwrap_or(ConfigDuration::seconds(60)));
+    let Some(shortest) = config.scrape_configs.iter().map(Job::interval).chain(of_monitors).min() else {
+        return;
+    };
+    let group = Rc::new(AgentGroup::new(&config.agent.instance, shortest.0));
+    let shared = Shared { output: Rc::clone(output), group: Rc::clone(&group), all_targets: Rc::default() };
+    for at in 0..config.scrape_configs.len() {
+        spawn_local(shared.pool(JobSource::Configured(at)).run());
     }
+    spawn_local(monitors::run(shared));
     output.spawn(async move |output| {
         if let Some(settings) = &output.config.agent.group {
             group.run(settings, &output).await;
         }
     });
+}
+
+/// The state that all jobs share.
+struct Shared {
+    output: Rc<Output>,
+    group: Rc<AgentGroup>,
+    all_targets: Rc<RefCell<HashMap<u64, Rc<Target>>>>,
+}
+
+impl Shared {
+    fn pool(&self, source: JobSource) -> Rc<ScrapePool> {
+        let job = source.job(&self.output);
+        Rc::new(ScrapePool {
+            output: Rc::clone(&self.output),
+            group: Rc::clone(&self.group),
+            all_targets: Rc::clone(&self.all_targets),
+            client: HttpClient::new(&job.http),
+            accept: fetch::accept(job),
+            targets: 0.into(),
+            source,
+        })
+    }
+}
+
+enum JobSource {
+    /// The job at this index of the configuration.
+    Configured(usize),
+    /// An endpoint of a ServiceMonitor or PodMonitor.
+    Monitor(Box<Job>),
+}
+
+impl JobSource {
+    fn job<'a>(&'a self, output: &'a Output) -> &'a Job {
+        match self {
+            Self::Configured(at) => &output.config.scrape_configs[*at],
+            Self::Monitor(job) => job,
+        }
+    }
+
+    fn index(&self) -> Option<usize> {
+        if let Self::Configured(at) = self { Some(*at) } else { None }
+    }
 }
 
 /// The state that the targets of a job share.
@@ -62,8 +103,7 @@ struct ScrapePool {
     group: Rc<AgentGroup>,
     /// The current targets of all jobs, by id.
     all_targets: Rc<RefCell<HashMap<u64, Rc<Target>>>>,
-    /// The index of the job in the configuration.
-    job_index: usize,
+    source: JobSource,
     client: HttpClient,
     accept: String,
     targets: Cell<usize>,
@@ -74,7 +114,7 @@ type Tasks = HashMap<u64, (Option<Rc<Target>>, AbortHandle)>;
 
 impl ScrapePool {
     fn job(&self) -> &Job {
-        &self.output.config.scrape_configs[self.job_index]
+        self.source.job(&self.output)
     }
 
     fn subject(&self, target: &Target) -> String {
@@ -86,7 +126,7 @@ impl ScrapePool {
         let applying = async {
             loop {
                 discovery.changed.notified().await;
-                self.apply(self.desired_targets(&discovery), &mut tasks);
+                self.apply(self.desired_targets(&discovery.targets()), &mut tasks);
                 if discovery.is_complete() {
                     tokio::time::sleep(DISCOVERY_DEBOUNCE.min(self.job().interval().0)).await;
                 }
@@ -97,10 +137,10 @@ impl ScrapePool {
 
     /// Relabels the discovered targets and assigns their ids. A target whose labels are unchanged keeps its
     /// id, and therefore its series, when its address changes.
-    fn desired_targets(&self, discovery: &DiscoveredTargets) -> HashMap<u64, Target> {
+    fn desired_targets<'a>(&self, discovered: impl IntoIterator<Item = &'a Labels>) -> HashMap<u64, Target> {
         let (job, mut targets, mut outcome) = (self.job(), std::collections::BTreeSet::new(), Ok(()));
-        for discovered in discovery.targets() {
-            outcome = outcome.and(Target::new(job, &discovered).map(|target| targets.extend(target)));
+        for discovered in discovered {
+            outcome = outcome.and(Target::new(job, discovered).map(|target| targets.extend(target)));
         }
         self.output.health.record(&format!("job {}", job.job_name), outcome);
         let mut desired = HashMap::new();
@@ -210,7 +250,7 @@ impl ScrapePool {
                 .health
                 .targets
                 .borrow_mut()
-                .insert(id, (self.job_index, output.health.record(&subject, outcome).is_some()));
+                .insert(id, (self.source.index(), output.health.record(&subject, outcome).is_some()));
             output.submit(collection);
         }
     }

@@ -20,7 +20,7 @@ use crate::config::http::{HttpConfig, TlsConfig};
 use crate::config::units::HttpUrl;
 use kubeconfig::Connection;
 
-const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+pub(crate) const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// A cache of objects by kind, namespace and name. They are stored as JSON strings, which take far less
 /// memory than parsed values.
@@ -60,6 +60,8 @@ struct ResourceScope {
     kind: Role,
     namespace: String,
     address: HttpUrl,
+    /// Whether the objects are those of one node, and therefore few.
+    is_of_node: bool,
 }
 
 fn resource_scopes(settings: &KubernetesSdConfig, server: &HttpUrl) -> anyhow::Result<Vec<ResourceScope>> {
@@ -92,6 +94,7 @@ fn resource_scopes(settings: &KubernetesSdConfig, server: &HttpUrl) -> anyhow::R
         };
         let selectors = || settings.selectors.iter().filter(|selector| selector.role == kind);
         let own_node = node_field.zip(settings.own_node()).map(|(field, node)| format!("{field}={node}"));
+        let is_of_node = own_node.is_some();
         let fields = selectors()
             .filter_map(|selector| selector.field.clone())
             .chain(own_node)
@@ -108,6 +111,7 @@ fn resource_scopes(settings: &KubernetesSdConfig, server: &HttpUrl) -> anyhow::R
             all.push(ResourceScope {
                 kind,
                 namespace,
+                is_of_node,
                 address: server
                     .join_path(&path)
                     .with_query(&[("fieldSelector", &fields), ("labelSelector", &labels)]),
@@ -139,6 +143,12 @@ async fn connect(settings: &KubernetesSdConfig) -> anyhow::Result<Connection> {
     Ok(Connection { http, server, renew_after: None })
 }
 
+/// Returns a client for the API server of these settings, and the server's address.
+pub(crate) async fn api_client(settings: &KubernetesSdConfig) -> anyhow::Result<(HttpClient, HttpUrl)> {
+    let Connection { http, server, .. } = connect(settings).await?;
+    Ok((HttpClient::new(&http), server))
+}
+
 struct Informer {
     client: HttpClient,
     objects: RefCell<Objects>,
@@ -149,12 +159,12 @@ impl Informer {
     /// Lists the objects of a scope into the cache, and returns the resource version.
     async fn list(
         &self,
-        ResourceScope { kind, namespace, address }: &ResourceScope,
+        ResourceScope { kind, namespace, address, is_of_node }: &ResourceScope,
     ) -> anyhow::Result<String> {
         let (mut listed, mut next) = (Objects::default(), String::new());
         loop {
             // The API server's cache serves selectors cheaply, but cannot paginate a long list.
-            let version = if next.is_empty() && address.0.query().is_some() { "0" } else { "" };
+            let version = if next.is_empty() && *is_of_node { "0" } else { "" };
             let request = self
                 .client
                 .get(&address.clone().with_query(&[

@@ -90,10 +90,18 @@ fn mount(line: &str) -> Option<((String, String), Mount)> {
 }
 
 impl Filesystems {
-    pub(super) fn collect(&mut self, files: &FileCache, metrics: &mut Exposition) -> Option<()> {
+    pub(super) fn collect(
+        &mut self,
+        files: &FileCache,
+        excluded: &[String],
+        metrics: &mut Exposition,
+    ) -> Option<()> {
         let table = files.read(&["proc/1/mountinfo"]).or_else(|| files.read(&["proc/self/mountinfo"]))?;
         if table != self.table {
             (self.mounts, self.table) = (table.lines().filter_map(mount).collect(), table);
+            self.mounts.retain(|(point, _), _| {
+                !excluded.iter().any(|excluded| Path::new(point).starts_with(excluded))
+            });
             let non_local = self.mounts.iter().filter(|(_, mount)| !LOCAL_TYPES.contains(&&mount.kind[..]));
             let non_local: Vec<_> = non_local.map(|((point, _), _)| point).collect();
             // The path to a local mount may pass through a remote one.
