@@ -449,6 +449,17 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnNotificationsFail", alertstate="firing", severity="page", job="s", integration="webhook"}', value: 1}
 
+  - name: SaturnFlagIgnored waits for a change to be applied
+    interval: 1m
+    input_series:
+      - {series: 'saturn_node_ignored_flags{job="s", instance="a"}', values: '1x70'}
+      - {series: 'saturn_node_ignored_flags{job="t", instance="a"}', values: '1x10 0x60'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 65m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnFlagIgnored", alertstate="firing", severity="ticket", job="s"}', value: 1}
+
   - name: annotations include the node and the value
     interval: 1m
     input_series:

@@ -376,6 +376,15 @@ groups:
           description: "{{ $value | humanizePercentage }} of notification attempts via {{ $labels.integration }} failed in the last 10 minutes."
           runbook_url: docs/alerts.md#saturnnotificationsfail
 
+      - alert: SaturnFlagIgnored
+        expr: max by (cluster, namespace, job) (saturn_node_ignored_flags) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: Cluster {{ $labels.job }} does not use a configured value
+          description: A node sets a replication factor or a tenant setting that differs from the one that the cluster uses. Run saturnctl doctor to see which.
+          runbook_url: docs/alerts.md#saturnflagignored
+
       - alert: SaturnVersionsDiffer
         expr: count by (cluster, namespace, job) (count by (cluster, namespace, job, version) (saturn_build_info)) > 1
         for: 1d

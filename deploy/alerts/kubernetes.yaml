@@ -1,0 +1,1 @@
+../helm/saturn/files/kubernetes.yaml
