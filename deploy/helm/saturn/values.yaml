@@ -1,19 +1,28 @@
-# -- Number of storage nodes. Drain the nodes to be removed before you lower it, or the upgrade fails.
+# -- Number of storage nodes. If you lower it, the upgrade first drains the nodes that it removes.
 replicas: 3
-# -- Confirms that the nodes removed by a lower `replicas` value have been drained.
+# -- Allows a lower `replicas` value although the cluster cannot be reached to drain its nodes.
 drained: false
-# -- Number of nodes that store each sample: 1, 3 or 5. After installation, change it with `saturnctl ring
-# replication`.
+# -- Number of nodes that store each sample: 1, 3 or 5. A higher value is applied. To lower it, also run
+# `saturnctl ring replication`.
 replicationFactor: 3
 # -- Number of shards. Cannot be changed after installation.
 shards: 64
-# -- Enables zone-aware replication, based on the zones of the Kubernetes nodes. Requires Kubernetes 1.35. Set
-# it before installation.
+# -- What keeps the replicas of a shard apart. `auto`: zones if there are at least three, or else hosts; it needs
+# a ClusterRole to list nodes. `host`: hosts. `pod`: only pods.
+topology: auto
+# -- Uses the zones of the Kubernetes nodes even if there are fewer than three.
 zones: false
+# -- Sets `resources` and `storage.size`, unless you change them, for a number of active series per node: `small`
+# (100,000), `medium` (1 million) or `large` (5 million).
+preset: ""
+
+server:
+  # -- Installs the database. If false, only the agent is installed, and sends to `agent.endpoints`.
+  enabled: true
 
 image:
-  # -- Image repository, without the tag.
-  repository: saturn
+  # -- Image repository, without the tag. The default is the name that `make image` gives.
+  repository: localhost/saturn
   # -- Image tag. Defaults to the chart's appVersion.
   tag: ""
   # -- Image digest, such as sha256:... Overrides the tag.
@@ -26,20 +35,38 @@ image:
 config: {}
 # -- Web configuration for users, roles and sign-in, such as {basic_auth_users: {...}}.
 webConfig: {}
+# -- Existing Secret whose key `web.yml` replaces `webConfig`. With TLS, it must include `tls_server_config`.
+webConfigSecret: ""
 # -- Ingestion listeners and Kafka topics (see docs/ingest/other-protocols.md): {otlp: ["0.0.0.0:4317"]}. The
 # Service exposes their ports. The ports of `listeners` are unauthenticated.
 sources: {}
 
+# -- `settings` and `ingest` for all tenants: {settings: {retention: 90d}}.
+tenantDefaults: {}
+# -- Tenants by name, each with `settings`, `ingest`, `rules`, `dashboards`, and `alertmanager` or
+# `alertmanagerSecret` (see docs/kubernetes/declare.md).
+tenants: {}
+# -- API keys by name: {prometheus: {scopes: [write], tenants: [demo]}}. Each is generated into the Secret
+# RELEASE-key-NAME, unless it names an `existingSecret`.
+keys: {}
+
+controller:
+  # -- Runs the pod that applies the replication factor, tenants and keys, and forgets removed nodes.
+  enabled: true
+  # -- Deletes the settings, keys, rules and dashboards that are removed from the values.
+  prune: true
+  resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 512Mi}}
+
 secret:
-  # -- Existing Secret whose key `cluster-secret` has at least 16 bytes. If empty, the chart generates one and
-  # keeps it. Required for tools that only render charts, such as Argo CD.
+  # -- Existing Secret whose key `cluster-secret` has at least 16 bytes. If empty, a hook generates one, which is
+  # kept when the release is deleted.
   existing: ""
 
 tls:
   # -- Secret with ca.crt, tls.crt and tls.key, for example from cert-manager. The certificate must include
   # the DNS names saturn-node, localhost and those of the Services. If empty, TLS is disabled.
   secret: ""
-  # -- Also accepts nodes without TLS. Use it while you enable TLS on a running cluster.
+  # -- Also accepts nodes and clients without TLS. Use it while you enable TLS on a running cluster.
   optional: false
 
 storage:
@@ -83,13 +110,25 @@ frontends:
     enabled: false
     maxReplicas: 10
     targetCPUUtilizationPercentage: 70
+  # -- If empty, that of the nodes.
+  nodeSelector: {}
+  # -- If empty, those of the nodes.
+  tolerations: []
+  # -- If empty, that of the nodes.
+  affinity: {}
 
 agent:
   # -- Runs an agent on each Kubernetes node. It collects host and container metrics and scrapes pods
   # annotated with prometheus.io/scrape. It reads host files, so the namespace must allow privileged pods.
   enabled: false
-  # -- Secret whose key `key` is an API key with the write scope. Defaults to the name of the DaemonSet.
+  # -- Secret whose key `key` is an API key with the write scope. Defaults to the name of the DaemonSet, which is
+  # generated if it does not exist.
   keySecret: ""
+  # -- Tenant of the generated key, and of the rules of `monitoring`. With your own key, set it to that key's
+  # tenant.
+  tenant: kubernetes
+  # -- URLs of the cluster to send to. If empty, the Service of this release.
+  endpoints: []
   # -- Additional agent configuration: {agent: {labels: {cluster: prod}}, scrape_configs: [...]}.
   config: {}
   resources:
@@ -100,6 +139,42 @@ agent:
       memory: 256Mi
   nodeSelector: {kubernetes.io/os: linux}
   tolerations: [{operator: Exists}]
+  priorityClassName: ""
+  extraEnv: []
+  # -- Additional rules of the agent's ClusterRole.
+  extraRules: []
+
+monitoring:
+  # -- Monitors this Kubernetes cluster (see docs/kubernetes/monitor.md). It also enables the agent.
+  enabled: false
+  # -- Scrapes each kubelet. Its container metrics replace those of the agent.
+  kubelet: true
+  # -- Scrapes the API server.
+  apiServer: true
+  # -- Scrapes kube-state-metrics, which is installed separately.
+  kubeStateMetrics: true
+  # -- Loads Saturn's alerts for Kubernetes and for hosts into `agent.tenant`.
+  alerts: true
+  interval: 30s
+  # -- Number of scrapers: the agents that share the targets that belong to no single host.
+  replicas: 2
+  resources: {requests: {cpu: 20m, memory: 64Mi}, limits: {memory: 1Gi}}
+  monitors:
+    # -- Scrapes the targets of ServiceMonitor and PodMonitor objects.
+    enabled: true
+    # -- Label selector for these objects, such as `release=saturn`.
+    selector: ""
+    # -- Lets the objects use Secrets and ConfigMaps of their namespace. The scrapers can then read all Secrets.
+    readSecrets: false
+    # -- Lets the objects use the files of the scrapers, including their API key and service account token.
+    readFiles: false
+  rules:
+    # -- Syncs PrometheusRule objects into `agent.tenant`.
+    enabled: true
+    # -- Label selector for these objects.
+    selector: ""
+    # -- Other tenants by Kubernetes namespace: {shop: payments}.
+    namespaceTenants: {}
 
 service:
   type: ClusterIP
@@ -180,6 +255,10 @@ grafanaDatasource:
   caFile: ""
 
 serviceAccount:
+  # -- Creates the service account of the nodes.
+  create: true
+  # -- Its name. Defaults to the name of the StatefulSet.
+  name: ""
   annotations: {}
 
 # -- Tenant for the canary samples with which nodes check each other. If empty, the canary is disabled.
@@ -191,6 +270,19 @@ shutdownDelaySeconds: 10
 nodeSelector: {}
 tolerations: []
 affinity: {}
+# -- Replaces the default constraints, which spread the pods over zones and hosts where possible.
+topologySpreadConstraints: []
+# -- Security context of all pods but the agents on hosts. On OpenShift, set its three IDs to null.
+podSecurityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
+# -- Security context of all containers.
+securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+# -- Update strategy of the StatefulSet.
+updateStrategy: {type: RollingUpdate}
+podDisruptionBudget:
+  enabled: true
+  maxUnavailable: 1
+# -- Labels of all objects.
+commonLabels: {}
 priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
@@ -198,9 +290,16 @@ podLabels: {}
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
+# -- Additional init containers in each pod.
+initContainers: []
 # -- Additional containers in each pod.
 extraContainers: []
 # -- Additional Kubernetes objects to install. They may contain templates.
 extraObjects: []
 nameOverride: ""
 fullnameOverride: ""
+# -- For the `condition` of a chart that depends on this one.
+enabled: true
+global:
+  # -- Replaces the registry of `image.repository`.
+  imageRegistry: ""

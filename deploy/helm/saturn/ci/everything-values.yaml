@@ -24,6 +24,21 @@ prometheusRule:
   runbookUrl: https://wiki.example.com/saturn/alerts
 dashboards: {enabled: true, annotations: {grafana_folder: Saturn}}
 grafanaDatasource: {enabled: true, tenant: payments, apiKeyVariable: SATURN_KEY, caFile: /etc/saturn/ca.crt}
+monitoring: {enabled: true, monitors: {readSecrets: true}, rules: {namespaceTenants: {shop: payments}}}
+tenantDefaults: {settings: {retention: 90d}}
+tenants:
+  payments:
+    settings: {series_max: 2000000}
+    ingest: {ha_pairs: {enabled: false}}
+    rules: {shop/till: [{name: till, rules: [{alert: TillIsDown, expr: up == 0}]}]}
+    alertmanager: {route: {receiver: nobody}, receivers: [{name: nobody}]}
+    dashboards: {till: {title: Till, panels: []}}
+  search: {alertmanagerSecret: search-alertmanager}
+keys:
+  prometheus: {scopes: [write], tenants: [payments]}
+  grafana: {scopes: [read], allTenants: true, existingSecret: grafana-key}
+commonLabels: {cost-center: monitoring}
+topologySpreadConstraints: [{topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: DoNotSchedule}]
 nodeSelector: {disk: nvme}
 tolerations: [{key: metrics, operator: Exists}]
 priorityClassName: high

@@ -22,6 +22,9 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+{{- with .Values.commonLabels }}
+{{ toYaml . }}
+{{- end }}
 {{- end -}}
 
 {{/* The component that serves clients. */}}
@@ -34,9 +37,86 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 
 {{- define "saturn.image" -}}
-{{- with .Values.image -}}
-{{- if .digest }}{{ .repository }}@{{ .digest }}{{ else }}{{ .repository }}:{{ .tag | default $.Chart.AppVersion }}{{ end -}}
+{{- $repository := .Values.image.repository -}}
+{{- with (.Values.global).imageRegistry -}}
+{{- $repository = printf "%s/%s" . (regexReplaceAll "^(localhost|[^/]*[.:][^/]*)/" $repository "") -}}
 {{- end -}}
+{{- with .Values.image -}}
+{{- if .digest }}{{ $repository }}@{{ .digest }}{{ else }}{{ $repository }}:{{ .tag | default $.Chart.AppVersion }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "saturn.url" -}}
+{{- printf "%s://%s.%s.svc:%d" (include "saturn.scheme" .) (include "saturn.fullname" .) .Release.Namespace (int .Values.service.port) -}}
+{{- end -}}
+
+{{- define "saturn.serviceAccountName" -}}
+{{- .Values.serviceAccount.name | default (include "saturn.fullname" .) -}}
+{{- end -}}
+
+{{/* The fields that all containers have. */}}
+{{- define "saturn.container" -}}
+image: {{ include "saturn.image" . }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
+{{- end -}}
+
+{{/* The fields that all pods have, except for the agents on hosts. */}}
+{{- define "saturn.podSpec" -}}
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ . }}
+{{- end }}
+{{- end -}}
+
+{{/* Where a pod that is not a node may run. */}}
+{{- define "saturn.placement" -}}
+nodeSelector: {{ toJson (.Values.nodeSelector | default dict) }}
+tolerations: {{ toJson (.Values.tolerations | default list) }}
+{{- end -}}
+
+{{/* The environment and the volume with which saturnctl reaches the cluster. Neither Secret exists before the first install. */}}
+{{- define "saturn.clientEnv" -}}
+- {name: SATURN_ADDRESS, value: {{ include "saturn.url" . | quote }}}
+- {name: SATURN_CLUSTER_SECRET_FILE, value: /etc/saturn/credentials/cluster-secret}
+{{- if .Values.tls.secret }}
+- {name: SATURN_CA_FILE, value: /etc/saturn/credentials/ca.crt}
+{{- end }}
+{{- end -}}
+
+{{- define "saturn.clientVolume" -}}
+- name: credentials
+  projected:
+    defaultMode: 0440
+    sources:
+      - secret: {name: {{ include "saturn.secretName" . }}, optional: true, items: [{key: cluster-secret, path: cluster-secret}]}
+      {{- with .Values.tls.secret }}
+      - secret: {name: {{ . }}, optional: true, items: [{key: ca.crt, path: ca.crt}]}
+      {{- end }}
+{{- end -}}
+
+{{/* A ClusterRole and its binding. Arguments: the root context, the service account, the rules. */}}
+{{- define "saturn.clusterRole" -}}
+{{- $root := index . 0 -}}{{- $account := index . 1 -}}
+{{- $name := printf "%s-%s" $account $root.Release.Namespace -}}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $name }}
+  labels: {{- include "saturn.labels" $root | nindent 4 }}
+rules: {{- toYaml (index . 2) | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $name }}
+  labels: {{- include "saturn.labels" $root | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $account }}, namespace: {{ $root.Release.Namespace }}}
 {{- end -}}
 
 {{- define "saturn.secretName" -}}
@@ -52,14 +132,13 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- if .Values.httpRoute.enabled -}}
 {{- range .Values.httpRoute.hosts }}{{ if not (contains "*" .) }}{{ $urls = append $urls (printf "https://%s" .) }}{{ end }}{{ end -}}
 {{- end -}}
-{{- $service := printf "%s://%s.%s.svc:%d" (include "saturn.scheme" .) (include "saturn.fullname" .) .Release.Namespace (int .Values.service.port) -}}
-{{- coalesce (.Values.alerting).externalUrl (first $urls) $service -}}
+{{- coalesce (.Values.alerting).externalUrl (first $urls) (include "saturn.url" .) -}}
 {{- end -}}
 
 {{/* The configuration file. Settings from the values take precedence. */}}
 {{- define "saturn.config" -}}
 {{- $join := printf "%s-nodes.%s.svc:7946" (include "saturn.fullname" .) .Release.Namespace -}}
-{{- $cluster := dict "join" $join "expect" (int .Values.replicationFactor) "replication_factor" (int .Values.replicationFactor) "shards" (int .Values.shards) -}}
+{{- $cluster := dict "join" $join "expect" (int .Values.replicationFactor) "replication_factor" (int .Values.replicationFactor) "shards" (int .Values.shards) "rejoin" true -}}
 {{- if .Values.tls.secret -}}
 {{- $_ := set $cluster "tls_dir" "/etc/saturn/tls" -}}
 {{- $_ := set $cluster "tls_optional" .Values.tls.optional -}}
@@ -84,6 +163,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- end -}}
 {{- if .Values.sources }}{{ $_ := set $config "sources" (dict "file" "/etc/saturn/config/sources.yml") }}{{ end -}}
 {{- with (.Values.cors).origin }}{{ $_ := set $config.web "cors" (dict "origin" .) }}{{ end -}}
+{{- if and .Values.tls.secret .Values.tls.optional }}{{ $_ := set $config.web "tls_optional" true }}{{ end -}}
 {{- with .Values.canaryTenant }}{{ $_ := set $config "canary" (dict "tenant" .) }}{{ end -}}
 {{- toYaml (mergeOverwrite $config (deepCopy .Values.config)) -}}
 {{- end -}}
@@ -126,163 +206,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- $_ := set $secure "tlsCACert" (printf "$__file{%s}" .) -}}
 {{- end -}}
 {{- $name := include "saturn.fullname" . -}}
-{{- $url := printf "%s://%s.%s.svc:%d" (include "saturn.scheme" .) $name .Release.Namespace (int .Values.service.port) -}}
+{{- $url := include "saturn.url" . -}}
 {{- $alerts := printf "%s-alerts" $name -}}
 {{- $queries := merge (dict "prometheusType" "Mimir" "manageAlerts" true "alertmanagerUid" $alerts) $json -}}
 {{- $source := dict "name" $name "type" "prometheus" "access" "proxy" "url" $url "jsonData" $queries "secureJsonData" $secure -}}
 {{- $notify := merge (dict "implementation" "mimir") (omit $json "httpMethod") -}}
 {{- $receiver := dict "name" $alerts "uid" $alerts "type" "alertmanager" "access" "proxy" "url" (printf "%s/am" $url) "jsonData" $notify "secureJsonData" $secure -}}
 {{- toYaml (dict "apiVersion" 1 "datasources" (list $source $receiver)) -}}
-{{- end -}}
-
-{{/* The pod of a node. Arguments: the root context, the component, its resources. */}}
-{{- define "saturn.pod" -}}
-{{- $root := index . 0 -}}{{- $component := index . 1 -}}{{- $resources := index . 2 -}}
-{{- with $root -}}
-metadata:
-  labels:
-    {{- include "saturn.labels" . | nindent 4 }}
-    app.kubernetes.io/component: {{ $component }}
-    {{- with .Values.podLabels }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
-  annotations:
-    checksum/config: {{ include "saturn.config" . | sha256sum }}
-    {{- with .Values.sources }}
-    checksum/sources: {{ toYaml . | sha256sum }}
-    {{- end }}
-    {{- with .Values.podAnnotations }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
-spec:
-  serviceAccountName: {{ include "saturn.fullname" . }}
-  automountServiceAccountToken: false
-  terminationGracePeriodSeconds: {{ add 60 .Values.shutdownDelaySeconds }}
-  securityContext:
-    runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
-    fsGroupChangePolicy: OnRootMismatch
-    seccompProfile: {type: RuntimeDefault}
-  {{- with .Values.image.pullSecrets }}
-  imagePullSecrets: {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.priorityClassName }}
-  priorityClassName: {{ . }}
-  {{- end }}
-  {{- with .Values.nodeSelector }}
-  nodeSelector: {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.tolerations }}
-  tolerations: {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.affinity }}
-  affinity: {{- toYaml . | nindent 4 }}
-  {{- end }}
-  topologySpreadConstraints:
-    {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
-    - topologyKey: {{ . }}
-      maxSkew: 1
-      whenUnsatisfiable: ScheduleAnyway
-      labelSelector:
-        matchLabels:
-          {{- include "saturn.selector" $root | nindent 10 }}
-          app.kubernetes.io/component: {{ $component }}
-    {{- end }}
-  containers:
-    - name: saturn
-      image: {{ include "saturn.image" . }}
-      imagePullPolicy: {{ .Values.image.pullPolicy }}
-      args: [--config.file=/etc/saturn/config/saturn.yml{{ if eq $component "frontend" }}, --roles=frontend{{ end }}]
-      env:
-        - name: POD_NAME
-          valueFrom: {fieldRef: {fieldPath: metadata.name}}
-        - name: SATURN_NODE_ZONE
-          {{- if .Values.zones }}
-          valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-          {{- else }}
-          value: $(POD_NAME)
-          {{- end }}
-        - name: SATURN_CLUSTER_ADVERTISE
-          valueFrom: {fieldRef: {fieldPath: status.podIP}}
-        # saturnctl in this container uses these as well.
-        - name: SATURN_CLUSTER_SECRET_FILE
-          value: /etc/saturn/secret/cluster-secret
-        - name: SATURN_ADDRESS
-          value: {{ include "saturn.scheme" . }}://localhost:9090
-        {{- if .Values.tls.secret }}
-        - name: SATURN_CA_FILE
-          value: /etc/saturn/tls/ca.crt
-        {{- end }}
-        {{- with .Values.extraEnv }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-      {{- with .Values.archive.credentialsSecret }}
-      envFrom: [{secretRef: {name: {{ . }}}}]
-      {{- end }}
-      ports:
-        - {name: http, containerPort: 9090}
-        - {name: grpc, containerPort: 9095}
-        - {name: gossip, containerPort: 7946, protocol: UDP}
-      # A node responds while it replays its write-ahead log. A restart would only repeat the replay.
-      startupProbe:
-        httpGet: {path: /-/healthy, port: http, scheme: {{ include "saturn.scheme" . | upper }}}
-        periodSeconds: 2
-        failureThreshold: 30
-      livenessProbe:
-        httpGet: {path: /-/healthy, port: http, scheme: {{ include "saturn.scheme" . | upper }}}
-        periodSeconds: 10
-        timeoutSeconds: 10
-        failureThreshold: 6
-      readinessProbe:
-        httpGet: {path: /-/ready, port: http, scheme: {{ include "saturn.scheme" . | upper }}}
-        periodSeconds: 3
-        timeoutSeconds: 3
-        failureThreshold: 2
-      resources: {{- toYaml $resources | nindent 8 }}
-      securityContext:
-        allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
-        capabilities: {drop: [ALL]}
-      volumeMounts:
-        - {name: data, mountPath: /data}
-        - {name: config, mountPath: /etc/saturn/config}
-        - {name: web, mountPath: /etc/saturn/web}
-        - {name: secret, mountPath: /etc/saturn/secret}
-        {{- if .Values.tls.secret }}
-        - {name: tls, mountPath: /etc/saturn/tls}
-        {{- end }}
-        {{- if .Values.archive.keySecret }}
-        - {name: archive, mountPath: /etc/saturn/archive}
-        {{- end }}
-        {{- with .Values.extraVolumeMounts }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-    {{- with .Values.extraContainers }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
-  volumes:
-    - name: config
-      configMap: {name: {{ include "saturn.fullname" . }}}
-    - name: web
-      secret: {secretName: {{ include "saturn.fullname" . }}-web, defaultMode: 0440}
-    - name: secret
-      secret: {secretName: {{ include "saturn.secretName" . }}, defaultMode: 0440}
-    {{- if .Values.tls.secret }}
-    - name: tls
-      secret: {secretName: {{ .Values.tls.secret }}, defaultMode: 0440}
-    {{- end }}
-    {{- with .Values.archive.keySecret }}
-    - name: archive
-      secret: {secretName: {{ . }}, defaultMode: 0440}
-    {{- end }}
-    {{- if eq $component "frontend" }}
-    - name: data
-      emptyDir: {}
-    {{- end }}
-    {{- with .Values.extraVolumes }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
-{{- end -}}
 {{- end -}}

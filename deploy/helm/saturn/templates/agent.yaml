@@ -1,19 +1,27 @@
+{{- include "saturn.complete" . }}
 {{- if .Values.agent.enabled }}
 {{- $name := printf "%s-agent" (include "saturn.fullname" .) }}
 {{- /* A separate name keeps the agent out of the nodes' selectors. */}}
 {{- $labels := dict "app.kubernetes.io/name" (printf "%s-agent" (include "saturn.name" .)) "app.kubernetes.io/instance" .Release.Name }}
-{{- $url := printf "%s://%s.%s.svc:%d" (include "saturn.scheme" .) (include "saturn.fullname" .) .Release.Namespace (int .Values.service.port) }}
-{{- $agent := dict "endpoints" (list $url) "instance" "${NODE_NAME}" "bearer_token_file" "/etc/saturn-agent/secret/key" }}
-{{- if .Values.tls.secret }}{{ $_ := set $agent "tls_config" (dict "ca_file" "/etc/saturn-agent/secret/ca.crt") }}{{ end }}
-{{- $config := toYaml (mergeOverwrite (dict "agent" $agent) (deepCopy .Values.agent.config)) }}
-{{- /* The agent gets access only to the metadata that its jobs attach. */}}
-{{- $attached := dict }}
-{{- range .Values.agent.config.scrape_configs }}
+{{- $config := include "saturn.agentConfig" . }}
+{{- /* The agent gets access only to the objects that its jobs discover or attach. */}}
+{{- $used := dict "pod" true "node" true }}
+{{- range (.Values.agent.config).scrape_configs }}
 {{- range .kubernetes_sd_configs }}
+{{- $_ := set $used (toString .role) true }}
+{{- if hasPrefix "endpoint" (toString .role) }}{{ $_ := set $used "service" true }}{{ end }}
 {{- range $key, $enabled := .attach_metadata }}
-{{- if $enabled }}{{ $_ := set $attached $key true }}{{ end }}
+{{- if $enabled }}{{ $_ := set $used $key true }}{{ end }}
 {{- end }}
 {{- end }}
+{{- end }}
+{{- $rules := list }}
+{{- $resources := dict "pod" "/pods" "node" "/nodes" "namespace" "/namespaces" "service" "/services" "endpoints" "/endpoints" "endpointslice" "discovery.k8s.io/endpointslices" "ingress" "networking.k8s.io/ingresses" "deployment" "apps/replicasets" "cronjob" "batch/jobs" }}
+{{- range $key, $resource := $resources }}
+{{- if get $used $key }}{{ $rules = append $rules (dict "apiGroups" (initial (splitList "/" $resource)) "resources" (rest (splitList "/" $resource)) "verbs" (list "list" "watch")) }}{{ end }}
+{{- end }}
+{{- if and .Values.monitoring.enabled .Values.monitoring.kubelet }}
+{{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "nodes/metrics") "verbs" (list "get")) }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
@@ -29,31 +37,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "saturn.labels" . | nindent 4 }}
 ---
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRole
-metadata:
-  name: {{ $name }}-{{ .Release.Namespace }}
-  labels: {{- include "saturn.labels" . | nindent 4 }}
-rules:
-  - {apiGroups: [""], resources: [pods, nodes], verbs: [list, watch]}
-  {{- if $attached.namespace }}
-  - {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
-  {{- end }}
-  {{- if $attached.deployment }}
-  - {apiGroups: [apps], resources: [replicasets], verbs: [list, watch]}
-  {{- end }}
-  {{- if $attached.cronjob }}
-  - {apiGroups: [batch], resources: [jobs], verbs: [list, watch]}
-  {{- end }}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: ClusterRoleBinding
-metadata:
-  name: {{ $name }}-{{ .Release.Namespace }}
-  labels: {{- include "saturn.labels" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}-{{ .Release.Namespace }}}
-subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+{{ include "saturn.clusterRole" (list . $name (concat $rules .Values.agent.extraRules)) }}
 ---
 apiVersion: apps/v1
 kind: DaemonSet
@@ -66,7 +50,7 @@ spec:
   updateStrategy: {rollingUpdate: {maxUnavailable: 10%}}
   template:
     metadata:
-      labels: {{- toYaml $labels | nindent 8 }}
+      labels: {{- merge dict $labels .Values.commonLabels | toYaml | nindent 8 }}
       annotations:
         checksum/config: {{ sha256sum $config }}
     spec:
@@ -82,38 +66,32 @@ spec:
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
+      {{- with .Values.agent.priorityClassName }}
+      priorityClassName: {{ . }}
+      {{- end }}
       nodeSelector: {{- toYaml .Values.agent.nodeSelector | nindent 8 }}
       tolerations: {{- toYaml .Values.agent.tolerations | nindent 8 }}
       containers:
         - name: agent
-          image: {{ include "saturn.image" . }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "saturn.container" . | nindent 10 }}
           command: [/bin/saturn-agent, --root.fs=/host]
           env:
             - name: NODE_NAME
               valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+            {{- with .Values.agent.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           resources: {{- toYaml .Values.agent.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: config, mountPath: /etc/saturn-agent}
             - {name: host, mountPath: /host, readOnly: true, mountPropagation: HostToContainer}
             - {name: spool, mountPath: /var/lib/saturn-agent}
       volumes:
-        - name: config
-          projected:
-            defaultMode: 0400
-            sources:
-              - configMap: {name: {{ $name }}}
-              # The key can only be created once the cluster runs. Until then, samples stay in the spool.
-              - secret: {name: {{ .Values.agent.keySecret | default $name }}, optional: true, items: [{key: key, path: secret/key}]}
-              {{- with .Values.tls.secret }}
-              - secret: {name: {{ . }}, items: [{key: ca.crt, path: secret/ca.crt}]}
-              {{- end }}
+        {{- include "saturn.agentVolume" (list . $name) | nindent 8 }}
         - name: host
           hostPath: {path: /}
         - name: spool
           hostPath: {path: /var/lib/{{ $name }}-{{ .Release.Namespace }}, type: DirectoryOrCreate}
+{{- else if not .Values.server.enabled }}
+{{- fail "nothing to install: set server.enabled or agent.enabled" }}
 {{- end }}

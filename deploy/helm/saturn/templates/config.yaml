@@ -1,3 +1,5 @@
+{{- include "saturn.complete" . }}
+{{- if .Values.server.enabled }}
 {{- $name := include "saturn.fullname" . }}
 apiVersion: v1
 kind: ConfigMap
@@ -12,6 +14,7 @@ data:
   sources.yml: |
     {{- toYaml . | nindent 4 }}
   {{- end }}
+{{- if not .Values.webConfigSecret }}
 ---
 apiVersion: v1
 kind: Secret
@@ -23,29 +26,22 @@ metadata:
 stringData:
   web.yml: |
     {{- include "saturn.webConfig" . | nindent 4 }}
-{{- if not .Values.secret.existing }}
----
-apiVersion: v1
-kind: Secret
-metadata:
-  name: {{ include "saturn.secretName" . }}
-  labels:
-    {{- include "saturn.labels" . | nindent 4 }}
-  annotations:
-    # The volumes are retained too, and are unusable without this secret.
-    helm.sh/resource-policy: keep
-data:
-  {{- $known := lookup "v1" "Secret" .Release.Namespace (include "saturn.secretName" .) }}
-  cluster-secret: {{ dig "data" "cluster-secret" (randAlphaNum 43 | b64enc) (default dict $known) }}
 {{- end }}
+{{- if .Values.serviceAccount.create }}
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ $name }}
+  name: {{ include "saturn.serviceAccountName" . }}
   labels:
     {{- include "saturn.labels" . | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 automountServiceAccountToken: false
+{{- end }}
+{{- if eq (include "saturn.zoneSource" .) "api" }}
+---
+{{ include "saturn.clusterRole" (list . (include "saturn.serviceAccountName" .) (list (dict "apiGroups" (list "") "resources" (list "nodes") "verbs" (list "list")))) }}
+{{- end }}
+{{- end }}

@@ -1,3 +1,5 @@
+{{- include "saturn.complete" . }}
+{{- if .Values.server.enabled }}
 {{- if gt (int .Values.frontends.replicas) 0 }}
 {{- $name := printf "%s-frontend" (include "saturn.fullname" .) }}
 apiVersion: apps/v1
@@ -33,5 +35,6 @@ spec:
       resource:
         name: cpu
         target: {type: Utilization, averageUtilization: {{ .Values.frontends.autoscaling.targetCPUUtilizationPercentage }}}
+{{- end }}
 {{- end }}
 {{- end }}

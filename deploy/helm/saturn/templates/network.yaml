@@ -1,3 +1,5 @@
+{{- include "saturn.complete" . }}
+{{- if .Values.server.enabled }}
 {{- $name := include "saturn.fullname" . }}
 apiVersion: v1
 kind: Service
@@ -106,4 +108,5 @@ spec:
   {{- end }}
   rules:
     - backendRefs: [{name: {{ $name }}, port: {{ .Values.service.port }}}]
+{{- end }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- include "saturn.complete" . }}
 {{- $name := include "saturn.fullname" . }}
 {{- if .Values.serviceMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1

@@ -1,0 +1,47 @@
+{{/* The settings with which an agent reaches the cluster. */}}
+{{- define "saturn.agentConnection" -}}
+{{- if not (or .Values.server.enabled .Values.agent.endpoints (dig "agent" "endpoints" "" (.Values.agent.config | default dict))) -}}
+{{- fail "agent.endpoints is required if server.enabled is false" -}}
+{{- end -}}
+endpoints: {{ .Values.agent.endpoints | default (list (include "saturn.url" .)) | toJson }}
+bearer_token_file: /etc/saturn-agent/secret/key
+{{- if .Values.tls.secret }}
+tls_config: {ca_file: /etc/saturn-agent/secret/ca.crt}
+{{- end }}
+{{- end -}}
+
+{{/* The configuration of the agent on each host. */}}
+{{- define "saturn.agentConfig" -}}
+{{- $agent := merge (dict "instance" "${NODE_NAME}") (include "saturn.agentConnection" . | fromYaml) -}}
+{{- $jobs := list -}}
+{{- with .Values.monitoring -}}
+{{- if .enabled -}}
+{{- $defaults := $.Files.Get "files/scraping.yaml" | fromYaml -}}
+{{- $agent = merge $agent $defaults.agent -}}
+{{- if .kubelet -}}
+{{- $_ := set $agent "containers" "off" -}}
+{{- range $name, $path := dict "kubelet" "/metrics" "kubelet-cadvisor" "/metrics/cadvisor" "kubelet-probes" "/metrics/probes" -}}
+{{- $jobs = append $jobs (merge (dict "job_name" $name "metrics_path" $path "scrape_interval" $.Values.monitoring.interval) $defaults.kubelet) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $config := mergeOverwrite (dict "agent" $agent) (deepCopy (.Values.agent.config | default dict)) -}}
+{{- with $jobs }}{{ $_ := set $config "scrape_configs" (concat ($config.scrape_configs | default list) .) }}{{ end -}}
+{{- toYaml $config -}}
+{{- end -}}
+
+{{/* The volume with the configuration and the credentials of an agent. Arguments: the root context, the ConfigMap. */}}
+{{- define "saturn.agentVolume" -}}
+{{- $root := first . -}}
+- name: config
+  projected:
+    defaultMode: 0440
+    sources:
+      - configMap: {name: {{ last . }}}
+      # Until the key exists, samples stay in the spool.
+      - secret: {name: {{ $root.Values.agent.keySecret | default (printf "%s-agent" (include "saturn.fullname" $root)) }}, optional: true, items: [{key: key, path: secret/key}]}
+      {{- with $root.Values.tls.secret }}
+      - secret: {name: {{ . }}, items: [{key: ca.crt, path: secret/ca.crt}]}
+      {{- end }}
+{{- end -}}

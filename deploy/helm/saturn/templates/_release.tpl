@@ -1,0 +1,93 @@
+{{/* The files of the hook and the controller, as JSON by path. `saturnctl apply` reads those below `values/`. */}}
+{{- define "saturn.releaseFiles" -}}
+{{- $name := include "saturn.fullname" . -}}
+{{- $files := dict "saturn.yml" (include "saturn.config" .) -}}
+{{- $checks := dict "config" (list "/bin/saturn" "--config.file=/etc/saturn/release/saturn.yml" "check") -}}
+{{- $secrets := dict -}}
+{{- if not .Values.secret.existing }}{{ $_ := set $secrets (include "saturn.secretName" .) (dict "entries" (list "cluster-secret") "isApiKey" false) }}{{ end -}}
+{{- $keys := dict -}}
+{{- range $key, $values := .Values.keys -}}
+{{- $_ := set $keys $key (merge (dict "file" (printf "keys/%s" $key) "all_tenants" ($values.allTenants | default false)) (pick $values "scopes" "tenants" "selectors")) -}}
+{{- if not $values.existingSecret }}{{ $_ := set $secrets (printf "%s-key-%s" $name $key) (dict "entries" (list "key") "isApiKey" true) }}{{ end -}}
+{{- end -}}
+{{- $agentTenant := dig "agent" "tenant" .Values.agent.tenant (.Values.agent.config | default dict) -}}
+{{- $release := dict "namespace" .Release.Namespace "name" $name "replicas" (int .Values.replicas) "shards" (int .Values.shards) "drained" .Values.drained
+      "storageSize" .Values.storage.size "storageClass" (.Values.storage.class | default "") "declarations" "/etc/saturn/release/values" "prune" .Values.controller.prune
+      "checks" $checks "secrets" $secrets "labels" (merge (include "saturn.selector" . | fromYaml) .Values.commonLabels) -}}
+{{- if .Values.agent.enabled -}}
+{{- $_ := set $release "agentTenant" $agentTenant -}}
+{{- $_ := set $files "agent.yml" (include "saturn.agentConfig" .) -}}
+{{- $_ := set $checks "agent.config" (list "/bin/saturn-agent" "--config.file=/etc/saturn/release/agent.yml" "check") -}}
+{{- end -}}
+{{- if include "saturn.generatesAgentKey" . -}}
+{{- /* A Secret that the operator has created lacks the second entry, so its key keeps its scopes and tenant. */ -}}
+{{- $_ := set $secrets (printf "%s-agent" $name) (dict "entries" (list "key" "generated-key") "isApiKey" true) -}}
+{{- $_ := set $keys "Kubernetes agent" (dict "file" "keys/_agent" "scopes" (list "write") "tenants" (list $agentTenant) "optional" true) -}}
+{{- end -}}
+{{- $tenants := dict -}}
+{{- range $tenant, $values := .Values.tenants -}}
+{{- $_ := set $tenants $tenant (pick $values "settings" "ingest") -}}
+{{- $folder := printf "values/tenants/%s" $tenant -}}
+{{- range $namespace, $groups := $values.rules -}}
+{{- $_ := set $files (printf "%s/rules/_%s.yml" $folder (urlquery $namespace)) (toYaml (dict "namespace" $namespace "groups" $groups)) -}}
+{{- end -}}
+{{- with $values.alertmanager }}{{ $_ := set $files (printf "%s/alertmanager.yml" $folder) (kindIs "string" . | ternary . (toYaml .)) }}{{ end -}}
+{{- range $dashboard, $json := $values.dashboards -}}
+{{- $_ := set $files (printf "%s/dashboards/%s.json" $folder $dashboard) (kindIs "string" $json | ternary $json (toJson $json)) -}}
+{{- end -}}
+{{- end -}}
+{{- with .Values.monitoring -}}
+{{- if and .enabled .alerts -}}
+{{- range list "kubernetes" "hosts" -}}
+{{- $_ := set $files (printf "values/tenants/%s/saturn-%s.yml" $agentTenant .) ($.Files.Get (printf "files/%s.yaml" .) | replace "docs/alerts.md" $.Values.prometheusRule.runbookUrl) -}}
+{{- end -}}
+{{- end -}}
+{{- if and .enabled .rules.enabled }}{{ $_ := set $release "ruleSync" (dict "selector" .rules.selector "tenant" $agentTenant "namespaceTenants" .rules.namespaceTenants) }}{{ end -}}
+{{- end -}}
+{{- $factor := dig "cluster" "replication_factor" .Values.replicationFactor (.Values.config | default dict) -}}
+{{- $_ := set $files "values/cluster.yml" (toYaml (dict "replication_factor" (int $factor) "defaults" .Values.tenantDefaults "tenants" $tenants "keys" $keys)) -}}
+{{- $_ := set $files "release.yml" (toYaml $release) -}}
+{{- toJson $files -}}
+{{- end -}}
+
+{{- define "saturn.generatesAgentKey" -}}
+{{- if and .Values.agent.enabled .Values.controller.enabled (not .Values.agent.keySecret) }}true{{ end -}}
+{{- end -}}
+
+{{/* The entries of a Secret with these files. Its keys cannot be paths. */}}
+{{- define "saturn.releaseData" -}}
+{{- $data := dict -}}
+{{- range $path, $text := include "saturn.releaseFiles" . | fromJson }}{{ $_ := set $data (sha1sum $path) (b64enc $text) }}{{ end -}}
+{{- toYaml $data -}}
+{{- end -}}
+
+{{/* The volume with these files, and with the Secrets that they refer to. Arguments: the root context, the Secret, whether it is for the hook. */}}
+{{- define "saturn.releaseVolume" -}}
+{{- $secret := index . 1 -}}{{- $isHook := index . 2 -}}
+{{- with index . 0 -}}
+{{- $name := include "saturn.fullname" . -}}
+- name: release
+  projected:
+    defaultMode: 0440
+    sources:
+      - secret:
+          name: {{ $secret }}
+          items:
+            {{- range $path, $_ := include "saturn.releaseFiles" . | fromJson }}
+            - {key: {{ sha1sum $path | quote }}, path: {{ quote $path }}}
+            {{- end }}
+      {{- range $tenant, $values := .Values.tenants }}
+      {{- with $values.alertmanagerSecret }}
+      - secret: {name: {{ . }}, optional: {{ $isHook }}, items: [{key: alertmanager.yaml, path: {{ printf "values/tenants/%s/alertmanager.yml" $tenant | quote }}}]}
+      {{- end }}
+      {{- end }}
+      {{- if not $isHook }}
+      {{- range $key, $values := .Values.keys }}
+      - secret: {name: {{ $values.existingSecret | default (printf "%s-key-%s" $name $key) }}, items: [{key: {{ $values.existingSecretKey | default "key" }}, path: values/keys/{{ $key }}}]}
+      {{- end }}
+      {{- if include "saturn.generatesAgentKey" . }}
+      - secret: {name: {{ $name }}-agent, optional: true, items: [{key: generated-key, path: values/keys/_agent}]}
+      {{- end }}
+      {{- end }}
+{{- end -}}
+{{- end -}}

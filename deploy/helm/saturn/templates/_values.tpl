@@ -1,0 +1,22 @@
+{{/* Completes the values in place. Each template includes this first. */}}
+{{- define "saturn.complete" -}}
+{{- include "saturn.fill" (list .Values (.Files.Get "files/added-values.yaml" | fromYaml)) -}}
+{{- if .Values.monitoring.enabled }}{{ $_ := set .Values.agent "enabled" true }}{{ end -}}
+{{- with .Values.preset -}}
+{{- $preset := get ($.Files.Get "files/presets.yaml" | fromYaml) . -}}
+{{- if eq (toJson $.Values.resources) `{"limits":{"memory":"4Gi"},"requests":{"cpu":"500m","memory":"2Gi"}}` }}{{ $_ := set $.Values "resources" $preset.resources }}{{ end -}}
+{{- if eq $.Values.storage.size "50Gi" }}{{ $_ := set $.Values.storage "size" $preset.size }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Adds the missing keys of a map. Users remove keys from Kubernetes structures on purpose, so those stay as they are. */}}
+{{- define "saturn.fill" -}}
+{{- $values := first . -}}
+{{- range $key, $default := last . -}}
+{{- if kindIs "invalid" (index $values $key) -}}
+{{- $_ := set $values $key $default -}}
+{{- else if and (kindIs "map" $default) (not (has $key (list "podSecurityContext" "securityContext" "updateStrategy" "resources"))) -}}
+{{- include "saturn.fill" (list (get $values $key) $default) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,95 @@
+{{- include "saturn.complete" . }}
+{{- if .Values.monitoring.enabled }}
+{{- $name := printf "%s-scraper" (include "saturn.fullname" .) }}
+{{- $labels := dict "app.kubernetes.io/name" (printf "%s-scraper" (include "saturn.name" .)) "app.kubernetes.io/instance" .Release.Name }}
+{{- $monitoring := .Values.monitoring }}
+{{- /* The scrapers connect as the agents on the hosts do, and add the same labels. */}}
+{{- $ofHosts := include "saturn.agentConfig" . | fromYaml }}
+{{- $agent := pick $ofHosts.agent "endpoints" "tenant" "protocol" "labels" "bearer_token_file" "tls_config" "proxy_url" }}
+{{- $group := dict "name" $name "peers" (list (printf "%s.%s.svc:9092" $name .Release.Namespace)) }}
+{{- $agent = merge $agent (dict "instance" "${POD_NAME}" "host" (dict "profile" "off") "containers" "off" "pods" "off" "listen" "0.0.0.0:9092" "group" $group) }}
+{{- $read := list "list" "watch" }}
+{{- $rules := list (dict "apiGroups" (list "") "resources" (list "nodes" "pods" "services") "verbs" $read) (dict "apiGroups" (list "discovery.k8s.io") "resources" (list "endpointslices") "verbs" $read) (dict "nonResourceURLs" (list "/metrics") "verbs" (list "get")) }}
+{{- with $monitoring.monitors }}
+{{- if .enabled }}
+{{- $_ := set $agent "monitors" (dict "selector" .selector "read_secrets" .readSecrets "read_files" .readFiles) }}
+{{- $rules = append $rules (dict "apiGroups" (list "monitoring.coreos.com") "resources" (list "servicemonitors" "podmonitors") "verbs" (list "list")) }}
+{{- if .readSecrets }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "secrets" "configmaps") "verbs" (list "get")) }}{{ end }}
+{{- end }}
+{{- end }}
+{{- $jobs := list }}
+{{- range $key, $job := pick (.Files.Get "files/scraping.yaml" | fromYaml) "apiServer" "kubeStateMetrics" }}
+{{- if get $monitoring $key }}{{ $jobs = append $jobs $job }}{{ end }}
+{{- end }}
+{{- $global := dict "scrape_interval" $monitoring.interval "external_labels" (dig "global" "external_labels" dict $ofHosts) }}
+{{- $config := toYaml (dict "agent" $agent "global" $global "scrape_configs" $jobs) }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- include "saturn.labels" . | nindent 4 }}
+data:
+  agent.yml: | {{- $config | nindent 4 }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $name }}
+  labels: {{- include "saturn.labels" . | nindent 4 }}
+---
+{{ include "saturn.clusterRole" (list . $name (concat $rules .Values.agent.extraRules)) }}
+---
+# The scrapers find each other through this Service, and divide the targets among those that respond.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {{- include "saturn.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- toYaml $labels | nindent 4 }}
+  ports: [{name: http, port: 9092}]
+---
+# Stable names keep replaced pods out of the fleet's list of silent agents.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "saturn.labels" . | nindent 4 }}
+spec:
+  replicas: {{ $monitoring.replicas }}
+  serviceName: {{ $name }}
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- toYaml $labels | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- merge dict $labels .Values.commonLabels | toYaml | nindent 8 }}
+      annotations:
+        checksum/config: {{ sha256sum $config }}
+    spec:
+      serviceAccountName: {{ $name }}
+      {{- include "saturn.podSpec" . | nindent 6 }}
+      {{- include "saturn.placement" . | nindent 6 }}
+      topologySpreadConstraints:
+        - {topologyKey: kubernetes.io/hostname, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {{ toJson $labels }}}}
+      containers:
+        - name: agent
+          {{- include "saturn.container" . | nindent 10 }}
+          command: [/bin/saturn-agent]
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- with .Values.agent.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          ports: [{name: http, containerPort: 9092}]
+          resources: {{- toYaml $monitoring.resources | nindent 12 }}
+          volumeMounts:
+            - {name: config, mountPath: /etc/saturn-agent}
+            - {name: spool, mountPath: /var/lib/saturn-agent}
+      volumes:
+        {{- include "saturn.agentVolume" (list . $name) | nindent 8 }}
+        - {name: spool, emptyDir: {}}
+{{- end }}
