@@ -15,7 +15,7 @@ if [[ ${1:-} == check ]]; then
     exit
 fi
 if ! has_toolchain; then
-    echo "no Node.js 20.19 or newer with npm: saturn will have one plain page instead of its pages" >&2
+    echo "Node.js 20.19 or newer with npm was not found, so the web UI is not built" >&2
     exit 0
 fi
 npm ci --no-audit --no-fund --loglevel=error

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the container image of the release binaries in ./bin/ with docker, podman or buildah.
-# usage: deploy/image/build.sh NAME:TAG
+# usage: deploy/image/build.sh NAME:TAG [BUILD_FLAG...]
 set -euo pipefail
 
 here=$(dirname "$0")
@@ -13,7 +13,7 @@ cp "$here/../../LICENSE" "$context/rootfs"
 for tool in docker podman buildah; do
     # The docker command may be installed without a running daemon.
     if "$tool" info >/dev/null 2>&1; then
-        "$tool" build --file "$here/Containerfile" --tag "$1" "$context"
+        "$tool" build --file "$here/Containerfile" --tag "$1" "${@:2}" "$context"
         exit
     fi
 done

@@ -142,6 +142,10 @@ fn manifests(root: &Path) -> Result<String> {
         "secret.existing=saturn-cluster",
         "--set",
         "config.cluster.join=saturn-nodes:7946",
+        // The hook, the controller and a ClusterRole would each need the name of the namespace.
+        "--no-hooks",
+        "--set",
+        "controller.enabled=false,topology=host",
     ]);
     let objects = run(&mut command)?;
     let is_of_helm = |line: &str| line.contains("managed-by: Helm") || line.contains("helm.sh/chart:");

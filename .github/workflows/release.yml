@@ -1,0 +1,90 @@
+# Publishes a release from a tag such as v0.3.0: signed images for two architectures, the chart, packages and checksums.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions: {}
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  build:
+    strategy:
+      matrix:
+        include:
+          # The packages need the C library of the system that built them, or a newer one.
+          - {architecture: amd64, runner: ubuntu-22.04}
+          - {architecture: arm64, runner: ubuntu-22.04-arm}
+    runs-on: ${{ matrix.runner }}
+    permissions: {contents: read, packages: write}
+    env:
+      ARCHITECTURE: ${{ matrix.architecture }}
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - uses: actions/setup-node@v4
+        with: {node-version: 22}
+      - uses: azure/setup-helm@v4
+      - name: Check that the tag is the version
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          grep --quiet --line-regexp --fixed-strings "version = \"$version\"" Cargo.toml
+          grep --quiet --line-regexp --fixed-strings "version: $version" deploy/helm/saturn/Chart.yaml
+          grep --quiet --line-regexp --fixed-strings "appVersion: $version" deploy/helm/saturn/Chart.yaml
+          echo "VERSION=$version" >> "$GITHUB_ENV"
+          echo "REPOSITORY=ghcr.io/${GITHUB_REPOSITORY,,}" >> "$GITHUB_ENV"
+      - name: Point the chart and the Compose file at the published image
+        run: |
+          sed --in-place "s#localhost/saturn#$REPOSITORY#" deploy/helm/saturn/{values.yaml,README.md} deploy/compose/compose.yaml
+          printf 'home: %s\nsources: [%s]\n' "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"{,} >> deploy/helm/saturn/Chart.yaml
+      - name: Install the build tools
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends g++ libclang-dev binutils debhelper
+      - name: Build the packages
+        run: make dist
+      - name: Build and push the image
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          image=$REPOSITORY:$VERSION-$ARCHITECTURE
+          deploy/image/build.sh "$image" \
+            --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
+            --label "org.opencontainers.image.version=$VERSION" \
+            --label "org.opencontainers.image.revision=$GITHUB_SHA"
+          test "$(docker run --rm "$image" --version)" = "saturn $VERSION"
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+          docker push "$image"
+      - uses: actions/upload-artifact@v4
+        with: {name: "${{ matrix.architecture }}", path: dist, if-no-files-found: error}
+
+  publish:
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions: {contents: write, packages: write, id-token: write}
+    env:
+      GH_TOKEN: ${{ github.token }}
+    steps:
+      - uses: actions/download-artifact@v4
+      - uses: azure/setup-helm@v4
+      - uses: sigstore/cosign-installer@v3
+      - name: Publish the image and the chart
+        run: |
+          version=${GITHUB_REF_NAME#v} repository=ghcr.io/${GITHUB_REPOSITORY,,}
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          docker buildx imagetools create --tag "$repository:$version" "$repository:$version"-{amd64,arm64}
+          digest=$(docker buildx imagetools inspect "$repository:$version" --format '{{json .Manifest}}' | jq --raw-output .digest)
+          cosign sign --yes "$repository@$digest"
+          helm push "amd64/saturn-$version.tgz" "oci://ghcr.io/${GITHUB_REPOSITORY_OWNER,,}/charts"
+      - name: Publish the packages
+        run: |
+          cp arm64/*arm64* amd64/
+          cd amd64
+          rm SHA256SUMS
+          sums=$(sha256sum -- *)
+          echo "$sums" > SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --notes "See CHANGELOG.md." -- *
