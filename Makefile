@@ -52,16 +52,17 @@ rocksdb: build-deps own-checkout
 	@$(XTASK) rocksdb $(CACHE) $(CARGO_TARGET_DIR)
 
 .PHONY: build
-build: rocksdb ## build release binaries into ./bin/
+build: rocksdb ## build release binaries into ./bin/ (WITHOUT_UI=1 if there is no Node.js)
+	@test -e $(PAGES) -o -n "$(WITHOUT_UI)" || { echo "the web UI is missing: install Node.js 20.19 or newer, or set WITHOUT_UI=1" >&2; exit 1; }
 	cargo build --locked --release --package saturn-node --package saturn-ctl
 	cargo build --locked --profile agent --package saturn-agent
 	mkdir -p bin
 	install -m 0755 $(addprefix $(CARGO_TARGET_DIR)/release/,$(BINARIES)) $(CARGO_TARGET_DIR)/agent/saturn-agent bin/
 
-IMAGE ?= saturn:0.2.0
+IMAGE ?= localhost/saturn:0.2.0
 
 .PHONY: image
-image: build ## build a container image (IMAGE=saturn:0.2.0) with docker, podman or buildah
+image: build ## build a container image (IMAGE=localhost/saturn:0.2.0) with docker, podman or buildah
 	deploy/image/build.sh $(IMAGE)
 
 .PHONY: dist
@@ -138,6 +139,28 @@ churn: build ## check that memory stays flat under 90 minutes of series churn
 .PHONY: upgrade
 upgrade: build ## test a rolling upgrade and rollback under load (OLD=path of the old server binary)
 	$(FAULTS) upgrade $(OLD)
+
+# The programs of version 0.2.0, without optimization.
+RELEASED := $(CACHE)/0.2.0
+$(RELEASED)/bin/saturn: | rocksdb
+	rm -rf $(RELEASED) && mkdir -p $(RELEASED)/source $(RELEASED)/bin
+	git archive 921fff0 | tar --extract --directory=$(RELEASED)/source
+	cargo build --locked --manifest-path $(RELEASED)/source/Cargo.toml --target-dir $(RELEASED)/source/target \
+		--config profile.dev.opt-level=0 --config profile.dev.debug=false --package saturn-node --package saturn-ctl --package saturn-agent
+	install $(addprefix $(RELEASED)/source/target/debug/,saturn-agent saturnctl saturn) $(RELEASED)/bin
+	rm -rf $(RELEASED)/source
+
+# Needs version 1 of control groups.
+.PHONY: test-kubernetes
+test-kubernetes: test-deps test-binaries $(RELEASED)/bin/saturn ## test the chart on a Kubernetes cluster with three kubelets (root)
+	@xtask/install-deps.sh kubernetes
+	KUBERNETES_TOOLS=$(HOME)/.cache/saturn/cluster-tools chaos-tests/kubernetes/cluster.sh \
+		$(CARGO_TARGET_DIR)/debug/saturn-kubernetes $(CARGO_TARGET_DIR)/debug $(RELEASED)/bin
+
+.PHONY: lint-workflows
+lint-workflows: ## check the release workflow with actionlint
+	@xtask/install-deps.sh kubernetes
+	$(HOME)/.cache/saturn/cluster-tools/bin/actionlint
 
 # FIXTURE_BIN: the binaries of another version.
 FIXTURE_BIN ?= $(CARGO_TARGET_DIR)/debug

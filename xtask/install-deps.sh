@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Installs what `make build`, `make test` or `make dist` needs and this host lacks, or says what to run.
-# usage: xtask/install-deps.sh build|test|dist
+# Installs what `make build`, `make test`, `make dist` or `make test-kubernetes` needs and this host lacks, or says what to run.
+# usage: xtask/install-deps.sh build|test|dist|kubernetes
 set -euo pipefail
 
 nextest_version=0.9.143
 what=${1:-}
-case $what in build | test | dist) ;; *) echo "usage: $0 build|test|dist" >&2; exit 2 ;; esac
+case $what in build | test | dist | kubernetes) ;; *) echo "usage: $0 build|test|dist|kubernetes" >&2; exit 2 ;; esac
 
 have() { command -v "$1" >/dev/null 2>&1; }
 
@@ -50,6 +50,12 @@ if [[ $what == test ]]; then
     PATH=$PATH:/sbin:/usr/sbin need debootstrap debootstrap
     PATH=$PATH:/sbin:/usr/sbin have collectd || missing+=(collectd-core libyajl2)
     need systemd-nspawn systemd-container
+fi
+if [[ $what == kubernetes ]]; then
+    for program in containerd runc jq openssl; do need "$program" "$program"; done
+    need busybox busybox-static
+    PATH=$PATH:/sbin:/usr/sbin need conntrack conntrack
+    [[ -x /usr/lib/cni/ptp ]] || missing+=(containernetworking-plugins)
 fi
 
 if ((${#missing[@]})); then
@@ -119,4 +125,9 @@ if [[ $what == test ]] || { [[ $what == dist ]] && ! have helm; }; then
             rm -rf ./*.tgz package
         )
     done
+fi
+if [[ $what == kubernetes && ! -x $cache/cluster-tools/bin/kubelet ]]; then
+    have micromamba || { echo "micromamba is missing: see https://mamba.readthedocs.io" >&2; exit 1; }
+    micromamba create --quiet --yes --prefix "$cache/cluster-tools" --channel conda-forge \
+        kubernetes-server=1.34 kubernetes-client=1.34 kubernetes-helm etcd coredns actionlint
 fi

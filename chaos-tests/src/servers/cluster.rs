@@ -373,7 +373,8 @@ impl Cluster {
         Ok(bad.map(|finding| ["subject", "check", "detail"].map(|key| text(finding, key))).collect())
     }
 
-    fn saturnctl_command(&self, index: usize, args: &[&str]) -> Command {
+    /// The command that [`Self::saturnctl`] runs.
+    pub fn saturnctl_command(&self, index: usize, args: &[&str]) -> Command {
         let mut command = Command::new(&self.binaries.saturnctl);
         command.arg("--address").arg(self.url(index)).args(args);
         command.envs(self.environment.iter().cloned());

@@ -1,10 +1,12 @@
 //! Tests the tools around the server: the command lines, the demo, the web UI and the README.
 
+mod apply;
 pub(crate) mod command_line;
 pub(crate) mod demo;
 pub(crate) mod harness;
 mod import_export;
 pub(crate) mod offline;
+mod one_address;
 pub(crate) mod operator;
 pub(crate) mod readme;
 pub(crate) mod web_ui;

@@ -146,6 +146,8 @@ async fn prometheus_writes_over_tls_and_reads_need_a_password() -> Result<()> {
     );
     let plain = reqwest::get(format!("http://{}/metrics", node.cluster.http_address(0))).await?;
     ensure!(plain.status() == 400 && plain.text().await?.contains("HTTP request to an HTTPS server"));
+    let write = reqwest::Client::new().post(format!("http://{}/api/v1/write", node.cluster.http_address(0)));
+    ensure!(write.send().await?.status() == 503, "a sender must retry");
 
     let settings = format!(
         "basic_auth: {{username: ann, password: correct horse}}\ntls_config: {{ca_file: {}}}",

@@ -65,9 +65,12 @@ fn check_pod(name: &str, pod: &Value) -> Result<()> {
     // The agent's purpose is to observe the host and its pods.
     if !name.contains("DaemonSet") {
         ensure!(security["runAsNonRoot"] == true && security["runAsUser"] == 65532, "{name}: {security}");
+    }
+    if !["-agent", "-scraper", "-controller", "-prepare"].iter().any(|user| name.contains(user)) {
         ensure!(pod["automountServiceAccountToken"] == false, "{name} can use the API of Kubernetes");
     }
-    for container in pod["containers"].as_array().context("containers")? {
+    let init_containers = pod["initContainers"].as_array().into_iter().flatten();
+    for container in pod["containers"].as_array().context("containers")?.iter().chain(init_containers) {
         let security = &container["securityContext"];
         ensure!(security["readOnlyRootFilesystem"] == true, "{name}: {container}");
         ensure!(security["allowPrivilegeEscalation"] == false, "{name}: {container}");
@@ -94,8 +97,7 @@ fn rendered_manifests_are_valid_and_secure() -> Result<()> {
             let values = format!("--values={}", example.display());
             let newest = render(version, &[&values, "--kube-version=1.35.0"])?;
             validate(&newest, "1.35")?;
-            // Kubernetes passes the zone to pods since 1.35.
-            let oldest = render(version, &[&values, "--set=zones=false", "--kube-version=1.28.0"])?;
+            let oldest = render(version, &[&values, "--kube-version=1.28.0"])?;
             validate(&oldest, OLDEST)?;
             let mut pods = 0;
             for object in objects(&newest)? {
@@ -113,6 +115,42 @@ fn rendered_manifests_are_valid_and_secure() -> Result<()> {
             ensure!(pods >= 2, "{example:?} has {pods} kinds of pods");
         }
     }
+    Ok(())
+}
+
+/// `helm upgrade --reuse-values` replaces the chart's defaults with those of the installed version.
+#[test]
+fn renders_are_identical_even_without_the_defaults_of_new_values() -> Result<()> {
+    let added = std::fs::read_to_string(chart_dir().join("files/added-values.yaml"))?;
+    let mut unset = Vec::new();
+    for (key, value) in objects(&added)?[0].as_object().context("no values")? {
+        match value.as_object().filter(|_| ["agent", "frontends", "serviceAccount"].contains(&&key[..])) {
+            Some(inner) => unset.extend(inner.keys().map(|inner| format!("--set={key}.{inner}=null"))),
+            None => unset.push(format!("--set={key}=null")),
+        }
+    }
+    let unset: Vec<&str> = unset.iter().map(String::as_str).collect();
+    let values = "--set=agent.enabled=true,frontends.replicas=1";
+    ensure!(render("1.35", &[values])? == render("1.35", &[&unset[..], &[values]].concat())?);
+    let everything = format!("--values={}", chart_dir().join("ci/everything-values.yaml").display());
+    ensure!(render("1.35", &[&everything])? == render("1.35", &[&everything])?);
+    Ok(())
+}
+
+#[test]
+fn presets_and_the_global_registry_apply_unless_overridden() -> Result<()> {
+    for (values, expected) in [
+        ("preset=large", "storage: 3Ti"),
+        ("preset=large,storage.size=1Ti", "storage: 1Ti"),
+        ("preset=large,storage.size=1Ti", "memory: 10Gi"),
+        (
+            "global.imageRegistry=mirror.example.com,image.repository=example.com/a/b",
+            "image: mirror.example.com/a/b:",
+        ),
+    ] {
+        ensure!(render("1.35", &["--set", values])?.contains(expected), "{values}");
+    }
+    ensure!(!render("1.35", &["--set=podSecurityContext.runAsUser=null"])?.contains("runAsUser"));
     Ok(())
 }
 
@@ -172,7 +210,12 @@ fn invalid_values_are_rejected_with_clear_errors() -> Result<()> {
         ),
         ("replica=4", "'replica' not allowed"),
         ("storage.size=50", "/storage/size'"),
-        ("zones=true", "requires Kubernetes 1.35 or later, but the cluster runs v1.30.0"),
+        ("keys.a.scopes={wirte}", "/keys/a/scopes/0"),
+        ("server.enabled=false,agent.enabled=true", "agent.endpoints is required"),
+        (
+            "controller.enabled=false,tenants.a.settings.shards=1",
+            "need server.enabled and controller.enabled",
+        ),
     ] {
         let args = ["template", "--kube-version=1.30.0", "--set", set];
         let (is_good, text) = helm("1.35", &args)?;

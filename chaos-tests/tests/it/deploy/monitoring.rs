@@ -53,9 +53,14 @@ fn rules_in(file: &str) -> Result<Vec<Value>> {
     Ok(groups.iter().filter_map(|group| group["rules"].as_array()).flatten().cloned().collect())
 }
 
+/// The names of all rule files. The controller loads the last one.
+fn rule_files() -> impl Iterator<Item = &'static str> {
+    RULES.into_iter().map(|(file, _)| file).chain(["kubernetes"])
+}
+
 /// All alert rules.
 fn rules() -> Result<Vec<Value>> {
-    let files: Vec<Vec<Value>> = RULES.iter().map(|(file, _)| rules_in(file)).collect::<Result<_>>()?;
+    let files: Vec<Vec<Value>> = rule_files().map(rules_in).collect::<Result<_>>()?;
     Ok(files.concat())
 }
 
@@ -101,6 +106,7 @@ fn metrics_in(query: &str) -> impl Iterator<Item = &str> {
     let words = query.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     // Tenant usage is written by the nodes, not scraped. The test on the demo covers the agent's metrics.
     let words = words.filter(|word| !word.starts_with("saturn_usage_") && !word.starts_with("saturn_agent_"));
+    let words = words.filter(|word| !word.starts_with("saturn_controller_"));
     words.filter(|word| word.starts_with("saturn_") || word.starts_with("process_"))
 }
 
@@ -133,7 +139,7 @@ the feature is in use. The [agent](../agent/configuration.md) and [tenant usage]
 
 #[test]
 fn promtool_accepts_the_rules_and_their_tests() -> Result<()> {
-    for (file, _) in RULES {
+    for file in rule_files() {
         succeeds(promtool(["check", "rules"])?.arg(deploy(&format!("alerts/{file}.yaml"))))?;
         let mut tests = String::new();
         for path in ["test", "days_test"].map(|end| deploy(&format!("alerts/{file}_{end}.yaml"))) {
@@ -311,7 +317,9 @@ async fn each_panel_shows_something_on_the_demo() -> Result<()> {
         ["usage", "maintenance", "archive", "demo_failure"].map(|name| (name, Duration::from_secs(5)));
     let (mut demo, url) = demo::start(&dir.path().join("data"), &intervals).await?;
     let endpoint = Endpoint::for_tenant(&url, "demo");
-    for (panel, query) in panel_queries()? {
+    // The demo runs without Kubernetes, so `make test-kubernetes` checks those panels and metrics.
+    for (panel, query) in panel_queries()?.into_iter().filter(|(panel, _)| !panel.starts_with("kubernetes-"))
+    {
         let (job, tenant) = match panel.split('.').next() {
             Some("hosts") => ("host", "demo"),
             Some("services") => ("shop", "demo"),
@@ -332,7 +340,8 @@ async fn each_panel_shows_something_on_the_demo() -> Result<()> {
     for rule in rules()? {
         let query = rule["expr"].as_str().context("no query")?;
         endpoint.query(query, now_ms()).await?.complete()?;
-        for metric in query.split([' ', '(', '{']).filter(|word| word.starts_with("saturn_agent_")) {
+        let is_of_agent = |word: &&str| word.starts_with("saturn_agent_") && !word.contains("_monitors_");
+        for metric in query.split([' ', '(', '{']).filter(is_of_agent) {
             wait_for_value(&endpoint, &format!("group({metric})"), "1").await?;
         }
     }

@@ -97,7 +97,7 @@ fn packages_install_run_and_uninstall_and_other_files_are_valid() -> Result<()> 
     let compose = packages.join("compose.yaml");
     let schemas = external_binary("check-jsonschema", "check-jsonschema (PyPI)")?;
     run(Command::new(schemas).args(["--builtin-schema", "vendor.compose-spec"]).arg(&compose))?;
-    let image = concat!("image: saturn:", env!("CARGO_PKG_VERSION"), "\n");
+    let image = concat!("image: localhost/saturn:", env!("CARGO_PKG_VERSION"), "\n");
     ensure!(std::fs::read_to_string(compose)?.contains(image), "compose.yaml has another version");
 
     let manifests = std::fs::read_to_string(packages.join("saturn.yaml"))?;

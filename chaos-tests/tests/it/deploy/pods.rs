@@ -3,7 +3,7 @@
 //!
 //! The kubelet runs pods as Kubernetes would: with the image as a read-only root file system, as user 65532,
 //! with secrets and configuration as mounted files, with a new address on each start, and with one DNS name
-//! for all pods.
+//! for all pods. It runs no hooks, init containers or controller: `make test-kubernetes` covers those.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -54,7 +54,7 @@ const SHELL: &str = r#"
 enter=("$@")
 make() { test "$1" = image; }
 docker() { test "$1" = push; }
-helm() { "$HELM" ${*/--create-namespace} --disable-openapi-validation; }
+helm() { "$HELM" ${*/--create-namespace} --disable-openapi-validation --no-hooks --set topology=pod; }
 kubectl() {
     if [[ $* == "exec saturn-0 --namespace metrics -- "* ]]; then "${enter[@]}" "${@:6}"; else "$KUBECTL" "$@"; fi
 }
@@ -95,7 +95,7 @@ impl Client {
     fn upgrade(&self, values: &[&str]) -> Result<String> {
         let dir = chart::chart_dir().display().to_string();
         let mut args = vec!["upgrade", "--install", "saturn", &dir, "--reuse-values"];
-        args.push("--disable-openapi-validation");
+        args.extend(["--disable-openapi-validation", "--no-hooks", "--set=topology=pod"]);
         values.iter().for_each(|value| args.extend(["--set", *value]));
         self.run("helm", &args)
     }
@@ -400,13 +400,24 @@ fn kubernetes(dir: &Path, network: &PrivateNetwork) -> Result<(Client, Kubelet)>
     let api = ApiServer::start()?;
     let kubeconfig = dir.join("kubeconfig");
     std::fs::write(&kubeconfig, api.kubeconfig())?;
-    Ok((Client { kubeconfig }, Kubelet::new(dir, api, network.serve_names_at(HOST)?)?))
+    let client = Client { kubeconfig };
+    client.run(
+        "kubectl",
+        &[
+            "create",
+            "secret",
+            "generic",
+            "saturn-cluster",
+            "--from-literal=cluster-secret=what the hook would generate",
+        ],
+    )?;
+    Ok((client, Kubelet::new(dir, api, network.serve_names_at(HOST)?)?))
 }
 
 #[test]
 fn documented_commands_work() -> Result<()> {
     let page = page("docs/kubernetes.md")?;
-    let [install, status, agents, keys] = all(&page, "sh")?;
+    let [install, status, keys] = all(&page, "sh")?;
     in_private_network(async |network| {
         let dir = tempfile::tempdir()?;
         let (client, mut kubelet) = kubernetes(dir.path(), &network)?;
@@ -414,13 +425,8 @@ fn documented_commands_work() -> Result<()> {
         kubelet.reconcile().await?;
         let members = client.run_documented(status, &kubelet.pods)?;
         ensure!(members.contains("saturn-2"), "{members}");
-        client.run_documented(&format!("{agents}\n{keys}"), &kubelet.pods)?;
-        ensure!(kubelet.api.object("daemonsets", NAMESPACE, "saturn-agent").is_some(), "there are no agents");
-        let secrets = [
-            (NAMESPACE, "saturn-agent", "infra"),
-            (NAMESPACE, "saturn-monitoring", "read"),
-            ("monitoring", "saturn-grafana", "demo"),
-        ];
+        client.run_documented(keys, &kubelet.pods)?;
+        let secrets = [(NAMESPACE, "saturn-monitoring", "read"), ("monitoring", "saturn-grafana", "demo")];
         for (namespace, name, allowed) in secrets {
             let secret = kubelet.api.object("secrets", namespace, name).context(name)?;
             let key = String::from_utf8(files(&secret)?.remove("key").context(name)?)?;
@@ -460,13 +466,15 @@ fn an_installation_survives_its_lifecycle_without_data_loss() -> Result<()> {
         kubelet.pods[1].execute(&["ring", "join", "saturn-4", "--wait"])?;
         load.check_progress(&mut acked, "scale to five")?;
 
-        let refused = client.upgrade(&["replicas=4"]).expect_err("the last node holds samples");
-        ensure!(format!("{refused:#}").contains("saturnctl ring drain saturn-4 --wait"), "{refused:#}");
         kubelet.pods[0].execute(&["ring", "drain", "saturn-4", "--wait", "--yes"])?;
         client.upgrade(&["replicas=4", "drained=true"])?;
         kubelet.reconcile().await.context("scale in to four")?;
         kubelet.pods[0].execute(&["ring", "forget", "saturn-4", "--yes"])?;
         load.check_progress(&mut acked, "scale in to four")?;
+
+        client.upgrade(&["replicas=5"])?;
+        kubelet.reconcile().await.context("scale out on the retained volume")?;
+        kubelet.pods[1].execute(&["ring", "join", "saturn-4", "--wait"])?;
 
         kubelet.pods[2].process.kill9()?;
         kubelet.reconcile().await.context("kill a pod")?;
@@ -487,7 +495,7 @@ fn an_installation_survives_its_lifecycle_without_data_loss() -> Result<()> {
         kubelet.reconcile().await.context("upgrade to what is not wanted")?;
         client.run("helm", &["rollback", "saturn"])?;
         kubelet.reconcile().await.context("roll back")?;
-        ensure!(kubelet.pods[3].template["metadata"]["annotations"].is_object() && kubelet.pods.len() == 4);
+        ensure!(kubelet.pods[3].template["metadata"]["annotations"].is_object() && kubelet.pods.len() == 5);
         load.check_progress(&mut acked, "roll back")?;
         let acked = load.stop().await?;
         check(&kubelet.pods, &key, acked).await?;
@@ -498,7 +506,7 @@ fn an_installation_survives_its_lifecycle_without_data_loss() -> Result<()> {
         ensure!(kubelet.pods.is_empty());
         let left = client.run("kubectl", &["get", "secrets", "--output", "name"])?;
         ensure!(left.trim() == "secret/saturn-cluster", "{left}");
-        client.upgrade(&["shutdownDelaySeconds=1", "shards=16", "replicas=4"])?;
+        client.upgrade(&["shutdownDelaySeconds=1", "shards=16", "replicas=5"])?;
         kubelet.reconcile().await.context("install again")?;
         check(&kubelet.pods, &key, acked).await
     })

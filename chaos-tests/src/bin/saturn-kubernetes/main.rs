@@ -1,0 +1,127 @@
+//! Tests the Helm chart on the Kubernetes cluster of `chaos-tests/kubernetes/cluster.sh`, under write load. Run it
+//! with `make test-kubernetes`, from the root of the repository.
+
+mod load;
+mod monitoring;
+mod release;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::Parser;
+use load::Load;
+use release::{CHART, Release, shell, step, until};
+
+/// The commit of version 0.2.0.
+const OLD_RELEASE: &str = "921fff0";
+
+#[derive(Parser)]
+struct Options {
+    /// The directory with the three programs of this version.
+    new: PathBuf,
+    /// The directory with those of version 0.2.0.
+    old: PathBuf,
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let Options { new, old } = Options::parse();
+    for (tag, programs) in [("new", &new), ("old", &old)] {
+        shell(&format!(
+            "deploy/image/rootfs.sh {} $CLUSTER_DIR/{tag}
+             chaos-tests/kubernetes/image.sh localhost/saturn:{tag} $CLUSTER_DIR/{tag} '[\"/bin/saturn\"]' > $CLUSTER_DIR/{tag}.tar
+             for node in 1 2 3; do $CLUSTER_NODE run $node ctr --namespace=k8s.io images import - < $CLUSTER_DIR/{tag}.tar; done",
+            programs.display()
+        ))?;
+    }
+    let outcome = async {
+        growth(&Release::new("small")?).await?;
+        lifecycle(&Release::new("metrics")?).await
+    };
+    outcome.await.inspect_err(|_| release::save_diagnostics())?;
+    step("all steps passed");
+    Ok(())
+}
+
+/// Takes a release of version 0.2.0 with TLS through an upgrade, scaling and failures.
+async fn lifecycle(release: &Release) -> Result<()> {
+    step("install version 0.2.0");
+    shell(&format!("git archive {OLD_RELEASE} {CHART} | tar --extract --directory=$CLUSTER_DIR"))?;
+    release.install(&format!("$CLUSTER_DIR/{CHART}"), "--set=image.tag=old,tls.secret=tls")?;
+    let key = release.saturnctl("key create load --scope write --scope read --tenant load")?;
+    let load = Load::start(release, "https", &key)?;
+
+    step("upgrade, and apply values");
+    release.upgrade("--set=image.tag=new --values=chaos-tests/kubernetes/values.yaml")?;
+    release.check(&load, 3).await?;
+    let (revision, settings) = (release.revision()?, release.saturnctl("tenant ls")?);
+    ensure!(settings.contains("retention=90d"), "{settings}");
+    monitoring::install_applications()?;
+
+    step("reject invalid values");
+    for (value, named) in [
+        ("tenants.a.settings.retention=long", "tenants.a.settings.retention"),
+        ("config.memory.maxx=1", "maxx"),
+        ("agent.config.agent.intervall=1s", "intervall"),
+        ("shards=8", "shards is 8"),
+        ("storage.size=60Gi", "storage.size"),
+    ] {
+        release.check_rejected(value, named)?;
+    }
+
+    for replicas in [6, 4, 6] {
+        step(&format!("scale to {replicas}"));
+        release.upgrade(&format!("--set=replicas={replicas}"))?;
+        release.check(&load, replicas).await?;
+    }
+
+    step("monitor the cluster");
+    monitoring::check(release).await?;
+
+    step("crash a host");
+    shell("$CLUSTER_NODE crash 3; kubectl wait node/node-3 --for=condition=Ready=Unknown --timeout=3m")?;
+    load.check_all_succeed(Duration::from_secs(5)).await?;
+    shell("$CLUSTER_NODE start 3; kubectl wait node/node-3 --for=condition=Ready --timeout=3m")?;
+    release.check(&load, 6).await?;
+
+    step("delete a volume");
+    release.kubectl("delete pvc/data-saturn-1 pod/saturn-1")?;
+    release.kubectl("wait pod/saturn-1 --for=create --for=condition=Ready --timeout=5m")?;
+    let findings = release.saturnctl("doctor || true")?;
+    ensure!(!findings.contains("the disk lost data"), "the pod is ready before it has its data:\n{findings}");
+    release.check(&load, 6).await?;
+
+    step("roll back to three nodes");
+    release.helm(&format!("rollback saturn {revision} --wait --timeout=10m"))?;
+    release.check(&load, 3).await?;
+    load.finish().await?;
+
+    step("remove a host");
+    monitoring::check_removed_host(release).await
+}
+
+/// Grows a new release from one node to three replicas, and then enables TLS.
+async fn growth(release: &Release) -> Result<()> {
+    step("install one node");
+    let key = "--set='keys.load.scopes={read,write},keys.load.tenants={load}'";
+    release.install(CHART, &format!("--set=image.tag=new,replicas=1,replicationFactor=1 {key}"))?;
+    let load = Load::start(release, "http", &release.key("load")?)?;
+    release.check(&load, 1).await?;
+
+    step("grow to three replicas");
+    release.upgrade("--set=replicas=3,replicationFactor=3")?;
+    release.check(&load, 3).await?;
+    let ring = release.ring()?;
+    ensure!(ring.replication_factor == 3, "{ring:?}");
+
+    step("enable TLS");
+    release.upgrade("--set=tls.secret=tls,tls.optional=true")?;
+    release.check(&load, 3).await?;
+    load.set_scheme("https");
+    release.upgrade("--set=tls.optional=false")?;
+    release.check(&load, 3).await?;
+    until("plain HTTP is rejected", async || Ok(load.is_plain_http_retried().await?.then_some(()))).await?;
+    load.finish().await?;
+    release.helm("uninstall saturn").map(drop)
+}

@@ -1,0 +1,97 @@
+//! Tests `saturnctl apply`, and the `load` commands with folders and manifests.
+
+use anyhow::{Result, ensure};
+use saturn_chaos_tests::{Cluster, Endpoint};
+
+const SETTINGS: &str = "
+replication_factor: 1
+tenants:
+  shop:
+    settings: {retention: 400d, series_max: 1000}
+    ingest: {ha_pairs: {cluster_label: site}}
+keys:
+  Prometheus: {file: prometheus.key, scopes: [write], tenants: [shop]}
+";
+const ALERTMANAGER: &str = "route: {receiver: a}
+receivers: [{name: a, webhook_configs: [{url: 'http://127.0.0.1:1/hunter2'}]}]";
+
+fn rules(groups: &[&str]) -> String {
+    let groups = groups
+        .iter()
+        .map(|name| format!("  - {{name: {name}, rules: [{{alert: Quiet_{name}, expr: orders < 1}}]}}\n"));
+    format!(
+        "apiVersion: monitoring.coreos.com/v1\nkind: PrometheusRule\nmetadata: {{namespace: n, name: m}}\nspec:\n  groups:\n{}",
+        groups.collect::<String>()
+    )
+}
+
+#[tokio::test]
+async fn apply_is_idempotent_and_prunes_only_its_own_objects() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let folder = cluster.dir().join("declared");
+    std::fs::create_dir_all(folder.join("tenants/shop"))?;
+    let save = |name: &str, text: &str| std::fs::write(folder.join(name), text);
+    let ctl = |command: &str| {
+        let command = command.replace("DIR", &folder.display().to_string());
+        cluster.saturnctl(0, &command.split(' ').collect::<Vec<_>>())
+    };
+    let key = ctl("key generate")?;
+    save("prometheus.key", &key)?;
+    save("cluster.yml", SETTINGS)?;
+    save("tenants/shop/rules.yml", &rules(&["till", "cart"]))?;
+    save("tenants/shop/alertmanager.yml", ALERTMANAGER)?;
+    save("tenants/shop/orders.json", r#"{"title": "Orders", "panels": []}"#)?;
+
+    let diff = ctl("apply DIR --dry-run")?;
+    ensure!(
+        diff.contains("+series_max: 1000") && diff.ends_with("7 changes to make, 1 unchanged\n"),
+        "{diff}"
+    );
+    ensure!(!diff.contains("hunter2") && !ctl("rules ls --tenant shop")?.contains("Quiet"), "{diff}");
+    ensure!(ctl("apply DIR")?.ends_with("7 changes made, 1 unchanged\n"));
+    ensure!(ctl("apply DIR --prune")? == "0 changes made, 8 unchanged\n");
+    let endpoint = Endpoint::plain(&cluster.url(0));
+    let whoami = async || endpoint.send(endpoint.request("GET", "/-/whoami")?.bearer_auth(key.trim())).await;
+    ensure!(whoami().await?.text.contains("Prometheus"));
+
+    // What `get` prints is no change, and can be loaded into another tenant.
+    let printed = [ctl("rules get --tenant shop")?, ctl("alerts config get --tenant shop")?].join("---\n");
+    save("../printed.yml", &printed)?;
+    ensure!(ctl("apply DIR/../printed.yml --tenant shop")? == "0 changes made, 3 unchanged\n");
+    ensure!(ctl("rules load DIR --tenant other")?.contains("n/m/cart: 1 rule"));
+
+    // An error in one file changes nothing.
+    save("tenants/shop/rules.yml", &rules(&["till"]))?;
+    save("cluster.yml", "tenants: {shop: {settings: {series_max: many}}}")?;
+    let error = format!("{:#}", ctl("apply DIR --prune").unwrap_err());
+    ensure!(error.contains("cluster.yml: line 1: tenants.shop.settings.series_max"), "{error}");
+    save("cluster.yml", "replication_factor: 1")?;
+    ensure!(
+        ctl("apply DIR")?.starts_with("0 changes") && ctl("rules ls --tenant shop")?.contains("Quiet_cart")
+    );
+
+    std::fs::remove_file(folder.join("tenants/shop/orders.json"))?;
+    std::fs::remove_file(folder.join("tenants/shop/alertmanager.yml"))?;
+    let pruned = ctl("apply DIR --prune")?;
+    ensure!(pruned.ends_with("6 changes made, 2 unchanged\n"), "{pruned}");
+    let (own, other) = (ctl("rules ls --tenant shop")?, ctl("rules ls --tenant other")?);
+    ensure!(own.contains("Quiet_till") && !own.contains("Quiet_cart") && other.contains("Quiet_cart"));
+    ensure!(!ctl("dashboard ls --tenant shop")?.contains("Orders") && whoami().await?.status == 401);
+    let settings = ctl("tenant ls")?;
+    ensure!(
+        settings.contains("retention=400d") && !settings.contains("series_max=1000 "),
+        "pruning deletes no samples: {settings}"
+    );
+    ensure!(ctl("apply DIR --prune")? == "0 changes made, 2 unchanged\n");
+
+    // Without a terminal, a shorter retention gets a warning.
+    save("cluster.yml", "tenants: {shop: {settings: {retention: 20d}}}")?;
+    for args in
+        [&["apply", &folder.display().to_string()][..], &["tenant", "set", "--tenant=shop", "retention=10d"]]
+    {
+        let output = cluster.saturnctl_command(0, args).output()?;
+        let log = String::from_utf8(output.stderr)?;
+        ensure!(output.status.success() && log.contains("Older samples will be deleted"), "{args:?}: {log}");
+    }
+    cluster.finish().await
+}
