@@ -9,6 +9,7 @@ pub(crate) mod inventory;
 pub(crate) mod plan;
 mod settings;
 
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use anyhow::ensure;
@@ -99,7 +100,7 @@ pub(crate) async fn run(
         })?;
         return Ok(Exit::Success);
     }
-    if !plan.shorter_retention.is_empty() && !confirm_deletion(&plan.shorter_retention, args.yes)? {
+    if !confirm_deletion(&plan.shorter_retention, args.yes || !std::io::stdin().is_terminal())? {
         return Ok(Exit::Refused);
     }
     let mut done = Vec::new();

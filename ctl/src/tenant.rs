@@ -206,10 +206,13 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
         TenantCommand::Set { settings, whose: target, yes, .. } => {
             let form = pairs("set", settings);
             let sets_retention = settings.iter().any(|setting| setting.starts_with(RETENTION));
-            if sets_retention && !yes && !confirm_shorter_retention(api, target, &form).await? {
-                return Ok(Exit::Refused);
-            }
-            change(api, target, &form).await?
+            let report = if sets_retention && !yes {
+                change_retention(api, target, &form).await?
+            } else {
+                Some(change(api, target, &form).await?)
+            };
+            let Some(report) = report else { return Ok(Exit::Refused) };
+            report
         }
         TenantCommand::Unset { settings, whose: target } => {
             change(api, target, &pairs("unset", settings)).await?
@@ -230,27 +233,33 @@ pub(crate) async fn settings_of(api: &ApiClient, tenant: Option<&str>) -> anyhow
         .context("the node did not return the default tenant settings")
 }
 
-/// Asks for confirmation if a change would shorten a retention and so delete samples. Returns whether to
-/// proceed.
-async fn confirm_shorter_retention(
+/// Changes settings that may shorten a retention. In a terminal, that needs a confirmation, and elsewhere it gives a
+/// warning. Returns `None` if the user declines.
+async fn change_retention(
     api: &ApiClient,
     target: &TenantTarget,
     form: &[(&str, String)],
-) -> anyhow::Result<bool> {
+) -> anyhow::Result<Option<TenantReport>> {
     let current = settings_of(api, target.tenant.as_deref()).await?;
+    if !std::io::stdin().is_terminal() {
+        let report = change(api, target, form).await?;
+        confirm_deletion(&shortened(&current, &report), true)?;
+        return Ok(Some(report));
+    }
     let proposed = change(api, target, &[form, &[("dry_run", "true".to_owned())]].concat()).await?;
-    let shorter = shortened(&current, &proposed);
-    Ok(shorter.is_empty() || confirm_deletion(&shorter, false)?)
+    if !confirm_deletion(&shortened(&current, &proposed), false)? {
+        return Ok(None);
+    }
+    change(api, target, form).await.map(Some)
 }
 
-/// Asks whether to shorten the retentions in `shorter`. Without a terminal, or with `is_confirmed`, it only warns.
-pub(crate) fn confirm_deletion(shorter: &str, is_confirmed: bool) -> anyhow::Result<bool> {
+/// Asks whether to shorten the retentions in `shorter`, if there are any. With `only_warn`, it does not ask.
+pub(crate) fn confirm_deletion(shorter: &str, only_warn: bool) -> anyhow::Result<bool> {
     let text = format!("{shorter}Older samples will be deleted.");
-    if is_confirmed || !std::io::stdin().is_terminal() {
+    if only_warn && !shorter.is_empty() {
         print_stderr(&format!("warning: {text}\n"));
-        return Ok(true);
     }
-    confirm(&format!("{text} Continue?"))
+    Ok(only_warn || shorter.is_empty() || confirm(&format!("{text} Continue?"))?)
 }
 
 /// A line for each retention that gets shorter. One setting can change several.
