@@ -186,7 +186,8 @@ fn the_effective_settings_round_trip_as_a_file() {
     let again = load_with(&["--config.file", path_of(&file)], &[]).expect("valid");
     assert_eq!(again.tenants.tenants, config.tenants.tenants);
     let (listing, tenants) = (config.effective.clone(), config.tenants.clone());
-    assert_eq!(Config { effective: listing, tenants, ..again }, config);
+    assert!(again.has_replication_factor, "the file sets what was a default");
+    assert_eq!(Config { effective: listing, tenants, has_replication_factor: false, ..again }, config);
 }
 
 /// The value that a tenant gets from these flags.

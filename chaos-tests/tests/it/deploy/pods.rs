@@ -493,7 +493,7 @@ fn an_installation_survives_its_lifecycle_without_data_loss() -> Result<()> {
 
         client.upgrade(&["config.log.level=warn"])?;
         kubelet.reconcile().await.context("upgrade to what is not wanted")?;
-        client.run("helm", &["rollback", "saturn"])?;
+        client.run("helm", &["rollback", "saturn", "--no-hooks"])?;
         kubelet.reconcile().await.context("roll back")?;
         ensure!(kubelet.pods[3].template["metadata"]["annotations"].is_object() && kubelet.pods.len() == 5);
         load.check_progress(&mut acked, "roll back")?;

@@ -51,8 +51,11 @@ async fn apply_is_idempotent_and_prunes_only_its_own_objects() -> Result<()> {
     ensure!(ctl("apply DIR")?.ends_with("7 changes made, 1 unchanged\n"));
     ensure!(ctl("apply DIR --prune")? == "0 changes made, 8 unchanged\n");
     let endpoint = Endpoint::plain(&cluster.url(0));
-    let whoami = async || endpoint.send(endpoint.request("GET", "/-/whoami")?.bearer_auth(key.trim())).await;
-    ensure!(whoami().await?.text.contains("Prometheus"));
+    let write = async || {
+        let request = endpoint.request("POST", "/api/v1/import/prometheus")?;
+        anyhow::Ok(endpoint.send(request.bearer_auth(key.trim()).body("orders 1\n")).await?.status)
+    };
+    ensure!(write().await? == 204);
 
     // What `get` prints is no change, and can be loaded into another tenant.
     let printed = [ctl("rules get --tenant shop")?, ctl("alerts config get --tenant shop")?].join("---\n");
@@ -76,7 +79,7 @@ async fn apply_is_idempotent_and_prunes_only_its_own_objects() -> Result<()> {
     ensure!(pruned.ends_with("6 changes made, 2 unchanged\n"), "{pruned}");
     let (own, other) = (ctl("rules ls --tenant shop")?, ctl("rules ls --tenant other")?);
     ensure!(own.contains("Quiet_till") && !own.contains("Quiet_cart") && other.contains("Quiet_cart"));
-    ensure!(!ctl("dashboard ls --tenant shop")?.contains("Orders") && whoami().await?.status == 401);
+    ensure!(!ctl("dashboard ls --tenant shop")?.contains("Orders") && write().await? == 401);
     let settings = ctl("tenant ls")?;
     ensure!(
         settings.contains("retention=400d") && !settings.contains("series_max=1000 "),

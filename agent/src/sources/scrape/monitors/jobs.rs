@@ -241,7 +241,8 @@ mod tests {
         let object = json!({"metadata": {"namespace": "shop", "name": "m"}, "spec": spec});
         let (name, endpoint) = kind.endpoints(&object).next().unwrap();
         let definition = MonitorJob::new(kind, name, (&object, endpoint), Map::new()).unwrap();
-        let job: Job = crate::config::parse(&definition.text).unwrap();
+        let mut job: Job = crate::config::parse(&definition.text).unwrap();
+        job.apply_defaults(&Default::default()).unwrap();
         let pairs: Vec<_> =
             discovered.iter().map(|(name, value)| (format!("{META}{name}"), *value)).collect();
         let pairs =

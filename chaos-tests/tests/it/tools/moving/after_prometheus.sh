@@ -12,7 +12,8 @@ sed 's/api_url: /api_url_file: /' alertmanager.yml > with-file.yml
 refuses 'api_url_file refers to a file' saturnctl alerts config check with-file.yml
 refuses 'has no Alertmanager configuration' saturnctl alerts config get --tenant nobody
 
-refuses 'both define the group web/web' saturnctl rules load web.yml rules/web.yml
+refuses 'both define the group web/web' saturnctl rules load web.yml rules/web.yml --namespace web
+saturnctl rules load web.yml rules/web.yml | grep rules/web/web
 echo 'namespace: shop' >> web.yml
 saturnctl rules load web.yml rules/web.yml | grep shop/web
 
